@@ -1,5 +1,5 @@
-//! What `engine/src/format/effects.rs` costs: writing a batch of puts, and reading it back as a
-//! follower or a restart does. Run with `cargo bench -p benches --bench effects`.
+//! Benchmarks `engine/src/format/effects.rs`: encoding a batch of puts, and decoding it as a
+//! follower or a replay does. Run with `cargo bench -p benches --bench effects`.
 #![allow(missing_docs)]
 
 use std::hint::black_box;

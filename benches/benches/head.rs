@@ -1,8 +1,7 @@
-//! What evaluating a change costs a shard (`engine/src/node/shard/mod.rs`, `evaluate.rs`,
-//! `head.rs`) against a head of 100,000 keys: from the request to the change staged, its event made
-//! and its effects in the batch for Raft. What happens to the batch is not in the figures: it is
-//! committed between them, on the simulator's executor and a disk in memory. Run with
-//! `cargo bench -p benches --bench head`.
+//! Benchmarks change evaluation on a shard with 100,000 keys (`engine/src/node/shard/mod.rs`,
+//! `evaluate.rs`, `head.rs`): staging the change, building its event and appending its effects to
+//! the Raft batch. Batches commit outside the timed section, on the simulator's executor and an
+//! in-memory disk. Run with `cargo bench -p benches --bench head`.
 #![allow(missing_docs)]
 
 use std::cell::Cell;
@@ -19,7 +18,7 @@ use tests::sim::node::{RESERVE_BYTES, Shape, SimCore};
 use tests::sim::world::World;
 
 const KEYS: usize = 100_000;
-/// Bytes that a change may take without a permit.
+/// Bytes a change may use without a permit.
 const ROOM: u64 = 1 << 20;
 
 /// Changes evaluated before they are committed together.
@@ -27,13 +26,13 @@ const BATCH: usize = 64;
 
 const VALUE: [u8; 256] = [b'v'; 256];
 
-/// A node of one shard with all keys in it.
+/// A single-shard node preloaded with all keys.
 struct Filled {
     world: World,
     core: SimCore,
-    /// The next key, in an order that is neither sorted nor random from run to run.
+    /// Cursor into a fixed, unsorted permutation of the keys.
     at: Cell<usize>,
-    /// When each key was last put.
+    /// Mod revision of each key.
     put_at: Vec<Cell<i64>>,
 }
 
@@ -60,7 +59,7 @@ impl Filled {
             segment_bytes: 4 << 20,
             durable_writes: true,
             checkpoint_bytes: 16 << 20,
-            // Nothing is sealed: what is measured needs no page.
+            // Disable sealing: the measured path reads no pages.
             seal_bytes: u64::MAX,
             staged_bytes_max: u64::MAX,
             reserve_bytes: RESERVE_BYTES,
@@ -82,7 +81,7 @@ impl Filled {
         filled
     }
 
-    /// Evaluates one change of each key; the time it took. Then commits them.
+    /// Evaluates one change per key, then commits them. Returns the evaluation time only.
     fn run(&self, keys: &[usize], ask: impl Fn(usize) -> ShardRequest) -> Duration {
         let asks: Vec<ShardRequest> = keys.iter().map(|n| ask(*n)).collect();
         let shard = self.core.owned().next().expect("a shard").clone();
@@ -118,7 +117,7 @@ impl Filled {
         std::iter::repeat_with(next).take(count).collect()
     }
 
-    /// `count` changes, in batches; `after` undoes what a batch did, outside of the time.
+    /// Times `count` changes in batches. `after` undoes each batch and is not timed.
     fn measure(
         &self,
         count: u64,
@@ -136,7 +135,7 @@ impl Filled {
         took
     }
 
-    /// A put on the condition that the key was not changed since.
+    /// A put conditional on the key's last known mod revision.
     fn compare_and_put(&self, n: usize) -> ShardRequest {
         let compare = Compare {
             range: KeyRange::One(key(n)),
@@ -173,7 +172,7 @@ fn delete(n: usize) -> ShardRequest {
 fn head(c: &mut Criterion) {
     let filled = Filled::new();
     let mut group = c.benchmark_group("head");
-    // Every change stays in memory as history: the runs are kept short.
+    // Keep runs short: every change stays in memory as history.
     group.sample_size(20);
     group.warm_up_time(Duration::from_millis(200));
     group.measurement_time(Duration::from_millis(500));

@@ -1,5 +1,5 @@
-//! What HTTP/2 itself costs a server for a unary call: frames of many calls as a client sends them
-//! are read, and each call is answered with headers, a message and trailers.
+//! Benchmarks the HTTP/2 cost of a unary call: the server parses a burst of requests and responds
+//! to each with headers, a message and trailers.
 
 use std::hint::black_box;
 
@@ -10,11 +10,11 @@ use http2::{Code, Config, Connection, Fields, Handler, Role};
 /// Calls that arrive together, as from 64 clients on one connection.
 const CALLS: usize = 64;
 
-/// Bytes of a request, as of a put with 256 bytes of value, and of its answer.
+/// Request size, typical of a put with a 256-byte value.
 const REQUEST_BYTES: usize = 300;
 const ANSWER_BYTES: usize = 32;
 
-/// Takes what arrives and remembers whose request is complete.
+/// Consumes input and records the streams whose request is complete.
 #[derive(Default)]
 struct Calls {
     complete: Vec<u32>,
@@ -46,7 +46,7 @@ impl Handler for Calls {
     fn moved(&mut self, _: u32, (): &mut (), _: usize) {}
 }
 
-/// Takes all of the output.
+/// Drains the connection's output.
 fn taken(h2: &mut Connection<()>) -> Vec<u8> {
     let mut all = Vec::new();
     while !h2.output().is_empty() {
@@ -91,7 +91,7 @@ fn answer(server: &mut Connection<()>, id: u32, message: &Bytes) {
         .expect(open);
 }
 
-/// Both ends of a connection, their first words exchanged.
+/// Returns a client and a server that have completed the handshake.
 fn pair() -> (Connection<()>, Connection<()>) {
     let mut client = Connection::new(Role::Client, Config::default());
     let mut server = Connection::new(Role::Server, Config::default());

@@ -1,6 +1,6 @@
-//! What `engine/src/mvcc/index` and `engine/src/mvcc/read.rs` cost over 200,000 keys: staging a
-//! version, finding a key, counting a range and reading a run of one. Run with
-//! `cargo bench -p benches --bench index`.
+//! Benchmarks `engine/src/mvcc/index` and `engine/src/mvcc/read.rs` over 200,000 keys: staging a
+//! version, key lookup, range count and range read. Run with `cargo bench -p benches --bench
+//! index`.
 #![allow(missing_docs)]
 
 use std::hint::black_box;
@@ -29,7 +29,7 @@ fn version(revision: i64) -> Version {
     }
 }
 
-/// Keys in an order that is neither sorted nor random from run to run.
+/// Inserts the keys in a fixed, unsorted order.
 fn filled() -> Index {
     let mut index = Index::new();
     for n in 0..KEYS {

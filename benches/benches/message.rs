@@ -1,5 +1,5 @@
-//! What `server/src/grpc/message.rs` costs: finding messages in chunks as they come from a socket,
-//! whole and in pieces. Run with `cargo bench -p benches --bench message`.
+//! Benchmarks `server/src/grpc/message.rs`: decoding messages from whole and fragmented socket
+//! reads. Run with `cargo bench -p benches --bench message`.
 #![allow(missing_docs)]
 
 use bytes::{BufMut, Bytes, BytesMut};

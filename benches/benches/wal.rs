@@ -1,5 +1,5 @@
-//! What `engine/src/wal` costs in CPU: 64 frames appended and made durable in one round, on a disk
-//! in memory. Run with `cargo bench -p benches --bench wal`.
+//! Benchmarks the CPU cost of `engine/src/wal`: appending and flushing 64 frames on an in-memory
+//! disk. Run with `cargo bench -p benches --bench wal`.
 #![allow(missing_docs)]
 
 use std::pin::pin;
@@ -15,7 +15,7 @@ use futures::future::select;
 const FRAMES: u64 = 64;
 const PAYLOAD: [u8; 512] = [b'p'; 512];
 
-/// Rounds of appends with a flush each; the time they took.
+/// Times `rounds` rounds of appends, each followed by a flush.
 async fn rounds(lane: Lane<MemoryDisk>, rounds: u64) -> Duration {
     let began = Instant::now();
     for _ in 0..rounds {

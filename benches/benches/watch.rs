@@ -1,5 +1,5 @@
-//! What `engine/src/watch` costs: delivering one event past 10,000 watchers to the one that watches
-//! its key, and to 100 that all do. Run with `cargo bench -p benches --bench watch`.
+//! Benchmarks `engine/src/watch`: delivering an event that matches 1 of 10,000 watchers, and one
+//! that matches all of 100. Run with `cargo bench -p benches --bench watch`.
 #![allow(missing_docs)]
 
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Times the puts of one client while others abuse the server, on Stoa and on etcd in turn, and
-//! prints how memory grew and was given back. `attacks` has what the others do.
+//! Measures one client's put latency and the server's memory while other clients abuse the server,
+//! first Stoa and then etcd. The abusive clients are in `attacks`.
 
 mod attacks;
 
@@ -18,19 +18,19 @@ use testkit::target::{Kind, Target};
 use crate::Failure;
 use attacks::{ALL, Attack, Fill};
 
-/// Attacks Stoa and etcd, and says what another client of theirs suffers.
+/// Attacks Stoa and etcd and reports the impact on a well-behaved client.
 #[derive(clap::Args)]
 pub struct Args {
     /// Only these attacks, separated by commas
     #[arg(long, value_delimiter = ',', value_parser = named)]
     only: Vec<String>,
-    /// How long each lasts, seconds
+    /// Duration of each attack, in seconds
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=3600))]
     seconds: u64,
-    /// Stoa's shards, on an executor for each CPU [default: both as Stoa has them by itself]
+    /// Number of Stoa shards, with one executor per CPU [default: Stoa's defaults for both]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     shards: Option<u16>,
-    /// Leave etcd out
+    /// Skip etcd
     #[arg(long)]
     alone: bool,
 }
@@ -99,7 +99,7 @@ fn show(attack: &Attack, server: &str, suffered: &Suffered) {
 
 const PUT_LIMIT: Duration = Duration::from_secs(60);
 
-/// Time after an attack in which memory is given back.
+/// Maximum wait for the server to release memory after an attack.
 const GIVE_BACK: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, Serialize)]
@@ -112,11 +112,11 @@ struct Suffered {
     max_ms: f64,
     /// Resident memory before the attack, MB.
     before_mb: u64,
-    /// The most of it during the attack, above that.
+    /// Peak growth during the attack.
     grown_mb: u64,
-    /// What is left of that half a minute after the attack.
+    /// Growth that remains up to 30 s after the attack.
     kept_mb: u64,
-    /// Connections of the attack that the server has ended.
+    /// Attacking connections that the server closed.
     ended: usize,
     lives: bool,
 }
@@ -197,7 +197,8 @@ async fn fill(target: &Target, fill: Fill) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Puts one after the other on a connection of its own, which is opened again if it breaks.
+/// Sends sequential puts on a dedicated connection, reconnecting on error. Returns the latencies
+/// and the failure count.
 async fn puts(target: &Target, duration: Duration) -> (Histogram<u64>, u64) {
     let mut latencies = histogram();
     let (begun, mut failed, mut number) = (Instant::now(), 0, 0_u64);
@@ -216,7 +217,7 @@ async fn puts(target: &Target, duration: Duration) -> (Histogram<u64>, u64) {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }
-        // As a client that does other things, too.
+        // Client think time.
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
     (latencies, failed)

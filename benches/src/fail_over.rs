@@ -1,7 +1,6 @@
-//! Ends the leader of a cluster of three again and again while clients write, of Stoa and of etcd
-//! in turn, and prints for how long no write was acknowledged. At the end nothing that was
-//! acknowledged may be lost, no watcher may have missed an event, and all answers must be those of
-//! one store that did one thing after the other.
+//! Repeatedly terminates the leader of a three-member Stoa or etcd cluster under write load and
+//! prints how long writes were unavailable. Finally checks that no acknowledged write was lost, no
+//! watcher missed an event and the history is linearizable.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -18,27 +17,27 @@ use crate::side_by_side::results::Spread;
 /// Times how long writes are interrupted when the leader of a cluster is killed or stopped.
 #[derive(clap::Args)]
 pub struct Args {
-    /// How often the leader is ended each way
+    /// Number of fail-overs per signal
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
-    /// Clients that write, each through any of the members
+    /// Number of writing clients; each may use any member
     #[arg(long, default_value_t = 12, value_parser = clap::value_parser!(u16).range(1..=1000))]
     clients: u16,
-    /// How long a client waits for an answer before it turns to another member: what a leader took
-    /// with it is answered late or never
+    /// Client timeout before trying another member. Requests in flight on the old leader complete
+    /// late or never
     #[arg(long, default_value = "100ms", value_parser = span::parse)]
     patience: Duration,
 }
 
-/// The longest times without an acknowledged write in one fail-over.
+/// The longest gaps between acknowledged writes during one fail-over.
 struct Silence {
-    /// From the signal until others lead and write.
+    /// From the signal until a new leader accepts writes.
     without: Duration,
     /// From then on until the member is back and has caught up.
     back: Duration,
 }
 
-/// Ends a leader.
+/// Terminates a leader.
 type End = fn(&mut Target) -> io::Result<()>;
 
 const WAYS: [(&str, End); 2] = [
@@ -73,7 +72,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     Ok(())
 }
 
-/// For how long a cluster of three acknowledges no write each time that its leader is killed.
+/// Kills the leader of a three-member cluster `rounds` times and returns each write outage.
 pub fn kills(kind: &Kind, rounds: u32) -> Result<Vec<Duration>, Failure> {
     let args = Args {
         rounds,
@@ -84,7 +83,7 @@ pub fn kills(kind: &Kind, rounds: u32) -> Result<Vec<Duration>, Failure> {
     Ok(silences.iter().map(|silence| silence.without).collect())
 }
 
-/// The median and the longest, as two cells.
+/// Formats the median and the maximum as two table cells.
 fn shown(times: impl Iterator<Item = Duration>) -> String {
     let spread = Spread::of(times.map(|time| time.as_secs_f64() * 1e3));
     spread.map_or("– | –".to_owned(), |spread| {
@@ -92,7 +91,7 @@ fn shown(times: impl Iterator<Item = Duration>) -> String {
     })
 }
 
-/// The interruptions of one cluster, and how many writes it has acknowledged.
+/// Returns one cluster's outages and its number of acknowledged writes.
 fn one_cluster(args: &Args, kind: &Kind, end: End) -> Result<(Vec<Silence>, usize), Failure> {
     let launch = Launch {
         is_bound: true,
@@ -101,7 +100,7 @@ fn one_cluster(args: &Args, kind: &Kind, end: End) -> Result<(Vec<Silence>, usiz
     let targets = Target::cluster_as(kind, 3, &[], &launch)?;
     let mut targets = targets.ok_or("the server is not here")?;
     let clients = Clients::start(&targets, args.clients.into(), args.patience);
-    // Answers that were on their way when the leader ended are at most one for each client.
+    // Well above the one response per client that may be in flight when the leader exits.
     let some = usize::from(args.clients) * 10;
     let mut spans = Vec::new();
     for _ in 0..args.rounds {
@@ -125,14 +124,14 @@ fn one_cluster(args: &Args, kind: &Kind, end: End) -> Result<(Vec<Silence>, usiz
     Ok((spans.into_iter().map(silence).collect(), told.times.len()))
 }
 
-/// A linearizable read is answered when the member has all that was committed before it.
+/// Waits for the member to catch up: a linearizable read needs all earlier commits.
 async fn catch_up(target: &Target) -> Result<(), Failure> {
     let client = Client::connect(target.addr()).await?;
     client.get("w/", "").await?;
     Ok(())
 }
 
-/// The longest time between two answers one after the other, of which the second came in this span.
+/// Returns the longest gap between consecutive responses that ends in `(from, to]`.
 fn longest(times: &[Instant], from: Instant, to: Instant) -> Duration {
     let pairs = times.windows(2);
     let pairs = pairs.filter(|pair| pair[1] > from && pair[1] <= to);

@@ -1,5 +1,5 @@
-//! Lists 100,000 keys of 1 KiB as kube-apiserver does, in pages and in one go, from Stoa and from
-//! etcd, and prints what a list costs the server and how much its memory grows.
+//! Lists 100,000 keys of 1 KiB from Stoa and etcd as kube-apiserver does, paginated and
+//! unpaginated, and prints the server's CPU time and memory growth.
 
 use std::time::{Duration, Instant};
 
@@ -15,29 +15,29 @@ use testkit::target::{Kind, Target};
 use crate::side_by_side::results::Spread;
 use crate::{Failure, connect};
 
-/// Stoa and etcd list the same keys, one after the other.
+/// Lists the same keys from Stoa and then from etcd.
 #[derive(clap::Args)]
 pub struct Args {
-    /// How often both servers are measured, each time on fresh data
+    /// Number of rounds per server, each on fresh data
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     /// Lists of each kind in each round
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     lists: u32,
-    /// Keys
+    /// Number of keys
     #[arg(long, default_value_t = 100_000)]
     keys: usize,
-    /// Bytes of each value
+    /// Value size, in bytes
     #[arg(long, default_value_t = 1024)]
     value_size: usize,
-    /// Keys of a page; kube-apiserver asks for 500 unless told otherwise
+    /// Keys per page; kube-apiserver's default is 500
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(i64).range(1..))]
     page: i64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Way {
-    /// Range with limit and the last key, at the first page's revision.
+    /// Limited Range calls that continue after the last key, at the first page's revision.
     Pages,
     Whole,
     /// One RangeStream; etcd below 3.7 has none.
@@ -52,7 +52,7 @@ struct Cost {
     list_ms: f64,
     /// From the request to the first message, ms.
     first_ms: f64,
-    /// How much the server's memory grew at most, MiB.
+    /// Peak growth of the server's memory, MiB.
     grown_mib: f64,
 }
 
@@ -141,7 +141,7 @@ async fn lists(args: &Args, way: Way, target: &Target) -> Result<Cost, Failure> 
     let channel = connect(target.addr()).await?;
     let process = target.process();
     let small = process.usage()?.rss_bytes;
-    // Once without a clock; its memory counts.
+    // Untimed warm-up; it still counts towards peak memory.
     let (_, mut peak) = list(args, way, &channel, process).await?;
     let before = process.usage()?;
     let (mut first, mut whole) = (Vec::new(), Vec::new());
@@ -161,7 +161,7 @@ async fn lists(args: &Args, way: Way, target: &Target) -> Result<Cost, Failure> 
     })
 }
 
-/// One list: the time to its first message, and the most memory seen on the way.
+/// Lists once. Returns the time to the first message and the peak RSS in bytes.
 async fn list(
     args: &Args,
     way: Way,

@@ -1,5 +1,5 @@
-//! Benches named after what they measure, and the side-by-side runs against etcd: a subcommand for
-//! each, such as `cargo run --release -p benches -- side_by_side --disk plain,throttled,busy`.
+//! Benchmarks and comparisons with etcd, one subcommand each, such as `cargo run --release -p
+//! benches -- side_by_side --disk plain,throttled,busy`.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod abuse;
@@ -17,10 +17,10 @@ use std::process::ExitCode;
 use clap::Parser;
 use loadgen::client::{Channel, Options, Status};
 
-/// What goes wrong is only reported.
+/// Errors are only printed, so they need no type.
 type Failure = Box<dyn std::error::Error>;
 
-/// Measures Stoa, by itself and beside etcd
+/// Benchmarks Stoa, alone and against etcd
 #[derive(Parser)]
 #[command(name = "benches", rename_all = "snake_case")]
 enum Command {
@@ -61,7 +61,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// For connections that go to each of these in turn.
+/// Options that spread connections round-robin over `addrs`.
 fn options(addrs: &[SocketAddr]) -> Options {
     Options {
         endpoints: addrs.iter().map(|addr| format!("http://{addr}")).collect(),

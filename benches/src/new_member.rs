@@ -1,5 +1,5 @@
-//! Adds a member to a server that holds gigabytes while clients go on writing, of Stoa and of etcd
-//! in turn, and prints how long it takes until it is in step, and what the writers notice of it.
+//! Adds a member to a Stoa or etcd server that holds gigabytes while clients keep writing. Prints
+//! the catch-up time and the impact on put latency.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,42 +22,42 @@ use tokio::task::{JoinSet, LocalSet};
 use crate::side_by_side::results::Spread;
 use crate::{Failure, connect};
 
-/// Times how long a new member takes to fetch all data, and what clients notice meanwhile.
+/// Measures a new member's catch-up time and its impact on clients.
 #[derive(clap::Args)]
 pub struct Args {
-    /// MiB of values that it has to fetch
+    /// MiB of values the new member has to fetch
     #[arg(long, default_value_t = 4096, value_parser = clap::value_parser!(u32).range(1..))]
     mib: u32,
-    /// Bytes of each value
+    /// Value size, in bytes
     #[arg(long, default_value_t = 16384, value_parser = clap::value_parser!(u32).range(1..))]
     value_size: u32,
-    /// Puts a second that go on meanwhile
+    /// Background puts per second
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
     rate: u32,
-    /// How often each server is measured
+    /// Number of rounds per server
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
 }
 
-/// Clients that write, each a share of the rate.
+/// Writing clients; the rate is split between them.
 const WRITERS: u32 = 16;
 
-/// How long they write before the member is added.
+/// Length of the baseline measurement before the member is added.
 const BEFORE: Duration = Duration::from_secs(10);
 
-/// A member is in step that shows a write this soon after it was acknowledged.
+/// A member has caught up once a write is visible on it this soon after the acknowledgement.
 const IN_STEP: Duration = Duration::from_millis(100);
 
-/// Requests at once while the data is written.
+/// Concurrent requests during the preload.
 const FILLERS: u64 = 8;
 
 /// Bytes of values in one transaction.
 const TXN_BYTES: u64 = 1 << 20;
 
-/// What values are cut out of is longer than them by so much.
+/// Extra length of the random buffer that values are sliced from.
 const FILLER_BYTES: usize = 64 << 10;
 
-/// What one member cost.
+/// The measurements of one round.
 struct Cost {
     in_step_s: f64,
     before: Histogram<u64>,
@@ -135,7 +135,7 @@ fn one_member(args: &Args, kind: &Kind) -> Result<Cost, Failure> {
     })
 }
 
-/// Puts the data, none of which can be compressed or left out.
+/// Preloads incompressible values under distinct keys.
 fn fill(args: &Args, addr: SocketAddr) -> Result<(), Failure> {
     let value_size = u64::from(args.value_size);
     let puts = (TXN_BYTES / value_size).clamp(1, 100);
@@ -187,7 +187,7 @@ async fn add_learner(first: &Target, member: &Target) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Waits until the member shows what the first one has just acknowledged.
+/// Waits until `member` lags `first` by less than `IN_STEP`.
 async fn keep_step(first: &Target, member: &Target) -> Result<(), Failure> {
     let (first, member) = (connect_to(first).await?, connect_to(member).await?);
     let question = pb::RangeRequest {
@@ -212,7 +212,7 @@ async fn connect_to(target: &Target) -> Result<Client, Failure> {
     Ok(Client::connect(target.addr()).await?)
 }
 
-/// Clients on a thread of their own that put at a steady rate.
+/// Clients that put at a constant rate from a background thread.
 struct Writers {
     is_over: Arc<AtomicBool>,
     thread: JoinHandle<Result<Histogram<u64>, String>>,
@@ -239,7 +239,7 @@ impl Writers {
         Self { is_over, thread }
     }
 
-    /// How long the puts took, ns.
+    /// Stops the writers and returns their put latencies in nanoseconds.
     fn end(self) -> Result<Histogram<u64>, Failure> {
         self.is_over.store(true, Ordering::Relaxed);
         let ended = self.thread.join();
@@ -247,7 +247,7 @@ impl Writers {
     }
 }
 
-/// A put counts from when it was due: a client that has to wait sends the next ones late.
+/// Measures latency from each put's scheduled time, to avoid coordinated omission.
 async fn write(
     addr: SocketAddr,
     writer: u32,

@@ -1,5 +1,5 @@
-//! Measures Stoa with each tuning profile, on the disk as it is and on a throttled one, and prints
-//! the tables of docs/tuning.md.
+//! Measures each tuning profile on a plain and a throttled disk and prints the tables of
+//! docs/tuning.md.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,33 +16,33 @@ use crate::side_by_side::workload::{Disk, Figure, Workload, chosen};
 
 const LOADS: [&str; 3] = ["put-1", "put-64", "put-512"];
 
-/// Measures Stoa with each tuning profile, on the disk as it is and on a throttled one.
+/// Measures Stoa with each tuning profile on a plain and a throttled disk.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// How often each profile is measured, each time on fresh data
+    /// Number of rounds per profile, each on fresh data
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
     /// Measured time of each load in each round
     #[arg(long, default_value = "3s", value_parser = span::parse)]
     duration: Duration,
-    /// Time before it that is not measured
+    /// Unmeasured warm-up before each load
     #[arg(long, default_value = "1s", value_parser = span::parse)]
     warm_up: Duration,
     /// Kinds of disk, separated by commas
     #[arg(long, value_delimiter = ',', default_value = "plain,throttled")]
     disk: Vec<Disk>,
-    /// Writes a second that a throttled disk lets through
+    /// Write IOPS limit of the throttled disk
     #[arg(long, default_value_t = 150, value_parser = clap::value_parser!(u32).range(1..))]
     throttle: u32,
     /// Profiles: names, or files with a slash or ending in .toml [default: all built-in ones]
     #[arg(long, value_delimiter = ',')]
     profile: Vec<String>,
-    /// Stoa's shards [default: the CPUs, at least 2]
+    /// Number of Stoa shards [default: Stoa's own]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     shards: Option<u16>,
 }
 
-/// What each profile, by its place, gave with each load on each kind of disk, round by round.
+/// One sample per round, keyed by disk kind, load and profile index.
 type Samples = BTreeMap<(Disk, &'static str, usize), Vec<Sample>>;
 
 pub fn run(args: &Args) -> Result<String, String> {
@@ -65,7 +65,7 @@ pub fn run(args: &Args) -> Result<String, String> {
     for disk in args.disk.iter().copied() {
         let loads = chosen(disk, &only);
         for round in 0..settings.rounds {
-            // All profiles in each round, so that the machine's moods meet all of them.
+            // Interleave the profiles so that machine noise affects all of them equally.
             for (profile, side) in sides.iter().enumerate() {
                 let turn = Turn {
                     settings: &settings,

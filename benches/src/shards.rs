@@ -1,6 +1,5 @@
-//! What Stoa's shards cost and what they do to each other: puts and gets of a cluster with 1, 2, 4
-//! and more of them, a server of which one log is slow, and how long writes are interrupted when
-//! the leader of all of them is killed.
+//! Measures the cost of sharding for several shard counts: put and get performance of a cluster,
+//! the impact of one slow log, and the write outage when the leader is killed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,34 +20,33 @@ use crate::side_by_side::results::{Sample, Spread};
 use crate::side_by_side::run::{Early, Settings, Side, Turn};
 use crate::side_by_side::workload::{ALL, Disk, Figure, Workload};
 
-/// Measures what more shards cost, what one slow log does to all, and fail-overs by their number.
+/// Measures CPU cost, the impact of one slow log and fail-over time by shard count.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Numbers of shards, separated by commas
     #[arg(long, value_delimiter = ',', default_value = "1,2,4,8,16",
           value_parser = clap::value_parser!(u16).range(1..=64))]
     shards: Vec<u16>,
-    /// How often each is measured, in turn
+    /// Number of interleaved rounds per shard count
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
     /// Measured time of each load in each round
     #[arg(long, default_value = "2s", value_parser = span::parse)]
     duration: Duration,
-    /// Writes a second that the disk of the slow log takes
+    /// Write IOPS limit of the slow log's disk
     #[arg(long, default_value_t = 150, value_parser = clap::value_parser!(u32).range(1..))]
     slow_writes: u32,
-    /// How often the leader is killed with each number of shards
+    /// Number of leader kills per shard count
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000))]
     fail_overs: u32,
-    /// Where results go beside the terminal.
+    /// Output files, in addition to the terminal.
     #[command(flatten)]
     outputs: Outputs,
 }
 
-/// Time before each load that is not measured.
 const WARM_UP: Duration = Duration::from_millis(400);
 
-/// MiB of the slow log's disk: its segments, and room for more.
+/// Size of the slow log's disk: its segments plus headroom.
 const SLOW_DISK_MIB: u64 = 320;
 
 /// A log for each core, with few segments.
@@ -112,7 +110,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     Ok(report.publish(&args.outputs)?)
 }
 
-/// Adds what a load gave with so many shards.
+/// Returns a callback that records samples for this shard count.
 fn into(samples: &mut Samples, shards: u16) -> impl FnMut(&'static Workload, Sample) + '_ {
     move |load, sample| {
         let all = samples.entry((shards, load.name)).or_default();
@@ -134,10 +132,9 @@ fn side(shards: u16) -> Result<Side, String> {
     })
 }
 
-/// A server with a log for each of its shards, the first of which is on a disk of its own that
-/// takes few writes.
+/// A server with one log per shard; the first log is on a separate, throttled disk.
 struct SlowLog {
-    // Before its disk, which it uses.
+    // Must be dropped before the disk it uses.
     target: Target,
     _disk: LoopDisk,
 }
@@ -156,7 +153,7 @@ impl SlowLog {
         std::fs::write(&profile, LOG_EACH)?;
         let (cores, profile) = (shards.to_string(), profile.display().to_string());
         target.set_extra(&["--cores", &cores, "--tuning-profile", &profile]);
-        // It makes its logs first.
+        // Start once to create the logs.
         target.restart()?;
         target.stop()?;
         disk.take(&target.store_dir().join("wal/lane-00000"))?;
@@ -168,7 +165,7 @@ impl SlowLog {
     }
 }
 
-/// For how long no write was acknowledged when the leader was killed, ms.
+/// Returns the write outage after a leader kill, in ms, by shard count.
 fn interruptions(args: &Args) -> Result<BTreeMap<u16, Spread>, Failure> {
     let mut all = BTreeMap::new();
     for shards in &args.shards {

@@ -1,10 +1,9 @@
-//! Measures Stoa and etcd one after the other by the load generator on the same disk, and prints
-//! medians, ratios and bars. `args` says what is wanted, `run` starts the servers and has each
-//! `workload` asked of them, `results` turns the samples of all rounds into medians, ratios and
-//! bars, and `show` and `markdown` make them readable.
+//! Runs the load generator against Stoa and etcd in turn on the same disk and prints medians,
+//! ratios and goals. `args` builds the plan, `run` starts the servers and runs each `workload`,
+//! `results` aggregates the samples, and `show` and `markdown` format them.
 //!
-//! It ends with 0 when all was measured or ctrl-C ended it with something measured, whether bars
-//! were reached or not; with 1 when something failed, and still reports what was measured before.
+//! Exits with 0 if the run completed, or was interrupted by ctrl-C with some results, whether or
+//! not the goals were met. Exits with 1 on failure, after reporting any partial results.
 
 pub mod args;
 mod beside;
@@ -75,7 +74,7 @@ fn check_outputs(args: &Args) -> Result<(), String> {
     checked.map_err(|e| e.to_string())
 }
 
-/// Writes and prints all that is wanted. Each is tried, whatever became of the others.
+/// Writes all requested outputs, continuing past failures.
 fn publish(args: &Args, report: &Report, run: &Run, page: &str) -> Result<(), String> {
     let outputs = &args.outputs;
     match args.markdown.as_deref() {

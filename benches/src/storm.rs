@@ -1,5 +1,5 @@
-//! Has many clients log in, or connect by TLS, at a given rate, and times what a client that was
-//! there before suffers from it, on Stoa and on etcd in turn.
+//! Sends logins or TLS handshakes at a fixed rate and measures the impact on an established client,
+//! on Stoa and on etcd in turn.
 
 use std::cell::Cell;
 use std::io;
@@ -34,19 +34,19 @@ pub struct Args {
     /// Only these storms, separated by commas
     #[arg(long, value_delimiter = ',')]
     only: Vec<Storm>,
-    /// So many log-ins a second
+    /// Logins per second
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
     log_ins: u32,
-    /// So many TLS handshakes a second
+    /// TLS handshakes per second
     #[arg(long, default_value_t = 2000, value_parser = clap::value_parser!(u32).range(1..))]
     handshakes: u32,
     /// How long each storm lasts, seconds
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=3600))]
     seconds: u64,
-    /// How often each server is measured
+    /// Number of rounds per server
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
-    /// Leave etcd out
+    /// Skip etcd
     #[arg(long)]
     alone: bool,
 }
@@ -55,11 +55,11 @@ pub struct Args {
 enum Storm {
     /// 50 users log in with their passwords, again and again
     LogIns,
-    /// They are wrong
+    /// The same logins with wrong passwords
     WrongPasswords,
-    /// Connections by TLS 1.3, none of which resumes a former one
+    /// Full TLS 1.3 handshakes, without session resumption
     Handshakes,
-    /// The same with a certificate on an RSA key of 2048 bits
+    /// The same with a 2048-bit RSA certificate
     RsaHandshakes,
 }
 
@@ -77,13 +77,13 @@ impl Storm {
 /// Users that log in.
 const USERS: usize = 50;
 
-/// Connections on which they do.
+/// Connections that carry the logins.
 const CONNECTIONS: usize = 16;
 
-/// A put that took so long has failed.
+/// Put timeout.
 const PUT_LIMIT: Duration = Duration::from_secs(5);
 
-/// Between two puts of the client that was there before.
+/// Delay between the established client's puts.
 const PAUSE: Duration = Duration::from_millis(2);
 
 pub fn run(args: &Args) -> Result<(), Failure> {
@@ -207,7 +207,7 @@ async fn ask<A: Message + Default>(
         .await
 }
 
-/// Adds root and those that log in; their names are their passwords.
+/// Adds root and the login users, each with its name as password, and enables auth.
 async fn add_users(options: Options) -> Result<(), Status> {
     let channel = Channel::connect(&options, 0).await?;
     for name in std::iter::once("root".to_owned()).chain((0..USERS).map(user)) {
@@ -227,7 +227,7 @@ async fn add_users(options: Options) -> Result<(), Status> {
     Ok(())
 }
 
-/// Puts one after the other. How long each took, and how many failed.
+/// Sends sequential puts. Returns the latencies and the failure count.
 async fn puts(channel: &Channel, duration: Duration) -> (Histogram<u64>, u64) {
     let (mut latencies, mut failed) = (histogram(), 0);
     let begun = Instant::now();
@@ -242,15 +242,15 @@ async fn puts(channel: &Channel, duration: Duration) -> (Histogram<u64>, u64) {
     (latencies, failed)
 }
 
-/// What became of those that came.
+/// Outcomes of the storm's attempts.
 #[derive(Clone, Copy, Default)]
 struct Came {
-    /// Of wrong passwords: found to be wrong.
+    /// Includes wrong passwords that were checked and rejected.
     done: u64,
     refused: u64,
 }
 
-/// Offers so many a second until it is over, whether the former ones are done or not.
+/// Starts `rate` attempts per second, open loop, until `is_over` is set.
 async fn offer(
     storm: Storm,
     options: Options,
@@ -290,14 +290,14 @@ async fn offer(
     Ok(came.get())
 }
 
-/// Connects by TLS and goes.
+/// Completes a TLS handshake and disconnects.
 async fn shake(secured: &TlsConnector, port: u16) -> io::Result<()> {
     let tcp = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
     let host = ServerName::from(IpAddr::from(Ipv4Addr::LOCALHOST));
     secured.connect(host, tcp).await.map(drop)
 }
 
-/// Whether the password was looked at.
+/// Returns whether the server checked the password.
 async fn log_in(channel: &Channel, number: usize, storm: Storm) -> bool {
     let name = user(number);
     let is_wrong = storm == Storm::WrongPasswords;

@@ -1,5 +1,5 @@
-//! The commands that time clusters, run briefly: fail-overs lose nothing and interrupt writes for a
-//! while with both servers, and new members of both come into step.
+//! Smoke tests of the cluster benchmarks on both servers: fail-overs interrupt writes but lose
+//! none, and new members catch up.
 #![allow(clippy::unwrap_used)]
 
 use std::process::Command;
@@ -14,7 +14,7 @@ fn leaders_of_both_servers_are_ended_both_ways() {
     }
     let output = Command::new(env!("CARGO_BIN_EXE_benches"))
         .args(["fail_over", "--rounds", "1", "--clients", "4"])
-        // However slow the machine is, it answers.
+        // A timeout long enough for any machine.
         .args(["--patience", "20s"])
         .output()
         .unwrap();
@@ -33,7 +33,7 @@ fn leaders_of_both_servers_are_ended_both_ways() {
         ways.map(|way| [[way, "stoa"], [way, "etcd"]]).concat()
     );
     for row in rows {
-        // Nobody writes while there is no leader, so it is not nothing.
+        // No write succeeds without a leader, so the outage is not zero.
         assert!(row[4].parse::<f64>().unwrap() > 0.0, "{shown}");
     }
 }

@@ -1,6 +1,5 @@
-//! The command that measures Stoa and etcd side by side, run briefly: what it writes, that a
-//! throttled disk was one, by the writes that the kernel counted, and how it takes bad input and
-//! being told to end.
+//! Smoke tests of `side_by_side`: its reports, the disk throttle (checked against the kernel's
+//! write counts), invalid input and SIGINT.
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
@@ -14,7 +13,7 @@ use testkit::skip::skip;
 use testkit::target::disk_dir;
 use testkit::throttle::Throttle;
 
-/// Writes a second of the throttled disk.
+/// Write IOPS limit of the throttled disk.
 const THROTTLE: f64 = 100.0;
 
 fn side_by_side(rounds: u32) -> Command {
@@ -34,7 +33,6 @@ fn said(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// What is left in the directory in which servers have their data and others write.
 fn is_empty(dir: &Path) -> bool {
     fs::read_dir(dir).unwrap().next().is_none()
 }
@@ -46,7 +44,7 @@ fn load<'a>(json: &'a Value, disk: &str) -> &'a Value {
     &disk["loads"][0]
 }
 
-/// What has to hold of any disk.
+/// Assertions that hold for every kind of disk.
 fn is_complete(load: &Value) {
     assert_eq!(load["load"], "put-64");
     assert_eq!(load["clients"], 64);
@@ -117,17 +115,17 @@ fn both_servers_are_measured_on_every_disk_and_a_throttled_one_is_slow() {
     for life in json["lives"].as_array().unwrap() {
         let number = |key: &str| life[key].as_f64();
         let disk = life["disk"].as_str().unwrap();
-        // Nothing but the throttled disk's writes can be counted.
+        // Writes are counted only on the throttled disk.
         assert_eq!(number("disk_writes").is_some(), disk == "throttled");
         assert_eq!(life["beside"].is_object(), disk == "busy");
         assert_eq!(life["profile"].is_string(), life["server"] == "stoa");
         let Some(writes) = number("disk_writes") else {
             continue;
         };
-        // The kernel lets no more through than it was told; it counts a write when it is asked for.
+        // The kernel enforces the limit, but counts a write when it is submitted.
         let lived = number("seconds").unwrap();
         assert!(writes <= THROTTLE * (lived + 0.2) + 64.0, "{life:#}");
-        // Each of the 64 clients waits for a write that comes after its put.
+        // Each put needs a later disk write, so one write covers at most 64 puts.
         let side = life["server"].as_str().unwrap();
         let sample = &load(&json, disk)["rounds"][0][side];
         let puts = sample["operations"].as_f64().unwrap();
@@ -147,11 +145,11 @@ fn both_servers_are_measured_on_every_disk_and_a_throttled_one_is_slow() {
     );
     let shown = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(shown.contains("What was aimed at"), "{shown}");
-    // A report may be published: nothing in it says where files are on this machine.
+    // Reports may be published, so they must not contain local paths.
     assert!(!markdown.contains(home.path().to_str().unwrap()));
 }
 
-/// Measures one round with these flags: the figures, and what was printed.
+/// Runs one round with `flags`. Returns the JSON report and stdout.
 fn one_round(flags: &[&str]) -> (Value, String) {
     let home = tempfile::tempdir_in(disk_dir()).unwrap();
     let dir = home.path().join("data");
@@ -171,8 +169,7 @@ fn one_round(flags: &[&str]) -> (Value, String) {
     (json, String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Another Stoa takes turns with both, on a host with busy loops: it has a column and a ratio, and
-/// the aims are those of a shared host.
+/// A baseline Stoa gets its own column and ratio, and busy loops select the shared-host goals.
 #[test]
 fn another_stoa_is_a_third_side_and_the_host_may_be_busy() {
     if peer::etcd().is_none() {
@@ -211,7 +208,7 @@ fn clusters_are_measured_as_a_whole() {
     assert_eq!(json["nodes"], 3);
     let load = load(&json, "plain");
     is_complete(load);
-    // As many to each member.
+    // The same number to each member.
     assert_eq!(load["connections"], 9);
 }
 
@@ -235,7 +232,7 @@ fn told_to_end_it_reports_what_was_measured_and_leaves_nothing() {
         .unwrap();
     let told = BufReader::new(running.stderr.take().unwrap());
     let mut lines = told.lines().map(Result::unwrap);
-    // One side of the second round is measured then, and the other's server may be starting.
+    // By then one side of round 2 is measured, and the other server may be starting.
     lines
         .find(|line| line.contains("round 2 of 1000, etcd: put-64"))
         .unwrap();

@@ -1,5 +1,5 @@
-//! What can go wrong, one variant for each reaction that callers can have. The texts are etcd's
-//! (`api/v3rpc/rpctypes`), because clients compare them byte for byte.
+//! The engine's errors, one variant for each case that callers may handle differently. The messages
+//! are etcd's (`api/v3rpc/rpctypes`), because clients compare them byte for byte.
 
 use thiserror::Error;
 
@@ -9,20 +9,20 @@ use crate::limits::ANSWER_BYTES_MAX;
 
 mod auth;
 
-/// What a caller may do about an error.
+/// How a caller should handle an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// The request is wrong; the same request fails again.
+    /// The request is invalid; a retry would fail again.
     Caller,
-    /// Nothing was done; the same request may succeed later.
+    /// The request had no effect; a retry may succeed.
     Retry,
-    /// Unknown whether it was done (a write whose answer was lost).
+    /// The request may or may not have taken effect (a write whose response was lost).
     Unknown,
     /// This node must stop: its disk or its code is broken.
     Fatal,
 }
 
-/// An error of the engine, with etcd's text where etcd has one.
+/// An engine error. It uses etcd's message where etcd has one.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum Error {
     #[error("etcdserver: key is not provided")]
@@ -30,10 +30,10 @@ pub enum Error {
     /// `ignore_value`/`ignore_lease` on a missing key, or an empty request operation.
     #[error("etcdserver: key not found")]
     KeyNotFound,
-    /// A value beside `ignore_value`.
+    /// A put has both a value and `ignore_value`.
     #[error("etcdserver: value is provided")]
     ValueProvided,
-    /// A lease beside `ignore_lease`.
+    /// A put has both a lease and `ignore_lease`.
     #[error("etcdserver: lease is provided")]
     LeaseProvided,
     /// More operations than `--max-txn-ops`.
@@ -42,30 +42,30 @@ pub enum Error {
     /// A key put twice, or put and deleted, in one branch.
     #[error("etcdserver: duplicate key given in txn request")]
     DuplicateKey,
-    /// A sort order or target outside the enumeration.
+    /// An unknown sort order or sort target.
     #[error("etcdserver: invalid sort option")]
     InvalidSortOption,
-    /// Over `--max-request-bytes`.
+    /// The request exceeds `--max-request-bytes`.
     #[error("etcdserver: request is too large")]
     RequestTooLarge,
     #[error("etcdserver: mvcc: required revision has been compacted")]
     Compacted,
     #[error("etcdserver: mvcc: required revision is a future revision")]
     FutureRevision,
-    /// A time to live over 9,000,000,000 s.
+    /// The TTL exceeds 9,000,000,000 s.
     #[error("etcdserver: too large lease TTL")]
     LeaseTtlTooLarge,
     #[error("etcdserver: requested lease not found")]
     LeaseNotFound,
     #[error("etcdserver: lease already exists")]
     LeaseExists,
-    /// Over the quota, or the NOSPACE alarm is up.
+    /// The quota is exceeded or the NOSPACE alarm is active.
     #[error("etcdserver: mvcc: database space exceeded")]
     NoSpace,
-    /// A CORRUPT alarm is up.
+    /// A CORRUPT alarm is active.
     #[error("etcdserver: corrupt cluster")]
     Corrupt,
-    /// An answer of more than [`ANSWER_BYTES_MAX`] bytes; with how many.
+    /// The response exceeds [`ANSWER_BYTES_MAX`]. Holds its size in bytes.
     #[error("grpc: trying to send message larger than max ({0} vs. {max})", max = ANSWER_BYTES_MAX)]
     AnswerTooLarge(u64),
     /// A queue is full.
@@ -73,68 +73,66 @@ pub enum Error {
     TooManyRequests,
     #[error("etcdserver: no leader")]
     NoLeader,
-    /// The leader changed; whether a write was done is unknown.
+    /// The leader changed. A write may or may not have taken effect.
     #[error("etcdserver: leader changed")]
     LeaderChanged,
     #[error("etcdserver: server stopped")]
     Stopped,
-    /// A checkpoint of another member takes the place of this node's data: it has to start again.
+    /// Another member's checkpoint replaces this node's data. The node must restart.
     #[error("etcdserver: server stopped")]
     Replaced,
-    /// No answer within the proposal timeout.
+    /// No response within the proposal timeout.
     #[error("etcdserver: request timed out")]
     Timeout,
-    /// An id that is taken.
     #[error("etcdserver: member ID already exist")]
     MemberExists,
-    /// No member has this id, or one that was removed had it.
+    /// The id is unknown or belongs to a removed member.
     #[error("etcdserver: member not found")]
     MemberNotFound,
     #[error("etcdserver: Peer URLs already exists")]
     PeerUrlExists,
     #[error("etcdserver: can only promote a learner member")]
     NotLearner,
-    /// It lacks too much of the logs.
+    /// The learner's logs are too far behind the leader's.
     #[error("etcdserver: can only promote a learner member which is in sync with leader")]
     LearnerNotReady,
-    /// More than `--max-learners`.
+    /// The change would exceed `--max-learners`.
     #[error("etcdserver: too many learner members in cluster")]
     TooManyLearners,
-    /// With the change there would be no majority of members that were ever started.
+    /// After the change, the members that have ever started would not form a quorum.
     #[error("etcdserver: re-configuration failed due to not enough started members")]
     NotEnoughStarted,
-    /// With the change there would be no majority of members that are connected.
+    /// After the change, the connected members would not form a quorum.
     #[error("etcdserver: unhealthy cluster")]
     Unhealthy,
-    /// Another version than the one before the cluster's.
+    /// The target is not the version immediately before the cluster's.
     #[error("etcdserver: invalid downgrade target version")]
     InvalidDowngrade,
     #[error("etcdserver: cluster has a downgrade job in progress")]
     DowngradeInProgress,
-    /// The cluster has agreed on what this release cannot read: the node has to stop. The text says
-    /// what to do.
+    /// The cluster has committed data that this release cannot read, so the node must stop. The
+    /// message includes the remedy.
     #[error("{0}")]
     Outdated(String),
-    /// This member is none any more: the node has to stop.
+    /// This member was removed from the cluster, so the node must stop.
     #[error("etcdserver: server stopped")]
     Removed,
-    /// The data directory is not this member's, or not the one that the others count on: the node
-    /// has to stop. The text says what to do.
+    /// The data directory belongs to another member, or is not the one that the cluster expects
+    /// this member to have, so the node must stop. The message includes the remedy.
     #[error("{0}")]
     Identity(String),
-    /// Users and roles refuse it.
     #[error(transparent)]
     Auth(#[from] AuthError),
-    /// The disk failed: the node has to stop. The text names file and offset.
+    /// A disk operation failed, so the node must stop. The message gives the file and offset.
     #[error("{0}")]
     Storage(String),
-    /// The disk returned other bytes than were written; none of them are shown. The text names file
-    /// and offset.
+    /// The disk returned corrupt data, none of which is served. The message gives the file and
+    /// offset.
     #[error("{0}")]
     Damaged(String),
 }
 
-/// Refuses an answer of more bytes than clients can be sent.
+/// Checks that a response of `bytes` bytes is small enough to send.
 ///
 /// # Errors
 /// [`Error::AnswerTooLarge`].
@@ -146,7 +144,7 @@ pub fn check_answer(bytes: u64) -> Result<(), Error> {
 }
 
 impl Error {
-    /// A release of level `has` ([`crate::level`]) meets what only one of `needed` can read.
+    /// The error for a release of level `has` ([`crate::level`]) that reads data of level `needed`.
     pub fn outdated(needed: u16, has: u16) -> Self {
         Self::Outdated(format!(
             "the cluster is of version 3.{needed}, and this release goes up to 3.{has}: start the \

@@ -1,4 +1,4 @@
-//! A key and its value as clients see them, and a change of one.
+//! Key-value pairs and change events, as clients see them.
 
 use std::sync::Arc;
 
@@ -11,22 +11,22 @@ use crate::ids::Revision;
 pub struct KeyValue {
     /// The key, never empty.
     pub key: Bytes,
-    /// The value; empty where only keys were asked for.
+    /// The value; empty for keys-only requests.
     pub value: Bytes,
-    /// Revision of the put that created the key's present life.
+    /// Revision at which the key was most recently created.
     pub create_revision: i64,
     /// Revision of the last put.
     pub mod_revision: i64,
-    /// Puts in the present life, from 1.
+    /// Number of puts since the key was created, starting at 1.
     pub version: i64,
     /// The lease attached, 0 for none.
     pub lease: i64,
 }
 
-/// One change of one key, in the order of [`Revision`].
+/// A put or delete of one key. Events are ordered by [`Revision`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// Where it stands in the global order.
+    /// The event's position in the global order.
     pub revision: Revision,
     /// The state after the change; for a delete only `key` and `mod_revision` are set.
     pub kv: KeyValue,
@@ -37,11 +37,11 @@ pub struct Event {
 /// The state before an event.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Previous {
-    /// Not read when the event was made: it must be read from history if needed.
+    /// Not loaded when the event was created. Read it from the history if needed.
     #[default]
     Unknown,
-    /// The key did not exist, or its former state was compacted; with a put that created the key
-    /// also where the same transaction had deleted it, as etcd has it.
+    /// The key did not exist, or its previous version was compacted. As in etcd, this includes a
+    /// put that recreates a key deleted earlier in the same transaction.
     Absent,
     Known(Arc<KeyValue>),
 }

@@ -34,7 +34,7 @@ id!(
     LaneId(u16)
 );
 id!(
-    /// A period in which one node leads all groups. Of two the later is the greater.
+    /// A period in which one node leads all groups. Later epochs compare greater.
     Epoch(u64)
 );
 id!(
@@ -51,7 +51,8 @@ id!(
 );
 
 impl Epoch {
-    /// The epoch of a term. Those of early versions are smaller: they were indexes of log entries.
+    /// The epoch of a term. The offset keeps it above early versions' epochs, which were log
+    /// indexes.
     pub fn of_term(term: u64) -> Self {
         Self(term + (1 << 48))
     }
@@ -68,8 +69,8 @@ impl ShardId {
     }
 }
 
-/// Where a change stands in the one global order: the transaction's revision and the change's
-/// place inside it. etcd calls them main and sub.
+/// A change's position in the global order: the transaction's revision and the position within the
+/// transaction. etcd calls them main and sub.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Revision {
     /// The transaction's revision; the store starts at 1, the first write is 2.

@@ -2,22 +2,22 @@
 
 use bytes::Bytes;
 
-/// The keys a request names.
+/// The keys that a request applies to.
 ///
-/// On the wire (`key`, `range_end`): an empty end is the single key; an end of one zero byte is
-/// everything from the key upward; otherwise the half-open interval, which is empty where the
-/// end is not above the key.
+/// On the wire this is (`key`, `range_end`). An empty end means the single key, and a single zero
+/// byte means all keys from `key` upward. Otherwise it is the half-open interval, which is empty if
+/// `range_end <= key`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum KeyRange {
     One(Bytes),
     /// From the first, inclusive, to the second, exclusive.
     Span(Bytes, Bytes),
-    /// From the key upward, without an end.
+    /// All keys greater than or equal to this one.
     From(Bytes),
 }
 
 impl KeyRange {
-    /// The range that (`key`, `range_end`) mean on etcd's wire.
+    /// Decodes etcd's wire representation.
     pub fn from_wire(key: Bytes, range_end: Bytes) -> Self {
         match range_end.as_ref() {
             [] => Self::One(key),
@@ -26,14 +26,14 @@ impl KeyRange {
         }
     }
 
-    /// The lowest key that can be inside.
+    /// The inclusive lower bound.
     pub fn start(&self) -> &Bytes {
         match self {
             Self::One(key) | Self::Span(key, _) | Self::From(key) => key,
         }
     }
 
-    /// The first key above the range, where it is a span with an end.
+    /// The exclusive upper bound of a `Span`; `None` for the other variants.
     pub fn end(&self) -> Option<&Bytes> {
         match self {
             Self::Span(_, end) => Some(end),

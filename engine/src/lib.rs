@@ -1,18 +1,18 @@
-//! Storage, consensus and the one revision order of Stoa. Independent of the runtime and of the
-//! wire protocol.
+//! Stoa's storage, consensus and global revision order, independent of the runtime and the wire
+//! protocol.
 //!
-//! Modules have a rank and import downward only (a test in `tests/cases/tidy.rs` holds it):
+//! A module may import only from lower ranks (enforced by `tests/cases/tidy.rs`):
 //!
 //! | rank | modules |
 //! |---|---|
 //! | 0 | `limits` `ids` `keys` `level` `error` `event` `env` |
 //! | 1 | `format` |
-//! | 2 | `wal` `mvcc` `lease` `watch` `auth` (siblings, blind to each other) |
+//! | 2 | `wal` `mvcc` `lease` `watch` `auth` (these do not import each other) |
 //! | 3 | `group` |
 //! | 4 | `node` |
 //!
-//! The server drives it: it supplies the outside world through the traits in [`mod@env`] and calls
-//! the core handle in `node`.
+//! The server drives the engine: it implements the traits in [`mod@env`] and calls the core handle
+//! in `node`.
 
 pub mod auth;
 pub mod env;

@@ -1,151 +1,151 @@
-//! Every bound in one file, with the relations between them checked at compile time.
+//! The engine's limits. The relations between them are checked at compile time.
 
 /// Unit of direct I/O: offsets and lengths are multiples of this many bytes.
 pub const BLOCK_BYTES: usize = 4096;
 
-/// Bytes of a WAL segment file unless a tuning profile sets another size.
+/// Default size of a WAL segment. A tuning profile may override it.
 pub const WAL_SEGMENT_BYTES: u64 = 32 << 20;
 
-/// Largest buffer in which a lane gathers frames for one write, unless one frame needs more.
+/// Maximum size of a lane's write buffer, unless a single frame needs more.
 pub const WAL_BUFFER_BYTES: usize = 256 << 10;
 
-/// Bytes after which a lane puts no further write into a round.
+/// A lane adds no more writes to a round once it reaches this size.
 pub const WAL_ROUND_BYTES: usize = 4 << 20;
 
-/// Most writes a lane hands to the disk at once.
+/// Maximum number of concurrent disk writes per lane.
 pub const WAL_ROUND_WRITES: usize = 16;
 
-/// Bytes queued on a lane and not being written; more is refused.
+/// Limit on a lane's queued bytes, excluding writes in flight. Appends beyond it are rejected.
 pub const WAL_QUEUE_BYTES: usize = 64 << 20;
 
-/// Bytes of one write when a segment is filled, and of one read when it is recovered.
+/// I/O size for zero-filling a segment and for reading it during recovery.
 pub const WAL_FILL_BYTES: usize = 1 << 20;
 
-/// Most bytes of one answer, as in etcd; what is larger is refused.
+/// Maximum response size, as in etcd.
 pub const ANSWER_BYTES_MAX: u64 = i32::MAX as u64;
 
-/// Most bytes of one encoded batch (one Raft entry). A larger transaction is split in parts.
+/// Maximum size of an encoded batch (one Raft entry). A larger transaction is split into parts.
 pub const BATCH_BYTES_MAX: usize = 4 << 20;
 
-/// Bytes of a value that does not fit a batch which go into one: the value comes in pieces.
+/// A value that does not fit in a batch is split into pieces of this size.
 pub const VALUE_PIECE_BYTES: usize = BATCH_BYTES_MAX - (64 << 10);
 
 /// Largest value of `--max-request-bytes`.
 pub const REQUEST_BYTES_MAX: usize = 64 << 20;
 
-/// Most bytes of a key. A key must fit a batch and an entry of an index file.
+/// Maximum key length. A key must fit in a batch and in an index file entry.
 pub const KEY_BYTES_MAX: usize = VALUE_PIECE_BYTES;
 
-/// Most operations gathered in one batch.
+/// Maximum number of operations in a batch.
 pub const BATCH_OPS_MAX: usize = 8192;
 
-/// Bytes a sealed page aims at; a value larger than this gets a page of its own.
+/// Target size of a page. A larger value gets a page of its own.
 pub const PAGE_BYTES: usize = 64 << 10;
 
-/// Bytes of a page file before the next one is begun.
+/// Size at which a page file is closed and a new one started.
 pub const PAGE_FILE_BYTES: u64 = 64 << 20;
 
-/// Page files that one shard holds open for reading; others are opened when they are read.
+/// Maximum number of cached page file handles per shard. Other files are opened on demand.
 pub const PAGE_HANDLES_MAX: usize = 64;
 
-/// Page files that all shards of a node hold open for reading.
+/// Maximum number of cached page file handles across all shards of a node.
 pub const PAGE_HANDLES_NODE: usize = 256;
 
-/// Bytes of a page file on a disk however small.
+/// Lower bound on the page file size, for small disks.
 pub const PAGE_FILE_BYTES_MIN: u64 = 2 << 20;
 
-/// Bytes of a log segment on a disk however small: the largest batch fits it twice.
+/// Lower bound on the segment size, for small disks: twice the largest batch.
 pub const WAL_SEGMENT_BYTES_MIN: u64 = 8 << 20;
 
-/// Bytes of pages kept in memory on each shard that were written and not yet read.
+/// Per-shard limit on cached pages that have been written but not yet read.
 pub const PAGE_CACHE_UNREAD_BYTES: usize = 32 << 20;
 
-/// Least bytes of pages kept in memory unless configured otherwise.
+/// Minimum size of the page cache, unless it is configured explicitly.
 pub const PAGE_CACHE_BYTES_MIN: usize = 64 << 20;
 
-/// Bytes of one write of pages or of a checkpoint.
+/// I/O size for writing pages and checkpoints.
 pub const WRITE_BYTES: usize = 1 << 20;
 
-/// Pages read at once for one caller.
+/// Maximum number of concurrent page reads per caller.
 pub const PAGE_READS_MAX: usize = 16;
 
-/// Bytes of entries after which a chunk of a checkpoint's index file is closed.
+/// Size at which a chunk of a checkpoint's index file is closed.
 pub const INDEX_CHUNK_BYTES: usize = 64 << 10;
 
-/// Most versions in one entry of an index file; a key with more has several entries.
+/// Maximum number of versions per index file entry. A key with more spans several entries.
 pub const INDEX_ENTRY_VERSIONS: usize = 512;
 
-/// Most bytes of one chunk of an index file.
+/// Maximum size of an index file chunk.
 pub const INDEX_CHUNK_BYTES_MAX: usize = 16 << 20;
 
-/// Most bytes of a manifest or superblock.
+/// Maximum size of a manifest or superblock.
 pub const DOCUMENT_BYTES_MAX: usize = 1 << 30;
 
-/// WAL bytes after which a checkpoint is begun.
+/// WAL growth that triggers a checkpoint.
 pub const CHECKPOINT_WAL_BYTES: u64 = 96 << 20;
 
-/// Bytes of a log kept behind the checkpoint, so that a member which was away for a while can catch
-/// up from it.
+/// Amount of log retained before the checkpoint, so that a briefly absent member can catch up from
+/// the log.
 pub const KEPT_LOG_BYTES: u64 = 64 << 20;
 
-/// Most bytes kept back for a full disk, beside what a checkpoint takes.
+/// Maximum disk space reserved for handling a full disk, in addition to the size of a checkpoint.
 pub const RESERVE_BYTES: u64 = 256 << 20;
 
-/// Staged value bytes on one shard after which they are sealed into pages.
+/// A shard seals its staged values into pages once they reach this size.
 pub const SEAL_BYTES: usize = 8 << 20;
 
-/// Staged value bytes on one shard from which on changes wait for pages to be written.
+/// Per-shard limit on staged values. At the limit, writes wait for sealing.
 pub const STAGED_BYTES_MAX: usize = 512 << 20;
 
-/// Staged value bytes on all shards together: each has an equal share, if that is less.
+/// Node-wide limit on staged values. A shard's equal share applies if it is below the shard limit.
 pub const NODE_STAGED_BYTES: usize = 2 << 30;
 
-/// The least share of a shard in them.
+/// Minimum per-shard share of `NODE_STAGED_BYTES`.
 pub const STAGED_BYTES_MIN: usize = 64 << 20;
 
-/// Requests one core holds unanswered before it refuses with `too many requests`.
+/// Maximum number of in-flight requests per core. More are rejected with `too many requests`.
 pub const CORE_REQUESTS_MAX: usize = 65_536;
 
-/// Bytes of requests that all cores hold unanswered, each an equal share, before they refuse with
-/// `too many requests`.
+/// Limit on the total size of in-flight requests, split equally among the cores. More are rejected
+/// with `too many requests`.
 pub const NODE_REQUEST_BYTES: usize = 512 << 20;
 
-/// The least share of a core in them: room for one of the largest requests and many small ones.
+/// Minimum per-core share of `NODE_REQUEST_BYTES`: one maximum-size request plus many small ones.
 pub const CORE_REQUEST_BYTES_MIN: usize = 96 << 20;
 
-/// Revisions given out and not settled; the settled ring has this many slots.
+/// Maximum number of assigned but unsettled revisions, and the size of the settled ring.
 pub const UNSETTLED_MAX: u64 = 1 << 16;
 
 /// Keys handled between two yields of background work (compaction, checkpoints, hashes).
 pub const STEP_KEYS: usize = 512;
 
-/// Keys that a read looks at in one turn; a read of more is heavy.
+/// Keys that a read may scan without yielding. A larger read is heavy.
 pub const READ_TURN_KEYS: usize = 4 * STEP_KEYS;
 
-/// Bytes that a read gathers in one turn; a read of more is heavy.
+/// Bytes that a read may collect without yielding. A larger read is heavy.
 pub const READ_TURN_BYTES: usize = 4 << 20;
 
-/// Keys that a change looks at on one shard without a permit for heavy work.
+/// Keys that a write may scan on one shard without a permit for heavy work.
 pub const CHANGE_TURN_KEYS: u64 = 4 * READ_TURN_KEYS as u64;
 
-/// Keys that a change may look at on one shard beside the longest of its ranges: it is evaluated in
-/// one turn, and others wait.
+/// Limit on the keys that a write scans on one shard, excluding its longest range. Evaluation does
+/// not yield, so it blocks other requests.
 pub const CHANGE_KEYS_MAX: u64 = 1 << 20;
 
-/// Bytes of pages with former values that a change loads on one shard for watchers; others are read
-/// later.
+/// Limit on the pages that a write loads on one shard to give watchers previous values. The
+/// remaining values are read later.
 pub const CHANGE_PREVIOUS_BYTES: usize = 256 * PAGE_BYTES;
 
-/// Heavy reads that a node runs at once, or as many as it has cores.
+/// A node runs this many heavy reads concurrently, or one per core if that is more.
 pub const HEAVY_MIN: usize = 4;
 
-/// Bytes that heavy reads may cost at once, estimated from counts; one alone may cost more.
+/// Memory budget for concurrent heavy reads, estimated from counts. A lone read may exceed it.
 pub const HEAVY_BYTES: u64 = 512 << 20;
 
-/// Heavy reads that wait; more are refused with `too many requests`.
+/// Maximum number of queued heavy reads. More are rejected with `too many requests`.
 pub const HEAVY_WAITING_MAX: usize = 4096;
 
-/// Dumps that are open at once; each holds the reclaim of space up.
+/// Maximum number of open dumps. Each one delays space reclamation.
 pub const DUMPS_MAX: usize = 16;
 
 /// Default of `--max-request-bytes`.
@@ -157,47 +157,47 @@ pub const TXN_OPS_DEFAULT: usize = 128;
 /// Default of `--quota-backend-bytes`.
 pub const QUOTA_BYTES_DEFAULT: u64 = 2 << 30;
 
-/// Largest time to live of a lease, seconds.
+/// Maximum lease TTL.
 pub const LEASE_TTL_MAX_S: i64 = 9_000_000_000;
 
-/// Hashes kept of the latest compactions, as in etcd.
+/// Number of recent compaction hashes retained, as in etcd.
 pub const KEPT_HASHES_MAX: usize = 10;
 
-/// Bytes in use above which a compaction leaves no hash behind: all of them would be read for it.
+/// Above this in-use size, compaction skips its hash, which would have to read the whole store.
 pub const HASHED_COMPACTION_BYTES_MAX: i64 = 64 << 20;
 
-/// Bytes of one watch response before it is split, when the watcher asked for fragments.
+/// Size at which a watch response is split, if the watcher enabled fragmentation.
 pub const WATCH_FRAGMENT_BYTES: usize = 2 << 20;
 
-/// Bytes of events queued on one watch stream before its watchers fall back to history.
+/// Limit on the events queued on a watch stream. Beyond it, its watchers fall back to history.
 pub const WATCH_STREAM_BYTES: usize = 8 << 20;
 
-/// Bytes of recent events a core keeps so that a watcher can step from history to live.
+/// Size of each core's buffer of recent events, which lets a watcher switch from history to live.
 pub const WATCH_RECENT_BYTES: usize = 8 << 20;
 
-/// Most revisions read from history for one watcher in one step; they go out in one response.
+/// Maximum number of revisions read for a watcher per catch-up step, and sent in one response.
 pub const WATCH_CATCH_UP_REVISIONS: usize = 1000;
 
-/// Bytes of events after which such a step ends, while few are queued.
+/// Byte limit of a catch-up step while few events are queued.
 pub const WATCH_CATCH_UP_BYTES: usize = 16 << 20;
 
-/// Bytes of events after which such a step ends, however many are queued.
+/// Lower bound on that limit, however many events are queued.
 pub const WATCH_CATCH_UP_BYTES_MIN: usize = 64 << 10;
 
-/// Bytes of events queued on all watch streams of one core. The nearer it is, the less may one
-/// stream queue: a quarter of what is left.
+/// Limit on the events queued on all watch streams of a core. One stream may use at most a quarter
+/// of the remaining budget.
 pub const WATCH_QUEUED_BYTES: usize = 256 << 20;
 
-/// Bytes of responses taken from a watch stream at a time.
+/// Amount of response data dequeued from a watch stream at a time.
 pub const WATCH_DRAIN_BYTES: usize = 256 << 10;
 
-/// Bytes that the watchers of a node may hold, keys and all.
+/// Memory limit for all watchers of a node, including their keys.
 pub const WATCHERS_BYTES: usize = 512 << 20;
 
-/// Bytes that the watchers of one connection may hold.
+/// Memory limit for the watchers of one connection.
 pub const WATCHERS_CONNECTION_BYTES: usize = 128 << 20;
 
-/// Shards a cluster may have.
+/// Maximum number of shards in a cluster.
 pub const SHARDS_MAX: u16 = 1024;
 
 const _: () = assert!(BATCH_BYTES_MAX * 4 < WAL_SEGMENT_BYTES as usize);

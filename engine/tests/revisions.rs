@@ -1,6 +1,6 @@
-//! The revisions of a node under every order in which its threads can come to them.
+//! Tests a node's revision counters under every thread interleaving.
 //!
-//! Every access of theirs is sequentially consistent, and Shuttle tries just those orders.
+//! All their atomic accesses are sequentially consistent, which is the model that Shuttle explores.
 
 mod atomic {
     pub use shuttle::sync::atomic::*;
@@ -16,8 +16,7 @@ use shuttle::thread;
 
 const UNSETTLED: u64 = 8;
 
-/// Runs `each` on a thread of its own for every number below `threads`, and then `after`; in every
-/// order.
+/// Runs `before`, then `each` on `threads` threads, then `after`, under every interleaving.
 fn try_all(
     threads: usize,
     before: fn(&Revisions),
@@ -83,7 +82,8 @@ fn what_is_taken_while_its_neighbour_is_committed_settles_after_it() {
     );
 }
 
-/// A core says what it waits for and looks once more; another settles that and looks who waits.
+/// One core registers as a waiter and rechecks, while another settles the revision and checks for
+/// waiters. The wake-up must not be lost.
 #[test]
 fn a_core_that_begins_to_wait_is_told_or_sees_it_itself() {
     try_all(

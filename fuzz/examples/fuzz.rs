@@ -1,5 +1,5 @@
-//! `fuzz TARGET` under AFL++ searches for bytes that break a target; `fuzz TARGET FILE...` runs it
-//! on files, such as a find.
+//! `fuzz TARGET` fuzzes a target under AFL++; `fuzz TARGET FILE...` replays inputs, such as a
+//! crash.
 
 use std::process::ExitCode;
 

@@ -1,5 +1,4 @@
-//! What clients send that is in a form of its own: JSON and websockets of the gateway, compressed
-//! messages, and what says who they are.
+//! Targets for other client input: gateway JSON, WebSockets, compressed messages and credentials.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -17,10 +16,10 @@ use server::tls::limits::Limits;
 use server::tls::{certificate as x509, end_entity};
 use webpki::KeyUsage;
 
-/// The largest message that is taken, bytes.
+/// Maximum message size, in bytes.
 const MESSAGE_MAX: usize = 1000;
 
-/// A body: several values of JSON, each as a message.
+/// Parses a body of concatenated JSON values, each as a message.
 pub fn gateway_json(bytes: &[u8]) {
     let mut values = Values::new(Bytes::copy_from_slice(bytes));
     while let Ok(Some(value)) = values.read_next() {
@@ -55,7 +54,7 @@ pub fn gzip(bytes: &[u8]) {
     }
 }
 
-/// A token as it comes, and one with the header in the first line and the claims in the others.
+/// Parses the input as a raw JWT, then as a JWT header (first line) and claims (the rest).
 pub fn token(bytes: &[u8]) {
     if let Ok(token) = std::str::from_utf8(bytes) {
         assert!(jwt::read(token, 1, |_, _, _| false).is_none());
@@ -66,7 +65,7 @@ pub fn token(bytes: &[u8]) {
     let _ = jwt::read(&format!("{header}.{claims}."), 1, |_, _, _| true);
 }
 
-/// A certificate, or a list of revoked ones.
+/// Parses the input as a certificate and as a CRL.
 pub fn certificate(bytes: &[u8]) {
     let _ = x509::revoked(bytes);
     let shown = CertificateDer::from(bytes);
@@ -79,6 +78,6 @@ pub fn certificate(bytes: &[u8]) {
         (&[], &|_, _| true),
         &ring::default_provider().signature_verification_algorithms,
     );
-    // Nobody vouches for anybody.
+    // There are no trust anchors.
     assert!(verified.is_err());
 }

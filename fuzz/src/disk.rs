@@ -1,4 +1,4 @@
-//! What is read back from a node's own disk, which may have rotted or be another's.
+//! Targets for on-disk formats. The data may be corrupt or belong to another node.
 
 use bytes::Bytes;
 use engine::format::checkpoint::{Footer, Manifest};

@@ -1,22 +1,22 @@
-//! Fuzz targets for the decoders of bytes that come from outside: from clients, from disks, from
-//! files that an operator names. A target takes any bytes; it fails by a panic, and so does what it
-//! asserts of bytes that were taken.
+//! Fuzz targets for decoders of untrusted input: from clients, disks and operator-supplied files. A
+//! target accepts any bytes and fails by panicking, in the decoder or in an assertion on the
+//! decoded value.
 //!
-//! `cargo test -p fuzz` runs each on its corpus in `corpus/NAME` and on thousands of changed copies
-//! of that. `just fuzz NAME` searches with AFL++ for as long as one lets it; a find is added to the
-//! corpus with the change that mends it.
+//! `cargo test -p fuzz` runs each target on `corpus/NAME` and on thousands of mutations of it.
+//! `just fuzz NAME` runs AFL++ until stopped. Add a crashing input to the corpus together with its
+//! fix.
 
 mod callers;
 mod disk;
 mod network;
 mod operator;
 
-/// A decoder to be fed.
+/// A fuzz target.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
-    /// Its name, that of its corpus.
+    /// The name of the target and of its corpus directory.
     pub name: &'static str,
-    /// Feeds it.
+    /// Runs the target on one input.
     pub run: fn(&[u8]),
 }
 
@@ -37,7 +37,7 @@ targets! {
     operator: database profile;
 }
 
-/// The target of that name.
+/// Looks up a target by name.
 pub fn target(name: &str) -> Option<Target> {
     TARGETS.iter().find(|target| target.name == name).copied()
 }

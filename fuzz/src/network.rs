@@ -1,4 +1,5 @@
-//! What clients and other members send, and what the load generator hears from a server.
+//! Targets for network input from clients and peers, and for the responses the load generator
+//! parses.
 
 use bytes::{Bytes, BytesMut};
 use engine::node::message::peer_wire;
@@ -13,10 +14,10 @@ use server::peer::call_head::{call_head, take_call_head};
 use server::peer::frame;
 use server::peer::hello::{HELLO_BYTES, Hello};
 
-/// The largest message that is taken, bytes.
+/// Maximum message size, in bytes.
 const MESSAGE_MAX: usize = 1000;
 
-/// Takes everything, and answers nothing.
+/// Discards all input and never responds.
 struct Sink;
 
 impl Handler for Sink {
@@ -42,7 +43,7 @@ impl Handler for Sink {
     fn moved(&mut self, _: u32, (): &mut (), _: usize) {}
 }
 
-/// Feeds a connection in two pieces, cut where the first byte says.
+/// Feeds the input in two pieces; its first byte selects the split point.
 fn connection(mut connection: Connection<()>, bytes: &[u8]) {
     let cut = bytes.first().map_or(0, |at| usize::from(*at) % bytes.len());
     let (first, second) = bytes.split_at(cut);
@@ -99,7 +100,7 @@ pub fn messages(bytes: &[u8]) {
     }
 }
 
-/// A connection to the port for members, from its first byte on.
+/// Parses the input as a whole peer connection.
 pub fn peer_frames(bytes: &[u8]) {
     let rest = match bytes.split_first_chunk::<HELLO_BYTES>() {
         Some((first, rest)) if Hello::decode(first).is_ok() => rest,
@@ -118,7 +119,7 @@ pub fn peer_messages(bytes: &[u8]) {
     }
 }
 
-/// A call that another member hands on.
+/// Parses a call forwarded by another member.
 pub fn peer_calls(bytes: &[u8]) {
     let mut payload = Bytes::copy_from_slice(bytes);
     if let Some((method, credentials)) = take_call_head(&mut payload) {

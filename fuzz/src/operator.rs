@@ -1,4 +1,4 @@
-//! Files that an operator names: snapshots to restore, and profiles.
+//! Targets for operator-supplied files: snapshots and tuning profiles.
 
 use server::backup::bbolt::{Cursor, Database};
 use tuning::Profile;

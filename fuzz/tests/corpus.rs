@@ -1,4 +1,4 @@
-//! Each target takes its corpus, and changed copies of it, without a panic.
+//! Runs each target on its corpus and on mutations of it.
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
@@ -7,7 +7,7 @@ use std::path::Path;
 use fuzz::TARGETS;
 use testkit::mutate;
 
-/// Changed inputs for each target: a few seconds in all.
+/// Mutated inputs per target: a few seconds in total.
 const CASES: usize = 20_000;
 
 #[test]

@@ -1,6 +1,6 @@
-//! The settings that one end of a connection sends to the other, and the bounds that it enforces.
+//! The settings that an endpoint advertises and the limits that it enforces.
 
-/// Bounds of one connection. Sizes are bytes.
+/// Limits of one connection. Sizes are in bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
     /// Receive window of each stream, at most 2^31 - 1.
@@ -9,9 +9,9 @@ pub struct Config {
     pub window_bytes: u32,
     /// Streams the peer may have open at once. 0 for a client.
     pub streams_max: u32,
-    /// Largest header list that is looked at, each field counted with 32 bytes more.
+    /// Maximum size of a decoded header list, counting 32 bytes of overhead per field.
     pub header_bytes_max: u32,
-    /// Frames that change nothing, such as DATA without data, that the peer may send in a row.
+    /// Maximum number of consecutive no-op frames, such as empty DATA, that the peer may send.
     pub idle_frames_max: usize,
 }
 

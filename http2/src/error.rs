@@ -1,8 +1,8 @@
-//! Why a stream or a connection ends: [`Code`] is sent to the peer, [`Broken`] ends the connection.
+//! Errors: [`Code`] is the code sent to the peer, [`Broken`] is a connection error.
 
 use std::fmt;
 
-/// An error code of RFC 9113, section 7. Unknown ones are kept as they came.
+/// An error code of RFC 9113, section 7. Unknown codes are preserved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Code(pub u32);
 
@@ -23,12 +23,12 @@ impl Code {
 
 pub(crate) type Result<T = (), E = Broken> = std::result::Result<T, E>;
 
-/// The connection cannot go on: the peer broke the protocol, or did it too often.
+/// A fatal connection error: the peer violated the protocol or exceeded a flood limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Broken {
-    /// Sent to the peer.
+    /// The code to send in GOAWAY.
     pub code: Code,
-    /// What happened, for a log line.
+    /// A description for the log.
     pub what: &'static str,
 }
 

@@ -11,14 +11,14 @@ pub const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 pub const HEAD_BYTES: usize = 9;
 
-/// Largest payload a peer takes unless its settings allow more; what we take, too.
+/// The default SETTINGS_MAX_FRAME_SIZE, and the largest payload that this crate accepts.
 pub const PAYLOAD_BYTES_DEFAULT: usize = 16 << 10;
 
 pub const PAYLOAD_BYTES_MAX: usize = (1 << 24) - 1;
 
 pub const WINDOW_MAX: i64 = (1 << 31) - 1;
 
-/// Window of a connection, and of a stream without settings, at the beginning.
+/// Initial connection window, and initial stream window unless SETTINGS changes it.
 pub const WINDOW_DEFAULT: i64 = 65_535;
 
 pub mod kind {
@@ -36,7 +36,7 @@ pub mod kind {
 
 pub mod flag {
     pub const END_STREAM: u8 = 0x1;
-    /// Of SETTINGS and PING, which have no END_STREAM.
+    /// SETTINGS and PING only. Shares its bit with END_STREAM.
     pub const ACK: u8 = 0x1;
     pub const END_HEADERS: u8 = 0x4;
     pub const PADDED: u8 = 0x8;
@@ -62,7 +62,7 @@ pub struct Head {
 }
 
 impl Head {
-    /// Reads a head from the first bytes of `bytes`, if there are enough.
+    /// Parses the frame head at the start of `bytes`. Returns `None` if it is incomplete.
     pub fn read(bytes: &[u8]) -> Option<Self> {
         let &[a, b, c, kind, flags, s0, s1, s2, s3] = bytes.first_chunk::<HEAD_BYTES>()?;
         Some(Self {
@@ -117,17 +117,17 @@ pub fn write(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]
     out.extend_from_slice(payload);
 }
 
-/// Appends a frame of one number: RST_STREAM and WINDOW_UPDATE.
+/// Appends a frame whose payload is one `u32`: RST_STREAM or WINDOW_UPDATE.
 pub fn write_number(out: &mut Vec<u8>, kind: u8, stream: u32, number: u32) {
     write(out, kind, 0, stream, &number.to_be_bytes());
 }
 
-/// The big-endian number that a payload of four bytes is.
+/// Parses a payload of exactly four bytes as a big-endian `u32`.
 pub fn number(payload: &[u8]) -> Option<u32> {
     payload.try_into().ok().map(u32::from_be_bytes)
 }
 
-/// The stream that five bytes of priority make their stream depend on.
+/// Returns the stream dependency of a five-byte priority field.
 pub fn depends_on(priority: &[u8]) -> Option<u32> {
     let stream = priority.first_chunk::<4>()?;
     Some(u32::from_be_bytes(*stream) & 0x7fff_ffff)

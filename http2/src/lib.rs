@@ -1,13 +1,14 @@
-//! HTTP/2 (RFC 9113) and HPACK (RFC 7541) without any I/O: bytes that arrived go in, what they
-//! mean comes out through a [`Handler`], and bytes to be sent gather in an [`Output`]. The server's
-//! gRPC connections and the load generator's run on it, each on its own executor.
+//! Sans-I/O HTTP/2 (RFC 9113) and HPACK (RFC 7541). The caller feeds in received bytes, gets events
+//! through a [`Handler`] and writes out the bytes collected in an [`Output`]. The server's gRPC
+//! layer and the load generator both use it, each on its own executor.
 //!
-//! Written for calls that are small and many: frames are read where they lie, a header list is
-//! decoded into one reused buffer, an answer of headers, data and trailers is appended to one
-//! buffer, and nothing is allocated for a frame. What is left out: server push and priorities
-//! (both deprecated), and upgrades from HTTP/1.
+//! It is optimized for many small calls: frames are parsed in place, header lists are decoded into
+//! a reused buffer, a response's headers, data and trailers are appended to one buffer, and there
+//! is no per-frame allocation. Server push and priorities (both deprecated) and upgrades from
+//! HTTP/1 are not supported.
 //!
-//! Bounds: everything a peer can make grow has a field in [`Config`] or a constant beside its use.
+//! Every resource that a peer can grow is limited by a field of [`Config`] or by a constant next to
+//! its use.
 
 mod config;
 mod connection;

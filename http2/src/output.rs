@@ -1,20 +1,20 @@
-//! What is to be sent: [`Output`] in the order of the wire, [`Pieces`] a body that waits for it.
+//! Send buffers: [`Output`] holds bytes in wire order, [`Pieces`] a body that is not yet framed.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
 
 use bytes::{Buf, Bytes};
 
-/// A piece at least this large is sent from where it lies; a smaller one is cheaper copied.
+/// Pieces of at least this size are sent without copying. Smaller ones are cheaper to copy.
 const BORROW_BYTES: usize = 2 << 10;
 
-/// Capacity that an empty output keeps.
+/// Maximum capacity that an empty output retains.
 const KEEP_BYTES: usize = 16 << 10;
 
-/// Bytes sent before the space they took is used again.
+/// Size of the already sent prefix at which the buffer is compacted.
 const COMPACT_BYTES: usize = 64 << 10;
 
-/// A body in pieces, in order.
+/// A body stored as a sequence of buffers.
 #[derive(Debug, Default)]
 pub struct Pieces {
     first: Bytes,
@@ -23,7 +23,7 @@ pub struct Pieces {
 }
 
 impl Pieces {
-    /// A body of a first piece and further ones.
+    /// Creates a body of `first` followed by `rest`.
     #[must_use]
     pub fn new(first: Bytes, rest: VecDeque<Bytes>) -> Self {
         let len = first.len() + rest.iter().map(Bytes::len).sum::<usize>();
@@ -81,30 +81,31 @@ impl From<Bytes> for Pieces {
     }
 }
 
-/// Bytes in the order in which they leave. Small ones are gathered, large ones borrowed.
+/// Outgoing bytes in wire order. Small pieces are copied into one buffer, large ones are
+/// referenced.
 #[derive(Debug, Default)]
 pub struct Output {
     gathered: Vec<u8>,
     sent: usize,
-    /// Borrowed pieces, each with the length that `gathered` had before it.
+    /// Referenced pieces, each with the offset in `gathered` at which it belongs.
     borrowed: VecDeque<(usize, Bytes)>,
     borrowed_len: usize,
 }
 
 impl Output {
-    /// Bytes that have not left.
+    /// Returns the number of unsent bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.gathered.len() - self.sent + self.borrowed_len
     }
 
-    /// Whether everything has left.
+    /// Whether everything has been sent.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Fills `slices` with what leaves next; gives their number.
+    /// Fills `slices` with the next bytes to send and returns the number of slices filled.
     pub fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
         let mut n = 0;
         let mut from = self.sent;
@@ -123,7 +124,7 @@ impl Output {
         n
     }
 
-    /// Notes that the next `n` bytes have left.
+    /// Marks the next `n` bytes as sent.
     pub fn advance(&mut self, mut n: usize) {
         debug_assert!(n <= self.len());
         while let Some((at, piece)) = self.borrowed.front_mut() {
@@ -156,7 +157,7 @@ impl Output {
         }
     }
 
-    /// The end of the gathered bytes, to append to.
+    /// Returns the copy buffer, for appending only.
     pub(crate) fn tail(&mut self) -> &mut Vec<u8> {
         &mut self.gathered
     }

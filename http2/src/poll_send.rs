@@ -1,5 +1,5 @@
-//! Sends the output of an HTTP/2 connection. Every connection of ours uses it: `grpc`'s, the
-//! gateway's pipe, and those of the benches.
+//! Writes a connection's output to an async stream. Shared by the gRPC server, the gateway's pipe
+//! and the benchmarks.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -9,13 +9,13 @@ use tokio::io::AsyncWrite;
 
 use crate::{Connection, Handler};
 
-/// Pieces given to one send.
+/// Maximum number of slices per vectored write.
 const SLICES: usize = 64;
 
-/// Sends as much as `io` takes; ready when all of it is sent and flushed.
+/// Writes as much output as `io` accepts. Returns `Ready` once all of it is written and flushed.
 ///
 /// # Errors
-/// What `io` reports.
+/// Any error from `io`, or `WriteZero` if it accepts no bytes.
 pub fn poll_send<H: Handler>(
     h2: &mut Connection<H::Stream>,
     io: &mut (impl AsyncWrite + Unpin),

@@ -1,7 +1,6 @@
-//! Compares what `stoa-loadgen disk` measures with fio, pattern by pattern on the same disk in
-//! turns: `cargo run --release -p loadgen --example disk_against_fio -- --dir DIR`. Prints a table
-//! for docs/disk.md with the medians of the rounds; ends with 1 if a rate is off by more than a
-//! tenth.
+//! Validates `stoa-loadgen disk` against fio by alternating the two on one disk for each pattern:
+//! `cargo run --release -p loadgen --example disk_against_fio -- --dir DIR`. Prints the medians
+//! over all rounds as a table for docs/disk.md. Exits with 1 if a rate differs by more than 10%.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 use std::io;
@@ -18,35 +17,35 @@ use loadgen::disk::recorder::Stretch;
 use loadgen::progress::Stop;
 use serde_json::Value;
 
-/// How far a rate may be off.
+/// Maximum relative difference between the two rates.
 const TOLERANCE: f64 = 0.10;
 
-/// Compares the disk's measurements with fio's
+/// Compares `stoa-loadgen disk` with fio
 #[derive(Parser)]
 struct Args {
-    /// Directory on the disk
+    /// Directory on the disk under test
     #[arg(long)]
     dir: PathBuf,
-    /// Turns of each
+    /// Runs per tool and pattern
     #[arg(long, default_value_t = 9, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Seconds of each turn
+    /// Seconds per run
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
-    /// Runs both sides before ordinary threads at depth 1, as `stoa-loadgen disk --realtime` does
+    /// Runs both tools with real-time priority at depth 1, like `stoa-loadgen disk --realtime`
     #[arg(long)]
     realtime: bool,
 }
 
-/// A pattern and the options by which fio makes the same.
+/// A pattern and the equivalent fio options.
 struct Pair {
     case: Case,
     fio: &'static [&'static str],
 }
 
-/// fio on a file that is there and written in full.
+/// fio options for overwriting an existing, fully written file.
 const WRITTEN: [&str; 2] = ["--overwrite=1", "--allow_file_create=0"];
-/// fio on a file of its own that its writes extend.
+/// fio options for appending to a new file.
 const EXTENDED: [&str; 2] = ["--fallocate=none", "--fill_device=1"];
 
 fn pairs() -> [Pair; 5] {
@@ -84,12 +83,12 @@ fn pairs() -> [Pair; 5] {
     ]
 }
 
-/// What one side got in one turn.
+/// The result of one run of one tool.
 #[derive(Clone, Copy)]
 struct Turn {
     per_second: f64,
-    /// Microseconds; fio reports write and sync apart, without which of several under way at once
-    /// belong together.
+    /// In microseconds. `None` for fio with concurrent syncs: it reports write and sync latencies
+    /// separately, and they cannot be paired up.
     p50_p99: Option<(f64, f64)>,
 }
 
@@ -113,14 +112,14 @@ fn compare(args: &Args) -> io::Result<ExitCode> {
     );
     println!("|---|---|---|---|---|---|");
     for pair in pairs() {
-        // Threads and fio's processes take it over: both sides are run alike.
+        // Our threads and fio's processes both inherit the priority.
         if args.realtime {
             priority::set(priority::may_run_first(&pair.case));
         }
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
         for round in 0..args.rounds {
-            // Who goes first changes, so that a drift of the disk hits both. The first round is
-            // ours, which makes the file.
+            // Alternate the order so that drift in disk speed affects both tools. Ours goes first
+            // in round 0 because it creates the file.
             for is_ours in [round % 2 == 0, round % 2 == 1] {
                 match is_ours {
                     true => ours.push(our_turn(&work, &pair.case, args.seconds, stop)?),
@@ -151,7 +150,7 @@ fn our_turn(work: &WorkDir, case: &Case, seconds: u64, stop: Stop) -> io::Result
     })
 }
 
-/// Prints a row of the table; whether the rates agree.
+/// Prints a table row. Returns whether the rates agree within the tolerance.
 fn row(case: &Case, ours: &[Turn], theirs: &[Turn]) -> bool {
     let rates = |turns: &[Turn]| turns.iter().map(|turn| turn.per_second).collect::<Vec<_>>();
     let ratios = rates(ours).into_iter().zip(rates(theirs));
@@ -166,11 +165,11 @@ fn row(case: &Case, ours: &[Turn], theirs: &[Turn]) -> bool {
         latencies(ours),
         latencies(theirs)
     );
-    // Rounds of both sides are neighbours, so a drift of the disk is in neither ratio.
+    // Each ratio compares back-to-back runs, which cancels drift in disk speed.
     (ratio - 1.0).abs() <= TOLERANCE
 }
 
-/// The medians of the rounds' percentiles.
+/// Formats the median p50 and p99 over all rounds.
 fn latencies(turns: &[Turn]) -> String {
     let known: Option<Vec<(f64, f64)>> = turns.iter().map(|turn| turn.p50_p99).collect();
     known.map_or("-".to_owned(), |known| {
@@ -179,7 +178,7 @@ fn latencies(turns: &[Turn]) -> String {
     })
 }
 
-/// A turn of fio's.
+/// Runs fio once.
 fn fio(work: &WorkDir, pair: &Pair, seconds: u64) -> io::Result<Turn> {
     let (file, how) = match pair.case.pattern {
         Pattern::AppendFdatasync => (work.path().join("fio-extended"), EXTENDED),
@@ -215,7 +214,7 @@ fn fio(work: &WorkDir, pair: &Pair, seconds: u64) -> io::Result<Turn> {
     let job = &result["jobs"][0];
     let rate = job["write"]["iops"].as_f64();
     let rate = rate.filter(|rate| run.status.success() && *rate > 0.0);
-    // A percentile of the sum is about the sum of theirs: the write alone takes next to nothing.
+    // Adding percentiles is a fair approximation here because the write time is negligible.
     let synced = pair.case.pattern != Pattern::DirectDsync;
     let at = |percentile: &str| {
         let of = |latency: &Value| latency["percentile"][percentile].as_f64();

@@ -1,6 +1,5 @@
-//! What the commands that load a server have in common: their files are tried before anything is
-//! measured, one thread does all of the work, ctrl-C ends the run, and an error is printed on one
-//! line.
+//! Shared harness for the commands that load a server. It checks output files up front, runs on one
+//! thread, stops on Ctrl-C and prints errors on one line.
 
 use std::process::ExitCode;
 
@@ -10,8 +9,8 @@ use crate::report::{Outputs, Report};
 /// Exit code of a run that ended before there was a verdict.
 pub const NO_VERDICT: u8 = 5;
 
-/// Runs the command `name`: measures with `measure`, makes the report and writes it. The exit code
-/// is that of `verdict`, or 1 with a line on standard error where it could not be run.
+/// Runs `measure` and publishes its report. Returns the exit code from `verdict`, or prints the
+/// error to stderr and returns 1.
 pub fn run<T>(
     name: &str,
     outputs: &Outputs,

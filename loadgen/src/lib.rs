@@ -1,9 +1,9 @@
-//! `stoa-loadgen`: qualifies disks for a log, loads any etcd v3 server, finds how much a cluster
-//! can take and plays Kubernetes without machines.
+//! `stoa-loadgen`: qualifies disks for a write-ahead log, benchmarks any etcd v3 server, finds a
+//! cluster's capacity and simulates Kubernetes load.
 //!
-//! Each command builds a [`report::Report`]; `report` makes text for a terminal, JSON and
-//! HTML of it. `machine` describes what it was measured on, `measured` has what all loads measure
-//! with, `progress` shows how far a run is and handles ctrl-C.
+//! Each command builds a [`report::Report`], which `report` renders as terminal text, JSON and
+//! HTML. `machine` describes the host, `measured` has the shared histogram and error helpers, and
+//! `progress` draws progress bars and handles Ctrl-C.
 
 #![allow(missing_docs)]
 

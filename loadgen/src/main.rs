@@ -1,10 +1,10 @@
-//! The program `stoa-loadgen`.
+//! Entry point of `stoa-loadgen`.
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-/// Qualifies disks, loads etcd servers, plans capacity and plays Kubernetes
+/// Qualifies disks, benchmarks etcd servers, plans capacity and simulates Kubernetes
 #[derive(Parser)]
 #[command(name = "stoa-loadgen", version)]
 struct Args {
@@ -16,13 +16,13 @@ struct Args {
 #[allow(clippy::large_enum_variant)]
 #[derive(Subcommand)]
 enum Command {
-    /// Says whether a disk may carry a log, and for how large a cluster
+    /// Checks whether a disk is suitable for a write-ahead log, and for what cluster size
     Disk(loadgen::disk::Args),
-    /// Puts load on a server and measures what it answers
+    /// Puts load on a server and measures throughput and latency
     Bench(Box<loadgen::bench::Args>),
-    /// Searches how much a cluster can take
+    /// Finds the highest rate a cluster can sustain
     Capacity(loadgen::capacity::Args),
-    /// Plays kube-apiservers in front of many nodes
+    /// Simulates kube-apiservers serving many nodes
     Kubernetes(loadgen::kubernetes::Args),
 }
 

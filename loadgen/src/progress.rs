@@ -1,4 +1,4 @@
-//! How far a run is, on the terminal, and whether it should end.
+//! The terminal progress bar and the stop signal.
 
 mod stop;
 
@@ -11,23 +11,21 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 pub use stop::Stop;
 
-/// A bar on standard error with the time that is left; nothing where that is no terminal, as in
-/// the log of a CI job.
+/// A progress bar with an ETA on stderr. Hidden if stderr is not a terminal, as in CI.
 pub struct Progress {
     bar: ProgressBar,
 }
 
-/// How often a bar is redrawn between two calls, so that the time it shows goes on.
+/// Redraw interval, which keeps the ETA current between updates.
 const TICK: Duration = Duration::from_millis(250);
 
-/// What is done, how far it is, and an estimate of what is left.
 const TEMPLATE: &str = "{wide_msg} {bar:24} {percent:>3}% {eta:>4} left";
 
 impl Progress {
-    /// A bar of `total` units that shows `what` is done.
+    /// Creates a bar of `total` units labelled `what`.
     pub fn new(what: &str, total: u64) -> Progress {
         let bar = ProgressBar::with_draw_target(Some(total), ProgressDrawTarget::stderr());
-        // A template is checked when it is used first; this one never changes.
+        // The template is parsed at run time but is constant, so the fallback should never apply.
         let style = ProgressStyle::with_template(TEMPLATE);
         let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
         bar.set_style(style.progress_chars("━╸ "));
@@ -46,13 +44,13 @@ impl Progress {
         self.bar.set_position(done);
     }
 
-    /// Leaves a line above the bar, where there is one.
+    /// Prints a line above the bar, if the bar is visible.
     pub fn note(&self, what: &str) {
         self.bar.println(one_line(what));
     }
 }
 
-/// A name of a file may hold what moves the cursor.
+/// Replaces control characters, e.g. from file names, that could move the cursor.
 fn one_line(text: &str) -> String {
     text.replace(|c: char| c.is_control(), "\u{fffd}")
 }

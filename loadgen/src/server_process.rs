@@ -1,5 +1,5 @@
-//! The server's process, where it runs on this machine: found by the port that it listens on, its
-//! processor time and memory read from `/proc`.
+//! Finds local server processes by listening port and samples their CPU time and memory from
+//! `/proc`.
 
 use std::cell::{Cell, RefCell};
 use std::fs;
@@ -7,24 +7,24 @@ use std::time::{Duration, Instant};
 
 use crate::client::Endpoint;
 
-/// Microseconds of one tick of the times in `/proc`: the kernel's interface counts 100 a second.
+/// `/proc` reports CPU time in ticks of 1/100 s.
 const TICK_US: u64 = 10_000;
 const PAGE_BYTES: u64 = 4096;
 
-/// How often a server is looked for that has gone: all processes have to be gone through.
+/// Interval between searches for a server that has exited. Each search scans all processes.
 const FIND_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Usage {
-    /// User and system time since its start, microseconds.
+    /// User plus system time since the process started.
     pub cpu_us: u64,
     pub rss_bytes: u64,
 }
 
-/// Reads the usage of a process (`self` or a number).
+/// Reads the usage of a process. `who` is `self` or a PID.
 pub fn usage(who: &str) -> Option<Usage> {
     let stat = fs::read_to_string(format!("/proc/{who}/stat")).ok()?;
-    // The name may hold blanks and parentheses.
+    // The process name may contain spaces and parentheses.
     let fields: Vec<&str> = stat.rsplit(')').next()?.split_whitespace().collect();
     let field = |n: usize| fields.get(n)?.parse::<u64>().ok();
     Some(Usage {
@@ -33,7 +33,7 @@ pub fn usage(who: &str) -> Option<Usage> {
     })
 }
 
-/// The sockets that listen on a port, as `/proc/*/fd` names them.
+/// The sockets listening on `port`, formatted like the link targets in `/proc/*/fd`.
 fn listeners(port: u16) -> Vec<String> {
     let mut found = Vec::new();
     for table in ["/proc/net/tcp", "/proc/net/tcp6"] {
@@ -54,7 +54,7 @@ fn listeners(port: u16) -> Vec<String> {
     found
 }
 
-/// The process that listens on a port of this machine, if it may be seen.
+/// The PID listening on a local `port`, if this user may inspect that process.
 pub fn find(port: u16) -> Option<u32> {
     let sockets = listeners(port);
     if sockets.is_empty() {
@@ -80,12 +80,12 @@ struct Local {
     port: u16,
     pid: Option<u32>,
     last: Usage,
-    /// When it is looked for again: never, if it was not found at the start, as nothing changes
-    /// who may see it.
+    /// When to search again. A server not found at startup is never retried, since our permissions
+    /// do not change.
     find_at: Option<Instant>,
 }
 
-/// Looks at the servers' processes now and then; a restarted one is found again.
+/// Samples the resource usage of local servers, following them across restarts.
 pub struct Watcher {
     local: RefCell<Vec<Local>>,
     cpu_us: Cell<u64>,
@@ -95,7 +95,7 @@ pub struct Watcher {
 }
 
 impl Local {
-    /// What it has used; nothing while it is not there.
+    /// Samples the server's usage. `None` while its process cannot be found.
     fn look(&mut self) -> Option<Usage> {
         let read = |pid: u32| usage(&pid.to_string()).filter(|usage| usage.rss_bytes > 0);
         if let Some(now) = self.pid.and_then(read) {
@@ -105,7 +105,7 @@ impl Local {
         let has_gone = self.pid.take().is_some();
         if has_gone || self.find_at.is_some_and(|at| at <= now) {
             self.pid = find(self.port);
-            // What a new one has spent, it has spent since this one has gone.
+            // All CPU time of a restarted process is new, so reset the baseline.
             self.last = Usage::default();
             self.find_at = Some(now + FIND_EVERY);
         }
@@ -114,7 +114,7 @@ impl Local {
 }
 
 impl Watcher {
-    /// Of the servers among `endpoints` that are on this machine.
+    /// Monitors those `endpoints` that are on loopback.
     pub fn new(endpoints: &[Endpoint]) -> Watcher {
         let is_local = |host: &str| {
             let address = host.parse::<std::net::IpAddr>();
@@ -166,8 +166,7 @@ impl Watcher {
         }
     }
 
-    /// Processor time of the servers, microseconds, and the most memory they had; nothing of
-    /// servers elsewhere.
+    /// Total CPU time and peak memory of the local servers. `None` if none is currently found.
     pub fn servers(&self) -> Option<Usage> {
         let is_known = self
             .local
@@ -208,7 +207,7 @@ mod tests {
             last: Usage::default(),
             find_at,
         };
-        // No process has this number.
+        // A PID that cannot exist.
         let mut gone = local(Some(u32::MAX), None);
         assert!(gone.look().is_none());
         let again = gone.find_at.expect("it is looked for again");

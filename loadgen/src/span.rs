@@ -1,4 +1,4 @@
-//! Spans of time on the command line: `500ms`, `60s`, `5m`, `1h`.
+//! Parses command-line durations: `500ms`, `60s`, `5m`, `1h`.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
     };
     let number: f64 = digits.parse().map_err(|_| bad(text))?;
     let seconds = number * unit;
-    // 0 is allowed: it switches off what happens every so often.
+    // Zero is valid: it disables periodic tasks.
     if !(0.0..=1e9).contains(&seconds) {
         return Err(bad(text));
     }

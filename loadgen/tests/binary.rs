@@ -1,4 +1,5 @@
-//! The binary `stoa-loadgen` by itself; built for the cases of `tests`, too, as `stoa` is.
+//! Smoke test of the `stoa-loadgen` binary. As with `stoa`, it also ensures that the binary is
+//! built for the cases in `tests`.
 #![allow(clippy::unwrap_used)]
 
 use std::process::Command;

@@ -1,6 +1,6 @@
-//! Who leads all logs of the cluster: one election a node.
+//! Leader election. Each node runs one election that covers all of its logs.
 //!
-//! Times are numbers of any unit that rise, the caller's.
+//! Times are monotonic numbers in a unit chosen by the caller.
 
 mod confirm;
 mod members;
@@ -13,21 +13,21 @@ use crate::message::{Action, Message, Timing};
 use crate::terms::Position;
 use crate::{NodeId, quorum};
 
-/// One node's part in the elections.
+/// One node's election state machine.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Election {
     me: NodeId,
     members: Members,
     timing: Timing,
-    /// What this node has promised durably.
+    /// The last term that this node made durable.
     term: u64,
     vote: Option<NodeId>,
-    /// The latest term heard of.
+    /// The highest term seen.
     seen: u64,
     role: Role,
-    /// A promise that is being made durable, and what comes after it.
+    /// The term being persisted, and what to do once it is durable.
     pending: Option<Pending>,
-    /// When the role's timer runs out.
+    /// Deadline of the current role's timer.
     due: u64,
     /// See [`Election::waits_longer`].
     has_waited: bool,
@@ -54,7 +54,7 @@ enum Role {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Leader {
-    /// When each other voter was heard last, and the round that it answered.
+    /// Per other voter: the time of its last response and the highest round it acknowledged.
     peers: BTreeMap<NodeId, (u64, u64)>,
     round: u64,
     confirmed: u64,
@@ -73,13 +73,13 @@ enum Then {
     Stand {
         takes_over: bool,
     },
-    /// With the version of the members that the candidate knows.
+    /// Grant the vote. Holds the candidate and its membership version.
     Grant(NodeId, u64),
     Follow(NodeId),
 }
 
 impl Election {
-    /// A node that starts at `now` with what it promised before. `seed` spreads the timeouts.
+    /// Starts at `now` from the persisted term and vote. `seed` randomizes the timeouts.
     pub fn new(
         me: NodeId,
         members: Members,
@@ -111,12 +111,12 @@ impl Election {
         election
     }
 
-    /// The term of this node's last promise.
+    /// The last term that this node made durable.
     pub fn term(&self) -> u64 {
         self.term
     }
 
-    /// Who leads, as far as this node knows.
+    /// The current leader, if known.
     pub fn leader(&self) -> Option<NodeId> {
         match &self.role {
             Role::Follower { leader, .. } => *leader,
@@ -125,20 +125,19 @@ impl Election {
         }
     }
 
-    /// When [`Election::tick`] is to be called next.
+    /// When to call [`Election::tick`] next.
     pub fn due(&self) -> u64 {
         self.due
     }
 
-    /// A checkpoint of this revision took the place of the entries before it. A node without that
-    /// revision cannot complete its logs from this one, so it should not lead. One number for all
-    /// logs keeps two nodes from refusing each other. To be called before anything else after a
-    /// start.
+    /// Sets the revision of the checkpoint that replaced this node's earlier entries. A candidate
+    /// below it cannot complete its logs from this node and gets no pre-vote. Using one number for
+    /// all logs keeps two nodes from rejecting each other. Call this first after a start.
     pub fn set_floor(&mut self, revision: u64) {
         self.floor = revision;
     }
 
-    /// Who takes part, as far as this node knows.
+    /// The membership known to this node.
     pub fn members(&self) -> &Members {
         &self.members
     }
@@ -156,14 +155,13 @@ impl Election {
         out.extend(voters.map(|to| Action::Send(to, message.clone())));
     }
 
-    /// Says to all others that this node leads.
     fn send_heartbeat(&self, round: u64, out: &mut Vec<Action>) {
         let term = self.term;
         let beat = |to| Action::Send(to, Message::Heartbeat { term, round });
         out.extend(self.members.beside(self.me).map(beat));
     }
 
-    /// A number below `n`, another one each time.
+    /// Returns a pseudo-random number below `n`, or 0 if `n` is 0.
     fn below(&mut self, n: u64) -> u64 {
         if n == 0 {
             return 0;
@@ -177,7 +175,7 @@ impl Election {
         self.has_waited = false;
     }
 
-    /// `due` has come. `reach` is the last revision that this node has in full.
+    /// Runs the timer if `due` has passed. `reach` is the last revision this node has in full.
     pub fn tick(&mut self, now: u64, reach: u64, out: &mut Vec<Action>) {
         if now < self.due {
             return;
@@ -188,14 +186,13 @@ impl Election {
         if self.waits_longer(now) {
             return;
         }
-        // Also for one that did not win: it tries again sooner, since there is no leader to
-        // disturb.
+        // Retry a failed election after a shorter timeout, since there is no leader to disrupt.
         self.due = now + self.timing.election / 4 + self.below(self.timing.election / 4);
         if self.pending.is_some() {
             return;
         }
         if !self.members.has_voter(self.me) {
-            // It waits until it hears a leader again.
+            // A non-voter never campaigns; it waits for the next heartbeat.
             self.role = Role::Follower {
                 leader: None,
                 heard: 0,
@@ -219,7 +216,7 @@ impl Election {
         self.send_voters(&message, out);
     }
 
-    /// A leader's timer: heartbeats, and whether a quorum still answers.
+    /// The leader's tick: checks that a quorum still responds and sends heartbeats.
     fn beat(&mut self, now: u64, out: &mut Vec<Action>) {
         self.forgive(now);
         self.due = match self.members.beside(self.me).next() {
@@ -239,7 +236,7 @@ impl Election {
         self.send_heartbeat(leader.round, out);
     }
 
-    /// Leads or stands no more.
+    /// Steps down from leader or candidate to follower.
     fn rest(&mut self, now: u64, out: &mut Vec<Action>) {
         if matches!(self.role, Role::Leader(_)) {
             out.push(Action::Rest);
@@ -270,7 +267,7 @@ impl Election {
         out.push(Action::Promise { term, vote });
     }
 
-    /// The promise of `term` is durable, and the logs end at `ends`.
+    /// Reports that `term` and the vote are durable and that the logs end at `ends`.
     pub fn promised(&mut self, now: u64, term: u64, ends: Vec<Position>, out: &mut Vec<Action>) {
         let Some(pending) = self.pending.take_if(|pending| pending.term == term) else {
             return;
@@ -290,7 +287,7 @@ impl Election {
                 self.send_voters(&message, out);
                 self.count_votes(now, out);
             }
-            // The log may have said so until it was sealed.
+            // The log may have delivered a newer membership before it was sealed.
             Then::Grant(to, members) if members < self.members.version => {
                 self.wait_for_leader(now);
                 out.push(Action::Inform(to));
@@ -338,7 +335,7 @@ impl Election {
         self.beat(now, out);
     }
 
-    /// All replicas lead in this term: none has to fetch entries any more.
+    /// Reports that all replicas have finished fetching entries and lead in `term`.
     pub fn opened(&mut self, term: u64) {
         if let Role::Leader(leader) = &mut self.role
             && term == self.term
@@ -347,17 +344,17 @@ impl Election {
         }
     }
 
-    /// Asks `to`, whose logs are complete, to lead in this node's place.
+    /// Transfers leadership to `to`, whose logs must be up to date.
     pub fn hand_over(&mut self, to: NodeId, out: &mut Vec<Action>) {
         if matches!(self.role, Role::Leader(_)) {
             out.push(Action::Send(to, Message::TakeOver { term: self.term }));
         }
     }
 
-    /// A message came.
+    /// Handles a message from a peer.
     pub fn receive(&mut self, now: u64, from: NodeId, message: Message, out: &mut Vec<Action>) {
-        // Whoever leads or stands may be a member that this one does not know of yet; what counts
-        // for a majority comes from voters.
+        // A leader or candidate may be a member that this node does not know yet. Only responses
+        // that count toward a quorum must come from known voters.
         let is_voter = self.members.has_voter(from);
         match message {
             Message::PreVote { members, .. } | Message::Vote { members, .. }
@@ -375,8 +372,8 @@ impl Election {
                 members,
             } => self.asked(now, from, term, (takes_over, members), out),
             Message::Voted { term, ends } => {
-                // One that comes late may be of a member that has lost its disk since, and counts
-                // for another leader now.
+                // Ignore late votes: the sender may since have lost its disk and joined the quorum
+                // of another leader.
                 if let Role::Candidate { ends: votes } = &mut self.role
                     && term == self.term
                     && now < self.due
@@ -409,10 +406,10 @@ impl Election {
         }
     }
 
-    /// Whether this node knows of a leader that is alive.
+    /// Whether this node knows of a live leader.
     fn has_leader(&self, now: u64) -> bool {
         match &self.role {
-            // A little less than others wait before they stand.
+            // Slightly shorter than the timeout after which other nodes campaign.
             Role::Follower {
                 leader: Some(_),
                 heard,

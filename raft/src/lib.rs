@@ -1,13 +1,13 @@
-//! Raft for several logs that one node leads together, without I/O, clock or threads.
+//! Raft for several logs that share one leader, without I/O, clock or threads.
 //!
-//! A store that uses all cores has a log for each shard, and its one revision order needs a single
-//! node to lead all of them. Groups that elect for themselves would have to be gathered after every
-//! fail-over. Here a node votes once for all its logs ([`Election`]), and a vote says where each
-//! log ends. The winner takes what it lacks from the most up-to-date voter, log by log
-//! ([`Replica`]), and from then on replicates each as Raft does. `docs/striped-log.md` has the
-//! reasons and the proof.
+//! A store that uses all cores has one log per shard, and its single revision order requires one
+//! node to lead them all. With an election per group, leadership would have to be moved to one node
+//! after every failover. Here a node votes once for all its logs ([`Election`]), and the vote
+//! carries the end of each log. For each log, the winner fetches missing entries from the most
+//! up-to-date voter ([`Replica`]) and then replicates as in standard Raft. `docs/striped-log.md`
+//! has the rationale and the proof.
 //!
-//! The caller owns disk, network and time: it does what [`Action`]s say and reports back.
+//! The caller owns disk, network and time: it executes the [`Action`]s and reports the results.
 
 mod election;
 mod members;
@@ -22,10 +22,10 @@ pub use message::{Action, Message, Timing};
 pub use replica::{Diverged, Had, Offered, Purged, Replica, Window};
 pub use terms::{Position, Terms};
 
-/// A member of the cluster.
+/// The ID of a cluster member.
 pub type NodeId = u64;
 
-/// How many of `voters` decide.
+/// The size of a majority of `voters`.
 pub fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }

@@ -1,23 +1,23 @@
-//! Who takes part in a cluster, and how that changes.
+//! Cluster membership.
 
 use crate::NodeId;
 
-/// Who takes part. From one version to the next a single voter comes or goes, so majorities of both
-/// share a node. A version is in force as soon as its voters are decided on, which the caller sees
-/// to: a majority of the voters before has logged them, and before the next version is decided on
-/// each log has an entry that a majority of these has.
+/// One version of the membership. Consecutive versions differ by one voter, so their quorums
+/// overlap. A version takes effect as soon as it is decided. The caller must ensure that a quorum
+/// of the previous voters has logged it, and that every log has an entry on a quorum of the new
+/// voters before the next version is decided.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Members {
-    /// Rises with each change of the voters.
+    /// Increases with each change to the voters.
     pub version: u64,
-    /// Whose votes and disks count.
+    /// Members that count toward election and commit quorums.
     pub voters: Vec<NodeId>,
-    /// Those that are sent everything and do not count.
+    /// Members that receive all entries but count toward no quorum.
     pub learners: Vec<NodeId>,
 }
 
 impl Members {
-    /// The first version, without learners.
+    /// Creates version 0, without learners.
     pub fn of(voters: &[NodeId]) -> Self {
         Self {
             version: 0,
@@ -26,23 +26,23 @@ impl Members {
         }
     }
 
-    /// Whether a node votes.
+    /// Whether `node` is a voter.
     pub fn has_voter(&self, node: NodeId) -> bool {
         self.voters.contains(&node)
     }
 
-    /// Whether a node decides alone.
+    /// Whether `node` is the only voter.
     pub fn is_sole_voter(&self, node: NodeId) -> bool {
         self.voters == [node]
     }
 
-    /// The other voters.
+    /// All voters except `node`.
     pub fn voters_beside(&self, node: NodeId) -> impl Iterator<Item = NodeId> + use<'_> {
         let all = self.voters.iter().copied();
         all.filter(move |id| *id != node)
     }
 
-    /// All others that take part.
+    /// All voters and learners except `node`.
     pub fn beside(&self, node: NodeId) -> impl Iterator<Item = NodeId> + use<'_> {
         let all = self.voters.iter().chain(&self.learners).copied();
         all.filter(move |id| *id != node)

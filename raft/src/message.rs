@@ -1,107 +1,105 @@
-//! What an election takes in and gives out: messages between nodes, and what the caller has to do.
+//! Inputs and outputs of an election: messages between nodes and actions for the caller.
 
 use std::collections::BTreeMap;
 
 use crate::NodeId;
 use crate::terms::Position;
 
-/// What nodes send each other about who leads.
+/// An election or heartbeat message.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Message {
-    /// Would the receiver vote for the sender in `term`? Changes nothing.
+    /// Asks whether the receiver would vote for the sender in `term`. Changes no state.
     PreVote {
-        /// The term that the sender would begin.
+        /// The term that the sender would campaign in.
         term: u64,
-        /// The last revision that it has in full.
+        /// The last revision that the sender has in full.
         reach: u64,
-        /// The version of the members that it knows.
+        /// The sender's membership version.
         members: u64,
     },
-    /// It would.
+    /// Grants a pre-vote.
     PreVoted {
-        /// As asked.
+        /// The term of the request.
         term: u64,
     },
-    /// The sender asks for a vote.
+    /// Requests a vote.
     Vote {
-        /// The term that it has begun.
+        /// The candidate's term.
         term: u64,
-        /// The former leader asked for it: that there is one is no reason to refuse.
+        /// Set for a leadership transfer: the receiver votes even if it has a live leader.
         takes_over: bool,
-        /// The version of the members that it knows.
+        /// The candidate's membership version.
         members: u64,
     },
-    /// The sender has voted for the receiver, and its logs end here.
+    /// Grants a vote.
     Voted {
-        /// As asked.
+        /// The term of the request.
         term: u64,
-        /// By log.
+        /// The end of each of the voter's logs.
         ends: Vec<Position>,
     },
-    /// The sender knows of a later term, or gave its vote to another.
+    /// Rejects a request: the sender has seen a later term or voted for another node.
     Refused {
-        /// The latest term it knows of.
+        /// The highest term known to the sender.
         term: u64,
     },
-    /// The sender leads.
+    /// Asserts the sender's leadership.
     Heartbeat {
-        /// Its term.
+        /// The leader's term.
         term: u64,
-        /// Rises with each question for its leadership.
+        /// Increases with each leadership confirmation.
         round: u64,
     },
-    /// The sender follows the receiver.
+    /// Acknowledges a heartbeat.
     Heard {
-        /// As said.
+        /// The heartbeat's term.
         term: u64,
-        /// As said.
+        /// The heartbeat's round.
         round: u64,
     },
-    /// The leader asks the receiver to lead in its place.
+    /// Leadership transfer: the leader asks the receiver to campaign immediately.
     TakeOver {
         /// The leader's term.
         term: u64,
     },
 }
 
-/// What the caller has to do.
+/// A side effect that the caller must perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Send this.
+    /// Send the message to the given node.
     Send(NodeId, Message),
-    /// Make durable that this node is in `term` and has voted for `vote`, seal all replicas for the
-    /// term, wait until all they have written is durable, and call [`crate::Election::promised`].
+    /// Persist `term` and `vote`, seal all replicas for the term, wait until their writes are
+    /// durable, then call [`crate::Election::promised`].
     Promise {
-        /// The term.
+        /// The term to persist.
         term: u64,
-        /// Who got the vote, if anybody.
+        /// The candidate voted for, if any.
         vote: Option<NodeId>,
     },
-    /// Have all replicas follow the leader of this term.
+    /// Make all replicas follow the given leader in the given term.
     Follow(u64, NodeId),
-    /// Have all replicas lead in this term; `ends` has where the logs of each voter end. Then call
-    /// [`crate::Election::opened`] when they do.
+    /// Make all replicas lead in this term, and call [`crate::Election::opened`] once they do.
     Lead {
-        /// The term.
+        /// The term that this node won.
         term: u64,
-        /// By voter, then by log.
+        /// The log ends reported with the votes, by voter and then by log.
         ends: BTreeMap<NodeId, Vec<Position>>,
     },
-    /// This node leads no more: nothing may be proposed or answered in its name.
+    /// This node has stepped down. Stop proposing and stop responding as the leader.
     Rest,
-    /// A quorum followed this node after the question of this round was asked.
+    /// A quorum acknowledged this node as leader after the given round started.
     Confirmed(u64),
-    /// Tell this node which members there are now: it does not know of their last change.
+    /// Send the current membership to the given node, whose version is outdated.
     Inform(NodeId),
 }
 
-/// How long things take.
+/// Heartbeat interval and election timeout, in the caller's time unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Timing {
-    /// Between two heartbeats of a leader.
+    /// Interval between the leader's heartbeats.
     pub heartbeat: u64,
-    /// Without a heartbeat for so long and up to a quarter more, a node stands for election. A
-    /// leader steps down that a quorum has not answered for so long, or that could not complete
-    /// its logs by then.
+    /// A follower campaigns after 1 to 1.25 times this long without a heartbeat. A leader steps
+    /// down if no quorum responds, or if it cannot complete its logs, within this time.
     pub election: u64,
 }

@@ -1,33 +1,33 @@
-//! What a node knows of another one that it sends entries of a log to.
+//! The sender's view of replication to one receiver.
 
-/// Entries on their way to one receiver at most, beyond those it has on its disk.
+/// Sending to a receiver pauses when this many entries are unacknowledged.
 pub const IN_FLIGHT: u64 = 256;
 
-/// How far one receiver is.
+/// Replication progress of one receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Progress {
     /// The next entry to send.
     pub next: u64,
-    /// Entries that it has on its disk.
+    /// Number of entries acknowledged as durable.
     pub has: u64,
-    /// Whether they count for a quorum: not those of a node that has lost its disk, before it has
-    /// all that it may have acknowledged.
+    /// Whether `has` counts toward a quorum. False for a node that lost its disk, until it has
+    /// recovered everything it may have acknowledged.
     pub counts: bool,
-    /// Where its log did not join when last tried.
+    /// The position of the last append rejected for a log mismatch; `u64::MAX` if none.
     pub parts: u64,
-    /// How many committed entries the last message named, and how many it knows of.
+    /// The commit count last sent (`told`) and the highest one acknowledged (`knows`).
     pub told: u64,
     pub knows: u64,
-    /// Whether the logs join at `next` is being found out: one message at a time.
+    /// Probing whether the logs match at `next`, one message at a time.
     pub probes: bool,
-    /// The message that finds it out is on its way.
+    /// Sending is paused, normally because a probe is in flight.
     pub waits: bool,
-    /// Something came from it since the last [`crate::Replica::remind`].
+    /// The receiver has responded since the last [`crate::Replica::remind`].
     pub heard: bool,
 }
 
 impl Progress {
-    /// The next entry to send is `next`; what the receiver has is not known.
+    /// Starts probing at `next`, with nothing known about the receiver's log.
     pub fn from(next: u64) -> Self {
         Self {
             next,
@@ -42,7 +42,7 @@ impl Progress {
         }
     }
 
-    /// How many of its entries count for a quorum.
+    /// Number of the receiver's entries that count toward a quorum.
     pub fn counted(&self) -> u64 {
         if self.counts { self.has } else { 0 }
     }

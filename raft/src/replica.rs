@@ -1,7 +1,7 @@
-//! One log on one node: what it takes in, what it sends, and how far it is committed.
+//! Replication and commit tracking for one log on one node.
 //!
-//! The replica knows the terms of the entries and not their content: it says which entries the
-//! caller has to write or send.
+//! A replica tracks the terms of entries, not their content. It returns the ranges of entries that
+//! the caller must write or send.
 
 use std::collections::BTreeMap;
 
@@ -10,60 +10,60 @@ use crate::progress::{IN_FLIGHT, Progress};
 use crate::terms::{Position, Terms};
 use crate::{NodeId, quorum};
 
-/// A leader's log contradicts entries that are committed here. One of the two logs is damaged, or
-/// this code is wrong: the node must stop.
+/// The leader's log conflicts with locally committed entries. This means a corrupt log or a bug,
+/// and the node must stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Diverged {
-    /// The first entry that differs.
+    /// Index of the first conflicting entry.
     pub index: u64,
-    /// How many entries are committed.
+    /// Number of committed entries.
     pub committed: u64,
 }
 
-/// Entries that a receiver needs were purged: it needs a checkpoint.
+/// The entries that a receiver needs have been purged, so it needs a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Purged;
 
-/// What becomes of entries that were offered to a replica.
+/// The result of offering entries to a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Offered {
-    /// They join the log. The caller drops its own entries from `keep` on, if given, leaves out the
-    /// first `known` of those offered, which it has, and writes the others.
+    /// Accepted. The caller truncates its log to `keep` entries, if set, skips the first `known`
+    /// offered entries and appends the rest.
     Taken {
-        /// Entries that stay, if any have to go.
+        /// The length to truncate the log to, if it has conflicting entries.
         keep: Option<u64>,
-        /// How many of the offered ones are there already.
+        /// Number of offered entries already in the log.
         known: usize,
     },
-    /// The logs differ before them: the sender should go on from this index.
+    /// The logs do not match before these entries. The sender should retry from this index.
     Apart(u64),
-    /// They are of another term, or from somebody who may not send any: no answer.
+    /// Wrong term or unexpected sender. The caller sends no response.
     Ignored,
 }
 
-/// What a node has of the log of whoever sends it entries.
+/// A receiver's acknowledgement of the sender's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Had {
-    /// How many entries are on its disk.
+    /// Number of matching entries that are durable on the receiver.
     pub len: u64,
-    /// How many it knows to be committed.
+    /// Number of entries that the receiver knows are committed.
     pub committed: u64,
-    /// Whether they count for a quorum.
+    /// Whether the acknowledgement counts toward a quorum.
     pub counts: bool,
 }
 
-/// Entries to send to one other node.
+/// A range of entries to send to one receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
-    /// What they follow; its length is the index of the first one.
+    /// The position before the range; its length is the index of the first entry.
     pub after: Position,
-    /// The index behind the last one.
+    /// The exclusive end index.
     pub end: u64,
-    /// How many entries are committed.
+    /// Number of entries committed on the sender.
     pub committed: u64,
 }
 
-/// One log on one node.
+/// The replication state of one log on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Replica {
     me: NodeId,
@@ -71,23 +71,22 @@ pub struct Replica {
     term: u64,
     role: Role,
     log: Terms,
-    /// Entries that are on this node's disk.
+    /// Number of locally durable entries.
     durable: u64,
     committed: u64,
-    /// Those that are sent entries.
     receivers: BTreeMap<NodeId, Progress>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Role {
-    /// Takes in nothing. Entries may be sent to the node that this one voted for.
+    /// Accepts no entries, but may send them to the node that this one voted for.
     Sealed,
-    /// Takes in what the leader sends. Entries up to `same` are the leader's.
+    /// Accepts entries from the leader. The first `same` entries match the leader's log.
     Following {
         leader: NodeId,
         same: u64,
     },
-    /// Won the election, and takes from a voter what the log lacks up to `goal`.
+    /// Won the election and is fetching missing entries up to `goal` from a voter.
     Fetching {
         source: NodeId,
         goal: Position,
@@ -98,8 +97,8 @@ enum Role {
 }
 
 impl Replica {
-    /// The replica of node `me` in a start from disk: all of `log` is durable, and `committed`
-    /// entries are known to be committed. Sealed until it is told whom to follow, or to lead.
+    /// Creates the replica of node `me` from recovered state: all of `log` is durable and the first
+    /// `committed` entries are committed. The replica starts out sealed.
     pub fn new(me: NodeId, members: Members, term: u64, log: Terms, committed: u64) -> Self {
         let durable = log.end().len;
         Self {
@@ -114,8 +113,8 @@ impl Replica {
         }
     }
 
-    /// Begins an empty log with an entry that all members write before they know of each other: it
-    /// is committed from the start.
+    /// Bootstraps an empty log with one entry. Every member writes the same entry independently, so
+    /// it is committed from the start.
     pub fn found(&mut self) {
         assert_eq!(self.log.end(), Position::default(), "an empty log");
         self.log.push(0);
@@ -127,12 +126,12 @@ impl Replica {
         &self.log
     }
 
-    /// How many entries are committed.
+    /// Number of committed entries.
     pub fn committed(&self) -> u64 {
         self.committed
     }
 
-    /// The term that this replica takes part in.
+    /// The current term.
     pub fn term(&self) -> u64 {
         self.term
     }
@@ -142,8 +141,8 @@ impl Replica {
         self.role == Role::Leading
     }
 
-    /// Takes in nothing of terms before `term` from now on. When all that was written until now is
-    /// durable, [`Terms::end`] is where the log ends for that term's election.
+    /// Stops accepting entries from terms before `term`. Once all earlier writes are durable,
+    /// [`Terms::end`] is the log end to report in that term's election.
     pub fn seal(&mut self, term: u64) {
         assert!(term >= self.term, "terms only rise");
         self.term = term;
@@ -151,16 +150,16 @@ impl Replica {
         self.receivers.clear();
     }
 
-    /// Follows the leader of `term`, for which the replica was sealed. What the leader sent before
-    /// was not taken in: [`Replica::apart`] with the end of this log has it begin there.
+    /// Follows `leader`, if the replica is sealed for `term`. Entries sent earlier were ignored;
+    /// calling [`Replica::apart`] on the leader with this log's end makes it resend from there.
     pub fn follow(&mut self, term: u64, leader: NodeId) {
         if term == self.term && self.role == Role::Sealed && leader != self.me {
             self.role = Role::Following { leader, same: 0 };
         }
     }
 
-    /// The leader, while nothing has come from it that joins this log: it may not know yet where to
-    /// begin.
+    /// Returns the leader as long as none of its appends has matched this log, in which case it may
+    /// not know where to start.
     pub fn unheard_leader(&self) -> Option<NodeId> {
         match self.role {
             Role::Following { leader, same: 0 } => Some(leader),
@@ -168,9 +167,9 @@ impl Replica {
         }
     }
 
-    /// Leads in `term`, for which the replica was sealed and a quorum voted: `ends` is where the
-    /// log of each voter ended, this one's included. Returns the voter whose log has to be fetched
-    /// first, because it is more up-to-date.
+    /// Starts leading in `term`, for which the replica is sealed and a quorum voted. `ends` holds
+    /// each voter's log end, including this node's. If a voter's log is more up to date, returns
+    /// that voter, whose entries must be fetched first.
     pub fn lead(&mut self, term: u64, ends: BTreeMap<NodeId, Position>) -> Option<NodeId> {
         if term != self.term || self.role != Role::Sealed {
             return None;
@@ -194,7 +193,7 @@ impl Replica {
         }
     }
 
-    /// The log is complete: whatever was committed in an earlier term is in it.
+    /// Becomes leader. The log now holds every entry committed in an earlier term.
     fn begin(&mut self, ends: &BTreeMap<NodeId, Position>) {
         self.role = Role::Leading;
         let own = self.log.end().len;
@@ -205,12 +204,12 @@ impl Replica {
             .collect();
     }
 
-    /// Who takes part.
+    /// The current membership.
     pub fn members(&self) -> &Members {
         &self.members
     }
 
-    /// Others take part from now on. Returns whether more is committed.
+    /// Applies a new membership. Returns whether the commit count advanced.
     pub fn set_members(&mut self, members: Members) -> bool {
         self.members = members;
         if self.leads() {
@@ -225,8 +224,7 @@ impl Replica {
         self.count()
     }
 
-    /// The voter that this replica takes entries from before it can lead, and where its own log
-    /// ends.
+    /// While fetching entries before leading, returns the source voter and the local log end.
     pub fn fetches(&self) -> Option<(NodeId, Position)> {
         match &self.role {
             Role::Fetching { source, .. } => Some((*source, self.log.end())),
@@ -234,8 +232,8 @@ impl Replica {
         }
     }
 
-    /// Sends entries to `winner`, which this node voted for in `term` and whose log ends at
-    /// `end`.
+    /// Starts sending entries to `winner`, which this node voted for in `term` and whose log ends
+    /// at `end`.
     pub fn serve(&mut self, term: u64, winner: NodeId, end: Position) {
         let is_voter = matches!(self.role, Role::Sealed | Role::Following { .. });
         if term == self.term && is_voter {
@@ -244,7 +242,7 @@ impl Replica {
         }
     }
 
-    /// Appends an entry; where it ends. `None` when this node does not lead.
+    /// Appends an entry and returns the new log end, or `None` if this node is not the leader.
     pub fn propose(&mut self) -> Option<Position> {
         self.leads().then(|| {
             self.log.push(self.term);
@@ -252,7 +250,7 @@ impl Replica {
         })
     }
 
-    /// All up to `end` is on this node's disk. Returns whether more is committed.
+    /// Marks the log durable up to `end`. Returns whether the commit count advanced.
     pub fn flushed(&mut self, end: Position) -> bool {
         if self.log.at(end.len) == Some(end) {
             self.durable = self.durable.max(end.len);
@@ -260,8 +258,8 @@ impl Replica {
         self.count()
     }
 
-    /// A leader commits what a quorum has on disk, once that includes an entry of its own term: an
-    /// earlier one could still be replaced (Raft, section 5.4.2).
+    /// Commits the prefix that is durable on a quorum, provided it includes an entry of the current
+    /// term: entries of earlier terms could still be replaced (Raft, section 5.4.2).
     fn count(&mut self) -> bool {
         if !self.leads() {
             return false;
@@ -281,20 +279,20 @@ impl Replica {
         more
     }
 
-    /// Those that are sent entries.
+    /// The nodes that this replica sends entries to.
     pub fn receivers(&self) -> Vec<NodeId> {
         self.receivers.keys().copied().collect()
     }
 
-    /// How many entries of each of them count for a quorum.
+    /// Per receiver, the number of entries that count toward a quorum.
     pub fn progress(&self) -> impl Iterator<Item = (NodeId, u64)> {
         self.receivers.iter().map(|(id, to)| (*id, to.counted()))
     }
 
-    /// What to send to `receiver` next, at most `most` entries; nothing while the answer to a
-    /// probe is on its way, or when it has all and was told so.
+    /// Returns up to `most` entries to send to `receiver`. `None` if a probe or too many entries
+    /// are in flight, or if all entries and the commit count have been sent.
     ///
-    /// `Err` when it needs entries that only a checkpoint covers.
+    /// `Err` if the receiver needs entries that only a checkpoint covers.
     pub fn window(&mut self, receiver: NodeId, most: u64) -> Result<Option<Window>, Purged> {
         let (len, committed) = (self.log.end().len, self.committed);
         let Some(to) = self.receivers.get_mut(&receiver) else {
@@ -306,14 +304,14 @@ impl Replica {
         if !to.probes && to.next.saturating_sub(to.has) >= IN_FLIGHT {
             return Ok(None);
         }
-        // Where this log begins all is committed. A receiver may have that though it asked for
-        // earlier entries: it goes back over a whole term, and does not know all that is committed.
+        // Probe the committed start of this log first. A receiver that asked for earlier entries
+        // may still match there: it backs up a whole term at a time and its commit count can lag.
         let start = self.log.start().len;
         if to.next < start && to.parts != start {
             to.next = start;
         }
         let Some(after) = self.log.at(to.next) else {
-            // Until it is looked again whether it has more now.
+            // Pause until `remind` probes the receiver again.
             to.waits = true;
             return Err(Purged);
         };
@@ -330,10 +328,10 @@ impl Replica {
         }))
     }
 
-    /// Entries came from `sender`, which counts as many as `committed`. `terms` are theirs.
+    /// Handles an append from `sender`. `terms` holds the term of each entry in `window`.
     ///
     /// # Errors
-    /// They contradict what is committed.
+    /// The entries conflict with committed ones.
     pub fn offer(
         &mut self,
         sender: NodeId,
@@ -346,7 +344,7 @@ impl Replica {
         }
         let after = window.after;
         let start = self.log.start().len;
-        // What a checkpoint covers is committed, and so the same everywhere.
+        // Entries covered by a checkpoint are committed, so they match on every node.
         if after.len > start && self.log.at(after.len) != Some(after) {
             self.check_open(after.len - 1)?;
             let retry = match self.log.term_of(after.len - 1) {
@@ -355,7 +353,7 @@ impl Replica {
             };
             return Ok(Offered::Apart(retry.max(self.committed)));
         }
-        // Whoever leads has fetched what it lacked.
+        // A leader that appends has finished fetching from this node.
         if matches!(self.role, Role::Following { .. }) {
             self.receivers.clear();
         }
@@ -390,7 +388,7 @@ impl Replica {
         }
     }
 
-    /// Whose entries this replica takes in, and who waits for an acknowledgement.
+    /// The node that this replica accepts entries from and sends acknowledgements to.
     pub fn sender(&self) -> Option<NodeId> {
         match &self.role {
             Role::Following { leader, .. } => Some(*leader),
@@ -399,7 +397,7 @@ impl Replica {
         }
     }
 
-    /// The log is the sender's up to `len`.
+    /// Records that the first `len` entries match the sender's log.
     fn joined(&mut self, len: u64, committed: u64) {
         let (Role::Following { same, .. } | Role::Fetching { same, .. }) = &mut self.role else {
             return;
@@ -414,7 +412,7 @@ impl Replica {
         }
     }
 
-    /// How many entries this node has durably that are the leader's: what it may acknowledge.
+    /// Number of entries that may be acknowledged: those that are durable and match the sender's.
     pub fn acknowledges(&self) -> u64 {
         match &self.role {
             Role::Following { same, .. } | Role::Fetching { same, .. } => self.durable.min(*same),
@@ -422,7 +420,7 @@ impl Replica {
         }
     }
 
-    /// `receiver` has something of this log on its disk. Returns whether more is committed.
+    /// Handles an acknowledgement from `receiver`. Returns whether the commit count advanced.
     pub fn acknowledged(&mut self, receiver: NodeId, term: u64, had: Had) -> bool {
         if term == self.term
             && let Some(from) = self.receivers.get_mut(&receiver)
@@ -431,7 +429,7 @@ impl Replica {
             from.knows = from.knows.max(had.committed);
             from.counts |= had.counts;
             from.heard = true;
-            // An answer to what was sent before does not say whether the logs join there.
+            // A response to an older append does not prove that the logs match at `next`.
             if had.len >= from.next {
                 from.next = had.len;
                 (from.probes, from.waits) = (false, false);
@@ -440,12 +438,11 @@ impl Replica {
         self.count()
     }
 
-    /// The log of `receiver` does not join at `after`, where entries were sent: goes on from
-    /// `retry`. With 0 for `after` the receiver has only now begun to take in entries.
+    /// Handles a rejected append: the log of `receiver` does not match at `after`, so sending
+    /// resumes from `retry`. An `after` of 0 means the receiver has just started accepting entries.
     ///
-    /// Where messages overtake each other, every entry that comes too early is answered so. What
-    /// has been answered otherwise since is left out, or each of them would have all that follows
-    /// sent anew.
+    /// When messages are reordered, every append that arrives early is rejected. Stale rejections
+    /// are ignored, or each would cause all later entries to be resent.
     pub fn apart(&mut self, receiver: NodeId, term: u64, after: u64, retry: u64) {
         let len = self.log.end().len;
         let Some(from) = self.receivers.get_mut(&receiver) else {
@@ -462,15 +459,15 @@ impl Replica {
         (from.probes, from.waits, from.heard) = (true, false, true);
     }
 
-    /// `receiver` has lost its disk, with all that it acknowledged.
+    /// Resets the progress of `receiver`, which has lost its disk and all it acknowledged.
     pub fn forget(&mut self, receiver: NodeId) {
         if let Some(from) = self.receivers.get_mut(&receiver) {
             *from = Progress::from(0);
         }
     }
 
-    /// To be called for each receiver now and then, and when its connection was made anew: if
-    /// nothing came from it since the last time though it lacks something, that is sent again.
+    /// Schedules a retransmission if `receiver` lags and has not responded since the last call.
+    /// Call this periodically for each receiver, and after a reconnect.
     pub fn remind(&mut self, receiver: NodeId) {
         let (len, committed) = (self.log.end().len, self.committed);
         if let Some(to) = self.receivers.get_mut(&receiver) {
@@ -479,14 +476,14 @@ impl Replica {
                 if to.has > 0 {
                     to.next = to.has;
                 }
-                // It may have copied a checkpoint since: then the logs join where they did not.
+                // The receiver may have installed a checkpoint since, so the logs may match now.
                 to.parts = u64::MAX;
                 (to.probes, to.waits) = (true, false);
             }
         }
     }
 
-    /// A durable checkpoint covers the first `len` entries, which are committed.
+    /// Drops the first `len` entries, which must be committed and covered by a durable checkpoint.
     pub fn purge(&mut self, len: u64) {
         assert!(len <= self.committed, "only committed entries are purged");
         self.log.purge(len);

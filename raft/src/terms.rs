@@ -1,18 +1,18 @@
-//! Where a log ends, and the terms of its entries.
+//! Log positions and the terms of a log's entries.
 
 use std::collections::VecDeque;
 
-/// The end of a log, or of its first part. Of two logs the one with the greater end is the more
-/// up-to-date one; two logs that share a position are the same up to there.
+/// The end of a log or of a prefix of it. The log with the greater end is the more up to date. Two
+/// logs that share a position are identical up to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
-    /// Term of the last entry, 0 where there is none.
+    /// Term of the last entry, or 0 for an empty log.
     pub term: u64,
-    /// How many entries: the index of the next one.
+    /// Number of entries, which is also the index of the next one.
     pub len: u64,
 }
 
-/// The terms of a log's entries, but for the first ones, which a checkpoint covers.
+/// The terms of a log's entries, excluding the prefix covered by a checkpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Terms {
     start: Position,
@@ -22,7 +22,7 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// A log whose entries up to `start` are in a checkpoint, and which has none after it.
+    /// Creates a log that is checkpointed up to `start` and has no later entries.
     pub fn new(start: Position) -> Self {
         Self {
             start,
@@ -31,12 +31,12 @@ impl Terms {
         }
     }
 
-    /// Where what is known begins.
+    /// The end of the checkpointed prefix.
     pub fn start(&self) -> Position {
         self.start
     }
 
-    /// Where the log ends.
+    /// The position after the last entry.
     pub fn end(&self) -> Position {
         Position {
             term: self.runs.back().map_or(self.start.term, |run| run.1),
@@ -44,7 +44,7 @@ impl Terms {
         }
     }
 
-    /// The position behind the first `len` entries; `None` past the end or before the start.
+    /// The position after the first `len` entries; `None` past the end or before the start.
     pub fn at(&self, len: u64) -> Option<Position> {
         if len == self.start.len {
             return Some(self.start);
@@ -59,14 +59,13 @@ impl Terms {
         is_known.then(|| self.runs[self.run_of(index)].1)
     }
 
-    /// The first index of the entries that are of one term with the entry at `index`, which is
-    /// known.
+    /// The first retained index with the same term as the entry at `index`, which must be retained.
     pub fn run_begin(&self, index: u64) -> u64 {
         self.runs[self.run_of(index)].0
     }
 
     fn run_of(&self, index: u64) -> usize {
-        // The last run nearly always.
+        // Fast path: the index is nearly always in the last run.
         match self.runs.back() {
             Some((first, _)) if *first <= index => self.runs.len() - 1,
             _ => self.runs.partition_point(|(first, _)| *first <= index) - 1,
@@ -81,7 +80,7 @@ impl Terms {
         self.len += 1;
     }
 
-    /// Drops all entries behind the first `len`.
+    /// Drops all entries after the first `len`.
     pub fn truncate(&mut self, len: u64) {
         self.len = len.clamp(self.start.len, self.len);
         while self.runs.back().is_some_and(|run| run.0 >= self.len) {
@@ -89,7 +88,7 @@ impl Terms {
         }
     }
 
-    /// A checkpoint covers the first `len` entries.
+    /// Drops the first `len` entries, which a checkpoint now covers.
     pub fn purge(&mut self, len: u64) {
         let Some(start) = self.at(len) else { return };
         while self.runs.get(1).is_some_and(|second| second.0 <= len) {

@@ -1,6 +1,6 @@
-//! Random runs of clusters: messages are lost, repeated and overtaken, nodes lose their memory and
-//! the last writes. Whatever happens, a committed entry stays; when the faults end, the cluster
-//! serves.
+//! Randomized cluster tests. Messages are lost, duplicated and reordered; nodes crash and lose
+//! their latest writes. Committed entries must survive, and the cluster must recover once the
+//! faults stop.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod world;
@@ -19,7 +19,7 @@ struct Run {
     random: Random,
     trace: Vec<Step>,
     reminded: u64,
-    /// Links whose messages wait, from and to.
+    /// Blocked links as (from, to). Their messages stay queued.
     stuck: Vec<(NodeId, NodeId)>,
 }
 
@@ -50,7 +50,7 @@ impl Run {
         }
     }
 
-    /// Time goes on to the next timer, or a little.
+    /// Advances time a little and fires the timers that are due.
     fn pass(&mut self) {
         self.world.now += self.random.between(1, 30);
         let now = self.world.now;
@@ -74,7 +74,7 @@ impl Run {
         self.step(Step::Propose(node, log));
     }
 
-    /// Other links get stuck: some, or all of a node.
+    /// Picks a new partition: random links, or all links of one node.
     fn cut(&mut self) {
         let nodes = self.world.nodes.len() as u64;
         let links = (1..=nodes).flat_map(|a| (1..=nodes).map(move |b| (a, b)));
@@ -87,7 +87,7 @@ impl Run {
         self.stuck = links.filter(is_stuck).collect();
     }
 
-    /// What can happen while links are stuck.
+    /// The enabled steps, excluding deliveries over blocked links.
     fn due(&self) -> Vec<Step> {
         let mut due = self.world.due();
         due.retain(|step| match step {
@@ -136,13 +136,13 @@ impl Run {
         }
     }
 
-    /// The next thing that no disk has to do.
+    /// The next enabled step that is not a disk write.
     fn quick(&self) -> Option<Step> {
         let is_quick = |step: &Step| !matches!(step, Step::Write(..));
         self.world.due().into_iter().find(is_quick)
     }
 
-    /// Lets everything happen that is on its way.
+    /// Runs until no step is enabled.
     fn settle(&mut self) {
         for _ in 0..100_000 {
             let Some(step) = self.world.due().first().copied() else {
@@ -153,8 +153,8 @@ impl Run {
         panic!("the cluster is not quiet: {:?}", self.world.network.last());
     }
 
-    /// All faults are over: the cluster has to come to rest with a leader that serves, and all have
-    /// to know what is committed though nobody writes any more.
+    /// Stops all faults. The cluster must settle on a working leader, and every node must learn the
+    /// commit count without further writes.
     fn heal(&mut self) {
         self.stuck.clear();
         let (nodes, logs) = (self.world.nodes.len() as u64, self.world.committed.len());
@@ -183,13 +183,13 @@ impl Run {
     }
 }
 
-/// A busy disk takes its time for a promise. Votes that come meanwhile count.
+/// An election must complete even when a busy disk is slow to persist votes.
 #[test]
 fn a_slow_promise_ends_in_an_election_all_the_same() {
     let mut run = Run::new(3);
     run.world = World::new(3, 3, 2, TIMING, 3);
     for _ in 0..2000 {
-        // Disks answer every 800 ms, everything else at once.
+        // Disk writes complete every 800 ms, everything else immediately.
         for _ in 0..8 {
             run.world.now += 100;
             let now = run.world.now;

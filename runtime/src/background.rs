@@ -1,15 +1,14 @@
-//! Threads for work that must not take the CPU from the executors.
+//! Threads for background work that must not starve the executors of CPU.
 
 use std::io;
 use std::num::NonZero;
 use std::thread;
 use std::time::Duration;
 
-/// Starts a thread for each CPU that this process may use, and has each do `work`. Where there may
-/// be no more threads, fewer do it.
+/// Runs `work` on one thread per available CPU, or on fewer if the thread limit is reached.
 ///
 /// # Errors
-/// Not one could be started.
+/// No thread could be spawned.
 pub fn start_for_each_cpu(work: impl Fn() + Clone + Send + 'static) -> io::Result<()> {
     let threads = thread::available_parallelism().map_or(1, NonZero::get);
     start(work.clone())?;
@@ -19,23 +18,23 @@ pub fn start_for_each_cpu(work: impl Fn() + Clone + Send + 'static) -> io::Resul
     Ok(())
 }
 
-/// Starts a thread that nobody waits for. Unlike [`thread::spawn`] it may be called on an executor:
-/// that one ends the process where there may be no more threads.
+/// Spawns a detached thread. Use this on an executor instead of [`thread::spawn`], whose panic at
+/// the thread limit would end the process.
 ///
 /// # Errors
-/// There may be no more.
+/// The thread could not be spawned.
 pub fn start(work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     thread::Builder::new().spawn(work).map(drop)
 }
 
-/// Has the calling thread run after others, though never starve: beside a busy thread of usual
-/// priority it gets a tenth of the CPU.
+/// Lowers the calling thread's priority without starving it. It still gets about 10% of a CPU
+/// shared with a busy normal-priority thread.
 ///
 /// # Errors
-/// The kernel does not allow it; nothing has changed then.
+/// The kernel denies the change. The priority is then unchanged.
 pub fn run_after_others() -> io::Result<()> {
     const NICE: i32 = 10;
-    // SAFETY: it takes numbers alone; 0 is the calling thread.
+    // SAFETY: the call takes no pointers. ID 0 means the calling thread.
     match unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICE) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
@@ -48,7 +47,7 @@ pub fn cpu_time() -> Duration {
         tv_sec: 0,
         tv_nsec: 0,
     };
-    // SAFETY: it writes to this place alone, and every thread has that clock.
+    // SAFETY: the call writes only to `time`, and this clock exists for every thread.
     unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) };
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
@@ -61,7 +60,7 @@ mod tests {
     fn a_thread_may_run_after_others() {
         let thread = std::thread::spawn(|| {
             run_after_others().expect("every process may");
-            // SAFETY: it reads what the calling thread has.
+            // SAFETY: the call takes no pointers and only reads this thread's priority.
             unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) }
         });
         assert_eq!(thread.join().expect("it ends"), 10);

@@ -1,5 +1,5 @@
-//! Memory for direct I/O: aligned, and kept by the thread for the next write of the same size,
-//! since fresh memory costs a page fault for every 4 KiB. Made and used by `disk`.
+//! Aligned buffers for direct I/O in `disk`. Each thread pools freed buffers by size, because fresh
+//! memory costs a page fault per 4 KiB.
 
 use std::alloc::{self, Layout};
 use std::cell::RefCell;
@@ -7,20 +7,20 @@ use std::ops::{Deref, DerefMut};
 use std::ptr::NonNull;
 use std::slice;
 
-/// Alignment of address and length: what every disk takes.
+/// Address and length alignment that every disk accepts for direct I/O.
 pub const ALIGN_BYTES: usize = 4096;
 
-/// The largest buffer that is kept.
+/// Larger buffers are not pooled.
 const KEPT_MAX_BYTES: usize = 1 << 20;
 
-/// What one thread keeps in all.
+/// Maximum total size of one thread's pool.
 const KEPT_SUM_BYTES: usize = 4 << 20;
 
 thread_local! {
     static KEPT: RefCell<Kept> = const { RefCell::new(Kept { bytes: 0, by_size: Vec::new() }) };
 }
 
-/// Buffers for reuse, by their number of blocks.
+/// The pool of free buffers, indexed by size in blocks.
 struct Kept {
     bytes: usize,
     by_size: Vec<Vec<NonNull<u8>>>,
@@ -39,7 +39,7 @@ impl DirectBuf {
     pub fn zeroed(len: usize) -> Self {
         let capacity = capacity(len);
         if let Some(start) = take(capacity) {
-            // SAFETY: the memory is ours and has `capacity` bytes.
+            // SAFETY: we own this allocation, and it is `capacity` bytes long.
             unsafe { start.write_bytes(0, capacity) };
             return Self {
                 start,
@@ -47,16 +47,16 @@ impl DirectBuf {
                 len,
             };
         }
-        // SAFETY: the layout has a size above 0.
+        // SAFETY: the layout's size is non-zero.
         let start = unsafe { alloc::alloc_zeroed(layout(capacity)) };
         Self::of(start, capacity, len)
     }
 
-    /// A buffer for `capacity` bytes to read into, empty so far.
+    /// An empty buffer with uninitialised capacity for at least `wanted` bytes.
     pub(super) fn empty(wanted: usize) -> Self {
         let capacity = capacity(wanted);
         let start = take(capacity).map_or_else(
-            // SAFETY: the layout has a size above 0.
+            // SAFETY: the layout's size is non-zero.
             || unsafe { alloc::alloc(layout(capacity)) },
             NonNull::as_ptr,
         );
@@ -74,7 +74,7 @@ impl DirectBuf {
         }
     }
 
-    /// Where the kernel may write, up to [`DirectBuf::capacity`].
+    /// A pointer valid for writes of [`DirectBuf::capacity`] bytes.
     pub(super) fn as_mut_ptr(&mut self) -> *mut u8 {
         self.start.as_ptr()
     }
@@ -83,19 +83,19 @@ impl DirectBuf {
         self.capacity
     }
 
-    /// Sets how many bytes are initialised.
+    /// Sets the number of initialised bytes.
     ///
     /// # Safety
-    /// That many must have been written, and the buffer must have room for them.
+    /// `len` must not exceed the capacity, and the first `len` bytes must be initialised.
     pub(super) unsafe fn set_len(&mut self, len: usize) {
         debug_assert!(len <= self.capacity);
         self.len = len;
     }
 
-    /// Keeps the first `len` bytes.
+    /// Shortens the buffer to `len` bytes.
     ///
     /// # Panics
-    /// When there are fewer.
+    /// If `len` exceeds the current length.
     pub fn truncate(&mut self, len: usize) {
         assert!(len <= self.len, "a buffer is cut, not grown");
         self.len = len;
@@ -116,14 +116,14 @@ impl Deref for DirectBuf {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        // SAFETY: `len` bytes are initialised and ours.
+        // SAFETY: `self` owns the memory, and its first `len` bytes are initialised.
         unsafe { slice::from_raw_parts(self.start.as_ptr(), self.len) }
     }
 }
 
 impl DerefMut for DirectBuf {
     fn deref_mut(&mut self) -> &mut [u8] {
-        // SAFETY: `len` bytes are initialised and ours, and we are borrowed for writing.
+        // SAFETY: the first `len` bytes are initialised, and `&mut self` gives exclusive access.
         unsafe { slice::from_raw_parts_mut(self.start.as_ptr(), self.len) }
     }
 }
@@ -140,10 +140,10 @@ impl AsMut<[u8]> for DirectBuf {
     }
 }
 
-// SAFETY: it owns its memory, which no thread is tied to.
+// SAFETY: the buffer owns its allocation, which any thread may use or free.
 unsafe impl Send for DirectBuf {}
 
-// SAFETY: shared references only read.
+// SAFETY: a shared reference allows only reads.
 unsafe impl Sync for DirectBuf {}
 
 fn capacity(len: usize) -> usize {
@@ -185,7 +185,7 @@ impl Drop for Kept {
     fn drop(&mut self) {
         for (size, starts) in self.by_size.iter_mut().enumerate() {
             for start in starts.drain(..) {
-                // SAFETY: it was allocated with this layout, which `by_size` is sorted by.
+                // SAFETY: every buffer in `by_size[size]` was allocated with this layout.
                 unsafe { alloc::dealloc(start.as_ptr(), layout(size * ALIGN_BYTES)) };
             }
         }

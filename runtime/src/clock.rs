@@ -1,18 +1,18 @@
-//! The monotonic clock and the random numbers of a real node. `node` hands them to the engine.
+//! The production clock and entropy source, which `node` passes to the engine.
 
 use std::time::Instant;
 
 use engine::env::{Clock, Entropy};
 use rand::Rng;
 
-/// The kernel's monotonic clock, counted from when this value was made. Clones agree.
+/// The kernel's monotonic clock, relative to this value's creation. Copies share the same origin.
 #[derive(Clone, Copy, Debug)]
 pub struct MonotonicClock {
     start: Instant,
 }
 
 impl MonotonicClock {
-    /// Starts at 0 now. Make one for the node and copy it to every core.
+    /// Creates a clock that starts at 0. Create one per node and copy it to every core.
     pub fn new() -> Self {
         Self {
             start: Instant::now(),
@@ -33,7 +33,7 @@ impl Clock for MonotonicClock {
     }
 }
 
-/// Random numbers of the calling thread, seeded by the kernel.
+/// The thread-local random number generator, seeded by the kernel.
 #[derive(Debug)]
 pub struct ThreadEntropy;
 

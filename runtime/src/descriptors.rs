@@ -1,13 +1,12 @@
-//! How many files this process may have open. `node` raises the limit at the start, before it
-//! decides how many of them clients may have.
+//! The open file limit. `node` raises it at startup, before budgeting descriptors for clients.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Descriptors that are never left to clients, as in etcd. It does not start with fewer, either.
+/// Descriptors reserved for internal use, as in etcd. Startup requires at least this many.
 pub const KEPT_MIN: u64 = 150;
 
-/// Raises the limit on open files as far as this process may, and returns it. The soft limit is
-/// low for programs that still use `select`, and this one does not.
+/// Raises the soft limit on open files to the hard limit and returns the result. The low default
+/// only protects programs that use `select`, which Stoa does not.
 pub fn raise() -> u64 {
     let before = getrlimit(Resource::Nofile);
     if before.current != before.maximum {
@@ -15,7 +14,7 @@ pub fn raise() -> u64 {
             current: before.maximum,
             maximum: before.maximum,
         };
-        // A kernel that refuses leaves the limit as it was, which is read below.
+        // On failure the old limit remains and is returned below.
         let _ = setrlimit(Resource::Nofile, raised);
     }
     limit()

@@ -1,14 +1,14 @@
-//! The engine's disk on direct I/O: `O_DIRECT` reads and writes by the core's driver, `O_DSYNC` for
-//! files whose writes are durable when they return, unless `durable` is to choose between that and
-//! a sync. `node::core_main` makes one per core.
+//! The engine's disk, implemented with `O_DIRECT`. Durable writes use `O_DSYNC`, unless `durable`
+//! chooses between that and write-then-sync at run time. `node::core_main` creates one disk per
+//! core.
 //!
-//! Reading, writing and syncing go through the driver. Names (open, list, rename, remove, make,
-//! sync of a directory) are rare and go to the executor's helper thread, and so does closing, which
-//! may have to give back the blocks of a file that was removed. Where a file system has no direct
-//! I/O, as a tmpfs of old kernels, files are opened without it, with the same results.
+//! Reads, writes and syncs go through the core's driver. Metadata operations (open, list, rename,
+//! remove, mkdir, directory sync) are rare and run on the executor's helper thread. So does close,
+//! which may have to free an unlinked file's blocks. File systems without direct I/O, such as tmpfs
+//! on old kernels, fall back to buffered I/O with the same semantics.
 //!
-//! What fails for want of a descriptor or of memory is tried again until it does not (`errno`):
-//! that is no word of the disk, and nothing of it reaches the engine.
+//! Operations that fail for lack of descriptors or memory are retried indefinitely (`errno`), since
+//! that is not a disk fault. A failed sync is never retried.
 
 use std::cell::RefCell;
 use std::fs;
@@ -34,40 +34,40 @@ pub use self::file::DirectFile;
 mod durable;
 mod file;
 
-/// Most bytes of one write of a file that is synced later: pages, checkpoints, new log segments. A
-/// device serves what comes first, so what clients wait for, the log's writes, waits for one of
-/// these.
+/// Maximum size of one write to a file that is synced later: pages, checkpoints, new log segments.
+/// Devices serve requests in arrival order, so this bounds the delay of a latency-critical WAL
+/// write queued behind one.
 const PATIENT_WRITE_BYTES: usize = 256 << 10;
 
-/// How `statfs` names a file system in memory.
+/// The `statfs` magic number of tmpfs.
 const TMPFS: rustix::fs::FsWord = 0x0102_1994;
 
-/// Files below one directory, for the core that opened it.
+/// Access to the files under one directory, local to the core that opened it.
 #[derive(Clone, Debug)]
 pub struct DirectDisk {
     root: Arc<PathBuf>,
-    /// Where everything below `wal` is instead, on a disk of its own.
+    /// Separate root for paths under `wal`, if the WAL has its own disk.
     wal: Option<Arc<PathBuf>>,
-    /// Chooses how writes become durable; else each carries `O_DSYNC`.
+    /// Selects the durable write method at run time. `None` always uses `O_DSYNC`.
     chooser: Option<Rc<RefCell<Chooser>>>,
-    /// Most bytes that count as free where files lie in memory.
+    /// Cap on the free space reported for a memory-backed file system.
     memory_bytes_max: u64,
 }
 
 impl DirectDisk {
-    /// Opens the disk of this core below `root`, which must exist.
+    /// Opens this core's disk at `root`.
     ///
     /// # Errors
-    /// When `root` is not a directory.
+    /// `root` does not exist or is not a directory.
     pub async fn open(root: &Path) -> io::Result<Self> {
         Self::open_with(root, None).await
     }
 
-    /// As [`DirectDisk::open`], with the directory `wal` and all below it in the directory
-    /// `wal`, which must exist, instead of in `root`.
+    /// Like [`DirectDisk::open`], but stores the WAL directory and its contents under `wal`, if
+    /// given, instead of under `root`.
     ///
     /// # Errors
-    /// When one of the two is not a directory.
+    /// Either path does not exist or is not a directory.
     pub async fn open_with(root: &Path, wal: Option<&Path>) -> io::Result<Self> {
         let mut disk = Self::open_one(root).await?;
         if let Some(wal) = wal {
@@ -90,16 +90,15 @@ impl DirectDisk {
         })
     }
 
-    /// The same disk, which finds out while it is used whether durable writes are quicker with
-    /// `O_DSYNC` or with a sync after each.
+    /// Enables run-time selection of the faster durable write method: `O_DSYNC` or write-then-sync.
     #[must_use]
     pub fn choosing(mut self) -> Self {
         self.chooser = Some(Rc::default());
         self
     }
 
-    /// The same disk, of which no more counts as free if its files lie in memory, as on a tmpfs:
-    /// that says nothing of what this process may use.
+    /// Caps the reported free space at `bytes` on a memory-backed file system such as tmpfs, whose
+    /// size does not reflect this process's memory limit.
     #[must_use]
     pub fn within_memory(mut self, bytes: u64) -> Self {
         self.memory_bytes_max = bytes;
@@ -110,7 +109,7 @@ impl DirectDisk {
         &self.root
     }
 
-    /// Where a relative path is; refuses paths that lead out of the root.
+    /// Resolves a relative path, rejecting any that could escape the root.
     fn place(&self, path: &str) -> io::Result<PathBuf> {
         let inside = Path::new(path)
             .components()
@@ -129,7 +128,7 @@ impl DirectDisk {
         }
     }
 
-    /// The directories to sync for `dir`: the root has names in both.
+    /// The directories to fsync for `dir`. The root spans both the data and the WAL location.
     fn synced(&self, dir: &str) -> io::Result<Vec<PathBuf>> {
         let mut places = vec![self.place(dir)?];
         if let (Some(wal), true) = (&self.wal, dir.is_empty()) {
@@ -139,8 +138,8 @@ impl DirectDisk {
     }
 }
 
-/// Runs a call that blocks on the executor's helper thread, again and again while it fails with an
-/// error that passes. The thread is free between two tries: it also closes files.
+/// Runs a blocking call on the executor's helper thread, retrying on transient errors. The thread
+/// is released between attempts because it also closes files.
 async fn blocking<T: Send + 'static>(
     path: String,
     call: impl Fn() -> io::Result<T> + Send + Sync + 'static,
@@ -156,7 +155,7 @@ async fn blocking<T: Send + 'static>(
     }
 }
 
-/// A place that was found before, for a call that may run several times.
+/// Borrows a resolved path inside a retryable call. A resolution error is made non-retryable.
 fn found(place: &io::Result<PathBuf>) -> io::Result<&Path> {
     place
         .as_ref()
@@ -164,7 +163,7 @@ fn found(place: &io::Result<PathBuf>) -> io::Result<&Path> {
         .map_err(errno::final_error)
 }
 
-/// Opens a file for direct I/O, or for buffered where there is none.
+/// Opens a file for direct I/O, falling back to buffered I/O if unsupported.
 fn open(place: &Path, mode: OpenMode) -> io::Result<OwnedFd> {
     let mut flags = OFlags::CLOEXEC;
     flags |= if mode.write || mode.create_new {
@@ -180,7 +179,7 @@ fn open(place: &Path, mode: OpenMode) -> io::Result<OwnedFd> {
     }
     let rights = Mode::RUSR | Mode::WUSR;
     match rustix::fs::open(place, flags | OFlags::DIRECT, rights) {
-        // Where direct I/O is refused the file was made all the same.
+        // An open that rejects `O_DIRECT` may still have created the file.
         Err(rustix::io::Errno::INVAL) => {
             let made = flags.difference(OFlags::CREATE | OFlags::EXCL);
             let again = if place.exists() { made } else { flags };
@@ -190,7 +189,7 @@ fn open(place: &Path, mode: OpenMode) -> io::Result<OwnedFd> {
     }
 }
 
-/// The same error, saying which file.
+/// Adds the path and any operator hint to an error message.
 fn named(path: &str, error: &io::Error) -> io::Error {
     let advice = errno::advice(error);
     io::Error::new(error.kind(), format!("{path}: {error}{advice}"))
@@ -248,7 +247,7 @@ impl Disk for DirectDisk {
 
     fn make_dir(&self, dir: &str) -> impl Future<Output = io::Result<()>> + use<> {
         let place = self.place(dir);
-        // For this user alone, as etcd makes them, whatever the umask.
+        // Owner-only regardless of the umask, as in etcd.
         blocking(dir.to_string(), move || {
             let mut builder = fs::DirBuilder::new();
             builder.recursive(true).mode(0o700).create(found(&place)?)
@@ -272,7 +271,7 @@ impl Disk for DirectDisk {
         blocking(dir.to_string(), move || {
             let stat = rustix::fs::statvfs(root.as_path())?;
             if stat.f_blocks == 0 {
-                // It counts none, as one in memory.
+                // The file system reports no size, as some memory-backed ones do.
                 return Ok(most);
             }
             let free = stat.f_bavail.saturating_mul(stat.f_frsize);

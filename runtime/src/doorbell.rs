@@ -1,5 +1,5 @@
-//! Wakes an executor's thread that sleeps in the kernel, and only then. Used for tasks that other
-//! threads wake (`local`), and for what threads have done for an executor (`driver`).
+//! Wakes a parked executor thread, avoiding the system call if it is awake. Used for cross-thread
+//! task wake-ups (`local`) and worker completions (`driver`).
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -7,17 +7,18 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst, fence};
 
 use rustix::event::{EventfdFlags, eventfd};
 
-/// An eventfd that is rung when its owner sleeps.
+/// An eventfd that is signalled only while its owner is parked.
 #[derive(Debug)]
 pub(crate) struct Doorbell {
-    /// The owner sleeps, or is about to: who clears this has to wake it.
+    /// Set while the owner is parked or about to park. Another thread that clears it must wake the
+    /// owner.
     asleep: AtomicBool,
     fd: OwnedFd,
 }
 
 impl Doorbell {
     /// # Errors
-    /// No descriptor is left.
+    /// The process is out of file descriptors.
     pub(crate) fn new() -> io::Result<Self> {
         Ok(Self {
             asleep: AtomicBool::new(false),
@@ -25,31 +26,32 @@ impl Doorbell {
         })
     }
 
-    /// What the owner waits for while it sleeps.
+    /// The eventfd that the owner waits on while parked.
     pub(crate) fn fd(&self) -> &OwnedFd {
         &self.fd
     }
 
-    /// The owner is about to sleep. It looks whether there is something to do after this, and
-    /// before it does.
+    /// Announces that the owner is about to park. To avoid a lost wake-up, the owner must check for
+    /// work after this call and before parking.
     pub(crate) fn fall_asleep(&self) {
         self.asleep.store(true, SeqCst);
         fence(SeqCst);
     }
 
-    /// The owner is awake.
+    /// Marks the owner as awake.
     pub(crate) fn wake_up(&self) {
         self.asleep.store(false, SeqCst);
     }
 
-    /// Whether the caller has to wake the owner. Call it after what that is to see was stored.
+    /// Claims the wake-up: if this returns true, the caller must wake the owner. Publish the work
+    /// before calling it.
     pub(crate) fn is_to_ring(&self) -> bool {
         fence(SeqCst);
         self.asleep.load(SeqCst) && self.asleep.swap(false, SeqCst)
     }
 
     pub(crate) fn ring(&self) {
-        // It fails only when it is already rung many times over.
+        // Can only fail if the counter is saturated, in which case a wake-up is already pending.
         let _ = rustix::io::write(&self.fd, &1u64.to_ne_bytes());
     }
 }

@@ -1,19 +1,19 @@
-//! Sorts the kernel's error numbers into passing and lasting ones. `disk` retries after a passing
-//! error; only the rest reach the engine, which stops at any error of a write.
+//! Classifies OS errors as transient or permanent. `disk` retries transient ones. Only the rest
+//! reach the engine, which stops on any write error.
 
 use std::io;
 use std::time::{Duration, Instant};
 
 use super::timer::Sleep;
 
-/// Wait before an operation is tried again that failed for want of a descriptor or of memory.
+/// Delay before retrying after a transient error.
 const TRY_AGAIN: Duration = Duration::from_millis(20);
 
-/// How often a line is logged that such an operation still waits.
+/// Minimum interval between warnings about an operation that is still retrying.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
-/// Whether the call did nothing, for want of something that comes back: a descriptor, memory, or
-/// the rest of the call's time. The same call may succeed later, and the disk is not to blame.
+/// Whether the error is transient: the call had no effect because it was interrupted or short of
+/// descriptors or memory. A retry may succeed, and the disk is not at fault.
 pub(super) fn is_passing(error: &io::Error) -> bool {
     matches!(
         error.raw_os_error(),
@@ -23,13 +23,13 @@ pub(super) fn is_passing(error: &io::Error) -> bool {
     )
 }
 
-/// The same error, as one that is final whatever its number: a sync that failed may have dropped
-/// what it was to write, and would succeed the next time.
+/// Strips the errno so that the error is never retried. A failed sync may have discarded dirty
+/// data, and a retry would falsely succeed.
 pub(super) fn final_error(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), error.to_string())
 }
 
-/// Waits between two tries, and logs that now and then.
+/// Retry delay with a rate-limited warning.
 #[derive(Default)]
 pub(super) struct Patience(Option<Instant>);
 
@@ -43,7 +43,7 @@ impl Patience {
     }
 }
 
-/// What an operator can do about an error that no device is to blame for.
+/// An operator hint for errors caused by configuration rather than the device, or an empty string.
 pub(super) fn advice(error: &io::Error) -> &'static str {
     match error.raw_os_error() {
         Some(libc::EFBIG) => " (the limit on the size of files: LimitFSIZE=, ulimit -f)",

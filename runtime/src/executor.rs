@@ -1,8 +1,8 @@
-//! Starts one executor thread per core, checks beforehand that the machine allows it, and reports
-//! when one of them ends. `node` calls it, as do tests and benches.
+//! Validates the CPU configuration, starts one executor thread per core and reports when one exits.
+//! Used by `node`, tests and benches.
 //!
-//! A panic in a task ends its executor; the other cores cannot go on without it, so
-//! [`Executors::wait`] reports the first that ends and why.
+//! A panicking task terminates its executor. The other cores cannot continue without it, so
+//! [`Executors::wait`] reports the first exit and its cause.
 
 use std::any::Any;
 use std::fmt;
@@ -23,16 +23,16 @@ use super::slice;
 
 pub use super::local::spawn as spawn_scheduled;
 
-/// Locked memory that is enough for a ring of a kernel that charges rings to that limit, bytes.
+/// Locked memory sufficient for a ring, on kernels that charge rings to `RLIMIT_MEMLOCK`.
 const LOCKED_MEMORY_BYTES: u64 = 512 << 10;
 
 /// Which CPUs the executors run on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Pinning {
-    /// The scheduler decides.
+    /// Not pinned.
     #[default]
     Unbound,
-    /// These CPUs, one per core.
+    /// Pinned to these CPUs, one per core.
     Cpus(Vec<usize>),
 }
 
@@ -41,8 +41,8 @@ pub struct ExecutorConfig {
     /// Number of cores, at least 1.
     pub cores: u16,
     pub pinning: Pinning,
-    /// How long an idle executor looks for work before it sleeps. 0 saves CPU; 100 us brings the
-    /// round trip between busy cores from about 80 us to 15 us, for a CPU that never rests.
+    /// How long an idle executor polls for work before parking. 0 saves CPU. 100 us cuts the round
+    /// trip between busy cores from about 80 us to 15 us, but keeps the CPU fully busy.
     pub spin_before_park: Duration,
 }
 
@@ -57,10 +57,10 @@ impl ExecutorConfig {
     }
 }
 
-/// Why the executors cannot run here.
+/// A failure to start the executors.
 #[derive(Debug, thiserror::Error)]
 pub enum RuntimeError {
-    /// The CPU list does not fit.
+    /// The core count or CPU list is invalid.
     #[error("{0}")]
     Cpus(String),
     #[error("the executor of core {core} did not start: {why}")]
@@ -76,7 +76,7 @@ pub enum Ending {
     Panicked(String),
 }
 
-/// One executor has ended.
+/// The exit notification of one executor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CoreExit {
     pub core: CoreId,
@@ -98,24 +98,25 @@ pub struct Executors {
     threads: Vec<thread::JoinHandle<()>>,
 }
 
-/// Whether executors have io_uring here. Without it they wait with epoll and have threads read and
-/// write files, with the same results for more CPU.
+/// Checks that io_uring is available. Without it, executors use epoll and file I/O threads, which
+/// behave the same but cost more CPU.
 ///
 /// # Errors
-/// Why there is none, and what to change.
+/// A message with the cause and how to fix it.
 pub fn check_io_uring() -> Result<(), String> {
     Driver::on_uring()
         .map(drop)
         .map_err(|error| why_no_ring(&error, &ring_switch(), locked_memory_bytes()))
 }
 
-/// Starts `config.cores` executors. Executor i runs `body(core i, inputs[i])` and ends with it.
+/// Starts `config.cores` executors. Executor `i` runs `body(CoreId(i), inputs[i])` and exits when
+/// that completes.
 ///
 /// # Errors
-/// A CPU list that does not fit, or an executor that does not start.
+/// The CPU list is invalid or an executor fails to start.
 ///
 /// # Panics
-/// When the number of inputs is not the number of cores.
+/// If the number of inputs differs from the number of cores.
 pub fn start<I, F, Fut>(
     config: &ExecutorConfig,
     inputs: Vec<I>,
@@ -153,7 +154,7 @@ where
         threads.push(thread);
     }
     drop(started);
-    // Each executor reports once, and keeps its end of the channel while it runs.
+    // Take one report per executor. The channel stays open while they run.
     for result in starts.iter().take(threads.len()) {
         result?;
     }
@@ -161,24 +162,24 @@ where
 }
 
 impl Executors {
-    /// Blocks until an executor ends; `None` when all have. A panic, or an end that was not
-    /// requested, means that the process has to stop.
+    /// Blocks until an executor exits. Returns `None` once all have. After a panic or an
+    /// unrequested exit, the caller must stop the process.
     pub fn wait(&self) -> Option<CoreExit> {
         self.exits.recv().ok()
     }
 
-    /// Waits for all; returns how those ended that were not reported before.
+    /// Joins all executors and returns the exits not yet returned by `wait`.
     pub fn join(self) -> Vec<CoreExit> {
         let exits = self.exits.iter().collect();
         for thread in self.threads {
-            // Its ending came over the channel; nothing else can have gone wrong.
+            // A panic was already caught and reported through the channel.
             let _ = thread.join();
         }
         exits
     }
 }
 
-/// The executor of this thread, on its CPU.
+/// Pins this thread to `cpu`, if given, and creates its executor.
 fn executor_on(cpu: Option<usize>, spin: Duration) -> io::Result<Executor> {
     if let Some(cpu) = cpu {
         let mut only = CpuSet::new();
@@ -208,7 +209,7 @@ fn run_core<Fut: Future<Output = ()> + 'static>(
     };
     let _ = started.send(Ok(()));
     let ending = run_body(executor, body);
-    // Without a receiver the process is already ending.
+    // If the receiver is gone, the process is already shutting down.
     let _ = exit.send(CoreExit { core, ending });
 }
 
@@ -238,7 +239,7 @@ fn panic_text(panic: &(dyn Any + Send)) -> String {
         .unwrap_or_else(|| "no message".to_string())
 }
 
-/// A CPU for each core, or none.
+/// Validates the configuration and returns each core's CPU, or `None` if unpinned.
 fn cpus(config: &ExecutorConfig) -> Result<Vec<Option<usize>>, RuntimeError> {
     let cores = usize::from(config.cores);
     if cores == 0 {
@@ -263,7 +264,7 @@ fn cpus(config: &ExecutorConfig) -> Result<Vec<Option<usize>>, RuntimeError> {
     Ok(cpus.into_iter().map(Some).collect())
 }
 
-/// CPUs that this process may run on; empty if the kernel does not say.
+/// The CPUs in this process's affinity mask. Empty if it cannot be read.
 fn allowed_cpus() -> Vec<usize> {
     match rustix::thread::sched_getaffinity(None) {
         Ok(set) => (0..CpuSet::MAX_CPU)
@@ -277,7 +278,7 @@ fn locked_memory_bytes() -> u64 {
     getrlimit(Resource::Memlock).current.unwrap_or(u64::MAX)
 }
 
-/// The sysctl that switches io_uring off, or nothing where the kernel has none.
+/// The value of `kernel.io_uring_disabled`. Empty if the kernel lacks that sysctl.
 fn ring_switch() -> String {
     std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled").unwrap_or_default()
 }

@@ -1,5 +1,5 @@
-//! A plain thread beside an executor, for calls that block and are no operations of the driver:
-//! names of files, opening and closing. Started and ended with the executor.
+//! A per-executor thread for blocking calls that the driver does not support: open, close and
+//! directory operations. It lives as long as the executor.
 
 use std::io;
 use std::sync::mpsc::{Sender, channel};
@@ -9,7 +9,7 @@ use futures::channel::oneshot;
 
 type Call = Box<dyn FnOnce() + Send>;
 
-/// The thread's end of the queue.
+/// The handle for queueing calls on the helper thread.
 #[derive(Debug)]
 pub(super) struct Helper {
     calls: Sender<Call>,
@@ -19,7 +19,7 @@ impl Helper {
     /// Starts the thread.
     ///
     /// # Errors
-    /// There may be no more threads.
+    /// The thread could not be spawned.
     pub(super) fn new() -> io::Result<Self> {
         let (calls, called) = channel::<Call>();
         thread::Builder::new()
@@ -33,7 +33,7 @@ impl Helper {
         Ok(Self { calls })
     }
 
-    /// Runs `call` on the thread, in the order of asking.
+    /// Runs `call` on the helper thread, in FIFO order, and returns a future for its result.
     pub(super) fn run<T, F>(&self, call: F) -> impl Future<Output = T> + use<T, F>
     where
         T: Send + 'static,
@@ -41,15 +41,15 @@ impl Helper {
     {
         let (done, result) = oneshot::channel();
         self.queue(move || {
-            // A call that was given up has no receiver.
+            // The caller may have dropped the future.
             let _ = done.send(call());
         });
         async { result.await.expect("a blocking call does not panic") }
     }
 
-    /// Runs `call` on the thread; its end is not waited for.
+    /// Queues `call` without waiting for it.
     pub(super) fn queue(&self, call: impl FnOnce() + Send + 'static) {
-        // The thread ends only with this.
+        // The thread runs until this sender is dropped.
         let _ = self.calls.send(Box::new(call));
     }
 }

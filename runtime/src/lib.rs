@@ -1,11 +1,11 @@
-//! The runtime of Stoa on Linux: one executor a core, on io_uring or on epoll where that is
-//! forbidden, direct I/O, mailboxes between cores, sockets and timers. The server's nodes and the
-//! load generator's measurements run on it.
+//! Stoa's thread-per-core runtime for Linux: executors on io_uring (or epoll as a fallback), direct
+//! I/O, cross-core mailboxes, sockets and timers. The server and the load generator's WAL benchmark
+//! run on it.
 //!
-//! The engine uses it as an `Env` (clock, tasks, disk, mail), which [`NodeEnv`] is, and the network
-//! code through [`seam`] (listeners, time, tasks); tests put others in their place, as the
-//! simulator does with the first. Only who starts a node names the executors and mailboxes
-//! themselves. `benches/examples/seam/main.rs` prints what the seam costs.
+//! The engine accesses it through `Env` (clock, tasks, disk, mail), which [`NodeEnv`] implements.
+//! Network code accesses it through [`seam`] (listeners, time, tasks). Tests substitute both, and
+//! the simulator substitutes `Env`. Only node startup uses executors and mailboxes directly.
+//! `benches/examples/seam/main.rs` measures the overhead of this abstraction.
 
 pub mod background;
 pub mod buffer;
@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use engine::env::Env;
 
-/// The outside world of the engine on a real node.
+/// The engine's production environment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NodeEnv;
 

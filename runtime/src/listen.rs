@@ -1,4 +1,4 @@
-//! Listening sockets, time and tasks of the executor, as [`seam`] has them.
+//! Implements the [`seam`] traits on the executor: listeners, time and task spawning.
 
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr, TcpListener};
@@ -16,30 +16,31 @@ use super::seam::{self, Listen, Spawn, Time};
 use super::tcp::{CoalescedStream, address, family};
 use super::timer::Sleep;
 
-/// Connections that the kernel keeps for us until they are accepted, for each core.
+/// Accept backlog of each core's socket.
 const BACKLOG: i32 = 1024;
 
-/// Between two probes of a connection that says nothing.
+/// TCP keepalive idle time and probe interval.
 const PROBE_EVERY: Duration = Duration::from_secs(15);
 
-/// One core's listening socket. Every core has its own on the same address (SO_REUSEPORT), and
-/// the kernel spreads connections over them; that of a file they share.
+/// One core's listening socket. For TCP, each core binds its own to the same address with
+/// `SO_REUSEPORT`, and the kernel distributes connections. A Unix socket is shared by all cores.
 #[derive(Debug)]
 pub struct Listener(OwnedFd);
 
 impl Listener {
-    /// Listens on `addr`. Does not notice another server there: call `net::port::check` before.
+    /// Listens on `addr` with `SO_REUSEPORT`. This does not detect another server on the port, so
+    /// call `net::port::check` first.
     ///
     /// # Errors
-    /// As the kernel reports them.
+    /// Any OS error from setting up the socket.
     pub fn bind(addr: SocketAddr) -> io::Result<Self> {
         Self::bind_socket(addr, true)
     }
 
-    /// As [`Listener::bind`], where no other socket listens.
+    /// Like [`Listener::bind`], but binds exclusively.
     ///
     /// # Errors
-    /// The address is in use; others as the kernel reports them.
+    /// The address is in use, or any other OS error.
     pub fn bind_alone(addr: SocketAddr) -> io::Result<Self> {
         Self::bind_socket(addr, false)
     }
@@ -48,14 +49,15 @@ impl Listener {
         let addr = every_family(addr);
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let socket = rustix::net::socket_with(family(addr), SocketType::STREAM, flags, None)?;
-        // Connections inherit this. Without it those of a server that was killed keep the port
-        // from `net::port::check` of the next one for a minute.
+        // Accepted sockets inherit this. Without it, a killed server's lingering connections would
+        // fail the next start's `net::port::check` for a minute.
         sockopt::set_socket_reuseaddr(&socket, true)?;
         sockopt::set_socket_reuseport(&socket, is_shared)?;
         if addr.is_ipv6() && addr.ip().is_unspecified() {
             sockopt::set_ipv6_v6only(&socket, false)?;
         }
-        // Clients that have vanished are found out, as Go's servers do it. Inherited, too.
+        // Detect dead clients with keepalives, as Go servers do. Accepted sockets inherit these
+        // too.
         sockopt::set_socket_keepalive(&socket, true)?;
         sockopt::set_tcp_keepidle(&socket, PROBE_EVERY)?;
         sockopt::set_tcp_keepintvl(&socket, PROBE_EVERY)?;
@@ -64,27 +66,27 @@ impl Listener {
         Ok(Self(socket))
     }
 
-    /// Takes connections of a socket of which others take them, too.
+    /// Accepts from a duplicate of a Unix socket that is shared with other cores.
     ///
     /// # Errors
-    /// No descriptor is left.
+    /// The process is out of file descriptors.
     pub fn shared(socket: &UnixListener) -> io::Result<Self> {
         let socket = socket.try_clone()?;
         socket.set_nonblocking(true)?;
         Ok(Self(socket.into()))
     }
 
-    /// Where it listens.
+    /// The bound address.
     ///
     /// # Errors
-    /// When the socket is gone.
+    /// `getsockname` fails or this is not an IP socket.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         address(Some(rustix::net::getsockname(&self.0)?))
     }
 }
 
-/// What to listen on for `addr`: 0.0.0.0 means all addresses of the host, as in Go's servers, those
-/// of IPv6 too if the kernel has any.
+/// The address to bind for `addr`. As in Go servers, 0.0.0.0 becomes the dual-stack wildcard if the
+/// kernel supports IPv6.
 pub fn every_family(addr: SocketAddr) -> SocketAddr {
     static HAS_IPV6: OnceLock<bool> = OnceLock::new();
     let all = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), addr.port());
@@ -103,7 +105,7 @@ impl Listen for Listener {
         loop {
             match rustix::net::accept_with(&self.0, flags) {
                 Ok(socket) => {
-                    // The client has already gone: go on with the next.
+                    // The client has already disconnected, so accept the next.
                     let Ok(stream) = CoalescedStream::new(socket) else {
                         continue;
                     };
@@ -121,8 +123,8 @@ impl Listen for Listener {
     }
 }
 
-/// Whether an accept failed for what happened to the connection that was next, as accept(2) lists
-/// them: the one behind it may be sound.
+/// Whether an accept error concerns only the pending connection, per accept(2), so that the next
+/// accept may succeed.
 fn is_of_the_connection(errno: Errno) -> bool {
     matches!(
         errno,
@@ -162,7 +164,7 @@ impl Time for LocalTime {
     }
 }
 
-/// Starts tasks on the executor it is called on.
+/// Spawns tasks on the calling thread's executor.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LocalSpawn;
 

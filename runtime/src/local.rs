@@ -1,15 +1,13 @@
-//! The executor of one thread: runs its tasks, and enters the kernel when there is nothing left to
-//! run, or now and then. `executor` starts one on each core's thread.
+//! The single-threaded executor that `executor` runs on each core. It enters the kernel when idle,
+//! and periodically while busy.
 //!
-//! A turn runs what was ready when it began. Tasks that wake each other go on in the next turn, so
-//! that one which always wakes itself does not keep others from running; after eight such turns at
-//! the latest the driver is looked at, too. Entering the kernel once submits all operations that
-//! gathered and fetches all results.
+//! A turn runs the tasks that were ready at its start. Tasks woken during a turn run in the next,
+//! so a self-waking task cannot starve others. The driver is polled at least every eight turns. One
+//! system call submits all queued operations and fetches all completions.
 //!
-//! Wakers may be used by any thread. One that belongs to this executor costs a push to its queue; a
-//! foreign one goes through a queue of its own, and wakes the thread only if it sleeps: executors
-//! send each other a message through their rings where they have some, all others write to an
-//! eventfd.
+//! Wakers work from any thread. A local wake-up is a push onto the run queue. A remote one uses a
+//! separate queue and signals the executor only if it is parked: with a ring message between
+//! io_uring executors, otherwise through an eventfd.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -31,21 +29,21 @@ use super::driver::{Driver, Op, Operation};
 use super::helper::Helper;
 use super::timer_queue::TimerQueue;
 
-/// Turns between two looks at the driver while tasks are ready.
+/// Maximum turns between driver polls while tasks are runnable.
 const TURNS: u32 = 8;
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<Local>>> = const { RefCell::new(None) };
 }
 
-/// What other threads see of an executor.
+/// The part of an executor that is shared with other threads.
 struct Gate {
     /// Tasks woken by other threads.
     woken: SegQueue<Runnable>,
-    /// The executor has ended: woken tasks do not run any more.
+    /// Set at shutdown. Tasks woken afterwards never run.
     closed: AtomicBool,
     bell: Doorbell,
-    /// Where its io_uring takes messages, if it does.
+    /// The executor's ring descriptor, if it accepts `MSG_RING` wake-ups.
     ring: Option<RawFd>,
 }
 
@@ -58,10 +56,10 @@ impl Gate {
             }
             _ => Some(runnable),
         });
-        // A thread whose locals are gone has no executor: what it woke was dropped with them.
+        // If this thread's locals are already destroyed, the runnable was dropped with the closure.
         let Ok(Some(runnable)) = foreign else { return };
         if self.closed.load(SeqCst) {
-            // Its thread is ending, and only that thread could drop the task.
+            // Leak the task: only its own thread may drop it, and that executor has shut down.
             std::mem::forget(runnable);
             return;
         }
@@ -69,7 +67,7 @@ impl Gate {
         self.wake();
     }
 
-    /// Wakes the thread, if it sleeps. Call it after what it is to see was stored.
+    /// Wakes the executor if it is parked. Publish the work before calling this.
     fn wake(&self) {
         if self.bell.is_to_ring() {
             self.ring_the_bell();
@@ -90,7 +88,7 @@ impl Gate {
     }
 }
 
-/// The waker of the future that an executor was started with.
+/// The waker of the future passed to `block_on`.
 struct Main {
     gate: Arc<Gate>,
     woken: AtomicBool,
@@ -107,15 +105,15 @@ impl Wake for Main {
     }
 }
 
-/// The executor of the calling thread, as its tasks see it.
+/// Executor state accessible to its own tasks.
 pub(super) struct Local {
     pub(super) driver: Rc<Driver>,
     pub(super) timers: TimerQueue,
     ready: RefCell<VecDeque<Runnable>>,
-    /// Every task that has not ended, so that all can be dropped with the executor.
+    /// Wakers of all unfinished tasks, so that shutdown can drop them.
     tasks: RefCell<Slab<Waker>>,
     gate: Arc<Gate>,
-    /// The driver is to be looked at after this turn.
+    /// Forces a driver poll after the current turn.
     look: Cell<bool>,
     helper: Helper,
     spin: Duration,
@@ -138,12 +136,12 @@ pub(super) fn try_current() -> Option<Rc<Local>> {
 }
 
 impl Local {
-    /// Has the driver looked at after this turn, whatever else is ready.
+    /// Requests a driver poll after the current turn, even if tasks are runnable.
     pub(super) fn look_soon(&self) {
         self.look.set(true);
     }
 
-    /// The thread for calls that block.
+    /// The thread for blocking calls.
     pub(super) fn helper(&self) -> &Helper {
         &self.helper
     }
@@ -155,7 +153,8 @@ impl Local {
             local: self.clone(),
             key: entry.key(),
         };
-        // One kind of task for all: a kind for each future was a tenth of the server's code.
+        // Erase the future's type. Monomorphizing tasks per future made up 10% of the server's
+        // code.
         let future: Pin<Box<dyn Future<Output = T>>> = Box::pin(async move {
             let _listed = listed;
             future.await
@@ -168,7 +167,7 @@ impl Local {
         Handle(Some(task.fallible()))
     }
 
-    /// Runs tasks until `main`, whose waker is `waker`, is ready.
+    /// Runs tasks until `main` completes.
     fn run<T>(&self, mut main: Pin<&mut impl Future<Output = T>>, main_waker: &Arc<Main>) -> T {
         let waker = Waker::from(main_waker.clone());
         let mut cx = Context::from_waker(&waker);
@@ -198,7 +197,7 @@ impl Local {
         }
     }
 
-    /// Runs what is ready now.
+    /// Runs each currently runnable task once.
     fn turn(&self) {
         while let Some(runnable) = self.gate.woken.pop() {
             self.ready.borrow_mut().push_back(runnable);
@@ -231,7 +230,7 @@ impl Local {
         self.gate.bell.wake_up();
     }
 
-    /// Looks for work for a while without sleeping; whether there is any.
+    /// Busy-polls for up to `limit`. Returns whether work arrived.
     fn spin_for(&self, limit: Duration, woken: impl Fn() -> bool) -> bool {
         let begin = Instant::now();
         self.driver.submit();
@@ -252,7 +251,7 @@ impl Local {
     }
 }
 
-/// The eventfd's read, which is renewed each time it was rung.
+/// The pending read of the doorbell's eventfd, restarted after it completes.
 #[derive(Default)]
 struct Bell {
     reading: Option<Op<Box<u64>>>,
@@ -272,13 +271,13 @@ impl Bell {
             fd: fd.as_raw_fd(),
             into: &raw mut *heard,
         };
-        // SAFETY: the buffer is boxed and held by the operation; the descriptor belongs to the
-        // gate, which the executor keeps, and with it this.
+        // SAFETY: the operation holds the boxed buffer. The gate owns the descriptor and lives as
+        // long as the executor, which outlives this `Bell`.
         self.reading = Some(unsafe { driver.start(operation, heard) });
     }
 }
 
-/// A task's place in the list of tasks, given back when the task ends.
+/// Removes a task from the executor's task list on drop.
 struct Listed {
     local: Rc<Local>,
     key: usize,
@@ -291,7 +290,8 @@ impl Drop for Listed {
     }
 }
 
-/// Waits for a task; `None` if it was dropped with its executor. Dropping this lets it go on.
+/// A join handle. Resolves to `None` if the task was dropped with its executor. Dropping the handle
+/// detaches the task.
 pub struct Handle<T>(Option<FallibleTask<T>>);
 
 impl<T> Future for Handle<T> {
@@ -319,20 +319,20 @@ impl<T> std::fmt::Debug for Handle<T> {
     }
 }
 
-/// Spawns a task on the calling thread's executor. It is scheduled, not polled inside the call,
-/// and goes on when the handle is dropped.
+/// Spawns a task on the calling thread's executor. The task is only scheduled, never polled inside
+/// this call, and keeps running if the handle is dropped.
 pub fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Handle<T> {
     current().spawn(future)
 }
 
-/// An executor, held by the thread that runs it.
+/// A single-threaded executor, owned by the thread that runs it.
 pub struct Executor(Rc<Local>);
 
 impl Executor {
-    /// An executor for the calling thread, that looks for work for `spin` before it sleeps.
+    /// Creates an executor for the calling thread that busy-polls for `spin` before parking.
     ///
     /// # Errors
-    /// When the kernel gives no descriptor or no thread.
+    /// The process is out of file descriptors or threads.
     pub fn new(spin: Duration) -> io::Result<Self> {
         Self::on(Driver::new()?, spin)
     }
@@ -357,10 +357,10 @@ impl Executor {
         })))
     }
 
-    /// Runs `future` and all tasks spawned meanwhile, until `future` is ready.
+    /// Runs `future` and all spawned tasks until `future` completes.
     ///
     /// # Panics
-    /// When a task does; the executor is of no use then. Inside of another executor.
+    /// If a task panics, which leaves the executor unusable, or if called from within an executor.
     pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
         let main = Arc::new(Main {
             gate: self.0.gate.clone(),
@@ -372,7 +372,7 @@ impl Executor {
 }
 
 impl Drop for Executor {
-    /// Drops all tasks that are left.
+    /// Drops all unfinished tasks.
     fn drop(&mut self) {
         if std::thread::panicking() {
             return;
@@ -390,7 +390,7 @@ impl Drop for Executor {
 }
 
 impl Local {
-    /// Drops woken tasks, and with each its future.
+    /// Drops all scheduled tasks and their futures.
     fn drop_ready(&self) {
         loop {
             let foreign = self.gate.woken.pop();
@@ -402,7 +402,7 @@ impl Local {
     }
 }
 
-/// Makes an executor the thread's current one.
+/// A guard that installs an executor as the thread's current one.
 struct Entered;
 
 impl Entered {
@@ -418,7 +418,7 @@ impl Entered {
 impl Drop for Entered {
     fn drop(&mut self) {
         let local = CURRENT.with(|current| current.borrow_mut().take());
-        // Outside of the borrow: its end may use the cell.
+        // Drop outside the borrow, since destructors may access `CURRENT`.
         drop(local);
     }
 }

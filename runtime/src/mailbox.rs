@@ -1,13 +1,13 @@
-//! Queues between the cores of one node: each core can send to every core, and takes what came in
-//! batches. The engine sends through `env::Mail`; the core loop receives.
+//! Batched all-to-all message queues between a node's cores. The engine sends through `env::Mail`
+//! and the core loop receives.
 //!
-//! What a core sends gathers in a local outbox per destination and leaves as one batch at the end
-//! of the executor's turn: the flusher is a task of its own, woken by the first message, so it
-//! runs after everything that was runnable before it. A lone message waits for no timer.
+//! Messages collect in a local outbox per destination. The first one wakes a flusher task, which
+//! runs after the tasks that were already runnable and sends each outbox as one batch. No timer is
+//! involved, so a single message is not held back.
 //!
-//! Waking a parked executor is the dear part, so it happens once per batch, and only if the
-//! receiver waits. The executor's own wake already does nothing unless it is parked; a second flag
-//! beside it gains nothing.
+//! Waking a parked executor is the expensive part, so it happens at most once per batch and only if
+//! the receiver is waiting. The executor already skips the signal unless parked, so the mailbox
+//! needs no flag of its own.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -26,32 +26,32 @@ use futures::task::AtomicWaker;
 use super::executor::spawn_scheduled;
 use super::seam::yield_now;
 
-/// Where messages for one core arrive. Unbounded: what is outstanding is bounded by the senders
-/// (`limits::CORE_REQUESTS_MAX`).
+/// One core's incoming queue. It has no bound of its own because the senders limit outstanding
+/// requests (`limits::CORE_REQUESTS_MAX`).
 struct Inbox<M> {
     batches: SegQueue<Batch<M>>,
     receiver: AtomicWaker,
 }
 
-/// What one core sent to another in one turn.
+/// The messages from one core to another in one flush.
 enum Batch<M> {
     One(M),
     Many(Vec<M>),
 }
 
-/// The mailboxes of a node before its executors run.
+/// Creates a node's mailboxes before its executors start.
 pub struct Mailboxes;
 
-/// One core's end of the mailboxes, to be carried to its executor and opened there.
+/// One core's unopened mailbox. Move it to that core's executor and open it there.
 pub struct Mailbox<M> {
     core: CoreId,
     inboxes: Arc<[CachePadded<Inbox<M>>]>,
 }
 
-/// Sends from one core to every core, in order. Clones share the outboxes.
+/// Sends to any core, preserving order per destination. Clones share the outboxes.
 pub struct MailboxSender<M>(Rc<Outboxes<M>>);
 
-/// Receives what was sent to one core.
+/// Receives the messages sent to one core.
 pub struct MailboxReceiver<M> {
     outboxes: Rc<Outboxes<M>>,
     linger: Duration,
@@ -60,12 +60,12 @@ pub struct MailboxReceiver<M> {
 struct Outboxes<M> {
     core: CoreId,
     inboxes: Arc<[CachePadded<Inbox<M>>]>,
-    /// Per destination, what the flusher will send.
+    /// Unflushed messages per destination.
     waiting: RefCell<Vec<Vec<M>>>,
-    /// Destinations with something waiting, in the order they got their first message.
+    /// Destinations with unflushed messages, ordered by their first message.
     dirty: RefCell<Vec<u16>>,
     flusher: Cell<Option<Waker>>,
-    /// Messages to the core itself: no thread is crossed.
+    /// Messages to this core itself, which bypass the cross-thread queue.
     own: RefCell<VecDeque<M>>,
     own_receiver: Cell<Option<Waker>>,
 }
@@ -99,7 +99,7 @@ impl<M: Send + 'static> Mailbox<M> {
         self.core
     }
 
-    /// Opens the mailbox on its executor. Must run inside a task of it: it spawns the flusher.
+    /// Opens the mailbox and spawns its flusher. Must be called from a task on the owning executor.
     pub fn open(self) -> (MailboxSender<M>, MailboxReceiver<M>) {
         let destinations = self.inboxes.len();
         let outboxes = Rc::new(Outboxes {
@@ -111,7 +111,7 @@ impl<M: Send + 'static> Mailbox<M> {
             own: RefCell::new(VecDeque::new()),
             own_receiver: Cell::new(None),
         });
-        // The flusher must not keep the outboxes alive: it ends with the last handle.
+        // The flusher must not keep the outboxes alive after the last handle is dropped.
         let weak = Rc::downgrade(&outboxes);
         spawn_scheduled(poll_fn(move |cx| match weak.upgrade() {
             None => Poll::Ready(()),
@@ -132,14 +132,14 @@ impl<M: Send + 'static> Mailbox<M> {
 }
 
 impl<M> Outboxes<M> {
-    /// Sends what gathered in this turn, one batch and at most one wake-up per destination.
+    /// Sends all pending messages, with one batch and at most one wake-up per destination.
     fn flush(&self) {
         let mut dirty = self.dirty.borrow_mut();
         for to in dirty.drain(..) {
             let mut messages = std::mem::take(&mut self.waiting.borrow_mut()[usize::from(to)]);
             let batch = match (messages.len(), messages.pop()) {
                 (1, Some(message)) => {
-                    // A lone message travels without its vector, which is used again.
+                    // Send a single message inline and keep the vector for reuse.
                     self.waiting.borrow_mut()[usize::from(to)] = messages;
                     Batch::One(message)
                 }
@@ -174,7 +174,7 @@ impl<M> Outboxes<M> {
     fn poll_take(&self, cx: &mut Context<'_>, into: &mut Vec<M>) -> Poll<()> {
         self.take(into);
         if into.is_empty() {
-            // What comes between the look above and the registration is found by a second look.
+            // Check again after registering, to catch a message that arrived in between.
             self.inboxes[usize::from(self.core.0)]
                 .receiver
                 .register(cx.waker());
@@ -197,7 +197,7 @@ fn wake(slot: &Cell<Option<Waker>>) {
 
 impl<M: 'static> Mail<M> for MailboxSender<M> {
     /// # Panics
-    /// When there is no core `to`.
+    /// If core `to` does not exist.
     fn send(&self, to: CoreId, message: M) {
         let outboxes = &*self.0;
         if to == outboxes.core {
@@ -220,9 +220,9 @@ impl<M> Clone for MailboxSender<M> {
 }
 
 impl<M> MailboxReceiver<M> {
-    /// How long [`MailboxReceiver::receive`] keeps looking before it lets its executor park; zero,
-    /// as it is at first, for not at all. Other tasks run meanwhile, no driver is looked at: keep
-    /// it under 50 us. It pays where answers come that fast and a CPU belongs to this core alone.
+    /// Sets how long [`MailboxReceiver::receive`] busy-polls before letting the executor park. The
+    /// default is zero. Other tasks still run but I/O polling is delayed, so keep it under 50 us.
+    /// It helps if replies arrive that fast and the core has a dedicated CPU.
     pub fn linger(&mut self, at_most: Duration) {
         self.linger = at_most;
     }
@@ -241,9 +241,9 @@ impl<M> MailboxReceiver<M> {
         }
     }
 
-    /// Waits until something came and appends all of it to `into`, which should be empty: what is
-    /// in it already makes this return at once. Call it from a task that lives as long as its core:
-    /// other threads hold its waker for a moment, and the runtime frees a task where that ends.
+    /// Waits for messages and appends all of them to `into`. Returns immediately if `into` is not
+    /// empty. Call it from a task that lives as long as its core: other threads briefly hold its
+    /// waker, and a task is freed on the thread that drops the last one.
     pub async fn receive(&mut self, into: &mut Vec<M>) {
         if !self.linger.is_zero() {
             self.look_again(into).await;
@@ -254,7 +254,7 @@ impl<M> MailboxReceiver<M> {
 
 impl<M> Drop for MailboxReceiver<M> {
     fn drop(&mut self) {
-        // A waker belongs to its executor: no other thread may be left with the last one.
+        // Drop the wakers here so that no other thread ends up with the last reference to the task.
         self.outboxes.inboxes[usize::from(self.outboxes.core.0)]
             .receiver
             .take();

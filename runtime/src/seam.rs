@@ -1,5 +1,5 @@
-//! What network code needs of a runtime: connections, tasks and time. Tests put others in their
-//! place.
+//! The runtime traits that network code depends on: listeners, task spawning and time. Tests
+//! substitute their own implementations.
 
 use std::future::poll_fn;
 use std::io;
@@ -9,40 +9,40 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Where connections come from. [`crate::listen::Listener`] has those of a socket.
+/// A source of connections. [`crate::listen::Listener`] implements it for sockets.
 pub trait Listen {
     type Io: AsyncRead + AsyncWrite + Unpin + 'static;
 
-    /// The next connection and the address of its peer.
+    /// Accepts the next connection and returns it with the peer's address, if any.
     ///
     /// # Errors
-    /// As the kernel reports them.
+    /// Any OS error from accepting.
     fn accept(&self) -> impl Future<Output = io::Result<(Self::Io, Option<SocketAddr>)>>;
 }
 
-/// Starts tasks on the core it is called on.
+/// Spawns tasks on the calling core.
 pub trait Spawn {
-    /// Runs `task` beside the caller until it ends.
+    /// Runs `task` detached, concurrently with the caller.
     fn spawn(&self, task: impl Future<Output = ()> + 'static);
 }
 
-/// A monotonic clock that can also wait.
+/// A monotonic clock with timers.
 pub trait Time: Clone + 'static {
     type Sleep: Future<Output = ()>;
 
-    /// Nanoseconds since some fixed point in the past; never goes back.
+    /// Nanoseconds since an arbitrary fixed origin. Never decreases.
     fn now_ns(&self) -> u64;
 
     /// Completes when `duration` has passed.
     fn sleep(&self, duration: Duration) -> Self::Sleep;
 }
 
-/// A duration in nanoseconds, cut off at the end of time.
+/// Converts a duration to nanoseconds, saturating at `u64::MAX`.
 pub fn ns(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Lets every other task of this core that is ready run first. Works on any executor.
+/// Yields to all other runnable tasks on this core. Works on any executor.
 pub async fn yield_now() {
     let mut has_yielded = false;
     poll_fn(|cx| match std::mem::replace(&mut has_yielded, true) {

@@ -1,22 +1,21 @@
-//! Asks the scheduler for short turns. `executor` calls it on the thread of each core.
+//! Requests short scheduler time slices. `executor` calls this on each core's thread.
 //!
-//! An executor works for some ten microseconds and sleeps; a neighbour that never sleeps has the
-//! CPU for several milliseconds at a time. With turns as short as its own work, a thread that is
-//! woken goes before such a neighbour (from Linux 6.12 on; earlier kernels take no notice). Its
-//! share of the CPU stays what it is.
+//! An executor typically runs for tens of microseconds and then sleeps, while a CPU-bound neighbour
+//! holds the CPU for milliseconds. With a short slice, a woken thread preempts such a neighbour
+//! (since Linux 6.12; older kernels ignore the setting). Its CPU share is unchanged.
 
 use std::io;
 use std::mem::{size_of, zeroed};
 use std::time::Duration;
 
-/// The turn that is asked for, the shortest that the kernel takes: beside busy loops puts waited a
-/// sixth longer with 300 us.
+/// The shortest slice that the kernel accepts. With 300 us, put latency next to busy loops was a
+/// sixth higher.
 const TURN: Duration = Duration::from_micros(100);
 
-/// Asks for short turns for the calling thread, unless it was given a scheduling class of its own.
+/// Requests short slices for the calling thread, if its policy is `SCHED_OTHER` or `SCHED_BATCH`.
 ///
 /// # Errors
-/// As the kernel reports them; nothing is lost then but time on a busy host.
+/// Any OS error. The only consequence is higher latency on a busy host.
 pub(super) fn ask() -> io::Result<()> {
     let mut asked = current()?;
     let fair = [libc::SCHED_OTHER, libc::SCHED_BATCH];
@@ -32,10 +31,10 @@ pub(super) fn ask() -> io::Result<()> {
     done(unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const asked, 0) })
 }
 
-/// How the calling thread is scheduled.
+/// The calling thread's scheduling attributes.
 fn current() -> io::Result<libc::sched_attr> {
     let size = size_of::<libc::sched_attr>();
-    // SAFETY: all fields are numbers.
+    // SAFETY: all fields are integers, so all zeros is a valid value.
     let mut attr: libc::sched_attr = unsafe { zeroed() };
     // SAFETY: the kernel writes at most `size` bytes; 0 is the calling thread.
     done(unsafe { libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attr, size, 0) })?;

@@ -1,17 +1,16 @@
-//! A TCP connection for protocol code: small writes gather in a buffer and go out as one send per
-//! flush, reads take a whole burst with one receive. `net` runs HTTP/2 and HTTP/1 over it.
+//! A TCP stream that coalesces small writes into one send per flush and reads a whole burst with
+//! one receive. `net` runs HTTP/2 and HTTP/1 over it.
 //!
-//! `h2` writes frame by frame: without gathering, 64 answers would be 64 sends. Here `poll_write`
-//! only copies; `poll_flush` sends.
-//! `h2` flushes once per poll of its connection, so everything that was answered before that poll
-//! ends leaves together. What a caller has to do to profit from it:
+//! A protocol that writes frame by frame would otherwise need 64 sends for 64 responses. Here a
+//! small `poll_write` only copies and `poll_flush` sends. With one flush per connection poll, all
+//! responses ready by then go out together. To benefit, callers should:
 //!
-//! - let a request handler yield (`yield_now`) before its first work, or answer from the task that
-//!   polls the connection: a task spawned and answered at once wakes the connection per request;
-//! - do not flush by hand after each message.
+//! - yield (`yield_now`) at the start of a request handler, or respond from the connection's task,
+//!   because a spawned task that responds immediately wakes the connection once per request;
+//! - not flush after each message.
 //!
-//! Reads go through one scratch buffer per core, so that an idle connection holds no memory and
-//! one receive takes up to [`READ_BYTES`] however small the caller's buffer is.
+//! Reads go through a per-core scratch buffer, so an idle connection holds no read buffer and one
+//! receive takes up to [`READ_BYTES`] however small the caller's buffer is.
 
 use std::cell::RefCell;
 use std::io::{self, IoSlice};
@@ -31,50 +30,49 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::driver::Op;
 use super::local;
 
-/// Most bytes taken by one receive.
+/// Size of the scratch buffer for one receive.
 pub const READ_BYTES: usize = 64 << 10;
 
-/// Bytes gathered before a write sends without waiting for the flush.
+/// Write buffer limit. A write that would exceed it sends the buffer first.
 pub const GATHER_BYTES: usize = 64 << 10;
 
-/// A single write at least this large is sent from the caller's memory, together with what was
-/// gathered, and not copied.
+/// Writes of at least this size are not copied but sent directly, along with any buffered data.
 const DIRECT_BYTES: usize = 16 << 10;
 
-/// Capacity the gather buffer may keep while it is empty.
+/// Maximum capacity that an empty write buffer retains.
 const KEEP_BYTES: usize = 16 << 10;
 
 thread_local! {
     static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
 }
 
-/// A connected socket with gathered writes. Belongs to the core that made it.
+/// A connected socket with write coalescing, local to the core that created it.
 #[derive(Debug)]
 pub struct CoalescedStream {
-    /// Waits for something to read, or to have room to write. Before the socket, so that they are
-    /// cancelled before it is closed.
+    /// Pending readiness polls. Declared before `socket` so that they are cancelled before it
+    /// closes.
     readable: Option<Op<()>>,
     writable: Option<Op<()>>,
     socket: OwnedFd,
-    /// The last receive took all there was: the next would find nothing.
+    /// The last receive drained the socket, so wait for readiness before the next.
     dry: bool,
-    /// Received and not yet taken by the reader, from `taken` on.
+    /// Read buffer. Bytes from `taken` on are unread.
     received: Vec<u8>,
     taken: usize,
-    /// Written and not yet sent, from `sent` on.
+    /// Write buffer. Bytes from `sent` on are unsent.
     gathered: Vec<u8>,
     sent: usize,
 }
 
 impl CoalescedStream {
-    /// Wraps a connected socket that does not block, and switches Nagle's delay off: the gathering
-    /// here already decides what leaves together.
+    /// Wraps a connected non-blocking socket. Disables Nagle's algorithm, since this type does its
+    /// own coalescing.
     ///
     /// # Errors
-    /// When the socket is already gone.
+    /// `TCP_NODELAY` cannot be set, e.g. because the connection is already closed.
     pub fn new(socket: OwnedFd) -> io::Result<Self> {
         match sockopt::set_tcp_nodelay(&socket, true) {
-            // A Unix socket has no such delay.
+            // Unix sockets do not support `TCP_NODELAY`.
             Ok(()) | Err(Errno::OPNOTSUPP) => {}
             Err(e) => return Err(e.into()),
         }
@@ -90,10 +88,10 @@ impl CoalescedStream {
         })
     }
 
-    /// Connects to `addr`. Unbounded in time: put a timeout around it.
+    /// Connects to `addr`. The caller must apply its own timeout.
     ///
     /// # Errors
-    /// As the kernel reports them.
+    /// Any OS error from connecting.
     pub async fn connect(addr: SocketAddr) -> io::Result<Self> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let socket = rustix::net::socket_with(family(addr), SocketType::STREAM, flags, None)?;
@@ -111,8 +109,7 @@ impl CoalescedStream {
         Self::new(socket)
     }
 
-    /// Puts bytes back in front of what is read next: for code that looked at the first bytes to
-    /// detect the protocol.
+    /// Pushes `bytes` back to be read next, e.g. after protocol sniffing.
     pub fn unread(&mut self, bytes: &[u8]) {
         let mut front = bytes.to_vec();
         front.extend_from_slice(&self.received[self.taken..]);
@@ -120,11 +117,11 @@ impl CoalescedStream {
         self.taken = 0;
     }
 
-    /// Gives the connection up when the peer has not confirmed for so long what was sent, or has
-    /// answered nothing for a while. Without it that takes a quarter of an hour.
+    /// Aborts the connection if sent data or keepalive probes go unacknowledged for `patience`. By
+    /// default that takes about 15 minutes.
     ///
     /// # Errors
-    /// When the socket is gone.
+    /// A socket option cannot be set.
     pub fn give_up_after(&self, patience: Duration) -> io::Result<()> {
         let ms = u32::try_from(patience.as_millis()).unwrap_or(u32::MAX);
         sockopt::set_tcp_user_timeout(&self.socket, ms.max(1))?;
@@ -133,7 +130,8 @@ impl CoalescedStream {
         Ok(sockopt::set_socket_keepalive(&self.socket, true)?)
     }
 
-    /// The socket, for another core to go on with, and what was received and not read.
+    /// Returns the socket and any unread bytes, for handing the connection to another core.
+    /// Unflushed writes are discarded.
     pub fn into_socket(mut self) -> (OwnedFd, Vec<u8>) {
         (self.readable, self.writable) = (None, None);
         (self.socket, self.received.split_off(self.taken))
@@ -147,10 +145,10 @@ impl CoalescedStream {
         address(rustix::net::getpeername(&self.socket)?)
     }
 
-    /// Address of this side.
+    /// The local address.
     ///
     /// # Errors
-    /// When the socket is gone.
+    /// `getsockname` fails or this is not an IP socket.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         address(Some(rustix::net::getsockname(&self.socket)?))
     }
@@ -159,7 +157,7 @@ impl CoalescedStream {
         self.gathered.len() - self.sent
     }
 
-    /// Takes received bytes into `buf`; false if there were none.
+    /// Copies buffered input into `buf`. Returns false if there was none.
     fn take_received(&mut self, buf: &mut ReadBuf<'_>) -> bool {
         let left = &self.received[self.taken..];
         if left.is_empty() {
@@ -175,7 +173,7 @@ impl CoalescedStream {
         true
     }
 
-    /// One receive through the core's scratch buffer.
+    /// Performs one receive, waiting for readability if necessary.
     fn poll_receive(
         &mut self,
         cx: &mut Context<'_>,
@@ -200,21 +198,22 @@ impl CoalescedStream {
 
     fn receive(&mut self, buf: &mut ReadBuf<'_>) -> io::Result<()> {
         if buf.remaining() >= READ_BYTES {
-            // Clearing the room first would cost more than most receives.
-            // SAFETY: the kernel only writes to it.
+            // Zeroing the buffer first would cost more than most receives.
+            //
+            // SAFETY: `recv` only writes to the buffer and never de-initialises it.
             let room = unsafe { buf.unfilled_mut() };
             let room_bytes = room.len();
             let ((received, _), _) = rustix::net::recv(&self.socket, room, RecvFlags::DONTWAIT)?;
             let n = received.len();
             self.dry = n > 0 && n < room_bytes;
-            // SAFETY: these bytes are what was received.
+            // SAFETY: `recv` initialised these `n` bytes.
             unsafe { buf.assume_init(n) };
             buf.advance(n);
             return Ok(());
         }
         SCRATCH.with_borrow_mut(|scratch| {
             let (n, _) = rustix::net::recv(&self.socket, &mut **scratch, RecvFlags::DONTWAIT)?;
-            // The next read reports the end of the stream again.
+            // At EOF leave `dry` unset, so that the next read reports EOF again.
             self.dry = n > 0 && n < scratch.len();
             let now = n.min(buf.remaining());
             buf.put_slice(&scratch[..now]);
@@ -225,8 +224,7 @@ impl CoalescedStream {
         })
     }
 
-    /// Sends what is gathered and then `more`, until everything gathered is gone. Returns the
-    /// bytes of `more` that went with it.
+    /// Sends the whole write buffer followed by a prefix of `more`. Returns the prefix's length.
     fn poll_send(&mut self, cx: &mut Context<'_>, more: &[u8]) -> Poll<io::Result<usize>> {
         loop {
             let pending = self.unsent();
@@ -248,7 +246,7 @@ impl CoalescedStream {
         }
     }
 
-    /// One system call by `send`; if the socket is full, asks to be woken when it is writable.
+    /// Calls `send`, waiting for writability and retrying while it would block.
     fn poll_send_once(
         &mut self,
         cx: &mut Context<'_>,
@@ -270,7 +268,7 @@ impl CoalescedStream {
         }
     }
 
-    /// Sends what is gathered and `more` with one system call.
+    /// Sends the write buffer and `more` with one system call.
     fn send(&self, more: &[u8]) -> io::Result<usize> {
         let first = &self.gathered[self.sent..];
         if first.is_empty() || more.is_empty() {
@@ -289,7 +287,7 @@ impl CoalescedStream {
     fn forget_sent(&mut self) {
         self.sent = 0;
         if self.gathered.capacity() > KEEP_BYTES {
-            // An idle connection keeps little; a busy one allocates again, once per flush.
+            // Keep idle connections small, at the cost of reallocating after each large flush.
             self.gathered = Vec::new();
         } else {
             self.gathered.clear();
@@ -297,7 +295,7 @@ impl CoalescedStream {
     }
 }
 
-/// Waits until the socket is ready for `events`, with the operation in `slot`.
+/// Polls the socket for `events`, keeping the pending operation in `slot`.
 fn poll_ready(
     slot: &mut Option<Op<()>>,
     socket: &OwnedFd,
@@ -310,7 +308,7 @@ fn poll_ready(
     Poll::Ready(result.map(|_| ()))
 }
 
-/// No send waits, and none ends the process because the peer is gone.
+/// Never block and never raise SIGPIPE.
 const SEND_FLAGS: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
 
 pub(super) fn family(addr: SocketAddr) -> AddressFamily {
@@ -320,11 +318,11 @@ pub(super) fn family(addr: SocketAddr) -> AddressFamily {
     }
 }
 
-/// An address of the Internet.
+/// Converts to an IP socket address. Anything else yields `NotConnected`.
 pub(super) fn address(any: Option<SocketAddrAny>) -> io::Result<SocketAddr> {
     let none = || io::Error::from(io::ErrorKind::NotConnected);
     let found = SocketAddr::try_from(any.ok_or_else(none)?).map_err(|_| none())?;
-    // A socket for both families has IPv4's addresses in the form of IPv6.
+    // A dual-stack socket reports IPv4 addresses as IPv4-mapped IPv6.
     Ok(SocketAddr::new(found.ip().to_canonical(), found.port()))
 }
 
@@ -362,7 +360,7 @@ impl AsyncWrite for CoalescedStream {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        // More than fits in here is sent without a copy.
+        // Send large writes without copying if nothing is buffered.
         let len: usize = bufs.iter().map(|b| b.len()).sum();
         if self.unsent() == 0 && len >= DIRECT_BYTES {
             return self.poll_send_once(cx, |this| this.send_pieces(bufs));
@@ -393,7 +391,7 @@ impl AsyncWrite for CoalescedStream {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.as_mut().poll_flush(cx))?;
         match rustix::net::shutdown(&self.socket, Shutdown::Write) {
-            // The peer was faster: nothing is left to shut down.
+            // `ENOTCONN` means that the peer has already closed the connection.
             Ok(()) | Err(Errno::NOTCONN) => Poll::Ready(Ok(())),
             Err(e) => Poll::Ready(Err(e.into())),
         }

@@ -1,7 +1,7 @@
-//! Waiting for a point in time on an executor.
+//! Timers on the executor.
 //!
-//! Long waits end at multiples of 8 ms, so that what looks after something now and then on a core
-//! does so in one wake-up: an idle node has a dozen of these, each twice a second.
+//! Long sleeps are rounded up to a multiple of 8 ms so that a core's periodic tasks share wake-ups.
+//! An idle node has about a dozen such tasks, each firing twice a second.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 
 use super::local::{self, Local};
 
-/// Waits at least this long end on the grid.
+/// Sleeps of at least this length are rounded up to the grid.
 const LONG: Duration = Duration::from_millis(200);
 
-/// Distance of the points in time at which long waits end.
+/// Granularity of long sleeps.
 const GRID: Duration = Duration::from_millis(8);
 
-/// The next point of the grid at or after `deadline`.
+/// Rounds `deadline` up to the grid.
 fn on_grid(deadline: Instant) -> Instant {
     static ORIGIN: OnceLock<Instant> = OnceLock::new();
     let origin = *ORIGIN.get_or_init(Instant::now);
@@ -28,20 +28,20 @@ fn on_grid(deadline: Instant) -> Instant {
     }
 }
 
-/// Waits until a point in time; at least until the executor has run what else was ready and has
-/// looked at its driver, also if that point has passed.
+/// A future that completes at a deadline. Even if that has passed, it first yields until the
+/// executor has run the other ready tasks and polled its driver.
 pub struct Sleep {
     deadline: Instant,
-    /// It is a pause for others, and over as soon as they had their turn.
+    /// A zero-length sleep, which fires right after the current turn.
     pause: bool,
     entered: Option<(Rc<Local>, usize)>,
 }
 
 impl Sleep {
-    /// Until `duration` from now. Waited for on an executor of this module only.
+    /// Sleeps for `duration`. Must be polled on one of this crate's executors.
     pub fn new(duration: Duration) -> Self {
         let now = Instant::now();
-        // No clock gets there; and a sum that overflows is no time.
+        // On overflow, use a deadline that is never reached.
         let far = || now + Duration::from_secs(1 << 32);
         let deadline = now.checked_add(duration).unwrap_or_else(far);
         Self {

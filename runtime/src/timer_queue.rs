@@ -1,4 +1,4 @@
-//! Who waits for which point in time on one executor.
+//! The per-executor timer queue.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -7,12 +7,12 @@ use std::time::Instant;
 
 use slab::Slab;
 
-/// The timers of one executor, by the time at which they fire. `local` fires what is due each time
-/// it looks at its driver, and sleeps no longer than until the next.
+/// Timers ordered by deadline. `local` fires the expired ones after each driver poll and never
+/// parks past the next deadline.
 #[derive(Default)]
 pub(super) struct TimerQueue {
     order: RefCell<BTreeSet<(Instant, usize)>>,
-    /// Who waits; `None` once the time has come.
+    /// Each timer's waker, or `None` once it has fired.
     waiting: RefCell<Slab<Option<Waker>>>,
 }
 
@@ -21,7 +21,7 @@ impl TimerQueue {
         self.order.borrow().first().map(|first| first.0)
     }
 
-    /// Wakes all that are due.
+    /// Fires all expired timers.
     pub(super) fn fire(&self) {
         if self.order.borrow().is_empty() {
             return;
@@ -42,7 +42,7 @@ impl TimerQueue {
         }
     }
 
-    /// Adds a timer and returns its key, which [`TimerQueue::leave`] takes back.
+    /// Adds a timer and returns its key, which must be released with [`TimerQueue::leave`].
     pub(super) fn enter(&self, deadline: Instant, waker: &Waker) -> usize {
         let key = self.waiting.borrow_mut().insert(Some(waker.clone()));
         self.order.borrow_mut().insert((deadline, key));
@@ -64,7 +64,7 @@ impl TimerQueue {
     pub(super) fn leave(&self, deadline: Instant, key: usize) {
         self.order.borrow_mut().remove(&(deadline, key));
         let waker = self.waiting.borrow_mut().remove(key);
-        // Dropping it may end a task that holds other timers.
+        // Drop outside the borrow: this may free a task that owns other timers.
         drop(waker);
     }
 }

@@ -1,10 +1,10 @@
-//! Sees a core that stopped turning: a plain thread beside the executors. `node` starts it, spawns
-//! a [`Pulse`] on every core and gives the handler that ends the node; metrics read the counters.
+//! A thread that detects stalled cores. `node` starts it, spawns a [`Pulse`] on every core and
+//! supplies the handler that terminates the node. Metrics read the counters.
 //!
-//! Every core bumps a counter of its own from a timer. A core whose counter stands still for
-//! [`WatchdogConfig::stall_checks`] checks is woken from outside and counted; one that stays still
-//! for [`WatchdogConfig::give_up_checks`] is handed to the handler. Checks are counted, not time,
-//! so that a machine that was suspended does not look like stalled cores.
+//! Each core increments a heartbeat counter from a timer. If that is unchanged for
+//! [`WatchdogConfig::stall_checks`] checks, the watchdog counts a stall and wakes the core. After
+//! [`WatchdogConfig::give_up_checks`] it calls the handler. Counting checks instead of time avoids
+//! false alarms after the machine was suspended.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -20,12 +20,12 @@ use futures::task::AtomicWaker;
 
 use super::timer::Sleep;
 
-/// How patient the watchdog is.
+/// Watchdog intervals and thresholds.
 #[derive(Clone, Copy, Debug)]
 pub struct WatchdogConfig {
-    /// How often every core bumps its counter.
+    /// Interval between a core's heartbeats.
     pub pulse: Duration,
-    /// How often the watchdog looks.
+    /// Interval between checks.
     pub check: Duration,
     /// Checks without a pulse after which a core counts as stalled and is woken. At least 1.
     pub stall_checks: u32,
@@ -34,7 +34,7 @@ pub struct WatchdogConfig {
 }
 
 impl Default for WatchdogConfig {
-    /// Stalled after 2 s, given up after 60 s.
+    /// Counts a stall after 2 s and calls the handler after 60 s.
     fn default() -> Self {
         Self {
             pulse: Duration::from_millis(500),
@@ -53,33 +53,33 @@ struct Heart {
     task: AtomicWaker,
 }
 
-/// The core's part: a task that shows that the core is turning.
+/// One core's heartbeat task.
 pub struct Pulse {
     hearts: Arc<[CachePadded<Heart>]>,
     core: CoreId,
     period: Duration,
 }
 
-/// The watching thread; it ends when this is dropped.
+/// The watchdog thread, which is stopped on drop.
 #[derive(Debug)]
 pub struct Watchdog {
     stop: Option<Sender<()>>,
     thread: Option<thread::JoinHandle<()>>,
 }
 
-/// Reads the counters, for metrics. Clones share them.
+/// A shared, read-only view of the counters, for metrics.
 #[derive(Clone)]
 pub struct StallCounts(Arc<[CachePadded<Heart>]>);
 
 impl StallCounts {
-    /// How often the core was found stalled since the start.
+    /// Number of stalls detected on `core` since startup.
     pub fn stalls(&self, core: CoreId) -> u64 {
         self.0
             .get(usize::from(core.0))
             .map_or(0, |heart| heart.stalls.load(Ordering::Relaxed))
     }
 
-    /// How often the core has bumped its counter.
+    /// Number of heartbeats of `core` since startup.
     pub fn beats(&self, core: CoreId) -> u64 {
         self.0
             .get(usize::from(core.0))
@@ -87,12 +87,12 @@ impl StallCounts {
     }
 }
 
-/// Starts watching `cores` cores. A core is watched from the first beat of its [`Pulse`] on.
-/// `give_up` is called once per core, on the watching thread, with the core and how often it
-/// was checked in vain.
+/// Starts the watchdog for `cores` cores. Monitoring of a core begins with the first beat of its
+/// [`Pulse`]. `give_up` runs on the watchdog thread, at most once per stall, with the core and its
+/// number of missed checks.
 ///
 /// # Errors
-/// When the thread cannot be started.
+/// The thread could not be spawned.
 pub fn watch(
     config: WatchdogConfig,
     cores: u16,
@@ -123,8 +123,8 @@ pub fn watch(
 }
 
 impl Pulse {
-    /// Beats for ever. Spawn it on its core; dropping the task unwatches nothing, so let it live
-    /// as long as the watchdog.
+    /// Emits heartbeats forever. Spawn it on its core and keep it alive as long as the watchdog,
+    /// which would treat a dropped task as a stall.
     pub async fn run(self) {
         let heart = &self.hearts[usize::from(self.core.0)];
         loop {
@@ -141,7 +141,7 @@ impl Pulse {
 
 impl Drop for Pulse {
     fn drop(&mut self) {
-        // A waker belongs to its executor: no other thread may be left with the last one.
+        // Drop the waker here so that no other thread ends up with the last reference to the task.
         self.hearts[usize::from(self.core.0)].task.take();
     }
 }
@@ -150,17 +150,17 @@ impl Drop for Watchdog {
     fn drop(&mut self) {
         self.stop = None;
         if let Some(thread) = self.thread.take() {
-            // It panics only if the handler did, and then that was already reported.
+            // Only the handler can panic, and that panic was already reported.
             let _ = thread.join();
         }
     }
 }
 
-/// The watching thread's state between two looks.
+/// The watchdog thread's state between checks.
 struct Round<F> {
     config: WatchdogConfig,
     hearts: Arc<[CachePadded<Heart>]>,
-    /// Per core: the last count seen, and how many looks it has been standing.
+    /// Per core: the last heartbeat count and for how many checks it has been unchanged.
     seen: Vec<(u64, u32)>,
     give_up: F,
 }

@@ -1,5 +1,5 @@
-//! Turns the `.proto` files into Rust, and lists every RPC for the server's method table.
-//! Called by Cargo. `protox` reads the files, so no protoc is needed.
+//! Generates Rust from the `.proto` files and lists every RPC for the server's method table.
+//! `protox` parses the files, so protoc is not needed.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;

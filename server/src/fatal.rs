@@ -1,9 +1,9 @@
-//! The named ends of the process: each condition that no code can work around has a name, an exit
-//! code of its own and one line with what to do. The only place that ends the process. Called by
-//! the boot, the watchdog and where the disk failed.
+//! Fatal errors. Each unrecoverable condition has a name, a distinct exit code and a one-line
+//! message with the remedy. Only this module exits the process; it is called at boot, by the
+//! watchdog and on disk failure.
 //!
-//! A panic is for our own bugs; an exit is for the world's. `docs/exit-codes.md` lists the codes
-//! for operators, and a test holds the two together.
+//! Panics are for bugs and exits are for problems in the environment. `docs/exit-codes.md` lists
+//! the codes for operators, and a test keeps it in sync.
 
 pub mod boot;
 pub mod lock;
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use runtime::descriptors;
 
-/// Why the process ends. Codes below 10 belong to the system and to shells.
+/// The reason for a fatal exit. Codes below 10 are reserved for the system and shells.
 #[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
 pub enum Exit {
     #[error("{0}")]
@@ -33,11 +33,10 @@ pub enum Exit {
     },
     #[error("data directory {}: {why}; give a --data-dir that this user may write", dir.display())]
     DataDirUnusable { dir: PathBuf, why: String },
-    /// The data was written by a version with another format, or by something else than this
-    /// server.
+    /// The data has an unsupported format version or was written by another program.
     #[error("{file}: {what}")]
     NewerFormat { file: String, what: String },
-    /// The data belongs to another member or cluster than that of the flags.
+    /// The data belongs to a different member or cluster than the flags specify.
     #[error("the data directory is not this member's: {0}")]
     IdentityMismatch(String),
     #[error("{address} is already in use; stop who listens there or change {flag}")]
@@ -55,31 +54,31 @@ pub enum Exit {
          limit with `ulimit -n`, LimitNOFILE= in the systemd unit, or the container's nofile ulimit"
     )]
     TooFewDescriptors { have: u64, kept: u64 },
-    /// The disk is full where the log or the pages have to grow.
+    /// The disk has no space for the log or the pages to grow.
     #[error("no space left for {0}; make room and start again, nothing is lost")]
     NoSpace(String),
-    /// What the disk gave back is not what was written.
+    /// Data read from disk differs from what was written.
     #[error(
         "corruption: {0}; restore a snapshot, or, where other members have the data, remove this \
          one's and start it with --initial-cluster-state existing"
     )]
     Corruption(String),
-    /// A read, write or sync failed. A failed sync is never tried again.
+    /// A read, write or sync failed. A failed sync is never retried.
     #[error("the disk failed: {0}; check the device, then start again")]
     DiskFailed(String),
-    /// The cluster goes on without this member.
+    /// This member was removed from the cluster.
     #[error(
         "the member has been permanently removed from the cluster; remove its data, and add it \
          anew with `etcdctl member add`"
     )]
     MemberRemoved,
-    /// The cluster, or this member's data, is of a later release.
+    /// The cluster or this member's data requires a newer release.
     #[error("{0}")]
     OutdatedRelease(String),
-    /// A snapshot file is none, is damaged, or cannot be taken for another reason.
+    /// A snapshot file is invalid, corrupt or otherwise unusable.
     #[error("the snapshot is refused: {0}")]
     BadSnapshot(String),
-    /// This process may not make files as large as those of the log and the pages.
+    /// The process's file size limit is too low for log segments or page files.
     #[error(
         "{0}: raise the limit on the size of files with `ulimit -f`, LimitFSIZE= in the systemd \
          unit, or --ulimit fsize="
@@ -94,7 +93,7 @@ pub enum Exit {
 }
 
 impl Exit {
-    /// Exit code and name, as in `docs/exit-codes.md`. Each name keeps its code for ever.
+    /// Exit code and name, as in `docs/exit-codes.md`. A name's code must never change.
     const fn code_and_name(&self) -> (u8, &'static str) {
         match self {
             Self::BadConfig(_) => (10, "BadConfig"),
@@ -127,7 +126,7 @@ impl Exit {
         self.code_and_name().1
     }
 
-    /// What to print: always one line, whatever the parts contain.
+    /// The message to print, with any line breaks replaced by spaces.
     pub fn line(&self) -> String {
         let text = self.to_string().replace(['\n', '\r'], " ");
         format!("stoa: {} (exit code {}): {text}", self.name(), self.code())
@@ -145,22 +144,21 @@ impl Exit {
         }
     }
 
-    /// The named end for an I/O error at `what` (a file, and the offset where there is one).
+    /// Classifies an I/O error. `what` names the file and, if known, the offset.
     pub fn of_io(what: &str, error: &std::io::Error) -> Self {
         let why = error.to_string();
         Self::of_errno(error.raw_os_error(), what.as_ref(), &why)
             .unwrap_or_else(|| Self::DiskFailed(format!("{what}: {error}")))
     }
 
-    /// The named end for a disk operation of the engine below `dir` that failed. `text` has the
-    /// system's error with its number.
+    /// Classifies an engine storage error under `dir` by the OS error number in `text`.
     pub fn of_storage(dir: &Path, text: String) -> Self {
         let number = text.rsplit_once("(os error ");
         let number = number.and_then(|(_, rest)| rest.split(')').next()?.parse().ok());
         Self::of_errno(number, dir, &text).unwrap_or(Self::DiskFailed(text))
     }
 
-    /// The named end for an error that no device is to blame for.
+    /// Classifies the error numbers that do not indicate a device failure. `None` for all others.
     fn of_errno(number: Option<i32>, at: &Path, why: &str) -> Option<Self> {
         Some(match number? {
             libc::ENOSPC | libc::EDQUOT => Self::NoSpace(format!("{} ({why})", at.display())),
@@ -178,21 +176,21 @@ impl Exit {
     }
 }
 
-/// How long the log may take to write what it holds before the process ends all the same.
+/// Timeout for flushing the log before the process exits.
 const FLUSH_MAX: Duration = Duration::from_millis(500);
 
-/// Ends the process: one line to standard error and to the log, then the reason's exit code.
-/// From any thread; what other threads do in the meantime is lost, like at a power cut.
+/// Writes one line to the log and to stderr and exits with the reason's code. Callable from any
+/// thread. Work in progress on other threads is lost, as in a power failure.
 pub fn exit(reason: &Exit) -> ! {
     tracing::error!(exit_code = reason.code(), name = reason.name(), "{reason}");
     crate::log::flush(FLUSH_MAX);
-    // Standard error may be gone or full; that must not keep the process alive.
+    // Exit even if writing to stderr fails.
     let _ = writeln!(std::io::stderr(), "{}", reason.line());
     std::process::exit(i32::from(reason.code()))
 }
 
-/// Starts the server again in this process, with the same flags. What other threads do is lost,
-/// like at a power cut.
+/// Re-executes the server with the same arguments. Work in progress on other threads is lost, as in
+/// a power failure.
 pub fn start_again() -> ! {
     crate::log::flush(FLUSH_MAX);
     let mut args = std::env::args_os();

@@ -1,5 +1,5 @@
-//! `stoa gateway start`: passes TCP connections on to the members of a cluster, as etcd's gateway
-//! does, so that clients on a host need to know one address. What is said on them is not looked at.
+//! `stoa gateway start`: a TCP proxy to a cluster's members, like etcd's gateway, so that clients
+//! on a host need only one address. It does not inspect the traffic.
 
 use std::io;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
@@ -17,16 +17,16 @@ use crate::fatal::Exit;
 use crate::log;
 use crate::shutdown::{self, Signals};
 
-/// The word that its command line begins with.
+/// The first argument that selects this subcommand.
 pub const WORD: &str = "gateway";
 
-/// How long nobody is let in when there are too many.
+/// Backoff after failing to accept a connection or to spawn its thread.
 const FULL_PAUSE: Duration = Duration::from_secs(1);
 
-/// When it is asked whether who says nothing is still there, as by Go's programs.
+/// TCP keepalive idle time and probe interval, matching Go's default.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 
-/// A member that does not answer for so long is as good as gone.
+/// Timeout for connecting to a member.
 const DIAL_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Parser)]
@@ -38,27 +38,27 @@ const DIAL_MAX: Duration = Duration::from_secs(5);
 struct Flags {
     #[arg(hide = true)]
     words: Vec<String>,
-    /// Where clients connect.
+    /// Address to listen on for clients.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:23790")]
     listen_addr: String,
-    /// The members: host and port of each, separated by commas.
+    /// Comma-separated HOST:PORT addresses of the members.
     #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:2379")]
     endpoints: Vec<String>,
-    /// How long a member is left alone that could not be reached.
+    /// How long to wait before retrying an unreachable member.
     #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "1m")]
     retry_delay: Duration,
 }
 
-/// Runs until it is ended.
+/// Runs the gateway until a signal stops it.
 ///
 /// # Errors
-/// The flags make no sense, or the address is taken.
+/// The flags are invalid or the listen address cannot be bound.
 pub fn run(args: &[String]) -> Result<(), Exit> {
     let program = std::iter::once("stoa".to_owned());
     let flags = match Flags::try_parse_from(program.chain(args.iter().cloned())) {
         Ok(flags) => flags,
         Err(error) if error.kind() == ErrorKind::DisplayHelp => {
-            // A closed pipe is the reader's business.
+            // Ignore errors such as a closed pipe.
             let _ = error.print();
             return Ok(());
         }
@@ -103,7 +103,7 @@ fn accept(listener: &TcpListener, members: &Arc<Members>) {
             serving.spawn(move || serve(&client, &members)).map(drop)
         });
         if let Err(error) = served {
-            // There are too many, for the moment.
+            // Temporarily out of file descriptors or threads.
             tracing::warn!(%error, "a connection is not taken");
             std::thread::sleep(FULL_PAUSE);
         }
@@ -112,7 +112,7 @@ fn accept(listener: &TcpListener, members: &Arc<Members>) {
 
 struct Member {
     address: String,
-    /// It could not be reached, and is left alone until then.
+    /// After a failed dial, the member is skipped until this time.
     rests_until: Mutex<Option<Instant>>,
 }
 
@@ -155,7 +155,7 @@ impl Members {
         })
     }
 
-    /// A connection to the next member that can be reached.
+    /// Connects to the next reachable member, round-robin.
     fn connect(&self) -> Option<TcpStream> {
         let first = self.turn.fetch_add(1, Relaxed);
         (0..self.all.len()).find_map(|at| {
@@ -171,7 +171,7 @@ impl Members {
                 return None;
             }
             let connected = dial(&member.address);
-            // It is not to blame where this process may not open more files.
+            // Running out of file descriptors locally must not deactivate the member.
             let is_here = |error: &io::Error| {
                 matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
             };
@@ -202,7 +202,7 @@ fn dial(address: &str) -> io::Result<TcpStream> {
     Err(last)
 }
 
-/// Passes bytes on in both directions until either side ends.
+/// Copies bytes in both directions until either side closes.
 fn serve(client: &TcpStream, members: &Members) {
     let Some(member) = members.connect() else {
         return;

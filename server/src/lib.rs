@@ -1,7 +1,6 @@
 //! The Stoa node: everything between the sockets and the engine. `main.rs` starts it; whole-system
 //! tests use its parts.
-// The interface of this crate is for the node and its tests: names that explain themselves need no
-// comment.
+// Only the binary and its tests use this crate, so self-explanatory items need no docs.
 #![allow(missing_docs)]
 
 pub mod api;

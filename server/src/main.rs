@@ -1,4 +1,4 @@
-//! The binary `stoa`: reads the flags, then runs the node; or runs a subcommand.
+//! The `stoa` binary: parses the flags and runs the node or a subcommand.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -10,20 +10,20 @@ use server::gateway;
 use server::node::memory;
 use server::shutdown::{self, Signals};
 
-/// Every request makes and drops small buffers, many of them on another core than they were made
-/// on; glibc's allocator took a sixth of the CPU of a put.
+/// Every request allocates small buffers, many of which are freed on another core. glibc's
+/// allocator took a sixth of the CPU time of a put.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// How long freed memory is kept before the kernel gets it back, ms. What a put needs for a moment
-/// is needed again by the next ones: with the allocator's own second, a loaded server gave back and
-/// faulted in hundreds of megabytes a second.
+/// Delay before freed memory is returned to the kernel. Puts keep reusing the same temporary
+/// memory: with mimalloc's default of one second, a loaded server released and faulted in hundreds
+/// of megabytes per second.
 const KEEP_FREED_MS: i64 = 10_000;
 
-/// The same in a small container, which would end the process for it.
+/// The delay in a small container, where retaining memory risks an OOM kill.
 const KEEP_LITTLE_FREED_MS: i64 = 10;
 
-/// Number of the allocator's option for that, and its default value.
+/// The number of mimalloc's purge delay option, and its default value.
 const PURGE_DELAY: (i32, i64) = (15, 1000);
 
 fn keep_freed_memory() {
@@ -31,8 +31,8 @@ fn keep_freed_memory() {
         true => KEEP_LITTLE_FREED_MS,
         false => KEEP_FREED_MS,
     };
-    // SAFETY: both calls take any number. An allocator with other options has another value there,
-    // and so has one that the environment has set.
+    // SAFETY: both calls accept any option number. Comparing with the default skips the change if
+    // mimalloc numbers its options differently or the environment has set the value.
     unsafe {
         if libmimalloc_sys::mi_option_get(PURGE_DELAY.0) == PURGE_DELAY.1 {
             libmimalloc_sys::mi_option_set(PURGE_DELAY.0, keep_ms);
@@ -61,12 +61,12 @@ fn main() {
         None => {}
     }
     shutdown::ignore_signals_without_meaning();
-    // Before any thread, so that all of them leave the signals to the one that waits for them.
+    // Block signals before spawning threads, so that only the signal thread receives them.
     let signals = match Signals::block() {
         Ok(signals) => signals,
         Err(error) => fatal::exit(&Exit::ExecutorsFailed(error.to_string())),
     };
-    // Others' variables may be anything.
+    // Unrelated variables need not be UTF-8.
     let variables = std::env::vars_os().filter_map(|(name, value)| {
         let value = value.to_string_lossy().into_owned();
         Some((name.into_string().ok()?, value))
@@ -74,7 +74,7 @@ fn main() {
     let config = match config::parse(&args, variables) {
         Ok(Parsed::Run(config)) => *config,
         Ok(Parsed::Print(page)) => {
-            // A closed pipe is the reader's business.
+            // Ignore errors such as a closed pipe.
             let _ = std::io::stdout().write_all(page.as_bytes());
             return;
         }

@@ -1,5 +1,4 @@
-//! The process and its service manager: signals that ask it to stop, signals that mean nothing to
-//! it, and the notice that it serves or stops. Called by `main.rs` and the boot.
+//! Signal handling and service manager notifications. Used by `main.rs` and boot.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -10,16 +9,15 @@ use std::time::Duration;
 
 use crate::fatal::{self, Exit};
 
-/// SIGTERM and SIGINT, kept from ending the process by themselves.
+/// Proof that SIGTERM and SIGINT are blocked and can be received synchronously.
 #[derive(Debug)]
 pub struct Signals(());
 
-/// How long what has ended may go unnoticed.
+/// How often `end_during` checks whether its work has finished.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
-/// Signals that by default end a process, and mean nothing here: operators send them to the wrong
-/// process, timers and limits of the shell leave them behind. etcd takes no notice of any of them
-/// either.
+/// Signals that terminate a process by default but have no use here. They come from operator
+/// mistakes or from inherited timers and limits. etcd ignores them too.
 const WITHOUT_MEANING: [libc::c_int; 9] = [
     libc::SIGUSR1,
     libc::SIGUSR2,
@@ -32,21 +30,19 @@ const WITHOUT_MEANING: [libc::c_int; 9] = [
     libc::SIGPWR,
 ];
 
-/// Ignores signals that mean nothing to this process, the real-time ones among them: by itself the
-/// kernel would end it.
+/// Ignores unused signals, including real-time ones, that would otherwise terminate the process.
 pub fn ignore_signals_without_meaning() {
-    // The C library keeps the first real-time signals for itself, and `SIGRTMIN` takes account of
-    // that.
+    // `SIGRTMIN` already excludes the real-time signals that the C library reserves.
     let real_time = libc::SIGRTMIN() + 1..=libc::SIGRTMAX();
     for signal in WITHOUT_MEANING.into_iter().chain(real_time) {
-        // SAFETY: ignoring a signal runs no code of ours, and touches no other signal. It fails
-        // only for numbers that are no signals.
+        // SAFETY: `SIG_IGN` installs no handler and affects no other signal. The call fails only
+        // for invalid signal numbers.
         unsafe { libc::signal(signal, libc::SIG_IGN) };
     }
 }
 
 impl Signals {
-    /// Blocks both signals for this thread and all it starts later: call it first in `main`.
+    /// Blocks both signals in this thread and the threads it spawns later. Call it first in `main`.
     pub fn block() -> io::Result<Self> {
         let set = stop_set();
         // SAFETY: `set` is an initialised signal set that outlives the call, and a null pointer
@@ -59,8 +55,8 @@ impl Signals {
         }
     }
 
-    /// Does `work`, and ends the process if one of them comes meanwhile: for what may take long
-    /// before anybody listens, and can be begun again.
+    /// Runs `work` and exits cleanly if a stop signal arrives meanwhile. For long, restartable
+    /// steps that run before the signal thread exists.
     pub fn end_during<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         std::thread::scope(|scope| {
             let working = scope.spawn(work);
@@ -75,9 +71,9 @@ impl Signals {
         })
     }
 
-    /// Starts a thread that calls `stop` on the first signal, with etcd's name for it. More than
-    /// `grace` without the process having ended ends it at once ([`Exit::StopTimedOut`]); further
-    /// signals change nothing, as in etcd: service managers and process groups send several.
+    /// Starts a thread that calls `stop` with etcd's name for the first signal, and forces an exit
+    /// ([`Exit::StopTimedOut`]) after `grace`. Further signals are ignored, as in etcd, because
+    /// service managers and process groups send several.
     pub fn listen(
         self,
         grace: Duration,
@@ -105,8 +101,8 @@ fn wait() -> &'static str {
     }
 }
 
-/// The next signal with etcd's name for it, if one comes in this time, or before another signal's
-/// handler has run.
+/// Waits up to `time` for a stop signal and returns etcd's name for it. `None` on timeout or if
+/// another signal's handler interrupts the wait.
 fn come_within(time: Duration) -> Option<&'static str> {
     let set = stop_set();
     let limit = libc::timespec {
@@ -134,10 +130,10 @@ fn stop_set() -> libc::sigset_t {
     }
 }
 
-/// State of a process for its service manager (`sd_notify`): clients are served.
+/// `sd_notify` state: the server is serving clients.
 pub const SERVING: &str = "READY=1";
 
-/// State of a process for its service manager: it is closing down.
+/// `sd_notify` state: the server is shutting down.
 pub const STOPPING: &str = "STOPPING=1";
 
 /// Sends a state to the service manager, if `NOTIFY_SOCKET` names one. Units of `Type=notify` wait
@@ -149,14 +145,14 @@ pub fn notify(state: &str) -> io::Result<()> {
     }
 }
 
-/// Sends to a socket in the file system or, if it begins with `@`, to an abstract one.
+/// Sends to the socket at `path`. A leading `@` denotes an abstract socket.
 fn send(path: &[u8], state: &str) -> io::Result<()> {
     let address = match path.strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name)?,
         None => SocketAddr::from_pathname(std::ffi::OsStr::from_bytes(path))?,
     };
     let socket = UnixDatagram::unbound()?;
-    // A manager that does not read must not hold up the start.
+    // A service manager that does not read must not block startup.
     socket.set_nonblocking(true)?;
     socket.send_to_addr(state.as_bytes(), &address).map(drop)
 }

@@ -1,5 +1,5 @@
-//! Where the store lies in the data directory: below `member`, where all of etcd's data is, because
-//! that is what scripts copy, move and remove.
+//! The store's location in the data directory. It is under `member`, like all of etcd's data,
+//! because that is the directory that scripts copy, move and remove.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ pub fn of(dir: &Path) -> PathBuf {
     dir.join(STORE)
 }
 
-/// Whether there is a store, in its place or not yet.
+/// Whether a store exists, either in its final location or still at the top level.
 pub fn has_store(dir: &Path) -> io::Result<bool> {
     let here = dir.join(superblock::NAME).try_exists()?;
     Ok(here || of(dir).join(superblock::NAME).try_exists()?)

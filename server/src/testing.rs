@@ -1,5 +1,5 @@
-//! What the tests of `grpc`, `net` and `http` share: a service that does odd things on request,
-//! a clock that tests wind, and an HTTP/2 client.
+//! Fixtures for the `grpc`, `net` and `http` tests: a mock service, a virtual clock and an HTTP/2
+//! client.
 #![allow(clippy::unwrap_used)]
 
 use std::cell::Cell;
@@ -26,7 +26,7 @@ use crate::net::{Front, Traffic};
 
 pub use testkit::call::{answer, call, framed};
 
-/// Runs a test on one thread with a clock that jumps when nothing else is to be done.
+/// Runs a test on one thread, with a paused clock that advances when all tasks are idle.
 pub fn run<F: Future>(test: F) -> F::Output {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_time().start_paused(true).build().unwrap();
@@ -54,14 +54,14 @@ impl Time for TestTime {
     }
 }
 
-/// What [`Odd`] saw.
+/// Statistics recorded by [`Odd`].
 #[derive(Debug, Default)]
 pub struct Seen {
-    /// Calls begun and not ended.
+    /// Calls in progress.
     pub open: Cell<usize>,
-    /// Calls whose future was dropped before its end.
+    /// Calls whose future was dropped before completion.
     pub dropped: Cell<usize>,
-    /// Most calls that were open when a large one began.
+    /// Peak of `open`, sampled when a large call starts.
     pub most: Cell<usize>,
     /// Messages that streams have sent.
     pub sent: Cell<usize>,
@@ -85,10 +85,10 @@ impl Drop for Running<'_> {
     }
 }
 
-/// A service for tests. Range echoes; Put answers as many bytes as its message says in digits;
-/// Txn never answers; Compact fails; DeleteRange answers as Put, but only after a while, and may
-/// be large; Watch echoes each message; Snapshot sends 64 KiB messages
-/// for ever; LeaseKeepAlive neither reads nor sends.
+/// A mock service. Range echoes. Put parses its message as a decimal number and returns that many
+/// bytes. DeleteRange does the same after a delay and counts as large. Txn never responds. Compact
+/// fails. Watch echoes each message. Snapshot sends 64 KiB messages forever. LeaseKeepAlive neither
+/// reads nor sends.
 #[derive(Clone, Debug, Default)]
 pub struct Odd(pub Rc<Seen>);
 
@@ -145,7 +145,7 @@ impl Service for Odd {
     }
 }
 
-/// `/health` and an echo; everything else is not found.
+/// Serves `/health` and `/echo`, and 404 for everything else.
 #[derive(Debug)]
 pub struct Pages;
 
@@ -194,7 +194,7 @@ impl<S: Service> Server<S> {
         }
     }
 
-    /// A connection to this server; the task returns how it ended.
+    /// Opens an in-memory connection. The task yields the server side's result.
     pub fn connect(&self) -> (DuplexStream, tokio::task::JoinHandle<std::io::Result<()>>) {
         let (client, server) = tokio::io::duplex(64 << 10);
         (client, self.run(server))
@@ -218,7 +218,7 @@ impl<S: Service> Server<S> {
     }
 }
 
-/// What connections to `node` have in common.
+/// The state shared by connections to `node`.
 pub fn front<S, T>(
     node: &Rc<Node<S, T>>,
     drain: &Drain,
@@ -243,7 +243,7 @@ pub async fn client(io: DuplexStream) -> SendRequest<Bytes> {
     send
 }
 
-/// The head of a call of `path`.
+/// The request headers for a call to `path`.
 pub fn request(path: &str, headers: &[(&str, &str)]) -> Request<()> {
     testkit::call::request("stoa", path, headers)
         .body(())
@@ -259,7 +259,7 @@ pub const WATCH: &str = "/etcdserverpb.Watch/Watch";
 pub const SNAPSHOT: &str = "/etcdserverpb.Maintenance/Snapshot";
 pub const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
-/// Lets every task run until none can go on.
+/// Yields often enough for all other tasks to run until they block.
 pub async fn settle() {
     for _ in 0..200 {
         tokio::task::yield_now().await;

@@ -1,6 +1,6 @@
-//! Threads for passwords and handshakes, which take much of a CPU. Where many come at once these
-//! threads run after the executors, so that established clients hardly notice. Beside busy programs
-//! of others they get next to no CPU then: what comes alone has one of usual priority.
+//! Thread pools for CPU-heavy password hashing and TLS handshakes. The threads run at low priority
+//! so that bursts barely affect established clients. Other busy processes could starve them, so one
+//! rate-limited thread at normal priority handles occasional jobs.
 
 use std::fmt;
 use std::io;
@@ -9,12 +9,12 @@ use std::thread;
 use flume::{Receiver, Sender};
 use runtime::background::{cpu_time, run_after_others, start, start_for_each_cpu};
 
-/// The thread of usual priority rests for so many times the CPU time that a job took.
+/// After each job, the normal-priority thread sleeps for this multiple of the job's CPU time.
 const REST_TIMES: u32 = 4;
 
-/// The ways to the threads that do one kind of job.
+/// A thread pool for one kind of job.
 pub struct Workers<J> {
-    /// Takes a job only while the thread of usual priority waits for one.
+    /// Rendezvous channel: accepts a job only while the normal-priority thread is waiting.
     prompt: Sender<J>,
     patient: Sender<J>,
 }
@@ -26,10 +26,10 @@ impl<J> fmt::Debug for Workers<J> {
 }
 
 impl<J: Send + 'static> Workers<J> {
-    /// Starts them. At most `waiting_max` jobs wait for one.
+    /// Starts the threads, with a queue of up to `waiting_max` jobs.
     ///
     /// # Errors
-    /// There may be no more threads.
+    /// The threads cannot be spawned.
     pub fn start(
         waiting_max: usize,
         work: impl Fn(J) + Clone + Send + 'static,
@@ -37,12 +37,12 @@ impl<J: Send + 'static> Workers<J> {
         let (patient, jobs): (_, Receiver<J>) = flume::bounded(waiting_max);
         let do_job = work.clone();
         start_for_each_cpu(move || {
-            // Where it is not allowed they only take more of the CPU.
+            // If the priority cannot be lowered, the threads just take more CPU.
             let _ = run_after_others();
             jobs.iter().for_each(&do_job);
         })?;
         let (prompt, jobs): (_, Receiver<J>) = flume::bounded(0);
-        // Where this one does not start the others do all.
+        // If this spawn fails, the low-priority threads handle all jobs.
         let _ = start(move || {
             for job in jobs {
                 let before = cpu_time();
@@ -53,17 +53,17 @@ impl<J: Send + 'static> Workers<J> {
         Ok(Self { prompt, patient })
     }
 
-    /// Has a job done; gives it back where too many wait.
+    /// Submits a job, or returns it if the queue is full.
     pub fn try_add(&self, job: J) -> Result<(), J> {
         let tried = self.prompt.try_send(job);
         let tried = tried.or_else(|full| self.patient.try_send(full.into_inner()));
         tried.map_err(flume::TrySendError::into_inner)
     }
 
-    /// Has a job done, as soon as there is a place for it.
+    /// Submits a job, waiting for queue space if necessary.
     pub async fn add(&self, job: J) {
         if let Err(job) = self.try_add(job) {
-            // The threads end with the process.
+            // The threads outlive this sender, so the send cannot fail.
             let _ = self.patient.send_async(job).await;
         }
     }
@@ -77,7 +77,7 @@ mod tests {
 
     use super::*;
 
-    /// As `top` shows it: 0 is usual, and what is above runs after others.
+    /// The calling thread's nice value: 0 is normal, higher means lower priority.
     fn nice() -> i32 {
         rustix::process::getpriority_process(None).expect("it is there")
     }
@@ -90,7 +90,7 @@ mod tests {
         });
         let workers = workers.expect("a few threads");
         let usual = nice();
-        // At first the thread may not wait yet, and later it may rest.
+        // Retry: the normal-priority thread may still be starting or sleeping.
         let begun = Instant::now();
         while workers.try_add(()).is_ok() && told.recv() != Ok(usual) {
             assert!(begun.elapsed() < NEVER, "all run after others");

@@ -1,5 +1,5 @@
-//! The binary `stoa` by itself. Cargo builds it for this case with the features that the tests of
-//! all crates have together, and the cases of `tests` run what it built.
+//! Smoke test of the `stoa` binary. It also makes Cargo build the binary, with the features unified
+//! across all crates' tests, for the `tests` crate to run.
 #![allow(clippy::unwrap_used)]
 
 use std::process::Command;

@@ -1,8 +1,7 @@
-//! What the tests and benches of all crates share: seeded random numbers and damaged input, and
-//! with the feature `servers` also a gRPC client, and finding, starting and watching servers.
+//! Shared test and benchmark support: seeded random numbers and input mutation. The `servers`
+//! feature adds a gRPC client and code to find, start and monitor servers.
 //!
-//! It depends on no crate of Stoa but the messages of the API, so that each of them can use it in
-//! its unit tests.
+//! It depends on no Stoa crate except the API messages, so every crate can use it in unit tests.
 
 pub mod mutate;
 pub mod random;

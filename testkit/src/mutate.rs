@@ -1,5 +1,5 @@
-//! Seeded bytes for decoders: random ones, and written ones with a few changes. Test code; every
-//! decoder of bytes that come from outside has a test that feeds it these.
+//! Seeded decoder input: random bytes and mutations of valid encodings. Every decoder of untrusted
+//! input has a test that uses them.
 //!
 //! | decoder | test in |
 //! |---|---|
@@ -20,7 +20,8 @@ impl Random {
         (0..len).map(|_| self.bits() as u8).collect()
     }
 
-    /// Flips, replaces, cuts, repeats or inserts a few of the bytes; never none of it.
+    /// Flips, replaces, truncates, repeats or inserts a few bytes. The result always differs from
+    /// the input.
     pub fn mutate(&mut self, bytes: &[u8]) -> Vec<u8> {
         loop {
             let out = self.mutate_once(bytes);
@@ -44,7 +45,7 @@ impl Random {
                     let piece = out[at..end].to_vec();
                     out.splice(at..at, piece);
                 }
-                // Lengths and counts as large as they get.
+                // Produces maximal length and count fields.
                 5 if !out.is_empty() => {
                     let end = (at + 1 + self.index(8)).min(out.len());
                     out[at..end].fill(0xff);
@@ -55,7 +56,8 @@ impl Random {
         out
     }
 
-    /// As [`Random::mutate`], but as long as before: what a disk does to a file of fixed length.
+    /// Like [`Random::mutate`] but preserves the length, as disk corruption of a fixed-size file
+    /// does.
     pub fn scribble(&mut self, bytes: &[u8]) -> Vec<u8> {
         let mut out = bytes.to_vec();
         while out == bytes {
@@ -71,7 +73,7 @@ impl Random {
     }
 }
 
-/// Calls `feed` with `cases` inputs: one of `written` with changes, or noise.
+/// Calls `feed` with `cases` inputs, each a mutation of one of `written` or random bytes.
 pub fn feed(seed: u64, cases: usize, written: &[&[u8]], mut feed: impl FnMut(&[u8])) {
     let mut random = Random(seed);
     for case in 0..cases {

@@ -1,7 +1,7 @@
-//! The random numbers of all tests: a seed gives the same ones on every machine and with every
-//! release of any crate.
+//! The tests' random number generator. A seed yields the same sequence on every machine,
+//! independent of dependency versions.
 
-/// Splitmix64, seeded with the number in it.
+/// SplitMix64. Construct it with the seed.
 #[derive(Clone, Debug)]
 pub struct Random(pub u64);
 
@@ -30,12 +30,12 @@ impl Random {
         self.below(n.max(1) as u64) as usize
     }
 
-    /// True once in `n` times.
+    /// Returns true with probability 1/`n`.
     pub fn one_in(&mut self, n: u64) -> bool {
         self.below(n) == 0
     }
 
-    /// One of `all`, which is not empty.
+    /// Picks an element of `all`, which must not be empty.
     pub fn pick<T: Copy>(&mut self, all: &[T]) -> T {
         all[self.index(all.len())]
     }

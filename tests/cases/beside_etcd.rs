@@ -1,10 +1,10 @@
-//! What programs and scripts that are built for etcd look for, beside its API.
+//! Behavior outside the API that tools and scripts built for etcd rely on.
 #![allow(clippy::unwrap_used)]
 
 use testkit::client::{Client, pb, run};
 use testkit::target::{Kind, Target};
 
-/// Tools that restore a cluster give it revisions beyond what clients have seen by this number.
+/// Restore tools use the Raft index to bump the revision past any that clients have seen.
 #[test]
 fn the_index_is_never_below_the_revision() {
     for kind in [Kind::Etcd, Kind::Stoa(3)] {
@@ -35,7 +35,7 @@ fn the_index_is_never_below_the_revision() {
     }
 }
 
-/// Without these scripts take the member for one that never was.
+/// Without these directories, scripts treat the member as uninitialized.
 #[test]
 fn the_data_directory_has_the_directories_of_etcd_s() {
     for kind in [Kind::Etcd, Kind::StoaByDefault] {
@@ -50,7 +50,7 @@ fn the_data_directory_has_the_directories_of_etcd_s() {
     }
 }
 
-/// Images and operators wait for these lines after they have started a member again.
+/// Container images and operators wait for these lines after restarting a member.
 #[test]
 fn the_log_says_in_etcd_s_words_that_members_meet() {
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
@@ -68,7 +68,7 @@ fn the_log_says_in_etcd_s_words_that_members_meet() {
     }
 }
 
-/// A backup of a stopped member is a copy of that directory, and who removes it wants an empty one.
+/// Operators copy `member` to back up a stopped member, and delete it to reset one.
 #[test]
 fn all_data_is_in_the_directory_member() {
     for kind in [Kind::Etcd, Kind::StoaByDefault] {

@@ -1,5 +1,4 @@
-//! What a client can make the server do is bounded, and others are answered meanwhile: reads of
-//! much, and many who wait for one lock.
+//! Large reads and contended locks use bounded resources and do not starve other clients.
 #![allow(clippy::unwrap_used)]
 
 mod changes;
@@ -14,7 +13,7 @@ use testkit::limit::NEVER;
 use testkit::page::samples;
 use testkit::target::{Kind, Target};
 
-/// Reads the page until this holds of a sample: a core shows what it counted within half a second.
+/// Polls a metric until `holds` is true. Cores publish their counters within half a second.
 fn wait_for(addr: SocketAddr, name: &str, holds: impl Fn(f64) -> bool) -> f64 {
     let began = Instant::now();
     loop {
@@ -59,7 +58,7 @@ fn reads_of_much_run_few_at_once_and_others_are_answered() {
             .header
             .unwrap()
             .revision;
-        // Counts far back, sorts with and without a limit, filters, hashes.
+        // Sorted reads with and without a limit, and filtered reads.
         let mut reads = Vec::new();
         for n in 0..READS {
             let client = Client::connect(target.addr()).await.unwrap();
@@ -119,10 +118,10 @@ fn check(request: &pb::RangeRequest, answer: &pb::RangeResponse, keys: usize, re
     assert!(in_order, "{request:?}");
 }
 
-/// Asks on a watch stream while it does not read, and then reads: everything is answered.
+/// Sends requests on a watch stream without reading, then checks that all get responses.
 #[test]
 fn a_watch_stream_that_was_not_read_is_answered_when_it_is() {
-    // The client ends connections with thousands of small answers in a row.
+    // The client library closes the connection after thousands of consecutive small responses.
     const ASKED: usize = 200;
     let target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
     run(async {
@@ -153,7 +152,7 @@ fn a_watch_stream_that_was_not_read_is_answered_when_it_is() {
             requests.send(&progress()).unwrap();
         }
         requests.send(&create(watch(2))).unwrap();
-        // Others are served, and what came of its requests does not gather.
+        // Other clients are served, and the stalled stream's responses do not pile up.
         assert_eq!(client.get("k1", "").await.unwrap().kvs.len(), 1);
         let mut events = 0;
         loop {
@@ -172,7 +171,7 @@ fn a_watch_stream_that_was_not_read_is_answered_when_it_is() {
     });
 }
 
-/// A transaction of reads is permitted as a whole.
+/// A read-only transaction takes one permit for all its reads.
 #[test]
 fn a_transaction_of_long_reads_sees_one_state() {
     const KEYS: usize = 6000;
@@ -244,7 +243,8 @@ fn many_who_wait_for_one_lock_cost_one_watch_and_a_read_for_each_turn() {
         for turn in waiting {
             turns.push(turn.await.unwrap().unwrap());
         }
-        // One after the other: each held it from a revision at which the one before had gone.
+        // Mutual exclusion: each acquired the lock at or after the revision of the previous
+        // release.
         turns.sort_unstable();
         assert!(
             turns.is_sorted_by(|a, b| a.1 <= b.0),
@@ -261,7 +261,7 @@ fn many_who_wait_for_one_lock_cost_one_watch_and_a_read_for_each_turn() {
     });
 }
 
-/// As in etcd, no answer has more than 2 GiB; the node that would have made it lives on.
+/// As in etcd, responses are limited to 2 GiB. The node survives the request.
 #[test]
 fn an_answer_that_no_client_can_be_sent_is_refused() {
     let target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();

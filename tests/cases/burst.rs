@@ -32,7 +32,7 @@ fn renewals(kind: Kind) {
     });
 }
 
-/// As many watchers as a large cluster of clients behind a proxy has, asked for at once.
+/// About as many watchers as a large client fleet behind a proxy creates at once.
 const WATCHERS: i64 = 30_000;
 
 fn watchers(kind: Kind) {

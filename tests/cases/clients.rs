@@ -1,8 +1,8 @@
-//! Client libraries as their users have them, and Patroni, against Stoa and against real etcd:
-//! each story in `tests/clients` has to hold with both, which also proves the story.
+//! Runs the scenarios in `tests/clients` with stock client libraries and Patroni. Each must pass
+//! against Stoa and against real etcd, which validates the scenario itself.
 //!
-//! Libraries come from their registries by pinned versions, into the target directory: nothing
-//! that lies about on the machine is used but the tools themselves.
+//! Pinned library versions are fetched into the target directory; only the toolchains come from the
+//! machine.
 #![allow(clippy::unwrap_used)]
 
 use std::fs::{self, File};
@@ -14,15 +14,15 @@ use testkit::peer;
 use testkit::skip::skip;
 use testkit::target::{Kind, Target, disk_dir};
 
-/// Where the stories lie.
+/// Resolves a path under `tests/clients`.
 fn story(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("clients")
         .join(path)
 }
 
-/// A directory of this file's, kept from run to run, so that libraries are fetched once. Other
-/// cases and other runs wait for it until the file is closed.
+/// Returns a cache directory that persists across runs, and a lock file that excludes other tests
+/// and runs until it is closed.
 fn kept(name: &str) -> (PathBuf, File) {
     let dir = disk_dir().with_file_name("clients").join(name);
     fs::create_dir_all(&dir).unwrap();
@@ -31,7 +31,7 @@ fn kept(name: &str) -> (PathBuf, File) {
     (dir, lock)
 }
 
-/// Whether a tool is there. Where it is not, the case is skipped.
+/// Returns whether a tool is installed; records a skip if not.
 pub fn has(tool: &str, args: &[&str]) -> bool {
     let there = Command::new(tool)
         .args(args)
@@ -53,13 +53,12 @@ fn run(command: &mut Command, what: &str) {
     assert!(out.status.success(), "{what}: {}", said(&out));
 }
 
-/// Runs a story against each kind of server, fresh ones, with the port as its last argument.
+/// Runs a scenario against a fresh server of each kind, with the port as its last argument.
 fn holds(command: impl Fn() -> Command) {
     holds_since([3, 4, 0], command);
 }
 
-/// As [`holds`], for a story of what etcd has since this version. An older one was named on purpose
-/// (`STOA_PEER_ETCD`) and is left out.
+/// As [`holds`], but omits an etcd older than `version`, as selected by `STOA_PEER_ETCD`.
 fn holds_since(version: [u64; 3], command: impl Fn() -> Command) {
     let is_old = peer::etcd().is_some_and(|etcd| !etcd.is_at_least(version));
     for kind in [Kind::Etcd, Kind::Stoa(1), Kind::Stoa(3)] {
@@ -77,8 +76,8 @@ fn holds_since(version: [u64; 3], command: impl Fn() -> Command) {
     }
 }
 
-/// Runs a story. Where it prints `restart`, the server is killed and started again, and then sends
-/// it an empty line.
+/// Runs a scenario. When it prints `restart`, kills and restarts the server, then writes an empty
+/// line to the scenario's stdin.
 fn tell(command: &mut Command, server: &mut Target, what: &str) {
     let errors = server.home().join("story.log");
     command
@@ -102,8 +101,7 @@ fn tell(command: &mut Command, server: &mut Target, what: &str) {
     assert!(status.success(), "{what}: {said}{errors}");
 }
 
-/// The Python of a virtual environment with what `requirements.txt` lists. Made anew when that
-/// has changed.
+/// Returns the Python of a virtualenv built from `requirements.txt`, rebuilding it if that changed.
 fn python() -> Option<PathBuf> {
     if !has("python3", &["-c", "import venv, ensurepip"]) {
         return None;
@@ -129,10 +127,9 @@ fn python() -> Option<PathBuf> {
     Some(python)
 }
 
-/// A command that runs a Python story.
 fn python_story(python: &Path, script: &str) -> Command {
     let mut command = Command::new(python);
-    // What etcd3 has generated is too old for protobuf's faster readers.
+    // etcd3's generated code is too old for protobuf's native backends.
     command.env("PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION", "python");
     command.arg(story("python").join(script));
     command
@@ -185,7 +182,7 @@ fn node_etcd3() {
 
 #[test]
 fn rust_etcd_client() {
-    // The crate's build makes code out of .proto files.
+    // The crate's build script compiles .proto files.
     if !has("protoc", &["--version"]) {
         return;
     }
@@ -200,14 +197,14 @@ fn rust_etcd_client() {
     holds(|| Command::new(dir.join("debug/etcd-client-story")));
 }
 
-/// Builds a program with etcd's Go client: that of a folder below `clients/go`, or the one there.
+/// Builds the Go program in `clients/go/{folder}`; `folder` may be empty.
 pub fn go_story(folder: &str) -> PathBuf {
     let (dir, _making) = kept("go");
     let program = dir.join(format!("story-{folder}"));
     let mut build = Command::new("go");
     build.args(["build", "-buildvcs=false", "-o"]).arg(&program);
     build.arg(format!("./{folder}"));
-    // Another Go than etcd was built with would be fetched, where it is too old.
+    // Fetch a newer Go toolchain if the installed one is too old.
     build.env("GOTOOLCHAIN", "auto").current_dir(story("go"));
     run(&mut build, "building with etcd's Go client");
     program
@@ -219,7 +216,7 @@ fn go_client() {
         return;
     }
     let program = go_story("");
-    // It reads a range as a stream.
+    // The scenario uses RangeStream.
     holds_since([3, 7, 0], || Command::new(&program));
 }
 

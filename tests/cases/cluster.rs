@@ -1,5 +1,5 @@
-//! Clusters of three real processes: every node serves everything, and nothing that was
-//! acknowledged is lost when members are killed, stopped and started. etcd passes the same cases.
+//! Three-process clusters: every node serves every request, and no acknowledged write is lost when
+//! members are killed, stopped or restarted. etcd passes the same tests.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::cell::{Cell, RefCell};
@@ -33,15 +33,14 @@ mod releases;
 mod secured;
 mod slow_disks;
 
-/// Values of a MiB that are more than the largest request, also together with what may wait to be
-/// sent between members.
+/// Number of 1 MiB values that exceeds the maximum request size plus the peer send queue.
 const LARGE: usize = 130;
 
 const WRITERS: u64 = 6;
-/// After this a writer turns to another member.
+/// Timeout after which a writer tries another member.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// gRPC's code for what another try may get.
+/// gRPC's code for a retryable error.
 const UNAVAILABLE: u32 = 14;
 
 fn kinds() -> [Kind; 3] {
@@ -52,8 +51,8 @@ async fn connect(target: &Target) -> Client {
     Client::connect(target.addr()).await.unwrap()
 }
 
-/// Asks until there is an answer. On a busy machine another member may lead at any time, and then
-/// the answer is lost, as with etcd.
+/// Retries on `UNAVAILABLE`. On a busy machine the leader may change at any time and lose a
+/// response, as in etcd.
 async fn answered<A>(call: impl AsyncFn() -> Result<A, Status>) -> A {
     loop {
         match call().await {
@@ -63,7 +62,7 @@ async fn answered<A>(call: impl AsyncFn() -> Result<A, Status>) -> A {
     }
 }
 
-/// Puts a key for what comes after.
+/// Puts a key, with retries.
 async fn put(
     client: &Client,
     key: impl Into<Vec<u8>>,
@@ -89,7 +88,8 @@ fn every_member_serves_everything() {
             let near = connect(&targets[(leader + 1) % 3]).await;
             let far = connect(&targets[(leader + 2) % 3]).await;
             let own = connect(&targets[leader]).await;
-            // What one member acknowledges the others show at once, and their watchers.
+            // An acknowledged write is immediately visible on all members and reaches their
+            // watchers.
             let (mut watch, mut events) = far.watch().await.unwrap();
             watch.send(&create(all_keys(1))).unwrap();
             for (at, client) in [&near, &far, &own].into_iter().enumerate() {
@@ -105,10 +105,10 @@ fn every_member_serves_everything() {
                 let response = events.next().await.unwrap().unwrap();
                 seen += response.events.len();
             }
-            // Several keys at once, and a condition.
+            // A multi-key transaction.
             let ops = vec![put_op(pair("k0", "w")), put_op(pair("k3", "w"))];
             assert!(near.txn(&txn(ops)).await.unwrap().succeeded);
-            // Leases are granted, renewed and asked for by any member.
+            // Any member can grant, query and revoke leases.
             let grant = pb::LeaseGrantRequest { id: 0, ttl: 60 };
             let lease: pb::LeaseGrantResponse = ask(&near, "Lease/LeaseGrant", &grant).await;
             let question = pb::LeaseTimeToLiveRequest {
@@ -120,7 +120,7 @@ fn every_member_serves_everything() {
             assert!(left.ttl > 0 && left.granted_ttl == 60, "{left:?}");
             let revoke = pb::LeaseRevokeRequest { id: lease.id };
             let _: pb::LeaseRevokeResponse = ask(&far, "Lease/LeaseRevoke", &revoke).await;
-            // All name the same members, and each names itself in its answers.
+            // All return the same member list, each with its own id in the header.
             let list = pb::MemberListRequest { linearizable: true };
             let mut lists = Vec::new();
             let mut named = Vec::new();
@@ -146,7 +146,7 @@ fn every_member_serves_everything() {
     }
 }
 
-/// All members hold the same at a revision. One that is behind says so, as etcd's does.
+/// All members have the same hash at a revision. As in etcd, a future revision is an error.
 async fn has_one_hash(members: [&Client; 3]) {
     let put = put(members[0], "last", "v").await;
     let revision = put.header.unwrap().revision;
@@ -220,7 +220,7 @@ fn the_power_of_all_goes_and_nothing_with_it() {
     }
 }
 
-/// Only Stoa's: etcd takes such a member in as if it had lost nothing, or ends with a panic.
+/// Stoa only: etcd either readmits such a member as if it had lost nothing, or panics.
 #[test]
 fn a_member_that_lost_its_data_is_refused_until_that_is_meant() {
     let mut targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap().unwrap();
@@ -230,7 +230,7 @@ fn a_member_that_lost_its_data_is_refused_until_that_is_meant() {
         let goal = acknowledged.borrow().len() + count;
         while acknowledged.borrow().len() < goal {
             let key = format!("w/{}", next.replace(next.get() + 1));
-            // A leader that dies takes an answer with it.
+            // The response may be lost when the leader dies.
             if let Ok(told) = client.put_pair(key.clone(), "v").await {
                 let revision = told.header.unwrap().revision;
                 acknowledged.borrow_mut().insert(revision, key);
@@ -240,7 +240,7 @@ fn a_member_that_lost_its_data_is_refused_until_that_is_meant() {
     run(async {
         put(&targets[0], 20).await;
         let lost = (Target::leader(&targets).await + 1) % 3;
-        // Its name has to be in the log first.
+        // Wait until the member's name is in the log.
         let client = connect(&targets[lost]).await;
         let list = pb::MemberListRequest { linearizable: true };
         let is_known = async || {
@@ -261,7 +261,7 @@ fn a_member_that_lost_its_data_is_refused_until_that_is_meant() {
         targets[lost].set_extra(&["--initial-cluster-state", "existing"]);
         targets[lost].restart().unwrap();
         put(&targets[lost], 20).await;
-        // It counts again: with it alone beside one other the cluster goes on.
+        // It counts towards the quorum again: the cluster survives losing another member.
         let leads = Target::leader(&targets).await;
         targets[leads].kill();
         put(&targets[lost], 20).await;
@@ -270,11 +270,11 @@ fn a_member_that_lost_its_data_is_refused_until_that_is_meant() {
     });
 }
 
-/// Of what a member asks for its clients an answer may be larger than any request, and those behind
-/// it must not get lost.
+/// The response to a forwarded request may exceed any request's size, and responses queued behind
+/// it must not be lost.
 #[test]
 fn large_answers_come_through_any_member() {
-    // However busy the machine is, nobody else is to lead meanwhile.
+    // Long timeouts prevent spurious elections on a busy machine.
     let timers = ["--heartbeat-interval=300", "--election-timeout=4000"];
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
         let Some(targets) = Target::cluster(&kind, 3, &timers).unwrap() else {

@@ -1,6 +1,6 @@
-//! kill -9 under load, restart, again and again, on a real disk: nothing acknowledged or shown to a
-//! watcher is lost, no transaction is half there, revisions have no gap, and a watch from an old
-//! revision gets everything once.
+//! Repeated kill -9 and restart under load on a real disk. Nothing acknowledged or shown to a
+//! watcher is lost, transactions are atomic, revisions have no gaps, and a watch from an old
+//! revision gets every event exactly once.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::print_stderr)]
 
 use std::cell::RefCell;
@@ -23,16 +23,16 @@ const LIMIT: Duration = testkit::limit::NEVER;
 /// What the server has acknowledged, over all rounds.
 #[derive(Default)]
 struct Acknowledged {
-    /// Revision and what it wrote.
+    /// The pairs written at each revision.
     writes: BTreeMap<i64, Vec<(Bytes, Bytes)>>,
-    /// Leases granted and not asked to go.
+    /// Granted leases for which no revoke was sent.
     leases: Vec<i64>,
     /// Leases whose revoke was acknowledged.
     revoked: Vec<i64>,
-    /// Highest compaction acknowledged, and the highest asked for.
+    /// Highest compaction revisions acknowledged and requested.
     compacted: i64,
     compaction_asked: i64,
-    /// Highest revision in any answer.
+    /// Highest revision in any response.
     revision: i64,
     /// What the live watcher of this round saw.
     seen: History,
@@ -70,7 +70,7 @@ async fn putter(client: Client, shared: Shared, writer: u64) -> Result<(), Statu
     }
 }
 
-/// Every transaction writes one number to keys that lie on many shards.
+/// Each transaction writes one value to keys on several shards.
 async fn transactor(client: Client, shared: Shared, writer: u64) -> Result<(), Status> {
     loop {
         let value = Bytes::from(format!("{}", next(&shared)));
@@ -86,7 +86,7 @@ async fn transactor(client: Client, shared: Shared, writer: u64) -> Result<(), S
     }
 }
 
-/// Grants leases, hangs a key on each, and revokes every third.
+/// Grants leases, attaches a key to each and revokes a third of them.
 async fn lessor(client: Client, shared: Shared) -> Result<(), Status> {
     loop {
         let id = i64::try_from(next(&shared)).unwrap();
@@ -107,7 +107,7 @@ async fn lessor(client: Client, shared: Shared) -> Result<(), Status> {
         let answer = client.put(&put).await?;
         note(&shared, revision(answer.header), vec![(key, value)]);
         if id % 3 == 0 {
-            // Once asked for, it may be gone with or without an answer.
+            // A revoke may take effect even if its response is lost.
             shared.borrow_mut().leases.retain(|l| *l != id);
             client.lease_revoke(&pb::LeaseRevokeRequest { id }).await?;
             shared.borrow_mut().revoked.push(id);
@@ -131,7 +131,7 @@ async fn compactor(client: Client, shared: Shared) -> Result<(), Status> {
     }
 }
 
-/// Makes one checkpoint after the other, so that the crash meets one half made.
+/// Checkpoints continuously, so that the crash interrupts a checkpoint.
 async fn checkpointer(client: Client) -> Result<(), Status> {
     loop {
         client.defragment(&pb::DefragmentRequest {}).await?;
@@ -151,7 +151,7 @@ async fn watcher(client: Client, shared: Shared) -> Result<(), Status> {
     Ok(())
 }
 
-/// Loads the server until it is killed in the middle.
+/// Puts the server under load and kills it at a random time.
 async fn load(target: &mut Target, shared: &Shared, random: &mut Random, checkpoints: bool) {
     let addr = target.addr();
     let mut tasks = tokio::task::JoinSet::new();
@@ -174,7 +174,7 @@ async fn load(target: &mut Target, shared: &Shared, random: &mut Random, checkpo
     shared.borrow_mut().killed = false;
     let time = Duration::from_millis(300 + random.below(900));
     tokio::time::sleep(time).await;
-    // No load before the crash would prove nothing, and on a busy host it may not have begun.
+    // Wait for the load to start, which can be slow on a busy host; an idle crash proves nothing.
     let begins = async {
         while shared.borrow().revision == before {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -208,7 +208,7 @@ async fn check(target: &Target, told: &Acknowledged) {
         told.seen.last()
     );
 
-    // What was compacted stays so; where a compaction got no answer either is right.
+    // An acknowledged compaction must persist; an unacknowledged one may or may not.
     let from = told.compaction_asked.max(1) + 1;
     if told.compacted > 1 {
         let old = pb::RangeRequest {
@@ -241,7 +241,7 @@ async fn check(target: &Target, told: &Acknowledged) {
     check_leases(&client, told).await;
 }
 
-/// Transactions are whole, and a range reads the last state that the watch got.
+/// Checks that transactions are atomic and that ranges match the watch history's final state.
 async fn check_state(client: &Client, history: &History, from: i64) {
     for writer in 0..WRITERS {
         let all = client
@@ -330,15 +330,15 @@ fn crash_of(mut target: Target, checkpoints: bool) {
             "round {round}: {} acknowledged, revision {now}",
             told.writes.len()
         );
-        // What lies before the compaction cannot be asked for again.
+        // Compacted revisions cannot be checked again.
         let keep = told.compaction_asked;
         told.writes = told.writes.split_off(&keep);
         told.seen = History::default();
     }
 }
 
-/// Not 3.5.0 to 3.5.2: they lose a granted lease in this very test now and then (their consistent
-/// index was saved ahead of what it counted, etcd issue 13766).
+/// Excludes 3.5.0 to 3.5.2, which occasionally lose a granted lease in this test: they saved the
+/// consistent index ahead of the data (etcd issue 13766).
 #[test]
 fn etcd_keeps_what_it_acknowledged() {
     let keeps = |etcd: &peer::Tool| !etcd.is_at_least([3, 5, 0]) || etcd.is_at_least([3, 5, 3]);
@@ -358,7 +358,7 @@ fn three_shards_keep_what_they_acknowledged() {
     crash(Kind::Stoa(3));
 }
 
-/// The log is checkpointed and purged without a pause, and the crash falls into it.
+/// Crashes while the log is continuously checkpointed and purged.
 #[test]
 fn a_crash_in_a_checkpoint_loses_nothing() {
     crash_with(
@@ -368,7 +368,7 @@ fn a_crash_in_a_checkpoint_loses_nothing() {
     );
 }
 
-/// Fewer cores than the shards lie on, and more than there are CPUs.
+/// One core per shard, which may exceed the number of CPUs.
 #[test]
 fn four_cores_keep_what_they_acknowledged() {
     crash_with(
@@ -378,7 +378,7 @@ fn four_cores_keep_what_they_acknowledged() {
     );
 }
 
-/// As in a container, whose usual profile forbids it.
+/// Default container profiles block io_uring.
 #[test]
 fn without_io_uring_nothing_is_lost_either() {
     let launch = Launch {

@@ -1,5 +1,5 @@
-//! Bits that flip on the disk of a stopped server, and files that are gone: found and named, never
-//! served; and nothing is lost.
+//! Bit flips and missing files in a stopped server's data are detected and reported by file name.
+//! Corrupt data is never served and nothing is silently lost.
 #![allow(clippy::unwrap_used)]
 
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ fn value(n: u32) -> Bytes {
     key(n).repeat(128).into()
 }
 
-/// A stopped server with a checkpoint (pages, index, manifest) and some log behind it.
+/// A stopped server with a checkpoint (pages, index, manifest) and later log entries.
 fn written() -> Target {
     // Each core writes a log.
     let args = ["--cores", "2", "--tuning-profile", "nvme-plp"];
@@ -54,7 +54,8 @@ fn found(target: &Target, wanted: impl Fn(&str) -> bool) -> Vec<PathBuf> {
     found
 }
 
-/// The path as messages have it: below the store's directory, or else the data directory.
+/// The path as error messages print it: relative to the store directory, or else the data
+/// directory.
 fn relative(target: &Target, path: &Path) -> String {
     let relative = path.strip_prefix(target.store_dir());
     let relative = relative
@@ -63,7 +64,7 @@ fn relative(target: &Target, path: &Path) -> String {
     relative.to_str().unwrap().to_owned()
 }
 
-/// The server does not start, and logs one line with the file and an offset.
+/// Asserts that the server refuses to start and logs one line with the file and an offset.
 fn refuses(target: &mut Target, file: &Path) {
     let name = relative(target, file);
     let (status, log) = target.refused().unwrap();
@@ -90,7 +91,7 @@ fn data_without_its_superblock_is_not_taken_for_a_new_directory() {
     let mut target = written();
     let superblock = found(&target, |name| name == "SUPERBLOCK").remove(0);
     std::fs::remove_file(&superblock).unwrap();
-    // Whatever is left of the data is enough to see that there was some.
+    // Any remaining file is enough to show that the directory held data.
     for (dir, says) in [
         ("wal", "wal/lane-00000"),
         ("checkpoint", "checkpoint/MANIFEST"),
@@ -133,13 +134,13 @@ fn a_damaged_log_is_named() {
         .into_iter()
         .max_by_key(|path| written_end(path).unwrap())
         .unwrap();
-    // Well before the tail, in a frame (padding follows it up to the block): later frames say
-    // that this one was durable.
+    // Hit a frame, not its block padding, well before the tail: later frames prove that it was
+    // durable.
     flip_bit(&file, 8 * 4096 + 44, 8 * 4096 + 60, &mut Random(4)).unwrap();
     refuses(&mut target, &file);
 }
 
-/// One byte of the last frame, that of the last acknowledged write: nothing is behind it.
+/// Corrupts one byte of the last acknowledged write, which has no frame after it.
 #[test]
 fn a_damaged_last_write_is_never_taken_for_a_torn_one() {
     for is_stopped in [true, false] {
@@ -158,7 +159,7 @@ fn a_damaged_last_write_is_never_taken_for_a_torn_one() {
         let has_it = |path: &&PathBuf| position(path, b"the last value").is_some();
         let file = all.iter().find(has_it).unwrap();
         let at = position(file, b"the last value").unwrap();
-        // In its value, before and behind it in the frame, and in the padding of its write.
+        // Both ends of the value, and two offsets before it.
         for byte in [at, at + 13, at - 20, at - 60] {
             flip_bit(file, byte, byte + 1, &mut Random(byte)).unwrap();
             refuses(&mut target, file);
@@ -179,7 +180,7 @@ fn position(path: &Path, bytes: &[u8]) -> Option<u64> {
     found.map(|at| at as u64)
 }
 
-/// A write of which sectors are missing was never acknowledged: it is cut, and that is logged.
+/// A write with missing sectors was never acknowledged, so it is truncated with a warning.
 #[test]
 fn a_torn_tail_is_cut_with_a_warning() {
     let mut target = written();
@@ -205,7 +206,7 @@ fn a_torn_tail_is_cut_with_a_warning() {
     }
 }
 
-/// What may become of a file.
+/// Ways to damage a file.
 const FATES: [&str; 3] = ["removed", "cut to nothing", "a directory"];
 
 fn inflict(fate: &str, path: &Path) {
@@ -219,8 +220,7 @@ fn inflict(fate: &str, path: &Path) {
     }
 }
 
-/// No device failed where a file is gone: a service manager that starts the server again does not
-/// bring it back.
+/// A missing file is not a device failure: a restart by the service manager cannot fix it.
 #[test]
 fn files_that_are_gone_or_no_files_are_named_and_are_no_failure_of_the_disk() {
     let mut target = written();
@@ -241,7 +241,7 @@ fn files_that_are_gone_or_no_files_are_named_and_are_no_failure_of_the_disk() {
     for file in &cases {
         let (name, is_tuning) = (relative(&target, file), file.ends_with("TUNING.toml"));
         for fate in FATES {
-            // Without its profile the server probes the disk anew.
+            // Without a profile the server just probes the disk again.
             if fate == "removed" && is_tuning {
                 continue;
             }
@@ -265,7 +265,7 @@ fn files_that_are_gone_or_no_files_are_named_and_are_no_failure_of_the_disk() {
     assert_eq!(status.code(), Some(10), "{text}");
     assert!(text.contains("TUNING.toml"), "{text}");
     std::fs::write(&tuning, profile.to_toml()).unwrap();
-    // Nothing was removed in passing.
+    // The failed starts deleted nothing.
     target.restart().unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
@@ -276,7 +276,7 @@ fn files_that_are_gone_or_no_files_are_named_and_are_no_failure_of_the_disk() {
 
 #[test]
 fn a_missing_end_of_the_log_is_named() {
-    // Lane 1 holds nothing of the log but this: it would pass for one that was never written to.
+    // This is lane 1's only used segment; without it the lane looks as if it was never written.
     let mut target = written();
     let lane = target.store_dir().join("wal/lane-00001");
     let begun = files(&lane, |name| name.ends_with(".seg")).unwrap();
@@ -288,12 +288,12 @@ fn a_missing_end_of_the_log_is_named() {
     refuses(&mut target, &file);
 }
 
-/// A segment that was begun after the last checkpoint, which does not name it: the files that were
-/// prepared to follow it do.
+/// The last checkpoint does not list a segment started after it, but the preallocated successors
+/// reveal the gap.
 #[test]
 fn a_missing_end_of_the_log_behind_the_checkpoint_is_named() {
     let mut target = written();
-    // Each opening begins a segment of its own.
+    // Each start opens a new segment.
     target.restart().unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
@@ -302,7 +302,7 @@ fn a_missing_end_of_the_log_behind_the_checkpoint_is_named() {
     let lane = target.store_dir().join("wal/lane-00000");
     let segments = || files(&lane, |name| name.ends_with(".seg")).unwrap();
     let is_begun = |path: &&PathBuf| written_end(path).unwrap() > 0;
-    // The next ones are prepared while the server runs.
+    // Wait until a successor has been preallocated.
     let began = Instant::now();
     while segments()
         .iter()
@@ -340,7 +340,7 @@ fn a_missing_page_file_is_named() {
     assert!(text.contains(&name), "{name} in {text}");
 }
 
-/// The data loss error of an answer, which names the file.
+/// Asserts a `DATA_LOSS` error that includes the file and an offset.
 fn names(error: &Status, file: &str) {
     assert_eq!(error.code, 15, "{error}");
     assert!(error.message.contains(file), "{file} in {error}");
@@ -377,7 +377,7 @@ fn a_damaged_page_is_never_served() {
         );
         let error = client.get("key/", "key0").await.unwrap_err();
         names(&error, &name);
-        // A watch through the damaged page ends with the reason.
+        // A watch that reaches the corrupt page is cancelled with the reason.
         let (mut requests, mut responses) = client.watch().await.unwrap();
         requests.send(&create(all_keys(2))).unwrap();
         let limit = testkit::limit::NEVER;
@@ -389,13 +389,13 @@ fn a_damaged_page_is_never_served() {
             }
         };
         assert!(canceled.cancel_reason.contains(&name), "{canceled:?}");
-        // What is sound is served, and writes go on; also after the page was to be rewritten.
+        // Intact data is served and writes succeed, even after an attempt to rewrite the page.
         client.defragment(&pb::DefragmentRequest {}).await.unwrap();
         client.put_pair("after", "v").await.unwrap();
         assert_eq!(client.get("after", "").await.unwrap().count, 1);
         let error = client.get("key/", "key0").await.unwrap_err();
         assert_eq!(error.code, 15, "{error}");
-        // It is in the log before a backup fails.
+        // The corruption is logged, so operators see it before a backup fails.
         let log = target.process().log_text();
         assert!(log.contains("data is damaged"), "{log}");
     });

@@ -1,6 +1,5 @@
-//! `stoa-loadgen disk` on this machine's disk as it is and slowed down: the verdict, the exit code
-//! and the profile follow; nothing is left on the disk, also when the run is ended early; and
-//! records promised before a cut are checked over the wire.
+//! Tests `stoa-loadgen disk` on a plain and a throttled disk: the verdict, exit code and profile,
+//! cleanup (also after an interrupt), and the power-cut check against a remote observer.
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
@@ -16,7 +15,7 @@ use testkit::target::{Kind, Target, disk_dir};
 use testkit::throttle::Throttle;
 use testkit::volume::{LoopDisk, Volume};
 
-/// One at a time: each case would disturb what another measures.
+/// Serializes the tests, which would disturb each other's measurements.
 fn alone() -> MutexGuard<'static, ()> {
     static RUNNING: Mutex<()> = Mutex::new(());
     RUNNING.lock().unwrap_or_else(PoisonError::into_inner)
@@ -43,7 +42,7 @@ fn qualify(mut command: Command, dir: &Path, duration: &str) -> (Output, Value, 
     let text = fs::read_to_string(json).unwrap_or_else(|e| panic!("{e}: {said}"));
     let json: Value = serde_json::from_str(&text).unwrap();
     let disk = json["disks"][0].clone();
-    // The server takes it.
+    // The server accepts the generated profile.
     let profile = profile.to_str().unwrap();
     let read = tuning::Profile::load(profile).unwrap();
     assert_eq!(disk["profile"]["settings"]["name"], read.name);
@@ -56,7 +55,7 @@ fn is_empty(dir: &Path) -> bool {
     fs::read_dir(dir).unwrap().next().is_none()
 }
 
-/// The rate of a pattern of 4 KiB.
+/// The rate of a pattern with 4 KiB blocks.
 fn rate(disk: &Value, pattern: &str, depth: u64) -> f64 {
     let measurements = disk["measurements"].as_array().unwrap();
     let wanted = |m: &&Value| {
@@ -75,7 +74,7 @@ fn rate(disk: &Value, pattern: &str, depth: u64) -> f64 {
 
 #[test]
 fn a_throttled_disk_is_unfit_and_the_exit_code_and_the_profile_follow() {
-    // Its writes are those that the server makes there.
+    // The tool writes as the server would on this host, and this test expects io_uring.
     if let Err(why) = runtime::executor::check_io_uring() {
         return skip(&why);
     }
@@ -87,8 +86,8 @@ fn a_throttled_disk_is_unfit_and_the_exit_code_and_the_profile_follow() {
     };
     let program = loadgen().unwrap();
     let (output, _, plain) = qualify(Command::new(&program), dir.path(), "5s");
-    // Whether the plain disk is fit depends on the machine and on who else writes to it: only the
-    // exit code has to match the verdict. Which numbers are fit is tested with the verdict itself.
+    // The plain disk's verdict depends on the machine and its load, so check only that the exit
+    // code matches. The thresholds have their own tests.
     let code = if plain["verdict"] == "unfit" { 3 } else { 0 };
     let reason = &plain["reason"];
     assert_eq!(output.status.code(), Some(code), "{plain:#}: {reason}");
@@ -98,7 +97,7 @@ fn a_throttled_disk_is_unfit_and_the_exit_code_and_the_profile_follow() {
     assert_eq!(output.status.code(), Some(3), "{}", slow["reason"]);
     assert_eq!(slow["verdict"], "unfit", "{}", slow["reason"]);
     assert!(is_empty(dir.path()), "left something behind");
-    // Numbers of a class of their own, though both are the same device with the same facts.
+    // Same device description, very different measurements.
     assert_eq!(slow["device"], plain["device"]);
     let throttled = rate(&slow, "direct-dsync", 1);
     assert!(
@@ -133,7 +132,7 @@ fn ctrl_c_ends_a_run_with_what_was_measured_and_leaves_nothing_behind() {
         .stderr(Stdio::null())
         .stdout(Stdio::null());
     let mut child = command.spawn().unwrap();
-    // The second pattern writes to a file of its own: then the first was measured.
+    // The second pattern's file appears once the first pattern has been measured.
     wait_until(&mut child, || has_file(dir.path(), "direct-0"));
     let pid = rustix::process::Pid::from_child(&child);
     rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
@@ -145,13 +144,13 @@ fn ctrl_c_ends_a_run_with_what_was_measured_and_leaves_nothing_behind() {
     assert!(is_empty(dir.path()), "left something behind");
 }
 
-/// Whether a work directory below `dir` has a file called so.
+/// Whether a work directory under `dir` contains a file called `name`.
 fn has_file(dir: &Path, name: &str) -> bool {
     let mut works = fs::read_dir(dir).unwrap().flatten();
     works.any(|work| work.path().join(name).exists())
 }
 
-/// Looks again and again, until the child ends.
+/// Polls until `is_so` holds; fails if the child exits first.
 fn wait_until(child: &mut Child, mut is_so: impl FnMut() -> bool) {
     while !is_so() {
         assert!(child.try_wait().unwrap().is_none(), "it ended early");
@@ -203,7 +202,7 @@ fn promised_records_are_checked_with_what_the_observer_heard() {
     assert!(wrote.status.success(), "{wrote:?}");
     let verified = run("power-cut-verify", &[]);
     assert_eq!(verified.status.code(), Some(0), "{verified:?}");
-    // A disk that lost a whole run in the cut, and shows the one before.
+    // Simulate a disk that lost a whole run in the power cut and holds the previous one.
     let records = dir.path().join("stoa-power-cut.records");
     let before = fs::read(&records).unwrap();
     assert!(run("power-cut", &["--records", "200"]).status.success());
@@ -211,20 +210,20 @@ fn promised_records_are_checked_with_what_the_observer_heard() {
     fs::write(&records, before).unwrap();
     let verified = run("power-cut-verify", &[]);
     assert_eq!(verified.status.code(), Some(4), "{verified:?}");
-    // A volume that nobody has mounted since.
+    // Simulate a volume that was not remounted.
     fs::remove_file(&records).unwrap();
     let verified = run("power-cut-verify", &[]);
     assert_eq!(verified.status.code(), Some(5), "{verified:?}");
     fs::write(&records, later).unwrap();
     assert!(run("power-cut-verify", &[]).status.success());
-    // A disk that lost the last promised record in the cut.
+    // Simulate a disk that lost the last acknowledged record.
     let file = fs::OpenOptions::new().write(true).open(&records);
     std::os::unix::fs::FileExt::write_all_at(&file.unwrap(), &[0; 512], 200 * 4096).unwrap();
     let verified = run("power-cut-verify", &[]);
     assert_eq!(verified.status.code(), Some(4), "{verified:?}");
     let said = String::from_utf8_lossy(&verified.stdout).into_owned();
     assert!(said.contains("LOST: 1 of 200"), "{said}");
-    // A writer that is killed: what it had promised is there, as after any end but a cut.
+    // Killing the writer loses no acknowledged record; only a power cut can.
     let mut writer = Command::new(&program);
     writer.args(["disk", "power-cut", "--observer", &address, "--dir"]);
     let mut writer = writer
@@ -262,7 +261,7 @@ fn a_wrong_command_line_is_answered_in_one_line() {
         (&["--dir", "/nowhere/at/all"][..], 1, "/nowhere/at/all"),
         (&["--dir", "/tmp", "--duration", "1s"][..], 2, "give 5s"),
         (&["--dir", "/proc"][..], 1, "/proc"),
-        // Before an hour was measured for nothing.
+        // A bad output path fails before the measurement starts.
         (
             &["--dir", "/tmp", "--profile-out", "/nowhere/at/all/p"][..],
             1,

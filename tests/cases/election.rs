@@ -1,5 +1,5 @@
-//! Elections and locks that the server runs: real etcd and Stoa get the same requests, and each
-//! answer has to be the same, field by field.
+//! The Election and Lock services: etcd and Stoa must respond identically to the same requests,
+//! field by field.
 #![allow(clippy::unwrap_used)]
 
 use std::fmt::Debug;
@@ -19,7 +19,7 @@ const LIMIT: Duration = testkit::limit::NEVER;
 struct Record(Vec<String>);
 
 impl Record {
-    /// Keeps an answer without what differs between any two clusters.
+    /// Records a response, masking cluster-specific fields.
     fn keep<A: Debug>(&mut self, what: &str, answer: &Result<A, Status>) {
         let text = match answer {
             Ok(answer) => format!("{answer:?}"),
@@ -115,7 +115,7 @@ async fn revoke(client: &Client, id: i64) {
         .unwrap();
 }
 
-/// Asks until the key is there, or is not.
+/// Polls until the key's existence equals `there`.
 async fn until(client: &Client, key: &str, there: bool) {
     let began = Instant::now();
     while (client.get(key, "").await.unwrap().count == 1) != there {
@@ -181,7 +181,7 @@ async fn elections(client: &Client) -> Record {
     let refused = proclaim(client, Some(first), "f").await;
     record.refused("resigned", refused, not_leader);
 
-    // Who gives up waiting leaves no candidate behind.
+    // A cancelled campaign leaves no candidate key.
     let third = campaign(client, 9, "g");
     until(client, "vote/9", true).await;
     third.abort();
@@ -193,7 +193,7 @@ async fn elections(client: &Client) -> Record {
     record.keep("observed", &Ok(told(&mut observed).await));
     drop(observed);
 
-    // A lease is granted to who names none.
+    // A campaign without a lease is granted one.
     let won = campaign(client, 0, "i");
     let waits = client.get("vote/", "vote0");
     assert_eq!(waits.await.unwrap().kvs[0].value, "h");
@@ -238,11 +238,11 @@ async fn locks(client: &Client) -> Record {
     assert!(!second.is_finished() && !fourth.is_finished());
     record.keep("unlocked", &unlock(client, "door/7").await);
     record.keep("second", &second.await.unwrap());
-    // The holder's lease goes, and the lock passes on.
+    // Revoking the holder's lease passes the lock on.
     revoke(client, 8).await;
     record.keep("fourth", &fourth.await.unwrap());
 
-    // The waiter's own lease goes: it gets an error when its turn would come.
+    // A waiter whose lease is revoked gets an error when its turn comes.
     let fifth = lock(client, 11);
     until(client, "door/b", true).await;
     revoke(client, 11).await;
@@ -250,7 +250,7 @@ async fn locks(client: &Client) -> Record {
     let expired = fifth.await.unwrap();
     record.refused("expired", expired, "(2) mutex: session is expired");
 
-    // A lease runs out.
+    // The holder's lease expires.
     grant(client, 12, 1).await;
     record.keep("short", &lock(client, 12).await.unwrap());
     let after = lock(client, 7).await.unwrap();
@@ -259,7 +259,7 @@ async fn locks(client: &Client) -> Record {
     record
 }
 
-/// Plays the same story to both servers, and compares.
+/// Runs a scenario against both servers and compares the responses.
 fn same<F: Future<Output = Record>>(story: impl Fn(&'static Client) -> F) {
     let mut records = Vec::new();
     for kind in [Kind::Etcd, Kind::Stoa(3)] {

@@ -1,5 +1,5 @@
-//! etcd's own command line, every version found, unchanged: what it prints and how it exits has
-//! to be what it is against real etcd, against which every one of these cases runs as well.
+//! Runs every installed etcdctl version against Stoa and real etcd, expecting the same output and
+//! exit codes.
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
 mod keys;
@@ -29,7 +29,7 @@ struct Ctl<'a> {
 impl Ctl<'_> {
     fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.tool.path);
-        // Newer ones have no other API, and say that they do not know the variable.
+        // Newer versions have only API v3 and warn about this variable.
         if !self.tool.is_at_least([3, 6, 0]) {
             command.env("ETCDCTL_API", "3");
         }
@@ -71,7 +71,7 @@ impl Ctl<'_> {
         text
     }
 
-    /// What a failing command complains of.
+    /// Returns the output of a command that must fail.
     fn fails(&self, args: &[&str]) -> String {
         let out = self.output(args, "");
         let text = String::from_utf8_lossy(&out.stdout).into_owned();
@@ -94,7 +94,7 @@ impl Ctl<'_> {
         serde_json::from_str(&text).unwrap_or_else(|e| panic!("{args:?}: {e}: {text}"))
     }
 
-    /// Starts a command that goes on, such as a watch.
+    /// Starts a long-running command, such as a watch.
     fn start(&self, args: &[&str], log: &str) -> Process {
         let log = self.target.home().join(log);
         let _ = std::fs::remove_file(&log);
@@ -102,7 +102,7 @@ impl Ctl<'_> {
     }
 }
 
-/// Every etcdctl there is; without any the case is skipped.
+/// All installed etcdctl versions; records a skip if there are none.
 fn tools() -> Vec<peer::Tool> {
     let tools = peer::etcdctls();
     if tools.is_empty() {
@@ -163,7 +163,7 @@ cases!(
 
 const LIMIT: Duration = testkit::limit::NEVER;
 
-/// A minute for each version and server, whatever the server does: all at once.
+/// Each version and server takes a fixed minute, so all run concurrently.
 #[test]
 fn check_perf() {
     if std::env::var_os("STOA_CHECK_PERF").is_none() && !on_ci() {
@@ -173,7 +173,7 @@ fn check_perf() {
     let check = |ctl: &Ctl| {
         let out = ctl.output(&["check", "perf", "--load", "s"], "");
         let text = String::from_utf8_lossy(&out.stdout).into_owned();
-        // The tool judges the machine, too: here it only has to get to its three verdicts.
+        // Passing depends on the machine, so require only that all three verdicts are printed.
         for verdict in ["Throughput", "Slowest request took", "Stddev"] {
             assert!(text.contains(verdict), "{verdict}: {text}");
         }

@@ -1,6 +1,6 @@
-//! A disk that is full, and one that is merely small. On a full one puts are refused, by the alarm,
-//! on the pages and in the log; deletes, revokes and compactions go on, and with them one gets out,
-//! without a restart or after one.
+//! Full and small disks. A full disk rejects puts and shows in the alarm, the HTTP endpoints and
+//! the log. Deletes, revokes and compactions still work and allow recovery, with or without a
+//! restart.
 #![allow(clippy::unwrap_used)]
 
 mod ext4;
@@ -14,7 +14,7 @@ use testkit::page::page;
 use testkit::target::{Kind, Launch, Target};
 use testkit::volume::Volume;
 
-/// Bytes of one value: as large as most servers take.
+/// Value size, close to the usual request limit.
 const VALUE_BYTES: usize = 1 << 20;
 
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
@@ -52,7 +52,7 @@ fn span(from: &str, to: &str) -> pb::DeleteRangeRequest {
     }
 }
 
-/// Puts until it is refused for want of space; how many were taken.
+/// Puts until the server is out of space; returns the number of successful puts.
 async fn fill(client: &Client) -> usize {
     for n in 0..10_000 {
         if let Err(status) = client.put_pair(format!("k/{n:04}"), value(b'f')).await {
@@ -63,7 +63,7 @@ async fn fill(client: &Client) -> usize {
     panic!("the disk is never full");
 }
 
-/// Waits until the page is as `wanted`; the server looks at the disk only now and then.
+/// Polls an HTTP endpoint until `wanted` holds; the server checks the disk only periodically.
 fn wait_for_page(target: &Target, path: &str, wanted: impl Fn(u16, &str) -> bool) {
     let begun = Instant::now();
     loop {
@@ -78,7 +78,7 @@ fn wait_for_page(target: &Target, path: &str, wanted: impl Fn(u16, &str) -> bool
 /// Status, metrics, alarms and health all show that the disk is full.
 async fn is_said(target: &Target, client: &Client) -> u64 {
     let begun = Instant::now();
-    // A put that finds no room may be refused before the node has found that the disk stays full.
+    // A put may be rejected before the node concludes that the disk stays full.
     let up = loop {
         let up = client.alarm(&alarms(0, 0)).await.unwrap().alarms;
         if !up.is_empty() || begun.elapsed() > NEVER {
@@ -90,7 +90,7 @@ async fn is_said(target: &Target, client: &Client) -> u64 {
     let (status, health) = page(target.addr(), "/health").unwrap();
     assert_eq!(status, 503);
     assert!(health.contains("ALARM NOSPACE"), "{health}");
-    // As in etcd: it is up and may be read.
+    // As in etcd, the node is still ready and serves reads.
     assert_eq!(page(target.addr(), "/readyz").unwrap().0, 200);
     let log = target.process().log_text();
     assert!(log.contains("the disk is full"), "{log}");
@@ -100,7 +100,7 @@ async fn is_said(target: &Target, client: &Client) -> u64 {
     up[0].member_id
 }
 
-/// The way out: half of the keys go, their history goes, their space goes, and puts come in again.
+/// Recovers by deleting half the keys, compacting and defragmenting; puts then succeed again.
 async fn way_out(target: &Target, client: &Client, member: u64, half: usize) {
     let revoke = pb::LeaseRevokeRequest { id: 5 };
     client.lease_revoke(&revoke).await.unwrap();
@@ -147,7 +147,7 @@ fn fills_and_recovers(restarts: bool) {
         taken
     });
     if restarts {
-        // Each start begins a segment of the log.
+        // Each start opens a new log segment.
         for _ in 0..6 {
             assert_eq!(target.stop().unwrap().unwrap().code(), Some(0));
             target.restart().unwrap();
@@ -185,8 +185,8 @@ fn a_disk_that_was_full_at_the_start_is_left_from_inside() {
     fills_and_recovers(true);
 }
 
-/// Another program filled the disk: all requests meanwhile end, and when there is room again the
-/// server goes on without a restart.
+/// Another program fills the disk. No request hangs, and the server recovers without a restart once
+/// space is freed.
 #[test]
 fn a_disk_filled_by_others_serves_on_when_they_are_gone() {
     let Some(volume) = Volume::mount(200).unwrap() else {
@@ -198,7 +198,7 @@ fn a_disk_filled_by_others_serves_on_when_they_are_gone() {
         let client = Client::connect(target.addr()).await.unwrap();
         client.put_pair("k/1", value(b'1')).await.unwrap();
         client.put_pair("k/2", value(b'2')).await.unwrap();
-        // The server's log lies there, too, and so do segments that are being prepared.
+        // Leave a little for the server's output and for segments being preallocated.
         let ballast = volume.fill(512 << 10).unwrap();
         fill(&client).await;
         let member = is_said(&target, &client).await;
@@ -207,7 +207,7 @@ fn a_disk_filled_by_others_serves_on_when_they_are_gone() {
             .compact_at(deleted.header.unwrap().revision, true)
             .await
             .unwrap();
-        // There may be no room to rewrite what is left; then the error has to be this one.
+        // The rewrite may run out of space, but must not fail otherwise.
         if let Err(status) = client.defragment(&pb::DefragmentRequest {}).await {
             assert_eq!(status.message, NO_SPACE);
         }
@@ -222,7 +222,7 @@ fn a_disk_filled_by_others_serves_on_when_they_are_gone() {
     });
 }
 
-/// etcd runs in 123 MB; what is written again and again must fit as long as its history is dropped.
+/// etcd runs in 123 MB. Repeated overwrites must fit as long as their history is compacted.
 #[test]
 fn a_small_volume_is_enough() {
     for (mib, profile) in [(64, "virtio"), (123, "nvme-plp"), (200, "nvme-plp")] {
@@ -249,7 +249,7 @@ fn a_small_volume_is_enough() {
     }
 }
 
-/// Neither files nor descriptors are left behind for each call.
+/// The calls leak neither files nor descriptors.
 #[test]
 fn puts_and_defragments_in_turns_leave_few_files() {
     let mut target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();

@@ -1,4 +1,4 @@
-//! The JSON gateway: the same HTTP requests to real etcd and to Stoa, and the same answers.
+//! The JSON gateway: etcd and Stoa must respond identically to the same HTTP requests.
 #![allow(clippy::unwrap_used)]
 
 mod doors;
@@ -13,7 +13,7 @@ use wire::Http;
 
 const LIMIT: Duration = testkit::limit::NEVER;
 
-/// Requests in their order, after `/v3/`, whose answers are compared whole.
+/// Paths under `/v3/` and bodies, sent in order. The whole responses are compared.
 const STEPS: &[(&str, &str)] = &[
     ("kv/put", r#"{"key":"Zm9v","value":"YmFy"}"#),
     ("kv/put", r#"{"key":"Zm9v","value":"YmF6","prev_kv":true}"#),
@@ -124,8 +124,8 @@ const STEPS: &[(&str, &str)] = &[
     ("kv/put", r#"{"key":"Zm9v","value":"YmFy"}"#),
     ("maintenance/transfer-leadership", "{}"),
     ("maintenance/transfer-leadership", r#"{"targetID":"5"}"#),
-    // What both refuse: a step up, two steps down, no version. Stoa also refuses one step down, as
-    // no etcd can read its data directory.
+    // Both reject an upgrade, a downgrade by several versions and a malformed version. Stoa also
+    // rejects a downgrade by one, as no etcd can read its data directory.
     ("maintenance/downgrade", r#"{"version":"3.9.0"}"#),
     (
         "maintenance/downgrade",
@@ -184,7 +184,7 @@ const STEPS: &[(&str, &str)] = &[
     ("", "{}"),
 ];
 
-/// Requests that are malformed: the texts are each server's own.
+/// Malformed requests. The error messages differ between the servers.
 const MALFORMED: &[(&str, &str)] = &[
     ("kv/range", r#"{"key":"Zm9v""#),
     ("kv/range", "[]"),
@@ -202,15 +202,15 @@ const MALFORMED: &[(&str, &str)] = &[
     ("election/observe", r#"{"name":"#),
 ];
 
-/// The same where many messages may come: the code is another one there. etcd 3.7 does not report
-/// them: it ends the answer to a malformed keepalive at once, and never answers a malformed watch.
+/// Malformed streaming requests, which get a different code. etcd 3.7 does not report them: it ends
+/// a malformed keepalive's response at once and never responds to a malformed watch.
 const MALFORMED_STREAMS: &[(&str, &str)] = &[
     ("watch", r#"{"create_request":"#),
     ("watch", r#"{"create_request":7}"#),
     ("lease/keepalive", r#"{"ID":true}"#),
 ];
 
-/// Takes out what differs between any two clusters, or between levels of etcd.
+/// Removes fields that differ between clusters or etcd versions.
 fn settle(value: &mut Value) {
     if let Value::Object(members) = value {
         for name in [
@@ -229,12 +229,12 @@ fn settle(value: &mut Value) {
     }
     if let Value::Array(elements) = value {
         elements.iter_mut().for_each(settle);
-        // Leases come in the order in which they end.
+        // Leases are listed in expiry order.
         elements.sort_by_key(|e| e.get("ID").map(ToString::to_string));
     }
 }
 
-/// A body, line by line.
+/// Parses and normalizes each line of a body.
 fn lines(body: &str) -> Vec<Value> {
     let line = |line: &str| {
         let mut value = serde_json::from_str(line).unwrap_or_else(|_| json!(line));
@@ -244,7 +244,7 @@ fn lines(body: &str) -> Vec<Value> {
     body.lines().map(line).collect()
 }
 
-/// Starts both servers, as far as they are installed, and returns the result of `story` for each.
+/// Starts each server that is installed and returns the result of `story` for each.
 fn both<R>(story: impl Fn(SocketAddr, bool) -> R) -> Vec<R> {
     both_with(&[], story)
 }
@@ -330,7 +330,7 @@ fn what_is_not_served_is_said_to_be_so() {
     });
 }
 
-/// Reads events until there are as many; the lines before the first are given, too.
+/// Reads `count` events. Returns the lines without events, and the events.
 fn events(mut next: impl FnMut() -> Value, count: usize) -> (Vec<Value>, Vec<Value>) {
     let (mut before, mut events) = (Vec::new(), Vec::new());
     while events.len() < count {
@@ -369,7 +369,7 @@ fn a_watch_comes_line_by_line() {
             serde_json::from_str(&chunk).unwrap()
         };
         let (mut before, old) = events(&mut next, 2);
-        // The request is long over; the watch goes on.
+        // The watch outlives the request body.
         http.post("/v3/kv/deleterange", r#"{"key":"dw=="}"#);
         http.post("/v3/kv/put", r#"{"key":"dg=="}"#);
         let (late, new) = events(&mut next, 2);

@@ -1,5 +1,5 @@
-//! The whole of h2spec, which tries what an HTTP/2 server does with right and with wrong frames.
-//! It is taken from `STOA_H2SPEC`, from what `tests/peer/build` has built, or from the PATH.
+//! Runs the h2spec HTTP/2 conformance suite, found via `STOA_H2SPEC`, `tests/peer/build` or the
+//! PATH.
 #![allow(clippy::unwrap_used)]
 
 use std::path::PathBuf;
@@ -9,10 +9,10 @@ use testkit::peer;
 use testkit::skip::skip;
 use testkit::target::{Kind, Target};
 
-/// What does not pass, with the reason why it need not.
+/// Expected failures. Each needs a justification.
 const EXPECTED: [(&str, &str); 0] = [];
 
-/// Cases that were tried at least, lest none at all looks like success.
+/// Minimum number of cases, so that an empty run does not pass.
 const CASES_MIN: usize = 140;
 
 fn h2spec() -> Option<PathBuf> {
@@ -59,7 +59,7 @@ fn h2spec_passes() {
     let Some(h2spec) = h2spec() else {
         return skip("no h2spec: tests/peer/build makes it");
     };
-    // One case opens as many streams as are announced, and one more.
+    // One case opens one more stream than the advertised limit.
     let few = ["--max-concurrent-streams", "100"];
     let target = Target::start(Kind::Stoa(1), &few).unwrap().unwrap();
     let dir = tempfile::tempdir().unwrap();

@@ -1,5 +1,4 @@
-//! What the host gives the process and does to it: a limit on open files that clients reach,
-//! signals that mean nothing, and processors that the node leaves to others while it is idle.
+//! Interaction with the host: the open-file limit, unused signals and idle wake-ups.
 #![allow(clippy::unwrap_used)]
 
 use std::io::{Read, Write};
@@ -14,7 +13,7 @@ use testkit::node;
 use testkit::process::free_port;
 use testkit::target::{Kind, Launch, Target, disk_dir};
 
-/// The server, started under `limits`, which are commands of the shell.
+/// Prepares a server that starts after the shell commands in `limits`.
 fn under(limits: &str, extra: &[&str]) -> (tempfile::TempDir, Target) {
     let dir = tempfile::tempdir_in(disk_dir()).unwrap();
     let program: PathBuf = dir.path().join("stoa");
@@ -41,7 +40,7 @@ fn open_files(pid: u32) -> (String, String) {
     (fields.next().unwrap(), fields.next().unwrap())
 }
 
-/// Lets the test itself open as many as it may.
+/// Raises this process's open-file limit to the hard limit.
 fn open_many() {
     let own = getrlimit(Resource::Nofile);
     let raised = Rlimit {
@@ -63,7 +62,7 @@ fn clients_never_use_up_the_descriptors_of_the_log() {
         let idle: Vec<_> = (0..1100)
             .map(|_| TcpStream::connect(addr).unwrap())
             .collect();
-        // More than the log has prepared, so that it makes files, and so do the pages.
+        // Exceed the preallocated log, so that new segment and page files are needed.
         let value = vec![b'v'; 1 << 20];
         for n in 0..60 {
             client
@@ -94,7 +93,7 @@ fn where_clients_fill_the_node_they_go_on_and_its_health_is_told() {
     run(async {
         let client = Client::connect(addr).await.unwrap();
         client.put_pair("first", "1").await.unwrap();
-        // They have begun a request, so that none of them gives way.
+        // Each has a request in progress, so none can be evicted.
         let begun: Vec<_> = (0..500)
             .map(|_| {
                 let mut client = TcpStream::connect(addr).unwrap();
@@ -152,7 +151,7 @@ fn a_limit_on_the_size_of_files_is_named_while_the_server_runs() {
     prlimit(pid, Resource::Fsize, limit).unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
-        // What is written beyond the limit fails, wherever that is.
+        // Any write beyond the size limit fails, whichever file it is in.
         while client.put_pair("k", vec![b'v'; 1 << 20]).await.is_ok() {}
     });
     let status = target.wait_exit(testkit::limit::NEVER).unwrap().unwrap();
@@ -202,7 +201,7 @@ fn signals_without_a_meaning_change_nothing_in_etcd() {
     survives_signals(Kind::Etcd);
 }
 
-/// How often the threads of a process have gone to sleep so far.
+/// Voluntary context switches of all the process's threads.
 fn sleeps(pid: u32) -> u64 {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
     let status = |thread: std::fs::DirEntry| {
@@ -215,7 +214,7 @@ fn sleeps(pid: u32) -> u64 {
     threads.map(|thread| status(thread.unwrap())).sum()
 }
 
-/// Most wake-ups of an idle node in a second. etcd 3.7.3 has about 120.
+/// Maximum wake-ups per second of an idle node. etcd 3.7.3 has about 120.
 const WAKES_MAX: f64 = 50.0;
 
 #[test]
@@ -228,8 +227,8 @@ fn an_idle_node_hardly_wakes() {
         client.put_pair("k", "v").await.unwrap();
     });
     let pid = target.process().pid();
-    // What the start has begun ends first: the log prepares its segments. A busy machine makes
-    // wake-ups fewer in a second, not more.
+    // Retry until startup work, such as preallocating segments, has finished. A busy machine only
+    // lowers the rate.
     let mut fewest = f64::MAX;
     for _ in 0..20 {
         let (before, began) = (sleeps(pid), Instant::now());

@@ -1,5 +1,5 @@
-//! `tuning/host/check`, which compares a host with the settings for Stoa: on made-up hosts whose
-//! /proc, /sys and /etc are below a temporary directory.
+//! Tests `tuning/host/check`, which compares a host with Stoa's recommended settings, on fake
+//! /proc, /sys and /etc trees.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ fn text(name: &str) -> String {
     std::fs::read_to_string(directory().join(name)).unwrap()
 }
 
-/// A host as it comes: eight processors, the first core with threads 0 and 4, a network card.
+/// An untuned host: eight CPUs, of which 0 and 4 share the first core, and one network card.
 struct Host {
     root: tempfile::TempDir,
 }
@@ -118,7 +118,7 @@ impl Host {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
-        // It may not read it.
+        // The script may exit without reading stdin.
         let _ = child.stdin.take().unwrap().write_all(answer.as_bytes());
         let output = child.wait_with_output().unwrap();
         let said = [output.stdout, output.stderr].concat();
@@ -149,7 +149,7 @@ fn what_differs_is_shown_and_nothing_is_changed() {
     ] {
         assert!(said.lines().any(|said| said == line), "{line} in\n{said}");
     }
-    // More than enough is enough, and an interrupt that is where it should be stays.
+    // A value above the minimum and a correctly placed interrupt are not reported.
     assert!(
         !said.contains("tcp_max_syn_backlog") && !said.contains("interrupt 31"),
         "{said}"
@@ -179,11 +179,11 @@ fn what_differs_is_changed_when_it_is_told_so() {
         pinned.ends_with("[Service]\nCPUAffinity=1-3,5-7"),
         "{pinned}"
     );
-    // What may be more is not written down, where it would be made less at boot.
+    // Minimums are not persisted, since that could lower a higher value at boot.
     let sysctl = host.read("etc/sysctl.d/90-stoa.conf");
     assert!(sysctl.contains("\nvm.swappiness = 1\n") && !sysctl.contains("net.core.somaxconn ="));
     assert_eq!(host.read("proc/sys/net/core/somaxconn"), "1024");
-    // At every boot the same script sets it again.
+    // The script reapplies the settings at every boot.
     let again = host.read("etc/systemd/system/stoa-host.service");
     let line = format!(
         "ExecStart={}/check --live --apply --yes",
@@ -231,7 +231,7 @@ fn few_processors_are_not_given_away() {
         !said.contains("interrupt") && !said.contains("cpus.conf"),
         "{said}"
     );
-    // But on request.
+    // Interrupts are still moved on explicit request.
     let (code, said) = host.check(&["--irq-cpus", "3", "--apply", "--yes"], "");
     assert_eq!(code, 0, "{said}");
     assert_eq!(host.read("proc/irq/30/smp_affinity_list"), "3");
@@ -271,7 +271,7 @@ fn a_file_of_somebody_else_is_left_alone() {
 #[test]
 fn what_cannot_be_changed_is_named_and_holds_up_nothing() {
     let host = Host::new();
-    // The kernel refuses to move some interrupts; so does this file of its refuse to be written.
+    // The kernel refuses to move some interrupts; simulate that with a read-only /proc file.
     let refusing = host.path("proc/irq/30/smp_affinity_list");
     std::fs::remove_file(&refusing).unwrap();
     symlink("/proc/sys/kernel/ostype", &refusing).unwrap();
@@ -355,7 +355,7 @@ fn systemd_understands_the_units() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    // What the units start is not on this machine, and is not what is looked at.
+    // The units' programs are not installed here and are not under test.
     let units = [
         ("stoa.service", "/usr/local/bin/stoa"),
         ("stoa-host.service", "@HERE@/check"),

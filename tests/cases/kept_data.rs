@@ -1,4 +1,4 @@
-//! Data directories of earlier builds, made by `tests/kept/make`: each later build opens them.
+//! Every build must open the data directories that `tests/kept/make` saved from earlier builds.
 #![allow(clippy::unwrap_used)]
 
 use std::fs;

@@ -1,5 +1,4 @@
-//! kube-apiserver's use of etcd, request by request as its storage layer sends them (1.37), with
-//! the option values that it uses.
+//! Replays the requests and options that kube-apiserver's storage layer (1.37) sends to etcd.
 //!
 //! | file | job |
 //! |---|---|
@@ -8,8 +7,8 @@
 //! | `cache` | a watch cache: list, watch, reads that are consistent, and what it must not see |
 //! | `cluster` | controllers, kubelets, events, compactors and caches at once, with restarts |
 //!
-//! What the apiserver never uses (keep-alives, sorts, filters, nested transactions and so on) is
-//! the business of other cases.
+//! Features that the apiserver never uses (keep-alives, sorts, filters, nested transactions) are
+//! tested elsewhere.
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
 mod api;
@@ -19,6 +18,5 @@ mod shapes;
 
 use std::time::Duration;
 
-/// How long an answer may take before it counts as missing. Long, because the machine may be busy
-/// with other things.
+/// Response timeout; long because the machine may be busy.
 const LIMIT: Duration = testkit::limit::NEVER;

@@ -1,5 +1,5 @@
-//! Requests much larger than etcd's default: values of tens of MiB, alone and in transactions,
-//! through everything that a value goes through.
+//! Requests far above etcd's default limit: values of tens of MiB, alone and in transactions,
+//! through every storage path.
 #![allow(clippy::unwrap_used)]
 
 use bytes::Bytes;
@@ -9,11 +9,11 @@ use tests::snapshots;
 
 const MIB: usize = 1 << 20;
 
-/// The largest requests that may be allowed.
+/// The highest configurable request limit.
 const ALLOWED: &[&str] = &["--max-request-bytes", "67108864"];
 
-/// Quickly made, so that no connection waits for it meanwhile. The block's length is prime: pieces
-/// that change places do not look alike.
+/// Generated cheaply, so that connections do not stall meanwhile. The block length is prime, so
+/// reordered chunks are detected.
 fn value(seed: usize, len: usize) -> Bytes {
     let block: Vec<u8> = (0..65_521)
         .map(|at| (at * 31 + at / 251 + seed) as u8)
@@ -40,7 +40,7 @@ async fn connect(target: &Target) -> Client {
     Client::connect_with(target.addr(), windows).await.unwrap()
 }
 
-/// What is written below, by key and as it is at last.
+/// The expected final value of each key.
 fn all() -> Vec<(String, Bytes)> {
     let mut all = vec![
         ("large/a".to_owned(), value(2, 60 * MIB)),
@@ -65,7 +65,7 @@ async fn write(target: &Target) {
     let txn = txn(all[2..].iter().map(op).collect());
     let revision = client.txn(&txn).await.unwrap().header.unwrap().revision;
     assert_eq!(revision, 5);
-    // Larger than allowed: etcd's words, and the connection goes on.
+    // An oversized request gets etcd's error and leaves the connection usable.
     let refused = client.put(&put("k", value(0, 64 * MIB))).await.unwrap_err();
     assert_eq!(
         (refused.code, &*refused.message),
@@ -83,7 +83,7 @@ async fn check(target: &Target) {
         assert!(found.kvs.len() == 1 && found.kvs[0].value == value, "{key}");
         assert_eq!(found.header.unwrap().revision, 5);
     }
-    // Its history, with the former state.
+    // Check the history, including previous values.
     let (mut requests, mut responses) = client.watch().await.unwrap();
     let watch = pb::WatchCreateRequest {
         key: Bytes::from_static(b"large/a"),
@@ -111,12 +111,12 @@ fn large(shards: u16) {
     let mut target = Target::start(Kind::Stoa(shards), ALLOWED).unwrap().unwrap();
     run(write(&target));
     run(check(&target));
-    // What the log holds of them comes back.
+    // The values are recovered from the log.
     target.kill();
     target.restart().unwrap();
     run(check(&target));
     let hashed = run(hash(&target));
-    // What pages hold of them, too.
+    // They are also read back from pages.
     run(async {
         let client = connect(&target).await;
         client.defragment(&pb::DefragmentRequest {}).await.unwrap();
@@ -137,7 +137,7 @@ fn large_requests_are_whole_after_a_kill_and_a_stop_with_several_shards() {
     large(3);
 }
 
-/// A watcher that is there sees a large value as it is put, and others see theirs.
+/// A live watcher receives large values as they are put.
 #[test]
 fn watchers_are_told_of_large_values() {
     let target = Target::start(Kind::Stoa(2), ALLOWED).unwrap().unwrap();

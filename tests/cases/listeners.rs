@@ -1,5 +1,5 @@
-//! What is served where, with Stoa and with etcd: gRPC and HTTP together or apart, pages alone, and
-//! Unix sockets.
+//! Listener configurations on Stoa and etcd: gRPC and HTTP on shared or separate ports,
+//! metrics-only ports and Unix sockets.
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;
@@ -62,7 +62,7 @@ fn clients_of_the_same_host_use_a_file() {
         return;
     };
     let authority = Authority::new();
-    // Clients take the last part of the path for the name of the server.
+    // Clients use the last path component as the TLS server name.
     authority.make("server", 1, &["secured"]);
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
         let Some(mut target) = Target::prepare(kind.clone(), &[]).unwrap() else {
@@ -95,15 +95,15 @@ fn clients_of_the_same_host_use_a_file() {
         curl.args(["-sS", "--unix-socket"]).arg(&plain);
         let version = curl.arg("http://localhost/version").output().unwrap();
         assert!(text(&version).contains("etcdcluster"), "{kind:?}");
-        // What was left by one that was killed is in nobody's way.
+        // Stale socket files from a killed server do not block a restart.
         target.kill();
         target.restart().unwrap();
         assert!(puts(&etcdctl, &urls[1], &[]), "{kind:?}");
     }
 }
 
-/// 0.0.0.0 means all addresses, and one port takes TLS and plain HTTP where the flag names both.
-/// The URL that others are told is the host's own address then, if it is the default.
+/// 0.0.0.0 binds all addresses, and one port accepts both TLS and plaintext if the flag lists both.
+/// A default advertised URL then becomes the host's own address.
 #[test]
 fn a_port_takes_what_the_flags_say_by_whatever_way_it_comes() {
     let Some([etcdctl, ..]) = tools(LEVEL) else {

@@ -1,5 +1,5 @@
-//! `stoa-loadgen bench` as its users run it: against a real Stoa and a real etcd, a server that
-//! pauses, one that dies, and one that lies.
+//! Runs `stoa-loadgen bench` against real Stoa and etcd, including a server that pauses, dies or
+//! returns wrong data.
 #![allow(clippy::unwrap_used)]
 
 use std::cell::Cell;
@@ -97,7 +97,7 @@ fn the_figures_of_a_run_fit_each_other() {
             "--mix put=1,get=3 --rate 500 --duration 2s --warmup 500ms --keys 100 --seed 7 \
              --key-space zipfian",
         );
-        // The clock makes them, whatever the server does.
+        // Open loop: the schedule fixes the count, whatever the server does.
         assert_eq!(number(&json, "/operations"), 1000.0);
         assert_eq!(number(&json, "/errors"), 0.0);
         assert_eq!(number(&json, "/operations_per_second"), 500.0);
@@ -115,7 +115,7 @@ fn the_figures_of_a_run_fit_each_other() {
         assert_eq!(json["seed"], 7);
         let pieces = json["course"]["pieces"].as_array().unwrap();
         let seen: f64 = pieces.iter().map(|p| number(p, "/operations")).sum();
-        // Those that were answered after the end are in no piece.
+        // Operations that completed after the end are in no interval.
         assert!((1.0..=1000.0).contains(&seen), "{seen}");
     }
 }
@@ -143,14 +143,14 @@ fn schedules_change_the_rate_on_the_way() {
         let length = 2.0 / rates.len() as f64;
         for (n, step) in steps.iter().enumerate() {
             assert_eq!(number(step, "/errors"), 0.0);
-            // The report of a step has its due operations, to the nearest whole one.
+            // Each step reports the operations scheduled in it, up to rounding.
             let due = number(step, "/operations");
             assert!((due - rates[n] * length).abs() <= 1.0, "{flag}: {step}");
             assert_eq!(number(step, "/latency_us/count"), due);
             assert!((number(step, "/at_seconds") - n as f64 * length).abs() < 1e-6);
             assert!(number(step, "/latency_us/p50") <= number(step, "/latency_us/max"));
         }
-        // Each answer came in one of the steps, but for those that came after the end.
+        // Every response before the end is counted in exactly one step.
         let came = steps.iter().map(|s| number(s, "/rate_reached") * length);
         let came = came.sum::<f64>().round();
         assert_eq!(came, number(&json, "/operations_in_time"), "{flag}");
@@ -168,8 +168,8 @@ fn schedules_change_the_rate_on_the_way() {
     }
 }
 
-/// Each of the watchers gets each put once, however the server packs events and whether they have a
-/// stream each or share one.
+/// Every watcher gets every put exactly once, however events are batched and whether or not streams
+/// are shared.
 #[test]
 fn every_watcher_of_a_fan_out_is_told_of_every_put() {
     let servers = servers();
@@ -188,7 +188,6 @@ fn every_watcher_of_a_fan_out_is_told_of_every_put() {
     }
 }
 
-/// Sends a signal to a process of ours.
 fn signal(pid: u32, signal: &str) {
     let sent = Command::new("kill")
         .args([signal, &pid.to_string()])
@@ -196,7 +195,7 @@ fn signal(pid: u32, signal: &str) {
     assert!(sent.unwrap().success());
 }
 
-/// A load that has begun: its first puts are there.
+/// Starts a load and waits for its first puts.
 fn begun(target: &Target, words: &str, json: &Path) -> Child {
     let child = bench(&format!("http://{}", target.addr()), words, Some(json))
         .stdout(Stdio::null())
@@ -214,7 +213,7 @@ fn begun(target: &Target, words: &str, json: &Path) -> Child {
     child
 }
 
-/// Returns when the load has put something since this was called.
+/// Waits for the load's next put.
 fn until_more_is_put(target: &Target) {
     client::run(async {
         let client = Client::connect(target.addr()).await.unwrap();
@@ -227,8 +226,8 @@ fn until_more_is_put(target: &Target) {
     });
 }
 
-/// Latency counts from when an operation was due: those that were due while the server stood still
-/// waited for it, also those that a closed loop would not have sent.
+/// No coordinated omission: latency counts from the scheduled time, including for operations that a
+/// closed loop would not have sent during the pause.
 #[test]
 fn a_pause_of_the_server_is_in_the_latencies_of_all_that_were_due_in_it() {
     for target in servers() {
@@ -266,7 +265,7 @@ fn a_server_that_dies_and_comes_back_is_counted_and_the_run_goes_on() {
         let code = child.wait().unwrap().code();
         let json: Value = serde_json::from_str(&std::fs::read_to_string(json).unwrap()).unwrap();
         assert!(number(&json, "/errors_by_code/UNAVAILABLE/count") >= 1.0);
-        // What was acknowledged before and after it died is there.
+        // Writes acknowledged before and after the crash are present.
         assert_eq!(
             (code, number(&json, "/check/faults")),
             (Some(0), 0.0),
@@ -275,7 +274,7 @@ fn a_server_that_dies_and_comes_back_is_counted_and_the_run_goes_on() {
     }
 }
 
-/// A client has keys of its own; what one kind of operation does to its key is no news to another.
+/// Within a client, one kind of operation must not interfere with another's keys.
 #[test]
 fn kinds_of_operations_in_a_mix_keep_apart() {
     for target in servers() {
@@ -317,7 +316,7 @@ fn ctrl_c_ends_a_run_with_what_was_measured() {
     assert!(number(&json, "/measured_seconds") < 600.0);
 }
 
-/// Passes connections on to a server, and turns some bytes of what it answers into others.
+/// A proxy that replaces `from` with `to` in the server's responses.
 fn lying_door(behind: SocketAddr, from: &'static [u8], to: &'static [u8]) -> SocketAddr {
     use std::io::{Read, Write};
     assert_eq!(from.len(), to.len());

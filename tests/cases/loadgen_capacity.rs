@@ -1,5 +1,5 @@
-//! `stoa-loadgen capacity` against real servers: the rate that it finds held, a question is
-//! answered from it, and nothing is left behind.
+//! Runs `stoa-loadgen capacity` against real servers: the reported rate was sustained, `--question`
+//! is answered from it, and no keys are left behind.
 #![allow(clippy::unwrap_used)]
 
 use std::process::{Command, Output};
@@ -45,7 +45,7 @@ fn keys_left(target: &Target) -> i64 {
     })
 }
 
-/// The objectives are wide and the rates bounded, as the machine may be busy.
+/// Loose objectives and capped rates, since the machine may be busy.
 #[test]
 fn the_highest_rate_is_one_that_held() {
     for kind in [Kind::Stoa(2), Kind::Etcd] {
@@ -60,7 +60,7 @@ fn the_highest_rate_is_one_that_held() {
         let searches = json["searches"].as_array().unwrap();
         assert_eq!(searches.len(), 6, "each workload with each size");
         for search in searches {
-            // 100, 200, 400, and that again for the whole time.
+            // Trials at 100, 200 and 400, then 400 for the hold time.
             assert_eq!(search["operations_per_second"], 400.0, "{search}");
             let steps = search["steps"].as_array().unwrap();
             assert_eq!(steps.len(), 4, "{search}");
@@ -81,7 +81,7 @@ fn an_objective_that_nothing_meets_is_said_so() {
     let (out, json) = search(&target, &["--objective", "max<1us", "--first-rate", "4"]);
     assert_eq!(out.status.code(), Some(3), "{out:?}");
     assert_eq!(json["searches"][0]["operations_per_second"], 0.0);
-    // One at which this program was late itself may be tried twice.
+    // A rate may be retried if the load generator itself fell behind.
     let steps = json["searches"][0]["steps"].as_array().unwrap().iter();
     let mut rates: Vec<f64> = steps.map(|step| step["rate"].as_f64().unwrap()).collect();
     rates.dedup();
@@ -106,7 +106,8 @@ fn a_question_is_answered_in_words() {
     let easy = "p50<20s,errors=0";
     let (out, json) = ask(easy, "102 nodes, 3000 pods, 4 changes a second");
     assert_eq!(out.status.code(), Some(0), "{out:?}");
-    // 10 renewals, 0.34 of status, 2 replaced pods of 19 writes and 4 reads: 56.34 of 200.
+    // 10 renewals, 0.34 status updates and 2 pod replacements (19 writes, 4 reads each): 56.34 of
+    // 200.
     let asked = json["question"]["operations_per_second"].as_f64().unwrap();
     assert!((asked - 56.34).abs() < 0.01, "{asked}");
     let answer = "102 nodes, 3000 pods, 4 changes a second: fits with 71% to spare.";
@@ -118,7 +119,7 @@ fn a_question_is_answered_in_words() {
     let (out, json) = ask("max<1us", "5000 nodes");
     assert_eq!(out.status.code(), Some(3), "{out:?}");
     assert_eq!(json["question"]["fits"], false);
-    // The search was not to go as far as what is asked for.
+    // The search is capped below the rate that the question needs.
     let (out, json) = ask(easy, "5000 nodes");
     assert_eq!(out.status.code(), Some(5), "{out:?}");
     assert_eq!(json["question"]["fits"], Value::Null);

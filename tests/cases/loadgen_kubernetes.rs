@@ -1,5 +1,5 @@
-//! `stoa-loadgen kubernetes` against real servers: it plays its model's load, its caches are what
-//! the server lists, and neither a restarted apiserver nor a killed server loses an event.
+//! Runs `stoa-loadgen kubernetes` against real servers: the load matches its model, its caches
+//! match the server's lists, and neither an apiserver restart nor a server crash loses an event.
 #![allow(clippy::unwrap_used)]
 
 use std::process::Command;
@@ -13,7 +13,7 @@ use testkit::target::{Kind, Target};
 /// How long a run may take beyond its own duration. Long, because the machine may be busy.
 const LIMIT: Duration = testkit::limit::NEVER;
 
-/// The objectives did not hold: of no interest on a busy machine.
+/// Exit code for missed objectives, which a busy machine can cause.
 const NOT_HELD: i32 = 3;
 const NO_VERDICT: i32 = 5;
 
@@ -24,14 +24,14 @@ struct Game {
 }
 
 impl Game {
-    /// Begins a run against a fresh server, if that is on this machine.
+    /// Starts a run against a fresh server, if that server is installed.
     fn begin(kind: Kind, args: &[&str]) -> Option<Game> {
         let target = Target::start(kind, &[]).unwrap()?;
         let process = play(&target, args);
         Some(Game { target, process })
     }
 
-    /// Waits for its end.
+    /// Waits for the run to exit. Returns its exit code and JSON report.
     fn end(&mut self) -> (i32, Value) {
         let status = self.process.wait_exit(LIMIT).unwrap();
         let json = std::fs::read(self.target.home().join("found.json"));
@@ -43,7 +43,7 @@ impl Game {
         )
     }
 
-    /// Waits until what is measured has begun, which is seen by events being there.
+    /// Waits for the measured phase, which shows in the first Kubernetes events.
     fn wait_for_events(&mut self) {
         let began = Instant::now();
         while count(&self.target, "/registry/events/") == 0 {
@@ -96,7 +96,7 @@ fn number(json: &Value, key: &str) -> f64 {
         .unwrap_or_else(|| panic!("{key}: {}", json[key]))
 }
 
-/// Every cache is what the server lists, and nothing came out of order.
+/// Asserts that every cache matches the server's list and saw no gaps.
 fn assert_caches(json: &Value, apiservers: usize) {
     let caches = json["caches"].as_array().unwrap();
     assert_eq!(caches.len(), apiservers * 7);
@@ -112,7 +112,7 @@ fn kinds() -> [Kind; 2] {
     [Kind::Stoa(2), Kind::Etcd]
 }
 
-/// A small cluster, played for some time.
+/// Arguments that simulate a small cluster for `duration`.
 fn small(duration: &'static str, more: &[&'static str]) -> Vec<&'static str> {
     let mut args = vec![
         "--nodes",
@@ -147,7 +147,8 @@ fn the_model_is_what_is_played_and_every_cache_is_as_listed() {
         );
         assert_caches(&json, 2);
         assert_eq!(number(&json, "errors"), 0.0, "{json:#}");
-        // Each cache has all: 20 leases, 20 nodes, 300 pods, 3 for each of 20 apps, events.
+        // Each cache is complete: 20 leases, 20 nodes, 300 pods, 3 objects for each of 20 apps, and
+        // events.
         let objects = |resource: &str| {
             let caches = json["caches"].as_array().unwrap();
             let of = caches.iter().filter(|c| c["resource"] == resource);
@@ -159,7 +160,7 @@ fn the_model_is_what_is_played_and_every_cache_is_as_listed() {
         assert_eq!(objects("endpointslices"), [20, 20]);
         let events = count(&game.target, "/registry/events/").unsigned_abs();
         assert_eq!(objects("events"), [events, events]);
-        // What was replaced was replaced in all the model's steps. How many were is chance.
+        // Every pod replacement ran all of the model's steps. Their number is random.
         let by = json["by_resource"].as_array().unwrap();
         let done = |resource: &str, verb: &str| {
             let of = by

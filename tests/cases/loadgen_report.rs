@@ -1,6 +1,5 @@
-//! What `stoa-loadgen`'s HTML report looks like in a real browser: headless Chromium renders a
-//! report of made-up data at the width of a phone and of a desktop. A script that only the test
-//! adds measures where everything lies; pictures are kept for people to look at.
+//! Renders `stoa-loadgen`'s HTML report with synthetic data in headless Chromium at phone and
+//! desktop widths. An injected script checks the layout; screenshots are kept for inspection.
 #![allow(clippy::unwrap_used)]
 
 mod browser;
@@ -12,7 +11,7 @@ use browser::{Browser, Scheme};
 use testkit::node::loadgen;
 use testkit::target::disk_dir;
 
-/// Pixels of a phone, of a window that is just wide enough for the large plots, and of a desktop.
+/// Widths in pixels: a phone, the narrowest window with large plots, and a desktop.
 const WIDTHS: [u32; 3] = [375, 841, 1280];
 
 #[test]
@@ -22,7 +21,7 @@ fn a_report_is_readable_on_a_phone_and_on_a_desktop() {
     };
     let html = sample::report().html(&sample::run()).unwrap();
     for width in WIDTHS {
-        // First, so that one can see what the measuring complains of.
+        // Take screenshots first, so that they exist if the layout check fails.
         for scheme in [Scheme::Light, Scheme::Dark] {
             browser.picture("report", &html, width, scheme);
         }
@@ -44,7 +43,7 @@ fn long_names_and_extreme_values_break_no_report() {
     }
 }
 
-/// What a real run writes: of two directories, so that everything stands side by side.
+/// The report of a real run, with two directories to get side-by-side comparisons.
 #[test]
 fn a_report_of_real_disks_is_readable_on_a_phone_and_on_a_desktop() {
     let Some(browser) = Browser::find() else {
@@ -61,7 +60,7 @@ fn a_report_of_real_disks_is_readable_on_a_phone_and_on_a_desktop() {
     }
     let output = command.output().unwrap();
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    // Whatever its verdict on a busy machine is.
+    // Either verdict is fine on a busy machine.
     let is_judged = matches!(output.status.code(), Some(0 | 3));
     assert!(is_judged, "{}: {said}", output.status);
     let html = std::fs::read_to_string(html).unwrap();
@@ -72,7 +71,7 @@ fn a_report_of_real_disks_is_readable_on_a_phone_and_on_a_desktop() {
     }
 }
 
-/// A measuring script that finds nothing proves nothing unless it finds what is there.
+/// Validates the layout script against deliberately broken pages.
 #[test]
 fn the_measuring_sees_what_is_wrong() {
     let Some(browser) = Browser::find() else {

@@ -1,6 +1,6 @@
-//! All cases that run servers, tools or the simulator, as one program: built and linked once, and
-//! so that those which wait leave the processors to the others. A name picks some of them, as in
-//! `cargo test -p tests --test cases etcdctl::`.
+//! All tests that run servers, tools or the simulator. They form one binary, so that it links once
+//! and waiting tests overlap with busy ones. Filter by name, as in `cargo test -p tests --test
+//! cases etcdctl::`.
 
 mod beside_etcd;
 mod bounds;

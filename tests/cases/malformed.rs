@@ -16,7 +16,7 @@ use testkit::raw::{END_HEADERS, END_STREAM, PREFACE, Raw, block, frame, head, ki
 use testkit::target::{Kind, Target};
 use tests::users::connect;
 
-/// What the server may grow by: well below a megabyte for each silent connection.
+/// Allowed memory growth: well below a megabyte per silent connection.
 const GROWTH_MB: u64 = 200;
 
 /// Sends bytes and reads until the server closes or is quiet.
@@ -86,7 +86,7 @@ async fn wrong_messages(addr: SocketAddr) {
     assert_eq!(code, Some(12), "an unknown service is unimplemented");
 }
 
-/// The gRPC status with which a call of these very bytes ends; a reset stream counts as 13.
+/// Sends `body` verbatim and returns the gRPC status code; a stream reset counts as 13.
 async fn raw_call(addr: SocketAddr, path: &str, body: &[u8]) -> Option<u32> {
     let tcp = tokio::net::TcpStream::connect(addr).await.unwrap();
     let (mut send, connection) = h2::client::handshake(tcp).await.unwrap();
@@ -140,7 +140,7 @@ fn survives(kind: Kind) {
         let client = Client::connect(addr).await.unwrap();
         let error = oversized(&client).await;
         assert_eq!(error.code, 8, "over the gRPC limit: {error}");
-        // Everybody else is served as ever.
+        // Other clients are unaffected.
         for n in 0..200 {
             client.put_pair(format!("k{n}"), "v").await.unwrap();
         }
@@ -156,7 +156,7 @@ fn survives(kind: Kind) {
     drop(half_open);
 }
 
-/// A put of three megabytes: more than the server takes in one message.
+/// A 3 MiB put, which exceeds the message size limit.
 async fn oversized(client: &Client) -> testkit::client::Status {
     let mut value = BytesMut::new();
     value.put_bytes(b'x', 3 << 20);
@@ -179,20 +179,21 @@ fn stoa_survives_malformed_input() {
     survives(Kind::Stoa(2));
 }
 
-/// A put of `key` under this head; whether it was done, and whether the connection stands.
+/// Puts `key` with these headers. Returns whether the put was applied and whether the connection
+/// survived.
 fn puts_under(target: &Target, head: &[(&str, &str)], key: &str) -> (bool, bool) {
     let mut raw = Raw::connect(target.addr(), &[]).unwrap();
     let body = framed(&pair(key, "v").encode_to_vec());
     let mut bytes = frame(kind::HEADERS, END_HEADERS, 1, &block(head));
     bytes.extend(frame(kind::DATA, END_STREAM, 1, &body));
-    // Who is disconnected sees it when it reads.
+    // A disconnect shows up in the read below.
     let _ = raw.send(&bytes);
     let stands = raw.read_to_end(1).is_ok();
     let found = run(async { connect(target).await.get(key, "").await.unwrap() });
     (!found.kvs.is_empty(), stands)
 }
 
-/// CVE-2026-33186 of gRPC in Go: a path that the check of rights reads otherwise than the server.
+/// CVE-2026-33186 in grpc-go: authorization and routing interpret a path differently.
 #[test]
 fn heads_that_no_client_sends_do_what_they_do_in_etcd() {
     let servers = [Kind::Etcd, Kind::Stoa(2)].map(|kind| Target::start(kind, &[]).unwrap());
@@ -226,7 +227,7 @@ fn heads_that_no_client_sends_do_what_they_do_in_etcd() {
     }
 }
 
-/// Calls that are opened and given up at once, and bodies byte by byte, cost others nothing.
+/// Rapid stream resets and byte-by-byte bodies do not affect other clients.
 #[test]
 fn calls_given_up_at_once_and_bytes_one_by_one_keep_nobody_out() {
     let target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
@@ -267,13 +268,13 @@ fn calls_given_up_at_once_and_bytes_one_by_one_keep_nobody_out() {
     assert!(grown_mb < 200, "it grew by {grown_mb} MB");
 }
 
-/// CVE-2026-73500: they are bounded in memory, others are served, and they end.
+/// CVE-2026-73500: silent connections use bounded memory, do not block others and time out.
 #[test]
 fn ten_thousand_silent_connections_keep_nobody_out() {
     let target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
     run(async { connect(&target).await.put_pair("k", "v").await.unwrap() });
     let before = target.process().usage().unwrap().rss_bytes;
-    // Few hosts allow less.
+    // Most hosts allow the full 10,000.
     let count = runtime::descriptors::raise()
         .saturating_sub(1000)
         .min(10_000);

@@ -1,4 +1,4 @@
-//! The addresses that a member announces can be changed while it runs, and stay changed.
+//! A member's advertised URLs can be updated at runtime, and the update persists.
 #![allow(clippy::unwrap_used)]
 
 use testkit::client::{Client, pb, run};
@@ -31,7 +31,7 @@ fn changes(kind: Kind) {
         let told: pb::MemberUpdateResponse = client.unary(path, &ask).await.unwrap();
         assert_eq!(told.members[0].peer_urls, wanted);
         assert_eq!(peer_urls(&client).await, (id, wanted.clone()));
-        // Writes go on behind it.
+        // Writes continue after the update.
         client.put_pair("k", "v").await.unwrap();
     });
     target.restart().unwrap();
@@ -41,7 +41,7 @@ fn changes(kind: Kind) {
             assert_eq!(peer_urls(&client).await.1, wanted);
             assert_eq!(client.get("k", "").await.unwrap().kvs.len(), 1);
         });
-        // Out of a checkpoint, the second time.
+        // The second restart recovers from a checkpoint.
         target.stop().unwrap();
         target.restart().unwrap();
     }

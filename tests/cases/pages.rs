@@ -1,5 +1,5 @@
-//! The pages beside gRPC on the client port: metrics that move with what clients do, and health,
-//! liveness and readiness as probes of Kubernetes read them.
+//! HTTP endpoints on the client port: metrics that track client activity, and the health, liveness
+//! and readiness probes that Kubernetes uses.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -14,13 +14,13 @@ use testkit::target::{Kind, Target};
 
 const LIMIT: Duration = testkit::limit::NEVER;
 
-/// Status and body of a page.
+/// Returns the status and body of `GET path`.
 fn page(addr: SocketAddr, path: &str) -> (u16, String) {
     testkit::page::page(addr, path).unwrap()
 }
 
-/// Reads the page until each of these has at least its value: a core shows what it counted within
-/// half a second.
+/// Scrapes until each metric reaches its minimum. Cores publish their counters within half a
+/// second.
 fn wait_for(addr: SocketAddr, wanted: &[(&str, f64)]) -> BTreeMap<String, f64> {
     let began = Instant::now();
     loop {
@@ -136,7 +136,7 @@ fn metrics_move_with_what_clients_do() {
     });
 }
 
-/// What was acknowledged to a client is on the next page, whichever core did it.
+/// An acknowledged write shows in the next scrape, whichever core handled it.
 #[test]
 fn what_was_acknowledged_is_on_the_next_page() {
     let target = Target::start(Kind::Stoa(2), &["--cores", "2"]);
@@ -144,7 +144,7 @@ fn what_was_acknowledged_is_on_the_next_page() {
     let addr = target.addr();
     run(async {
         for n in 0..50 {
-            // Each connection, and the page, may be of either core.
+            // The connection and the scrape may each land on either core.
             let client = Client::connect(addr).await.unwrap();
             let before = samples(addr)["etcd_mvcc_put_total"];
             client.put_pair(format!("k/{n}"), "value").await.unwrap();
@@ -153,7 +153,7 @@ fn what_was_acknowledged_is_on_the_next_page() {
     });
 }
 
-/// Scripts look for these words of etcd's.
+/// Scripts search for etcd's wording.
 #[test]
 fn requests_that_take_long_are_told_in_the_log() {
     let limits = [
@@ -190,7 +190,7 @@ fn requests_that_take_long_are_told_in_the_log() {
     }
 }
 
-/// Values that depend on nothing but what was done.
+/// Metrics that are determined by the requests alone.
 #[test]
 fn single_facts_have_the_values_of_etcd() {
     let mut stories = Vec::new();
@@ -228,7 +228,7 @@ fn unix_s() -> f64 {
     now.unwrap().as_secs() as f64
 }
 
-/// Status, type and whether browsers may guess another, as clients of the pages see them.
+/// Compares the status, `Content-Type` and `X-Content-Type-Options`.
 #[test]
 fn pages_of_health_have_the_heads_of_etcd() {
     let mut stories = Vec::new();
@@ -355,7 +355,7 @@ fn variables_are_shown_as_etcd_shows_them() {
     }
 }
 
-/// Metrics of etcd 3.7 that Stoa has none of, and why.
+/// etcd 3.7 metrics that Stoa lacks, with the reason.
 const NO_SUCH_METRICS: &[(&str, &str)] = &[
     ("go_", "there is no Go in it"),
     ("promhttp_", "of Go's library"),
@@ -395,7 +395,7 @@ const NO_SUCH_METRICS: &[(&str, &str)] = &[
     ),
 ];
 
-/// Names and types on the metrics page.
+/// The metric names and types in `/metrics`.
 fn types(addr: SocketAddr) -> Vec<String> {
     let text = page(addr, "/metrics").1;
     let lines = text.lines().filter_map(|l| l.strip_prefix("# TYPE "));
@@ -409,7 +409,7 @@ fn metrics_have_the_names_and_types_of_etcds() {
         return;
     };
     let stoa = Target::start(Kind::Stoa(1), &extensive).unwrap().unwrap();
-    // Metrics with labels are there once there is something to count.
+    // Labelled metrics appear only after their first observation.
     for addr in [etcd.addr(), stoa.addr()] {
         run(async {
             let client = Client::connect(addr).await.unwrap();
@@ -429,8 +429,8 @@ fn metrics_have_the_names_and_types_of_etcds() {
     assert!(theirs.len() > 50, "{theirs:?}");
 }
 
-/// What scripts and alerts rely on: the version is the first value, a quota of -1 is told as it was
-/// given, and flags and variables that mean nothing are in nobody's way.
+/// Scripts and alerts rely on these: the server version comes first in `/version`, a quota of -1 is
+/// reported as given, and irrelevant flags and variables are ignored.
 #[test]
 fn scripts_find_what_they_look_for() {
     let told = |kind: Kind| {
@@ -441,7 +441,8 @@ fn scripts_find_what_they_look_for() {
         ];
         let mut target = Target::prepare(kind, &flags).unwrap()?;
         if target.is_stoa() {
-            // Go's programs take any variable, and Rust's do not by themselves.
+            // Go programs tolerate non-UTF-8 environment variables; Rust programs by default do
+            // not.
             let mut command = target.command();
             command
                 .env("OTHER", OsStr::from_bytes(b"\xff"))

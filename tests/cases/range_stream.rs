@@ -1,5 +1,5 @@
-//! Streamed ranges, and what a watch from the past is sent: real etcd and Stoa are asked the same,
-//! and have to say the same in as many messages.
+//! Streamed ranges and historical watches: etcd and Stoa must return the same data in the same
+//! number of messages.
 #![allow(clippy::unwrap_used)]
 
 use bytes::Bytes;
@@ -7,7 +7,7 @@ use testkit::client::{Client, Status, create, pb, run};
 use testkit::limit::NEVER;
 use testkit::target::{Kind, Target};
 
-/// Every message of a streamed range without what differs between any two clusters, or the error.
+/// Returns each message of a streamed range, or the error, without cluster-specific fields.
 async fn streamed(client: &Client, request: &pb::RangeRequest) -> Vec<String> {
     let path = "/etcdserverpb.KV/RangeStream";
     let parts = client.server_stream::<_, pb::RangeStreamResponse>(path, request);
@@ -125,7 +125,7 @@ fn answers(kind: Kind) -> Option<Vec<Vec<String>>> {
     }))
 }
 
-/// Parts of an answer without the order of what is in each.
+/// Normalizes the order within each part of a response.
 fn unordered(parts: &[String]) -> Vec<Vec<String>> {
     let words = |part: &String| {
         part.split([' ', '[', ']', ','])
@@ -155,8 +155,8 @@ fn streamed_ranges_are_those_of_etcd() {
             let is_target_alone = request.sort_order == 0 && (1..5).contains(&request.sort_target);
             let has_more = etcd.len() > 1 || etcd[0].contains("more true");
             if is_target_alone && has_more {
-                // Each part is sorted by itself. etcd goes on behind the last key of the sorted
-                // part, so that keys come twice, and cuts a sorted part; here each comes once.
+                // Each part is sorted separately. etcd truncates a sorted part and resumes after
+                // its last key, so keys repeat; Stoa returns each key once.
                 let mut plain = requests().into_iter().zip(&stoa_by_key);
                 let same = |other: &pb::RangeRequest| {
                     let sort_target = 0;
@@ -175,7 +175,7 @@ fn streamed_ranges_are_those_of_etcd() {
     }
 }
 
-/// What a watch from the past over ten large values is sent: events and whether more follows.
+/// Watches the history of ten large values. Returns each response's event count and fragment flag.
 fn history(kind: Kind, fragment: bool) -> Option<Vec<(usize, bool)>> {
     let target = Target::start(kind, &[]).unwrap()?;
     Some(run(async {
@@ -213,7 +213,7 @@ fn a_watch_from_the_past_is_sent_as_many_responses_as_by_etcd() {
         let Some(etcd) = history(Kind::Etcd, fragment) else {
             return;
         };
-        // etcd does not split what it has ready before it sends `created`.
+        // etcd does not fragment a response that is ready before it sends `created`.
         let etcd = match fragment && etcd == [(10, false)] {
             true => (0..10).map(|n| (1, n < 9)).collect(),
             false => etcd,

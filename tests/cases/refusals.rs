@@ -1,5 +1,5 @@
-//! What Stoa cannot work with it refuses at its start: in one line that names the reason, with
-//! the exit code that `docs/exit-codes.md` gives to it.
+//! Startup errors: Stoa prints one line with the reason and exits with the code from
+//! `docs/exit-codes.md`.
 #![allow(clippy::unwrap_used)]
 
 use std::net::TcpListener;
@@ -46,7 +46,7 @@ fn a_data_directory_in_use() {
     let first = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
     let dir = first.data_dir();
     let dir = dir.to_str().unwrap();
-    // Other ports: only the directory is in the way. The last --data-dir counts.
+    // Use other ports, so that only the data directory conflicts.
     let second = prepared(&[]);
     let mut command = second.command();
     let args: Vec<_> = command.get_args().map(ToOwned::to_owned).collect();
@@ -133,7 +133,7 @@ fn a_metrics_port_in_use() {
 fn a_data_directory_of_a_newer_version() {
     let mut target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
     target.stop().unwrap();
-    // The header of a document: version at 8, checksum over bytes 0..28 behind them.
+    // Header layout: the version is at offset 8, and a checksum of bytes 0..28 at offset 28.
     let path = target.store_dir().join("SUPERBLOCK");
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[8..10].copy_from_slice(&999u16.to_le_bytes());
@@ -145,7 +145,7 @@ fn a_data_directory_of_a_newer_version() {
     assert_eq!(std::fs::read(&path).unwrap(), bytes, "it is left alone");
 }
 
-/// CRC32C, bit by bit: the tests do not take the server's word for it.
+/// A bitwise CRC32C, independent of the server's implementation.
 fn crc32c(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(!0u32, |crc, byte| {
         (0..8).fold(crc ^ u32::from(*byte), |crc, _| {

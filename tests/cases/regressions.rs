@@ -1,5 +1,5 @@
-//! What went wrong in etcd once, each by the number of its issue: it does not go wrong here. The
-//! list is that of etcd's own robustness tests, with what users reported since.
+//! Checks that Stoa does not have known etcd bugs, by issue number. The list comes from etcd's
+//! robustness tests and later user reports.
 //!
 //! | file | etcd issues |
 //! |---|---|
@@ -10,20 +10,18 @@
 //! | `behind` | 16839, 17529, 22264 |
 //! | `future` | 20221, twice |
 //!
-//! What needs more than one node, or authentication, cannot be shown yet and comes with them:
+//! These tests use one node without authentication, so they do not cover:
 //!
-//! - 14571: a new member built no cache of permissions from its snapshot and refused entries that
-//!   the others applied. Needs authentication and a second member: with authentication.
-//! - 15271: a member that had been cut off got a snapshot, and its watches sent old events again.
-//!   Needs a snapshot from a leader: with clusters. `engine/src/watch/tests/issues.rs` has what the
-//!   watches do when the store jumps.
-//! - 18055: of two snapshots soon after each other the first was cleared away before it was opened,
-//!   and the member ended. Needs a snapshot from a leader: with clusters.
-//! - The half of 18667, 20221, 20271 and 20418 that is about other members: with clusters. Each of
-//!   them has a case here for the half that one node can show.
+//! - 14571: a new member did not build its permission cache from the snapshot and rejected entries
+//!   that the others applied.
+//! - 15271: a partitioned member received a snapshot and its watches resent old events.
+//!   `engine/src/watch/tests/issues.rs` tests watches when the store jumps ahead.
+//! - 18055: of two snapshots in quick succession, the first was purged before it was opened and the
+//!   member exited.
+//! - The multi-member aspects of 18667, 20221, 20271 and 20418.
 //!
-//! `STOA_REGRESSION_ETCD=/path/to/etcd` runs the cases against that etcd instead. etcd 3.5.1 has
-//! many of these faults, and that is how these cases have been seen to fail.
+//! `STOA_REGRESSION_ETCD=/path/to/etcd` runs the tests against that etcd instead. etcd 3.5.1 has
+//! many of these bugs and was used to confirm that the tests can fail.
 #![allow(clippy::unwrap_used)]
 
 mod apart;
@@ -41,13 +39,12 @@ use testkit::client::{self, Client, Receiver, Sender, create, pb, txn};
 use testkit::target::{Kind, Target};
 use tests::history::History;
 
-/// How long an answer may take before it counts as missing. Long, because the machine may be busy
-/// with other things.
+/// Response timeout; long because the machine may be busy.
 const LIMIT: Duration = testkit::limit::NEVER;
 
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
-/// A running server: Stoa, or the etcd that the environment names.
+/// Starts Stoa, or the etcd in `STOA_REGRESSION_ETCD`.
 fn start(shards: u16, extra: &[&str]) -> Target {
     let kind = match std::env::var_os("STOA_REGRESSION_ETCD") {
         Some(path) => Kind::EtcdAt(path.into()),
@@ -123,7 +120,7 @@ fn watch_of(prefix: &str, start_revision: i64) -> pb::WatchCreateRequest {
 struct Told {
     history: History,
     created: usize,
-    /// The compaction revisions with which it was ended.
+    /// The compaction revision of each cancellation.
     ended: Vec<i64>,
     /// Most revisions in one response.
     most: usize,
@@ -134,7 +131,7 @@ struct Stream {
     requests: Sender<pb::WatchRequest>,
     responses: Receiver<pb::WatchResponse>,
     told: BTreeMap<i64, Told>,
-    /// The revisions of the notices that are for all watchers together.
+    /// The revisions of stream-wide progress notifications.
     notices: Vec<i64>,
 }
 
@@ -149,12 +146,12 @@ impl Stream {
         }
     }
 
-    /// Asks for a watcher and does not wait for it.
+    /// Sends a create request without waiting.
     fn ask(&mut self, request: pb::WatchCreateRequest) {
         self.requests.send(&create(request)).unwrap();
     }
 
-    /// Asks for a watcher and waits for it, then gives its id.
+    /// Creates a watcher and returns its id.
     async fn create(&mut self, request: pb::WatchCreateRequest) -> i64 {
         self.ask(request);
         loop {
@@ -165,7 +162,7 @@ impl Stream {
         }
     }
 
-    /// The next response, which keeps what etcd promises.
+    /// Returns the next response, after checking it against etcd's watch guarantees.
     async fn next(&mut self) -> pb::WatchResponse {
         let response = self.responses.next_within(LIMIT).await.unwrap();
         let response = response.expect("no silence");

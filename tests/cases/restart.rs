@@ -1,5 +1,5 @@
-//! A data directory outlives the way it was served: an orderly stop, another number of cores, a
-//! log on another disk, a torn tail.
+//! A data directory reopens after a clean stop, with another core count, with the log on another
+//! disk, and with a torn tail.
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;
@@ -12,7 +12,7 @@ use testkit::target::{Kind, Target};
 use tests::damage;
 use tests::history::replay;
 
-/// A profile with which each core writes a log, and one with which all write the same.
+/// Profiles with one log per core and with one shared log.
 const A_LOG_A_CORE: &str = "nvme-plp";
 const ONE_LOG: &str = "sata-ssd";
 
@@ -70,7 +70,7 @@ async fn checkpoint(target: &Target) {
 fn a_stop_is_quick_clean_and_loses_nothing() {
     let mut target = start(2, &[]);
     let last = run(write(&target, 0, 50));
-    // Clients that stay and do not answer: a watch, and a silent connection.
+    // Unresponsive clients that stay connected: a watch and a silent connection.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -119,8 +119,7 @@ fn a_killed_server_starts_again_on_its_port_at_once() {
     drop(client);
 }
 
-/// Each start begins a segment in each log; a node that crashes again and again, with little
-/// written in between, must not fill the disk with them.
+/// Each start opens a new segment per log; a crash loop must not fill the disk with them.
 #[test]
 fn a_server_that_is_killed_again_and_again_does_not_fill_the_disk() {
     const ROUNDS: u32 = 12;
@@ -133,7 +132,7 @@ fn a_server_that_is_killed_again_and_again_does_not_fill_the_disk() {
         target.restart().unwrap();
     }
     let begun = Instant::now();
-    // Each of the two logs keeps eight for use.
+    // Each of the two logs keeps eight segments.
     while segments(&target) > 16 {
         assert!(
             begun.elapsed() < testkit::limit::NEVER,
@@ -207,7 +206,7 @@ fn the_log_lies_where_wal_dir_says() {
     run(check(&target, 1, 100, last));
 }
 
-/// Where the last begun segment of each lane ends: the place of the write a crash cut off.
+/// The end of the written data in each used segment, where a torn write would be.
 fn tails(target: &Target) -> Vec<(std::path::PathBuf, u64)> {
     let all = damage::files(&target.data_dir(), |name| name.ends_with(".seg")).unwrap();
     all.into_iter()
@@ -219,7 +218,7 @@ fn tails(target: &Target) -> Vec<(std::path::PathBuf, u64)> {
         .collect()
 }
 
-/// Segment files of all logs, those ready for use with them.
+/// Counts the segment files of all logs, including preallocated ones.
 fn segments(target: &Target) -> usize {
     let lanes = std::fs::read_dir(target.store_dir().join("wal")).unwrap();
     let files = |lane: std::io::Result<std::fs::DirEntry>| {
@@ -240,9 +239,9 @@ fn garbage_behind_the_tail_is_not_read_and_nothing_acknowledged_is_lost() {
         for (path, end) in tails {
             let bytes = std::fs::read(&path).unwrap();
             match round {
-                // A write that landed in part: some sectors of the next block are old.
+                // A partial write: some sectors of the next block are stale.
                 1 => damage::garbage(&path, end, end + 3000, &mut random).unwrap(),
-                // What an earlier use of the file left: whole frames, of another time.
+                // Intact but stale frames from an earlier use of the file.
                 2 => {
                     let name = path.file_stem().unwrap().to_str().unwrap();
                     let number = name.parse::<u64>().unwrap();
@@ -255,8 +254,7 @@ fn garbage_behind_the_tail_is_not_read_and_nothing_acknowledged_is_lost() {
                     )
                     .unwrap();
                 }
-                // A long write, up to the end of a file that is nearly full, without its first
-                // sector.
+                // A long write, possibly to the end of the file, that lacks its first sector.
                 _ => {
                     let to = (end + (2 << 20)).min(bytes.len() as u64);
                     damage::garbage(&path, (end + 512).min(to), to, &mut random).unwrap();
@@ -271,7 +269,7 @@ fn garbage_behind_the_tail_is_not_read_and_nothing_acknowledged_is_lost() {
     }
 }
 
-/// Segments that are used again hold frames of their earlier use behind the tail.
+/// Recycled segments hold stale frames after the tail.
 #[test]
 fn recycled_segments_tell_nothing_old() {
     const PUTS: u32 = 360;
@@ -287,7 +285,7 @@ fn recycled_segments_tell_nothing_old() {
                     .await
                     .unwrap();
             }
-            // The log is released, and its segments are used again.
+            // Release the log so that its segments are recycled.
             client.defragment(&pb::DefragmentRequest {}).await.unwrap();
             client.put_pair("last", round.to_string()).await.unwrap();
         });
@@ -329,7 +327,7 @@ fn a_directory_whose_making_was_cut_short_is_made_again() {
         std::fs::create_dir_all(data.join(dir)).unwrap();
     }
     std::fs::write(data.join("SUPERBLOCK.new"), [1; 100]).unwrap();
-    // Without the mark these are what is left of a store.
+    // Without the marker file these look like the remains of a store.
     let (status, text) = target.refused().unwrap();
     assert_eq!(status.code(), Some(21), "{text}");
     assert!(text.contains("SUPERBLOCK"), "{text}");
@@ -344,7 +342,7 @@ fn a_directory_whose_making_was_cut_short_is_made_again() {
 
 #[test]
 fn all_of_the_data_directory_is_for_its_user_alone() {
-    // SAFETY: sets a number of this process; the server inherits it.
+    // SAFETY: `umask` only sets this process's file mode mask, which the server inherits.
     let umask = unsafe { libc::umask(0) };
     let mut target = start(2, &[]);
     run(async {

@@ -1,6 +1,6 @@
-//! The differential test with fixed seeds: the same random story to real etcds and to Stoa on one
-//! shard, two and five, and the golden scripts to Stoa alone. For longer runs: the program
-//! `differ`, or here `STOA_SAME_STEPS` and `STOA_SAME_SEED`.
+//! The differential test with fixed seeds: sends one random script to real etcd and to Stoa with 1,
+//! 2 and 5 shards, and replays the golden scripts on Stoa. For longer runs use `differ`, or set
+//! `STOA_SAME_STEPS` and `STOA_SAME_SEED`.
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
 use std::time::Duration;
@@ -10,7 +10,7 @@ use testkit::skip::{number, skip};
 use tests::differ::peers::Entrant;
 use tests::differ::{golden, shrink};
 
-/// Runs that may be spent on making a failing story short.
+/// Maximum runs spent on shrinking a failing script.
 const TRIES: usize = 40;
 
 fn same(entrants: Vec<Entrant>, steps: u64, restart_every: u64) -> Option<shrink::Report> {
@@ -53,7 +53,7 @@ fn same_by(
     Some(report)
 }
 
-/// What a run of some length has to meet, or it proves less than it should.
+/// Outcomes that a long run must cover.
 const MET: &[&str] = &[
     "(11) etcdserver: mvcc: required revision has been compacted",
     "(11) etcdserver: mvcc: required revision is a future revision",
@@ -86,7 +86,7 @@ fn stoas() -> Vec<Entrant> {
     [1, 2, 5].map(Entrant::Stoa).to_vec()
 }
 
-/// An etcd and all Stoas; nothing, with a note, when that etcd is not on this machine.
+/// An etcd and all Stoa variants. Records a skip and returns none if that etcd is missing.
 fn beside(version: &str) -> Vec<Entrant> {
     let Some(etcd) = Entrant::etcd(version) else {
         skip(&format!("no etcd {version} found"));
@@ -95,7 +95,7 @@ fn beside(version: &str) -> Vec<Entrant> {
     [vec![etcd], stoas()].concat()
 }
 
-/// Two etcds: shows that the comparison itself holds before anything is blamed on Stoa.
+/// Comparing two etcds validates the comparison itself.
 #[test]
 fn etcd_answers_as_etcd() {
     let Some(etcd) = Entrant::etcd("3.7.") else {
@@ -121,12 +121,12 @@ fn stoa_answers_as_etcd_3_7() {
     };
     let missing = MET.iter().filter(|what| !report.seen.contains_key(**what));
     let missing: Vec<_> = missing.collect();
-    // Another seed or length may leave something out by chance.
+    // Another seed or length may not cover everything.
     let is_fixed = std::env::vars().all(|(name, _)| !name.starts_with("STOA_SAME_"));
     assert!(missing.is_empty() || !is_fixed, "never met: {missing:?}");
 }
 
-/// What a run with users has to meet.
+/// Outcomes that a run with users must cover.
 const MET_BY_USERS: &[&str] = &[
     "(3) etcdserver: authentication failed, invalid user ID or password",
     "(3) etcdserver: invalid auth management",
@@ -161,7 +161,7 @@ fn users_may_do_what_they_may_in_etcd() {
     assert!(missing.is_none() || !is_fixed, "never met: {missing:?}");
 }
 
-/// Whatever a cluster is asked through a member that does not lead.
+/// Sends every request through a follower.
 #[test]
 fn a_follower_answers_as_etcd() {
     let Some(etcd) = Entrant::etcd("3.7.") else {
@@ -170,7 +170,7 @@ fn a_follower_answers_as_etcd() {
     same(vec![etcd, Entrant::Follower(2)], 3_000, 1_000);
 }
 
-/// Older ones: their differences are known, each of them.
+/// Older versions may differ only in the known ways.
 #[test]
 fn stoa_answers_as_etcd_3_5() {
     let entrants = beside("3.5.");
@@ -187,7 +187,7 @@ fn stoa_answers_as_etcd_3_4() {
     }
 }
 
-/// A server that allows fewer operations is found, and the steps that show it are few.
+/// A server with a lower operation limit is detected, and the script shrinks to a few steps.
 #[test]
 fn a_difference_is_found_and_made_short() {
     let plan = shrink::Plan {
@@ -200,13 +200,13 @@ fn a_difference_is_found_and_made_short() {
     let found = run(shrink::run(&plan)).unwrap().unwrap();
     assert!(!found.differences.is_empty(), "nothing differs");
     let taken = found.steps.len();
-    // It ends by itself.
+    // Shrinking finishes long before this limit.
     let limit = Duration::from_secs(3600);
     let short = run(shrink::shrink(&plan.entrants, found, 20, limit));
     let told = shrink::text(&short);
     assert!(told.contains("too many operations"), "{told}");
     assert!(short.steps.len() <= 4, "{taken} steps became\n{told}");
-    // What is printed can be read again, and shows it again.
+    // The printed script parses and reproduces the difference.
     let script = told.split_once("FILE):\n").unwrap().1;
     let entries = golden::parse(script).unwrap();
     let steps: Vec<_> = entries.into_iter().map(|e| e.step).collect();

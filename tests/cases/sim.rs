@@ -1,5 +1,5 @@
-//! The simulator's runs: seeds, crashes at every operation of the disk, broken promises. More of
-//! each: `cargo run -p tests -- sim SEED`.
+//! Simulator tests: random seeds, a crash at every disk operation, and disabled fsyncs. For more,
+//! run `cargo run -p tests -- sim SEED`.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod cluster;
@@ -32,7 +32,7 @@ fn must_hold_all(done: Result<u64, (Plan, Failure)>) -> u64 {
     }
 }
 
-/// A run short enough to be repeated for each operation of its disk.
+/// A run short enough to repeat once per disk operation.
 fn short(seed: u64) -> Plan {
     let mut plan = Plan::new(seed);
     plan.lives = 2;
@@ -85,7 +85,7 @@ fn a_crash_at_any_operation_of_a_boot_loses_nothing_that_was_told() {
     assert!(must_hold_all(crash_every_boot(&short(1))) > 5);
 }
 
-/// Two cores with a shard each and room for everything.
+/// Two cores with one shard each and generous limits.
 fn two_cores() -> Shape {
     Shape {
         shards: Some(2),
@@ -103,8 +103,8 @@ fn two_cores() -> Shape {
     }
 }
 
-/// A leader may lose what others have committed. So it must not go on in the term in which it had
-/// that, but be elected anew, and what it writes first is of the new term.
+/// A restarted leader may have lost entries that others committed. It must not resume its old term:
+/// it is re-elected, and its first write has the new term.
 #[test]
 fn a_leader_that_starts_again_leads_a_new_term() {
     let mut world = World::new(1);
@@ -117,7 +117,7 @@ fn a_leader_that_starts_again_leads_a_new_term() {
     }
 }
 
-/// Lets the node go on until `done`; a run that takes far longer than any sound one hangs.
+/// Steps the node until `done`. Treats an implausibly long run as a hang.
 fn step_until(world: &mut World, done: impl Fn() -> bool) {
     for _ in 0..2_000_000 {
         if done() {
@@ -131,15 +131,15 @@ fn step_until(world: &mut World, done: impl Fn() -> bool) {
     panic!("it hangs");
 }
 
-/// Where to look for a run in which a broken class of syncs shows.
+/// Where to find a run that detects a disabled class of syncs.
 enum Shown {
     /// In a whole run of this seed or one soon after it.
     BySeed(u64),
     /// In a short run of this seed with a crash at this operation or one soon after it.
     ByCrash(u64, u64),
-    /// The same with the process killed there, and the power gone a life later.
+    /// The same with a process kill there, and a power loss after the next start.
     ByKill(u64, u64),
-    /// In none: the text names the other sync that makes the same durable.
+    /// Undetectable; the text names the other sync that covers the same data.
     Nowhere(&'static str),
 }
 
@@ -167,7 +167,7 @@ fn shown(class: SyncClass) -> Shown {
     }
 }
 
-/// Whether some run near the place fails; that is what it has to do.
+/// Whether a run near `shown` fails, as it should, with `class` disabled.
 fn is_missed(class: SyncClass, shown: &Shown) -> bool {
     let broken = |plan: Plan| {
         let broken = Some(class);
@@ -193,8 +193,8 @@ fn is_missed(class: SyncClass, shown: &Shown) -> bool {
     }
 }
 
-/// Whether a run at one of the operations from `from` on fails, or, where the engine has changed
-/// since the table was written, at any operation of the seeds that follow.
+/// Whether a run fails at an operation soon after `from`. Falls back to the following seeds, in
+/// case the engine has changed since the table was written.
 fn near(seed: u64, from: u64, fails: &dyn Fn(u64, u64) -> bool) -> bool {
     let further = (seed + 1..seed + 13).flat_map(|seed| (1..240).map(move |op| (seed, op)));
     let here = (from..from + 60).map(|op| (seed, op));
@@ -214,7 +214,7 @@ fn every_promise_of_durability_is_missed_when_it_is_broken() {
     );
 }
 
-/// A request that comes just when the background task found nothing to do is not slept through.
+/// No lost wake-up when a request arrives just as the background task goes idle.
 #[test]
 fn a_defragment_at_any_moment_comes_to_its_end() {
     let mut world = World::new(3);
@@ -230,7 +230,7 @@ fn a_defragment_at_any_moment_comes_to_its_end() {
         drop(spawn(async move {
             for n in 0..200 {
                 core.defragment().await.unwrap();
-                // At another distance from the end of the one before each time.
+                // Vary the delay after the previous defragmentation.
                 for _ in 0..n % 7 {
                     tasks::sleep(std::time::Duration::ZERO).await;
                 }

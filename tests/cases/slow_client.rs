@@ -1,5 +1,4 @@
-//! A client that watches and never reads: the others do not feel it, and the server's memory
-//! stays bounded.
+//! A watcher that never reads does not affect other clients, and the server's memory stays bounded.
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
 use bytes::Bytes;
@@ -7,10 +6,10 @@ use testkit::client::{Client, Windows, create, pb, run};
 use testkit::target::{Kind, Target};
 use tests::history::{all_keys, replay};
 
-/// Clients that never read, and the megabytes that each of them is owed in the end.
+/// The number of clients that never read, and each one's final backlog in MiB.
 const SLOW: usize = 8;
 const OWED_MB: usize = 64;
-/// What the server may grow by: what it stores, and a good deal, but not what it owes.
+/// Allowed memory growth: the stored data plus slack, but less than the total backlog.
 const GROWTH_MB: u64 = 400;
 
 fn slow(kind: Kind) {
@@ -28,9 +27,8 @@ fn slow(kind: Kind) {
         for _ in 0..SLOW {
             let client = Client::connect_with(addr, windows).await.unwrap();
             let (mut requests, responses) = client.watch().await.unwrap();
-            // From the first revision, as nothing here waits until the watch is made.
+            // Start at revision 1, since the test does not wait for the watch to be created.
             requests.send(&create(all_keys(1))).unwrap();
-            // Also a range whose answer is not read.
             stuck.push((client, requests, responses));
         }
         let client = Client::connect(addr).await.unwrap();
@@ -45,7 +43,7 @@ fn slow(kind: Kind) {
         let value = Bytes::from(vec![b'v'; 64 << 10]);
         let mut last = first;
         for n in 0..OWED_MB * 16 {
-            // The same few keys: what is stored grows with the history only.
+            // Reuse a few keys, so that only the history grows.
             let key = Bytes::from(format!("k{}", n % 4));
             let put = pb::PutRequest {
                 key,

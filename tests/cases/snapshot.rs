@@ -1,6 +1,6 @@
-//! Snapshots between Stoa and the real etcd, both ways, with etcd's own tools in between: the same
-//! data, revisions, leases and hashes on both sides. (With a million keys, and with gigabytes:
-//! `cargo run --release -p tests -- snapshot_bars`.)
+//! Moves snapshots between Stoa and real etcd in both directions with etcd's tools; data,
+//! revisions, leases and hashes must match. For a million keys and for gigabytes, run `cargo run
+//! --release -p tests -- snapshot_bars`.
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
 mod cut;
@@ -59,7 +59,7 @@ fn restored(kind: Kind, program: &Path, file: &Path, more: &[&str]) -> Target {
     target
 }
 
-/// Writes go on after a restore, from the revision after the last.
+/// Checks that the first write after a restore gets revision `last + 1`.
 async fn check_it_lives(target: &Target, last: i64) {
     let client = Client::connect(target.addr()).await.unwrap();
     let put = client
@@ -97,7 +97,7 @@ fn etcd_serves_what_stoa_wrote() {
     serves(LEVEL);
 }
 
-/// Nothing in it is new since then.
+/// The snapshot uses nothing newer than etcd 3.5.
 #[test]
 fn etcd_3_5_serves_what_stoa_wrote() {
     serves("3.5");
@@ -115,7 +115,7 @@ fn serves(version: &str) {
     let place = file.to_str().unwrap();
     if version == LEVEL {
         check_status(&etcdutl, place);
-        // It writes to the file that it reads.
+        // `etcdutl hashkv` modifies its input, so use a copy.
         let copy = ours.home().join("copy.db");
         std::fs::copy(&file, &copy).unwrap();
         let copy = copy.to_str().unwrap();
@@ -172,7 +172,7 @@ fn stoa_serves_what_etcd_wrote() {
         eprintln!("etcd {}", peer.version);
         same(&run(sight(&ours, &past, &hashes)), &seen);
         run(check_it_lives(&ours, seen.revision));
-        // The restore made the last checkpoint; what came after is in the log behind it.
+        // The restore wrote the last checkpoint; later writes are replayed from the log.
         ours.restart().unwrap();
         let after = run(sight(&ours, &past, &[]));
         assert_eq!((after.revision, after.past), (seen.revision + 1, seen.past));
@@ -275,7 +275,7 @@ fn damaged_and_cut_files_are_refused() {
     let mut torn = whole.clone();
     torn[3 * 4096..6 * 4096].fill(0);
     check(&torn, true, "page");
-    // A database that was copied has no hash, and is accepted with the option for that.
+    // A copied database file has no trailing hash and needs `--skip-hash-check`.
     std::fs::write(&bad, &whole[..whole.len() - 32]).unwrap();
     stoa(&[&restore[..], &["--skip-hash-check"]].concat());
     assert!(dir.join("member/stoa/SUPERBLOCK").exists());
@@ -283,7 +283,7 @@ fn damaged_and_cut_files_are_refused() {
     assert!(code == 10 && said.contains("not empty"), "{said}");
 }
 
-/// On a terminal the progress of a restore is shown; a pipe gets nothing of that.
+/// Restore progress is shown on a terminal but not on a pipe.
 #[test]
 fn a_terminal_sees_how_far_a_restore_is() {
     let Some(etcdctl) = peer::etcdctls().into_iter().next() else {
@@ -324,7 +324,7 @@ fn a_terminal_sees_how_far_a_restore_is() {
     );
 }
 
-/// Each snapshot that is taken while writes and compactions go on is one settled revision.
+/// A snapshot taken during writes and compactions is consistent at one settled revision.
 #[test]
 fn writes_and_compactions_go_on_meanwhile() {
     let Some(etcdctl) = peer::etcdctls().into_iter().next() else {
@@ -338,7 +338,7 @@ fn writes_and_compactions_go_on_meanwhile() {
             let client = Client::connect(addr).await.unwrap();
             let mut rounds = 0;
             while !stop.load(Ordering::SeqCst) {
-                // Every revision leaves as many keys of each pair as the other one has.
+                // Each revision writes both keys of a pair.
                 let puts = ["left", "right"].map(|side| {
                     put_op(pair(
                         format!("{side}{}", rounds % 50),
@@ -378,7 +378,7 @@ fn writes_and_compactions_go_on_meanwhile() {
                 .await
                 .map(|hash| (hash.hash, hash.compact_revision))
         });
-        // Where no compaction came between, the source's own hash is the right one.
+        // Unless a compaction intervened, the hash must match the source's.
         if let Ok(there) = hash_there
             && there.1 == found.hashes[0].1
         {
@@ -397,15 +397,15 @@ fn writes_and_compactions_go_on_meanwhile() {
         }
     }
     assert!(last > 1, "something was written");
-    // The dumps are over, so what was compacted goes.
+    // With the snapshots finished, compacted data can be removed.
     run(async {
         let client = Client::connect(ours.addr()).await.unwrap();
         compact(&client, rounds).await;
     });
 }
 
-/// As operators do it: the file is restored with no flags but the directory, and the server is
-/// started with those it always had.
+/// As operators do it: restore with only the directory flag, then start the server with its usual
+/// flags.
 #[test]
 fn a_restored_directory_knows_its_members() {
     let Some([etcdctl, etcdutl, _]) = tools(LEVEL) else {

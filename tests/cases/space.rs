@@ -1,5 +1,5 @@
-//! Space and bounds: the quota and its alarm, compaction by itself, sizes of requests, leases that
-//! end. Run against etcd too, so that what is asserted is what clients are used to.
+//! The quota and its alarm, auto-compaction, request size limits and lease expiry. Also run against
+//! etcd, to validate the assertions.
 #![allow(clippy::unwrap_used)]
 
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ fn refusal<T: std::fmt::Debug>(result: Result<T, Status>) -> (u32, String) {
     (status.code, status.message)
 }
 
-/// Writes until the quota is used up, then makes room as etcd's handbook describes it.
+/// Exhausts the quota, then recovers as etcd's maintenance guide describes.
 fn quota(kind: Kind) {
     let Some(target) = Target::start(kind, &["--quota-backend-bytes", "16000000"]).unwrap() else {
         return;
@@ -78,7 +78,7 @@ fn quota(kind: Kind) {
             after.db_size,
             status.db_size
         );
-        // Room alone does not clear the alarm.
+        // Freeing space does not clear the alarm.
         assert_eq!(refusal(client.put_pair("a", "1").await), space);
         // Nor does a request that names another member.
         client.alarm(&ask(2, 1)).await.unwrap();
@@ -93,7 +93,7 @@ fn quota(kind: Kind) {
     });
 }
 
-/// What is older than the retention is gone after a while, and what is new stays.
+/// Revisions older than the retention are compacted; newer ones remain.
 fn auto_compaction(kind: Kind) {
     let args = [
         "--auto-compaction-mode",
@@ -161,14 +161,14 @@ fn bounds(kind: Kind) {
         client.put_pair("k", vec![0; 99_900]).await.unwrap();
         assert_eq!(refusal(client.put_pair("k", vec![0; 100_001]).await), large);
         assert_eq!(refusal(client.txn(&txn(4, &[0; 30_000])).await), large);
-        // The form is looked at first.
+        // Validation comes before the size check.
         assert_eq!(refusal(client.txn(&txn(5, &[0; 30_000])).await), many);
         let empty = (3, "etcdserver: key is not provided".to_owned());
         assert_eq!(refusal(client.put_pair("", vec![0; 100_001]).await), empty);
     });
 }
 
-/// A lease that ends takes all its keys along in one revision, over all shards.
+/// An expiring lease deletes all its keys in one revision, across all shards.
 fn expiry(kind: Kind) {
     let Some(target) = Target::start(kind, &[]).unwrap() else {
         return;
@@ -212,7 +212,7 @@ fn expiry(kind: Kind) {
     });
 }
 
-/// 3.7's streamed range: the parts together are what one answer would be.
+/// etcd 3.7's RangeStream: the concatenated parts equal the unary response.
 #[test]
 fn stoa_range_stream() {
     let target = Target::start(Kind::Stoa(3), &[]).unwrap().unwrap();

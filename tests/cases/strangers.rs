@@ -1,6 +1,5 @@
-//! What others' servers let strangers do by mistake, on etcd and on Stoa: calls without the rights
-//! for them, by every way around the check that was found so far, and lists of revoked certificates
-//! that a listener forgets.
+//! Known authorization bypasses, tried on etcd and Stoa: calls without the required permissions,
+//! and listeners that ignore the CRL.
 #![allow(clippy::unwrap_used)]
 
 mod calls;
@@ -46,7 +45,7 @@ fn delete(key: &str) -> pb::DeleteRangeRequest {
     }
 }
 
-/// CVE-2026-33413: calls that nobody asked for a token.
+/// CVE-2026-33413: methods that did not require a token.
 #[test]
 fn every_call_asks_for_the_rights_that_it_needs() {
     let Some(servers) = both() else { return };
@@ -84,13 +83,13 @@ fn every_call_asks_for_the_rights_that_it_needs() {
         let pairs = theirs.iter().zip(&said[0]);
         let different: Vec<_> = pairs.filter(|(theirs, ours)| theirs != ours).collect();
         assert!(different.is_empty(), "{different:#?}");
-        // Of the first two users nobody has changed anything that is not ann's.
+        // Sanity check: many of the calls were denied.
         let refused = theirs.iter().filter(|line| line.contains(": 7 ")).count();
         assert!(refused > 20, "{theirs:#?}");
     });
 }
 
-/// CVE-2026-33343: what a transaction has inside another one.
+/// CVE-2026-33343: operations in nested transactions.
 #[test]
 fn rights_are_asked_for_at_every_depth() {
     let Some(servers) = both() else { return };
@@ -136,7 +135,7 @@ fn branch(op: pb::RequestOp, is_success: bool) -> pb::TxnRequest {
     request
 }
 
-/// CVE-2026-44283: who may only write asks for what stood there, or ties a key to others' lease.
+/// CVE-2026-44283: a write-only user requests `prev_kv`, or attaches a key to another user's lease.
 #[test]
 fn a_put_tells_nothing_to_who_may_only_write() {
     let Some(servers) = both() else { return };
@@ -187,7 +186,7 @@ fn a_put_tells_nothing_to_who_may_only_write() {
     });
 }
 
-/// Has ann write `key` and not read it.
+/// Grants ann write-only access to `key`.
 async fn only_writes(target: &Target, key: &'static str) {
     let root = with_token(target, log_in(target, "root").await.unwrap()).await;
     let grant = pb::AuthRoleGrantPermissionRequest {
@@ -202,7 +201,7 @@ async fn only_writes(target: &Target, key: &'static str) {
     let _: pb::AuthRoleGrantPermissionResponse = granted.unwrap();
 }
 
-/// etcd's PR 22386: with the alarm for space up, users must not become administrators.
+/// etcd PR 22386: the NOSPACE alarm must not give users admin rights.
 #[test]
 fn a_full_server_still_asks_for_rights() {
     let Some(servers) = both() else { return };
@@ -226,7 +225,7 @@ fn a_full_server_still_asks_for_rights() {
     });
 }
 
-/// With which codes these end: a new user, users switched off.
+/// Returns the status codes of UserAdd and AuthDisable.
 async fn tries(client: &Client, name: &str) -> [i32; 2] {
     let add = pb::AuthUserAddRequest {
         name: name.into(),
@@ -242,7 +241,7 @@ async fn tries(client: &Client, name: &str) -> [i32; 2] {
     ]
 }
 
-/// GHSA-3wh4-j44w-pg92: a listener of its own that does not look at the list.
+/// GHSA-3wh4-j44w-pg92: a separate listener that does not check the CRL.
 #[test]
 fn a_revoked_certificate_opens_no_listener() {
     let Some([etcdctl, ..]) = tools(LEVEL) else {

@@ -1,4 +1,4 @@
-//! The gateway that passes connections on: `stoa gateway start`, and etcd's own.
+//! The TCP proxy: `stoa gateway start` and etcd's equivalent.
 #![allow(clippy::unwrap_used)]
 
 use std::io::{BufRead, BufReader};
@@ -17,7 +17,7 @@ fn clients_reach_the_members_that_are_there() {
         };
         let program = target.command().get_program().to_owned();
         let address: SocketAddr = ([127, 0, 0, 1], free_port().unwrap()).into();
-        // Nobody listens at the first one.
+        // The first endpoint is down.
         let endpoints = format!("--endpoints=127.0.0.1:1,{}", target.endpoint());
         let mut gateway = Command::new(program);
         gateway.args(["gateway", &endpoints, "start", "--retry-delay", "1h"]);

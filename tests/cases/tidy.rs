@@ -1,5 +1,4 @@
-//! Style held by a test: walks the tree and fails on what the rules forbid. There is no list of
-//! exceptions.
+//! Enforces the style rules on the whole source tree. There is no exception list.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 #[path = "tidy/cited.rs"]
@@ -199,7 +198,7 @@ fn runtimes(tree: &str) -> Vec<&str> {
     names.filter(|name| RUNTIMES.contains(name)).collect()
 }
 
-/// A figure to look at, not a bar: the aim is 15 asserts in 1,000 lines of engine's code.
+/// Informational, not enforced: the aim is 15 asserts per 1,000 lines of engine code.
 #[test]
 #[allow(clippy::print_stdout)]
 fn asserts_in_engine_are_counted() {
@@ -218,7 +217,7 @@ fn asserts_in_engine_are_counted() {
     );
 }
 
-// Each rule is shown to find what it is for, and to let pass what looks like it.
+// The tests below check each rule against violations and harmless lookalikes.
 
 fn whats(path: &str, source: &str) -> Vec<String> {
     check(path, source)
@@ -339,7 +338,7 @@ fn circles_of_imports_are_found() {
     let innocent = file("y.rs", "use super::z::Z; // use crate::x::Two;");
     let mut files = vec![lib, x, z, deep, innocent];
     assert!(imports::circles(&files).is_empty());
-    // By a name that another file passes on.
+    // A cycle through a re-export.
     files[4].1 = "use super::{\n    Two,\n};".to_owned();
     let found = imports::circles(&files);
     let names: Vec<_> = found.keys().map(String::as_str).collect();

@@ -1,5 +1,5 @@
-//! TLS as clients see it, with Stoa and with etcd: who is let in, with which tools, and what
-//! becomes of connections when certificates change.
+//! Client TLS on Stoa and etcd: which certificates and tools are accepted, and what happens when
+//! certificates are rotated.
 #![allow(clippy::unwrap_used)]
 
 mod expiry;
@@ -20,7 +20,7 @@ use testkit::target::{Kind, Target};
 use tests::authority::{Authority, Secured};
 use tests::snapshots::{LEVEL, command, text, tools};
 
-/// `etcdctl get` with the certificate of `name`, if one is given; whether it was answered.
+/// Returns whether `etcdctl get` succeeds, using the certificate `name` if given.
 fn gets(etcdctl: &Path, server: &Secured, authority: &Authority, name: Option<&str>) -> bool {
     let endpoint = ["--endpoints", &server.url, "--dial-timeout", "10s"];
     let mut get = command(etcdctl, &endpoint);
@@ -58,7 +58,7 @@ fn clients_are_let_in_whose_certificates_will_do() {
     authority.make("revoked", 3, &[]);
     authority.make("near", 4, &["127.0.0.1"]);
     authority.make("far", 5, &["10.9.8.7"]);
-    // As short recipes for openssl make them: it may vouch for others.
+    // Marked as a CA, as short openssl recipes produce it.
     let vouches = |params: &mut CertificateParams| {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     };
@@ -77,7 +77,7 @@ fn clients_are_let_in_whose_certificates_will_do() {
             gets(&etcdctl, &open, &authority, Some("client")),
             "{kind:?}"
         );
-        // Who does not know the server's authority does not go on.
+        // A client that does not trust the server's CA fails.
         assert!(!gets(&etcdctl, &open, &stranger, None), "{kind:?}");
 
         let flags = format!("{own} --trusted-ca-file DIR/ca.pem --client-crl-file DIR/crl.der");
@@ -89,7 +89,7 @@ fn clients_are_let_in_whose_certificates_will_do() {
         assert!(lets_in(Some("vouching")), "{kind:?}");
         assert!(!lets_in(None), "{kind:?}");
         assert!(!lets_in(Some("revoked")), "{kind:?}");
-        // Where clients come from is not asked.
+        // The client's address is not checked against its certificate.
         assert!(lets_in(Some("far")), "{kind:?}");
         std::fs::copy(stranger.file("client.pem"), authority.file("other.pem")).unwrap();
         std::fs::copy(stranger.file("client.key"), authority.file("other.key")).unwrap();
@@ -115,7 +115,7 @@ fn pages_and_calls_in_json_come_by_tls_too() {
         let Some(server) = Secured::start(&kind, &authority, own) else {
             return;
         };
-        // Who offers both versions of HTTP gets the later one.
+        // A client that offers both HTTP versions gets HTTP/2.
         for (offered, spoken) in [("--http1.1", "1.1"), ("--http2", "2")] {
             let curl = |path: &str, more: &[&str]| {
                 let mut curl = Command::new("curl");
@@ -156,13 +156,13 @@ fn a_certificate_is_made_where_that_is_asked_for() {
             return;
         };
         run(put(&server));
-        // It vouches for itself, and stays over a restart.
+        // The certificate is self-signed and survives a restart.
         let made = server.target.data_dir().join("fixtures/client/cert.pem");
         std::fs::copy(&made, authority.file("ca.pem")).unwrap();
         assert!(gets(&etcdctl, &server, &authority, None), "{kind:?}");
         server.target.restart().unwrap();
         assert!(gets(&etcdctl, &server, &authority, None), "{kind:?}");
-        // One of etcd's is of no use to the server that takes its place, which makes another.
+        // Stoa cannot use a certificate that etcd generated, so it generates a new one.
         server.target.stop().unwrap();
         server.target.become_kind(Kind::Stoa(1)).unwrap();
         server.target.restart().unwrap();
@@ -171,7 +171,7 @@ fn a_certificate_is_made_where_that_is_asked_for() {
     }
 }
 
-/// etcd reads authorities at its start alone.
+/// Stoa only: etcd reads CAs only at startup.
 #[test]
 fn authorities_and_lists_that_change_count_for_the_next_connections() {
     let Some(etcdctl) = etcdctl() else { return };
@@ -194,7 +194,7 @@ fn authorities_and_lists_that_change_count_for_the_next_connections() {
     until(&first, true);
     first.revoke(&[2]);
     until(&first, false);
-    // All of them are replaced, as tools do that renew certificates.
+    // Replace all files by rename, as certificate renewal tools do.
     for name in ["crl.der", "ca.pem", "server.key", "server.pem"] {
         std::fs::copy(second.file(name), first.file("new")).unwrap();
         std::fs::rename(first.file("new"), first.file(name)).unwrap();
@@ -214,14 +214,14 @@ fn connections_that_never_finish_their_handshake_end_and_keep_nobody_out() {
     let mut silent: Vec<TcpStream> = Vec::new();
     for _ in 0..3000 {
         let mut stream = TcpStream::connect(&addr).unwrap();
-        // The head of a record, and nothing behind it.
+        // A TLS record header without its body.
         stream.write_all(&[0x16, 3, 1, 2, 0]).unwrap();
         silent.push(stream);
     }
     assert!(gets(&etcdctl, &server, &authority, None));
     for mut stream in silent {
         stream.set_read_timeout(Some(NEVER)).unwrap();
-        // Told why or not, it comes to its end.
+        // The server closes the connection, with or without an alert.
         let _ = stream.read_to_end(&mut Vec::new());
     }
     assert!(gets(&etcdctl, &server, &authority, None));
@@ -253,7 +253,7 @@ fn what_does_not_fit_is_refused_in_one_line() {
     }
 }
 
-/// Else who has one that is trusted by itself makes one for `root`.
+/// Otherwise the holder of a directly trusted leaf certificate could issue one for `root`.
 #[test]
 fn who_is_trusted_vouches_for_others_only_as_an_authority() {
     let Some(etcdctl) = etcdctl() else { return };

@@ -1,5 +1,5 @@
-//! Transactions whose answer hangs on the order of etcd's checks, on one shard and on several:
-//! the answers are written down here, so no peer is needed.
+//! Transactions whose result depends on the order of etcd's checks, on one and several shards. The
+//! expected results are hard-coded, so no etcd is needed.
 #![allow(clippy::unwrap_used)]
 
 use testkit::client::{self, Client, Status, create, delete_op, pb, put_op, range_op, run, txn_op};
@@ -43,7 +43,7 @@ fn delete(key: &str, range_end: &str) -> pb::RequestOp {
     })
 }
 
-/// A transaction inside: `failure` does not run.
+/// A nested transaction without compares, so `failure` never runs.
 fn inside(success: Vec<pb::RequestOp>, failure: Vec<pb::RequestOp>) -> pb::RequestOp {
     txn_op(pb::TxnRequest {
         success,
@@ -68,7 +68,7 @@ fn the_first_operation_that_cannot_be_done_names_the_reason() {
         client.compact_at(revision, false).await.unwrap();
         let no_lease = |key| put(key, 99, false);
         let no_key = |key| put(key, 0, true);
-        // On several shards each pair of keys is on other ones.
+        // Vary the keys so that they land on different shards.
         for (one, other) in [("a", "b"), ("b", "a"), ("c", "d"), ("e", "a"), ("d", "e")] {
             let cases = [
                 (vec![range(one, 1000), no_lease(other)], FUTURE),
@@ -99,8 +99,8 @@ fn the_first_operation_that_cannot_be_done_names_the_reason() {
     });
 }
 
-/// To etcd's check for keys written twice a range whose end is not above its start holds no key.
-/// That the delete of `[b, \0)` takes everything from `b` on does not change this.
+/// etcd's duplicate-key check treats a range whose end is not above its start as empty, even though
+/// deleting `[b, \0)` removes everything from `b` on.
 #[test]
 fn a_put_may_stand_beside_a_delete_whose_end_is_not_above_its_start() {
     on_all(async |client| {
@@ -118,7 +118,7 @@ fn a_put_may_stand_beside_a_delete_whose_end_is_not_above_its_start() {
     });
 }
 
-/// The check sees the key, which is there before the transaction; etcd then panics at the put.
+/// Validation passes because the key exists before the transaction; etcd then panics at the put.
 #[test]
 fn a_put_that_keeps_what_its_transaction_deleted_is_refused_and_nothing_changes() {
     on_all(async |client| {
@@ -158,8 +158,8 @@ async fn told(client: &Client, revision: i64, start_revision: i64) -> Vec<pb::Ev
     }
 }
 
-/// The event of a put that creates its key has no former state, though there was one before the
-/// transaction that deleted the key first. The event of the delete has it.
+/// If a transaction deletes a key and recreates it, the delete event has `prev_kv` and the put
+/// event does not.
 #[test]
 fn a_key_deleted_and_put_by_one_transaction_is_told_as_created() {
     on_all(async |client| {

@@ -1,6 +1,5 @@
-//! Clients that ask for much and take nothing, or begin much and finish nothing: what they cost
-//! is bounded for each of them and for all together, others are served meanwhile, and it is given
-//! back.
+//! Clients that never read large responses or never finish requests. Their memory use is bounded
+//! per client and in total, other clients are served, and the memory is released afterwards.
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
 use std::net::SocketAddr;
@@ -15,8 +14,8 @@ use testkit::target::{Kind, Target};
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const PUT: &str = "/etcdserverpb.KV/Put";
 
-/// What the server may grow by while others do their worst. A good deal above its bounds: an answer
-/// is held more than once while it is made.
+/// Allowed memory growth under attack. Well above the server's limits, since building a response
+/// holds several copies of it.
 const GROWTH_MB: u64 = 900;
 
 fn rss_mb(target: &Target) -> u64 {
@@ -45,7 +44,7 @@ fn ask(mb: usize) -> Bytes {
     })
 }
 
-/// Others are served: small calls and a large one. The limit of a call is that of the client.
+/// Checks that another client's small and large calls complete within the client timeout.
 async fn others_are_served(addr: SocketAddr, mb: usize) {
     let client = Client::connect(addr).await.unwrap();
     client.put_pair("small", "1").await.unwrap();
@@ -77,7 +76,7 @@ fn server() -> Target {
     Target::start(Kind::Stoa(2), &[]).unwrap().unwrap()
 }
 
-/// A client that takes frames of any size, lets megabytes queue and then reads all of it.
+/// A client with the maximum frame size lets megabytes queue up, then reads them all.
 #[test]
 fn a_large_answer_is_read_to_its_end_after_a_pause() {
     let target = server();
@@ -92,7 +91,7 @@ fn a_large_answer_is_read_to_its_end_after_a_pause() {
             let mut raw = Raw::connect(addr, &settings).unwrap();
             raw.window(0, 64 << 20).unwrap();
             let stream = raw.call(RANGE, &ask(40), true).unwrap();
-            // No synchronisation: the pause is what the client does.
+            // These sleeps are the client behavior under test, not synchronization.
             std::thread::sleep(Duration::from_millis(300));
             raw.ping(*b"are you ").unwrap();
             std::thread::sleep(Duration::from_millis(100));
@@ -122,7 +121,7 @@ fn unread_answers_of_one_connection_are_bounded_as_they_are_asked_for() {
     let grown = rss_mb(&target).saturating_sub(before);
     eprintln!("800 unread answers of 5 MB: the server grew by {grown} MB");
     assert!(grown < 300, "{grown} MB");
-    // Those who read get their answers all the same.
+    // A stream that is read still gets its response.
     raw.window(1, 64 << 20).unwrap();
     raw.window(0, 64 << 20).unwrap();
     let (bytes, reset) = raw.read_to_end(1).unwrap();
@@ -131,8 +130,8 @@ fn unread_answers_of_one_connection_are_bounded_as_they_are_asked_for() {
     shrinks_to(&target, before + 150);
 }
 
-/// One value is asked for many times at once by those who were just answered with small ones. Of
-/// several connections some are served by a core that has to ask another for it.
+/// Clients that have just received small responses request one large value many times. Some
+/// connections land on a core that must fetch it from another.
 #[test]
 fn one_large_value_asked_for_many_times_is_held_a_few_times() {
     const CALLS: u32 = 200;
@@ -170,7 +169,7 @@ fn one_large_value_asked_for_many_times_is_held_a_few_times() {
     let grown = rss_mb(&target).saturating_sub(before);
     eprintln!("8 x {CALLS} unread answers of 1 MB: the server grew by {grown} MB");
     assert!(grown < 300, "{grown} MB");
-    // Those who read get all answers all the same, also what was let go of meanwhile.
+    // Clients that read get every response, including those evicted in the meantime.
     for (mut raw, first) in idle.into_iter().take(2) {
         raw.window(0, 1 << 30).unwrap();
         for n in 0..CALLS {
@@ -198,7 +197,7 @@ fn unread_answers_of_many_connections_are_bounded_together() {
     let before = rss_mb(&target);
     let mut idle = Vec::new();
     for n in 0..100 {
-        // Half of them take nothing at all, the others what fits into the first window.
+        // Half accept no data; the others only the initial window.
         let window = [0, 65_535][n % 2];
         let mut raw = Raw::connect(addr, &[(setting::INITIAL_WINDOW_SIZE, window)]).unwrap();
         for _ in 0..10 {
@@ -211,7 +210,7 @@ fn unread_answers_of_many_connections_are_bounded_together() {
         run(others_are_served(addr, 20));
         most = most.max(rss_mb(&target).saturating_sub(before));
         for raw in &mut idle {
-            // One whose answers were given up asks again; one that was closed does not.
+            // Request again; this fails if the server has closed the connection.
             let _ = raw.call(RANGE, &ask(20), true);
         }
     }
@@ -252,7 +251,7 @@ fn unfinished_messages_of_many_connections_are_bounded_together() {
     shrinks_to(&target, before + 150);
 }
 
-/// A call that is refused for it names the reason.
+/// A call rejected by this limit reports the reason.
 #[test]
 fn an_unfinished_message_too_many_is_refused_by_name() {
     let target = server();

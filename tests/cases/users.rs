@@ -1,5 +1,5 @@
-//! Users and roles as operators have them: the same commands of `etcdctl` on etcd and on Stoa, and
-//! what has to outlive a crash, a snapshot and a change of the member that is asked.
+//! Users and roles: `etcdctl` behaves the same on etcd and Stoa, and auth state survives a crash, a
+//! snapshot and a switch to another member.
 #![allow(clippy::unwrap_used)]
 
 mod audit;
@@ -15,7 +15,7 @@ use tests::authority::{Authority, Secured};
 use tests::snapshots::{LEVEL, command, restore_command, said, save_command, text, tools};
 use tests::users::{ask, connect, log_in, secure, with_token};
 
-/// `user:password | arguments`, in their order.
+/// One command per line, as `user:password | arguments`.
 const STORY: &str = "
 | auth status
 | auth enable
@@ -98,7 +98,7 @@ root:pw | auth disable
 | auth status
 ";
 
-/// What a command says and how it ends, without what chance decides.
+/// Returns a command's exit status and output, without nondeterministic parts.
 fn answer(etcdctl: &Path, target: &Target, line: &str) -> String {
     let (user, args) = line.split_once('|').unwrap();
     let mut asked = command(etcdctl, &["--endpoints", &target.endpoint()]);
@@ -110,7 +110,7 @@ fn answer(etcdctl: &Path, target: &Target, line: &str) -> String {
     let said = text(&out).replace(&target.endpoint(), "HERE");
     // The client's own log has times and addresses.
     let said = said.lines().filter(|line| !line.starts_with('{'));
-    // Ids of leases are in keys of locks.
+    // Lock keys contain lease ids.
     let said = said.map(
         |line| match line.starts_with("lease ") || line.contains("/lock/") {
             true => line.split([' ', '/']).next().unwrap(),
@@ -140,11 +140,11 @@ fn etcdctl_says_the_same_of_users_and_roles() {
     }
 }
 
-/// Who may write what, whoever of the members is asked.
+/// Checks that every member enforces the same permissions.
 async fn check(targets: &[Target]) {
     for target in targets {
         let token = log_in(target, "ann").await.unwrap();
-        // Those who have not heard of it yet find out.
+        // A token is valid even on members that have not seen it yet.
         for other in targets {
             let ann = with_token(other, token).await;
             ann.put_pair("a", "1").await.unwrap();
@@ -171,7 +171,7 @@ fn every_member_knows_users_and_tokens_also_after_crashes() {
     }
     Target::restart_all(&mut targets).unwrap();
     run(check(&targets));
-    // One that has lost everything copies them, too.
+    // A member that lost its data copies the auth state too.
     targets[2].kill();
     std::fs::remove_dir_all(targets[2].data_dir()).unwrap();
     targets[2].set_extra(&["--bcrypt-cost", "4", "--initial-cluster-state", "existing"]);
@@ -179,11 +179,11 @@ fn every_member_knows_users_and_tokens_also_after_crashes() {
     run(check(&targets));
 }
 
-/// Whoever was told of a change of rights by a member finds it there, also without asking others.
+/// Once a member has acknowledged a permission change, its local reads enforce it.
 #[test]
 fn a_member_knows_the_rights_that_it_said_were_changed() {
     let cheap = ["--bcrypt-cost", "4"];
-    // Far enough from each other that what the leader says comes before what it writes.
+    // Add latency, so that the leader's response arrives before the replicated change.
     let launch = Launch {
         peers_away: Some(Duration::from_millis(10)),
         ..Default::default()
@@ -226,8 +226,8 @@ fn a_member_knows_the_rights_that_it_said_were_changed() {
     });
 }
 
-/// A client that uses its new token at one member for longer than the token would hold unused. None
-/// if it paused for so long that the token may have ended.
+/// Returns a client that has used a new token on one member for longer than its idle TTL, or `None`
+/// if a pause may have let the token expire.
 async fn used_for_long(target: &Target, ttl: Duration) -> Option<Client> {
     let ann = with_token(target, log_in(target, "ann").await.unwrap()).await;
     let begun = Instant::now();
@@ -243,8 +243,8 @@ async fn used_for_long(target: &Target, ttl: Duration) -> Option<Client> {
     Some(ann)
 }
 
-/// Reads are answered where they are asked for, and writes by the leader: a token that is used for
-/// the one holds for the other.
+/// Reads are served locally and writes by the leader. A token kept alive by reads must stay valid
+/// for writes.
 #[test]
 fn a_token_in_use_holds_for_what_is_passed_on() {
     let flags = ["--bcrypt-cost", "4", "--auth-token-ttl", "2"];
@@ -253,7 +253,7 @@ fn a_token_in_use_holds_for_what_is_passed_on() {
             return;
         };
         run(async {
-            // Who has not logged in is not told who leads.
+            // Find the leader first: with auth enabled, Status needs a login.
             let follows = (Target::leader(&targets).await + 1) % 3;
             secure(&connect(&targets[0]).await).await;
             let ann = loop {
@@ -267,7 +267,7 @@ fn a_token_in_use_holds_for_what_is_passed_on() {
     }
 }
 
-/// A password that changes, and a user that goes, take the tokens with them at once.
+/// Changing a password or deleting a user invalidates its tokens immediately.
 #[test]
 fn a_token_ends_with_what_it_was_given_for() {
     let target = Target::start(Kind::Stoa(2), &["--bcrypt-cost", "4"]);
@@ -296,7 +296,7 @@ fn a_token_ends_with_what_it_was_given_for() {
     });
 }
 
-/// There and back: what users may do is the same on whatever the snapshot is restored.
+/// Permissions survive snapshots in both directions between etcd and Stoa.
 #[test]
 fn snapshots_take_users_and_roles_along() {
     let Some([etcdctl, etcdutl, ..]) = tools(LEVEL) else {
@@ -339,7 +339,7 @@ fn snapshots_take_users_and_roles_along() {
     }
 }
 
-/// With `--client-cert-auth` the name in a certificate is its user, but never for calls in JSON.
+/// With `--client-cert-auth` a certificate's common name is the user, except in the JSON gateway.
 #[test]
 fn a_certificate_names_its_user() {
     let Some([etcdctl, ..]) = tools(LEVEL) else {
@@ -366,7 +366,7 @@ fn a_certificate_names_its_user() {
         assert!(puts(&["put", "a", "1"]));
         let denied = ctl(&["put", "b", "1"]);
         assert!(denied.contains("etcdserver: permission denied"), "{denied}");
-        // A token counts for more.
+        // A token takes precedence over the certificate.
         assert!(puts(&["--user", "root:root", "put", "b", "1"]));
         let mut curl = std::process::Command::new("curl");
         curl.args([
@@ -386,7 +386,7 @@ fn a_certificate_names_its_user() {
     }
 }
 
-/// Tokens that are signed hold on every server that knows the key, until users or roles change.
+/// A JWT is valid on every server that has the key, until users or roles change.
 #[test]
 fn signed_tokens_are_taken_as_in_etcd() {
     let Some([etcdctl, ..]) = tools(LEVEL) else {
@@ -422,7 +422,7 @@ fn signed_tokens_are_taken_as_in_etcd() {
             assert_eq!(ann.put_pair("a", "1").await.unwrap_err().message, old);
         }
     });
-    // The client asks for a new one by itself.
+    // The client fetches a new token automatically.
     let line = "ann:ann | get a";
     assert_eq!(
         answer(&etcdctl, &ours, line),
@@ -430,7 +430,7 @@ fn signed_tokens_are_taken_as_in_etcd() {
     );
 }
 
-/// A watcher sees what it may see, and others on its stream stay.
+/// Permissions are checked per watcher; a denial does not affect others on the stream.
 #[test]
 fn watchers_are_refused_one_by_one() {
     let cheap = ["--bcrypt-cost", "4"];

@@ -1,4 +1,4 @@
-//! etcd's watch promises, held on many streams at once while writers load the server.
+//! Checks etcd's watch guarantees on many concurrent streams under write load.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
@@ -13,10 +13,10 @@ const LIMIT: Duration = testkit::limit::NEVER;
 const STREAMS: usize = 20;
 const WRITERS: usize = 6;
 
-/// The last write of the load, by which every watcher sees that it has got all.
+/// Key of the final write, which marks the end for every watcher.
 const END: &[u8] = b"z/end";
 
-/// Puts, deletes and transactions over a few keys; returns when `rounds` are through.
+/// Runs `rounds` puts, deletes and transactions over a few keys.
 async fn write(client: Client, writer: usize, rounds: usize) {
     for round in 0..rounds {
         let key = |n: usize| Bytes::from(format!("k/{writer}/{}", n % 7));
@@ -45,7 +45,8 @@ async fn write(client: Client, writer: usize, rounds: usize) {
     }
 }
 
-/// Follows all keys from `start` until the end mark, leaving and resuming every `leave` responses.
+/// Watches all keys from `start` to the end marker, resuming on a new stream every `leave`
+/// responses.
 async fn follow(client: Client, start: i64, leave: usize, ask_progress: bool) -> History {
     let mut history = History::default();
     let mut next = start;
@@ -72,7 +73,7 @@ async fn follow(client: Client, start: i64, leave: usize, ask_progress: bool) ->
                 return history;
             }
         }
-        // In the middle of a fragmented revision one cannot leave without asking it again.
+        // A partly received fragmented revision has to be requested again.
         next = history.last() + 1;
     }
 }
@@ -81,7 +82,7 @@ fn promises(kind: Kind) {
     let Some(target) = Target::start(kind, &[]).unwrap() else {
         return;
     };
-    // In etcd before 3.5.13 a requested notice overtakes events (etcd issue 15220).
+    // Before etcd 3.5.13 a requested progress notification can overtake events (etcd issue 15220).
     let ask_progress =
         target.is_stoa() || peer::etcd().is_some_and(|etcd| etcd.is_at_least([3, 5, 13]));
     run(async {
@@ -91,7 +92,7 @@ fn promises(kind: Kind) {
         let mut followers = tokio::task::JoinSet::new();
         for n in 0..STREAMS {
             let client = Client::connect(addr).await.unwrap();
-            // Half begin in the past, and they leave at different moments or never.
+            // Vary the start revision and the resume interval; some never resume.
             let start = if n % 2 == 0 { 2 } else { 20 + n as i64 };
             let leave = if n % 3 == 0 { usize::MAX } else { 40 + n };
             followers.spawn(follow(client, start, leave, ask_progress));

@@ -1,5 +1,5 @@
-//! Where io_uring is forbidden, as by the usual profiles of containers, the server says so and
-//! works without it.
+//! If io_uring is blocked, as in default container profiles, the server logs why and runs without
+//! it.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
@@ -20,7 +20,7 @@ fn launch(errno: i32) -> Launch {
 
 #[test]
 fn a_server_says_why_it_has_none_and_serves() {
-    // Of a container, and of a sandbox that looks like an old kernel.
+    // The errors from a container, and from a sandbox that looks like an old kernel.
     for (errno, why) in [(libc::EPERM, "seccomp profile"), (libc::ENOSYS, "5.11")] {
         let target = Target::prepare_as(Kind::Stoa(2), &[], launch(errno));
         let mut target = target.unwrap().unwrap();

@@ -1,6 +1,5 @@
-//! Clients that go on while members of a cluster come and go: some that write and read, and a
-//! watcher at each member; and the check that nothing they were told is lost or untrue. Used by the
-//! cases of clusters and by the bench `fail_over`.
+//! Background load for cluster tests and the `fail_over` bench: clients that write and read, and
+//! one watcher per member. Checks that every response was durable and linearizable.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,30 +18,29 @@ use tokio::task::JoinSet;
 use crate::history::{History, all_keys, replay};
 use crate::linear::{self, Operation, What};
 
-/// Keys that all clients share; each of the others is put once.
+/// Number of keys that all clients share. Every other key is put once.
 const SHARED: u64 = 4;
 
-/// Before a client turns to a member again that was not there.
+/// Delay before reconnecting.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// What clients were told.
+/// The recorded history of client requests and responses.
 #[derive(Clone, Debug, Default)]
 pub struct Told {
-    /// The key that was put at each revision, of those that are put once.
+    /// The write-once key that was put at each revision.
     pub acknowledged: BTreeMap<i64, String>,
-    /// When writes were acknowledged, one after the other.
+    /// Acknowledgement time of each write, ascending.
     pub times: Vec<Instant>,
     operations: Vec<Operation>,
-    /// Number of the next value: none is put twice.
+    /// Counter that makes every value unique.
     next: u64,
 }
 
 impl Told {
-    /// Makes sure that every member has all that was acknowledged, and that one store which did one
-    /// thing after the other can have given all answers.
+    /// Checks that every member has all acknowledged writes and that the history is linearizable.
     ///
     /// # Errors
-    /// What is lost, differs or cannot be.
+    /// Describes the lost write, divergence or linearizability violation.
     pub async fn check(&self, targets: &[Target]) -> Result<(), String> {
         let history = check(targets, &self.acknowledged).await?;
         linear::check(&history, &self.operations)
@@ -51,25 +49,26 @@ impl Told {
 
 struct Shared {
     addrs: Vec<SocketAddr>,
-    /// How long a client waits for an answer before it turns to another member.
+    /// Request timeout, after which a client tries another member.
     patience: Duration,
     told: Mutex<Told>,
     news: Condvar,
     is_over: AtomicBool,
-    /// The revision with which watchers have seen everything, once it is known.
+    /// The revision that watchers must reach; `i64::MAX` until the writers stop.
     last: AtomicI64,
 }
 
-/// They run until [`Clients::end`], on a thread of their own: to start and end servers blocks.
+/// Clients that run until [`Clients::end`]. They have their own thread, since starting and stopping
+/// servers blocks.
 pub struct Clients {
     shared: Arc<Shared>,
     thread: JoinHandle<Result<(), String>>,
 }
 
 impl Clients {
-    /// Starts so many that write and read, each of which turns to any member that answers.
+    /// Starts `writers` clients, each of which uses any member that responds.
     pub fn start(targets: &[Target], writers: u64, patience: Duration) -> Clients {
-        /// Where the values of the next clients begin: those before them may be in the same store.
+        /// First value for the next set of clients; earlier sets may have used the same store.
         static VALUES: AtomicU64 = AtomicU64::new(0);
         let told = Told {
             next: VALUES.fetch_add(1 << 32, Ordering::Relaxed),
@@ -88,10 +87,10 @@ impl Clients {
         Clients { shared, thread }
     }
 
-    /// Waits until so many more writes were acknowledged.
+    /// Waits for `count` more acknowledged writes.
     ///
     /// # Errors
-    /// When they never are.
+    /// On timeout.
     pub fn more(&self, count: usize) -> Result<(), String> {
         let told = self.shared.told();
         let goal = told.times.len() + count;
@@ -107,11 +106,11 @@ impl Clients {
         Ok(())
     }
 
-    /// Ends the writers, and the watchers when these have seen all that was acknowledged.
+    /// Stops the writers, then waits for the watchers to see every acknowledged write.
     ///
     /// # Errors
-    /// When a revision was given out twice, or a watcher missed one or was told what etcd never
-    /// tells.
+    /// If a revision was assigned twice, or a watcher missed one or saw a violation of etcd's watch
+    /// guarantees.
     pub fn end(self) -> Result<Told, String> {
         self.shared.is_over.store(true, Ordering::Relaxed);
         let ended = self.thread.join();
@@ -157,7 +156,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Asks for something. Gives whether an answer came.
+    /// Sends a random request. Returns whether it got a response.
     async fn ask(&self, client: &Client, random: &mut Random) -> Result<bool, String> {
         let number = {
             let mut told = self.told();
@@ -176,7 +175,7 @@ impl Shared {
         }
     }
 
-    /// The revision of a key, 0 if it is not there.
+    /// Returns the key's mod revision, 0 if it is absent, or `None` if the read failed.
     async fn read(&self, client: &Client, key: String) -> Option<i64> {
         let began = Instant::now();
         let answer = client.get(key.clone(), "").await.ok()?;
@@ -188,7 +187,7 @@ impl Shared {
         Some(over)
     }
 
-    /// Puts a key, with `over` only if it has that revision. Gives whether that was answered.
+    /// Puts a key, conditional on mod revision `over` if given. Returns whether it got a response.
     async fn put(
         &self,
         client: &Client,
@@ -251,7 +250,7 @@ impl Shared {
         self.told().operations.push(operation);
     }
 
-    /// Watches all keys through one member, from where it was when that went away.
+    /// Watches all keys through one member, resuming after disconnects.
     async fn watch(self: Arc<Shared>, addr: SocketAddr) -> Result<(), String> {
         let mut history = History::default();
         while !self.has_all(&history) {
@@ -276,7 +275,7 @@ impl Shared {
             return Ok(());
         }
         while !self.has_all(history) {
-            // It may have been the last event: then nothing more comes.
+            // Poll with a timeout: the last event may already have arrived.
             match tokio::time::timeout(PAUSE, responses.next()).await {
                 Err(_) => {}
                 Ok(Ok(Some(response))) if response.canceled => {
@@ -290,10 +289,11 @@ impl Shared {
     }
 }
 
-/// Makes sure that every member has all that was acknowledged, and the same history: gives that.
+/// Checks that all members have every acknowledged write and the same history, and returns that
+/// history.
 ///
 /// # Errors
-/// What is lost or differs.
+/// Describes the lost write or divergence.
 pub async fn check(
     targets: &[Target],
     acknowledged: &BTreeMap<i64, String>,

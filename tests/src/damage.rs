@@ -1,5 +1,4 @@
-//! Damage to the files of a stopped server, as crashes and bad disks do it. Used by the crash
-//! cases: which files are hit is the caller's choice.
+//! Corrupts a stopped server's files the way crashes and bad disks do.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -25,7 +24,7 @@ pub fn files(dir: &Path, wanted: impl Fn(&str) -> bool) -> io::Result<Vec<PathBu
     Ok(found)
 }
 
-/// What of `dir`, itself included, others than its owner may do anything with.
+/// Lists the paths under `dir`, itself included, that have any group or other permission.
 pub fn open_to_others(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut open = Vec::new();
     if fs::metadata(dir)?.permissions().mode() & 0o077 != 0 {
@@ -39,7 +38,7 @@ pub fn open_to_others(dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(open)
 }
 
-/// Flips one bit at a place which `random` chooses in `from..to`; returns its offset.
+/// Flips a random bit in the byte range `from..to` and returns the byte's offset.
 pub fn flip_bit(path: &Path, from: u64, to: u64, random: &mut Random) -> io::Result<u64> {
     let file = OpenOptions::new().read(true).write(true).open(path)?;
     let offset = from + random.below((to - from).max(1));
@@ -51,7 +50,7 @@ pub fn flip_bit(path: &Path, from: u64, to: u64, random: &mut Random) -> io::Res
     Ok(offset)
 }
 
-/// Overwrites `from..to` with random bytes: what a recycled or torn place may hold.
+/// Overwrites `from..to` with random bytes, like a recycled or torn region.
 pub fn garbage(path: &Path, from: u64, to: u64, random: &mut Random) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path)?;
     let bytes: Vec<u8> = (from..to).map(|_| random.bits() as u8).collect();
@@ -59,9 +58,8 @@ pub fn garbage(path: &Path, from: u64, to: u64, random: &mut Random) -> io::Resu
     file.sync_all()
 }
 
-/// Zeroes the last `len` written bytes in the file, as a write does that landed in part. The
-/// written end is the last byte that is not zero, since logs are preallocated. Returns where the
-/// zeros begin.
+/// Simulates a torn write by zeroing the last `len` written bytes. Logs are preallocated, so the
+/// written data ends at the last nonzero byte. Returns the offset of the zeros.
 pub fn tear_last_write(path: &Path, len: u64) -> io::Result<u64> {
     let end = written_end(path)?;
     let from = end.saturating_sub(len);
@@ -72,7 +70,7 @@ pub fn tear_last_write(path: &Path, len: u64) -> io::Result<u64> {
     Ok(from)
 }
 
-/// The offset behind the last byte that is not zero.
+/// The offset just past the last nonzero byte.
 pub fn written_end(path: &Path) -> io::Result<u64> {
     const PIECE: u64 = 1 << 20;
     let file = File::open(path)?;

@@ -1,5 +1,5 @@
-//! What one watcher saw, held against etcd's promises: ordered, unique, atomic, reliable,
-//! resumable and bookmarkable. Used by the cases `crash`, `watch` and `slow_client`.
+//! Checks one watcher's events against etcd's watch guarantees: ordered, unique, atomic, reliable,
+//! resumable and bookmarkable.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,14 +16,14 @@ pub type Change = (Bytes, Option<Bytes>);
 pub struct History {
     /// The changes of each revision, in the order received.
     pub revisions: BTreeMap<i64, Vec<Change>>,
-    /// Every change up to here was received, if the server keeps its promise about progress.
+    /// Revision of the latest progress notification; no event at or below it may follow.
     pub bookmark: i64,
     /// The last response announced that the rest of its revision follows.
     fragment: bool,
 }
 
 impl History {
-    /// Takes in a response of the watcher.
+    /// Records a response. Returns an error if it violates a guarantee.
     pub fn add(&mut self, response: &pb::WatchResponse) -> Result<(), String> {
         let header = response.header.as_ref().map_or(0, |h| h.revision);
         if response.events.is_empty() && !response.created && !response.canceled {
@@ -78,7 +78,7 @@ impl History {
             .map_or(0, |(revision, _)| *revision)
     }
 
-    /// Whether every revision from `from` to `to` is there. Holds only for a watch of all keys.
+    /// Checks that every revision in `from..=to` is present. Valid only for a watch of all keys.
     pub fn dense(&self, from: i64, to: i64) -> Result<(), String> {
         match (from..=to).find(|r| !self.revisions.contains_key(r)) {
             Some(hole) => Err(format!(
@@ -88,7 +88,8 @@ impl History {
         }
     }
 
-    /// Whether all that `earlier` saw from `from` on is here too and alike.
+    /// Checks that this history contains everything `earlier` saw from revision `from` on,
+    /// unchanged.
     pub fn continues(&self, earlier: &History, from: i64) -> Result<(), String> {
         for (revision, changes) in earlier.revisions.range(from..) {
             if self.revisions.get(revision) != Some(changes) {
@@ -111,7 +112,7 @@ pub fn all_keys(start_revision: i64) -> pb::WatchCreateRequest {
     }
 }
 
-/// Watches all keys from `from` until `to` has come.
+/// Watches all keys from revision `from` through `to`.
 pub async fn replay(
     client: &Client,
     from: i64,

@@ -1,7 +1,5 @@
-//! Whether the answers that clients had can have come from one store that did one thing after the
-//! other, each between its question and its answer. The store says itself in which order that was:
-//! by revision. So there is nothing to search: each answer must be right at its revision, and later
-//! questions have later revisions.
+//! A linearizability checker. Revisions give the linearization order, so no search is needed: each
+//! response must be correct at its revision, and revisions must respect real-time order.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -10,28 +8,28 @@ use bytes::Bytes;
 
 use crate::history::History;
 
-/// What a client asked and was told.
+/// A client request and its outcome.
 #[derive(Clone, Debug)]
 pub struct Operation {
     pub began: Instant,
-    /// `None` when no answer came: it may have been done at any time since, or never.
+    /// `None` if no response arrived: the request may take effect at any later time, or never.
     pub ended: Option<Instant>,
     pub key: Bytes,
     pub what: What,
 }
 
-/// Values are never written twice.
+/// The kind and result of an operation. Every written value is unique.
 #[derive(Clone, Debug)]
 pub enum What {
-    /// Put at this revision, if that is known; with `over` only if that was the key's revision.
+    /// A put, conditional on mod revision `over` if set. `revision` is `None` if unacknowledged.
     Put {
         value: Bytes,
         over: Option<i64>,
         revision: Option<i64>,
     },
-    /// At `revision` the key did not have the revision `over`, so nothing was put.
+    /// A failed conditional put: at `revision` the key's mod revision was not `over`.
     Refused { over: i64, revision: i64 },
-    /// At `revision` the key had this value and revision.
+    /// At `revision` the key had this value and mod revision.
     Read {
         found: Option<(Bytes, i64)>,
         revision: i64,
@@ -68,8 +66,8 @@ impl<'a> Store<'a> {
         Some((value, *revision))
     }
 
-    /// The revision at which an operation was done, and whether it is its own; `None` if it never
-    /// was.
+    /// Returns the revision at which an operation took effect and whether it created that revision,
+    /// or `None` if it never took effect.
     fn place(&self, operation: &Operation) -> Result<Option<(i64, bool)>, String> {
         let wrong = || Err(format!("no store answers so: {operation:?}"));
         let key = &operation.key;
@@ -104,10 +102,10 @@ impl<'a> Store<'a> {
     }
 }
 
-/// Holds the answers against all that ever was in the store.
+/// Checks the operations against the store's complete history.
 ///
 /// # Errors
-/// The answer that cannot have been given.
+/// Describes the first operation found that is not linearizable.
 pub fn check(history: &History, operations: &[Operation]) -> Result<(), String> {
     let store = Store::new(history)?;
     let mut ends = Vec::new();

@@ -22,7 +22,7 @@ fn tool(name: &str, version: &str, all: Vec<Tool>) -> Option<PathBuf> {
     found.map(|tool| tool.path)
 }
 
-/// etcdctl, etcdutl and etcd of a version; a note on why where one is missing.
+/// Finds etcdctl, etcdutl and etcd of this version. Records a skip if one is missing.
 pub fn tools(version: &str) -> Option<[PathBuf; 3]> {
     let ctl = tool("etcdctl", version, peer::etcdctls())?;
     let utl = tool("etcdutl", version, peer::etcdutls())?;
@@ -36,13 +36,13 @@ pub fn command(program: &Path, args: &[&str]) -> Command {
     command
 }
 
-/// All that a command printed.
+/// A command's stdout followed by its stderr.
 pub fn text(out: &Output) -> String {
     let (text, errors) = (&out.stdout, &out.stderr);
     String::from_utf8_lossy(text).into_owned() + &String::from_utf8_lossy(errors)
 }
 
-/// What a command that succeeds prints to standard output.
+/// Runs a command and returns its stdout, or an error if it fails.
 pub fn said(mut command: Command) -> io::Result<String> {
     let out = command.output()?;
     if !out.status.success() {
@@ -51,7 +51,7 @@ pub fn said(mut command: Command) -> io::Result<String> {
     String::from_utf8(out.stdout).map_err(io::Error::other)
 }
 
-/// `etcdctl snapshot save` into the home of the server.
+/// Builds an `etcdctl snapshot save` command that writes to `file`.
 pub fn save_command(target: &Target, etcdctl: &Path, file: &Path) -> Command {
     let mut command = command(etcdctl, &["--endpoints", &target.endpoint()]);
     command.args(["snapshot", "save"]).arg(file);

@@ -7,7 +7,7 @@ use testkit::target::Target;
 
 const LOG_IN: &str = "/etcdserverpb.Auth/Authenticate";
 
-/// Calls the service of users.
+/// Calls the Auth method `name`.
 pub async fn ask<Q: prost::Message, A: prost::Message + Default>(
     client: &Client,
     name: &str,
@@ -18,7 +18,7 @@ pub async fn ask<Q: prost::Message, A: prost::Message + Default>(
         .await
 }
 
-/// Makes the root user and one that may read and write `a`, and has everybody log in.
+/// Creates root and ann, who may read and write `a`, and enables auth.
 pub async fn secure(client: &Client) {
     for name in ["root", "ann"] {
         let add = pb::AuthUserAddRequest {

@@ -1,5 +1,5 @@
-//! Which profile fits a disk, judged by what a durable write costs on it. Called with the result
-//! of a probe; the reason goes into the log and the report.
+//! Chooses a profile from a disk's measured durable write latency, with a reason for logs and
+//! reports.
 
 use crate::Profile;
 
@@ -12,7 +12,7 @@ pub struct Choice {
     pub reason: String,
 }
 
-/// What durable 4 KiB writes to written space took, one at a time, in microseconds.
+/// Latency of serial, durable 4 KiB overwrites, in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Durable {
     /// The median.
@@ -24,16 +24,16 @@ pub struct Durable {
 }
 
 impl Durable {
-    /// A mean this many times the median comes of writes that are let through in bursts.
+    /// A mean above this multiple of the median indicates throttling.
     const BURSTS: u64 = 4;
 
-    /// Whether most writes are quick and yet few get done: a limit on operations, as clouds and
-    /// cgroups have, lets them through in bursts.
+    /// Whether most writes are fast but throughput is low, as when a cloud or cgroup IOPS limit
+    /// admits writes in bursts.
     pub fn comes_in_bursts(self) -> bool {
         self.mean_us > self.p50_us.saturating_mul(Self::BURSTS)
     }
 
-    /// What a write costs one who makes many.
+    /// The cost of a write under sustained load.
     fn cost_us(self) -> u64 {
         match self.comes_in_bursts() {
             true => self.mean_us,
@@ -42,33 +42,33 @@ impl Durable {
     }
 }
 
-/// The kernel's facts of a disk.
+/// Device properties reported by the kernel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Told {
-    /// Whether it turns (`queue/rotational`); none if unknown. Wrong on most virtual disks.
+    /// The `queue/rotational` flag, or `None` if unknown. Wrong on most virtual disks.
     pub rotational: Option<bool>,
-    /// Whether it is reached through a hypervisor's driver.
+    /// Whether the device uses a hypervisor's driver.
     pub is_virtual: bool,
 }
 
-/// Faster than this nothing has been flushed: the drive's cache survives a power cut (or lies).
-/// Well below what was seen of others, since a log for each core is dear where it is wrong.
+/// Writes faster than this involve no flush: the drive has power-loss protection or ignores
+/// flushes. Set well below other observed drives, where a lane per core would be expensive.
 const PROTECTED_US: u64 = 60;
-/// Up to here a local drive that flushes nothing or little.
+/// Upper bound for a local drive that flushes little or nothing.
 const VIRTUAL_US: u64 = 400;
-/// Up to here a local drive behind a hypervisor, which has other guests.
+/// Upper bound for a local drive shared with other guests of a hypervisor.
 const SHARED_US: u64 = 600;
-/// Up to here a flush of an NVMe drive's cache or a round trip to a network volume.
+/// Upper bound for an NVMe cache flush or a round trip to a network volume.
 const FLUSH_US: u64 = 2_500;
-/// From here on a platter has to turn.
+/// Lower bound for a spinning disk.
 const TURN_US: u64 = 4_000;
-/// A network volume answers evenly; a flush takes as long as the cache is full.
+/// Maximum ratio of p99 to typical latency on a network volume. Cache flushes vary more.
 const STEADY_RATIO: u64 = 3;
 
 impl Profile {
-    /// Picks by what durable writes took, and by the kernel's facts of the device. The latency
-    /// outweighs `rotational`, which means nothing behind a hypervisor; a virtual disk is never
-    /// taken for the drive behind it, since all its syncs go through one host.
+    /// Chooses a profile from the write latency and the device properties. Latency outweighs
+    /// `rotational`, which is meaningless under a hypervisor. A virtual disk is not classified as
+    /// its underlying drive, since all its syncs go through one host.
     pub fn choose(durable: Durable, told: Told) -> Choice {
         let is_virtual = told.is_virtual;
         let rotational = told.rotational.filter(|_| !is_virtual);

@@ -1,5 +1,5 @@
-//! Settings by class of disk: the profiles, the type that reads them, and the rule that picks one
-//! from a measurement. The server reads them at start; the load generator writes them.
+//! Tuning profiles for classes of disk: the built-in profiles, their parser, and selection from a
+//! measurement. The server reads profiles at startup; the load generator writes them.
 
 mod choose;
 mod profile;

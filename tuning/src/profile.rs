@@ -1,5 +1,5 @@
-//! One profile: its settings with their bounds, and how it is found and read. Every setting is
-//! explained in the files under `profiles/`.
+//! A profile's settings, their bounds, and loading. The files under `profiles/` explain each
+//! setting.
 
 use std::path::Path;
 
@@ -9,21 +9,21 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Profile {
-    /// What it is called.
+    /// The profile's name; must not be empty.
     pub name: String,
-    /// One line about the machine it is for.
+    /// One-line description of the target hardware.
     pub description: String,
     /// How the write-ahead log uses the disk.
     pub wal: Wal,
-    /// How executors wait.
+    /// Executor polling and pinning.
     pub runtime: Runtime,
-    /// How patient members on such disks should be with each other. Advice: the server goes by its
-    /// flags alone, since all members have to have the same.
+    /// Recommended Raft timing for such disks. Advisory only: the server uses its flags, because
+    /// all members must have the same timing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft: Option<Raft>,
 }
 
-/// How patient members are with each other: `--heartbeat-interval` and `--election-timeout`.
+/// Raft timing: `--heartbeat-interval` and `--election-timeout`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Raft {
@@ -34,11 +34,11 @@ pub struct Raft {
 }
 
 impl Raft {
-    /// The longest election timeout, as in etcd, milliseconds.
+    /// The maximum election timeout in milliseconds, as in etcd.
     pub const ELECTION_MS_MAX: u64 = 50_000;
 }
 
-/// etcd's.
+/// etcd's defaults.
 impl Default for Raft {
     fn default() -> Raft {
         Raft {
@@ -52,35 +52,34 @@ impl Default for Raft {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Wal {
-    /// How many logs there are.
+    /// Number of write-ahead logs.
     pub lanes: Lanes,
     /// How a write is made durable.
     pub durable_writes: DurableWrites,
     /// Microseconds a batch waits for more operations; at most 20,000.
     pub group_commit_delay_us: u32,
-    /// Bytes of a segment: whole MiB, 32 MiB to 2 GiB.
+    /// Segment size: a multiple of 1 MiB, from 32 MiB to 2 GiB.
     pub segment_bytes: u64,
-    /// Bytes of log after which a checkpoint is made: 64 KiB to 64 GiB. Left out, the server
-    /// has its own measure.
+    /// WAL bytes between checkpoints: 64 KiB to 64 GiB. `None` uses the server's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint_bytes: Option<u64>,
-    /// Segments prepared for each log: 2 to 1024.
+    /// Preallocated segments per lane: 2 to 1024.
     pub segment_count: u32,
 }
 
-/// How executors wait.
+/// Executor polling and pinning.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Runtime {
-    /// Microseconds a core without work keeps looking before it sleeps; at most 10,000.
+    /// Microseconds an idle core spins before parking; at most 10,000.
     pub spin_before_park_us: u32,
-    /// Whether each core has a CPU of its own, for hosts whose main work the server is. Left out,
-    /// it has where nobody else may use that CPU. `--pin-cores` counts more.
+    /// Whether to pin each core to a CPU, which suits dedicated hosts. `None` pins only on
+    /// exclusive CPUs. `--pin-cores` takes precedence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pin_cores: Option<bool>,
 }
 
-/// How many logs there are.
+/// Number of write-ahead logs (lanes).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Lanes {
@@ -88,17 +87,17 @@ pub enum Lanes {
     Core,
     /// One for each device, shared by its cores.
     Device,
-    /// As it was measured to be best: [`Lanes::Device`] up to [`Lanes::SHARE_MAX`] cores, above
-    /// them [`Lanes::Core`].
+    /// The best choice in measurements: [`Lanes::Device`] for up to [`Lanes::SHARE_MAX`] cores,
+    /// otherwise [`Lanes::Core`].
     Auto,
 }
 
 impl Lanes {
-    /// Most cores that share a log where the profile leaves it open. Not measured with more: one
-    /// core then does the work of all shards.
+    /// Maximum cores that share a lane under `Auto`. Sharing puts the log work of all shards on one
+    /// core, and has not been measured with more.
     pub const SHARE_MAX: u16 = 2;
 
-    /// How many logs there are for so many cores.
+    /// The number of lanes for `cores` cores.
     pub fn count(self, cores: u16) -> u16 {
         match self {
             Self::Device => 1,
@@ -112,7 +111,7 @@ impl Lanes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DurableWrites {
-    /// One of the two below, whichever takes less time while the server runs.
+    /// Whichever of the two modes below measures faster at runtime.
     Auto,
     /// `O_DSYNC` on every write.
     Dsync,
@@ -120,7 +119,7 @@ pub enum DurableWrites {
     WriteSync,
 }
 
-/// Why a profile cannot be used: one line with file, line and setting.
+/// An invalid profile: a one-line message with the file, line and setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ProfileError(pub String);
@@ -154,11 +153,10 @@ impl Profile {
         Some(Self::parse(name, text).expect("built-in profiles are valid: a test reads them all"))
     }
 
-    /// The profile `which` stands for: a built-in name, or a file if it has a slash or ends in
-    /// `.toml`.
+    /// Loads a built-in profile by name, or a file if `which` contains a slash or ends in `.toml`.
     ///
     /// # Errors
-    /// An unknown name, a file that cannot be read, or a setting that will not do.
+    /// An unknown name, an unreadable file or an invalid setting.
     pub fn load(which: &str) -> Result<Self, ProfileError> {
         if let Some(profile) = Self::built_in(which) {
             return Ok(profile);
@@ -175,10 +173,10 @@ impl Profile {
         Self::parse(which, &text)
     }
 
-    /// Reads a profile; `source` names it in errors.
+    /// Parses a profile. `source` identifies it in error messages.
     ///
     /// # Errors
-    /// A line that is no TOML, an unknown or missing setting, or a value out of bounds.
+    /// Invalid TOML, an unknown or missing setting, or a value out of bounds.
     pub fn parse(source: &str, text: &str) -> Result<Self, ProfileError> {
         let profile: Self = toml::from_str(text).map_err(|error| {
             let offset = error.span().map_or(0, |span| span.start.min(text.len()));
@@ -195,7 +193,7 @@ impl Profile {
         }
     }
 
-    /// The profile as a file, without the explanations. Reads back as the same profile.
+    /// Serializes the profile without comments. Parsing the result yields the same profile.
     pub fn to_toml(&self) -> String {
         toml::to_string(self).expect("a profile is made of plain values")
     }

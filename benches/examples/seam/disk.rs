@@ -1,5 +1,5 @@
-//! Direct synchronous writes on blocks that were written before, through the runtime and by plain
-//! `pwrite` on a thread, which is what the runtime's price is measured against.
+//! Direct synchronous overwrites through the runtime, with `pwrite` on a plain thread as the
+//! baseline.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -19,7 +19,7 @@ use super::{Row, cpu_ns};
 const BLOCK: usize = 4096;
 const BLOCKS: u64 = 2048;
 
-/// Writes single blocks in turn for `length`, `depth` at a time, below `root`.
+/// Writes single blocks sequentially to a file in `root` for `length`, at queue depth `depth`.
 pub fn sync_writes(name: &str, root: PathBuf, depth: usize, length: Duration) -> Row {
     let (result, results) = channel();
     let executors = start(&ExecutorConfig::new(1), vec![root], move |_, root| {

@@ -1,5 +1,5 @@
-//! What a unary gRPC call costs the server, through the whole of `net` and `grpc`: the
-//! client has a thread of its own and is not counted.
+//! Measures the server's cost of a unary gRPC call through `net` and `grpc`. The client runs on its
+//! own thread and is not counted.
 
 use std::rc::Rc;
 use std::sync::mpsc::channel;

@@ -1,5 +1,5 @@
-//! A client on a thread of its own that keeps so many unary calls open, on tokio: the other side of
-//! the measured server, which does not count.
+//! A tokio client that keeps a fixed number of unary calls in flight. It runs on its own thread,
+//! whose CPU time is not counted.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -25,8 +25,8 @@ pub struct Seen {
     pub elapsed: Duration,
 }
 
-/// Keeps `connections` x `streams` calls open against `addr`: first for `warm_up`, then `measuring`
-/// is set while it measures for `length`.
+/// Keeps `connections` x `streams` calls in flight to `addr`. After `warm_up`, sets `measuring` and
+/// records latencies for `length`.
 pub fn run(
     addr: SocketAddr,
     connections: usize,

@@ -1,5 +1,5 @@
-//! A unary server on one connection, as lean as our HTTP/2 allows, in turns: take every request
-//! that is readable, handle all, and send all answers at once.
+//! A minimal unary server for one HTTP/2 connection. Each turn reads all available requests,
+//! handles them and sends the responses together.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -100,7 +100,7 @@ impl<H: Fn(Bytes) -> Answer> Server<H> {
     }
 
     fn answer(&mut self, id: u32, message: Bytes) {
-        // What fails here was cancelled by the client.
+        // An error here means that the client cancelled the stream.
         let _ = self.h2.headers_out(id, false, |block| {
             block.common(b":status", b"200");
             block.common(b"content-type", b"application/grpc");

@@ -17,7 +17,7 @@ use super::{Row, cpu_ns};
 #[derive(Clone, Copy, Debug)]
 pub struct Play {
     pub balls: u64,
-    /// Rest before each throw, so that both cores are parked; zero for none.
+    /// Delay before each send, so that both cores park; zero for none.
     pub rest: Duration,
     pub length: Duration,
     /// `spin_before_park` of the executors.
@@ -26,7 +26,8 @@ pub struct Play {
     pub linger: Duration,
 }
 
-/// The same game over `flume`, to compare: one channel per direction, a wake-up per message.
+/// The same ping-pong over `flume`, for comparison: one channel per direction, one wake-up per
+/// message.
 pub fn flume_round_trips(name: &str, play: Play) -> Row {
     let mut config = ExecutorConfig::new(2);
     config.spin_before_park = play.spin;
@@ -70,7 +71,7 @@ pub fn flume_round_trips(name: &str, play: Play) -> Row {
     Row::new(name, elapsed, &latency, cpu)
 }
 
-/// Plays and gives latency per round trip and CPU of both cores per round trip.
+/// Measures the latency and the CPU time of both cores per round trip.
 pub fn round_trips(name: &str, play: Play) -> Row {
     let mut config = ExecutorConfig::new(2);
     config.spin_before_park = play.spin;

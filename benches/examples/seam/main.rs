@@ -1,5 +1,5 @@
-//! Prints what the runtime behind the seam costs, one row for each way a request or a byte goes. An
-//! example, since it has the server inside, which the programs beside it do without.
+//! Prints the runtime's overhead, one row per request or I/O path. This is an example target
+//! because it links the server, which the crate's binary does not.
 #![allow(clippy::print_stdout, clippy::expect_used)]
 
 mod disk;
@@ -20,7 +20,7 @@ use self::disk::{plain_sync_writes, sync_writes};
 use self::mail::{Play, flume_round_trips, round_trips};
 use self::paths::{Load, echo, grouped_writes};
 
-/// Prints what the runtime behind the seam costs, a row for each way a request or a byte goes.
+/// Prints the runtime's overhead, one row per request or I/O path.
 #[derive(Parser)]
 struct Args {
     /// Only rows whose name contains this.
@@ -84,7 +84,7 @@ fn directory(text: &str) -> Result<PathBuf, String> {
     }
 }
 
-/// Prints a row of this name, measured by that function.
+/// Runs a measurement and prints its row under the given name.
 type Run<'a> = &'a dyn Fn(&str, &dyn Fn(&str) -> Row);
 
 fn mail_rows(length: Duration, run: Run<'_>) {
@@ -141,9 +141,9 @@ pub struct Row {
     pub name: String,
     pub operations: u64,
     pub elapsed: Duration,
-    /// Latency of one, microseconds, at the median and at 99 of 100.
+    /// p50 and p99 latency, in microseconds.
     pub latency_us: (f64, f64),
-    /// CPU of the measured threads for one, microseconds.
+    /// CPU time of the measured threads per operation, in microseconds.
     pub cpu_us: f64,
 }
 
@@ -169,9 +169,8 @@ pub fn seconds(text: &str) -> Result<Duration, String> {
     Ok(Duration::from_secs_f64(number))
 }
 
-/// Nanoseconds of CPU used so far by all threads of this process whose name starts with one of
-/// `names`. The kernel names its I/O workers after the thread that asked, `iou-wrk-<id>`; those of
-/// a chosen thread count with it.
+/// Returns the CPU time, in nanoseconds, of this process's threads whose name starts with one of
+/// `names`. Includes their kernel I/O workers, named `iou-wrk-<id>` after the submitting thread.
 pub fn cpu_ns(names: &[&str]) -> u64 {
     let mut workers = Vec::new();
     let mut sum = 0;

@@ -1,5 +1,5 @@
-//! Whole ways of a request: answered on the core of its connection, or by another core after one
-//! write for all that gathered.
+//! End-to-end request paths: handled on the connection's core, or on another core after a group
+//! commit.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -36,7 +36,7 @@ pub struct Load {
     pub length: Duration,
 }
 
-/// Unary echo on one executor; CPU is the server's alone.
+/// Unary echo on one executor. Counts only the server's CPU time.
 pub fn echo(name: &str, load: Load) -> Row {
     let (bound, address) = channel();
     let mut config = ExecutorConfig::new(1);
@@ -48,7 +48,7 @@ pub fn echo(name: &str, load: Load) -> Row {
     measure(name, load, address.recv().expect("a listener"))
 }
 
-/// Each call goes from core 0 to core 1, which writes once for all that came, and back.
+/// Core 0 forwards each call to core 1, which issues one write per batch and replies.
 pub fn grouped_writes(name: &str, load: Load, root: PathBuf) -> Row {
     let (bound, address) = channel();
     let mailboxes = Mailboxes::new::<Carried>(2);
@@ -71,7 +71,7 @@ pub fn grouped_writes(name: &str, load: Load, root: PathBuf) -> Row {
     measure(name, load, address.recv().expect("a listener"))
 }
 
-/// A message on its way, with the place of its caller.
+/// A message with its caller's index in `Callers`.
 type Carried = (usize, Bytes);
 
 async fn accept(bound: Sender<SocketAddr>, handle: impl Fn(Bytes) -> Answer + Clone + 'static) {
@@ -82,7 +82,7 @@ async fn accept(bound: Sender<SocketAddr>, handle: impl Fn(Bytes) -> Answer + Cl
     while let Ok((stream, _)) = listener.accept().await {
         let handle = handle.clone();
         spawn_scheduled(async move {
-            // The client just goes away at the end.
+            // The client disconnects abruptly at the end.
             let _ = h2_server::serve(stream, handle).await;
         });
     }
@@ -108,7 +108,7 @@ async fn answers(mut letters: MailboxReceiver<Carried>, callers: Rc<RefCell<Call
     loop {
         letters.receive(&mut batch).await;
         for (place, message) in batch.drain(..) {
-            // A caller may have left.
+            // The caller may have disconnected.
             let _ = callers.borrow_mut().remove(place).send(message);
         }
     }

@@ -1,6 +1,5 @@
-//! What abusive clients do: each attack runs on threads of its own over plain sockets, frame by
-//! frame, until it is stopped. None of them is more than a client of etcd could send by
-//! mistake.
+//! Abusive clients. Each attack writes raw HTTP/2 frames from its own threads until stopped. None
+//! goes beyond what an etcd client could send by mistake.
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,9 +20,9 @@ const DEFRAGMENT: &str = "/etcdserverpb.Maintenance/Defragment";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fill {
     Nothing,
-    /// So many values of a megabyte below `large/`.
+    /// This many 1 MiB values under `large/`.
     Large(usize),
-    /// So many small keys below `many/`.
+    /// This many small keys under `many/`.
     Many(usize),
 }
 
@@ -32,7 +31,7 @@ pub struct Attack {
     pub name: &'static str,
     pub about: &'static str,
     pub fill: Fill,
-    /// Connections that attack, each on a thread of its own.
+    /// Number of attacking connections, one thread each.
     pub clients: usize,
     run: fn(&Ground) -> io::Result<()>,
 }
@@ -54,7 +53,7 @@ impl Ground {
         }
     }
 
-    /// A connection whose answers nobody reads: its window for them is zero.
+    /// Connects with a flow-control window of zero, so the server cannot send responses.
     fn deaf(&self) -> io::Result<Raw> {
         Raw::connect(self.addr, &[(setting::INITIAL_WINDOW_SIZE, 0)])
     }
@@ -144,7 +143,7 @@ impl Attack {
         let threads = (0..self.clients).map(|_| {
             let (ground, failed) = (ground.clone(), failed.clone());
             std::thread::spawn(move || {
-                // A server that ends an abusive connection does well: it comes again.
+                // The server may close an abusive connection; reconnect and continue.
                 while !ground.is_over() {
                     if let Err(error) = run(&ground)
                         && let Ok(mut failed) = failed.lock()
@@ -165,7 +164,7 @@ impl Attack {
 }
 
 impl Running {
-    /// Ends it and gives how often a connection of it was ended by the server.
+    /// Stops the attack and returns how many of its connections the server closed.
     pub fn end(mut self) -> usize {
         self.stop();
         self.failed.lock().map_or(0, |failed| failed.len())
@@ -255,7 +254,7 @@ fn settings_flap(ground: &Ground) -> io::Result<()> {
 fn header_blocks(ground: &Ground) -> io::Result<()> {
     const VALUE: usize = 3900;
     let mut raw = Raw::connect(ground.addr, &[])?;
-    // A long value goes into the table once.
+    // Add a long value to the HPACK dynamic table.
     let mut first = vec![0x40, 1, b'x', 0x7f];
     let mut rest = VALUE - 127;
     while rest >= 128 {
@@ -265,7 +264,7 @@ fn header_blocks(ground: &Ground) -> io::Result<()> {
     first.push(rest as u8);
     first.extend(std::iter::repeat_n(b'v', VALUE));
     raw.send(&frame(kind::HEADERS, END_HEADERS | END_STREAM, 1, &first))?;
-    // Then each byte stands for all of it.
+    // Each of these bytes then expands to that whole entry.
     let bomb = [0x80 | 62_u8; 16];
     let mut stream = 3;
     while !ground.is_over() {
@@ -336,7 +335,7 @@ fn watch_requests(ground: &Ground) -> io::Result<()> {
     raw.set_write_limit(Duration::from_millis(500))?;
     let stream = raw.call(WATCH, &progress, false)?;
     let burst = frame(kind::DATA, 0, stream, &progress.repeat(1000));
-    // The server may stop to take what is not read: then this does nothing more.
+    // Go idle if the server applies backpressure and the write times out.
     while !ground.is_over() && raw.send(&burst).is_ok() {}
     ground.rest();
     Ok(())

@@ -1,4 +1,4 @@
-//! The command line of `side_by_side`, and the plan that it makes.
+//! Turns the `side_by_side` command line into a plan.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,23 +12,22 @@ use testkit::{node, peer};
 use super::run::{Plan, Settings, Side};
 use super::workload::{Disk, chosen, named};
 
-/// Measures Stoa and etcd one after the other, several rounds, by the same load generator on the
-/// same disk, and says how they compare.
+/// Compares Stoa with etcd over several rounds, using the same load generator and disk.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// How often both servers are measured, each time on fresh data
+    /// Number of rounds per server, each on fresh data
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub rounds: u32,
     /// Measured time of each load in each round
     #[arg(long, default_value = "5s", value_parser = span::parse)]
     pub duration: Duration,
-    /// Time before it that is not measured
+    /// Unmeasured warm-up before each load
     #[arg(long, default_value = "1s", value_parser = span::parse)]
     pub warm_up: Duration,
-    /// What is done to the disk meanwhile; several, separated by commas, one after the other
+    /// Disk conditions to measure in turn, separated by commas
     #[arg(long, value_delimiter = ',', default_value = "plain")]
     pub disk: Vec<Disk>,
-    /// Writes a second that a throttled disk lets through
+    /// Write IOPS limit of the throttled disk
     #[arg(long, default_value_t = 150, value_parser = clap::value_parser!(u32).range(1..))]
     pub throttle: u32,
     /// Only these loads, separated by commas [default: all on a plain disk, puts on others]
@@ -37,45 +36,45 @@ pub struct Args {
     /// The etcd to compare with [default: that of STOA_PEER_ETCD, else one found on the PATH]
     #[arg(long, value_name = "PATH")]
     pub etcd: Option<PathBuf>,
-    /// Another Stoa than the one built of these sources
+    /// Stoa binary to use instead of the one built from these sources
     #[arg(long, value_name = "PATH", conflicts_with = "etcd_twice")]
     pub stoa: Option<PathBuf>,
-    /// One more Stoa, such as that of the commit before: it takes turns with the other two, and a
-    /// ratio to it is told
+    /// A baseline Stoa binary, such as the previous commit's; measured as a third server, with its
+    /// own ratio
     #[arg(long, value_name = "PATH", conflicts_with = "etcd_twice")]
     pub before: Option<PathBuf>,
-    /// Busy loops that run beside each server, as on a host that is shared
+    /// Number of busy loops to run alongside each server, to simulate a shared host
     #[arg(long, value_name = "N", default_value_t = 0,
           value_parser = clap::value_parser!(u16).range(..=1024))]
     pub busy_cores: u16,
-    /// Members of a cluster of each server, all on this machine; connections go to each in turn
+    /// Cluster size, all on this machine; connections are spread round-robin over the members
     #[arg(long, value_name = "N", default_value_t = 1,
           value_parser = clap::value_parser!(u16).range(1..=5))]
     pub nodes: u16,
-    /// Connections go to the leader alone
+    /// Connect only to the leader
     #[arg(long)]
     pub leader_only: bool,
-    /// Stoa's shards, on an executor for each CPU [default: both as Stoa has them by itself]
+    /// Number of Stoa shards, with one executor per CPU [default: Stoa's defaults for both]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     pub shards: Option<u16>,
-    /// Where the data directories are made and the other writes go [default: that of
-    /// STOA_TEST_DIR, else one beside this program]
+    /// Directory for data directories and background writes [default: STOA_TEST_DIR, else one next
+    /// to this program]
     #[arg(long)]
     pub dir: Option<PathBuf>,
-    /// Where chance begins; each round has the next one, the same for both servers
+    /// Random seed; incremented each round, the same for both servers
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
     /// Measures etcd against itself: every ratio should come out near 1
     #[arg(long)]
     pub etcd_twice: bool,
-    /// Where results go beside the terminal.
+    /// Output files, in addition to the terminal.
     #[command(flatten)]
     pub outputs: Outputs,
     /// Writes the tables to this file as Markdown, as they go into docs/performance.md; - is
     /// standard output, with the summary on standard error
     #[arg(long, value_name = "FILE")]
     pub markdown: Option<PathBuf>,
-    /// Makes this process the one that writes beside the servers
+    /// Runs this process as the background writer
     #[arg(long, value_name = "FILE", hide = true)]
     pub write_beside: Option<PathBuf>,
     /// Makes this process a busy loop
@@ -106,7 +105,7 @@ impl Args {
             version: etcd.version.clone(),
             extra: Vec::new(),
         };
-        // What is given is looked at before anything is built.
+        // Validate the arguments before building anything.
         let before = self.before.as_deref();
         let before = before.map(|path| stoa("--before", Some(path), self.shards));
         let before = before.transpose()?.map(|before| Side {
@@ -143,8 +142,7 @@ impl Args {
         })
     }
 
-    /// The command that measures the same again, without what is only true of this machine: where
-    /// programs and files are.
+    /// Returns the command that reproduces this run, with placeholders for local paths.
     pub fn command(&self) -> String {
         let span = |span: Duration| match span.subsec_millis() {
             0 => format!("{}s", span.as_secs()),
@@ -177,8 +175,8 @@ impl Args {
     }
 }
 
-/// Stoa: the one of `path`, as given with `flag`, or else the one built of these sources, with so
-/// many shards or else as it is by itself.
+/// Describes the Stoa binary at `path`, or the one built from these sources. `flag` is for error
+/// messages. `shards` of `None` keeps Stoa's default.
 pub fn stoa(flag: &str, path: Option<&Path>, shards: Option<u16>) -> Result<Side, String> {
     let program = match path {
         Some(path) => path

@@ -1,6 +1,5 @@
-//! What runs beside the servers: the other writes on a busy disk, and busy loops on a busy host.
-//! Processes of their own, so that their processor time is not taken for the client's. Started by
-//! `run`, once for each server.
+//! Background load: a disk writer and busy loops. `run` starts them for each server as separate
+//! processes, so that their CPU time is not attributed to the client.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -15,11 +14,11 @@ use rand::{Rng, SeedableRng};
 use serde::Serialize;
 
 const CHUNK_BYTES: usize = 64 << 10;
-/// Writes a second: 3 MiB in all.
+/// 3 MiB/s.
 const CHUNKS_PER_SECOND: u32 = 48;
 /// Writes after which the file is synced: 1 MiB.
 const CHUNKS_PER_SYNC: u64 = 16;
-/// Writes after which the file is begun anew: 64 MiB.
+/// Writes after which the file is truncated: 64 MiB.
 const CHUNKS_PER_FILE: u64 = 1024;
 
 pub fn about() -> String {
@@ -35,7 +34,7 @@ pub struct Wrote {
     pub millis: u64,
 }
 
-/// Dropped, it is killed.
+/// A child process that is killed on drop.
 #[derive(Debug)]
 struct Process(Child);
 
@@ -46,16 +45,16 @@ impl Drop for Process {
     }
 }
 
-/// The running writer. Dropped, it is killed; its file goes with it in any case.
+/// The background writer. Dropping it kills the process and removes its file.
 #[derive(Debug)]
 pub struct Beside {
     child: Process,
-    // Removes the file also where the writer was killed with this process.
+    // Removes the file even if the writer was killed.
     _file: tempfile::TempPath,
 }
 
 impl Beside {
-    /// Starts it on a file in `dir`: this program once more, as the writer.
+    /// Re-executes this program as the writer, on a file in `dir`.
     pub fn start(dir: &Path) -> io::Result<Beside> {
         let file = tempfile::Builder::new()
             .prefix("beside-")
@@ -96,12 +95,12 @@ impl Beside {
     }
 }
 
-/// Processes that each keep a core busy for as long as this lives.
+/// Processes that each keep a core busy until this is dropped.
 #[derive(Debug)]
 pub struct BusyCores(Vec<Process>);
 
 impl BusyCores {
-    /// Starts so many: this program once more, as a busy loop.
+    /// Re-executes this program `loops` times as a busy loop.
     pub fn start(loops: u16) -> io::Result<BusyCores> {
         let mut all = BusyCores(Vec::new());
         for _ in 0..loops {
@@ -109,7 +108,7 @@ impl BusyCores {
             command
                 .args(["side_by_side", "--loop-beside"])
                 .process_group(0);
-            // It ends with this process: then its standard input does.
+            // The child exits when its stdin closes, so it cannot outlive this process.
             let child = command
                 .stdin(Stdio::piped())
                 .stdout(Stdio::null())
@@ -120,8 +119,7 @@ impl BusyCores {
     }
 }
 
-/// What the processes do that [`BusyCores::start`] has started: nothing, as fast as they can, until
-/// standard input ends.
+/// Entry point of the [`BusyCores::start`] children: spins until stdin closes.
 pub fn loop_until_told() {
     let told = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
     let tell = told.clone();
@@ -134,8 +132,8 @@ pub fn loop_until_told() {
     }
 }
 
-/// What the process does that [`Beside::start`] has started: writes until standard input ends, as
-/// it does also when the other process is gone, then removes the file and returns what it has done.
+/// Entry point of the [`Beside::start`] child. Writes until stdin closes, which includes the
+/// parent's death, then removes the file and returns the totals.
 pub fn write(path: &Path) -> io::Result<Wrote> {
     let (tell, told) = channel::<()>();
     std::thread::spawn(move || {
@@ -147,7 +145,7 @@ pub fn write(path: &Path) -> io::Result<Wrote> {
     SmallRng::seed_from_u64(1).fill_bytes(&mut chunk);
     let (begun, mut number) = (Instant::now(), 0_u64);
     loop {
-        // By the clock, so that a sync that takes long is made up for.
+        // Use an absolute schedule, to catch up after a slow fsync.
         let due = Duration::from_secs(number) / CHUNKS_PER_SECOND;
         let left = due.saturating_sub(begun.elapsed());
         if told.recv_timeout(left) == Err(RecvTimeoutError::Disconnected) {

@@ -6,10 +6,10 @@ use loadgen::report::{Part, Run, Table, number};
 use super::run::{Ended, Plan};
 use super::show;
 
-/// Columns of running text, as in the documents.
+/// Line width of paragraphs, matching the docs.
 const COLUMNS: usize = 100;
 
-/// All of it, from the heading of the section on; `command` made it.
+/// Renders the whole section. `command` is the command that produced the results.
 pub fn page(plan: &Plan, ended: &Ended, command: &str, run: &Run) -> String {
     let mut out = format!("## Side by side with etcd\n\n    {command}\n\n");
     let date = run.began_text();
@@ -80,7 +80,7 @@ fn paragraph(out: &mut String, text: &str) {
     out.push_str("\n\n");
 }
 
-/// A cell that repeats the first of the row above is left empty, as a reader would.
+/// Renders a table, blanking a first cell that repeats the one above.
 fn rows(out: &mut String, table: &Table) {
     out.push_str(&line(&table.columns));
     out.push_str(&format!("|{}\n", "---|".repeat(table.columns.len())));

@@ -1,4 +1,4 @@
-//! Samples of all rounds into medians, ratios and bars.
+//! Aggregates the samples of all rounds into medians and ratios and checks them against the goals.
 
 use std::collections::BTreeMap;
 
@@ -8,17 +8,17 @@ use serde::Serialize;
 
 use super::workload::{ALL, Bar, Disk, Figure, Workload};
 
-/// The median of a figure over the rounds, and the rounds with the least and the most of it.
+/// The median, minimum and maximum of a metric over the rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Spread {
-    /// The middle one, or the mean of the two in the middle.
+    /// For an even count, the mean of the two middle values.
     pub median: f64,
     pub lowest: f64,
     pub highest: f64,
 }
 
 impl Spread {
-    /// Of some numbers; none of none. What is no number is left out.
+    /// Ignores non-finite values. Returns `None` if no value is left.
     pub fn of(numbers: impl IntoIterator<Item = f64>) -> Option<Spread> {
         let mut all: Vec<f64> = numbers.into_iter().filter(|n| n.is_finite()).collect();
         all.sort_by(f64::total_cmp);
@@ -37,12 +37,12 @@ impl Spread {
     }
 }
 
-/// The place of the server that is measured among the sides, as built of these sources.
+/// Index of the Stoa under test among the sides.
 pub const STOA: usize = 0;
 pub const ETCD: usize = 1;
 pub const SIDES_MAX: usize = 3;
 
-/// What one round gave: of each side, where it came so far.
+/// One sample per side; `None` if the side was not measured in this round.
 pub type Round = [Option<Sample>; SIDES_MAX];
 
 #[derive(Debug, Default)]
@@ -63,15 +63,15 @@ pub struct Measured<'a> {
 pub struct Judged {
     pub bar: Bar,
     pub ratio: Option<Spread>,
-    /// Whether their median passes; a ratio that could not be formed does not.
+    /// Whether the median ratio meets the goal; false if there is no ratio.
     pub is_reached: bool,
 }
 
 impl Results {
-    /// Adds what one load gave on one side in a round, counted from 0.
+    /// Records one side's sample for a load. `round` is zero-based.
     ///
     /// # Panics
-    /// For a workload that is none of [`ALL`]: a mistake in the caller.
+    /// If the workload is not in [`ALL`].
     pub fn add(&mut self, at: (Disk, &Workload), round: usize, side: usize, sample: Sample) {
         let (disk, workload) = at;
         let number = ALL.iter().position(|w| w.name == workload.name);
@@ -103,8 +103,8 @@ impl Measured<'_> {
         Spread::of(samples.filter_map(|sample| figure.of(sample)))
     }
 
-    /// Stoa's by that of the side `to`, round by round: what a machine does to both in a round
-    /// cancels out.
+    /// Stoa's value divided by that of side `to`, computed per round so that machine noise cancels
+    /// out.
     pub fn ratio(&self, figure: Figure, to: usize) -> Option<Spread> {
         let of = |sample: &Option<Sample>| figure.of(sample.as_ref()?);
         let ratio = |round: &Round| Some(of(&round[STOA])? / of(&round[to])?);
@@ -136,7 +136,7 @@ impl Measured<'_> {
 
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Sample {
-    /// Operations that ended well, of those begun in the measured time.
+    /// Successful operations that started in the measured interval.
     pub operations: u64,
     pub seconds: f64,
     pub operations_per_second: f64,

@@ -1,4 +1,4 @@
-//! Starts each server in turn, each time on fresh data, and has the load generator ask it.
+//! Starts each server in turn on fresh data and runs the load generator against it.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ use super::results::{Results, Sample};
 use super::workload::{Disk, KEYS, RANGE_KEYS, VALUE_BYTES, Workload};
 use crate::{connect, options};
 
-/// How long a server may take until it serves; on a throttled disk its files take long.
+/// Startup timeouts. Creating the files takes much longer on a throttled disk.
 const START_LIMIT: Duration = Duration::from_secs(60);
 const SLOW_START_LIMIT: Duration = Duration::from_secs(600);
 
@@ -37,8 +37,7 @@ pub struct Side {
 
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The servers: Stoa, etcd and, where one is given, another Stoa. Ratios are the first's by
-    /// each of the others'.
+    /// Stoa, etcd and optionally a baseline Stoa. Ratios divide the first by each of the others.
     pub sides: Vec<Side>,
     /// Kinds of disk in their order, and what is measured on each.
     pub disks: Vec<(Disk, Vec<&'static Workload>)>,
@@ -54,14 +53,14 @@ pub struct Settings {
     pub dir: PathBuf,
     pub throttle: u32,
     pub busy_cores: u16,
-    /// Members of each server's cluster; 1 is a server by itself.
+    /// Cluster size; 1 for a standalone server.
     pub nodes: usize,
-    /// Whether only the leader of them is asked.
+    /// Whether requests go only to the leader.
     pub leader_only: bool,
 }
 
 impl Settings {
-    /// How many members are asked.
+    /// Number of members that receive requests.
     pub fn asked(&self) -> usize {
         match self.leader_only {
             true => 1,
@@ -70,7 +69,7 @@ impl Settings {
     }
 }
 
-/// One life of a server or a cluster: a round on one kind of disk.
+/// Statistics of one server or cluster run: one round on one kind of disk.
 #[derive(Clone, Debug, Serialize)]
 pub struct Life {
     pub disk: &'static str,
@@ -79,12 +78,12 @@ pub struct Life {
     pub start_seconds: f64,
     pub seconds: f64,
     pub profile: Option<String>,
-    /// Writes that it has asked the disk for, where they were counted: on a throttled one.
+    /// Disk writes issued; counted only on a throttled disk.
     pub disk_writes: Option<u64>,
     pub beside: Option<Wrote>,
 }
 
-/// Why a run ended before its time.
+/// Why a run ended early.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Early {
     Stopped,
@@ -134,9 +133,9 @@ fn rounds(plan: &Plan, stop: Stop, ended: &mut Ended) -> Result<(), Early> {
     Ok(())
 }
 
-/// The order of the sides in a round. None always meets the warmer machine, nor comes always after
-/// the same other one, whose files are still being removed: three sides have all their orders in
-/// six rounds.
+/// Returns the order of the sides in a round. It varies so that no side always gets the warmer
+/// machine or always follows the same side, whose files are still being deleted. Three sides cover
+/// all permutations in six rounds.
 fn order(sides: usize, round: usize) -> Vec<usize> {
     let mut order: Vec<usize> = (0..sides).collect();
     order.rotate_left(round / 2 % sides.max(1));
@@ -146,7 +145,7 @@ fn order(sides: usize, round: usize) -> Vec<usize> {
     order
 }
 
-/// Makes sure that all these disks can be had, not after an hour on the first of them.
+/// Checks up front that every disk condition can be set up, so that a long run fails fast.
 pub fn can_have(settings: &Settings, disks: impl IntoIterator<Item = Disk>) -> Result<(), String> {
     disks
         .into_iter()
@@ -171,14 +170,14 @@ pub struct Turn<'a> {
     pub settings: &'a Settings,
     pub stop: Stop,
     pub disk: Disk,
-    /// Which round, from 0.
+    /// Zero-based.
     pub round: usize,
     pub side: &'a Side,
 }
 
 impl Turn<'_> {
-    /// Starts the server or its cluster on fresh data, puts each load on it in turn, hands on the
-    /// samples, ends it and notes how it lived, also when it was not brought to its end.
+    /// Starts the server or cluster on fresh data, runs each load and passes its sample to `told`.
+    /// Appends the run's statistics to `lives` even if a load fails.
     pub fn take(
         &self,
         loads: &[&'static Workload],
@@ -211,11 +210,11 @@ impl Turn<'_> {
             disk_writes: writes.map_err(failed)?,
             beside: beside.as_ref().copied().unwrap_or_default(),
         });
-        // What became of the loads is more to the point than what became of the other writes.
+        // A load error takes precedence over a background writer error.
         asked.and(beside.map(drop))
     }
 
-    /// Nodes that serve. Dropped, they are killed: their data goes with them.
+    /// Starts the nodes. Dropping them kills them and removes their data.
     fn start(&self, throttle: Option<Arc<Throttle>>) -> Result<Vec<Target>, Early> {
         let side = self.side;
         let limit = match throttle {
@@ -242,7 +241,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Puts each load on servers that are there, and hands on the samples.
+    /// Runs each load against running servers and passes its sample to `told`.
     pub fn ask(
         &self,
         loads: &[&'static Workload],
@@ -289,7 +288,7 @@ impl Turn<'_> {
         let addrs = addrs.map_err(named)?;
         let options = options(&addrs);
         let outcome = local.block_on(runtime, run(&load, &options, self.stop, &progress));
-        // Else it would be shorter than the others.
+        // Discard an interrupted sample: it is shorter than the others.
         if self.stop.is_set() {
             return Err(Early::Stopped);
         }
@@ -303,8 +302,8 @@ impl Turn<'_> {
         Ok(Sample::of(&outcome))
     }
 
-    /// Where the nodes serve that are asked. The first is the one that a lone client asks: the
-    /// leader in the first round, and in each further one the next member.
+    /// Returns the addresses to load. A single client uses the first: the leader in round 0, then
+    /// the next member in each round.
     async fn endpoints(&self, targets: &[Target]) -> Result<Vec<SocketAddr>, String> {
         let leader = tokio::time::timeout(START_LIMIT, Target::leader(targets)).await;
         let leader = leader.map_err(|_| "no member leads")?;
@@ -316,7 +315,7 @@ impl Turn<'_> {
         Ok(addrs)
     }
 
-    /// Prints how far the run is: on standard error, since results may go to standard output.
+    /// Prints progress to stderr, since results may go to stdout.
     fn tell(&self, what: &str) {
         let (rounds, disk) = (self.settings.rounds, self.disk.name());
         let (round, side) = (self.round + 1, &self.side.name);
@@ -324,7 +323,7 @@ impl Turn<'_> {
     }
 }
 
-/// A load with errors measures nothing.
+/// Rejects a measurement with errors or without responses.
 fn sound(outcome: &Outcome) -> Result<(), String> {
     let (errors, operations) = (outcome.record.errors_total(), outcome.operations());
     if errors > 0 {
@@ -339,8 +338,8 @@ fn sound(outcome: &Outcome) -> Result<(), String> {
     Ok(())
 }
 
-/// Makes sure that reads had something to read, since of answers only the length is taken: the
-/// keys of a range are there with their values.
+/// Verifies that a range's keys and values exist, since the read loads look only at response
+/// lengths.
 async fn read_back(addr: SocketAddr) -> Result<(), String> {
     let keys = Keys::new(Space::Sequential, KEYS, 32, 0);
     let request = pb::RangeRequest {
@@ -367,7 +366,7 @@ fn profile(target: &Target) -> Option<String> {
     Some(name.trim_matches('"').to_owned())
 }
 
-// Not `tests`: that is the crate with the servers.
+// Not `tests`, which is the name of a crate.
 #[cfg(test)]
 mod orders {
     use std::collections::BTreeSet;

@@ -9,7 +9,7 @@ use super::results::{ETCD, Judged, Measured, Round, STOA, Spread};
 use super::run::{Early, Ended, Life, Plan, Side};
 use super::workload::{Disk, Figure, KEYS, RANGE_KEYS, VALUE_BYTES};
 
-/// Figures whose ratios are plotted, and what better is.
+/// Metrics whose ratios are plotted, with the plot titles.
 const PLOTTED: [(Figure, &str); 4] = [
     (Figure::Throughput, "Operations a second: more is better"),
     (Figure::P50, "Median latency: less is better"),
@@ -111,7 +111,7 @@ pub(super) fn disk(plan: &Plan) -> String {
     Device::behind(&plan.settings.dir).map_or("unknown".to_owned(), |device| device.summary())
 }
 
-/// Stoa's shards, where they were chosen.
+/// Stoa's shard count, if set explicitly.
 pub(super) fn shards(plan: &Plan) -> Option<u16> {
     match plan.sides[STOA].kind {
         Kind::Stoa(shards) => Some(shards),
@@ -119,7 +119,7 @@ pub(super) fn shards(plan: &Plan) -> Option<u16> {
     }
 }
 
-/// A heading, what was done and the tables for each kind of disk that was measured.
+/// A heading, a description and the tables for each measured kind of disk.
 pub(super) fn tables(plan: &Plan, ended: &Ended) -> Vec<Part> {
     let mut parts = Vec::new();
     for (disk, _) in &plan.disks {
@@ -202,7 +202,7 @@ fn aim(judged: &Judged) -> String {
     format!("{word} {}", number::plain(judged.bar.2))
 }
 
-/// How the servers lived on `disk`: their starts, and what was counted.
+/// Summarizes startup times, profiles and write rates on `disk`.
 fn lives(ended: &Ended, disk: Disk) -> String {
     let on_disk: Vec<&Life> = ended
         .lives
@@ -261,7 +261,7 @@ fn plots(plan: &Plan, ended: &Ended) -> Vec<Plot> {
     let plot = |to: usize, (figure, title): (Figure, &str)| {
         let spread = |measured: Measured<'_>| {
             let ratio = measured.ratio(figure, to)?;
-            // What is aimed at is a ratio to etcd.
+            // Goals apply only to ratios against etcd.
             let mut bars = measured.bars().filter(|_| to == ETCD);
             Some(report::Spread {
                 name: measured.workload.name.to_owned(),

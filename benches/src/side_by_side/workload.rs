@@ -1,5 +1,5 @@
-//! What is asked of both servers, and what Stoa has to reach. Sizes follow etcd's own published
-//! load: keys of 32 bytes and values of 256. Read by `run`, `results` and `show`.
+//! The workloads and Stoa's performance goals. Sizes follow etcd's published benchmark: 32-byte
+//! keys and 256-byte values.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use loadgen::bench::schedule::Schedule;
 use super::beside;
 
 pub const VALUE_BYTES: usize = 256;
-/// Keys over which puts and reads go round.
+/// Number of keys that puts and reads cycle through.
 pub const KEYS: u64 = 10_000;
 pub const RANGE_KEYS: u64 = 1000;
 
@@ -21,9 +21,9 @@ pub struct Workload {
     pub about: &'static str,
     pub operation: Operation,
     pub conns: usize,
-    /// Clients, each with one request in flight; those of one connection share it.
+    /// Number of clients, each with one request in flight, multiplexed over the connections.
     pub clients: usize,
-    /// What Stoa has to reach against etcd.
+    /// Stoa's goals relative to etcd.
     pub bars: &'static [Bar],
 }
 
@@ -47,7 +47,7 @@ impl Figure {
         Figure::Memory,
     ];
 
-    /// Its key in JSON, what it is, and that with its unit.
+    /// The JSON key, the display name and the label with unit.
     fn names(self) -> [&'static str; 3] {
         match self {
             Figure::Throughput => ["operations_per_second", "throughput", "per second"],
@@ -79,17 +79,16 @@ impl Figure {
         self.names()[2]
     }
 
-    /// Whether more of it is better; of all others less is.
     pub fn is_more_better(self) -> bool {
         self == Figure::Throughput
     }
 }
 
-/// A ratio to reach, Stoa / etcd: at least or at most so much, as the figure has it.
+/// A goal for the ratio Stoa / etcd: a minimum for throughput, otherwise a maximum.
 #[derive(Clone, Copy, Debug)]
 pub struct Bar(pub Disk, pub Figure, pub f64);
 
-/// What puts have to reach on a host that is shared: not to be worse than etcd.
+/// Goals for puts on a shared host: no worse than etcd.
 const BUSY_HOST: &[Bar] = &[
     Bar(Disk::Plain, Figure::Throughput, 1.0),
     Bar(Disk::Plain, Figure::P50, 1.0),
@@ -172,7 +171,7 @@ pub const ALL: &[Workload] = &[
 ];
 
 impl Workload {
-    /// The bars on `disk`; `is_host_busy`: where busy loops run beside the servers.
+    /// The goals on `disk`. `is_host_busy` means that busy loops run alongside the servers.
     pub fn bars_on(&self, disk: Disk, is_host_busy: bool) -> impl Iterator<Item = Bar> + '_ {
         let bars = match (is_host_busy, self.operation) {
             (false, _) => self.bars,
@@ -182,7 +181,7 @@ impl Workload {
         bars.iter().copied().filter(move |bar| bar.0 == disk)
     }
 
-    /// Connections to so many nodes, as many to each; a lone client has one all the same.
+    /// Rounds the connection count up to a multiple of `nodes`, unless it is 1.
     pub fn conns_to(&self, nodes: usize) -> usize {
         match self.conns {
             1 => 1,
@@ -199,7 +198,6 @@ impl Workload {
         }
     }
 
-    /// The load for so many nodes.
     pub fn load(&self, nodes: usize, warmup: Duration, duration: Duration, seed: u64) -> Load {
         Load {
             mix: Mix(vec![(self.operation, 1)]),
@@ -244,14 +242,14 @@ pub fn named(text: &str) -> Result<String, String> {
     Err(format!("there are {}", names.join(", ")))
 }
 
-/// How the disk is while both servers are measured.
+/// The disk condition during a measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Disk {
-    /// The servers have it for themselves
+    /// No other load on the disk
     Plain,
-    /// The kernel lets only so many of the server's writes a second through to it
+    /// The kernel limits the server's write IOPS
     Throttled,
-    /// Another process writes to it
+    /// Another process writes to the same disk
     Busy,
 }
 
@@ -272,7 +270,7 @@ impl Disk {
         }
     }
 
-    /// What is done, precisely; `writes` is the limit of the throttle.
+    /// Describes the condition for the report. `writes` is the throttle's IOPS limit.
     pub fn about(self, writes: u32) -> String {
         match self {
             Disk::Plain => "Nothing else is written to it by this run.".to_owned(),

@@ -1,4 +1,4 @@
-//! Users and roles as the log makes them, the same on every node.
+//! Users and roles. They are built by applying the log, so every node has the same state.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,48 +11,46 @@ use crate::auth::Ranges;
 use crate::error::AuthError;
 use crate::keys::KeyRange;
 
-/// The user and the role that may do everything.
+/// Name of both the superuser and the role that has all permissions.
 pub const ROOT: &str = "root";
 
-/// Longest name of a user or a role, bytes: in a snapshot a page has to have room for four.
+/// Maximum length of a user or role name, in bytes. Four names must fit in one snapshot page.
 pub const NAME_BYTES_MAX: usize = 1000;
 
-/// A user.
+/// A user's credentials and roles.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct User {
-    /// bcrypt's hash, as text; empty for none.
+    /// The bcrypt hash as text; empty if there is no password.
     pub password: Vec<u8>,
-    /// It is named by a certificate alone, and never logs in.
+    /// The user authenticates by client certificate only and cannot log in with a password.
     pub has_no_password: bool,
-    /// Its roles, sorted.
+    /// Role names, sorted.
     pub roles: Vec<String>,
 }
 
-/// A role: permissions by key.
+/// A named set of permissions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct Role {
-    /// What it permits.
+    /// Sorted by start key.
     pub permissions: Vec<Permission>,
 }
 
-/// What a permission is for.
+/// The kind of access that a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PermissionKind {
-    /// To see keys.
     Read,
-    /// To change them.
     Write,
 }
 
-/// Leave to read or write some keys.
+/// Read or write access to a key range.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct Permission {
-    /// etcd's number: 0 to read, 1 to write, 2 for both. As in etcd others are kept, and permit
-    /// nothing.
+    /// etcd's permission type: 0 read, 1 write, 2 both. As in etcd, other values are stored but
+    /// grant nothing.
     pub kind: i32,
-    /// The first key.
+    /// Start of the range, inclusive.
     pub key: Vec<u8>,
-    /// The end, as on etcd's wire.
+    /// End of the range, in etcd's wire encoding.
     pub range_end: Vec<u8>,
 }
 
@@ -69,7 +67,7 @@ impl Permission {
         KeyRange::from_wire(bytes(&self.key), bytes(&self.range_end))
     }
 
-    /// Whether there can be a key in it.
+    /// Whether both the start key and the range are non-empty.
     fn is_valid(&self) -> bool {
         !self.key.is_empty() && !self.range().is_empty()
     }
@@ -79,35 +77,34 @@ impl Permission {
     }
 }
 
-/// A change of users and roles.
+/// A change to users or roles.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub enum Change {
-    /// Who asks has to be a user from now on.
+    /// Enables authentication.
     Enable,
-    /// Everybody may do everything again.
+    /// Disables authentication.
     Disable,
-    /// A new user without roles.
+    /// Adds a user without roles.
     AddUser(String, User),
-    /// A user goes.
     DeleteUser(String),
-    /// A user has another password: its hash.
+    /// User name and new password hash.
     SetPassword(String, Vec<u8>),
-    /// A user has one more role.
+    /// User name and role name.
     GrantRole(String, String),
-    /// A user has one role less.
+    /// User name and role name.
     RevokeRole(String, String),
-    /// A new role, which permits nothing.
+    /// Adds a role without permissions.
     AddRole(String),
-    /// A role goes, from all users.
+    /// Deletes a role and revokes it from all users.
     DeleteRole(String),
-    /// A role permits more, or the same keys otherwise.
+    /// Adds a permission to a role, or changes the kind of an existing one for the same range.
     GrantPermission(String, Permission),
-    /// A role permits these keys no more: first and end as on etcd's wire.
+    /// Role name, start key and range end in etcd's wire encoding.
     RevokePermission(String, Vec<u8>, Vec<u8>),
 }
 
 impl Change {
-    /// The user whose tokens are void after it; an empty name stands for all.
+    /// The user whose tokens this change invalidates. An empty name means all users.
     pub(crate) fn logs_out(&self) -> Option<&str> {
         match self {
             Self::Disable => Some(""),
@@ -117,7 +114,7 @@ impl Change {
     }
 }
 
-/// What is done, without passwords: for the log of the process.
+/// Describes the change for log messages. Omits passwords.
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -149,20 +146,20 @@ impl fmt::Display for Change {
 /// All users and roles.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Accounts {
-    /// How many changes there were: one that comes a second time does not count.
+    /// Number of changes so far. Used to skip a change that is replayed.
     pub number: u64,
-    /// Whether they count.
+    /// Whether authentication is enabled.
     pub is_enabled: bool,
-    /// etcd's revision of its auth store.
+    /// The auth store revision, as in etcd.
     pub revision: u64,
-    /// By name.
+    /// Keyed by user name.
     pub users: BTreeMap<String, Arc<User>>,
-    /// By name.
+    /// Keyed by role name.
     pub roles: BTreeMap<String, Arc<Role>>,
 }
 
 impl Default for Accounts {
-    /// Nobody, and nobody is asked for.
+    /// No users or roles, with authentication disabled.
     fn default() -> Self {
         Self {
             number: 0,
@@ -175,10 +172,10 @@ impl Default for Accounts {
 }
 
 impl Accounts {
-    /// Makes a change. Returns whether anything is different then.
+    /// Applies a change. Returns `false` if it was a no-op.
     ///
     /// # Errors
-    /// etcd refuses it; nothing is changed.
+    /// The error that etcd returns for this change. The accounts are left unchanged.
     pub fn apply(&mut self, change: &Change) -> Result<bool, AuthError> {
         let is_changed = match change {
             Change::Enable => return self.enable(),
@@ -223,7 +220,7 @@ impl Accounts {
         Ok(is_changed)
     }
 
-    /// As in etcd this alone leaves the revision as it is.
+    /// As in etcd, this is the only change that does not increment the revision.
     fn enable(&mut self) -> Result<bool, AuthError> {
         if self.is_enabled {
             return Ok(false);
@@ -236,7 +233,7 @@ impl Accounts {
         Ok(true)
     }
 
-    /// While they count, the root user keeps its role.
+    /// The root user and its root role cannot be removed while authentication is enabled.
     fn check_root(&self, is_root: bool) -> Result<(), AuthError> {
         match self.is_enabled && is_root {
             true => Err(AuthError::InvalidChange),
@@ -296,7 +293,7 @@ impl Accounts {
             return Err(AuthError::InvalidChange);
         }
         let permissions = &mut self.role_mut(role)?.permissions;
-        // As in etcd only the first with the key is looked at.
+        // As in etcd, only the first permission with this start key is considered for an update.
         let first = permissions.partition_point(|has| has.key < new.key);
         match permissions.get_mut(first) {
             Some(has) if has.is_of(&new.key, &new.range_end) => has.kind = new.kind,
@@ -323,7 +320,7 @@ impl Accounts {
         user.roles.iter().any(|role| role == ROOT)
     }
 
-    /// The keys that a user may read or write by its roles.
+    /// The key ranges to which the user's roles grant `kind` access.
     pub(super) fn ranges(&self, user: &User, kind: PermissionKind) -> Ranges {
         let roles = user.roles.iter().filter_map(|role| self.roles.get(role));
         let permissions = roles.flat_map(|role| &role.permissions);

@@ -1,5 +1,5 @@
-//! Who may do what, as one core looks it up: nothing that other cores write to is touched for a
-//! request, but to see that nothing has changed.
+//! Per-core cache for permission checks. On a cache hit, a request touches shared state only to
+//! check that the cached entry is still valid.
 
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
@@ -11,19 +11,18 @@ use crate::auth::{Accounts, PermissionKind, Published, Ranges};
 use crate::error::AuthError;
 use crate::keys::KeyRange;
 
-/// Tokens and users that a core remembers.
+/// Maximum number of tokens, and of users, in a core's cache.
 const REMEMBERED_MAX: usize = 16 << 10;
 
-/// Who asks.
+/// The authenticated sender of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
-    /// Its name.
     pub user: Arc<str>,
-    /// The revision of users and roles that its token names; none for the one in force.
+    /// The auth revision in the caller's token. `None` means the current revision.
     pub revision: Option<u64>,
 }
 
-/// What a user may do.
+/// A user's effective permissions.
 #[derive(Debug)]
 struct Rights {
     is_root: bool,
@@ -33,20 +32,20 @@ struct Rights {
 
 #[derive(Clone, Debug)]
 enum Who {
-    /// Nobody is asked who he is.
+    /// Authentication is disabled.
     Anybody,
-    /// A request that does not say.
+    /// The request carries no credentials.
     Nobody,
     User {
         caller: Caller,
-        /// The revision in force.
+        /// The auth revision when the permit was issued.
         revision: u64,
-        /// None where there is no such user.
+        /// `None` if the user does not exist.
         rights: Option<Rc<Rights>>,
     },
 }
 
-/// What one request may do. It holds as long as users and roles are as they were.
+/// The permissions of one request. Valid until users or roles change.
 #[derive(Clone, Debug)]
 pub struct Permit {
     stamp: u64,
@@ -54,18 +53,19 @@ pub struct Permit {
 }
 
 impl Permit {
-    /// Of which accounts it is. What changes keys is refused once they are not in force any more.
+    /// The version of the accounts that the permit is based on. A write is rejected if this version
+    /// is no longer current.
     pub fn stamp(&self) -> u64 {
         self.stamp
     }
 
-    /// Whether nobody is asked who he is.
+    /// Whether authentication is disabled.
     pub fn is_anybody(&self) -> bool {
         matches!(self.who, Who::Anybody)
     }
 
     /// # Errors
-    /// The keys may not be read, or not changed, by who asks.
+    /// The caller lacks `kind` access to `range`, is unauthenticated, or has a stale token.
     pub fn check(&self, kind: PermissionKind, range: &KeyRange) -> Result<(), AuthError> {
         let (caller, revision, rights) = match &self.who {
             Who::Anybody => return Ok(()),
@@ -93,7 +93,7 @@ impl Permit {
     }
 
     /// # Errors
-    /// Who asks has not the root role.
+    /// The caller does not have the root role.
     pub fn check_admin(&self) -> Result<(), AuthError> {
         match &self.who {
             Who::Anybody => Ok(()),
@@ -111,7 +111,7 @@ impl Permit {
     }
 
     /// # Errors
-    /// The request does not say who asks.
+    /// Authentication is enabled and the request carries no credentials.
     pub fn check_named(&self) -> Result<(), AuthError> {
         match self.who {
             Who::Nobody => Err(AuthError::UserEmpty),
@@ -128,7 +128,7 @@ struct Seen {
     sessions: BTreeMap<Box<str>, Arc<Session>>,
 }
 
-/// One core's look at users and roles.
+/// One core's cached view of users, roles and tokens.
 #[derive(Debug)]
 pub struct Guard {
     published: Arc<Published>,
@@ -136,7 +136,7 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// Goes by what is published.
+    /// Creates an empty cache over `published`.
     pub fn new(published: Arc<Published>) -> Self {
         let seen = Seen {
             version: 0,
@@ -150,12 +150,13 @@ impl Guard {
         }
     }
 
-    /// What is published.
+    /// The auth state shared by all cores.
     pub fn published(&self) -> &Published {
         &self.published
     }
 
-    /// Sees what has changed. The version first: it is raised last.
+    /// Refreshes the cache if it is stale. Reads the version before the accounts, because the
+    /// publisher increments it last.
     fn look(&self) -> RefMut<'_, Seen> {
         let mut seen = self.seen.borrow_mut();
         let version = self.published.version();
@@ -167,12 +168,12 @@ impl Guard {
         seen
     }
 
-    /// The accounts in force.
+    /// The current accounts.
     pub fn accounts(&self) -> Arc<Accounts> {
         self.look().accounts.clone()
     }
 
-    /// A permit for everything, where nobody is asked who he is.
+    /// Returns an unrestricted permit if authentication is disabled.
     pub fn anybody(&self) -> Option<Permit> {
         let seen = self.look();
         (!seen.accounts.is_enabled).then_some(Permit {
@@ -181,7 +182,7 @@ impl Guard {
         })
     }
 
-    /// What a request may do that comes from `caller`, or does not say from whom.
+    /// Returns the permit for a request from `caller`. Pass `None` if it has no credentials.
     pub fn permit(&self, caller: Option<Caller>) -> Permit {
         let mut seen = self.look();
         let who = match caller {
@@ -199,7 +200,7 @@ impl Guard {
         }
     }
 
-    /// Who has this token, which holds longer from now on; none if it does not hold.
+    /// Returns the token's owner and renews the token. `None` if it is unknown, expired or revoked.
     pub fn session(&self, token: &str, now_ns: u64) -> Option<Caller> {
         let mut seen = self.look();
         let ttl_ns = self.published.ttl_ns();

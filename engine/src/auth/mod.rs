@@ -1,7 +1,7 @@
-//! Users, roles and who may do what, on etcd's rules (`auth/store.go`). The accounts are
-//! replicated: every node makes the same changes in the same order ([`Accounts`]). What the cores
-//! of a node go by is published to all at once ([`Published`]), and each looks it up for itself
-//! ([`Guard`]).
+//! Users, roles and permissions, following etcd's rules (`auth/store.go`). The accounts are
+//! replicated: every node applies the same changes in the same order ([`Accounts`]). A node
+//! publishes each new state to all its cores atomically ([`Published`]), and each core checks
+//! requests against its own cache ([`Guard`]).
 
 mod accounts;
 mod guard;

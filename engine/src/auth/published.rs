@@ -1,6 +1,7 @@
-//! What all cores of a node go by: users and roles as of the last change, and who has logged in.
-//! Core 0 publishes it when the log has it. The locks are held for a moment, by core 0 for each
-//! change and by the others once after each: [`Guard`](super::Guard) keeps what it found.
+//! Auth state shared by all cores of a node: current users, roles and login tokens. Core 0
+//! publishes changes as it applies them from the log. The locks are held briefly, by core 0 for
+//! each change and by every other core once afterwards, because [`Guard`](super::Guard) caches the
+//! result.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -8,30 +9,30 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::auth::{Accounts, LogIn};
 
-/// Most users that are logged in at once; each takes some 200 bytes on every node.
+/// Maximum number of live tokens. Each takes about 200 bytes on every node.
 const SESSIONS_MAX: usize = 1 << 18;
 
-/// How often a token in use is renewed, nanoseconds; one that does not hold long more often.
+/// Minimum interval between renewals of a token. Tokens with a short TTL are renewed more often.
 const RENEWED_EVERY_NS: u64 = 1_000_000_000;
 
-/// Somebody who has logged in.
+/// The owner and expiry of a login token.
 #[derive(Debug)]
 pub(super) struct Session {
     pub user: Arc<str>,
-    /// Until when its token holds, nanoseconds; 0 once it is void.
+    /// When the token expires; 0 once it is revoked.
     pub until_ns: AtomicU64,
 }
 
 impl Session {
-    /// Whether the token holds at `now_ns`; then it does so for `ttl_ns` more.
+    /// Returns whether the token is valid at `now_ns`. If so, it stays valid for about `ttl_ns`.
     pub fn renew(&self, now_ns: u64, ttl_ns: u64) -> bool {
         let until = self.until_ns.load(SeqCst);
         let holds = now_ns < until;
-        // All cores would write to it with every request.
+        // Renew coarsely, or all cores would write to this atomic on every request.
         let coarse_ns = RENEWED_EVERY_NS.min(ttl_ns / 8);
         if holds && until < now_ns.saturating_add(ttl_ns - coarse_ns) {
             let later = now_ns.saturating_add(ttl_ns);
-            // Not if it became void meanwhile.
+            // Must not revive a token that was revoked concurrently.
             let _ = self.until_ns.compare_exchange(until, later, SeqCst, SeqCst);
         }
         holds
@@ -41,12 +42,12 @@ impl Session {
 #[derive(Debug, Default)]
 struct Sessions {
     by_token: BTreeMap<Box<str>, Arc<Session>>,
-    /// How many were left when those that are over were last dropped, and when that was.
+    /// Table size after the last sweep of expired tokens, and the time of that sweep.
     left: usize,
     dropped_ns: u64,
 }
 
-/// Between two looks whether a full table has room again, nanoseconds.
+/// Minimum interval between sweeps of a full token table.
 const DROP_EVERY_NS: u64 = 1_000_000_000;
 
 impl Sessions {
@@ -58,10 +59,10 @@ impl Sessions {
     }
 }
 
-/// What the cores of a node go by.
+/// Auth state shared by all cores of a node.
 #[derive(Debug)]
 pub struct Published {
-    /// Rises with each change, from 1.
+    /// Starts at 1 and is incremented on every change.
     version: AtomicU64,
     accounts: Mutex<Arc<Accounts>>,
     sessions: Mutex<Sessions>,
@@ -82,28 +83,29 @@ impl Default for Published {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing panics while it is held.
+    // No code panics while holding these locks.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Published {
-    /// Which accounts are in force. What was permitted by earlier ones is to be looked at again.
+    /// Version of the current accounts. A request authorized under an earlier one must be
+    /// rechecked.
     pub fn version(&self) -> u64 {
         self.version.load(SeqCst)
     }
 
-    /// The accounts in force.
+    /// The current accounts.
     pub fn accounts(&self) -> Arc<Accounts> {
         lock(&self.accounts).clone()
     }
 
-    /// These are in force from now on, on all cores.
+    /// Makes `accounts` current on all cores.
     pub fn publish(&self, accounts: Arc<Accounts>) {
         *lock(&self.accounts) = accounts;
         self.version.fetch_add(1, SeqCst);
     }
 
-    /// How long a token holds after it was used, nanoseconds.
+    /// How long a token stays valid after its last use.
     pub fn ttl_ns(&self) -> u64 {
         self.ttl_ns.load(SeqCst)
     }
@@ -112,7 +114,7 @@ impl Published {
         self.ttl_ns.store(ttl_ns, SeqCst);
     }
 
-    /// How many have logged in, as far as this node knows.
+    /// Total number of logins that this node has seen.
     pub fn logins(&self) -> u64 {
         self.logins.load(SeqCst)
     }
@@ -121,7 +123,7 @@ impl Published {
         self.logins.fetch_max(logins, SeqCst);
     }
 
-    /// Somebody has logged in at `now_ns`.
+    /// Registers the token of `login`. Its TTL starts at `now_ns`.
     pub fn log_in(&self, login: &LogIn, now_ns: u64) {
         let session = Session {
             user: login.user.as_str().into(),
@@ -135,20 +137,20 @@ impl Published {
         sessions.by_token.insert(token, Arc::new(session));
     }
 
-    /// The tokens of a user are void, or with an empty name all.
+    /// Revokes the tokens of `user`, or all tokens if the name is empty.
     pub fn log_out(&self, user: &str) {
         let mut sessions = lock(&self.sessions);
         sessions.by_token.retain(|_, session| {
             let stays = !user.is_empty() && *session.user != *user;
             if !stays {
-                // Cores may know it.
+                // Cores may still have the token cached.
                 session.until_ns.store(0, SeqCst);
             }
             stays
         });
     }
 
-    /// Whether one more may log in.
+    /// Whether the token table can take another login.
     pub fn has_room(&self, now_ns: u64) -> bool {
         let mut sessions = lock(&self.sessions);
         let is_full = |sessions: &Sessions| sessions.by_token.len() >= SESSIONS_MAX;

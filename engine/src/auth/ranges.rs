@@ -1,4 +1,4 @@
-//! A set of keys as ranges that do not touch each other.
+//! A set of keys, stored as sorted ranges that neither overlap nor touch.
 
 use bytes::Bytes;
 
@@ -8,14 +8,14 @@ use crate::keys::KeyRange;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ranges(Vec<(Bytes, End)>);
 
-/// Where a range ends; the order is that of the keys.
+/// The exclusive end of a range. Sorts in key order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum End {
     Before(Bytes),
     Never,
 }
 
-/// The first key above another one.
+/// The smallest key greater than `key`.
 fn after(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }
@@ -47,7 +47,7 @@ impl FromIterator<KeyRange> for Ranges {
 }
 
 impl Ranges {
-    /// Whether all of `range` is inside.
+    /// Whether the set contains every key of `range`.
     pub fn covers(&self, range: &KeyRange) -> bool {
         let begin = range.start();
         let at = self.0.partition_point(|(first, _)| first <= begin);
@@ -58,7 +58,7 @@ impl Ranges {
             End::Before(end) => begin < end,
             End::Never => true,
         };
-        // Without the key made that comes next: single keys are asked for the most.
+        // Single keys are the common case: skip the allocation in `end_of` for them.
         is_inside && (matches!(range, KeyRange::One(_)) || end_of(range) <= *end)
     }
 }

@@ -1,4 +1,4 @@
-//! What the log and checkpoints say of users and roles, as bytes.
+//! Serialization of users and roles for the log and for checkpoints.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,30 +10,27 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 use crate::auth::{Accounts, Change, Role, User};
 
-/// An entry of the log.
+/// An auth record in the log.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub enum Record {
-    /// The change of this number.
+    /// A change with its sequence number.
     Change(u64, Change),
-    /// Somebody has logged in.
     LogIn(LogIn),
 }
 
-/// A user that has shown its password. It counts where users and roles are still those of
-/// `revision`.
+/// A successful password check. It takes effect only if the auth revision is still `revision`.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct LogIn {
-    /// How many have logged in, with this one.
+    /// Total number of logins, including this one.
     pub number: u64,
-    /// The revision at which the password was looked at.
+    /// The auth revision at which the password was checked.
     pub revision: u64,
-    /// The user.
     pub user: String,
-    /// What it shows from now on.
+    /// The token issued to the user.
     pub token: String,
 }
 
-/// A checkpoint's part: accounts, and how many have logged in.
+/// The auth state in a checkpoint: the accounts and the login count.
 #[derive(Archive, Serialize, Deserialize)]
 struct Saved {
     number: u64,
@@ -51,20 +48,20 @@ fn aligned(bytes: &[u8]) -> AlignedVec {
 }
 
 impl Record {
-    /// The entry's bytes.
+    /// Serializes the record for the log.
     pub fn encode(&self) -> Bytes {
         let bytes = rkyv::to_bytes::<rancor::Error>(self).expect("memory is written");
         Bytes::copy_from_slice(&bytes)
     }
 
-    /// The entry in `bytes`; none where they make no sense.
+    /// Deserializes a record. Returns `None` if `bytes` is malformed.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         rkyv::from_bytes::<Self, rancor::Error>(&aligned(bytes)).ok()
     }
 }
 
 impl Accounts {
-    /// For a checkpoint, with the number of log-ins.
+    /// Serializes the accounts and the login count for a checkpoint.
     pub fn encode(&self, logins: u64) -> Vec<u8> {
         let saved = Saved {
             number: self.number,
@@ -78,7 +75,7 @@ impl Accounts {
         bytes.to_vec()
     }
 
-    /// Reads what [`Accounts::encode`] wrote; none where the bytes make no sense.
+    /// Inverse of [`Accounts::encode`]. Returns `None` if `bytes` is malformed.
     pub fn decode(bytes: &[u8]) -> Option<(Self, u64)> {
         let saved = rkyv::from_bytes::<Saved, rancor::Error>(&aligned(bytes)).ok()?;
         let accounts = Self {
@@ -129,7 +126,7 @@ mod tests {
         for (number, change) in (1..).zip(changes) {
             accounts.apply(&change).expect("it can be made");
             let record = Record::Change(number, change);
-            // Where the log has it, it lies at any address.
+            // Records in the log are not aligned.
             let logged = [b"x", &record.encode()[..]].concat();
             assert_eq!(Record::decode(&logged[1..]), Some(record));
         }

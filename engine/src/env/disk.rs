@@ -1,10 +1,10 @@
-//! Files as the engine needs them, and what a disk may do to them in a crash.
+//! The engine's file interface and its crash semantics.
 //!
-//! The contract: a write is volatile until a later `sync` returns, or until it returns itself on
-//! a file opened with [`OpenMode::durable_writes`]. A volatile write may land in full, in part
-//! (any subset of its 512-byte sectors) or not at all, and writes may land in any order. A name
-//! (created, renamed, removed) is volatile until `sync_dir` on its directory returns. After a
-//! failed write or sync the file must not be written again: the error is final.
+//! A write is volatile until a later `sync` returns or, on a file opened with
+//! [`OpenMode::durable_writes`], until the write itself returns. After a crash, any subset of a
+//! volatile write's 512-byte sectors may have persisted, and writes may persist in any order. A
+//! create, rename or remove is volatile until `sync_dir` on its directory returns. A failed write
+//! or sync cannot be retried: the file must not be written again.
 
 use std::io;
 
@@ -15,7 +15,7 @@ use crate::limits::WAL_FILL_BYTES;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OpenMode {
     pub write: bool,
-    /// Create it; fails with `AlreadyExists` if it is there.
+    /// Creates the file. Fails with `AlreadyExists` if it exists.
     pub create_new: bool,
     /// Every write is durable when it returns (O_DSYNC).
     pub durable_writes: bool,
@@ -35,7 +35,7 @@ impl OpenMode {
     }
 }
 
-/// A tree of files below one root. Paths are relative to it, with `/` between names.
+/// A directory tree. Paths are relative to its root and use `/` as the separator.
 ///
 /// Handles are cheap to clone and belong to one core.
 pub trait Disk: Clone + 'static {
@@ -46,18 +46,18 @@ pub trait Disk: Clone + 'static {
         path: &str,
         mode: OpenMode,
     ) -> impl Future<Output = io::Result<Self::File>> + use<Self>;
-    /// Names in a directory, sorted; files and directories alike. `NotFound` if it is not there.
+    /// Sorted names of the files and subdirectories in `dir`. `NotFound` if it does not exist.
     fn list(&self, dir: &str) -> impl Future<Output = io::Result<Vec<String>>> + use<Self>;
     fn remove(&self, path: &str) -> impl Future<Output = io::Result<()>> + use<Self>;
-    /// Renames a file, replacing what has the new name.
+    /// Renames a file, replacing `to` if it exists.
     fn rename(&self, from: &str, to: &str) -> impl Future<Output = io::Result<()>> + use<Self>;
-    /// Makes a directory and its parents; fine if they exist.
+    /// Creates a directory and its parents. Succeeds if they already exist.
     fn make_dir(&self, dir: &str) -> impl Future<Output = io::Result<()>> + use<Self>;
-    /// Makes the names in a directory durable.
+    /// Makes the directory's entries durable.
     fn sync_dir(&self, dir: &str) -> impl Future<Output = io::Result<()>> + use<Self>;
-    /// Bytes free for this process in a directory, which may be on a file system of its own.
+    /// Bytes available to this process in `dir`, which may be on a separate file system.
     fn free_bytes(&self, dir: &str) -> impl Future<Output = io::Result<u64>> + use<Self>;
-    /// Whether two directories are on one file system, and so take each other's room.
+    /// Whether two directories are on the same file system and so share free space.
     fn shares_room(
         &self,
         one: &str,
@@ -65,7 +65,7 @@ pub trait Disk: Clone + 'static {
     ) -> impl Future<Output = io::Result<bool>> + use<Self>;
 }
 
-/// Writes zeros from `from` to `to`, multiples of the block.
+/// Writes zeros to `from..to`. Both offsets must be block-aligned.
 pub async fn write_zeros<F: DiskFile>(file: &F, from: u64, to: u64) -> io::Result<()> {
     let mut at = from;
     while at < to {
@@ -76,7 +76,7 @@ pub async fn write_zeros<F: DiskFile>(file: &F, from: u64, to: u64) -> io::Resul
     Ok(())
 }
 
-/// `None` for what is not there.
+/// Maps a `NotFound` error to `Ok(None)`.
 pub fn if_there<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -84,16 +84,16 @@ pub fn if_there<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// An open file. Clones share it; it is closed with the last.
+/// An open file, shared by its clones and closed when the last one is dropped.
 #[allow(clippy::len_without_is_empty)]
 pub trait DiskFile: Clone + 'static {
-    /// A buffer fit for direct writes.
+    /// A buffer suitable for direct I/O.
     type Buf: AsRef<[u8]> + AsMut<[u8]> + 'static;
 
     /// A zeroed buffer of `len` bytes, a multiple of [`crate::limits::BLOCK_BYTES`].
     fn alloc(&self, len: usize) -> Self::Buf;
-    /// The first `len` bytes of a buffer, a multiple of the block, as a buffer to write. A disk
-    /// that can shorten a buffer in place does so; this copies.
+    /// Truncates `buf` to `len` bytes, a multiple of the block size. The default copies;
+    /// implementations that can truncate in place override it.
     fn trim(&self, buf: Self::Buf, len: usize) -> Self::Buf {
         if buf.as_ref().len() == len {
             return buf;
@@ -102,22 +102,22 @@ pub trait DiskFile: Clone + 'static {
         short.as_mut().copy_from_slice(&buf.as_ref()[..len]);
         short
     }
-    /// Writes the whole buffer at `offset`; both are multiples of the block. Extends the file.
+    /// Writes all of `buf`, extending the file if needed. Offset and length must be block-aligned.
     fn write(
         &self,
         offset: u64,
         buf: Self::Buf,
     ) -> impl Future<Output = io::Result<()>> + use<Self>;
-    /// Takes space for the bytes from `from` to `to`, multiples of the block: the file grows and
-    /// later writes there find room. What they hold until then is zeros. This writes them; a disk
-    /// that can take space without does so.
+    /// Preallocates the block-aligned range `from..to`, so that later writes to it do not run out
+    /// of space. The file grows and the range reads as zeros. The default writes the zeros;
+    /// implementations that can allocate without writing override it.
     fn reserve(&self, from: u64, to: u64) -> impl Future<Output = io::Result<()>> + use<Self> {
         let file = self.clone();
         async move { write_zeros(&file, from, to).await }
     }
-    /// Reads `len` bytes at `offset`, any alignment; fewer where the file ends.
+    /// Reads `len` bytes at `offset`, or fewer at the end of the file. No alignment is required.
     fn read(&self, offset: u64, len: usize) -> impl Future<Output = io::Result<Bytes>> + use<Self>;
-    /// Makes everything written before durable, with the length.
+    /// Makes all completed writes and the file length durable.
     fn sync(&self) -> impl Future<Output = io::Result<()>> + use<Self>;
     fn len(&self) -> impl Future<Output = io::Result<u64>> + use<Self>;
 }

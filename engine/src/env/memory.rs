@@ -1,8 +1,8 @@
-//! A disk in memory that keeps what [`super::disk`] promises and no more: seeded, so that the
-//! same seed gives the same crash. The simulator and the tests of everything on disk call it.
+//! An in-memory disk for the simulator and the storage tests. It gives exactly the guarantees of
+//! [`super::disk`] and is deterministic: the same seed gives the same crash.
 //!
-//! Operations complete when the owner calls [`MemoryDisk::step`] and in an order of the seed's
-//! choosing. [`MemoryDisk::crash`] keeps what is durable and any part of what is not.
+//! Operations complete in a seeded random order as the owner calls [`MemoryDisk::step`].
+//! [`MemoryDisk::crash`] keeps all durable data and a random subset of the rest.
 
 mod content;
 mod handle;
@@ -26,7 +26,7 @@ use crate::limits::BLOCK_BYTES;
 
 pub use self::handle::{MemoryBuf, MemoryFile};
 
-/// Which promise of durability is asked for.
+/// The kinds of operation that make data durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyncKind {
     File,
@@ -35,33 +35,33 @@ pub enum SyncKind {
     Write,
 }
 
-/// What an operation does, for faults.
+/// The kind of an operation, for fault injection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpKind {
     Open,
     List,
     Remove,
-    /// Renames a file; its path is the old one.
+    /// Faults match the source path.
     Rename,
     MakeDir,
     SyncDir,
     Write,
     Read,
     Sync,
-    /// Asks for a length or for free space.
+    /// A query for a file's length or for free space.
     Stat,
 }
 
-/// Whether a promise about a path is to be broken silently.
+/// Selects, by path and kind, the syncs that silently do nothing.
 pub type SyncFilter = Rc<dyn Fn(&str, SyncKind) -> bool>;
 
-/// The disk. Clones share it.
+/// An in-memory disk with fault injection. Clones share its state.
 #[derive(Clone)]
 pub struct MemoryDisk {
     world: Rc<RefCell<World>>,
 }
 
-/// Whether the future that [`MemoryDisk::run`] runs was woken.
+/// Wake flag for the future that [`MemoryDisk::run`] polls.
 #[derive(Default)]
 struct Woken(AtomicBool);
 
@@ -94,7 +94,7 @@ enum Op {
     Len(FileRef),
 }
 
-/// The answer to an operation, in the field that it fills.
+/// The result of an operation. Each operation sets at most one field.
 #[derive(Default)]
 struct Reply {
     file: Option<FileRef>,
@@ -107,7 +107,7 @@ struct Pending {
     op: Op,
     path: String,
     slot: Rc<Slot>,
-    /// The last completion before this was asked for: what a sync covers.
+    /// Sequence number of the last completion before submission. A sync covers operations up to it.
     seen: u64,
 }
 
@@ -116,14 +116,14 @@ struct World {
     tree: Tree,
     random: Random,
     immediate: bool,
-    /// Crashes so far; handles of an earlier count are dead.
+    /// Number of crashes so far. File handles from an earlier generation are invalid.
     generation: u64,
     operations: u64,
     crash_at: Option<u64>,
     frozen: bool,
     completed: u64,
     pending: Vec<Pending>,
-    /// Asked for after the point of the crash: never done.
+    /// Operations submitted after the crash point. They are never executed.
     lost: Vec<Rc<Slot>>,
     trace: u64,
     capacity: Option<u64>,
@@ -142,13 +142,13 @@ impl MemoryDisk {
         }
     }
 
-    /// Whether operations complete as soon as they are asked for.
+    /// Sets whether operations complete as soon as they are submitted.
     pub fn set_immediate(&self, immediate: bool) {
         self.world.borrow_mut().immediate = immediate;
     }
 
-    /// Completes one pending operation, of the seed's choosing. False if there is none, or if
-    /// the point of an armed crash is reached.
+    /// Completes one randomly chosen pending operation. Returns `false` if there is none or an
+    /// armed crash point has been reached.
     pub fn step(&self) -> bool {
         let woken = self.world.borrow_mut().step();
         woken.is_some_and(|slot| {
@@ -157,8 +157,8 @@ impl MemoryDisk {
         })
     }
 
-    /// Runs a future to its end, completing operations when it waits. `None` if it waits for
-    /// something else, or for ever because an armed crash was reached.
+    /// Runs a future to completion, completing disk operations whenever it is pending. Returns
+    /// `None` if it blocks on something other than the disk or an armed crash point is reached.
     pub fn run<F: Future>(&self, future: F) -> Option<F::Output> {
         let mut future = pin!(future);
         let woken = Arc::new(Woken::default());
@@ -174,8 +174,8 @@ impl MemoryDisk {
         }
     }
 
-    /// The power goes and comes back. What was not durable survives in part; what was pending
-    /// fails; handles opened before are dead. Disarms [`MemoryDisk::crash_at`].
+    /// Simulates a power failure. Part of the volatile data survives, pending operations fail and
+    /// open file handles become invalid. Disarms [`MemoryDisk::crash_at`].
     pub fn crash(&self) {
         let dropped = self.world.borrow_mut().crash();
         for slot in dropped {
@@ -184,47 +184,47 @@ impl MemoryDisk {
         }
     }
 
-    /// How many writes, syncs and changes of names were asked for so far.
+    /// Number of writes, syncs and directory changes submitted so far.
     pub fn operations(&self) -> u64 {
         self.world.borrow().operations
     }
 
-    /// Arms a crash: the operation of this number ([`MemoryDisk::operations`] once it is asked
-    /// for) never completes, nor does any that is pending then or comes later, until
+    /// Arms a crash point: the disk freezes when [`MemoryDisk::operations`] reaches `operation`.
+    /// That operation, and all that are pending or submitted later, hang until
     /// [`MemoryDisk::crash`] is called.
     pub fn crash_at(&self, operation: u64) {
         self.world.borrow_mut().crash_at = Some(operation);
     }
 
-    /// Whether the point of an armed crash was reached.
+    /// Whether an armed crash point has been reached.
     pub fn is_frozen(&self) -> bool {
         self.world.borrow().frozen
     }
 
-    /// From now on this many bytes can be added before writes fail with `StorageFull`.
+    /// Lets files grow by `bytes` more in total before writes fail with `StorageFull`.
     pub fn set_free_bytes(&self, bytes: u64) {
         let mut world = self.world.borrow_mut();
         world.capacity = Some(world.used().saturating_add(bytes));
     }
 
-    /// The next operation of this kind on a path that begins so fails. A failed write may land
-    /// in part; after a failed sync what was volatile can never be made durable.
+    /// Fails the next `kind` operation on a path with the prefix `path`. A failed write may be
+    /// partly applied. After a failed sync, the file's volatile data can never be made durable.
     pub fn fail_next(&self, path: &str, kind: OpKind) {
         self.fail_next_as(path, kind, ErrorKind::Other);
     }
 
-    /// As [`MemoryDisk::fail_next`], with this error.
+    /// Like [`MemoryDisk::fail_next`], but with the given error kind.
     pub fn fail_next_as(&self, path: &str, kind: OpKind, error: ErrorKind) {
         let fault = (path.to_owned(), kind, error);
         self.world.borrow_mut().faults.push(fault);
     }
 
-    /// Nothing fails from now on that was to.
+    /// Cancels all injected faults that have not fired yet.
     pub fn repair(&self) {
         self.world.borrow_mut().faults.clear();
     }
 
-    /// Turns one bit of a file over, for good. False if there is no such byte.
+    /// Durably flips one bit of a file. Returns `false` if the file or offset does not exist.
     pub fn flip_bit(&self, path: &str, offset: u64, bit: u8) -> bool {
         let file = self.world.borrow().tree.file(path);
         file.is_ok_and(|file| file.borrow_mut().flip(offset, bit))
@@ -235,13 +235,12 @@ impl MemoryDisk {
         self.world.borrow_mut().ignored = Some(filter);
     }
 
-    /// A hash over all operations and their outcomes so far: same seed, same callers, same
-    /// trace.
+    /// A hash of all operations and their results so far, for checking determinism.
     pub fn trace(&self) -> u64 {
         self.world.borrow().trace
     }
 
-    /// All files and what a reader would see in them, sorted by path.
+    /// The path and current contents of every file, sorted by path.
     pub fn contents(&self) -> Vec<(String, Vec<u8>)> {
         let mut files = Vec::new();
         self.world.borrow().tree.each(&mut |path, content| {
@@ -351,7 +350,7 @@ impl World {
         slot.finish(result);
     }
 
-    /// What a failing operation does before it fails.
+    /// Applies the side effects of a failing operation.
     fn fail(&mut self, op: &Op) {
         match op {
             Op::Write {
@@ -446,8 +445,8 @@ impl World {
             dropped.push(slot);
             self.completed += 1;
             let seq = self.completed;
-            // In flight: it lands as if it had just completed, that is, in part. A name that
-            // cannot change any more simply does not.
+            // Treat an in-flight operation as completed but volatile, so it may partly survive.
+            // Ignore directory changes that are no longer possible.
             let _ = match op {
                 Op::Write {
                     file, offset, data, ..

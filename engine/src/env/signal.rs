@@ -1,20 +1,20 @@
-//! Waiting between tasks of one core until there is something to do. A task that finds nothing and
-//! parks must not miss what is asked of it between its look and its parking: here the look and the
-//! entry in the list of those to wake are one step, and a request before it leaves a permit.
+//! Notification between tasks on one core. To avoid lost wake-ups, a task checks its condition and
+//! registers its waker in a single step, and `Notify` stores a permit for a notification that
+//! arrives before the task waits.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
-/// Who waits for a change of something that can be looked at.
+/// An async condition variable for the tasks of one core.
 #[derive(Default)]
 pub struct Signal {
-    /// With the numbers of their entries, which rise.
+    /// Wakers, sorted by their increasing entry id.
     waiting: RefCell<Vec<(u64, Waker)>>,
     last_entry: Cell<u64>,
 }
 
-/// One who waits. Dropped, it is out of the list: the next change may be far away.
+/// A registered waiter. It deregisters on drop, since the next `notify` may be a long time away.
 struct Waiting<'a> {
     signal: &'a Signal,
     entry: u64,
@@ -39,14 +39,14 @@ impl Drop for Waiting<'_> {
         let mut waiting = self.signal.waiting.borrow_mut();
         let at = waiting.binary_search_by_key(&self.entry, |(entry, _)| *entry);
         let waker = at.map(|at| waiting.remove(at));
-        // With a waker a task may go, and with that others who wait here.
+        // Release the borrow first: dropping a waker may drop a task that owns other waiters.
         drop(waiting);
         drop(waker);
     }
 }
 
 impl Signal {
-    /// Wakes everybody, who then look again. To be called after the change.
+    /// Wakes all waiters so that they recheck their conditions. Call it after changing the state.
     pub fn notify(&self) {
         let waiting = std::mem::take(&mut *self.waiting.borrow_mut());
         for (_, waker) in waiting {
@@ -54,7 +54,7 @@ impl Signal {
         }
     }
 
-    /// Waits until `look` finds something; looks at once and after each `notify`.
+    /// Waits until `look` returns `Some`. Calls it immediately and after each `notify`.
     pub async fn until<T>(&self, mut look: impl FnMut() -> Option<T>) -> T {
         let mut waiting = Waiting {
             signal: self,
@@ -71,8 +71,8 @@ impl Signal {
     }
 }
 
-/// Wakes one task that works off whatever there is and then parks. A request that comes while it
-/// works, wherever it waits just then, leaves a permit, and with one it does not park.
+/// Wakes a single worker task that drains its work and then waits. A notification that arrives
+/// while the worker is busy stores a permit, so its next wait returns immediately.
 #[derive(Default)]
 pub struct Notify {
     permit: Cell<bool>,
@@ -80,14 +80,14 @@ pub struct Notify {
 }
 
 impl Notify {
-    /// There is something to do, or there may be.
+    /// Signals that there may be work.
     pub fn notify(&self) {
         self.permit.set(true);
         self.signal.notify();
     }
 
-    /// Waits for a request, or returns at once if one came since the last return. Everything has
-    /// to be looked at after that.
+    /// Waits for a notification, or returns immediately if one arrived since the last return.
+    /// Notifications coalesce, so the caller must then check all its sources of work.
     pub async fn notified(&self) {
         let take = || self.permit.replace(false).then_some(());
         self.signal.until(take).await;

@@ -1,5 +1,4 @@
-//! What every [`Disk`] must do, as one run over it. The tests of each disk call it with an empty
-//! one; it panics where the disk breaks the contract.
+//! Conformance tests that every [`Disk`] implementation runs against an empty disk.
 
 use std::io::{self, ErrorKind};
 
@@ -29,7 +28,7 @@ fn kind<T>(result: io::Result<T>) -> Option<ErrorKind> {
     result.err().map(|error| error.kind())
 }
 
-/// A buffer of so many blocks, found zeroed and then filled.
+/// Allocates `blocks` blocks, checks that they are zeroed and fills them with `fill`.
 fn block<F: DiskFile>(file: &F, blocks: usize, fill: u8) -> F::Buf {
     let mut buf = file.alloc(blocks * BLOCK_BYTES);
     assert_eq!(buf.as_ref(), vec![0; blocks * BLOCK_BYTES], "a new buffer");
@@ -65,7 +64,7 @@ async fn files<D: Disk>(disk: &D) -> io::Result<()> {
     Ok(())
 }
 
-/// What holds for the buffers and clones of an open file. Goes on with the file of [`files`].
+/// Checks trimmed buffers and cloned handles. Uses the file that [`files`] created.
 async fn handles<D: Disk>(disk: &D) -> io::Result<()> {
     let file = disk.open("a", OpenMode::WRITE).await?;
     let trimmed = file.trim(block(&file, 3, 9), BLOCK_BYTES);

@@ -1,8 +1,8 @@
-//! Why users and roles refuse something, in etcd's words (`api/v3rpc/rpctypes/error.go`).
+//! Auth errors, with etcd's messages (`api/v3rpc/rpctypes/error.go`).
 
 use thiserror::Error;
 
-/// A refusal of who asks, or of a change of users and roles.
+/// An authentication or authorization failure, or an invalid change to users or roles.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum AuthError {
     #[error("etcdserver: root user does not exist")]
@@ -11,7 +11,7 @@ pub enum AuthError {
     NoRootRole,
     #[error("etcdserver: user name already exists")]
     UserExists,
-    /// A name that has to be there; also of who asks, where nobody is named.
+    /// A required user name is empty, or the request carries no credentials.
     #[error("etcdserver: user name is empty")]
     UserEmpty,
     #[error("etcdserver: user name not found")]
@@ -24,7 +24,7 @@ pub enum AuthError {
     RoleNotFound,
     #[error("etcdserver: authentication failed, invalid user ID or password")]
     WrongPassword,
-    /// etcd's table of errors lacks it.
+    /// Not in etcd's `rpctypes` table.
     #[error("auth: authentication failed, password was given for no password user")]
     NoPasswordUser,
     #[error("etcdserver: permission not given")]
@@ -39,13 +39,13 @@ pub enum AuthError {
     NotEnabled,
     #[error("etcdserver: invalid auth token")]
     InvalidToken,
-    /// The root user or its role would go, or a range makes no sense.
+    /// The change would remove the root user or its role, or has an invalid key range.
     #[error("etcdserver: invalid auth management")]
     InvalidChange,
-    /// A token names users and roles as they were before.
+    /// The token was issued at an older auth revision.
     #[error("etcdserver: revision of auth store is old")]
     OldRevision,
-    /// Users or roles have changed since the request was permitted: it is to be looked at again.
+    /// Users or roles changed after the request was authorized. It must be authorized again.
     #[error("users or roles have changed meanwhile")]
     Outrun,
 }

@@ -1,11 +1,11 @@
-//! The bytes of a checkpoint: the manifest, and each shard's index file as a stream of chunks.
-//! Called by `mvcc/checkpoint`, which reads and writes the files.
+//! On-disk format of a checkpoint: the manifest and one index file per shard. `mvcc/checkpoint`
+//! does the I/O.
 //!
 //! The manifest is a document (see [`super::document`]) with magic `STOAMNFT`, version 2. Version 1
-//! did not say where the lanes of the log end.
+//! did not record the end of each lane.
 //!
-//! An index file is a header, chunks of entries in key order, one footer chunk, and zeros up to
-//! the next block:
+//! An index file is a header, chunks of entries in key order, one footer chunk, and zero padding to
+//! a block boundary:
 //!
 //! | offset | bytes | field of the header (little endian) |
 //! |---|---|---|
@@ -32,13 +32,13 @@
 //! | 24 | 4 | CRC32C of bytes 0..24 and the payload |
 //! | 28 | | payload |
 //!
-//! So a chunk that is lost, doubled, moved or of another file breaks the chain, and the footer's
-//! checksum, which the manifest repeats, stands for the whole file.
+//! The checksums form a chain, which detects a missing, duplicated, reordered or foreign chunk. The
+//! footer's checksum, also stored in the manifest, therefore covers the whole file.
 //!
-//! An entry (numbers are LEB128): key length, key, `versions * 2 + more`, then the versions; `more`
-//! is 1 when the next entry goes on with the same key. A version: `place * 2 + has lease`, main,
-//! sub, and unless it is a delete main - create revision, version, file, block, slot, length of
-//! the value; then the lease if it has one. `place` is 0 for a delete, 1 for a page.
+//! An entry consists of (numbers are LEB128): key length, key, `versions * 2 + more`, then the
+//! versions. `more` is 1 if the next entry continues the same key. A version consists of: `place *
+//! 2 + has lease`, main, sub; unless it is a delete, `main - create revision`, version, file,
+//! block, slot, value length; then the lease, if any. `place` is 0 for a delete, 1 for a page.
 
 use rkyv::rancor;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -62,60 +62,60 @@ pub const CHUNK_HEAD_BYTES: usize = 28;
 const INDEX_MAGIC: [u8; 8] = *b"STOAINDX";
 const CHUNK_MAGIC: u32 = u32::from_le_bytes(*b"CHNK");
 
-/// What one checkpoint is, of all shards and groups together (docs/design.md, rule 10).
+/// Describes one checkpoint of all shards and groups (docs/design.md, rule 10).
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Manifest {
     pub cluster: u64,
     pub member: u64,
-    /// Number of the checkpoint, counted upward for ever, from 1.
+    /// The checkpoint's number. Starts at 1 and only increases.
     pub generation: u64,
-    /// The settled revision that it holds: replay skips effects at or below.
+    /// The checkpoint's settled revision. Replay skips effects at or below it.
     pub settled: i64,
     pub epoch: u64,
     /// The compacted revision, or 0.
     pub compacted: i64,
-    /// By shard number.
+    /// Indexed by shard number.
     pub shards: Vec<ShardImage>,
-    /// By group number.
+    /// Indexed by group number.
     pub groups: Vec<GroupImage>,
-    /// Of every lane in which the shards write, by number: it may not end before.
+    /// The end of each lane in use, sorted by lane. On recovery a lane must reach at least this
+    /// far.
     pub lanes: Vec<LogEnd>,
-    /// Leases, alarms and the rest of the replicated state, in their owners' form.
+    /// Leases, alarms and the remaining replicated state, serialized by their own modules.
     pub meta: Vec<u8>,
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShardImage {
-    /// Length of the index file, bytes.
+    /// Length of the index file.
     pub index_bytes: u64,
-    /// Checksum of its footer chunk, which chains all others.
+    /// Checksum of the index file's footer chunk, which covers all earlier chunks.
     pub index_checksum: u32,
-    /// Number that the next new page file gets; no file that the index names reaches it.
+    /// Number of the next page file to create. The index references only lower numbers.
     pub next_file: u32,
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupImage {
-    /// The last log id of the group with nothing above the settled revision in it or before it.
+    /// The last entry of the longest log prefix that has nothing above the settled revision.
     pub last: Option<LogPosition>,
-    /// The membership at that position, in the group's own form.
+    /// The membership at that position, serialized by the group.
     pub membership: Vec<u8>,
 }
 
-/// Where a lane of the log ended when a checkpoint was made. Of two of one lane the later is the
-/// greater.
+/// The end of a lane at the time of a checkpoint. Within a lane, later ends compare greater.
 #[derive(
     Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord,
 )]
 pub struct LogEnd {
-    /// Its last durable frame, 0 if there was none.
+    /// LSN of the last durable frame, or 0 if there was none.
     pub lsn: u64,
-    /// Number of the segment that this frame was in.
+    /// Number of the segment that held this frame.
     pub segment: u64,
     pub lane: u16,
 }
 
-/// A place in the log of a group.
+/// Identifies an entry in a group's log.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogPosition {
     pub term: u64,
@@ -159,7 +159,7 @@ impl IndexHead {
         head
     }
 
-    /// Checks that the header in `bytes` is this one.
+    /// Checks that `bytes` starts with a valid header equal to `self`.
     pub fn check(&self, path: &str, bytes: &[u8]) -> Result<(), Fault> {
         let bad = |what: &str| Fault::corrupt(path, 0, what);
         let Some(head) = bytes.get(..INDEX_HEAD_BYTES) else {
@@ -206,13 +206,13 @@ pub struct ChunkHead {
     pub number: u32,
     pub entries: u32,
     pub payload_len: u32,
-    /// Checksum of what comes before.
+    /// Checksum of the previous chunk, or of the file header for the first chunk.
     pub previous: u32,
 }
 
 impl ChunkHead {
-    /// Appends the header for `payload` to `out` and returns the chunk's checksum; the payload
-    /// is the caller's to append.
+    /// Appends the header for `payload` to `out` and returns the chunk's checksum. The caller
+    /// appends the payload.
     pub fn encode(&self, payload: &[u8], out: &mut Vec<u8>) -> u32 {
         assert_eq!(
             self.payload_len as usize,
@@ -232,8 +232,8 @@ impl ChunkHead {
         crc
     }
 
-    /// Reads the header at the start of `bytes`, at least [`CHUNK_HEAD_BYTES`] of them. Nothing
-    /// in it is trusted before [`ChunkHead::check`] has seen the payload.
+    /// Parses the header at the start of `bytes`, which must hold at least [`CHUNK_HEAD_BYTES`].
+    /// The fields are untrusted until [`ChunkHead::check`] succeeds.
     pub fn read(bytes: &[u8]) -> Result<Self, &'static str> {
         if u32_at(bytes, 0) != CHUNK_MAGIC {
             return Err("no chunk begins here");
@@ -272,15 +272,15 @@ impl ChunkHead {
     }
 }
 
-/// A page file as a footer names it.
+/// A footer's description of one page file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FileImage {
     pub number: u32,
-    /// Blocks written, from the start; what lies behind them is garbage.
+    /// Number of valid blocks at the start of the file. Anything after them is garbage.
     pub blocks: u32,
-    /// Weight of all records written to it (see `mvcc/pages`), bytes.
+    /// Weight of all records written to the file (see `mvcc/pages`), in bytes.
     pub total: u64,
-    /// Weight of the records that this index names, bytes.
+    /// Weight of the records that this index references, in bytes.
     pub live: u64,
 }
 
@@ -289,7 +289,7 @@ pub struct FileImage {
 pub struct Footer {
     pub keys: u64,
     pub versions: u64,
-    /// Every page file that the entries name, ascending.
+    /// Every page file that the entries reference, sorted by number.
     pub files: Vec<FileImage>,
 }
 
@@ -308,7 +308,7 @@ impl Footer {
         out
     }
 
-    /// Reads the payload of a footer chunk; `None` if it is not one.
+    /// Parses the payload of a footer chunk. Returns `None` if it is malformed.
     pub fn decode(payload: &[u8]) -> Option<Self> {
         let mut rest = payload;
         let keys = varint::take(&mut rest)?;

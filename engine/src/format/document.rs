@@ -1,5 +1,5 @@
-//! A small file that is written whole and replaced whole: the frame that the superblock and the
-//! manifest share, and the only safe order of writing one.
+//! A document is a small file that is written whole and replaced atomically. The superblock and the
+//! manifest use this format.
 //!
 //! | offset | bytes | field (little endian) |
 //! |---|---|---|
@@ -13,8 +13,8 @@
 //! | 32 | | payload: an rkyv archive, its root last |
 //! | | | zeros up to the next block |
 //!
-//! The header keeps this shape in every version, so that an older build can distinguish a newer
-//! file from a damaged one.
+//! The header layout is the same in every version, so that an older build can distinguish a newer
+//! file from a corrupt one.
 
 use rkyv::util::AlignedVec;
 
@@ -33,7 +33,7 @@ pub struct Kind {
 }
 
 impl Kind {
-    /// The file around `payload`, a multiple of the block long.
+    /// Returns the file contents for `payload`, padded to a multiple of the block size.
     pub fn encode(&self, payload: &[u8]) -> Vec<u8> {
         let payload_len = u32::try_from(payload.len()).expect("a document is far below 4 GiB");
         let mut image = vec![0; (HEAD_BYTES + payload.len()).next_multiple_of(BLOCK_BYTES)];
@@ -48,7 +48,7 @@ impl Kind {
         image
     }
 
-    /// The payload of the file `image`, checked; aligned for rkyv.
+    /// Validates the file contents `image` and returns the payload, aligned for rkyv.
     pub fn decode(&self, path: &str, image: &[u8]) -> Result<AlignedVec, Fault> {
         let bad = |offset: usize, what: &str| Fault::corrupt(path, offset as u64, what);
         if image.len() < HEAD_BYTES {
@@ -85,13 +85,13 @@ impl Kind {
     }
 }
 
-/// Puts the document `dir/name` in place: written under the name `dir/temp`, made durable, then
-/// renamed, then the name made durable. A crash leaves the former document or this one.
+/// Atomically replaces `dir/name`: writes and syncs `dir/temp`, renames it, then syncs the
+/// directory. A crash leaves either the old or the new document.
 ///
-/// The temporary name must not exist; one that a crash left is removed by [`remove_leftover`].
+/// The temporary file must not exist. [`remove_leftover`] removes one left by a crash.
 ///
 /// # Errors
-/// The disk is full, and the former document is in force; or it failed, and either may be.
+/// If the disk is full, the old document remains current. After any other error, either may be.
 pub async fn replace<D: Disk>(
     disk: &D,
     dir: &str,
@@ -105,7 +105,7 @@ pub async fn replace<D: Disk>(
         "a document of whole blocks"
     );
     if let Err(fault) = write_new(disk, &temp, image).await {
-        // Best effort: a document cut off by a full disk would take space for nothing.
+        // Best effort: do not let a partial file waste space on a full disk.
         let _ = disk.remove(&temp).await;
         return Err(fault);
     }
@@ -113,7 +113,8 @@ pub async fn replace<D: Disk>(
         let _ = disk.remove(&temp).await;
         return Err(fault);
     }
-    // The document is in its place by now: nobody may take the former one to be in force.
+    // The rename has happened, so never return `NoSpace`, which implies the old document is
+    // current.
     let synced = disk.sync_dir(dir).await;
     synced.map_err(|error| Fault::final_io(dir, "sync of the directory", &error))
 }
@@ -127,7 +128,7 @@ async fn write_new<D: Disk>(disk: &D, path: &str, image: &[u8]) -> Result<(), Fa
     file.sync().await.tried("sync", path)
 }
 
-/// The whole document `path`, or `None` if it is not there.
+/// Reads the whole file at `path`. Returns `None` if it does not exist.
 pub async fn read<D: Disk>(disk: &D, path: &str) -> Result<Option<bytes::Bytes>, Fault> {
     let opened = if_there(disk.open(path, OpenMode::READ).await);
     let Some(file) = opened.tried("open", path)? else {
@@ -141,7 +142,7 @@ pub async fn read<D: Disk>(disk: &D, path: &str) -> Result<Option<bytes::Bytes>,
     Ok(Some(image))
 }
 
-/// Removes what an interrupted [`replace`] left. Fine if there is nothing.
+/// Removes the temporary file of an interrupted [`replace`], if there is one.
 pub async fn remove_leftover<D: Disk>(disk: &D, dir: &str, temp: &str) -> Result<(), Fault> {
     let path = join(dir, temp);
     let removed = if_there(disk.remove(&path).await);

@@ -1,5 +1,5 @@
-//! The content of a Raft entry: a batch of effects, so that followers and recovery replay what
-//! the leader decided and never evaluate a request. Written by the shard, read when applied.
+//! The payload of a Raft entry: a batch of effects. Followers and recovery replay the leader's
+//! results and never evaluate a request.
 //!
 //! All numbers are little-endian.
 //!
@@ -50,7 +50,7 @@ const META_BYTES: usize = 1 + 8 + 1 + 8 + 8 + 1;
 
 const _: () = assert!(HEADER_BYTES == 2 + 2 + 4 + 8);
 
-/// A batch that does not decode: the log is damaged, or was written by a newer version.
+/// A batch failed to decode: the log is corrupt or was written by a newer version.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("batch of effects is broken at byte {at}: {what}")]
 pub struct Broken {
@@ -60,7 +60,7 @@ pub struct Broken {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// The change's number inside its transaction, over all shards.
+    /// The change's position within its transaction, counted across all shards.
     pub sub: u32,
     pub key: Bytes,
     /// The new state, or `None` for a delete.
@@ -81,29 +81,28 @@ pub struct Put {
 pub enum Meta {
     Grant {
         id: i64,
-        /// Time to live, seconds.
         ttl_s: i64,
     },
     Revoke {
         id: i64,
     },
-    /// Everything below a revision may be forgotten.
+    /// History below `revision` may be discarded.
     Compact {
         revision: i64,
     },
     Alarm {
-        /// The member it is about.
+        /// The affected member.
         member: u64,
-        /// etcd's number of the alarm: 1 NOSPACE, 2 CORRUPT.
+        /// etcd's alarm type: 1 NOSPACE, 2 CORRUPT.
         kind: u8,
         on: bool,
     },
-    /// About users and roles, as `auth` writes it.
+    /// A record serialized by `auth`.
     Auth(Bytes),
 }
 
 impl Meta {
-    /// Bytes that it takes in a batch.
+    /// Upper bound on the record's size in a batch, in bytes.
     pub fn encoded_len(&self) -> usize {
         match self {
             Self::Auth(record) => META_BYTES + record.len(),
@@ -119,21 +118,21 @@ pub enum Record {
         revision: i64,
         /// This part's number, from 0.
         part: u32,
-        /// Parts there are in all groups together.
+        /// Total number of parts across all groups.
         parts: u32,
         changes: Vec<Change>,
     },
-    /// A put whose value does not fit a batch, as one part of a transaction. The value comes in
-    /// the parts that follow.
+    /// A transaction part holding a put whose value does not fit in a batch. The following parts
+    /// carry the value.
     Large {
         revision: i64,
         part: u32,
         parts: u32,
-        /// What changed; its value is empty.
+        /// The put, with an empty value.
         change: Change,
         value_len: u32,
     },
-    /// The next piece of the value of the large put before it.
+    /// The next piece of the preceding large put's value.
     Value {
         revision: i64,
         part: u32,
@@ -142,7 +141,7 @@ pub enum Record {
     },
     /// A change without a revision, to be applied once `after` is settled.
     Meta {
-        /// The settled revision it was decided at.
+        /// The settled revision at which the leader evaluated the change.
         after: i64,
         meta: Meta,
     },
@@ -150,7 +149,7 @@ pub enum Record {
     Fence {
         /// The leader.
         member: u64,
-        /// Makes it distinct from every other.
+        /// Makes the fence unique.
         nonce: u64,
     },
 }
@@ -201,7 +200,7 @@ impl BatchWriter {
         }
     }
 
-    /// Adds a large put without its value, as part (number, of so many).
+    /// Adds a large put without its value. `at` is (part number, total parts).
     pub fn large(&mut self, revision: i64, at: (u32, u32), change: &Change, value_len: u32) {
         let out = self.part_head(TAG_LARGE, revision, at);
         let put = change.put.as_ref();
@@ -265,13 +264,13 @@ impl BatchWriter {
         self.records += 1;
     }
 
-    /// Only releases from this level on can read the batch.
+    /// Sets the minimum release level required to read the batch.
     pub fn set_level(&mut self, level: u16) {
         let level = if level > level::FIRST { level } else { 0 };
         self.bytes[2..4].copy_from_slice(&level.to_le_bytes());
     }
 
-    /// The finished batch, under `epoch`.
+    /// Fills in the header, including `epoch`, and returns the encoded batch.
     pub fn finish(mut self, epoch: u64) -> Bytes {
         self.bytes[0..2].copy_from_slice(&VERSION.to_le_bytes());
         self.bytes[4..8].copy_from_slice(&self.records.to_le_bytes());
@@ -280,7 +279,7 @@ impl BatchWriter {
     }
 }
 
-/// Bytes that a change takes in a batch, with room for the record around it.
+/// Upper bound on a change's size in a batch, including the record header.
 pub fn change_bytes(change: &Change) -> usize {
     put_bytes(
         change.key.len(),

@@ -1,5 +1,5 @@
-//! What reading or writing a file of the data directory can meet, with the file and the offset
-//! named. Returned by the formats here and by the pages and checkpoints in `mvcc`.
+//! Errors from reading or writing the data directory, with the affected file and offset. Returned
+//! by the formats here and by the pages and checkpoints in `mvcc`.
 
 use std::io;
 
@@ -7,21 +7,21 @@ use thiserror::Error;
 
 use crate::error::{Class, Error};
 
-/// A fault of a file. Cheap enough to clone, so that callers that share one read share its end.
+/// A file error. It is `Clone` so that callers who share one read can share its result.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum Fault {
     /// The device is full. Nothing that was durable is lost; the same call may succeed later.
     #[error("{path}: no space left on the device")]
     NoSpace { path: String },
-    /// The bytes are not what was written.
+    /// The file's contents failed validation.
     #[error("{path}: damaged at offset {offset}: {what}")]
     Corrupt {
         path: String,
-        /// Where in it, bytes from its start: the beginning of the frame that does not hold.
+        /// Byte offset in the file of the start of the invalid frame.
         offset: u64,
         what: String,
     },
-    /// The file's format is younger than this build.
+    /// The file's format is newer than this build supports.
     #[error(
         "{path}: written by a newer version, format {found}; this build reads up to {supported}"
     )]
@@ -51,7 +51,7 @@ pub enum Fault {
         cluster: u64,
         member: u64,
     },
-    /// The disk refused an operation for another reason than space. The node has to stop.
+    /// An I/O error that cannot be retried. The node must stop.
     #[error("{path}: {action} failed: {text}")]
     Io {
         kind: io::ErrorKind,
@@ -61,11 +61,11 @@ pub enum Fault {
     },
 }
 
-/// Raw number of "no space left on device" on Linux, for disks that pass it on without a kind.
+/// Linux's errno for a full device, for disks that report it without an error kind.
 const ENOSPC: i32 = 28;
 
 impl Fault {
-    /// The fault behind an error of the disk.
+    /// Converts an I/O error. A full disk or exceeded quota becomes the retryable `NoSpace`.
     pub fn io(path: &str, action: &'static str, error: &io::Error) -> Self {
         let full = matches!(
             error.kind(),
@@ -79,7 +79,7 @@ impl Fault {
         Self::final_io(path, action, error)
     }
 
-    /// As [`Fault::io`] where going on as before is no way out, even if the disk is only full.
+    /// Like [`Fault::io`], but always fatal, even if the disk is merely full.
     pub fn final_io(path: &str, action: &'static str, error: &io::Error) -> Self {
         Self::Io {
             kind: error.kind(),
@@ -97,7 +97,7 @@ impl Fault {
         }
     }
 
-    /// The format `found` in `path` is younger than `supported`, the newest this build reads.
+    /// The error for a file whose format version `found` is above `supported`.
     pub fn newer(path: &str, found: u16, supported: u16) -> Self {
         Self::Newer {
             path: path.to_owned(),
@@ -114,7 +114,7 @@ impl Fault {
     }
 }
 
-/// Gives an error of the disk what was tried, and on which file or directory.
+/// Adds the attempted action and the path to an I/O error.
 pub trait Tried<T> {
     fn tried(self, action: &'static str, path: &str) -> Result<T, Fault>;
 }
@@ -135,7 +135,7 @@ impl From<Fault> for Error {
     }
 }
 
-/// A path of a name in a directory; the root of the disk is the empty directory.
+/// Joins a directory and a file name. An empty `dir` is the disk's root.
 pub fn join(dir: &str, name: &str) -> String {
     if dir.is_empty() {
         name.to_owned()

@@ -1,5 +1,4 @@
-//! One frame of the WAL: a head of 64 bytes and the payload. Written by `wal`'s lane, read by its
-//! reader and its recovery.
+//! A WAL frame: a 64-byte header followed by the payload.
 //!
 //! | offset | bytes | field |
 //! |---|---|---|
@@ -18,28 +17,28 @@
 //! | 60 | 4 | head crc: CRC32C of bytes 12 to 60, continued from the segment's seed |
 //! | 64 | n | payload |
 //!
-//! Numbers are little-endian, places those of [`super::sector`]. Frames start at multiples of 8,
-//! and a head lies within one sector ([`start`]), so that it is there or not. `durable` is outside
-//! crc because it is known only when the frame goes to the disk, and crc is chained before. The
-//! seed comes from the segment's header, so a frame is valid in the one place it was written for:
-//! what a recycled file still holds is not. The head has its own crc, so the length of a frame is
-//! known even if its payload is damaged.
+//! Numbers are little-endian, and offsets are logical (see [`super::sector`]). Frames start at
+//! multiples of 8. A header never crosses a sector boundary ([`start`]), so it is written
+//! atomically. `crc` does not cover `durable`, which is known only at write time, after `crc` has
+//! been chained into the next frame. The seed comes from the segment header, so stale frames in a
+//! recycled file fail their checksums. The header has its own CRC, so a frame's length is known
+//! even if its payload is corrupt.
 
 use super::raw::{crc, put, u16_at, u32_at, u64_at};
 use super::sector::DATA_BYTES;
 use crate::ids::GroupId;
 
-/// Bytes of a frame before its payload.
+/// Size of a frame header.
 pub const HEAD_BYTES: usize = 64;
 
 /// Frames start at multiples of this many bytes.
 pub const ALIGN: usize = 8;
 
-/// The kind of the last frame of an orderly stop: all frames before it were durable. It belongs to
-/// no group. Groups number theirs from 1.
+/// Kind of the last frame of a clean shutdown, written once all earlier frames are durable. It
+/// belongs to no group. Groups number their kinds from 1.
 pub const CLOSING: u8 = 0;
 
-/// Where in a head the number of its segment is.
+/// Offset of the segment number within a frame header.
 pub const SEGMENT_AT: usize = 48;
 
 const CRC_FROM: usize = 16;
@@ -51,46 +50,46 @@ const _: () = assert!(SEGMENT_AT + 8 <= HEAD_BYTES);
 const _: () = assert!(DATA_BYTES.is_multiple_of(ALIGN));
 const _: () = assert!(crate::limits::BATCH_BYTES_MAX < u32::MAX as usize);
 
-/// What a frame is, for the group it belongs to; the lane carries it and does not look.
+/// The header fields that the frame's group supplies. The lane treats them as opaque.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FrameHead {
     pub group: GroupId,
-    /// Meaning given by the group.
+    /// Defined by the group.
     pub kind: u8,
     pub term: u64,
     pub index: u64,
 }
 
-/// A frame's place in its lane.
+/// A frame's position in its lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FramePosition {
-    /// Number of the frame in the lane.
+    /// Log sequence number within the lane.
     pub lsn: u64,
-    /// crc of the frame before it.
+    /// CRC of the previous frame.
     pub chain: u32,
     pub segment: u64,
     pub seed: u32,
 }
 
-/// A frame read back: everything but the payload, which follows its head.
+/// A parsed frame header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frame {
     pub head: FrameHead,
     pub lsn: u64,
-    /// Every frame up to this was durable when it was written.
+    /// All frames up to this LSN were durable when this frame was written.
     pub durable: u64,
     pub chain: u32,
     pub crc: u32,
-    /// Bytes of its payload.
+    /// Payload length in bytes.
     pub len: usize,
 }
 
-/// Bytes a frame takes with a payload of `payload` bytes.
+/// Size of a frame with `payload` bytes of payload, including header and padding.
 pub const fn size(payload: usize) -> usize {
     (HEAD_BYTES + payload).next_multiple_of(ALIGN)
 }
 
-/// Where a frame starts that comes after `at`, a multiple of [`ALIGN`].
+/// The first offset at or after `at` where a frame can start. `at` must be a multiple of [`ALIGN`].
 pub const fn start(at: usize) -> usize {
     if at % DATA_BYTES > DATA_BYTES - HEAD_BYTES {
         at.next_multiple_of(DATA_BYTES)
@@ -99,7 +98,7 @@ pub const fn start(at: usize) -> usize {
     }
 }
 
-/// The head of a frame whose payload is given in pieces, with nothing known durable.
+/// Encodes the header for the concatenated slices of `payload`, with `durable` set to 0.
 pub fn encode_head(head: FrameHead, link: FramePosition, payload: &[&[u8]]) -> [u8; HEAD_BYTES] {
     let mut out = [0; HEAD_BYTES];
     let len: usize = payload.iter().map(|piece| piece.len()).sum();
@@ -122,20 +121,20 @@ pub fn encode_head(head: FrameHead, link: FramePosition, payload: &[&[u8]]) -> [
     out
 }
 
-/// The crc in an encoded head: what the next frame's link chains to.
+/// The frame CRC in an encoded header, which becomes the next frame's `chain`.
 pub fn crc_of(head: &[u8; HEAD_BYTES]) -> u32 {
     u32_at(head, 12)
 }
 
-/// Notes in the frame at the start of `out` that every frame up to `durable` is durable.
+/// Sets the `durable` field and its checksum in the frame at the start of `out`.
 pub fn mark(out: &mut [u8], durable: u64) {
     put(out, 0, durable.to_le_bytes());
     let sum = crc(crc(0, &out[..8]), &out[12..16]);
     put(out, 8, sum.to_le_bytes());
 }
 
-/// The head at the start of `bytes`, if it was written for this segment; its payload may be damaged
-/// or missing.
+/// Parses the header at the start of `bytes`, if it is valid for this segment. The payload may be
+/// corrupt or missing.
 pub fn parse_head(bytes: &[u8], segment: u64, seed: u32) -> Option<Frame> {
     if bytes.len() < HEAD_BYTES || u64_at(bytes, SEGMENT_AT) != segment {
         return None;
@@ -157,8 +156,8 @@ pub fn parse_head(bytes: &[u8], segment: u64, seed: u32) -> Option<Frame> {
     (whole && frame.lsn > 0).then_some(frame)
 }
 
-/// The frame at the start of `bytes`, if it is whole and was written for this segment. `bytes`
-/// may go on behind it. The caller checks lsn and chain.
+/// Parses the frame at the start of `bytes`, if it is complete and valid for this segment. Trailing
+/// bytes are ignored. The caller checks `lsn` and `chain`.
 pub fn parse(bytes: &[u8], segment: u64, seed: u32) -> Option<Frame> {
     let frame = parse_head(bytes, segment, seed)?;
     let payload = bytes.get(HEAD_BYTES..HEAD_BYTES.checked_add(frame.len)?)?;
@@ -167,7 +166,7 @@ pub fn parse(bytes: &[u8], segment: u64, seed: u32) -> Option<Frame> {
     (marked && crc(head_sum, payload) == frame.crc).then_some(frame)
 }
 
-/// The number of the segment that the frame head at the start of `bytes` names, valid or not.
+/// Reads the segment number from the header at the start of `bytes`, without validation.
 pub fn segment_named(bytes: &[u8]) -> u64 {
     u64_at(bytes, SEGMENT_AT)
 }

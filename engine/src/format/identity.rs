@@ -1,9 +1,9 @@
-//! Whose a file is: cluster and member, in every header of the data directory.
+//! The cluster and member ids that every file header in the data directory carries.
 
 use super::fault::Fault;
 use crate::ids::{ClusterId, MemberId};
 
-/// A member of a cluster.
+/// The member that owns a file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Identity {
     pub cluster: ClusterId,
@@ -18,7 +18,7 @@ impl Identity {
         }
     }
 
-    /// Refuses a file that names another owner than `own`.
+    /// Fails if `self`, read from the file at `path`, differs from `own`.
     pub fn check(&self, own: &Self, path: &str) -> Result<(), Fault> {
         if self == own {
             return Ok(());

@@ -1,6 +1,6 @@
-//! `mvccpb.KeyValue` as bytes, exactly as etcd's generated Go code writes it: fields ascending,
-//! zero and empty ones left out. Used by range runs, which are sent as they are, and by HashKV,
-//! which hashes these bytes.
+//! Encodes `mvccpb.KeyValue` exactly as etcd's generated Go code does: fields in ascending order,
+//! with zero and empty ones omitted. Range responses send these bytes verbatim, and HashKV hashes
+//! them.
 //!
 //! | field | number | wire | left out when |
 //! |---|---|---|---|
@@ -23,11 +23,11 @@ pub const RANGE_KVS_TAG: u8 = 0x12;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KvFields<'a> {
     pub key: &'a [u8],
-    /// Revision of the put that began the key's life.
+    /// Revision at which the key was most recently created.
     pub create_revision: i64,
     /// Revision of the last put.
     pub mod_revision: i64,
-    /// Puts in this life.
+    /// Number of puts since the key was created.
     pub version: i64,
     pub value: &'a [u8],
     /// The lease attached, 0 for none.
@@ -48,7 +48,7 @@ impl<'a> From<&'a KeyValue> for KvFields<'a> {
 }
 
 impl<'a> KvFields<'a> {
-    /// Bytes that [`Self::write`] adds.
+    /// Number of bytes that [`Self::write`] appends.
     pub fn encoded_len(&self) -> usize {
         bytes_field_len(self.key.len())
             + int_field_len(self.create_revision)
@@ -58,7 +58,7 @@ impl<'a> KvFields<'a> {
             + int_field_len(self.lease)
     }
 
-    /// The same for a value of `value_len` bytes in place of this one's.
+    /// The encoded length if the value were `value_len` bytes long.
     pub fn encoded_len_with(&self, value_len: usize) -> usize {
         self.encoded_len() - bytes_field_len(self.value.len()) + bytes_field_len(value_len)
     }
@@ -69,7 +69,7 @@ impl<'a> KvFields<'a> {
         self.write_behind_value(out);
     }
 
-    /// What [`Self::write`] adds before the value: for who passes that on without a copy.
+    /// Appends what [`Self::write`] emits before the value, for callers that avoid copying it.
     pub fn write_before_value(&self, out: &mut Vec<u8>) {
         write_bytes_field(out, 0x0a, self.key);
         write_int_field(out, 0x10, self.create_revision);
@@ -81,7 +81,7 @@ impl<'a> KvFields<'a> {
         }
     }
 
-    /// What [`Self::write`] adds behind the value.
+    /// Appends what [`Self::write`] emits after the value.
     pub fn write_behind_value(&self, out: &mut Vec<u8>) {
         write_int_field(out, 0x30, self.lease);
     }
@@ -98,8 +98,8 @@ impl<'a> KvFields<'a> {
         out.len() - before
     }
 
-    /// Reads an entry that [`Self::write_entry`] wrote. `None` for anything else, with no
-    /// promise to read every form that protobuf allows.
+    /// Parses an entry written by [`Self::write_entry`]; `None` if it is malformed. Not a general
+    /// protobuf parser: it may reject other valid encodings.
     pub fn read_entry(entry: &'a [u8]) -> Option<Self> {
         let (&tag, mut rest) = entry.split_first()?;
         if tag != RANGE_KVS_TAG {
@@ -109,7 +109,7 @@ impl<'a> KvFields<'a> {
         rest.is_empty().then(|| Self::read(message))?
     }
 
-    /// Reads a message that [`Self::write`] or etcd wrote; as [`Self::read_entry`].
+    /// Like [`Self::read_entry`], for a bare message written by [`Self::write`] or by etcd.
     pub fn read(message: &'a [u8]) -> Option<Self> {
         let mut fields = Self::default();
         let mut at = message;
@@ -129,8 +129,8 @@ impl<'a> KvFields<'a> {
     }
 }
 
-/// The key of an entry that [`KvFields::write_entry`] wrote, without reading the rest; empty
-/// where the bytes are no such entry.
+/// Parses only the key of an entry written by [`KvFields::write_entry`]. Returns an empty slice if
+/// the entry is malformed.
 pub fn entry_key(entry: &[u8]) -> &[u8] {
     let inner = || {
         let mut at = entry.get(1..)?;
@@ -179,7 +179,7 @@ fn write_bytes_field(out: &mut Vec<u8>, tag: u8, value: &[u8]) {
     }
 }
 
-/// As protobuf reads it: bits over 64 are dropped.
+/// Reads a varint. As in protobuf, bits beyond the 64th are dropped.
 fn take_varint(at: &mut &[u8]) -> Option<u64> {
     let mut value = 0;
     for (i, &byte) in at.iter().enumerate().take(10) {

@@ -1,6 +1,5 @@
-//! Bytes on disk: each layout beside the code that reads and writes exactly those bytes. Called
-//! by `wal`, `mvcc` and `group`; pure functions but for `document` and its users, which read and
-//! write whole files, and `stream`.
+//! On-disk formats, each documented beside its encoder and decoder. Used by `wal`, `mvcc` and
+//! `group`. Only `document`, its users and `stream` do I/O; the rest are pure functions.
 
 pub mod checkpoint;
 pub mod document;

@@ -1,5 +1,5 @@
-//! The bytes of one MVCC page: a frame written by hand around an rkyv archive of records. Called
-//! by `mvcc/pages`; immutable once written, checked once when read and then read in place.
+//! On-disk format of an MVCC page: a fixed header followed by an rkyv archive of records. Pages are
+//! immutable. `mvcc/pages` validates a page once when loading it and then reads it in place.
 //!
 //! | offset | bytes | field (little endian) |
 //! |---|---|---|
@@ -22,9 +22,9 @@
 //! | 64 | | payload: the archive, its root last |
 //! | | | zeros up to the next block |
 //!
-//! The header contains the page's place, so that a page read from, or written to, the wrong place
-//! is found. The archive is little endian with 32-bit relative pointers, 8-byte aligned; its layout
-//! belongs to the format version and a golden fixture holds it.
+//! The header records the page's location, which detects misdirected reads and writes. The archive
+//! is little-endian with 32-bit relative pointers, 8-byte aligned. Its layout is part of the format
+//! version and is pinned by a golden fixture.
 
 use bytes::Bytes;
 use rkyv::rancor;
@@ -39,15 +39,15 @@ use crate::ids::{Revision, ShardId};
 use crate::limits::{BLOCK_BYTES, PAGE_BYTES};
 
 pub const MAGIC: [u8; 8] = *b"STOAPAGE";
-/// Format version written, and the newest that is read.
+/// The format version that this build writes, and the newest that it reads.
 pub const VERSION: u16 = 1;
 pub const HEAD_BYTES: usize = 64;
-/// Bytes a record takes in the archive beside its key and value.
+/// Size of an archived record, excluding its key and value.
 pub const RECORD_BYTES: usize = 56;
-/// Most bytes of records, by [`record_bytes`], that fit a page of [`PAGE_BYTES`].
+/// Capacity of a page of [`PAGE_BYTES`], as a sum of [`record_bytes`].
 pub const ROOM_BYTES: usize = PAGE_BYTES - HEAD_BYTES - TAIL_BYTES;
 
-/// Root of the archive and the alignment of the record table.
+/// Space for the archive's root and for padding that aligns the record table.
 const TAIL_BYTES: usize = 16;
 const KIND_RECORDS: u8 = 1;
 const KIND_LARGE: u8 = 2;
@@ -59,18 +59,18 @@ const _: () = assert!(size_of::<ArchivedRecord<'static>>() == RECORD_BYTES);
 const _: () = assert!(align_of::<ArchivedRecord<'static>>() <= ALIGN);
 const _: () = assert!(size_of::<ArchivedBody<'static>>() + 8 <= TAIL_BYTES);
 
-/// One version of a key as a page keeps it.
+/// One version of a key, as stored in a page.
 #[derive(Archive, Serialize, Clone, Copy, Debug)]
 pub struct Record<'a> {
     #[rkyv(with = InlineAsBox)]
     pub key: &'a [u8],
-    /// Transaction's revision.
+    /// The transaction's revision.
     pub main: i64,
-    /// Place inside the transaction.
+    /// Position within the transaction.
     pub sub: i64,
-    /// Revision of the put that began this life of the key.
+    /// Revision at which the key was most recently created.
     pub create_revision: i64,
-    /// Puts in this life.
+    /// Number of puts since the key was created.
     pub version: i64,
     /// Lease, 0 for none.
     pub lease: i64,
@@ -89,7 +89,7 @@ pub fn record_bytes(key_len: usize, value_len: usize) -> usize {
     RECORD_BYTES + key_len + value_len
 }
 
-/// Where a page lies and whose it is: what its header must say.
+/// A page's owner and location, which its header must match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PagePlace {
     pub identity: Identity,
@@ -100,13 +100,13 @@ pub struct PagePlace {
 }
 
 impl PagePlace {
-    /// Offset in the file, bytes.
+    /// Byte offset of the page in its file.
     pub fn offset(&self) -> u64 {
         u64::from(self.block) * BLOCK_BYTES as u64
     }
 }
 
-/// A page whose place is not yet known.
+/// A serialized page that has no location, and therefore no header, yet.
 pub struct PageDraft {
     image: AlignedVec<ALIGN>,
     payload_len: u32,
@@ -114,8 +114,8 @@ pub struct PageDraft {
 }
 
 impl PageDraft {
-    /// Archives `records`, at least one, in revision order; several only if they fit
-    /// [`ROOM_BYTES`] together.
+    /// Serializes `records`, which must be non-empty and in revision order. Only a single record
+    /// may exceed [`ROOM_BYTES`].
     pub fn new(records: &[Record<'_>]) -> Self {
         assert!(!records.is_empty(), "a page without records");
         let bytes: usize = records
@@ -149,7 +149,7 @@ impl PageDraft {
         (self.image.len() / BLOCK_BYTES) as u32
     }
 
-    /// The page at its place.
+    /// Writes the header for `place` and returns the finished page.
     pub fn finish(mut self, place: &PagePlace) -> Page {
         let blocks = self.blocks();
         let large = self.image.len() > PAGE_BYTES;
@@ -177,10 +177,10 @@ impl PageDraft {
     }
 }
 
-/// The checked header of a page.
+/// A validated page header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageHead {
-    /// Length of the page, bytes.
+    /// Total length of the page.
     pub bytes: usize,
     kind: u8,
     payload_len: usize,
@@ -189,7 +189,7 @@ pub struct PageHead {
 }
 
 impl PageHead {
-    /// Checks the header at the start of `bytes`, which were read at `place` in `path`.
+    /// Parses and validates the header at the start of `bytes`, read from `place` in `path`.
     pub fn read(bytes: &[u8], path: &str, place: &PagePlace) -> Result<Self, Fault> {
         let bad = |what: &str| Fault::corrupt(path, place.offset(), what);
         let Some(head) = bytes.get(..HEAD_BYTES) else {
@@ -231,8 +231,8 @@ impl PageHead {
         Ok(head)
     }
 
-    /// Checks the page in `image`, whose header this is, but for its records, and makes it that of
-    /// another owner at the same place.
+    /// Rewrites this header in `image` so that the page belongs to `owner`, at the same location.
+    /// Verifies the page checksum first, but does not validate the records.
     pub fn sign(
         &self,
         image: &mut [u8],
@@ -251,7 +251,7 @@ impl PageHead {
     }
 }
 
-/// A checked page. Clones share its buffer.
+/// A validated page. Clones share its buffer.
 #[derive(Clone, Debug)]
 pub struct Page {
     // Aligned to ALIGN, and its payload has passed rkyv's validation: `new` and `finish` are the
@@ -262,7 +262,7 @@ pub struct Page {
 }
 
 impl Page {
-    /// Checks a whole page read at `place` in `path`.
+    /// Validates a whole page that was read from `place` in `path`.
     pub fn new(image: Bytes, path: &str, place: &PagePlace) -> Result<Self, Fault> {
         let head = PageHead::read(&image, path, place)?;
         let bad = |what: &str| Fault::corrupt(path, place.offset(), what);
@@ -290,7 +290,7 @@ impl Page {
         })
     }
 
-    /// The bytes of the page as they lie in the file.
+    /// The page's on-disk bytes.
     pub fn image(&self) -> &Bytes {
         &self.image
     }
@@ -317,7 +317,7 @@ impl Page {
         Some(self.keep(self.value_ref(slot)?))
     }
 
-    /// A value of this page that keeps the page's buffer alive.
+    /// Converts `value`, a slice of this page, to `Bytes` that keep the page's buffer alive.
     pub fn keep(&self, value: &[u8]) -> Bytes {
         self.image.slice_ref(value)
     }
@@ -344,7 +344,7 @@ impl Page {
     }
 }
 
-/// The same bytes in a buffer aligned for the archive; copied only if they are not.
+/// Aligns `image` for the archive, copying it only if necessary.
 fn aligned(image: Bytes) -> Bytes {
     if image.as_ptr().addr().is_multiple_of(ALIGN) {
         return image;

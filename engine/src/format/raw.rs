@@ -1,11 +1,11 @@
-//! CRC32C, and little-endian fields at fixed offsets, for the headers that are written by hand.
+//! CRC32C and fixed-offset little-endian fields, for hand-encoded headers.
 
 /// The CRC32C of `bytes` continued from `seed`, which is 0 or a CRC32C itself.
 pub fn crc(seed: u32, bytes: &[u8]) -> u32 {
     crc32c::crc32c_append(seed, bytes)
 }
 
-/// `N` bytes at `at`; zeros past the end, so that a short input is merely invalid.
+/// The `N` bytes at `at`, or zeros if out of bounds, so that truncated input does not panic.
 pub fn bytes_at<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     let mut out = [0; N];
     if let Some(found) = bytes.get(at..at + N) {

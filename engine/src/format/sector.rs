@@ -1,7 +1,6 @@
-//! Stamps on the sectors of a log segment. A disk writes a sector whole or not at all, so the stamp
-//! shows whether its sector was written in this use of the file. A torn write has old sectors; a
-//! write that was damaged later has none. Written by `wal`'s lane behind the frames, read by its
-//! recovery.
+//! Per-sector stamps in a log segment. Sector writes are atomic, so the stamp shows whether a
+//! sector has been written since the file was last recycled. Recovery uses this to distinguish a
+//! torn write, which leaves stale sectors, from later corruption, which does not.
 //!
 //! | offset in a sector | bytes | field |
 //! |---|---|---|
@@ -9,17 +8,17 @@
 //! | 504 | 4 | number of the segment, its low half; 0 where none was ever written |
 //! | 508 | 4 | CRC32C of those four bytes and the sector's offset in the file, u64 |
 //!
-//! Places here count data alone, from a sector's start.
+//! Logical offsets start at a sector boundary and count only data bytes, skipping the stamps.
 
 use super::raw::{crc, put, u32_at};
 
-/// Bytes that a disk writes whole or not at all.
+/// The unit that a disk writes atomically.
 pub const SECTOR_BYTES: usize = 512;
 
-/// Bytes of a sector before its stamp.
+/// Data bytes per sector.
 pub const DATA_BYTES: usize = 504;
 
-/// Data bytes of a block.
+/// Data bytes per block.
 pub const BLOCK_DATA_BYTES: usize = crate::limits::BLOCK_BYTES / SECTOR_BYTES * DATA_BYTES;
 
 const _: () = assert!(crate::limits::BLOCK_BYTES.is_multiple_of(SECTOR_BYTES));
@@ -27,20 +26,20 @@ const _: () = assert!(crate::limits::BLOCK_BYTES.is_multiple_of(SECTOR_BYTES));
 /// When a sector was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Written {
-    /// In this use of the file.
+    /// As part of the current segment.
     Now,
-    /// In an earlier one, or never.
+    /// Before the file was recycled, or never.
     Before,
-    /// The stamp has a value that is never written.
+    /// The stamp is invalid.
     Damaged,
 }
 
-/// Where in the file the data byte at `data` is.
+/// Converts a logical offset to a file offset.
 pub const fn offset_of(data: usize) -> usize {
     data / DATA_BYTES * SECTOR_BYTES + data % DATA_BYTES
 }
 
-/// Data bytes before a place in the file: the inverse of [`offset_of`].
+/// Converts a file offset to a logical offset: the inverse of [`offset_of`].
 pub const fn data_before(offset: usize) -> usize {
     let within = offset % SECTOR_BYTES;
     let within = if within < DATA_BYTES {
@@ -51,12 +50,12 @@ pub const fn data_before(offset: usize) -> usize {
     offset / SECTOR_BYTES * DATA_BYTES + within
 }
 
-/// Bytes of the blocks that `data` bytes take.
+/// On-disk size of `data` data bytes, rounded up to whole blocks.
 pub const fn blocks_for(data: usize) -> usize {
     data.div_ceil(BLOCK_DATA_BYTES) * crate::limits::BLOCK_BYTES
 }
 
-/// Puts `bytes` at the data place `at` of whole sectors.
+/// Copies `bytes` to logical offset `at` of `sectors`, skipping the stamps.
 pub fn copy_in(sectors: &mut [u8], mut at: usize, mut bytes: &[u8]) {
     while !bytes.is_empty() {
         let room = DATA_BYTES - at % DATA_BYTES;
@@ -68,7 +67,7 @@ pub fn copy_in(sectors: &mut [u8], mut at: usize, mut bytes: &[u8]) {
     }
 }
 
-/// The `len` data bytes at `at` of whole sectors; fewer where they end.
+/// Copies `len` data bytes from logical offset `at`, or fewer if `sectors` ends first.
 pub fn copy_out(sectors: &[u8], at: usize, len: usize) -> Vec<u8> {
     let mut out = Vec::with_capacity(len);
     let mut at = at;
@@ -85,7 +84,7 @@ pub fn copy_out(sectors: &[u8], at: usize, len: usize) -> Vec<u8> {
     out
 }
 
-/// Stamps every sector of `sectors`, which go to `offset` of segment `segment`.
+/// Stamps every sector in `sectors`, which will be written at `offset` of `segment`.
 pub fn stamp(sectors: &mut [u8], segment: u64, offset: u64) {
     for (sector, at) in sectors
         .chunks_exact_mut(SECTOR_BYTES)
@@ -103,7 +102,7 @@ pub fn written(sector: &[u8], segment: u64, offset: u64) -> Written {
         return Written::Before;
     }
     let is_whole = sector.get(DATA_BYTES..SECTOR_BYTES) == Some(&made_of(number, offset)[..]);
-    // Half the circle, so that numbers may go round.
+    // Serial number arithmetic, because the 32-bit number may wrap around.
     match (segment as u32).wrapping_sub(number) {
         0 if is_whole => Written::Now,
         1..=0x7fff_ffff if is_whole => Written::Before,

@@ -1,5 +1,5 @@
-//! The first block of a WAL segment: two copies of a header with the segment's owner and its place
-//! in the lane. Written by `wal`'s lane before any frame of the segment, read by recovery.
+//! The first block of a WAL segment: two copies of a header with the segment's owner and its
+//! position in the lane.
 //!
 //! | offset | bytes | field |
 //! |---|---|---|
@@ -17,18 +17,18 @@
 //! | 70 | 10 | zero |
 //! | 80 | | zeros to 2048, where the second copy starts; zeros to 4096 |
 //!
-//! Numbers are little-endian. crc is the seed of the frames' checksums. The sectors behind the
-//! first block are stamped ([`super::sector`]). A header is written only
-//! when every frame before its first is durable, and no frame is written before the header is:
-//! so a valid header proves the frames before it, and only the last segment can have a torn tail.
-//! The second copy lets one damaged sector pass: a header that is torn has no frames.
+//! Numbers are little-endian. `crc` seeds the frames' checksums. The sectors after the first block
+//! are stamped ([`super::sector`]). A header is written only once all earlier frames are durable,
+//! and none of the segment's frames is written until the header is durable. So a valid header
+//! proves that all earlier frames were durable, and only the last segment can have a torn tail. The
+//! second copy tolerates one corrupt sector. A segment with a torn header has no frames.
 
 use super::identity::Identity;
 use super::raw::{bytes_at, crc, put, u16_at, u32_at, u64_at};
 use crate::ids::LaneId;
 use crate::limits::BLOCK_BYTES;
 
-/// Bytes of a segment before its first frame.
+/// File offset of a segment's first frame.
 pub const HEADER_BYTES: usize = BLOCK_BYTES;
 
 pub const VERSION: u32 = 2;
@@ -46,25 +46,25 @@ const _: () = assert!(COPIES_AT[1] + USED_BYTES <= HEADER_BYTES);
 pub struct Header {
     pub identity: Identity,
     pub lane: LaneId,
-    /// Its number in the lane, from 1.
+    /// The segment's number in the lane, starting at 1.
     pub number: u64,
-    /// The opening of the node it was begun in, from 1.
+    /// The era in which the segment was started. The first era is 1.
     pub era: u64,
     pub first_lsn: u64,
-    /// crc of the frame before its first.
+    /// CRC of the last frame before this segment.
     pub chain: u32,
-    /// Bytes of the file.
+    /// File size.
     pub bytes: u64,
 }
 
-/// What the first block of a file holds.
+/// The result of parsing a segment's first block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// A header, and the seed of its frames.
+    /// A valid header and the CRC seed for the segment's frames.
     Header(Header, u32),
     /// A header of a later format version.
     Newer(u32),
-    /// A header of an earlier format version, which is not read any more.
+    /// A header of an earlier format version that is no longer supported.
     Older(u32),
     Nothing,
 }

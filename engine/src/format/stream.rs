@@ -1,21 +1,20 @@
-//! A file that is written from its beginning to its end, in large writes. Called by whoever makes
-//! the files of a checkpoint.
+//! A buffered sequential writer for the files of a checkpoint.
 
 use super::fault::{Fault, Tried};
 use crate::env::{Disk, DiskFile, OpenMode};
 use crate::limits::{BLOCK_BYTES, WRITE_BYTES};
 
-/// The file. One that is dropped before [`FileWriter::finish`] is not whole.
+/// Appends to a file in large writes. The file is incomplete until [`FileWriter::finish`] returns.
 pub struct FileWriter<D: Disk> {
     file: D::File,
     path: String,
     offset: u64,
-    /// What comes next and is not written yet.
+    /// Buffered bytes. The caller appends to this.
     pub out: Vec<u8>,
 }
 
 impl<D: Disk> FileWriter<D> {
-    /// Makes the file. Fails if it is there already.
+    /// Creates the file. Fails if it exists.
     pub async fn create(disk: &D, path: String) -> Result<Self, Fault> {
         let file = disk.open(&path, OpenMode::CREATE).await;
         Ok(Self {
@@ -26,7 +25,7 @@ impl<D: Disk> FileWriter<D> {
         })
     }
 
-    /// Goes on with a file that has `len` bytes, a multiple of the block, from before.
+    /// Opens an existing file to append at offset `len`, which must be block-aligned.
     pub async fn go_on(disk: &D, path: String, len: u64) -> Result<Self, Fault> {
         let file = disk.open(&path, OpenMode::WRITE).await;
         Ok(Self {
@@ -41,14 +40,14 @@ impl<D: Disk> FileWriter<D> {
         &self.path
     }
 
-    /// Writes what is gathered, in writes of [`WRITE_BYTES`]; what is less stays.
+    /// Writes the buffer in chunks of [`WRITE_BYTES`] and keeps the remainder buffered.
     pub async fn write_out(&mut self) -> Result<(), Fault> {
         let whole = self.out.len() / WRITE_BYTES * WRITE_BYTES;
         self.write(whole).await
     }
 
-    /// Writes the rest, with zeros up to the next block, and makes the file durable; its name is
-    /// not yet. Returns its length, bytes.
+    /// Writes the remainder, zero-padded to a block boundary, and syncs the file but not its
+    /// directory. Returns the file length in bytes.
     pub async fn finish(mut self) -> Result<u64, Fault> {
         let whole = self.out.len().next_multiple_of(BLOCK_BYTES);
         self.out.resize(whole, 0);

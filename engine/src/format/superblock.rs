@@ -1,8 +1,8 @@
-//! The superblock: what a data directory is, written once when it is created and read first at
-//! every start. Called by the server's start and by the simulator.
+//! The superblock identifies a data directory. It is written once at creation and is the first file
+//! read at startup.
 //!
-//! A document (see [`super::document`]) with magic `STOASUPR`. Directories are made durable
-//! before it is, so a directory with a superblock has all of them.
+//! It is a document (see [`super::document`]) with magic `STOASUPR`. The subdirectories are made
+//! durable first, so they all exist if the superblock does.
 
 use std::collections::BTreeSet;
 
@@ -24,14 +24,14 @@ pub const KIND: Kind = Kind {
 
 const TEMP: &str = "SUPERBLOCK.new";
 
-/// What is fixed for the life of a data directory.
+/// Parameters that are fixed for the lifetime of a data directory.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Superblock {
     pub cluster: u64,
     pub member: u64,
-    /// Shards of the cluster, 1 to [`SHARDS_MAX`].
+    /// Number of shards, from 1 to [`SHARDS_MAX`].
     pub shards: u16,
-    /// Name of the hash that takes a key to its shard.
+    /// Name of the hash function that maps keys to shards.
     pub shard_hash: String,
     pub shard_hash_version: u16,
     /// Version of the server that made the directory.
@@ -39,7 +39,7 @@ pub struct Superblock {
 }
 
 impl Superblock {
-    /// Cluster and member, as every other file names them.
+    /// The cluster and member ids that all other files must carry.
     pub fn identity(&self) -> Identity {
         Identity::new(self.cluster, self.member)
     }
@@ -61,9 +61,10 @@ impl Superblock {
     }
 }
 
-/// Makes a data directory: first `dirs` with their parents, durable, then the superblock.
+/// Initializes a data directory: durably creates `dirs` and their parents, then the superblock.
 ///
-/// A crash leaves a directory without a superblock, which the same call completes, or a whole one.
+/// After a crash, the directory is either complete or has no superblock, in which case the call can
+/// be repeated.
 pub async fn create<D: Disk>(disk: &D, block: &Superblock, dirs: &[&str]) -> Result<(), Fault> {
     let mut parents = BTreeSet::new();
     for dir in dirs {
@@ -76,8 +77,8 @@ pub async fn create<D: Disk>(disk: &D, block: &Superblock, dirs: &[&str]) -> Res
             child = parent;
         }
     }
-    // The root holds the top names and is made durable with the superblock's own name; but a
-    // superblock may not be seen without them, so they go first.
+    // Writing the superblock also syncs the root, but that is too late: the top-level directories
+    // must be durable before the superblock can be.
     parents.insert("");
     document::remove_leftover(disk, "", TEMP).await?;
     for parent in parents {
@@ -88,7 +89,7 @@ pub async fn create<D: Disk>(disk: &D, block: &Superblock, dirs: &[&str]) -> Res
     document::replace(disk, "", NAME, TEMP, &block.encode()).await
 }
 
-/// The superblock, or `None` in a directory that was never completed.
+/// Reads the superblock. Returns `None` if the directory was never fully initialized.
 pub async fn load<D: Disk>(disk: &D) -> Result<Option<Superblock>, Fault> {
     let image = document::read(disk, NAME).await?;
     image

@@ -1,4 +1,4 @@
-//! LEB128 numbers: seven bits a byte, low bits first. Called by the checkpoint's entries.
+//! Unsigned LEB128: seven bits per byte, least significant first.
 
 #[inline]
 pub fn put(out: &mut Vec<u8>, mut value: u64) {
@@ -9,7 +9,7 @@ pub fn put(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// Takes a number off the front of `bytes`; `None` if it does not end or is over 64 bits.
+/// Consumes a number from the front of `bytes`. `None` if it is truncated or exceeds 64 bits.
 #[inline]
 pub fn take(bytes: &mut &[u8]) -> Option<u64> {
     let mut value = 0;

@@ -1,16 +1,16 @@
-//! What a group writes into WAL frames: entries, votes, and what it purged. The frame itself
-//! names the group, the term and the index.
+//! Encodes a group's entries, votes, truncations and purges as WAL frames. The frame header carries
+//! the group, term and index.
 //!
 //! | kind | payload |
 //! |---|---|
 //! | 1 entry, normal | the batch |
-//! | 2 entry, blank | nothing |
+//! | 2 entry, blank | none |
 //! | 3 entry, membership | see `put_members` |
-//! | 4 vote | term in the frame; member u64, and a u8: 1 if that member is known to have won |
-//! | 5 truncated | nothing: entries above the frame's index are void |
-//! | 6 purged | nothing: entries up to the frame's index are in a checkpoint |
-//! | 7 | written by early versions, says nothing that is needed |
-//! | 8 emptied | nothing: all entries are void, index 0 too |
+//! | 4 vote | term in the header; member u64, and a u8: 1 if that member is known to have won |
+//! | 5 truncated | none: entries above the frame's index are void |
+//! | 6 purged | none: entries up to the frame's index are in a checkpoint |
+//! | 7 | written by early versions; ignored |
+//! | 8 emptied | none: all entries are void, including index 0 |
 //!
 //! Numbers are little-endian.
 
@@ -25,25 +25,22 @@ use crate::wal::FrameHead;
 
 /// An entry with a batch.
 pub const NORMAL: u8 = 1;
-/// A blank entry.
 pub const BLANK: u8 = 2;
-/// A membership entry.
 pub const MEMBERSHIP: u8 = 3;
-/// A vote.
 pub const VOTE: u8 = 4;
-/// A truncation.
+/// Drops the entries above the frame's index.
 pub const TRUNCATED: u8 = 5;
-/// A purge.
+/// A checkpoint covers the entries up to the frame's index.
 pub const PURGED: u8 = 6;
-/// A commit position of early versions.
+/// The commit position, written only by early versions.
 pub const COMMITTED: u8 = 7;
-/// A truncation that leaves nothing.
+/// Drops all entries.
 pub const EMPTIED: u8 = 8;
 
-/// Bytes of a vote's payload.
+/// Size of a vote's payload.
 pub const VOTE_BYTES: usize = 9;
 
-/// The frame head and payload of an entry.
+/// Encodes an entry as a frame header and payload.
 pub fn entry_frame(group: GroupId, entry: &Entry) -> (FrameHead, Bytes) {
     let (kind, payload) = match &entry.payload {
         Payload::Batch(batch) => (NORMAL, batch.clone()),
@@ -53,7 +50,6 @@ pub fn entry_frame(group: GroupId, entry: &Entry) -> (FrameHead, Bytes) {
     (head(group, kind, entry.id), payload)
 }
 
-/// A frame head for a log id.
 pub fn head(group: GroupId, kind: u8, at: LogId) -> FrameHead {
     FrameHead {
         group,
@@ -63,8 +59,8 @@ pub fn head(group: GroupId, kind: u8, at: LogId) -> FrameHead {
     }
 }
 
-/// The frame head of a truncation to `last`, to nothing if there is none. The first entry has
-/// term 0 and index 0, so what is left must not be told by zeros.
+/// The frame header that truncates the log after `last`, or empties it if `None`. Emptying needs
+/// its own kind, because term 0 and index 0 identify the first entry.
 pub fn truncation(group: GroupId, last: Option<LogId>) -> FrameHead {
     match last {
         Some(last) => head(group, TRUNCATED, last),
@@ -77,7 +73,7 @@ pub fn is_entry(kind: u8) -> bool {
     matches!(kind, NORMAL | BLANK | MEMBERSHIP)
 }
 
-/// Reads an entry back; `None` if the payload makes no sense.
+/// Decodes an entry. Returns `None` if the frame is malformed or not an entry.
 pub fn read_entry(head: &FrameHead, payload: Bytes) -> Option<Entry> {
     let payload = match head.kind {
         NORMAL => Payload::Batch(payload),
@@ -92,7 +88,7 @@ pub fn read_entry(head: &FrameHead, payload: Bytes) -> Option<Entry> {
     Some(Entry { id, payload })
 }
 
-/// The frame head and payload of a vote.
+/// Encodes a vote as a frame header and payload.
 pub fn vote_frame(group: GroupId, vote: Vote) -> (FrameHead, [u8; VOTE_BYTES]) {
     let mut payload = [0; VOTE_BYTES];
     payload[..8].copy_from_slice(&vote.member.to_le_bytes());
@@ -105,7 +101,7 @@ pub fn vote_frame(group: GroupId, vote: Vote) -> (FrameHead, [u8; VOTE_BYTES]) {
     (head, payload)
 }
 
-/// Reads a vote back, and whether that member is known to have won.
+/// Decodes a vote, and whether the candidate is known to have won.
 pub fn read_vote(head: &FrameHead, payload: &[u8]) -> Option<(Vote, bool)> {
     let (member, won) = payload.split_first_chunk::<8>()?;
     let vote = Vote {
@@ -118,11 +114,16 @@ pub fn read_vote(head: &FrameHead, payload: &[u8]) -> Option<(Vote, bool)> {
     }
 }
 
-/// Members: sets of voters (count u32, each a count u32 and ids u64), then members (count
-/// u32, each id u64, name, peer URLs, client URLs; a text is a length u32 and its bytes, a list
-/// a count u32 and its texts), the version u64, former members (count u32, ids u64), and levels
-/// u16: that of the cluster, the one it goes back to, and that of each member. Early versions ended
-/// before the version, or before the levels.
+/// Encodes a membership. The fields are, in order:
+///
+/// - voter sets: count u32, then for each set a count u32 and ids u64
+/// - members: count u32, then for each member id u64, name, peer URLs, client URLs
+/// - version u64
+/// - removed members: count u32, ids u64
+/// - levels, u16 each: the cluster's, the downgrade target, then one per member
+///
+/// Strings and lists have a u32 length prefix. Records from early versions end before the version
+/// or before the levels.
 pub fn put_members(members: &Members) -> Bytes {
     let mut out = BytesMut::new();
     out.put_u32_le(members.voters.len() as u32);
@@ -148,7 +149,7 @@ pub fn put_members(members: &Members) -> Bytes {
     out.freeze()
 }
 
-/// Reads members back.
+/// Decodes a membership. Returns `None` if it is malformed.
 pub fn read_members(mut from: Bytes) -> Option<Members> {
     let mut members = Members::default();
     for _ in 0..from.try_get_u32_le().ok()? {

@@ -1,4 +1,4 @@
-//! What a group says to the same group of other members, and what comes of what they say.
+//! Log replication: sends and handles the messages between the replicas of a group.
 
 use raft::{Had, Offered, Window};
 
@@ -10,7 +10,7 @@ use crate::group::log_store;
 use crate::group::types::{Entry, LogId};
 
 impl<E: Env> Group<E> {
-    /// Asks for what this log lacks before it can be led.
+    /// After winning an election, requests the entries that this node needs before it can lead.
     pub(super) fn fetch(&self) {
         let wanted = {
             let replica = self.state.replica.borrow();
@@ -23,7 +23,7 @@ impl<E: Env> Group<E> {
         }
     }
 
-    /// A message of the same group of another member came.
+    /// Handles a message from this group's replica on member `from`.
     pub fn receive(&self, from: u64, message: LogMessage) {
         let mut replica = self.state.replica.borrow_mut();
         match message {
@@ -49,8 +49,8 @@ impl<E: Env> Group<E> {
     }
 
     fn offered(&self, from: u64, term: u64, window: Window, mut entries: Vec<Entry>) {
-        // What is there has to be applied first. The sender hears nothing of them, and sends them
-        // again; how much is committed counts all the same.
+        // Backpressure: drop new entries until the apply backlog shrinks. They are not
+        // acknowledged, so the sender retransmits them. The commit index is still processed.
         let is_full = self.has_much_to_apply();
         if is_full {
             entries.clear();
@@ -78,7 +78,7 @@ impl<E: Env> Group<E> {
             }
         };
         match self.take(keep, entries.split_off(known)) {
-            // What is there is known to be the leader's now, or more is committed.
+            // Nothing to write, but the matched prefix or the commit index may have advanced.
             Ok(None) if is_full => {}
             Ok(None) => self.acknowledge(),
             Ok(Some(last)) => {
@@ -91,7 +91,7 @@ impl<E: Env> Group<E> {
         self.begin();
     }
 
-    /// Whether there is more in memory than may be that can be applied, now or soon.
+    /// Whether unapplied entries exceed their memory limit while some of them are committed.
     fn has_much_to_apply(&self) -> bool {
         let (applied, most) = (self.state.applied.get(), self.state.unapplied_bytes_max);
         applied < self.state.replica.borrow().committed()
@@ -99,8 +99,8 @@ impl<E: Env> Group<E> {
             && self.log.bytes_from(applied) as u64 > most
     }
 
-    /// Writes entries of another member behind the first `keep` of this log, or behind all. Returns
-    /// the last one.
+    /// Appends entries received from another member, first truncating the log to `keep` entries if
+    /// given. Returns the pending write of the last one.
     fn take(&self, keep: Option<u64>, entries: Vec<Entry>) -> Result<Option<Durable>, GroupError> {
         if let Some(keep) = keep {
             self.forget_members(keep);
@@ -121,8 +121,8 @@ impl<E: Env> Group<E> {
         Ok(last)
     }
 
-    /// Only the first `keep` entries are valid: if the members stood in a later one when this node
-    /// started, they are those before it.
+    /// Reverts to the committed membership if truncating to `keep` entries drops the entry that the
+    /// membership was loaded from at startup.
     fn forget_members(&self, keep: u64) {
         let state = &self.state;
         let from = state.members_from.get();
@@ -134,7 +134,7 @@ impl<E: Env> Group<E> {
         }
     }
 
-    /// Tells whoever sends entries how many of them are on this node's disk.
+    /// Reports to the member that is sending entries how many are durable on this node.
     pub(super) fn acknowledge(&self) {
         let (to, message) = {
             let replica = self.state.replica.borrow();
@@ -150,7 +150,7 @@ impl<E: Env> Group<E> {
         self.send(to, message);
     }
 
-    /// Sends what the others lack.
+    /// Sends other members the entries that they are missing.
     pub fn replicate(&self) {
         let receivers = self.state.replica.borrow().receivers();
         receivers.into_iter().for_each(|to| self.replicate_to(to));
@@ -189,7 +189,7 @@ impl<E: Env> Group<E> {
                 let read = group.log.read(range.clone()).await;
                 group.state.reads_for.borrow_mut().remove(&to);
                 match read {
-                    // Fewer were purged meanwhile: what is lacking is found out by asking again.
+                    // A short read means a concurrent purge. A later attempt detects the gap.
                     Ok(entries) if entries.len() as u64 == range.end - range.start => {
                         group.send(
                             to,
@@ -208,7 +208,7 @@ impl<E: Env> Group<E> {
         }
     }
 
-    /// To be called now and then: sends again what may have been lost.
+    /// Retransmits messages that may have been lost. Must be called periodically.
     pub fn remind(&self) {
         {
             let mut replica = self.state.replica.borrow_mut();
@@ -223,7 +223,7 @@ impl<E: Env> Group<E> {
         self.replicate();
     }
 
-    /// Another member has lost its disk, with what it had acknowledged.
+    /// Resets the progress of a member that lost its disk, and with it acknowledged entries.
     pub fn forget(&self, member: u64) {
         self.state.replica.borrow_mut().forget(member);
         self.replicate();

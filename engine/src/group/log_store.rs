@@ -1,6 +1,5 @@
-//! The log of one group over a WAL lane shared with other groups. Entries are kept in memory until
-//! they are applied and for a bounded while after; older ones are read back from the lane by their
-//! place.
+//! Stores one group's log in a WAL lane shared with other groups. Unapplied entries and a bounded
+//! cache of applied ones stay in memory. Older entries are read back from the lane.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -19,25 +18,24 @@ use crate::group::types::{Entry, LogId, Payload, Vote};
 use crate::ids::GroupId;
 use crate::wal::{Done, FrameHead, FrameLocation, Lane, Lsn, WalError};
 
-/// Bytes of entries one group keeps in memory after they were applied.
+/// Size of a group's entry cache above which applied entries are evicted.
 const CACHE_BYTES: usize = 4 << 20;
 
-/// What recovery found of one group in all lanes.
+/// One group's log as recovered from all lanes.
 #[derive(Debug, Default)]
 pub struct GroupLog {
-    /// The last vote.
     pub vote: Option<Vote>,
-    /// Entries up to here are in a checkpoint.
+    /// A checkpoint covers the entries up to and including this one.
     pub purged: Option<LogId>,
-    /// Entries after it.
+    /// The entries after `purged`.
     pub entries: VecDeque<Entry>,
-    /// What the log has on the disk is not what the checkpoint goes on with: it begins anew.
+    /// The log on disk does not match the checkpoint and must be reset.
     pub begins_anew: bool,
 }
 
 impl GroupLog {
-    /// Takes in one frame of the group, in the order they were written. Returns whether it made
-    /// sense.
+    /// Replays one of the group's frames, in write order. Returns `false` if the frame is malformed
+    /// or leaves a gap in the log.
     pub fn take(&mut self, head: &FrameHead, payload: bytes::Bytes) -> bool {
         let at = LogId {
             term: head.term,
@@ -60,8 +58,8 @@ impl GroupLog {
         true
     }
 
-    /// A member votes once in a term, so the first vote of a term counts; but who is known to have
-    /// won it is followed.
+    /// A member votes once per term, so the first vote of a term is kept, unless a later record
+    /// names the term's winner.
     fn vote(&mut self, vote: Vote, won: bool) {
         let is_later = |known: Vote| vote.term > known.term || (vote.term == known.term && won);
         if self.vote.is_none_or(is_later) {
@@ -69,14 +67,13 @@ impl GroupLog {
         }
     }
 
-    /// The last term that this log has heard of.
+    /// The highest term in the vote or the log.
     pub fn term(&self) -> u64 {
         let last = self.entries.back().map(|entry| entry.id).or(self.purged);
         let voted = self.vote.map_or(0, |vote| vote.term);
         last.map_or(0, |last| last.term).max(voted)
     }
 
-    /// The terms of its entries.
     pub fn terms(&self) -> Terms {
         let mut terms = Terms::new(self.purged.map_or_else(Position::default, behind));
         self.entries
@@ -85,7 +82,7 @@ impl GroupLog {
         terms
     }
 
-    /// An entry replaces what stood at its index and after; it must join what is before.
+    /// Replaces the entries from `entry`'s index onward. Returns `false` if that leaves a gap.
     fn push(&mut self, entry: Entry) -> bool {
         let index = entry.id.index;
         if self.purged.is_some_and(|purged| index <= purged.index) {
@@ -114,7 +111,7 @@ impl GroupLog {
         }
     }
 
-    /// Entries up to `at` are in a checkpoint.
+    /// Drops the entries up to and including `at`, which a checkpoint covers.
     pub fn purge(&mut self, at: LogId) {
         self.purged = self.purged.max(Some(at));
         while self
@@ -126,8 +123,8 @@ impl GroupLog {
         }
     }
 
-    /// A checkpoint covers everything up to `last`. One that came from another member may be ahead
-    /// of this log, or the log may have had something else there, which was never committed.
+    /// Reconciles the log with a checkpoint ending at `last`. A checkpoint from another member may
+    /// be ahead of the log or conflict with an uncommitted entry; the log is then reset.
     pub fn join(&mut self, last: LogId) {
         let is_purged = self.purged.is_some_and(|at| at.index >= last.index);
         let first = self.entries.front().map_or(0, |first| first.id.index);
@@ -140,7 +137,7 @@ impl GroupLog {
         }
     }
 
-    /// The first index there is, if it does not follow what was purged.
+    /// The first entry's index, if there is a gap between the purged prefix and that entry.
     pub fn gap(&self) -> Option<u64> {
         let first = self.entries.front()?.id.index;
         let after = self.purged.map_or(0, |purged| purged.index + 1);
@@ -148,7 +145,7 @@ impl GroupLog {
     }
 }
 
-/// Where a log ends whose last entry is `last`.
+/// The end position of a log whose last entry is `last`.
 pub fn behind(last: LogId) -> Position {
     Position {
         term: last.term,
@@ -179,28 +176,28 @@ struct Log {
     purged: Option<LogId>,
     slots: VecDeque<Slot>,
     cached_bytes: usize,
-    /// Slots before this one have been dropped from memory, those that can be read back.
+    /// Eviction cursor: all earlier slots that can be read back have been evicted.
     evicted: usize,
 }
 
 struct Slot {
     id: LogId,
     entry: Option<Entry>,
-    /// Where it is in the lane; `None` for recovered entries, which stay in memory.
+    /// Location in the lane. `None` for queued and recovered entries, which stay in memory.
     place: Option<(FrameHead, FrameLocation)>,
     lsn: Option<Lsn>,
-    /// It waits for room in the lane.
+    /// Queued until the lane has space.
     waits: bool,
     bytes: usize,
 }
 
 impl<E: Env> LogStore<E> {
-    /// Whether the lane takes what is appended at once.
+    /// Whether no frame is queued for space in the lane.
     pub fn has_room(&self) -> bool {
         self.outgoing.is_empty()
     }
 
-    /// A store that goes on from what recovery found, writing to `lane`.
+    /// Creates a store that continues the recovered log `found` and writes to `lane`.
     pub fn new(group: GroupId, lane: Lane<E::Disk>, found: GroupLog) -> Self {
         let slot = |entry: Entry| Slot {
             id: entry.id,
@@ -224,13 +221,13 @@ impl<E: Env> LogStore<E> {
         }
     }
 
-    /// Writes down vote and purge anew, so that older frames are needed no more. Resolves when they
-    /// are durable. They may overtake what waits for room: a later vote wins, and a purge only
-    /// rises.
+    /// Rewrites the vote and the purge point so that older frames can be released, and waits until
+    /// they are durable. They may safely overtake queued frames: on replay, the later vote wins and
+    /// the purge point only advances.
     ///
     /// # Errors
-    /// The lane has failed or has no space. Then nothing may be released, and waiting for space
-    /// would not help: this is what lets go of it.
+    /// The lane has failed or is out of space; the caller must then release nothing. Waiting for
+    /// space would not help, because freeing it depends on this call.
     pub async fn restate(&self) -> Result<(), WalError> {
         let lane = self.lane();
         lane.while_busy(codec::VOTE_BYTES).await?;
@@ -249,8 +246,8 @@ impl<E: Env> LogStore<E> {
         lane.flush().await
     }
 
-    /// The first frame of the lane that still holds an entry of this group; `None` while entries
-    /// of an earlier opening are there, which are in segments this lane does not know.
+    /// The oldest LSN that this group still needs. `None` while it has entries from an earlier era,
+    /// whose segments this lane does not track.
     pub fn oldest_needed(&self) -> Option<Lsn> {
         let log = self.log.borrow();
         let next = Some(self.lane().next());
@@ -258,7 +255,7 @@ impl<E: Env> LogStore<E> {
         front.map_or(next, |slot| if slot.waits { next } else { slot.lsn })
     }
 
-    /// Writes a frame behind all others of the group; where it is, unless it waits for room.
+    /// Appends a frame after all earlier ones of the group. Returns `None` if it had to be queued.
     fn put(
         &self,
         head: FrameHead,
@@ -280,12 +277,11 @@ impl<E: Env> LogStore<E> {
         }
     }
 
-    /// The lane written to.
     pub fn lane(&self) -> &Lane<E::Disk> {
         self.outgoing.lane()
     }
 
-    /// Entries up to `index` are applied: all but the last of them leave memory.
+    /// Evicts applied entries (up to `index`), oldest first, until the cache fits its limit.
     pub fn applied(&self, index: u64) {
         let mut log = self.log.borrow_mut();
         while log.cached_bytes > CACHE_BYTES {
@@ -293,11 +289,11 @@ impl<E: Env> LogStore<E> {
             let Some(slot) = log.slots.get_mut(at) else {
                 return;
             };
-            // One that waits for room in the lane cannot be read back yet.
+            // A queued entry is not in the lane yet, so it could not be read back.
             if slot.id.index > index || slot.waits {
                 return;
             }
-            // A recovered entry is not read back: it stays, and counts for nothing here.
+            // Recovered entries stay in memory and do not count toward `cached_bytes`.
             if slot.place.is_some() {
                 let bytes = slot.bytes;
                 slot.entry = None;
@@ -307,7 +303,7 @@ impl<E: Env> LogStore<E> {
         }
     }
 
-    /// Bytes of the entries from `index` on.
+    /// Total size of the entries from `index` onward.
     pub fn bytes_from(&self, index: u64) -> usize {
         let log = self.log.borrow();
         let entries = log.slots.iter().rev();
@@ -315,18 +311,18 @@ impl<E: Env> LogStore<E> {
         entries.map(|slot| slot.bytes).sum()
     }
 
-    /// Bytes of entries in memory that could be read back.
+    /// Total size of the entries in memory, excluding recovered ones.
     pub fn cached_bytes(&self) -> usize {
         self.log.borrow().cached_bytes
     }
 
-    /// Writes the vote down; resolves when it is durable, with all that was written before.
+    /// Persists the vote. Resolves when it and all earlier frames are durable.
     ///
     /// # Errors
     /// The lane has failed.
     pub async fn vote(&self, vote: Vote) -> Result<(), WalError> {
-        // Known before it is durable: a restatement meanwhile must not repeat the former vote
-        // behind this one.
+        // Record it before it is durable, so that a concurrent `restate` cannot write the previous
+        // vote after this one.
         self.log.borrow_mut().vote = Some(vote);
         let (head, payload) = codec::vote_frame(self.group, vote);
         let (sender, durable) = oneshot::channel();
@@ -335,10 +331,10 @@ impl<E: Env> LogStore<E> {
         durable.await.unwrap_or(Err(WalError::Stopped))
     }
 
-    /// Whether the lane takes such an entry, now or when there is room again.
+    /// Checks that the lane can accept `payload`, now or once it has space.
     ///
     /// # Errors
-    /// It is too large for any segment, or the lane has failed.
+    /// The payload is too large for a segment, or the lane has failed.
     pub fn fits(&self, payload: &Payload) -> Result<(), WalError> {
         let len = match payload {
             Payload::Blank => 0,
@@ -372,7 +368,7 @@ impl<E: Env> LogStore<E> {
         Ok(())
     }
 
-    /// Drops all entries behind `last`, or all there are.
+    /// Drops all entries after `last`, or every entry if it is `None`.
     ///
     /// # Errors
     /// The lane has failed.
@@ -388,7 +384,7 @@ impl<E: Env> LogStore<E> {
         Ok(())
     }
 
-    /// A durable checkpoint covers the entries up to `upto`.
+    /// Drops the entries up to and including `upto`. A durable checkpoint must cover them.
     ///
     /// # Errors
     /// The lane has failed.
@@ -408,7 +404,7 @@ impl<E: Env> LogStore<E> {
         Ok(())
     }
 
-    /// Voids all that was written of this log: it goes on behind `last`.
+    /// Discards the whole log and restarts it after `last`.
     ///
     /// # Errors
     /// The lane has failed.
@@ -417,15 +413,15 @@ impl<E: Env> LogStore<E> {
         self.purge(last)
     }
 
-    /// The entry at `index`, if it is in memory: one that was not applied is.
+    /// The entry at `index`, if it is in memory. Unapplied entries always are.
     pub fn cached(&self, index: u64) -> Option<Entry> {
         let log = self.log.borrow();
         let at = log.positions(&(index..index + 1)).start;
         log.slots.get(at)?.entry.clone()
     }
 
-    /// The entries in `range`. Those that were purged may be missing at the beginning, also while
-    /// this reads; nothing is missing between entries.
+    /// Reads the entries in `range`. The result is contiguous, but may lack a prefix that was
+    /// purged before or during the call.
     ///
     /// # Errors
     /// The lane cannot be read.
@@ -435,7 +431,7 @@ impl<E: Env> LogStore<E> {
             match found {
                 Found::Entry(entry) => entries.push(entry),
                 Found::Lane(head, place) => match self.lane().read(place).await {
-                    // All before it were purged with it, and their segments are used again.
+                    // This entry and all earlier ones were purged and their segments recycled.
                     Err(WalError::Released(_)) => entries.clear(),
                     payload => entries.extend(codec::read_entry(&head, payload?)),
                 },
@@ -444,7 +440,7 @@ impl<E: Env> LogStore<E> {
         Ok(entries)
     }
 
-    /// The entries in `range` as they stand now: in memory, or where to read them.
+    /// For each index in `range`, the cached entry or its location in the lane.
     fn look_up(&self, range: &Range<u64>) -> Vec<Found> {
         let log = self.log.borrow();
         let found = |slot: &Slot| match (&slot.entry, slot.place) {
@@ -457,28 +453,27 @@ impl<E: Env> LogStore<E> {
     }
 }
 
-/// Where an entry is.
 enum Found {
     Entry(Entry),
     Lane(FrameHead, FrameLocation),
 }
 
 impl Log {
-    /// A slot was taken out: its entry is in memory no more.
+    /// Updates the cache size for a removed slot.
     fn forget(&mut self, slot: &Slot) {
         if slot.entry.is_some() {
             self.cached_bytes -= slot.bytes;
         }
     }
 
-    /// The slots of the indexes in `range`, of those that are there.
+    /// Maps a range of log indexes to positions in `slots`, clamped to those present.
     fn positions(&self, range: &Range<u64>) -> Range<usize> {
         let first = self.slots.front().map_or(0, |slot| slot.id.index);
         let at = |index: u64| (index.saturating_sub(first) as usize).min(self.slots.len());
         at(range.start).min(at(range.end))..at(range.end)
     }
 
-    /// What waited for room is in the lane. It may have been truncated meanwhile.
+    /// Records where a queued frame was written, unless its entry has since been truncated.
     fn placed(&mut self, head: FrameHead, lsn: Lsn, place: FrameLocation) {
         let first = self.slots.front().map_or(0, |slot| slot.id.index);
         let at = head.index.checked_sub(first).map(|at| at as usize);

@@ -1,43 +1,33 @@
-//! What the members say to each other about the log of one group. Any message may be lost.
+//! Replication messages between the replicas of one group. Any message may be lost.
 
 use raft::{Had, Position, Window};
 
 use crate::group::types::Entry;
 
-/// A message about one log. Each names the term in which it was sent; of another term than the
-/// receiver's it counts for nothing.
+/// A replication message. The receiver ignores it unless `term` equals its own current term.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogMessage {
-    /// The sender won the election and lacks what lies behind `end` in its log.
+    /// An election winner requests the entries after `end`, which it is missing.
     Fetch {
-        /// The term that it won.
         term: u64,
-        /// Where its log ends.
+        /// The end of the winner's log.
         end: Position,
     },
-    /// Entries, or only how many are committed.
+    /// Like Raft's AppendEntries. Without entries, it only carries the commit index.
     Entries {
-        /// The sender's term.
         term: u64,
-        /// What they follow, and how many entries are committed.
+        /// The position that the entries follow, and the number of committed entries.
         window: Window,
-        /// The entries.
         entries: Vec<Entry>,
     },
-    /// The sender has entries of the receiver's log on its disk.
-    Has {
-        /// The receiver's term.
-        term: u64,
-        /// How many.
-        had: Had,
-    },
-    /// The logs differ where entries were sent: go on from another index.
+    /// Acknowledges entries that are durable on the sender.
+    Has { term: u64, had: Had },
+    /// Rejects entries because the logs do not match at the position that they follow.
     Apart {
-        /// The receiver's term.
         term: u64,
-        /// What the entries were to follow; 0 if none were tried.
+        /// The log length that the rejected entries were to follow; 0 if none were received.
         after: u64,
-        /// The index.
+        /// The index from which to resend.
         retry: u64,
     },
 }

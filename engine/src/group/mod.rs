@@ -1,5 +1,5 @@
-//! One Raft group: the log of a shard on this node, and what is committed of it. The crate `raft`
-//! decides; this writes to the disk, sends, and hands what is committed to the shard.
+//! This node's replica of one shard's Raft group. The `raft` crate has the protocol logic; this
+//! module persists entries, sends messages and passes committed entries to the shard.
 
 pub mod codec;
 mod exchange;
@@ -27,18 +27,17 @@ use crate::group::types::{Entry, LogId, Members, Payload, Vote};
 use crate::ids::GroupId;
 use crate::wal::{Lane, WalError};
 
-/// Entries that are applied before other tasks run, and bytes in them from which on no more are.
+/// Applying yields to other tasks after this many entries or bytes.
 const APPLY_STEP: usize = 64;
 const APPLY_STEP_BYTES: usize = 256 << 10;
 
-/// Entries in a message. Each has what a shard changed while the one before was written, or as much
-/// as an entry holds.
+/// Entries per message. Each entry already batches all that a shard changed while the previous one
+/// was being written, up to the batch size limit.
 const ENTRIES_SENT: u64 = 1;
 
-/// A group did not do what was asked.
+/// The error of a group operation.
 #[derive(Clone, Debug, ThisError, PartialEq, Eq)]
 pub enum GroupError {
-    /// Another member leads the group, or none.
     #[error("group {0}: this member does not lead")]
     NotLeading(GroupId),
     /// The log cannot be written.
@@ -46,62 +45,62 @@ pub enum GroupError {
     Log(GroupId, WalError),
 }
 
-/// Timing of elections.
+/// Election timing.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
-    /// `--heartbeat-interval`, milliseconds.
+    /// `--heartbeat-interval`.
     pub heartbeat_ms: u64,
-    /// `--election-timeout`, milliseconds.
+    /// `--election-timeout`.
     pub election_ms: u64,
 }
 
 impl Timing {
-    /// etcd's least time to live of a lease, seconds: one and a half election timeouts, counted in
-    /// whole heartbeats, rounded up.
+    /// etcd's minimum lease TTL: 1.5 election timeouts, counted in whole heartbeats and rounded up
+    /// to seconds.
     pub fn ttl_min_s(self) -> i64 {
         let heartbeats = self.election_ms / self.heartbeat_ms.max(1) * 3 / 2;
         (heartbeats * self.heartbeat_ms).div_ceil(1000) as i64
     }
 }
 
-/// What a group needs of the shard that owns it.
+/// Callbacks from a group to the shard that owns it.
 pub trait Owner: 'static {
-    /// The first entry of this node as the leader of `term`.
+    /// Builds the first entry that this node writes as the leader of `term`.
     fn fence(&self, term: u64) -> Bytes;
 
-    /// A batch is committed. Returns whether the shard took it in; if not, it calls
-    /// [`Group::apply`] when it can.
+    /// Applies a committed batch. Returns `false` if the shard cannot accept it yet; the shard then
+    /// calls [`Group::apply`] once it can.
     ///
     /// # Errors
-    /// It does not decode, or is not what was proposed: the node must stop.
+    /// The batch is malformed or differs from what was proposed. The node must stop.
     fn apply(&self, at: LogId, batch: Bytes) -> Result<bool, Error>;
 
-    /// An entry without a batch is committed.
+    /// Called when an entry without a batch is applied.
     fn passed(&self, at: LogId);
 
-    /// Whether what this node has counts for a quorum: not before it has all that it may have
-    /// acknowledged before it lost its disk.
+    /// Whether this node counts toward a quorum. After losing its disk it does not, until it has
+    /// regained every entry that it may have acknowledged.
     fn counts(&self) -> bool;
 
-    /// The others have had an entry on their disks for long that this node has not on its own.
+    /// Called when an entry is still not durable locally long after the others committed it.
     fn is_outrun(&self);
 
-    /// Another member lacks entries that are only in this one's checkpoint.
+    /// Called when `member` needs entries that were purged after a checkpoint.
     fn needs_checkpoint(&self, member: u64);
 
-    /// An entry about the members is in the log, committed or not.
+    /// Called when a membership entry is appended, whether or not it is committed.
     fn members_logged(&self, members: &Members);
 
-    /// It is committed.
+    /// Called with the committed membership when it changes.
     fn members_committed(&self, members: &Members);
 
     /// Sends a message to the same group of another member.
     fn send(&self, member: u64, message: LogMessage);
 
-    /// Whether much of what was sent to a member is still on its way there.
+    /// Whether there is a large backlog of messages to `member`.
     fn is_held_up(&self, member: u64) -> bool;
 
-    /// The group cannot go on: the node must stop.
+    /// Reports a fatal error. The node must stop.
     fn fail(&self, error: Error);
 }
 
@@ -115,17 +114,17 @@ pub struct Group<E: Env> {
 struct State {
     replica: RefCell<Replica>,
     members: RefCell<Members>,
-    /// The entry that they stood in at the start. Those before it, which are applied again, may say
-    /// where members were reached formerly.
+    /// Index of the entry that `members` was loaded from at startup. Earlier entries may hold stale
+    /// addresses and must not overwrite it during replay.
     members_from: Cell<u64>,
-    /// The last that were committed for certain: what they are if that entry is void.
+    /// The last membership known to be committed: the fallback if that entry is truncated.
     members_committed: RefCell<Members>,
-    /// How many entries are applied.
+    /// Number of applied entries.
     applied: Cell<u64>,
     is_applying: Cell<bool>,
     /// The last term in which this node led the group.
     led: Cell<u64>,
-    /// Who waits for an entry to be applied, in the order of the entries.
+    /// Tasks waiting for an entry to be applied, in log order.
     waiters: RefCell<VecDeque<(LogId, oneshot::Sender<()>)>>,
     /// Members whose next entries are being read from the disk.
     reads_for: RefCell<BTreeSet<u64>>,
@@ -143,34 +142,31 @@ impl<E: Env> Clone for Group<E> {
     }
 }
 
-/// What a group starts from.
+/// Parameters for opening a group.
 pub struct Start<E: Env> {
-    /// The group.
     pub id: GroupId,
-    /// This node.
+    /// This node's member id.
     pub member: u64,
-    /// Whether it takes all entries from others, the first one, too.
+    /// Whether the node gets all entries from other members, including the first.
     pub joins: bool,
     /// The last term that this node took part in.
     pub term: u64,
-    /// The lane it writes to.
     pub lane: Lane<E::Disk>,
-    /// What recovery found of it.
+    /// The recovered log.
     pub log: GroupLog,
-    /// The last entry that the checkpoint has.
+    /// The last entry that the checkpoint covers.
     pub applied: Option<LogId>,
-    /// The newest members that stand in the log or the checkpoint, or those that begin the cluster.
+    /// The newest membership in the log or checkpoint, or else the initial one.
     pub members: Members,
-    /// Those of the checkpoint, or that begin the cluster.
+    /// The checkpoint's membership, or else the initial one.
     pub members_committed: Members,
-    /// From how many bytes of entries on that are not applied no more are taken in.
+    /// Size of the apply backlog above which incoming entries are dropped.
     pub unapplied_bytes_max: u64,
-    /// The shard.
     pub owner: Rc<dyn Owner>,
 }
 
 impl<E: Env> Group<E> {
-    /// Opens the group. It takes in nothing until [`Group::follow`] or [`Group::lead`].
+    /// Opens the group. It accepts no entries until [`Group::follow`] or [`Group::lead`].
     ///
     /// # Errors
     /// The log cannot be written.
@@ -212,8 +208,8 @@ impl<E: Env> Group<E> {
         Ok(group)
     }
 
-    /// The first entry of a new group says who its members are. All members write the same one
-    /// before they know of each other, so it is committed from the start.
+    /// Bootstraps a new group with its initial membership entry. All members write the same entry
+    /// independently, so it is committed from the start.
     fn found(&self) -> Result<(), GroupError> {
         let members = self.members();
         let id = LogId::default();
@@ -225,8 +221,8 @@ impl<E: Env> Group<E> {
         Ok(())
     }
 
-    /// Takes part in the term of `vote` from now on, and in none before. Returns where the log ends
-    /// when the vote and all before it are on this node's disk.
+    /// Persists `vote` and rejects all earlier terms from now on. Returns the end of the log once
+    /// the vote and everything before it are durable.
     ///
     /// # Errors
     /// The log cannot be written.
@@ -241,13 +237,13 @@ impl<E: Env> Group<E> {
         Ok(end)
     }
 
-    /// Follows the leader of `term`, which this node has promised.
+    /// Follows `leader` in `term`. This node must already have moved to that term.
     pub fn follow(&self, term: u64, leader: u64) {
         self.state.replica.borrow_mut().follow(term, leader);
         self.announce();
     }
 
-    /// Tells a leader of which nothing has come yet where it may begin.
+    /// Sends this log's length to a leader that has sent nothing yet, as its starting point.
     fn announce(&self) {
         let (leader, message) = {
             let replica = self.state.replica.borrow();
@@ -261,7 +257,7 @@ impl<E: Env> Group<E> {
         self.send(leader, message);
     }
 
-    /// Leads in `term`, which this node has won: `ends` is where the log of each voter ends.
+    /// Becomes leader after winning `term`. `ends` holds the end of each voter's log.
     pub fn lead(&self, term: u64, ends: BTreeMap<u64, Position>, members: raft::Members) {
         {
             let mut replica = self.state.replica.borrow_mut();
@@ -272,7 +268,7 @@ impl<E: Env> Group<E> {
         self.begin();
     }
 
-    /// Writes a leader's first entry, which commits all before it.
+    /// Appends the leader's fence, once per term. Committing it commits all earlier entries.
     fn begin(&self) {
         let term = {
             let replica = self.state.replica.borrow();
@@ -295,27 +291,27 @@ impl<E: Env> Group<E> {
         self.state.replica.borrow().leads()
     }
 
-    /// Whether there ever was a leader. What a group begins with, the first entry or a restored
-    /// checkpoint, is of no term.
+    /// Whether the group has ever had a leader. The bootstrap entry and a restored checkpoint both
+    /// have term 0.
     pub fn was_led(&self) -> bool {
         self.state.replica.borrow().log().end().term > 0
     }
 
-    /// Whether there is nothing but what was restored.
+    /// Whether the group was restored from a snapshot and has had no leader since.
     pub fn is_restored(&self) -> bool {
         let replica = self.state.replica.borrow();
         let end = replica.log().end();
         end.term == 0 && end.len > 1
     }
 
-    /// More is committed.
+    /// Called when the commit index advances.
     fn committed(&self) {
         self.apply();
         self.replicate();
     }
 
     fn fail(&self, error: &GroupError) {
-        // The lane itself says why it ended.
+        // A stopped lane reports the cause itself.
         if !matches!(error, GroupError::Log(_, WalError::Stopped)) {
             self.state.owner.fail(Error::Storage(error.to_string()));
         }
@@ -325,7 +321,7 @@ impl<E: Env> Group<E> {
         self.state.owner.send(member, message);
     }
 
-    /// Applies what is committed, as far as the shard takes it in.
+    /// Applies committed entries for as long as the shard accepts them.
     pub fn apply(&self) {
         if self.state.is_applying.replace(true) {
             return;
@@ -343,7 +339,7 @@ impl<E: Env> Group<E> {
         }
     }
 
-    /// Applies the next committed entries; whether there are more to apply now.
+    /// Applies a bounded number of entries. Returns `true` if more may be ready.
     fn apply_some(&self) -> bool {
         let mut left = APPLY_STEP_BYTES;
         for _ in 0..APPLY_STEP {
@@ -365,8 +361,8 @@ impl<E: Env> Group<E> {
         true
     }
 
-    /// Applies the next committed entry; how many bytes it has. None where there is none that is
-    /// taken in.
+    /// Applies the next committed entry and returns its batch size in bytes. Returns `None` if
+    /// there is no such entry or the shard cannot accept it yet.
     fn apply_next(&self) -> Result<Option<usize>, Error> {
         let state = &self.state;
         let index = state.applied.get();
@@ -385,7 +381,7 @@ impl<E: Env> Group<E> {
             }
             Payload::Members(members) => {
                 *state.members_committed.borrow_mut() = members.clone();
-                // A member that was made the only one knows better than its log.
+                // A forced single-member configuration is newer than any in the log.
                 let is_newest = members.version >= state.members.borrow().version;
                 if is_newest && index >= state.members_from.get() {
                     state.owner.members_committed(&members);
@@ -406,22 +402,21 @@ impl<E: Env> Group<E> {
         Ok(Some(bytes))
     }
 
-    /// The log below.
     pub fn log(&self) -> &LogStore<E> {
         &self.log
     }
 
-    /// The members, as far as that is committed.
+    /// The latest committed membership, or the one loaded at startup if that is newer.
     pub fn members(&self) -> Members {
         self.state.members.borrow().clone()
     }
 
-    /// Who takes part.
+    /// The voters and learners in effect.
     pub fn taking_part(&self) -> raft::Members {
         self.state.replica.borrow().members().clone()
     }
 
-    /// Others take part from now on.
+    /// Changes the voters and learners, with immediate effect.
     pub fn set_members(&self, members: raft::Members) {
         let has_more = self.state.replica.borrow_mut().set_members(members);
         match has_more {
@@ -430,10 +425,10 @@ impl<E: Env> Group<E> {
         }
     }
 
-    /// Writes down what is in force already, and does not wait until it is committed.
+    /// Appends a membership that is already in effect, without waiting for it to commit.
     ///
     /// # Errors
-    /// As [`Group::write`].
+    /// See [`Group::write`].
     pub fn note_members(&self, members: Members) -> Result<(), GroupError> {
         let (_, durable) = self.append(Payload::Members(members))?;
         let group = self.clone();
@@ -441,12 +436,12 @@ impl<E: Env> Group<E> {
         Ok(())
     }
 
-    /// How many entries are applied.
+    /// Number of applied entries.
     pub fn applied_len(&self) -> u64 {
         self.state.applied.get()
     }
 
-    /// How many entries each other member has that count, while this one leads.
+    /// Number of acknowledged entries for each other member. Empty unless this node leads.
     pub fn progress(&self) -> BTreeMap<u64, u64> {
         let replica = self.state.replica.borrow();
         match replica.leads() {
@@ -455,8 +450,8 @@ impl<E: Env> Group<E> {
         }
     }
 
-    /// How many entries each other member lacks, while this one leads. Those that have said nothing
-    /// in this term are left out.
+    /// Each other member's lag in entries, omitting members that have not responded in this term.
+    /// Empty unless this node leads.
     pub fn lacking(&self) -> Vec<(u64, u64)> {
         let len = self.state.replica.borrow().log().end().len;
         let heard = self.progress().into_iter().filter(|(_, has)| *has > 0);
@@ -464,7 +459,7 @@ impl<E: Env> Group<E> {
         heard.map(lacks).collect()
     }
 
-    /// How many entries are there to be sent: a member that lacks more needs a checkpoint.
+    /// Number of retained entries. A member that lags by more needs a checkpoint.
     pub fn kept(&self) -> u64 {
         let replica = self.state.replica.borrow();
         replica.log().end().len - replica.log().start().len
@@ -475,20 +470,20 @@ impl<E: Env> Group<E> {
         self.state.replica.borrow().committed().saturating_sub(1)
     }
 
-    /// Where the group stands, in words.
+    /// Describes the group's state for diagnostics.
     pub fn describe(&self) -> String {
         let applied = self.state.applied.get();
         format!("{applied} applied, {:?}", self.state.replica.borrow())
     }
 
-    /// (last log index, applied index), zeros where there is none.
+    /// Returns (last log index, last applied index). Each is 0 if there is no such entry.
     pub fn status(&self) -> (u64, u64) {
         let last = self.state.replica.borrow().log().end().len;
         let applied = self.state.applied.get();
         (last.saturating_sub(1), applied.saturating_sub(1))
     }
 
-    /// A durable checkpoint covers everything up to `at`: forgets those entries.
+    /// Purges the entries up to and including `at`. A durable checkpoint must cover them.
     ///
     /// # Errors
     /// The log cannot be written.

@@ -1,8 +1,8 @@
-//! Frames of one group on their way to its lane, in order. What the lane cannot take at once waits
-//! here: a full queue or a segment that is not ready is no failure of the log. Used by the log
-//! store, which runs [`Outgoing::next`] in a task of its own while something waits.
+//! An ordered queue of one group's frames in front of its lane. It holds frames while the lane's
+//! own queue is full or its next segment is not ready, so that neither fails the log. The log store
+//! drains it by calling [`Outgoing::next`] from a separate task.
 //!
-//! What waits is bounded by what a group proposes: one batch at a time, a few votes and marks.
+//! Its size is bounded by what a group proposes: one batch at a time, plus a few votes and markers.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -13,11 +13,11 @@ use crate::env::Disk;
 use crate::error::Class;
 use crate::wal::{Done, FrameHead, FrameLocation, Lane, Lsn, WalError};
 
-/// The frames that wait.
+/// Frames waiting for space in the lane.
 pub struct Outgoing<D: Disk> {
     lane: Lane<D>,
     waiting: RefCell<VecDeque<Frame>>,
-    /// A task takes out what waits.
+    /// Whether a task is draining the queue.
     draining: Cell<bool>,
 }
 
@@ -27,18 +27,17 @@ struct Frame {
     done: Option<Done>,
 }
 
-/// What became of a frame.
+/// The outcome of submitting a frame.
 pub enum Put {
-    /// It is in the lane.
+    /// Appended to the lane.
     Placed(Lsn, FrameLocation),
-    /// It waits for room, and nobody takes it out yet: the caller has to.
+    /// Queued. The caller must start a task to drain the queue.
     Drain,
-    /// It waits for room.
+    /// Queued. A task is already draining the queue.
     Waits,
 }
 
 impl<D: Disk> Outgoing<D> {
-    /// Nothing waits.
     pub fn new(lane: Lane<D>) -> Self {
         Self {
             lane,
@@ -47,21 +46,19 @@ impl<D: Disk> Outgoing<D> {
         }
     }
 
-    /// The lane written to.
     pub fn lane(&self) -> &Lane<D> {
         &self.lane
     }
 
-    /// Whether nothing waits.
     pub fn is_empty(&self) -> bool {
         self.waiting.borrow().is_empty()
     }
 
-    /// Hands a frame to the lane, or keeps it until there is room. `done` is told as by
+    /// Appends a frame to the lane, or queues it until there is space. `done` is called as for
     /// [`Lane::append`].
     ///
     /// # Errors
-    /// The lane has failed or is stopped, or no lane would take such a frame.
+    /// The lane has failed or stopped, or the frame is too large.
     pub fn put(
         &self,
         head: FrameHead,
@@ -92,8 +89,8 @@ impl<D: Disk> Outgoing<D> {
         }
     }
 
-    /// Waits until the first frame that waits has room and hands it to the lane; `None` when no
-    /// frame waits any more, or the lane has failed, which all that waited are told.
+    /// Waits for space and appends the first queued frame to the lane. Returns `None` if the queue
+    /// is empty or the lane has failed. On failure, every queued callback gets the error.
     pub async fn next(&self) -> Option<(FrameHead, Lsn, FrameLocation)> {
         let len = match self.waiting.borrow().front() {
             Some(frame) => frame.payload.len(),

@@ -1,4 +1,4 @@
-//! Entries of a leader on their way to its own disk and to the others'.
+//! The leader's write path: appends entries locally and replicates them.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -12,11 +12,11 @@ use crate::env::Env;
 use crate::group::types::{Entry, LogId, Payload};
 use crate::wal::{Done, WalError};
 
-/// The disks of a majority have an entry for so long that this node's has not: it is better led by
-/// another. Far above what a healthy disk takes now and then, and half of etcd's election timeout.
+/// If the local disk lags a quorum's by this long, another member should lead. Well above the
+/// latency spikes of a healthy disk, and half of etcd's election timeout.
 const OUTRUN_AFTER: Duration = Duration::from_millis(500);
 
-/// An entry on its way to the disk.
+/// A pending write of an entry.
 pub(super) struct Durable {
     pub(super) end: Position,
     pub(super) written: Written,
@@ -25,11 +25,11 @@ pub(super) struct Durable {
 pub(super) type Written = oneshot::Receiver<Result<(), WalError>>;
 
 impl<E: Env> Group<E> {
-    /// Appends an entry and sends it to the others. Resolves when the next may follow: this one is
-    /// on this node's disk, or the others have it and this disk is late.
+    /// Appends and replicates an entry. Resolves when the next one may be proposed: once this entry
+    /// is durable locally, or the other members have committed it first.
     ///
     /// # Errors
-    /// This node does not lead, or the log cannot be written.
+    /// This node is not the leader, or the log cannot be written.
     pub async fn propose(&self, payload: Payload) -> Result<(), GroupError> {
         let (id, durable) = self.append(payload)?;
         if self.state.replica.borrow().progress().next().is_none() {
@@ -41,7 +41,7 @@ impl<E: Env> Group<E> {
         let written = Box::pin(async move { group.made_durable(durable).await });
         match select(written, applied).await {
             Either::Left(_) => {}
-            // Else as much waits for this disk as may.
+            // Run ahead of the local disk only while the lane has space.
             Either::Right((Ok(()), written)) if self.log.has_room() => {
                 let owner = self.state.owner.clone();
                 E::spawn(async move {
@@ -57,11 +57,11 @@ impl<E: Env> Group<E> {
         Ok(())
     }
 
-    /// As [`Group::propose`], and resolves when the entry is applied here.
+    /// Like [`Group::propose`], but resolves when the entry has been applied locally.
     ///
     /// # Errors
-    /// As there; and if this node stopped leading first, when it is not known whether the entry
-    /// will be committed.
+    /// As for `propose`. Also fails if this node loses leadership first, in which case the entry
+    /// may or may not be committed.
     pub async fn write(&self, payload: Payload) -> Result<(), GroupError> {
         let (id, durable) = self.append(payload)?;
         let applied = self.wait_applied(id);
@@ -77,7 +77,7 @@ impl<E: Env> Group<E> {
     }
 
     pub(super) fn append(&self, payload: Payload) -> Result<(LogId, Durable), GroupError> {
-        // From here to the log nothing may fail: an index that is taken is written.
+        // Check first: once an index is assigned, the entry must be written.
         let fits = self.log.fits(&payload);
         fits.map_err(|error| GroupError::Log(self.id, error))?;
         let end = self.state.replica.borrow_mut().propose();
@@ -102,7 +102,7 @@ impl<E: Env> Group<E> {
         Ok(written)
     }
 
-    /// Waits until an entry and all before it are on the disk, and then does what that allows.
+    /// Waits until the log is durable through `entry`, then commits or acknowledges it.
     pub(super) async fn made_durable(&self, entry: Durable) {
         match entry.written.await.unwrap_or(Err(WalError::Stopped)) {
             Ok(()) => {

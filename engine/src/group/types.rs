@@ -1,4 +1,4 @@
-//! What the log of a group is made of.
+//! Log entries, votes and membership.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,7 +13,7 @@ use crate::level;
 pub struct LogId {
     /// The term of the leader that wrote it.
     pub term: u64,
-    /// Its place in the log, from 0.
+    /// Position in the log, starting at 0.
     pub index: u64,
 }
 
@@ -26,51 +26,47 @@ impl fmt::Display for LogId {
 /// A log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Where it is.
     pub id: LogId,
-    /// What is in it.
     pub payload: Payload,
 }
 
-/// What an entry carries.
+/// The contents of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Payload {
-    /// Nothing: it only says that a leader has begun.
+    /// A no-op that marks the start of a leader's term.
     Blank,
     /// An encoded batch of effects ([`crate::format::effects`]).
     Batch(Bytes),
-    /// The members from now on.
+    /// A new membership.
     Members(Members),
 }
 
-/// A member voted for `member` in `term`, and will vote for nobody else in it.
+/// A vote for `member` in `term`. The voter will not vote for another candidate in that term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Vote {
-    /// The term.
     pub term: u64,
-    /// Who got the vote.
     pub member: u64,
 }
 
 /// The members of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
-    /// Rises with each change of who votes.
+    /// Increases with every change of the voter set.
     pub version: u64,
-    /// Who votes: one set, or two from when the second is decided on until it is in force.
+    /// One voter set, or the old and the new set while a change is decided but not yet in force.
     pub voters: Vec<BTreeSet<u64>>,
-    /// How members are reached, by id. Those that do not vote are learners.
+    /// All members by id. Those that are not voters are learners.
     pub peers: BTreeMap<u64, Peer>,
-    /// Former members. None of them may come back.
+    /// Ids of removed members, which may never rejoin.
     pub removed: BTreeSet<u64>,
-    /// The level that all members have (see [`crate::level`]); 0 until that is known.
+    /// The level that all members support (see [`crate::level`]); 0 until it is known.
     pub level: u16,
-    /// The level that the cluster goes back to; 0 for none.
+    /// The target level of a downgrade in progress; 0 if there is none.
     pub downgrade: u16,
 }
 
 impl Members {
-    /// Those that a new cluster begins with.
+    /// The initial membership of a new cluster.
     #[must_use]
     pub fn first(peers: BTreeMap<u64, Peer>, learners: &BTreeSet<u64>) -> Self {
         let voters = peers.keys().filter(|id| !learners.contains(id));
@@ -82,12 +78,12 @@ impl Members {
         .leveled()
     }
 
-    /// Whether there is a member beside this one, which may not be one any more.
+    /// Whether there is any member other than `own`, which may itself have been removed.
     pub fn has_others(&self, own: u64) -> bool {
         self.peers.keys().any(|id| *id != own)
     }
 
-    /// Who takes part now.
+    /// The voters and learners currently in force.
     pub fn taking_part(&self) -> raft::Members {
         let voters = self.voters.first().cloned().unwrap_or_default();
         let others = self.peers.keys().copied();
@@ -98,13 +94,13 @@ impl Members {
         }
     }
 
-    /// Who votes, also if that is only decided on.
+    /// The newest voter set, even if it is not yet in force.
     pub fn last_voters(&self) -> BTreeSet<u64> {
         self.voters.last().cloned().unwrap_or_default()
     }
 
-    /// The members once those voters are in force that were decided on last. Whoever goes takes
-    /// part until then.
+    /// The membership after the pending voter change takes effect. A departing voter remains a
+    /// member until then.
     #[must_use]
     pub fn enforced(mut self) -> Self {
         let voters = self.last_voters();
@@ -121,15 +117,15 @@ impl Members {
         self
     }
 
-    /// The level up to which may be written.
+    /// The highest level whose formats may be written.
     pub fn level(&self) -> u16 {
         self.level.max(level::FIRST)
     }
 
-    /// Whether a release of this level can take part.
+    /// Checks that a release of `level` can take part in the cluster.
     ///
     /// # Errors
-    /// It cannot read what is written.
+    /// The release is too old to read the cluster's data.
     pub fn check_level(&self, level: u16) -> Result<(), Error> {
         match level < self.level() {
             true => Err(Error::outdated(self.level(), level)),
@@ -137,8 +133,9 @@ impl Members {
         }
     }
 
-    /// With the level that the releases of the members allow. It sinks only where that was asked
-    /// for, and rises again once all members have gone back, or it was called off.
+    /// Recomputes the cluster level from the members' levels. It drops only for a requested
+    /// downgrade, and can rise again once all members have downgraded or the downgrade is
+    /// cancelled.
     #[must_use]
     pub fn leveled(mut self) -> Self {
         let levels = || self.peers.values().map(|peer| peer.level);
@@ -153,11 +150,11 @@ impl Members {
         self
     }
 
-    /// Whether the cluster may go back to a level: as in etcd to the one before its own. With 0 it
-    /// goes on, which it always may.
+    /// Validates a downgrade target. As in etcd, it must be one level below the current one. 0
+    /// cancels a downgrade and is always valid.
     ///
     /// # Errors
-    /// It may not, or is going back already.
+    /// The target is invalid, or a downgrade is already in progress.
     pub fn check_downgrade(&self, to: u16) -> Result<(), Error> {
         match (to, self.downgrade) {
             (0, _) => Ok(()),
@@ -173,7 +170,7 @@ impl Members {
         self.peers.contains_key(&member) && !self.voters.last().is_some_and(votes)
     }
 
-    /// All but this one are gone, whatever they have decided since.
+    /// Forces a cluster of only `member`. The version jumps past any that the others could reach.
     #[must_use]
     pub fn reduced_to(mut self, member: u64) -> Self {
         let own = self.peers.remove(&member).unwrap_or_default();
@@ -187,15 +184,13 @@ impl Members {
     }
 }
 
-/// A member as the others know it.
+/// A member's advertised attributes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Peer {
-    /// Its name, `--name`.
+    /// The value of `--name`.
     pub name: String,
-    /// Where other members reach it.
     pub peer_urls: Vec<String>,
-    /// Where clients reach it.
     pub client_urls: Vec<String>,
-    /// The level of its release; 0 until it has said so.
+    /// The level of the member's release; 0 until the member reports it.
     pub level: u16,
 }

@@ -1,5 +1,5 @@
-//! Which key hangs on which lease, for the keys of one shard. Called by the shard when a put
-//! names a lease, when a key is deleted, and when a lease is revoked.
+//! Tracks which of a shard's keys are attached to which lease. The shard uses it for puts, deletes
+//! and revokes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::ids::LeaseId;
 
-/// Keys with their leases; a key has at most one.
+/// A two-way map between keys and leases. A key has at most one lease.
 #[derive(Clone, Debug, Default)]
 pub struct Attachments {
     lease_of: BTreeMap<Bytes, LeaseId>,
@@ -27,7 +27,7 @@ impl Attachments {
         self.keys_of.insert((lease, key));
     }
 
-    /// Detaches a key. Returns the lease it hung on. Costs O(log n).
+    /// Detaches a key and returns its lease, if it had one. Costs O(log n).
     pub fn detach(&mut self, key: &[u8]) -> Option<LeaseId> {
         let (key, lease) = self.lease_of.remove_entry(key)?;
         self.keys_of.remove(&(lease, key));
@@ -38,7 +38,7 @@ impl Attachments {
         self.lease_of.get(key).copied()
     }
 
-    /// The keys of a lease in ascending order, in which a revoke deletes them.
+    /// The keys of a lease in ascending order, which is the order in which a revoke deletes them.
     pub fn keys(&self, lease: LeaseId) -> impl Iterator<Item = &Bytes> {
         let begin = (lease, Bytes::new());
         self.keys_of

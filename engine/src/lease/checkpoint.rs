@@ -1,5 +1,5 @@
-//! The lease table as bytes, for checkpoints and snapshots. Called by the shard; the frame
-//! around it carries length and checksum.
+//! Serializes the lease table for checkpoints and snapshots. The enclosing format supplies the
+//! length and checksum.
 //!
 //! | offset | bytes | what |
 //! |---|---|---|
@@ -9,7 +9,7 @@
 //! | 16 + 16 i | 8 | id of lease i, ascending |
 //! | 24 + 16 i | 8 | seconds granted |
 //!
-//! Deadlines are not in it: they belong to one epoch.
+//! Deadlines are not stored, because they are valid for only one epoch.
 
 use crate::error::Error;
 use crate::ids::LeaseId;
@@ -34,10 +34,10 @@ impl Table {
         bytes
     }
 
-    /// The table that [`Table::encode`] wrote, of a node that is not leader.
+    /// Inverse of [`Table::encode`]. The table starts in follower mode.
     ///
     /// # Errors
-    /// [`Error::Storage`] with the offset at which the bytes make no sense.
+    /// [`Error::Storage`] with the offset of the malformed data.
     pub fn decode(bytes: &[u8], ttl_min_s: i64) -> Result<Self, Error> {
         let broken = |what: &str, offset: usize| {
             Err(Error::Storage(format!(

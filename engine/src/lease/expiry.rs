@@ -1,30 +1,28 @@
-//! In which order leases have to be looked at. Used by the table.
+//! The lease table's expiry queue.
 //!
-//! One entry for each lease, at its deadline or earlier: a renewal does not touch the entry, it
-//! only moves the deadline; an entry that comes up too early is moved to the present deadline. So a
-//! renewal costs nothing here, and a lease that is renewed all its life costs one move for each
-//! time to live.
+//! Each lease has one entry, at or before its deadline. A renewal moves only the deadline, and an
+//! entry that comes due early is requeued at the current deadline. So renewals do not touch the
+//! queue, and a continuously renewed lease costs one requeue per TTL.
 
 use std::collections::BTreeSet;
 
 use crate::ids::LeaseId;
 
-/// Leases a second that may be offered for revocation; etcd's rate.
+/// Maximum rate at which expired leases are returned for revocation, as in etcd.
 pub(super) const REVOKES_PER_S: usize = 1000;
-/// Length of the windows in which revocations are counted; etcd's interval.
+/// Length of a rate-limiting window, as in etcd.
 const WINDOW_NS: u64 = 500_000_000;
-/// Most leases offered in one window.
 const WINDOW_REVOKES: usize = REVOKES_PER_S / 2;
-/// After this time a lease that was offered and is still there is offered again; as etcd.
+/// An expired lease that is still not revoked after this long is returned again, as in etcd.
 pub(super) const RETRY_NS: u64 = 3_000_000_000;
 
-/// Leases by the time at which to look at them.
+/// Leases ordered by the time of their next expiry check.
 #[derive(Debug, Default)]
 pub(super) struct Expiry {
     entries: BTreeSet<(u64, LeaseId)>,
-    /// Begin of the present window.
+    /// Start of the current window.
     window_ns: u64,
-    /// Leases offered in it.
+    /// Leases returned for revocation in the current window.
     offered: usize,
 }
 
@@ -45,7 +43,7 @@ impl Expiry {
         self.entries = entries.collect();
     }
 
-    /// How many leases may be offered now.
+    /// How many more leases the rate limit allows to be revoked now.
     pub(super) fn allowance(&mut self, now_ns: u64) -> usize {
         if now_ns >= self.window_ns + WINDOW_NS {
             self.window_ns = now_ns;
@@ -58,7 +56,7 @@ impl Expiry {
         self.offered += 1;
     }
 
-    /// When leases may be offered again, if the window is used up.
+    /// The end of the current window, if its allowance is used up.
     pub(super) fn pause_ends_ns(&self) -> Option<u64> {
         (self.offered >= WINDOW_REVOKES).then_some(self.window_ns + WINDOW_NS)
     }

@@ -1,9 +1,8 @@
-//! Leases: which are granted and when they end, and which keys hang on them. Plain code with
-//! times as input; called by `node` when it applies committed changes, and by the leader's
-//! core for renewals and expiry.
+//! Lease grants, deadlines and attached keys. This code is synchronous and takes the time as an
+//! argument. `node` calls it to apply committed changes and, on the leader, for renewal and expiry.
 //!
-//! [`Table`] is one per node (grants are changes without a revision, of group 0);
-//! [`Attachments`] is one per shard, beside the keys.
+//! There is one [`Table`] per node (grants are changes without a revision, in group 0) and one
+//! [`Attachments`] per shard.
 
 mod attachments;
 mod checkpoint;

@@ -1,6 +1,6 @@
-//! The granted leases of the cluster and, on the leader, when they end. Grants and revokes are
-//! applied on every node from committed changes; deadlines exist only between
-//! [`Table::promote`] and [`Table::demote`], because only the leader's clock counts.
+//! The cluster's leases and, on the leader, their deadlines. Every node applies committed grants
+//! and revokes. Deadlines exist only between [`Table::promote`] and [`Table::demote`], because only
+//! the leader's clock decides expiry.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,11 @@ use crate::lease::expiry::{Expiry, RETRY_NS, REVOKES_PER_S};
 use crate::limits::LEASE_TTL_MAX_S;
 
 pub(super) const SECOND_NS: u64 = 1_000_000_000;
-/// Most leases that end in one second because of a promotion: three quarters of the rate at
-/// which they can be revoked, so that others have room (as etcd).
+/// A promotion spreads deadlines to at most this many per second. As in etcd, it is 3/4 of the
+/// revoke rate, which leaves capacity for other leases.
 const PROMOTED_PER_S: usize = REVOKES_PER_S * 3 / 4;
 
-/// Most entries looked at in one call of [`Table::expired`].
+/// Maximum number of queue entries examined per call to [`Table::expired`].
 const EXPIRY_STEPS_MAX: usize = 8192;
 
 #[derive(Debug)]
@@ -29,37 +29,36 @@ pub struct Table {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lease {
     pub(super) ttl_s: i64,
-    /// When it ends; meaningful only on the leader.
+    /// Meaningful only on the leader.
     deadline_ns: u64,
-    /// Where its entry in `expiry` stands; meaningful only on the leader.
+    /// The time of the lease's entry in `expiry`; meaningful only on the leader.
     entry_ns: u64,
 }
 
-/// What became of a renewal.
+/// The outcome of a renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Renewal {
-    /// The lease has its full time to live again, in seconds.
+    /// Holds the lease's full TTL in seconds.
     Renewed(i64),
-    /// There is no such lease: the answer is a time to live of 0.
+    /// The lease does not exist. Respond with a TTL of 0.
     NotFound,
-    /// It has ended and its revoke is under way: wait until that is applied and ask again, as
+    /// The lease has expired and is being revoked. Wait until the revoke is applied, then retry, as
     /// etcd does.
     Expired,
-    /// Only the leader renews: pass it on.
+    /// Forward the request to the leader.
     NotLeader,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Remaining {
     pub granted_s: i64,
-    /// What is left, whole seconds, 0 once it has ended. `None` where this node does not know,
-    /// because it is not the leader.
+    /// Remaining TTL in whole seconds, 0 once expired. `None` if this node is not the leader.
     pub left_s: Option<i64>,
 }
 
 impl Table {
-    /// An empty table of a node that is not leader. Grants below `ttl_min_s` (etcd: one and a
-    /// half election timeouts, rounded up) are raised to it.
+    /// Creates an empty table in follower mode. Requested TTLs are raised to at least `ttl_min_s`
+    /// (in etcd, 1.5 election timeouts, rounded up).
     pub fn new(ttl_min_s: i64) -> Self {
         let ttl_min_s = ttl_min_s.max(1);
         Self {
@@ -82,7 +81,7 @@ impl Table {
         self.leases.contains_key(&id)
     }
 
-    /// An id for a grant that names none: positive and not in use.
+    /// Picks a random, positive, unused id for a grant that does not specify one.
     pub fn pick_id(&self, entropy: &(impl Entropy + ?Sized)) -> LeaseId {
         loop {
             let id = LeaseId((entropy.next_u64() >> 1) as i64);
@@ -92,7 +91,7 @@ impl Table {
         }
     }
 
-    /// The seconds that a grant of `ttl_s` would get.
+    /// Validates a grant and returns the TTL that it would get, in seconds.
     ///
     /// # Errors
     /// [`Error::LeaseTtlTooLarge`], [`Error::LeaseExists`], and [`Error::LeaseNotFound`] for id 0,
@@ -110,12 +109,12 @@ impl Table {
         Ok(ttl_s.max(self.ttl_min_s))
     }
 
-    /// Enters a committed grant; on the leader its time runs from `now_ns`. The seconds are those
-    /// that [`Table::check_grant`] gave on the member that led then: others, with other timers,
-    /// take them as they are.
+    /// Applies a committed grant. On the leader, the TTL runs from `now_ns`. `ttl_s` is what
+    /// [`Table::check_grant`] returned on the proposing leader, and is used unchanged even if this
+    /// member has a different minimum.
     ///
     /// # Errors
-    /// As [`Table::check_grant`], with nothing changed.
+    /// See [`Table::check_grant`]. The table is left unchanged.
     pub fn grant(&mut self, id: LeaseId, ttl_s: i64, now_ns: u64) -> Result<(), Error> {
         self.check_grant(id, ttl_s)?;
         let deadline_ns = after(now_ns, ttl_s);
@@ -133,7 +132,7 @@ impl Table {
         Ok(())
     }
 
-    /// Removes a lease by a committed revoke.
+    /// Applies a committed revoke.
     ///
     /// # Errors
     /// [`Error::LeaseNotFound`].
@@ -145,7 +144,7 @@ impl Table {
         Ok(())
     }
 
-    /// Gives a lease its full time to live from `now_ns`. The caller has proved its leadership.
+    /// Restarts the lease's TTL at `now_ns`. The caller must have confirmed its leadership.
     pub fn renew(&mut self, id: LeaseId, now_ns: u64) -> Renewal {
         if !self.leader {
             return Renewal::NotLeader;
@@ -161,14 +160,14 @@ impl Table {
         } = *lease;
         let deadline_ns = after(now_ns, ttl_s);
         lease.deadline_ns = deadline_ns;
-        // A promotion may have given it more than its time to live.
+        // A promotion may have extended the lease by more than its TTL.
         if deadline_ns < entry_ns {
             self.move_entry(id, entry_ns, deadline_ns);
         }
         Renewal::Renewed(ttl_s)
     }
 
-    /// The times of a lease; `None` if there is no such lease.
+    /// The granted and remaining TTL; `None` if there is no such lease.
     pub fn remaining(&self, id: LeaseId, now_ns: u64) -> Option<Remaining> {
         let lease = self.leases.get(&id)?;
         let left_ns = lease.deadline_ns.saturating_sub(now_ns);
@@ -179,7 +178,7 @@ impl Table {
         })
     }
 
-    /// All leases, those that end first first; by id where this node does not know.
+    /// All lease ids, sorted by deadline on the leader and by id elsewhere.
     pub fn list(&self) -> Vec<LeaseId> {
         let mut ids: Vec<LeaseId> = self.leases.keys().copied().collect();
         if self.leader {
@@ -188,9 +187,9 @@ impl Table {
         ids
     }
 
-    /// This node has become leader: every lease gets its full time to live from `now_ns`, and
-    /// `extend_ns` more (etcd: an election timeout). Where more than 750 would end within one
-    /// second, the later ones get more, so that they do not all have to be revoked at once.
+    /// Switches to leader mode. Every lease gets its full TTL from `now_ns`, plus `extend_ns` (in
+    /// etcd, an election timeout). Deadlines are pushed back so that at most 750 fall within any
+    /// second, which avoids a burst of revokes.
     pub fn promote(&mut self, now_ns: u64, extend_ns: u64) {
         self.leader = true;
         let start_ns = now_ns.saturating_add(extend_ns);
@@ -214,13 +213,13 @@ impl Table {
         self.expiry.refill(order.into_iter());
     }
 
-    /// Every lease that had not ended at `since_ns` ends so much later.
+    /// Extends by `by_ns` every lease that had not expired at `since_ns`.
     pub fn put_off(&mut self, since_ns: u64, by_ns: u64) {
         if !self.leader {
             return;
         }
         let entries = self.leases.iter_mut().map(|(id, lease)| {
-            // What has ended may be on its way out already.
+            // An expired lease may already have a revoke in flight.
             if lease.deadline_ns > since_ns {
                 lease.deadline_ns = lease.deadline_ns.saturating_add(by_ns);
                 lease.entry_ns = lease.deadline_ns;
@@ -230,16 +229,16 @@ impl Table {
         self.expiry.refill(entries);
     }
 
-    /// This node is leader no longer: nothing ends here any more.
+    /// Switches to follower mode, in which leases do not expire.
     pub fn demote(&mut self) {
         self.leader = false;
         self.expiry = Expiry::default();
     }
 
-    /// The leases to revoke now, those that ended first first: at most `limit`, at most 500 in half
-    /// a second (etcd's rate). Those that are still granted three seconds later are offered again.
-    /// A call does bounded work; [`Table::next_deadline`] shows whether there is more to do at
-    /// once.
+    /// Returns the leases to revoke now, oldest deadline first: at most `limit`, and at most 500
+    /// per half second (etcd's rate). A lease that still exists three seconds later is returned
+    /// again. Each call does bounded work; [`Table::next_deadline`] shows whether more is already
+    /// due.
     pub fn expired(&mut self, now_ns: u64, limit: usize) -> Vec<LeaseId> {
         let limit = limit.min(self.expiry.allowance(now_ns));
         let mut expired = Vec::new();
@@ -262,8 +261,8 @@ impl Table {
         expired
     }
 
-    /// When to call [`Table::expired`] next: no lease ends before, though renewals may have put
-    /// off what would have ended then. `None` while nothing can end.
+    /// When to call [`Table::expired`] next. This is a lower bound, since the first lease may have
+    /// been renewed. `None` if no lease can expire.
     pub fn next_deadline(&self) -> Option<u64> {
         let (entry_ns, _) = self.expiry.first()?;
         Some(entry_ns.max(self.expiry.pause_ends_ns().unwrap_or(0)))
@@ -277,7 +276,7 @@ impl Table {
         }
     }
 
-    /// A table that is not leader, with these grants.
+    /// Creates a table in follower mode from (id, TTL) pairs.
     pub(super) fn with_grants(
         ttl_min_s: i64,
         grants: impl Iterator<Item = (LeaseId, i64)>,
@@ -293,7 +292,7 @@ impl Table {
     }
 }
 
-/// `ttl_s` seconds after `from_ns`, or the end of time.
+/// `ttl_s` seconds after `from_ns`, saturating.
 fn after(from_ns: u64, ttl_s: i64) -> u64 {
     from_ns.saturating_add((ttl_s.max(0) as u64).saturating_mul(SECOND_NS))
 }

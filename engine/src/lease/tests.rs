@@ -23,7 +23,7 @@ fn leader() -> Table {
     table
 }
 
-/// Random numbers that the table draws from, too.
+/// A seeded generator shared by the test and the table.
 struct Seeded(RefCell<Random>);
 
 impl Seeded {
@@ -57,7 +57,7 @@ fn grants_are_checked_as_in_etcd() {
     assert_eq!(table.len(), 2);
 }
 
-/// Members may have timers of their own, and so other least times to live.
+/// Members may have different election timeouts, and so different minimum TTLs.
 #[test]
 fn a_committed_grant_is_the_same_on_every_member() {
     let mut other = Table::new(8);
@@ -156,14 +156,14 @@ fn a_lease_that_was_not_revoked_is_offered_again_after_three_seconds() {
     assert_eq!(table.expired(13 * SECOND_NS, 100), [LeaseId(7)]);
 }
 
-/// While the leader stood still nobody could renew.
+/// Clients could not renew while the leader was stalled.
 #[test]
 fn leases_that_had_not_ended_get_the_time_back_in_which_nothing_was_done() {
     let mut table = leader();
     table.grant(LeaseId(1), 2, 0).unwrap();
     table.grant(LeaseId(2), 5, 0).unwrap();
     assert_eq!(table.expired(2 * SECOND_NS, 100), [LeaseId(1)]);
-    // From 3 s to 13 s.
+    // Stalled from 3 s to 13 s.
     table.put_off(3 * SECOND_NS, 10 * SECOND_NS);
     let now = 13 * SECOND_NS;
     assert_eq!(

@@ -1,9 +1,9 @@
-//! All versions of one shard that a store at one revision is made of, in revision order, as etcd's
-//! bucket `key` holds them after its last compaction. Called by the shard, in bounded steps, for
-//! snapshots; nothing may be swept meanwhile.
+//! Lists a shard's versions for a snapshot, in revision order, matching the contents of etcd's
+//! `key` bucket after its last compaction. The shard runs the dump in bounded steps and must not
+//! sweep until it ends.
 //!
-//! With R the revision and C the compaction revision: every version above C up to R, and of each
-//! key the newest at or below C, unless that is a delete below C.
+//! For revision R and compaction revision C, the dump has every version above C up to R, plus each
+//! key's newest version at or below C, unless that is a delete below C.
 
 use std::collections::VecDeque;
 
@@ -14,20 +14,20 @@ use super::{Index, Key, PageId, PageSlot, Value, Version};
 use crate::error::Error;
 use crate::ids::Revision;
 
-/// Pages that one step asks for.
+/// Maximum number of pages that one step requests.
 const PAGES_AHEAD: usize = 16;
 
-/// Most records of one step.
+/// Maximum number of records per step.
 pub const DUMP_RECORDS: usize = 1024;
 
-/// Bytes of records after which a step ends.
+/// A step ends once its records reach this size.
 pub const DUMP_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DumpHead {
     pub revision: Revision,
     pub is_delete: bool,
-    /// Bytes of its `mvccpb.KeyValue`.
+    /// Length of the encoded `mvccpb.KeyValue`.
     pub len: u32,
 }
 
@@ -35,26 +35,26 @@ pub struct DumpHead {
 #[derive(Debug, Default)]
 pub struct DumpBatch {
     pub heads: Vec<DumpHead>,
-    /// Their `KeyValue`s, one behind the other; empty where only lengths were asked for.
+    /// The encoded `KeyValue`s, concatenated. Empty if only lengths were requested.
     pub bytes: Vec<u8>,
     pub is_last: bool,
 }
 
-/// A way through the records of one shard.
+/// A cursor over the records of one shard.
 #[derive(Debug)]
 pub struct DumpWalk {
     at: i64,
     compacted: i64,
     /// Records at or below the compaction revision, which the history does not list.
     old: Merged<Change>,
-    /// Where to go on in the history.
+    /// The revision at which to resume in the history.
     next: Revision,
-    /// Records taken by revision and not yet handed out.
+    /// The next records to return, in revision order.
     queue: VecDeque<Change>,
 }
 
 impl DumpWalk {
-    /// Of the store at `at`, compacted at `compacted`.
+    /// Creates a cursor for revision `at` and compaction revision `compacted`.
     pub fn new(at: i64, compacted: i64) -> Self {
         assert!(compacted <= at, "compactions are of what has settled");
         Self {
@@ -66,8 +66,8 @@ impl DumpWalk {
         }
     }
 
-    /// Gathers the old records of up to `count` keys above `after`; the last key, if there are
-    /// more.
+    /// Collects the records at or below the compaction revision for up to `count` keys above
+    /// `after`. Returns the last key visited if more remain.
     pub fn gather(&mut self, index: &Index, after: Option<&[u8]>, count: usize) -> Option<Key> {
         let compacted = self.compacted;
         if compacted <= 0 {
@@ -93,11 +93,12 @@ impl DumpWalk {
         self.queue.clear();
     }
 
-    /// The next records; with `values` their bytes, too. `fetch` gives a value that is in a page in
-    /// memory. `None` if pages are not; they are appended to `missing`.
+    /// Returns the next records, with their encoded bytes if `values` is set. `fetch` looks up a
+    /// value in the cached pages. Returns `None` if pages must be loaded first, and appends them to
+    /// `missing`.
     ///
     /// # Errors
-    /// `Compacted` where a version was swept.
+    /// `Compacted` if a version has been swept.
     pub fn step<B: AsRef<[u8]>>(
         &mut self,
         index: &Index,

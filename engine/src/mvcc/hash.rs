@@ -1,9 +1,9 @@
-//! HashKV exactly as etcd computes it (`server/storage/mvcc/hash.go`, 3.5.16 and later), over
-//! shards: each shard digests its records in bounded steps, and the parts are folded by revision
+//! Computes HashKV exactly as etcd does (`server/storage/mvcc/hash.go`, 3.5.16 and later). Each
+//! shard checksums its records in bounded steps, and the results are combined in revision order
 //! into one CRC-32C.
 //!
-//! The hash covers the bucket name `key`, then each record that counts, by revision: its raw key,
-//! then its `mvccpb.KeyValue`.
+//! The hash covers the bucket name `key`, then the raw key and `mvccpb.KeyValue` of each included
+//! record, in revision order.
 //!
 //! | offset | bytes | raw key |
 //! |---|---|---|
@@ -12,10 +12,10 @@
 //! | 9 | 8 | sub-revision, big endian |
 //! | 17 | 1 | `t` for a delete, else nothing |
 //!
-//! With R the revision hashed at and C the compaction revision, a record counts if it is at most
-//! R and: above C always; at or below C only if it is the one alive at R. Where no key at all is
-//! alive at R, etcd's set of kept revisions is empty and it filters nothing: then the records
-//! that the compaction at C left count, without deletes at C itself.
+//! For hash revision R and compaction revision C, all records above C up to R are included. A
+//! record at or below C is included only if it is its key's live version at R. If no key is live at
+//! R, etcd's set of kept revisions is empty and filters nothing: then all records that survived the
+//! compaction are included, except deletes at C itself.
 
 mod zeros;
 
@@ -33,25 +33,25 @@ use crate::keys::KeyRange;
 /// The name of etcd's bucket, which its hash begins with.
 const BUCKET: &[u8] = b"key";
 
-/// Pages that one step asks for.
+/// Maximum number of pages that one step requests.
 const PAGES_AHEAD: usize = 64;
 
-/// One record that counts; no two have one revision.
+/// The checksum of one included record. Revisions are unique.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HashRecord {
     pub revision: Revision,
     /// CRC-32C of its raw key and marshalled `KeyValue`.
     pub crc: u32,
-    /// Length of both together, bytes.
+    /// Their combined length in bytes.
     pub len: u32,
 }
 
-/// What to hash; the same for all shards of one answer.
+/// The parameters of one hash, identical for all shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashAsk {
     pub rev: i64,
-    /// The compaction revision. For the hash that etcd takes during a compaction at `rev`, before
-    /// anything is dropped, this is the compaction revision before.
+    /// The compaction revision. For the hash that etcd takes while compacting at `rev`, before
+    /// dropping anything, this is the previous compaction revision.
     pub compacted: i64,
     /// Whether [`keeps_any`] holds on any shard.
     pub keep_any: bool,
@@ -75,9 +75,9 @@ pub fn keeps_any(index: &Index, rev: i64, compacting: bool) -> bool {
 pub struct HashWalk {
     ask: HashAsk,
     phase: Phase,
-    /// The records that count.
+    /// The records to include.
     gathered: Merged<Change>,
-    /// Records taken by revision and not yet digested.
+    /// The next records to digest, in revision order.
     queue: VecDeque<Change>,
     records: Vec<HashRecord>,
     scratch: Vec<u8>,
@@ -85,9 +85,9 @@ pub struct HashWalk {
 
 #[derive(Debug)]
 enum Phase {
-    /// Going through the keys, after the last one seen.
+    /// Scanning the keys. Holds the last key visited.
     Gather(Option<Key>),
-    /// Going through the records by revision, as pages hold them.
+    /// Digesting the records in revision order, which is also their order in the pages.
     Digest,
 }
 
@@ -103,12 +103,12 @@ impl HashWalk {
         }
     }
 
-    /// Handles up to `count` keys or records. `fetch` gives a value that is in a page in memory;
-    /// where nothing could be handled for want of pages, those are appended to `missing`. So pages
-    /// need to be held only until the next step that returns anything else.
+    /// Processes up to `count` keys or records. `fetch` looks up a value in the cached pages. If
+    /// missing pages prevent any progress, they are appended to `missing`. The caller needs to pin
+    /// them only until a step makes progress.
     ///
     /// # Errors
-    /// `Compacted` where a compaction has overtaken the walk.
+    /// `Compacted` if a compaction has overtaken the walk.
     pub fn step<B: AsRef<[u8]>>(
         &mut self,
         index: &Index,
@@ -117,7 +117,7 @@ impl HashWalk {
         missing: &mut Vec<PageId>,
     ) -> Result<Step, Error> {
         if let Phase::Gather(after) = &mut self.phase {
-            // Nothing is as old as what counts below zero, so that no compaction takes it either.
+            // A negative revision includes no records, so compaction cannot affect it.
             if self.ask.rev >= 0 && index.compacted() > self.ask.rev {
                 return Err(Error::Compacted);
             }
@@ -157,7 +157,7 @@ impl HashWalk {
         Ok(Step::More)
     }
 
-    /// The records by revision, after the last step.
+    /// Returns the records in revision order. Call it after the last step.
     pub fn finish(self) -> Vec<HashRecord> {
         self.records
     }
@@ -182,12 +182,12 @@ impl HashWalk {
 pub struct HashFold {
     records: Merged<HashRecord>,
     crc: u32,
-    /// For each length met, what appending so many bytes does to each bit of a CRC.
+    /// Cached CRC shift matrices, keyed by record length.
     shifts: BTreeMap<u32, [u32; 32]>,
 }
 
 impl HashFold {
-    /// Of each shard's records, by revision.
+    /// `parts` holds each shard's records in revision order.
     pub fn new(parts: Vec<Vec<HashRecord>>) -> Self {
         let mut records = Merged::new(false);
         parts.into_iter().for_each(|part| records.add_sorted(part));
@@ -198,7 +198,7 @@ impl HashFold {
         }
     }
 
-    /// Folds up to `count` records; the hash, when all are folded.
+    /// Folds up to `count` records. Returns the hash once all are folded.
     pub fn step(&mut self, count: usize) -> Option<u32> {
         for _ in 0..count {
             let Some(record) = self.records.next() else {
@@ -210,7 +210,7 @@ impl HashFold {
     }
 
     fn append(&mut self, record: HashRecord) {
-        /// Lengths whose effect is kept; most stores have few different ones.
+        /// Limit on cached matrices. Most stores have few distinct record lengths.
         const SHIFTS_MAX: usize = 4096;
         let len = record.len;
         if self.shifts.len() >= SHIFTS_MAX && !self.shifts.contains_key(&len) {
@@ -224,7 +224,7 @@ impl HashFold {
     }
 }
 
-/// Gathers the records of up to `count` keys; the last key, if there are more.
+/// Collects the records of up to `count` keys. Returns the last key visited if more remain.
 fn gather(
     index: &Index,
     ask: HashAsk,
@@ -235,8 +235,8 @@ fn gather(
     index.seek_entries(after, count, |id, entry| {
         let upto = entry.versions_upto(ask.rev);
         let old = entry.versions_upto(ask.compacted.min(ask.rev)).len();
-        // Of the records at or below the compaction revision at most one counts: the newest, if
-        // it is no delete and, unless nothing is alive anywhere, not replaced up to R.
+        // At or below the compaction revision, only the newest record can be included. It must not
+        // be a delete, nor be superseded by R (unless no key is live on any shard).
         let kept = upto[..old].last().filter(|v| !v.is_delete());
         let kept = kept.filter(|_| !ask.keep_any || old == upto.len());
         for version in kept.into_iter().chain(&upto[old..]) {
@@ -245,7 +245,7 @@ fn gather(
     })
 }
 
-/// A version as etcd stores it: of a delete only the key.
+/// A version as etcd stores it. A delete has only the key.
 pub(super) fn stored_fields<'a>(key: &'a [u8], version: &Version, value: &'a [u8]) -> KvFields<'a> {
     if version.is_delete() {
         return KvFields {

@@ -1,8 +1,8 @@
-//! The changes of one shard in revision order, each with the number of its key's entry. The index
-//! appends and cuts it; watch catch-up, counting in the past and compaction read it.
+//! A shard's changes in revision order, each with the id of its key's entry. The index maintains
+//! the list. Watch catch-up, historical counts and compaction read it.
 //!
-//! It is a queue of chunks, because one growing array would be copied whole, in one turn of the
-//! core, each time it doubles. A change costs 16 bytes here until compaction passes it.
+//! It is a queue of chunks, because a single array would stall the core for a full copy each time
+//! it doubled. A change takes 16 bytes until it is compacted.
 
 use std::collections::VecDeque;
 
@@ -10,13 +10,13 @@ use crate::ids::Revision;
 
 const CHUNK: usize = 1024;
 
-/// One change: when, and the entry of the key.
+/// A change's revision and the id of its key's entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Change {
     pub main: i64,
     pub sub: u32,
-    /// Number of the key's entry in the slab. May be stale once compaction dropped the version:
-    /// the reader looks the revision up there and skips what it does not find.
+    /// Slab id of the key's entry. It may be stale once compaction has dropped the version, so
+    /// readers look up the revision in the entry and skip the change if it is absent.
     pub id: u32,
 }
 
@@ -24,7 +24,7 @@ impl Change {
     /// The change at `revision` of entry `id`.
     ///
     /// # Panics
-    /// If the sub-revision does not fit in 32 bits: the caller is at fault.
+    /// If the sub-revision does not fit in 32 bits.
     pub fn of(revision: Revision, id: u32) -> Self {
         let sub = u32::try_from(revision.sub).expect("fewer than 2^32 changes in a transaction");
         Self {
@@ -42,7 +42,7 @@ impl Change {
 #[derive(Debug, Default)]
 pub(super) struct History {
     chunks: VecDeque<Vec<Change>>,
-    /// Changes of the first chunk that are gone already.
+    /// Number of changes already popped from the first chunk.
     gone: usize,
     len: usize,
 }
@@ -64,14 +64,14 @@ impl History {
         self.get(0)
     }
 
-    /// The change at `place`, counted from the oldest.
+    /// The change at position `place`, where 0 is the oldest.
     pub fn get(&self, place: usize) -> Option<&Change> {
         // Only the first chunk can be short at its head and only the last at its tail.
         let at = place + self.gone;
         self.chunks.get(at / CHUNK)?.get(at % CHUNK)
     }
 
-    /// Appends a change, newer than all others.
+    /// Appends a change, which must be newer than all others.
     pub fn push(&mut self, change: Change) {
         debug_assert!(
             self.back()
@@ -114,7 +114,7 @@ impl History {
         Some(change)
     }
 
-    /// The place of the first change at or above `from`.
+    /// The position of the first change at or above `from`.
     pub fn seek(&self, from: Revision) -> usize {
         let below = |chunk: &Vec<Change>| chunk.last().is_some_and(|c| c.revision() < from);
         let chunk = self.chunks.partition_point(below);
@@ -129,7 +129,6 @@ impl History {
             - self.gone
     }
 
-    /// The changes from `place` upward.
     pub fn iter_from(&self, place: usize) -> impl Iterator<Item = &Change> {
         let at = place + self.gone;
         let first = self

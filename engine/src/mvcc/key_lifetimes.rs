@@ -1,11 +1,11 @@
-//! When keys of one shard came to be and ceased to be, in revision order. Counting in the past
-//! reads it: most changes replace a value and change no count, and need not be looked at there.
+//! A shard's key creations and deletions, in revision order. Historical counts use this list
+//! instead of the full history, where most changes are updates that do not affect any count.
 
 use super::Version;
 use super::history::{Change, History};
 use crate::ids::Revision;
 
-/// The births and deaths that compaction has not passed.
+/// The creations and deletions that have not been compacted.
 #[derive(Debug, Default)]
 pub(super) struct KeyLifetimes {
     born: History,
@@ -13,7 +13,7 @@ pub(super) struct KeyLifetimes {
 }
 
 impl KeyLifetimes {
-    /// Of changes in any order.
+    /// Builds the lists from unsorted changes.
     pub fn of(mut born: Vec<Change>, mut died: Vec<Change>) -> Self {
         let mut lives = Self::default();
         for (list, changes) in [(&mut lives.born, &mut born), (&mut lives.died, &mut died)] {
@@ -23,7 +23,7 @@ impl KeyLifetimes {
         lives
     }
 
-    /// Notes a change that began a key's life, or ended it; newer than all others.
+    /// Records a creation (`is_birth`) or deletion. It must be newer than all others.
     pub fn note(&mut self, change: Change, is_birth: bool) {
         match is_birth {
             true => self.born.push(change),
@@ -35,19 +35,18 @@ impl KeyLifetimes {
         self.born.memory_bytes() + self.died.memory_bytes()
     }
 
-    /// Births and deaths above revision `rev`.
+    /// The number of creations and deletions above `rev`.
     pub fn len_above(&self, rev: i64) -> usize {
         let above = |list: &History| list.len() - list.seek(first_above(rev));
         above(&self.born) + above(&self.died)
     }
 
-    /// Births from `next` upward, or deaths.
+    /// The creations from `next` onward, or the deletions if `dying`.
     pub fn from(&self, next: Revision, dying: bool) -> impl Iterator<Item = &Change> {
         let list = if dying { &self.died } else { &self.born };
         list.iter_from(list.seek(next))
     }
 
-    /// Forgets what is above revision `rev`.
     pub fn drop_above(&mut self, rev: i64) {
         for list in [&mut self.born, &mut self.died] {
             while list.back().is_some_and(|change| change.main > rev) {
@@ -56,7 +55,7 @@ impl KeyLifetimes {
         }
     }
 
-    /// Forgets what is not above revision `rev`: no read counts below it any more.
+    /// Drops the changes up to `rev`, below which counts are no longer requested.
     pub fn drop_through(&mut self, rev: i64) {
         for list in [&mut self.born, &mut self.died] {
             while list.front().is_some_and(|change| change.main <= rev) {
@@ -66,7 +65,7 @@ impl KeyLifetimes {
     }
 }
 
-/// Which of a key's versions, oldest first, began a life (true) or ended one.
+/// The revisions in `versions` (oldest first) that created (`true`) or deleted (`false`) the key.
 pub(super) fn turns(versions: &[Version]) -> impl Iterator<Item = (Revision, bool)> {
     let mut alive = false;
     versions.iter().filter_map(move |version| {

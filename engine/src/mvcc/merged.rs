@@ -1,16 +1,16 @@
-//! Sorted lists that are taken off as one. Work that gathers in bounded steps leaves a list with
-//! each step, so that no step has to sort all of them: hashes, dumps and sorted reads.
+//! A k-way merge of sorted lists. Hashes, dumps and sorted reads add one list per bounded step, so
+//! that no single step has to sort everything.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// Items of several lists, the least first.
+/// Yields the items of several lists in ascending order.
 #[derive(Debug)]
 pub(super) struct Merged<T> {
     lists: Vec<Vec<T>>,
-    /// The first item not yet taken of each list, with its list and its place there.
+    /// The next item of each list, as (item, list index, position).
     next: BinaryHeap<Reverse<(T, usize, usize)>>,
-    /// Lists are kept after their last item, for [`Merged::rewind`].
+    /// Whether to keep exhausted lists, which [`Merged::rewind`] requires.
     keeps: bool,
 }
 
@@ -23,7 +23,7 @@ impl<T: Copy + Ord> Merged<T> {
         }
     }
 
-    /// Adds a list in any order.
+    /// Sorts and adds a list.
     pub fn add(&mut self, mut list: Vec<T>) {
         list.sort_unstable();
         self.add_sorted(list);
@@ -36,7 +36,7 @@ impl<T: Copy + Ord> Merged<T> {
         }
     }
 
-    /// Begins again with the least item.
+    /// Restarts at the smallest item.
     pub fn rewind(&mut self) {
         let firsts = self.lists.iter().enumerate();
         self.next = firsts

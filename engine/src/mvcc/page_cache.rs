@@ -1,11 +1,10 @@
-//! Pages in memory, up to a bound, with the clock algorithm: a page that was used since the hand
-//! last passed gets another round. Called by `mvcc/pages` only.
+//! A bounded page cache with clock (second-chance) eviction, used by `mvcc/pages`.
 //!
-//! Two bounds hold: one for all pages, and a small one for those that were only written. Memory is
-//! for what is read; old versions that are not read again do not fill it.
+//! Besides the total limit there is a smaller one for pages that were written but never read, so
+//! that writes cannot fill the cache with old versions.
 //!
-//! A hit sets two flags and allocates nothing. Evicting a page never takes it from a reader: a
-//! value is a slice that keeps its page's buffer alive by itself.
+//! A hit sets two flags and does not allocate. Eviction is safe for readers, because a value is a
+//! slice that keeps its page's buffer alive.
 
 use std::cell::Cell;
 use std::collections::{HashMap, VecDeque};
@@ -17,10 +16,10 @@ use crate::format::page::Page;
 pub(crate) struct PageCache {
     bytes_max: usize,
     bytes: usize,
-    /// Bound and bytes of the pages that nothing was read from yet.
+    /// Limit on, and current size of, the pages that have never been read, in bytes.
     unread_max: usize,
     unread: Cell<usize>,
-    /// Pages in the order of their writing, all unread ones among them.
+    /// Page ids in write order. Includes every unread page.
     written: VecDeque<PageId>,
     entries: Vec<Option<Entry>>,
     free: Vec<usize>,
@@ -33,7 +32,7 @@ struct Entry {
     id: PageId,
     page: Page,
     used: Cell<bool>,
-    /// Whether anything was ever read from it.
+    /// Whether the page has ever been read.
     read: Cell<bool>,
     pins: u32,
 }
@@ -45,8 +44,8 @@ impl Entry {
 }
 
 impl PageCache {
-    /// An empty cache that keeps up to `bytes_max` bytes of pages, beyond those that are pinned,
-    /// and among them up to `unread_max` of pages that were written and not read.
+    /// Creates a cache of `bytes_max` bytes, which pinned pages may exceed. Pages that were written
+    /// but never read may use up to `unread_max` bytes of it.
     pub(crate) fn new(bytes_max: usize, unread_max: usize) -> Self {
         Self {
             bytes_max,
@@ -70,7 +69,7 @@ impl PageCache {
         self.hits.get()
     }
 
-    /// The page, and notes its use.
+    /// Looks up a page and marks it as used.
     pub(crate) fn get(&self, id: PageId) -> Option<&Page> {
         let entry = self.entries[*self.places.get(&id)?].as_ref();
         let entry = entry.expect("a place leads to an entry");
@@ -80,7 +79,7 @@ impl PageCache {
         Some(&entry.page)
     }
 
-    /// Keeps a page that was just written, evicting others for it.
+    /// Caches a newly written page, evicting others if needed.
     pub(crate) fn insert(&mut self, id: PageId, page: Page) {
         if !self.places.contains_key(&id) {
             self.unread.set(self.unread.get() + page.image().len());
@@ -91,7 +90,7 @@ impl PageCache {
         self.shrink();
     }
 
-    /// Keeps a page that is read from until as many [`PageCache::unpin`] as pins.
+    /// Caches a page and prevents its eviction until a matching [`PageCache::unpin`].
     pub(crate) fn pin(&mut self, id: PageId, page: Page) {
         let place = self.enter(id, page, true);
         let entry = self.entries[place].as_mut().expect("just entered");
@@ -101,7 +100,7 @@ impl PageCache {
         self.shrink();
     }
 
-    /// Gives a pin back. A page whose file was removed meanwhile is no longer there.
+    /// Releases one pin. Does nothing if the page's file has since been removed.
     pub(crate) fn unpin(&mut self, id: PageId) {
         let Some(&place) = self.places.get(&id) else {
             return;
@@ -113,7 +112,7 @@ impl PageCache {
         self.shrink();
     }
 
-    /// Forgets all pages of a file, pinned or not: nothing names them any more.
+    /// Evicts all pages of a file that is no longer referenced, even pinned ones.
     pub(crate) fn remove_file(&mut self, file: u32) {
         for place in 0..self.entries.len() {
             if self.entries[place]
@@ -136,8 +135,7 @@ impl PageCache {
             return place;
         }
         self.bytes += page.image().len();
-        // Not used before its first hit, so that pages that pass through once do not push out
-        // those that are read again and again.
+        // Start with `used` clear, so that pages read only once do not evict hot ones.
         let entry = Some(Entry {
             id,
             page,
@@ -159,14 +157,14 @@ impl PageCache {
         place
     }
 
-    /// The place of a page that was written and not read.
+    /// The page's index in `entries`, if it is cached and has never been read.
     fn unread_place(&self, id: PageId) -> Option<usize> {
         let place = *self.places.get(&id)?;
         let entry = self.entries[place].as_ref();
         entry.is_some_and(|e| !e.read.get()).then_some(place)
     }
 
-    /// Lets the oldest pages go that nothing was read from.
+    /// Evicts the oldest unread pages until they fit their limit.
     fn shrink_unread(&mut self) {
         while self.unread.get() > self.unread_max {
             let Some(id) = self.written.pop_front() else {
@@ -176,7 +174,7 @@ impl PageCache {
                 self.evict(place);
             }
         }
-        // Pages that were read or are gone stay queued until they come to the front: not too many.
+        // Ids of read or evicted pages linger in the queue. Purge them to keep it bounded.
         if self.written.len() > 2 * self.entries.len() + 64 {
             let mut written = std::mem::take(&mut self.written);
             written.retain(|id| self.unread_place(*id).is_some());
@@ -185,7 +183,7 @@ impl PageCache {
     }
 
     fn shrink(&mut self) {
-        // Two rounds: the first may only clear flags. What is left then is pinned.
+        // Two passes, since the first may only clear flags. Any excess after that is pinned.
         let mut turns = self.entries.len() * 2;
         while self.bytes > self.bytes_max && turns > 0 {
             turns -= 1;
@@ -213,7 +211,8 @@ impl PageCache {
     }
 }
 
-/// A fixed hash of a page id: the keys are our own numbers, and a seed would cost determinism.
+/// An unseeded hasher for page ids. Clients do not control them, and a seed would break
+/// determinism.
 #[derive(Default)]
 pub(crate) struct PageHasher(u64);
 
@@ -229,8 +228,8 @@ impl Hasher for PageHasher {
     }
 
     fn write_u32(&mut self, number: u32) {
-        // Multiplication by a large odd number spreads low bits upward, the rotation brings the
-        // spread bits down to where the table looks.
+        // Multiplying by a large odd number mixes the low bits upward. The rotation moves the mixed
+        // bits back down to those that select the bucket.
         let mixed = (self.0 ^ u64::from(number)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         self.0 = mixed.rotate_left(26);
     }

@@ -1,9 +1,8 @@
-//! Ranges of one shard as runs of encoded entries, and the merging of several shards' runs. The
-//! shard reads a run, the core that asked merges them, and the bytes go to the socket as
-//! `RangeResponse.kvs` without being looked at again.
+//! Range reads. Each shard produces a run of encoded entries, the requesting core merges the runs,
+//! and the bytes are sent verbatim as `RangeResponse.kvs`.
 //!
-//! Values that are not in memory are named, loaded by the caller, and the reader goes on where it
-//! stopped: at a revision nothing that it has read can change.
+//! A reader reports uncached pages, the caller loads them, and the reader resumes where it stopped.
+//! This is safe because the state at a revision is immutable.
 
 use std::ops::ControlFlow;
 
@@ -22,30 +21,30 @@ pub use merge::merge;
 pub use select::Selector;
 pub use sort::{Joining, Order, Ordered, Sort, SortTarget};
 
-/// Pages that are looked for ahead of the first one that is missing.
+/// Maximum number of pages to request after a cache miss.
 const PAGES_AHEAD: usize = 64;
 
-/// Keys that are looked at in search of them.
+/// Maximum number of matching keys examined to find those pages.
 const KEYS_AHEAD: usize = 4096;
 
-/// Entries after which the size of the whole run is guessed.
+/// Number of entries from which the size of the whole run is estimated.
 const SAMPLE: usize = 16;
 
-/// Entries that are found before the first of them is written. Their values lie anywhere in
-/// memory: touched together, their cache misses overlap.
+/// Number of entries collected before encoding them. Their values are scattered in memory, and
+/// prefetching them together lets the cache misses overlap.
 const TOGETHER: usize = 16;
 
-/// Bytes of a line of memory.
+/// CPU cache line size.
 const LINE_BYTES: usize = 64;
 
 /// Entries in key order, each encoded as field 2 of etcd's `RangeResponse`.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Run {
-    /// The entries, one after the other.
+    /// The concatenated entries.
     pub bytes: Vec<u8>,
-    /// Where each entry ends.
+    /// The end offset of each entry.
     pub ends: Vec<usize>,
-    /// Whether the limit left keys out.
+    /// Whether the limit truncated the result.
     pub more: bool,
 }
 
@@ -85,16 +84,15 @@ impl Run {
     }
 }
 
-/// What of a range is wanted.
+/// The options of a range read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ask {
     /// The revision to read at, not below the compaction revision.
     pub rev: i64,
-    /// Most entries, 0 for all.
+    /// Maximum number of entries; 0 for no limit.
     pub limit: usize,
-    /// Without values and leases.
+    /// Omits values and leases.
     pub keys_only: bool,
-    /// Entries that are left out.
     pub filter: Filter,
 }
 
@@ -117,17 +115,17 @@ impl Filter {
     }
 }
 
-/// What one step may look at and write.
+/// The work limit of one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget {
-    /// Keys looked at, alive or not.
+    /// Keys examined, live or not.
     pub keys: usize,
-    /// Bytes written; one entry may pass it.
+    /// Bytes written. The last entry may overshoot it.
     pub bytes: usize,
 }
 
 impl Budget {
-    /// All at once.
+    /// No limit.
     pub const NONE: Self = Self {
         keys: usize::MAX,
         bytes: usize::MAX,
@@ -139,19 +137,19 @@ impl Budget {
 pub enum Step {
     Done,
     More,
-    /// Pages are missing: load them, keep them, and step again.
+    /// Load and pin the missing pages, then step again.
     Missing,
 }
 
 /// Reads one range of one shard in bounded steps.
 ///
-/// The index may change between steps: what is alive at a revision stays so.
+/// The index may change between steps, since the state at a revision is immutable.
 #[derive(Debug)]
 pub struct Reader {
     range: KeyRange,
     ask: Ask,
     run: Run,
-    /// Where to go on, if not at the range's start.
+    /// The key to resume at; `None` for the range's start.
     at: Option<Key>,
 }
 
@@ -165,11 +163,11 @@ impl Reader {
         }
     }
 
-    /// Reads further entries, within `budget`. `fetch` gives a value that is in a page in memory;
-    /// pages it lacks are appended to `missing`, each once.
+    /// Reads more entries, within `budget`. `fetch` looks up a value in the cached pages. Uncached
+    /// pages are appended to `missing`, without duplicates.
     ///
     /// # Errors
-    /// `Compacted` where a compaction above the revision asked for has begun.
+    /// `Compacted` if a compaction above the requested revision has started.
     pub fn step<B: AsRef<[u8]>>(
         &mut self,
         index: &Index,
@@ -243,7 +241,7 @@ impl Reader {
         &self.run
     }
 
-    /// Puts another run in the place of what was read so far.
+    /// Replaces the entries read so far.
     pub fn replace(&mut self, run: Run) {
         self.run = run;
     }
@@ -284,10 +282,10 @@ impl Reader {
     }
 }
 
-/// Reads a range at once; `None` where pages are missing, which are then in `missing`.
+/// Reads a range in one step. Returns `None` if pages are uncached, and lists them in `missing`.
 ///
 /// # Errors
-/// `Compacted` where the revision asked for is below the compaction revision.
+/// `Compacted` if the requested revision is below the compaction revision.
 pub fn run<B: AsRef<[u8]>>(
     index: &Index,
     range: &KeyRange,
@@ -300,7 +298,7 @@ pub fn run<B: AsRef<[u8]>>(
     Ok((end != Step::Missing).then(|| reader.finish()))
 }
 
-/// An entry that is found and not yet written.
+/// An entry waiting to be encoded.
 struct Found<'a, B> {
     key: &'a Key,
     version: &'a Version,
@@ -308,14 +306,14 @@ struct Found<'a, B> {
 }
 
 enum ValueSource<'a, B> {
-    /// It is not wanted.
+    /// The value is omitted.
     None,
     Staged(&'a [u8]),
     Page(B),
 }
 
 impl<'a, B> ValueSource<'a, B> {
-    /// `None` where it is in a page that is missing.
+    /// Returns `None` if the value's page is not cached.
     fn of(
         version: &'a Version,
         keys_only: bool,
@@ -340,7 +338,8 @@ impl<B: AsRef<[u8]>> Found<'_, B> {
     }
 }
 
-/// Writes what was found. Once there is a sample, `guess` makes room for the rest of the run.
+/// Encodes `found` into `run`. Once there is a sample, calls `guess` to reserve the rest of the
+/// run.
 fn write_all<B: AsRef<[u8]>>(
     run: &mut Run,
     found: &mut SmallVec<[Found<'_, B>; TOGETHER]>,
@@ -376,8 +375,8 @@ pub(super) fn fields<'a>(key: &'a [u8], version: &Version, value: &'a [u8]) -> K
     }
 }
 
-/// Makes room for a run of `entries` in all, judging by the first ones, so that the buffer does
-/// not grow by doubling. Bounded, since one guess can be far off.
+/// Reserves capacity for `entries` in total, estimated from the entries so far, to avoid repeated
+/// reallocation. The amount is capped because the estimate can be far off.
 fn reserve(run: &mut Run, last: usize, entries: usize) {
     const GUESS_MAX: usize = 4 << 20;
     let mean = (run.bytes.len() / run.len().max(1)).max(last);

@@ -10,29 +10,29 @@ use crate::ids::Revision;
 /// A key, shared between the index and the list of revisions.
 pub type Key = Arc<[u8]>;
 
-/// A page: a file of this shard and the block (of [`crate::limits::BLOCK_BYTES`]) it begins at.
+/// Identifies a shard's page by file and first block (of [`crate::limits::BLOCK_BYTES`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PageId {
-    /// Number of the page file, counted upward for ever.
+    /// Number of the page file. Numbers only increase.
     pub file: u32,
     /// First block of the page inside the file.
     pub block: u32,
 }
 
-/// A version's place in a page.
+/// The location of a sealed value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PageSlot {
     pub page: PageId,
     /// The record's number in the page.
     pub slot: u32,
-    /// Length of the value, bytes.
+    /// Value length in bytes.
     pub len: u32,
 }
 
 /// Where a version's value is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
-    /// There is none: the version is a delete (tombstone).
+    /// A tombstone, which has no value.
     Deleted,
     /// In memory, not yet in a page.
     Staged(Bytes),
@@ -41,11 +41,11 @@ pub enum Value {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version {
-    /// When it was written; etcd's mod revision is `revision.main`.
+    /// The revision that wrote this version. etcd's mod revision is `revision.main`.
     pub revision: Revision,
-    /// Revision of the put that began this life of the key; 0 for a delete.
+    /// Revision at which the key was most recently created; 0 for a delete.
     pub create_revision: i64,
-    /// Puts in this life, from 1; 0 for a delete.
+    /// Number of puts since the key was created, starting at 1; 0 for a delete.
     pub version: i64,
     /// Lease attached, 0 for none.
     pub lease: i64,
@@ -53,7 +53,7 @@ pub struct Version {
 }
 
 impl Version {
-    /// Bytes of the value, wherever it is.
+    /// Value length in bytes, whether staged or sealed.
     pub fn value_len(&self) -> usize {
         match &self.value {
             Value::Deleted => 0,

@@ -1,4 +1,4 @@
-//! etcd's checks of a request before it is evaluated (`server/etcdserver/api/v3rpc/key.go`).
+//! Request validation before evaluation, as in etcd (`server/etcdserver/api/v3rpc/key.go`).
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,8 @@ pub fn range(request: &RangeRequest) -> Result<(), Error> {
 /// Checks a put request.
 ///
 /// # Errors
-/// The key is empty or too large, or a value or lease stands beside the wish to keep it.
+/// The key is empty or too large, or the request sets a value with `ignore_value` or a lease with
+/// `ignore_lease`.
 pub fn put(request: &PutRequest) -> Result<(), Error> {
     if request.key.is_empty() {
         return Err(Error::EmptyKey);
@@ -44,18 +45,19 @@ pub fn put(request: &PutRequest) -> Result<(), Error> {
     Ok(())
 }
 
-/// Cost of a put beside key and value, as etcd counts it against the quota, bytes.
+/// Fixed quota cost of a put in addition to its key and value, as in etcd.
 const PUT_COST_BYTES: usize = 256;
 
-/// Cost of a lease against the quota, bytes.
+/// Quota cost of a lease.
 pub const LEASE_COST_BYTES: u64 = 64;
 
-/// What a put costs against the quota, bytes (`server/storage/quota.go`).
+/// Quota cost of a put in bytes (`server/storage/quota.go`).
 pub fn put_cost(request: &PutRequest) -> u64 {
     (PUT_COST_BYTES + request.key.len() + request.value.len()) as u64
 }
 
-/// What a transaction costs: the dearer of its branches, with the transactions inside, as in etcd.
+/// Quota cost of a transaction in bytes: that of the more expensive branch, including nested
+/// transactions, as in etcd.
 pub fn txn_cost(request: &TxnRequest) -> u64 {
     let cost = |ops: &[Op]| -> u64 {
         let puts = ops.iter().map(|op| match op {
@@ -68,7 +70,7 @@ pub fn txn_cost(request: &TxnRequest) -> u64 {
     cost(&request.success).max(cost(&request.failure))
 }
 
-/// Bytes of all keys and values in a transaction, whether they will be used or not, about.
+/// Approximate size of all keys and values in a transaction, counting both branches.
 pub fn txn_bytes(request: &TxnRequest) -> usize {
     let compares = request.compare.iter().map(|compare| {
         let value = match &compare.target {
@@ -82,14 +84,14 @@ pub fn txn_bytes(request: &TxnRequest) -> usize {
         Op::Put(put) => put_cost(put) as usize,
         Op::Txn(inner) => txn_bytes(inner),
         Op::Range(read) => range_bytes(&read.range),
-        // The end as it was sent is the same buffer.
+        // `raw_end` shares the range end's buffer, so it is not counted again.
         Op::Delete { request, .. } => range_bytes(&request.range),
         Op::Refused(_) => PUT_COST_BYTES,
     });
     compares.sum::<usize>() + ops.sum::<usize>()
 }
 
-/// Bytes of a request about a range of keys, about.
+/// Approximate size of a request for `range`.
 pub fn range_bytes(range: &KeyRange) -> usize {
     PUT_COST_BYTES + range.start().len() + range.end().map_or(0, Bytes::len)
 }
@@ -106,10 +108,10 @@ pub fn delete(request: &DeleteRequest) -> Result<(), Error> {
     }
 }
 
-/// Checks a transaction: sizes, every operation, and keys written twice.
+/// Checks a transaction's operation count, each operation, and that no key is written twice.
 ///
 /// # Errors
-/// As etcd's, in etcd's order.
+/// The same errors as etcd, with the same precedence.
 pub fn txn(request: &TxnRequest, ops_max: usize) -> Result<(), Error> {
     txn_ops(request, ops_max as i64)?;
     intervals(&request.success)?;
@@ -117,7 +119,8 @@ pub fn txn(request: &TxnRequest, ops_max: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// Nested transactions share a budget that shrinks by the longest list on the way down.
+/// A nested transaction's limit is its parent's limit minus the length of the parent's longest
+/// list.
 fn txn_ops(request: &TxnRequest, ops_max: i64) -> Result<(), Error> {
     let longest = request
         .compare
@@ -150,7 +153,7 @@ fn is_empty_key(range: &KeyRange) -> bool {
     range.start().is_empty()
 }
 
-/// The keys put and the intervals deleted in one branch with all its children.
+/// Collects the keys put and the intervals deleted by one branch, including nested transactions.
 fn intervals(ops: &[Op]) -> Result<(BTreeSet<Bytes>, Deletes), Error> {
     let mut deletes = Deletes::default();
     for op in ops {
@@ -174,7 +177,7 @@ fn intervals(ops: &[Op]) -> Result<(BTreeSet<Bytes>, Deletes), Error> {
     Ok((puts, deletes))
 }
 
-/// Only one of a child's branches runs, so a key may stand in both of them.
+/// Only one branch of a nested transaction runs, so a key may appear in both.
 fn children(
     inner: &TxnRequest,
     puts: &mut BTreeSet<Bytes>,
@@ -188,7 +191,8 @@ fn children(
     }
     puts.extend(then_puts);
     puts.extend(else_puts);
-    // Only for what comes after: what the child deletes and puts was compared in its branches.
+    // Added last, for later operations only: `intervals` has already checked each branch's deletes
+    // against its puts.
     deletes.add_all(then_deletes);
     deletes.add_all(else_deletes);
     Ok(())

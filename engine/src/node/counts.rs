@@ -1,5 +1,5 @@
-//! What one core counts of its work. The shards and the core add, the server reads now and then
-//! and shows it on its metrics page. Plain cells: nothing here is shared between cores.
+//! Per-core metrics counters. The core and its shards update them, and the server reads them for
+//! its metrics endpoint. They are plain cells because no other core touches them.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use crate::error::Error;
 use crate::format::effects::Change;
 
-/// Durations kept between two readings; later ones are left out of the histogram.
+/// Maximum seal durations buffered between reads. Further samples are dropped.
 const SEALS_MAX: usize = 1024;
 
 /// Counts since the start of the node.
@@ -25,7 +25,7 @@ pub struct Counts {
     pub txns: Cell<u64>,
     /// Events sent to this core's watchers.
     pub events: Cell<u64>,
-    /// Versions forgotten by compactions.
+    /// Versions removed by compactions.
     pub compacted: Cell<u64>,
     /// Leases granted, renewed, revoked (expired ones included) and expired; on core 0.
     pub leases_granted: Cell<u64>,
@@ -37,27 +37,25 @@ pub struct Counts {
     pub leases_expired: Cell<u64>,
     /// Raft entries proposed.
     pub batches: Cell<u64>,
-    /// Records in them.
+    /// Records in the proposed entries.
     pub batched: Cell<u64>,
-    /// Raft entries that ended other than committed.
+    /// Proposals that failed.
     pub failed: Cell<u64>,
-    /// Questions for the leader's revision that nobody answered in time, and those that failed
-    /// otherwise.
+    /// Requests for the leader's revision that timed out.
     pub read_indexes_slow: Cell<u64>,
-    /// See [`Counts::read_indexes_slow`].
+    /// Requests for the leader's revision that failed, excluding [`Counts::read_indexes_slow`].
     pub read_indexes_failed: Cell<u64>,
     /// Messages sent to cores.
     pub mail: Cell<u64>,
     /// Checkpoints made; on core 0.
     pub checkpoints: Cell<u64>,
-    /// Learners that were to vote, by the reason why they were refused, which is empty where they
-    /// were not; on core 0 of the leader.
+    /// Learner promotions by error message, which is empty for success. Leader's core 0 only.
     pub promotions: RefCell<BTreeMap<String, u64>>,
     seals: RefCell<Vec<u64>>,
 }
 
 impl Counts {
-    /// Adds the changes of a transaction, or of a part of one.
+    /// Counts the changes of a transaction or of one of its parts.
     pub(crate) fn changes(&self, changes: &[Change]) {
         for change in changes {
             match &change.put {
@@ -70,7 +68,7 @@ impl Counts {
         }
     }
 
-    /// Notes what came of the promotion of a learner. As in etcd only the leader counts.
+    /// Counts a learner promotion's outcome. As in etcd, only the leader counts these.
     pub(crate) fn promotion(&self, refused: Option<&Error>) {
         if refused != Some(&Error::NoLeader) {
             let why = refused.map(Error::to_string).unwrap_or_default();
@@ -78,7 +76,7 @@ impl Counts {
         }
     }
 
-    /// Notes how long it took to seal staged versions into durable pages, nanoseconds.
+    /// Records the time taken to seal staged versions into durable pages.
     pub(crate) fn sealed(&self, ns: u64) {
         let mut seals = self.seals.borrow_mut();
         if seals.len() < SEALS_MAX {
@@ -86,7 +84,7 @@ impl Counts {
         }
     }
 
-    /// Takes the durations of the seals since the last call, nanoseconds.
+    /// Drains the seal durations, in nanoseconds, recorded since the last call.
     pub fn take_seals(&self) -> Vec<u64> {
         std::mem::take(&mut *self.seals.borrow_mut())
     }

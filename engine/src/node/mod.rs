@@ -1,18 +1,19 @@
-//! What makes the shards of a node one store: one revision order, transactions and ranges over
-//! several shards. A room for each step of a request's way:
+//! Combines a node's shards into one store, with a single revision order and multi-shard
+//! transactions and ranges.
 //!
-//! - [`core`](mod@core) takes the requests of a core's clients, asks the shards, and holds answers
-//!   until they are settled
-//! - [`shard`] evaluates changes of one shard, has its Raft group replicate them, and shows them
-//! - `txn` says what a transaction does, as plain functions
-//! - [`coordinator`] works for the whole node, on core 0: operations over several shards, leases,
-//!   alarms, compaction, checkpoints
-//! - `watching` brings events to the watchers of a core
-//! - [`upkeep`] works in the background on a shard: pages, checkpoints, space, dumps
-//! - `install` brings a member the checkpoint of another, where no log has what it lacks
-//! - [`startup`] leads from a disk to running cores
+//! - [`core`](mod@core) routes client requests to the shards and holds responses until they are
+//!   settled
+//! - [`shard`] evaluates one shard's writes, replicates them through its Raft group and applies
+//!   them
+//! - `txn` implements transaction semantics as plain functions
+//! - [`coordinator`] does node-wide work on core 0: multi-shard operations, leases, alarms,
+//!   compaction, checkpoints
+//! - `watching` delivers events to a core's watchers
+//! - [`upkeep`] does a shard's background work: pages, checkpoints, disk space, dumps
+//! - `install` transfers a checkpoint to a member that needs entries no log retains
+//! - [`startup`] recovers from disk and starts the cores
 //!
-//! The server starts a node with [`startup`], and then calls [`core::Core`].
+//! The server starts a node with [`startup`] and then calls [`core::Core`].
 
 pub mod check;
 pub mod coordinator;

@@ -1,4 +1,4 @@
-//! What a node is started with, beside its disk: bounds, retention, and where its logs lie.
+//! Node configuration: limits, retention and the log directory.
 
 use std::time::Duration;
 
@@ -8,42 +8,40 @@ pub use crate::node::core::load::LoadMax;
 /// Directory of the WAL's lanes.
 pub const WAL_DIR: &str = "wal";
 
-/// What a core was started with.
+/// Limits and tuning parameters passed to every core.
 #[derive(Clone, Debug)]
 pub struct Limits {
     /// `--max-txn-ops`.
     pub txn_ops_max: usize,
     /// `--quota-backend-bytes`, 0 for none.
     pub quota_bytes: u64,
-    /// What history is dropped by itself.
     pub auto_compaction: AutoCompaction,
-    /// Bytes logged after which a checkpoint is made.
+    /// Bytes logged that trigger a checkpoint.
     pub checkpoint_bytes: u64,
-    /// Most that a core may ask at once; `None` for its share of the node's.
+    /// Per-core limits on in-flight requests. `None` uses the core's share of the node's.
     pub load_max: Option<LoadMax>,
     /// Value bytes staged on a shard after which they are sealed into pages.
     pub seal_bytes: u64,
-    /// Staged value bytes on a shard from which on changes wait for pages to be written.
+    /// Staged value bytes per shard at which writes wait for pages to be written (backpressure).
     pub staged_bytes_max: u64,
-    /// Bytes of a page file before the next one is begun.
+    /// Size at which a new page file is started.
     pub page_file_bytes: u64,
-    /// Bytes of each log kept behind the checkpoint for members that are behind.
+    /// Bytes of each log retained after a checkpoint for lagging members.
     pub kept_log_bytes: u64,
-    /// `--strict-reconfig-check`: whether changes of the members are refused that the cluster is
-    /// not up to.
+    /// `--strict-reconfig-check`: reject membership changes that would endanger the quorum.
     pub strict_reconfig: bool,
     /// `--max-learners`.
     pub learners_max: usize,
-    /// `--auth-token-ttl`: how long a user's token holds after it was used.
+    /// `--auth-token-ttl`: how long a token stays valid after its last use.
     pub token_ttl: Duration,
-    /// Disk space kept back for a full disk, beside what a checkpoint takes, bytes.
+    /// Space reserved for recovering from a full disk, in addition to the checkpoint reserve.
     pub reserve_bytes: u64,
-    /// Disk space kept back for the next checkpoint, however little it would write now, bytes.
+    /// Minimum space reserved for the next checkpoint.
     pub reserve_checkpoint_bytes: u64,
 }
 
 impl Limits {
-    /// Least disk space that is kept back in all, bytes.
+    /// Minimum total disk reserve in bytes.
     pub fn reserve_whole(&self) -> u64 {
         self.reserve_bytes + self.reserve_checkpoint_bytes
     }
@@ -70,14 +68,14 @@ impl Default for Limits {
     }
 }
 
-/// What history is dropped by itself.
+/// Automatic compaction policy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AutoCompaction {
-    /// Nothing.
+    /// No automatic compaction.
     #[default]
     Off,
-    /// What is older than this; positive.
+    /// Retain this much history. Must be positive.
     Periodic(Duration),
-    /// All but this many revisions; positive.
+    /// Retain this many revisions. Must be positive.
     Revision(i64),
 }

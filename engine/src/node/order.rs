@@ -1,5 +1,5 @@
-//! What the cores of a node share: its one revision order, which `revisions` keep, and what they
-//! tell each other about themselves. Padded atomics; no locks, but for what `auth` publishes.
+//! State shared by all cores of a node: the revision order (in `revisions`) and the status each
+//! core publishes. Uses cache-padded atomics; only the `auth` state takes locks.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -14,18 +14,18 @@ use crate::limits::UNSETTLED_MAX;
 
 mod revisions;
 
-/// How much of events a core wants from all shards.
+/// Which watch events a core needs from the shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Interest {
-    /// It has no watchers.
+    /// The core has no watchers.
     None,
-    /// Events without former states.
+    /// Events without previous values.
     Events,
-    /// Events with former states.
+    /// Events with previous values.
     Previous,
 }
 
-/// The shared order. One for each node, in an `Arc`.
+/// The revision order and cross-core status. One per node, shared through an `Arc`.
 #[derive(Debug)]
 pub struct Order {
     revisions: Revisions,
@@ -48,17 +48,17 @@ pub struct Order {
     led_term: Padded<AtomicU64>,
     beats: Padded<AtomicU64>,
     level: Padded<AtomicU64>,
-    /// The highest level that came since the last checkpoint was begun.
+    /// The highest level seen since the last checkpoint started.
     later_level: Padded<AtomicU64>,
     log_bytes: Box<[Padded<AtomicI64>]>,
     used_bytes: Box<[Padded<AtomicI64>]>,
     live_bytes: Box<[Padded<AtomicI64>]>,
-    /// What the watchers of each core hold, bytes.
+    /// Bytes held by each core's watchers.
     watched: Box<[Padded<AtomicI64>]>,
     unwritten_bytes: Box<[Padded<AtomicI64>]>,
     doomed: Box<[Padded<AtomicI64>]>,
     interest: Box<[Padded<AtomicU8>]>,
-    /// Batches of events sent, by sender and then by receiver.
+    /// Event batches sent, indexed by `sender * cores + receiver`.
     event_batches: Box<[Padded<AtomicU64>]>,
     cores: usize,
     auth: Arc<Published>,
@@ -118,22 +118,21 @@ impl Order {
         &self.auth
     }
 
-    /// Begins to give out revisions: this node leads.
+    /// Starts assigning revisions as the leader.
     pub fn open(&self) {
         self.open.0.store(true, SeqCst);
     }
 
-    /// Ends it: no revision is given out any more.
+    /// Stops assigning revisions.
     pub fn end(&self) {
         self.open.0.store(false, SeqCst);
     }
 
-    /// The epoch that was entered last.
+    /// The current epoch.
     pub fn epoch(&self) -> u64 {
         self.epoch.0.load(SeqCst)
     }
 
-    /// Enters an epoch.
     pub fn set_epoch(&self, epoch: u64) {
         self.epoch.0.store(epoch, SeqCst);
     }
@@ -147,7 +146,7 @@ impl Order {
         self.ready.0.store(true, SeqCst);
     }
 
-    /// Whether this node has all that other members count on.
+    /// Whether this node has all the entries that other members rely on it for.
     pub fn is_whole(&self) -> bool {
         self.whole.0.load(SeqCst)
     }
@@ -161,12 +160,12 @@ impl Order {
         self.term.0.load(SeqCst)
     }
 
-    /// The member that leads in this term, as far as this node knows; 0 for none.
+    /// The known leader of the current term, or 0.
     pub fn leader(&self) -> u64 {
         self.leader.0.load(SeqCst)
     }
 
-    /// Says who leads in which term.
+    /// Publishes the current term and leader.
     pub fn set_leader(&self, term: u64, leader: u64) {
         self.term.0.store(term, SeqCst);
         let before = self.leader.0.swap(leader, SeqCst);
@@ -175,26 +174,26 @@ impl Order {
         }
     }
 
-    /// The term in which this node leads, 0 for none, and how often core 0 has looked at the time
-    /// of elections. The first is one word: a leader and a term that are read one after the other
-    /// could belong to different elections.
+    /// Returns the term this node leads in (0 if none) and the number of election steps core 0 has
+    /// run. The term is a single atomic because separate loads of leader and term could see
+    /// different elections.
     pub fn pulse(&self) -> (u64, u64) {
         (self.led_term.0.load(SeqCst), self.beats.0.load(SeqCst))
     }
 
-    /// Says that core 0 has looked, and in which term this node leads.
+    /// Records an election step on core 0 and the term this node leads in (0 if none).
     pub fn beat(&self, led_term: u64) {
         self.led_term.0.store(led_term, SeqCst);
         self.beats.0.fetch_add(1, SeqCst);
     }
 
-    /// How often a leader was found that was not known before, as etcd counts it.
+    /// Number of leader changes seen, counted as in etcd.
     pub fn leader_changes(&self) -> u64 {
         self.leader_changes.0.load(SeqCst)
     }
 
-    /// How long it took from the last sign of the former leader until this node gave out revisions,
-    /// milliseconds; 0 if there was none before it.
+    /// Time from the last contact with the previous leader until this node started assigning
+    /// revisions, or 0 if there was no previous leader.
     pub fn fail_over_ms(&self) -> u64 {
         self.fail_over_ms.0.load(SeqCst)
     }
@@ -208,33 +207,33 @@ impl Order {
         self.level.0.load(SeqCst) as u16
     }
 
-    /// It needs this one at least from now on.
+    /// Raises the required level to at least `level`.
     pub fn raise_level(&self, level: u16) {
-        // In this order: see `end_level`.
+        // The order matters; see `end_level`.
         self.later_level.0.fetch_max(level.into(), SeqCst);
         self.level.0.fetch_max(level.into(), SeqCst);
     }
 
-    /// A checkpoint is begun: what is logged from now on may not be in it.
+    /// Marks the start of a checkpoint, which may not cover entries logged from now on.
     pub fn begin_level(&self) {
         self.later_level.0.store(0, SeqCst);
     }
 
-    /// The checkpoint that was begun last is in force, and what it does not cover is of `level` at
-    /// most, but for what came since.
+    /// Resets the required level once the checkpoint is committed. `level` is what the entries it
+    /// does not cover need; raises since `begin_level` are preserved.
     pub fn end_level(&self, level: u16) {
         let later = || self.later_level.0.load(SeqCst);
         self.level.0.store(later().max(level.into()), SeqCst);
-        // What came between the two.
+        // Restore a concurrent raise that the store above may have overwritten.
         self.level.0.fetch_max(later(), SeqCst);
     }
 
-    /// Says how much `core` logged since the last checkpoint, bytes.
+    /// Publishes the bytes `core` has logged since the last checkpoint.
     pub fn set_log_bytes(&self, core: CoreId, bytes: i64) {
         self.log_bytes[core.0 as usize].0.store(bytes, SeqCst);
     }
 
-    /// What all cores logged since the last checkpoint, bytes.
+    /// Bytes logged by all cores since the last checkpoint.
     pub fn log_bytes(&self) -> i64 {
         self.log_bytes
             .iter()
@@ -242,12 +241,12 @@ impl Order {
             .sum()
     }
 
-    /// Whether this node leads.
+    /// Whether this node is the leader and is assigning revisions.
     pub fn is_open(&self) -> bool {
         self.open.0.load(SeqCst)
     }
 
-    /// What `core` wants of events.
+    /// Which watch events `core` needs.
     pub fn interest(&self, core: CoreId) -> Interest {
         match self.interest[core.0 as usize].0.load(SeqCst) {
             0 => Interest::None,
@@ -265,21 +264,21 @@ impl Order {
             .unwrap_or(Interest::None)
     }
 
-    /// Sets what `core` wants of events.
+    /// Publishes which watch events `core` needs.
     pub fn set_interest(&self, core: CoreId, interest: Interest) {
         let number = interest as u8;
         self.interest[core.0 as usize].0.store(number, SeqCst);
     }
 
-    /// Counts a batch of events that `from` sends to `to`. To be called before the revisions of the
-    /// events can settle.
+    /// Counts an event batch sent from `from` to `to`. Must be called before the events' revisions
+    /// can settle.
     pub fn event_batch(&self, from: CoreId, to: CoreId) {
         let at = from.0 as usize * self.cores + to.0 as usize;
         self.event_batches[at].0.fetch_add(1, SeqCst);
     }
 
-    /// How many batches of events each core has sent to `to`, by sender. Read after the settled
-    /// revision, it counts every batch with events up to that revision.
+    /// Event batches sent to `to`, by sender. If loaded after the settled revision, the counts
+    /// include every batch with events up to that revision.
     pub fn event_batches_to(&self, to: CoreId) -> impl Iterator<Item = u64> {
         let column = self.event_batches.iter().skip(to.0 as usize);
         column.step_by(self.cores).map(|count| count.0.load(SeqCst))
@@ -295,22 +294,21 @@ impl Order {
         self.compacted.0.fetch_max(revision, SeqCst);
     }
 
-    /// Whether the NOSPACE alarm is up.
+    /// Whether the NOSPACE alarm is active.
     pub fn no_space(&self) -> bool {
         self.no_space.0.load(SeqCst)
     }
 
-    /// Raises or clears it.
     pub fn set_no_space(&self, on: bool) {
         self.no_space.0.store(on, SeqCst);
     }
 
-    /// Whether any shard is so far behind with its pages that changes have to wait.
+    /// Whether any shard is applying backpressure to writes.
     pub fn is_behind(&self) -> bool {
         self.behind.0.load(SeqCst) > 0
     }
 
-    /// A shard fell behind, or is no longer.
+    /// Records that a shard started (`on`) or stopped applying backpressure.
     pub fn note_behind(&self, on: bool) {
         match on {
             true => self.behind.0.fetch_add(1, SeqCst),
@@ -318,13 +316,13 @@ impl Order {
         };
     }
 
-    /// Whether anything of the node found no room on its disk. Puts are refused then.
+    /// Whether any component is out of disk space. Puts are rejected while this is true.
     pub fn is_full(&self) -> bool {
         self.full.0.load(SeqCst) > 0
     }
 
-    /// A part of the node found no room on its disk, or found some again. Returns whether it was
-    /// the first of those that found none, or the last.
+    /// Records that a component ran out of disk space (`on`) or recovered. Returns whether that
+    /// changed `is_full`.
     pub fn note_full(&self, on: bool) -> bool {
         match on {
             true => self.full.0.fetch_add(1, SeqCst) == 0,
@@ -332,8 +330,8 @@ impl Order {
         }
     }
 
-    /// Whether the space that is kept back is given out, for a checkpoint. Nothing else may take
-    /// it meanwhile.
+    /// Whether the disk reserve has been released for a checkpoint. Nothing else may use that space
+    /// meanwhile.
     pub fn is_spending(&self) -> bool {
         self.spending.0.load(SeqCst)
     }
@@ -342,8 +340,8 @@ impl Order {
         self.spending.0.store(on, SeqCst);
     }
 
-    /// Bytes that should be kept back and are not, at the last look. What the log prepares for
-    /// later leaves as many free.
+    /// The disk reserve's shortfall in bytes at the last check. Log preallocation leaves this much
+    /// free.
     pub fn missing(&self) -> u64 {
         self.missing.0.load(SeqCst)
     }
@@ -352,51 +350,51 @@ impl Order {
         self.missing.0.store(bytes, SeqCst);
     }
 
-    /// How often a checkpoint has begun or ended, well or not: odd while one is made.
+    /// Counts checkpoint starts and ends, successful or not. Odd while one is in progress.
     pub fn checkpoint_turns(&self) -> u64 {
         self.checkpoint_turns.0.load(SeqCst)
     }
 
-    /// One begins, or has ended and what it let go of is free.
+    /// Called when a checkpoint starts, and again once it has ended and freed its space.
     pub fn turn_checkpoint(&self) {
         self.checkpoint_turns.0.fetch_add(1, SeqCst);
     }
 
-    /// Says what the shards of `core` would write for a checkpoint, bytes, and how many page files
-    /// would go with it.
+    /// Publishes the bytes a checkpoint would write for `core` and the number of page files it
+    /// would delete.
     pub fn set_unwritten(&self, core: CoreId, bytes: i64, doomed: i64) {
         self.unwritten_bytes[core.0 as usize].0.store(bytes, SeqCst);
         self.doomed[core.0 as usize].0.store(doomed, SeqCst);
     }
 
-    /// What a checkpoint would write, bytes, and how many page files would go with it.
+    /// Returns the bytes a checkpoint would write and the number of page files it would delete.
     pub fn unwritten(&self) -> (i64, i64) {
         let sum = |all: &[Padded<AtomicI64>]| all.iter().map(|b| b.0.load(SeqCst)).sum();
         (sum(&self.unwritten_bytes), sum(&self.doomed))
     }
 
-    /// Whether the CORRUPT alarm is up.
+    /// Whether the CORRUPT alarm is active.
     pub fn corrupt(&self) -> bool {
         self.corrupt.0.load(SeqCst)
     }
 
-    /// Raises or clears it.
     pub fn set_corrupt(&self, on: bool) {
         self.corrupt.0.store(on, SeqCst);
     }
 
-    /// Says what the shards of `core` take on disk or will take, and how much of it lives. Bytes.
+    /// Publishes the disk usage of the shards of `core`, including pending writes, and its live
+    /// portion.
     pub fn set_bytes(&self, core: CoreId, used: i64, live: i64) {
         self.used_bytes[core.0 as usize].0.store(used, SeqCst);
         self.live_bytes[core.0 as usize].0.store(live, SeqCst);
     }
 
-    /// Says what the watchers of `core` hold, bytes.
+    /// Publishes the bytes held by the watchers of `core`.
     pub fn set_watched(&self, core: CoreId, bytes: usize) {
         self.watched[core.0 as usize].0.store(bytes as i64, SeqCst);
     }
 
-    /// What the watchers of all cores but `core` hold, bytes.
+    /// Bytes held by the watchers of all cores except `core`.
     pub fn watched_elsewhere(&self, core: CoreId) -> usize {
         let others = self.watched.iter().enumerate();
         let others = others.filter(|(at, _)| *at != core.0 as usize);

@@ -12,17 +12,16 @@ pub use crate::mvcc::read::{Order, SortTarget};
 /// Reads keys, as etcd's `RangeRequest`.
 #[derive(Clone, Debug)]
 pub struct RangeRequest {
-    /// Keys wanted.
     pub range: KeyRange,
-    /// Most keys in the answer; 0 or less for all.
+    /// Maximum number of keys returned; 0 or less for no limit.
     pub limit: i64,
     /// Revision to read at; 0 or less for the newest.
     pub revision: i64,
-    /// Order asked for; `None` is etcd's NONE.
+    /// Sort order; `None` is etcd's NONE.
     pub order: Option<Order>,
-    /// What the order goes by.
+    /// The field to sort by.
     pub target: SortTarget,
-    /// This node's settled state will do; no proof of leadership is asked for.
+    /// Read this node's settled state without confirming leadership.
     pub serializable: bool,
     /// Leave out the values.
     pub keys_only: bool,
@@ -39,7 +38,7 @@ pub struct RangeRequest {
 }
 
 impl RangeRequest {
-    /// All of `range` at the newest revision, linearizable, by key.
+    /// A linearizable read of all of `range` at the latest revision, in key order.
     pub fn all(range: KeyRange) -> Self {
         Self {
             range,
@@ -57,8 +56,8 @@ impl RangeRequest {
         }
     }
 
-    /// Whether everything must be read before the limit can be applied (etcd reads the limit's
-    /// keys by key order first where only a target without an order is given).
+    /// Whether the whole range must be read before applying the limit. Given a sort target but no
+    /// order, etcd applies the limit first, in key order.
     pub fn reads_all(&self) -> bool {
         self.order.is_some() || self.is_filtered()
     }
@@ -71,12 +70,12 @@ impl RangeRequest {
             || self.max_create_revision != 0
     }
 
-    /// Whether no value is looked at. As in etcd such an answer names no leases either.
+    /// Whether values need not be read. As in etcd, such a response also omits leases.
     pub fn is_keys_only(&self) -> bool {
         self.keys_only && self.target != SortTarget::Value
     }
 
-    /// How it is read.
+    /// Selects the read strategy.
     pub(crate) fn way(&self) -> Way {
         let sort = Sort {
             target: self.target,
@@ -91,12 +90,11 @@ impl RangeRequest {
         }
     }
 
-    /// Its limit, 0 for none.
+    /// The limit, or 0 for none.
     pub(crate) fn limit(&self) -> usize {
         usize::try_from(self.limit).unwrap_or(0)
     }
 
-    /// Its bounds on revisions.
     pub(crate) fn filter(&self) -> Filter {
         Filter {
             min_mod: self.min_mod_revision,
@@ -112,35 +110,34 @@ impl RangeRequest {
     }
 }
 
-/// How a range is read.
+/// Strategy for reading a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
-    /// In key order, as far as the limit.
+    /// Read in key order up to the limit.
     ByKey,
-    /// As far as the limit and one more in key order, then sorted: etcd's answer to a target
+    /// Read `limit + 1` keys in key order, then sort them. This is how etcd handles a sort target
     /// without an order.
     Cut(Sort),
-    /// All in this order, as far as the limit.
+    /// Sort the whole range, then apply the limit.
     Sorted(Sort),
 }
 
 /// Sets a key, as etcd's `PutRequest`.
 #[derive(Clone, Debug, Default)]
 pub struct PutRequest {
-    /// The key.
     pub key: Bytes,
-    /// Its new value.
     pub value: Bytes,
     /// The lease to attach, 0 for none.
     pub lease: i64,
-    /// Answer with the former state.
+    /// Return the previous key-value pair.
     pub prev_kv: bool,
-    /// Keep the present value.
+    /// Keep the current value.
     pub ignore_value: bool,
-    /// Keep the present lease.
+    /// Keep the current lease.
     pub ignore_lease: bool,
-    /// The accounts that permitted it ([`Permit::stamp`](crate::auth::Permit::stamp)): it is
-    /// refused when they are not in force any more. 0 where nobody was asked.
+    /// Version of the accounts that authorized the request
+    /// ([`Permit::stamp`](crate::auth::Permit::stamp)). The request is rejected if they have
+    /// changed since. 0 skips the check.
     pub stamp: u64,
 }
 
@@ -149,9 +146,9 @@ pub struct PutRequest {
 pub struct DeleteRequest {
     /// Keys to delete.
     pub range: KeyRange,
-    /// Answer with the former states.
+    /// Return the deleted key-value pairs.
     pub prev_kv: bool,
-    /// As of a put.
+    /// See `PutRequest::stamp`.
     pub stamp: u64,
 }
 
@@ -164,130 +161,116 @@ pub struct TxnRequest {
     pub success: Vec<Op>,
     /// Run otherwise.
     pub failure: Vec<Op>,
-    /// As of a put; that of a transaction inside does not matter.
+    /// See `PutRequest::stamp`. Ignored in nested transactions.
     pub stamp: u64,
 }
 
 /// One operation of a transaction.
 #[derive(Clone, Debug)]
 pub enum Op {
-    /// A read.
     Range(RangeRequest),
-    /// A write.
     Put(PutRequest),
     /// A delete; `raw_end` is the range end as sent, which etcd's duplicate check compares
     /// without its special meaning.
     Delete {
-        /// The delete.
         request: DeleteRequest,
         /// `range_end` as it was on the wire.
         raw_end: Bytes,
     },
-    /// A transaction inside.
+    /// A nested transaction.
     Txn(Box<TxnRequest>),
-    /// Its form is wrong: the transaction is refused with this, unless an earlier reason to
-    /// refuse it is found.
+    /// A malformed operation. The transaction fails with this error unless another takes
+    /// precedence.
     Refused(Error),
 }
 
 /// One condition of a transaction.
 #[derive(Clone, Debug)]
 pub struct Compare {
-    /// Keys compared: all must satisfy it.
+    /// Every key in this range must satisfy the condition.
     pub range: KeyRange,
-    /// How to compare.
+    /// The comparison operator.
     pub result: CompareResult,
-    /// What to compare with.
+    /// The field and operand to compare.
     pub target: CompareTarget,
 }
 
-/// The relation asked for; what stands in the store is on the left.
+/// A comparison operator. The stored value is the left operand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompareResult {
-    /// Equal.
     Equal,
-    /// Greater.
     Greater,
-    /// Less.
     Less,
-    /// Not equal.
     NotEqual,
-    /// A number outside the enumeration: always true, as etcd has it.
+    /// An unknown enum value. Always true, as in etcd.
     Other,
 }
 
-/// What a compare looks at, and the other side.
+/// The field to compare, with the right operand.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CompareTarget {
-    /// The version.
     Version(i64),
     /// The create revision.
     Create(i64),
     /// The mod revision.
     Mod(i64),
-    /// The value.
     Value(Bytes),
-    /// The lease.
     Lease(i64),
-    /// A number outside the enumeration: always equal, as etcd has it.
+    /// An unknown enum value. Always compares equal, as in etcd.
     Other,
 }
 
-/// Answer to a range.
+/// Response to a range request.
 #[derive(Clone, Debug, Default)]
 pub struct RangeReply {
-    /// For the header: the store's revision when it was read.
+    /// The store's revision at the time of the read, for the response header.
     pub revision: i64,
-    /// The pairs as they go on etcd's wire: field 2 of `RangeResponse`, repeated; pieces in order.
+    /// Consecutive buffers holding the pairs, encoded as repeated field 2 of `RangeResponse`.
     pub kvs: Vec<Bytes>,
     /// How many pairs are in `kvs`.
     pub len: usize,
-    /// Whether the limit cut some off.
+    /// Whether the limit truncated the result.
     pub more: bool,
     /// Keys in the range at that revision, before limit and filters.
     pub count: i64,
 }
 
-/// Answer to a put.
+/// Response to a put.
 #[derive(Clone, Debug, Default)]
 pub struct PutReply {
     /// The put's revision.
     pub revision: i64,
-    /// The former state, where asked for and present.
+    /// The previous pair, if it existed and was requested.
     pub prev: Option<KeyValue>,
 }
 
-/// Answer to a delete.
+/// Response to a delete.
 #[derive(Clone, Debug, Default)]
 pub struct DeleteReply {
-    /// The delete's revision, or the present one if nothing was there.
+    /// The delete's revision, or the current revision if no key matched.
     pub revision: i64,
-    /// Keys deleted.
+    /// Number of keys deleted.
     pub deleted: i64,
-    /// Their former states, where asked for, by key.
+    /// The deleted pairs in key order, if requested.
     pub prev: Vec<KeyValue>,
 }
 
-/// Answer to a transaction.
+/// Response to a transaction.
 #[derive(Clone, Debug, Default)]
 pub struct TxnReply {
-    /// The transaction's revision, or the present one if nothing changed.
+    /// The transaction's revision, or the current revision if nothing changed.
     pub revision: i64,
     /// Whether all compares held.
     pub succeeded: bool,
-    /// One answer for each operation of the branch that ran.
+    /// One response per operation of the branch that ran.
     pub responses: Vec<OpReply>,
 }
 
-/// Answer to one operation of a transaction.
+/// Response to one operation of a transaction.
 #[derive(Clone, Debug)]
 pub enum OpReply {
-    /// To a read.
     Range(RangeReply),
-    /// To a put.
     Put(PutReply),
-    /// To a delete.
     Delete(DeleteReply),
-    /// To a transaction inside.
     Txn(TxnReply),
 }

@@ -1,5 +1,5 @@
-//! Which shard a key is on. Part of the format: the name and the function never change for a
-//! cluster that exists.
+//! Maps keys to shards. The hash and its name are part of the on-disk format and must never change
+//! for an existing cluster.
 
 use crate::ids::ShardId;
 
@@ -15,13 +15,12 @@ pub fn shard_of(key: &[u8], shards: u16) -> ShardId {
     ShardId((fold(fnv1a(key)) % u64::from(shards)) as u16)
 }
 
-/// FNV-1a over the key's bytes.
 fn fnv1a(key: &[u8]) -> u64 {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
     key.iter().fold(0xcbf2_9ce4_8422_2325, step)
 }
 
-/// FNV's low bits see little of the last bytes' high bits; the upper half is folded in.
+/// FNV mixes the high bits of the last bytes poorly into its low bits, so fold in the upper half.
 fn fold(hash: u64) -> u64 {
     hash ^ (hash >> 32)
 }

@@ -1,4 +1,4 @@
-//! Giving up the rest of a turn, so that long work does not hold up short work.
+//! Cooperative yielding, so that long tasks do not delay short ones.
 
 use std::time::Duration;
 

@@ -1,6 +1,5 @@
-//! Gathers the frames of the write-ahead log in aligned buffers and gives each its place; plain
-//! state, no waiting. Called by the lane (append, read), by `writer` (what to write next) and by
-//! `segments`.
+//! A lane's synchronous state: assigns each frame its location and collects frames in aligned
+//! buffers. Used by the lane (append, read), by `writer` (the next round) and by `segments`.
 
 use std::collections::VecDeque;
 
@@ -17,29 +16,29 @@ mod locate;
 
 pub(super) use locate::{Whereabouts, head_offset};
 
-/// Lane bytes between two entries of the table behind `bytes_since`.
+/// Spacing of the samples that `bytes_since` uses.
 const MARK_BYTES: u64 = 64 << 10;
 
-/// A segment that is begun or about to be.
+/// A segment whose header is written or queued.
 pub(super) struct Segment<F> {
     pub(super) number: u64,
     pub(super) first_lsn: u64,
     pub(super) seed: u32,
     pub(super) bytes: u64,
-    /// None until it is prepared, or for an older era's until it is read.
+    /// `None` until the file is prepared or, for an earlier era's segment, first read.
     pub(super) file: Option<F>,
     /// Its header is durable.
     pub(super) begun: bool,
 }
 
-/// Frames for one write, which starts at a fresh block.
+/// The frames of one write, which starts at a new block.
 pub(super) struct Chunk<F: DiskFile> {
     segment: u64,
     offset: u64,
     buf: F::Buf,
-    /// Data bytes taken, stamps left out.
+    /// Data bytes used, excluding sector stamps.
     used: usize,
-    /// Bytes of its frames.
+    /// Total size of the frames.
     bytes: usize,
     last_lsn: u64,
     frames: u64,
@@ -55,17 +54,17 @@ enum Work<F: DiskFile> {
 pub(super) enum Round<F: DiskFile> {
     /// Writes a header and makes it durable.
     Begin { number: u64, file: F, block: F::Buf },
-    /// Writes frames, all at once, and makes them durable.
+    /// Issues the writes concurrently and makes them durable.
     Frames {
         file: F,
         writes: Vec<(u64, F::Buf)>,
         end: RoundEnd,
     },
-    /// Nothing is left and the lane is to stop.
+    /// The lane has failed, or is stopping and can write nothing more.
     Stop,
 }
 
-/// What holds when a round of frames is durable.
+/// The end position and totals of a round, recorded once it is durable.
 #[derive(Clone, Copy)]
 pub(super) struct RoundEnd {
     pub(super) segment: u64,
@@ -82,7 +81,7 @@ pub(super) struct State<F: DiskFile> {
     pub(super) options: LaneOptions,
     /// Oldest first; frames go to the last.
     pub(super) segments: VecDeque<Segment<F>>,
-    /// Prepared for the numbers that follow the last segment's.
+    /// Files prepared for the following segment numbers.
     pub(super) ready: VecDeque<(u64, F)>,
     queue: VecDeque<Work<F>>,
     /// Where the next write in the last segment starts.
@@ -92,7 +91,7 @@ pub(super) struct State<F: DiskFile> {
     pub(super) durable: u64,
     /// The log itself records that every frame up to this one was durable.
     marked: u64,
-    /// The frame that an orderly stop leaves last was queued.
+    /// Whether the closing frame of a clean shutdown has been attempted.
     closing: bool,
     /// Everything before this segment and offset is durable.
     durable_end: (u64, u64),
@@ -106,11 +105,11 @@ pub(super) struct State<F: DiskFile> {
     pub(super) retiring: bool,
     /// The disk is full: no segment can be prepared.
     pub(super) starved: bool,
-    /// Space may be there again: it is worth another try.
+    /// Space may have been freed, so preparing a segment should be retried.
     pub(super) retry: bool,
-    /// The next try may take whatever is free.
+    /// The next attempt may use the reserved free space.
     pub(super) is_urgent: bool,
-    /// (lsn, lane bytes before it), every so often.
+    /// Periodic samples of (LSN, lane bytes before it).
     pub(super) marks: VecDeque<(u64, u64)>,
     position: u64,
     buffer_bytes: usize,
@@ -154,14 +153,14 @@ impl<F: DiskFile> State<F> {
         }
     }
 
-    /// Takes a segment of an older era into account, oldest first.
+    /// Adds a segment from an earlier era. Segments must be added oldest first.
     pub(super) fn adopt(&mut self, segment: Segment<F>, used: u64) {
         self.marks.push_back((segment.first_lsn, self.position));
         self.position += used;
         self.segments.push_back(segment);
     }
 
-    /// Begins segment `number`: its header goes before the frames that follow.
+    /// Starts segment `number` by queueing its header.
     pub(super) fn begin(&mut self, number: u64, file: Option<F>, buffers: &F) {
         let header = Header {
             identity: self.identity,
@@ -186,7 +185,7 @@ impl<F: DiskFile> State<F> {
         self.cursor = HEADER_BYTES as u64;
     }
 
-    /// Bytes left in the segment that is written to and in those that are ready.
+    /// Free bytes in the current segment and the prepared ones.
     pub(super) fn left_bytes(&self) -> u64 {
         let last = self.segments.back().map_or(0, |last| last.bytes);
         let ready = self.ready.len() as u64 * self.options.segment_bytes;
@@ -219,7 +218,7 @@ impl<F: DiskFile> State<F> {
         self.has_place(size)
     }
 
-    /// Whether a frame of `size` bytes has a segment to go to.
+    /// Checks that a segment is available for a frame of `size` bytes.
     fn has_place(&self, size: usize) -> Result<(), WalError> {
         let Some(last) = self.segments.back() else {
             return Err(WalError::Misuse("the log has no segment"));
@@ -228,7 +227,7 @@ impl<F: DiskFile> State<F> {
         if self.fits_chunk(size) || self.cursor + need <= last.bytes || !self.ready.is_empty() {
             return Ok(());
         }
-        // One segment may be written to before its file is there, but not two.
+        // Frames may be queued for at most one segment whose file is not prepared yet.
         match last.file {
             _ if self.starved => Err(WalError::NoSpace),
             None => Err(WalError::Busy),
@@ -236,17 +235,17 @@ impl<F: DiskFile> State<F> {
         }
     }
 
-    /// Whether frames are queued for a segment that no space is left for.
+    /// Whether frames are queued for a segment that cannot be created because the disk is full.
     pub(super) fn is_stranded(&self) -> bool {
         self.starved && self.segments.back().is_some_and(|last| last.file.is_none())
     }
 
-    /// Whether the last piece of work is a chunk with room for a frame of `size` bytes.
+    /// Whether the last queued item is a chunk with space for a frame of `size` bytes.
     fn fits_chunk(&self, size: usize) -> bool {
         matches!(self.queue.back(), Some(Work::Frames(chunk)) if chunk.fits(size))
     }
 
-    /// Queues a frame. Nothing has changed if it fails.
+    /// Queues a frame. On error, the state is unchanged.
     pub(super) fn append(
         &mut self,
         buffers: &F,
@@ -258,7 +257,7 @@ impl<F: DiskFile> State<F> {
         self.put(buffers, head, payload, done)
     }
 
-    /// Puts a frame that has a place behind what is queued.
+    /// Queues a frame. The caller has checked that a segment is available.
     fn put(
         &mut self,
         buffers: &F,
@@ -318,8 +317,8 @@ impl<F: DiskFile> State<F> {
         ))
     }
 
-    /// Sees to it that the last piece of work is a chunk with room for `size` bytes. The caller
-    /// has asked [`State::has_room`].
+    /// Ensures that the last queued item is a chunk with space for `size` bytes. The caller has
+    /// checked [`State::has_room`].
     fn make_room(&mut self, buffers: &F, size: usize) -> Result<(), WalError> {
         if self.fits_chunk(size) {
             return Ok(());
@@ -348,7 +347,7 @@ impl<F: DiskFile> State<F> {
         Ok(())
     }
 
-    /// What to write now, if anything can be.
+    /// Takes the next round, or returns `None` if nothing can be written yet.
     pub(super) fn take(&mut self, buffers: &F) -> Option<Round<F>> {
         if self.failed.is_some() {
             return Some(Round::Stop);
@@ -367,7 +366,7 @@ impl<F: DiskFile> State<F> {
             .rev()
             .find(|segment| segment.number == number);
         let Some(file) = found.and_then(|segment| segment.file.clone()) else {
-            // The file is not prepared yet. If it cannot be, a stop must not wait for it.
+            // The file is not prepared yet. On a full disk, shutdown must not wait for it.
             return (self.stopping && self.starved).then_some(Round::Stop);
         };
         if let Some(Work::Begin(number, block)) = self
@@ -383,8 +382,8 @@ impl<F: DiskFile> State<F> {
         Some(self.take_frames(buffers, number, file))
     }
 
-    /// Queues the last frame of an orderly stop, which records that all before it were durable; so
-    /// their damage is not taken for a torn write. False if nothing needs it, or no space is left.
+    /// Queues the closing frame, which records that all earlier frames are durable, so that their
+    /// corruption is not mistaken for a torn write. Returns `false` if unneeded or out of space.
     fn close(&mut self, buffers: &F) -> bool {
         if self.closing || self.marked >= self.durable {
             return false;
@@ -426,13 +425,13 @@ impl<F: DiskFile> State<F> {
             end.bytes += len as u64;
             end.frames += chunk.frames;
         }
-        // The next buffer is sized for what comes between two rounds now.
+        // Adapt the next buffer's size to the current volume per round.
         let wanted = (end.bytes as usize * 2).next_power_of_two();
         self.buffer_bytes = wanted.clamp(4 * BLOCK_BYTES, WAL_BUFFER_BYTES);
         Round::Frames { file, writes, end }
     }
 
-    /// The header of `number` is durable.
+    /// Records that the header of segment `number` is durable.
     pub(super) fn begun(&mut self, number: u64) {
         if let Some(segment) = self
             .segments
@@ -440,20 +439,20 @@ impl<F: DiskFile> State<F> {
             .find(|segment| segment.number == number)
         {
             segment.begun = true;
-            // No header is written before all frames before it are durable.
+            // A header is written only once all earlier frames are durable.
             self.marked = self.marked.max(segment.first_lsn - 1);
         }
         self.durable_end = (number, HEADER_BYTES as u64);
     }
 
-    /// Notes that a round is durable. Returns the callbacks to run.
+    /// Records that a round is durable. Returns the callbacks to run.
     pub(super) fn complete(&mut self, end: RoundEnd) -> Vec<Done> {
         self.durable = end.last_lsn;
         self.durable_end = (end.segment, end.offset);
         std::mem::take(&mut self.flying)
     }
 
-    /// Notes that nothing more can become durable. Returns the callbacks to run.
+    /// Fails the lane and discards its queue. Returns the callbacks to run.
     pub(super) fn fail(&mut self, error: &WalError) -> Vec<Done> {
         self.failed.get_or_insert_with(|| error.clone());
         self.queued_bytes = 0;
@@ -466,8 +465,8 @@ impl<F: DiskFile> State<F> {
         dones
     }
 
-    /// The number of the next file to prepare, if one is wanted; with `at_hand`, a file that
-    /// needs no filling, also if it is merely worth keeping.
+    /// The number of the next file to prepare, if one is needed. If a recyclable file is `at_hand`,
+    /// it is also accepted while the lane has fewer than `keep_segments` files.
     pub(super) fn wanted(&self, at_hand: bool) -> Option<u64> {
         let last = self.segments.back()?;
         if last.file.is_none() {
@@ -479,7 +478,7 @@ impl<F: DiskFile> State<F> {
         (keep || self.ready.len() < self.options.spare_segments).then_some(next)
     }
 
-    /// A file is prepared as segment `number`.
+    /// Registers the prepared file for segment `number`.
     pub(super) fn prepared(&mut self, number: u64, file: F) {
         self.starved = false;
         match self.segments.back_mut() {

@@ -1,10 +1,10 @@
-//! Where lanes ended when a checkpoint was made, held against where they end now: a lane's last
-//! segment may be lost without a trace in the log itself, and the first as if it was released. The
-//! shards note it, boot checks it.
+//! Checks the recovered lanes against the ends recorded in the checkpoint. The log alone cannot
+//! detect a lost last segment, and a lost first segment looks like a released one. The shards
+//! record the ends, and startup checks them.
 //!
-//! What was durable when the checkpoint was made stays the least a lane may end with: an opening
-//! goes on after the last frame it finds, the segment that frames go to is never released, and a
-//! lane is removed only when a checkpoint is in force that does not name it.
+//! A lane never legitimately ends before its recorded end: a new era continues after the last
+//! recovered frame, the current segment is never released, and a lane is removed only once the
+//! current checkpoint does not list it.
 
 use super::{Lane, LaneImage, WalError, names};
 use crate::env::Disk;
@@ -28,10 +28,10 @@ impl<D: Disk> Lane<D> {
     }
 }
 
-/// Checks that no lane below `dir` ends before what was durable when `ends` were noted.
+/// Checks that every lane under `dir` reaches its recorded end in `ends`.
 ///
 /// # Errors
-/// `EndsEarly`, with the segment that the missing frame was in.
+/// `EndsEarly`, with the segment that held the missing frame.
 pub fn check_ends(dir: &str, images: &[LaneImage], ends: &[LogEnd]) -> Result<(), WalError> {
     for end in ends {
         let tail = images
@@ -55,13 +55,13 @@ pub fn check_ends(dir: &str, images: &[LaneImage], ends: &[LogEnd]) -> Result<()
     Ok(())
 }
 
-/// Checks that no lane below `dir` begins with frames later than all that the checkpoint that noted
-/// `ends` covers; without a checkpoint, with any but the first. A lane that the checkpoint does not
-/// name may be one that is being removed.
+/// Checks that no lane under `dir` has a gap between its recorded end in `ends` and its first
+/// frame. Without a checkpoint, every lane must start at LSN 1. Lanes missing from `ends` are
+/// skipped, since they may be partly removed.
 ///
 /// # Errors
-/// `LostSegment`, the one before the first that is there. It may have been released all the same,
-/// if what the groups stated anew after the checkpoint is there.
+/// `LostSegment`, with the segment before the first one present. It may still have been released
+/// legitimately, if the log has the state that the groups rewrote after the checkpoint.
 pub fn check_begins(
     dir: &str,
     images: &[LaneImage],

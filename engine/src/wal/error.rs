@@ -1,4 +1,4 @@
-//! What can go wrong with the log, and where. Seen by `group` and by the node at start.
+//! WAL errors, handled by `group` and by node startup.
 
 use std::io;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use crate::error::Class;
 
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum WalError {
-    /// The disk failed. If it was a write or a sync of a lane, the lane takes no more.
+    /// An I/O error. After a failed write or sync, the lane rejects all appends.
     #[error("{file}: cannot {act}: {text}")]
     Io {
         act: &'static str,
@@ -17,18 +17,18 @@ pub enum WalError {
         kind: io::ErrorKind,
         text: Arc<str>,
     },
-    /// Bytes that were durable are not what was written.
+    /// Durable data failed validation.
     #[error("{file}: offset {offset}: {what}")]
     Corrupt {
         file: Arc<str>,
         offset: u64,
         what: &'static str,
     },
-    /// Segments between others are gone.
+    /// There is a gap in the segment numbers.
     #[error("{dir}/{number:020}.seg: the segment is missing, though later ones are there")]
     LostSegment {
         dir: Arc<str>,
-        /// The first that is missing.
+        /// The first missing segment.
         number: u64,
     },
     /// A lane ends before a frame that was durable when a checkpoint was made.
@@ -39,11 +39,11 @@ pub enum WalError {
     EndsEarly {
         /// The segment that the frame was in.
         file: Arc<str>,
-        /// Where in it the frames end; 0 if it is not there.
+        /// The offset at which its valid frames end; 0 if the file is missing.
         offset: u64,
-        /// The last frame that is there.
+        /// The last recovered LSN.
         found: u64,
-        /// The last that was durable when the checkpoint was made.
+        /// The last durable LSN according to the checkpoint.
         known: u64,
     },
     /// Written by a later version of this program.
@@ -53,7 +53,7 @@ pub enum WalError {
         found: u32,
         known: u32,
     },
-    /// Written by a version whose format is not read any more.
+    /// Written in a format that is no longer supported.
     #[error("{file}: format version {found} is older than {oldest}, the oldest read here")]
     OlderFormat {
         file: Arc<str>,
@@ -75,12 +75,12 @@ pub enum WalError {
     /// No space for another segment. Nothing was queued; appends work again when there is space.
     #[error("no space is left for the log")]
     NoSpace,
-    /// As much is queued as may be. Nothing was queued; try again when some of it is durable.
+    /// The queue is full and the frame was not added. Retry once some writes have completed.
     #[error("too much is queued for the log")]
     Busy,
     #[error("a log entry of {len} bytes is larger than {max}, the most a segment takes")]
     TooLarge { len: u64, max: u64 },
-    /// The frame was released and its segment may be in use again.
+    /// The frame was released, and its segment may have been recycled.
     #[error("log segment {0} was released")]
     Released(u64),
     /// No frame was ever appended there.
@@ -91,13 +91,13 @@ pub enum WalError {
     /// The lane has segments already, but `create` was given no tail.
     #[error("{0}: segments are there already")]
     Exists(Arc<str>),
-    /// A lane was asked for that cannot be.
+    /// Invalid lane parameters, or a violated internal precondition.
     #[error("{0}")]
     Misuse(&'static str),
 }
 
 impl WalError {
-    /// Whether the disk had no room.
+    /// Whether the disk is full or the quota is exceeded.
     pub fn is_no_space(&self) -> bool {
         match self {
             Self::Io { kind, .. } => matches!(
@@ -127,7 +127,7 @@ impl WalError {
     }
 }
 
-/// Gives an operation's error its file and what was tried.
+/// Adds the attempted action and the file to an I/O error.
 pub(super) trait Tried<T> {
     fn tried(self, act: &'static str, file: &str) -> Result<T, WalError>;
 }

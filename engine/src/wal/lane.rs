@@ -1,5 +1,5 @@
-//! One lane as its users hold it: append, read back, wait for durability, release. `group` and
-//! the node's start call it; the owner spawns [`Lane::run`].
+//! The public handle of a lane: append, read, wait for durability, release. Used by `group` and by
+//! node startup. The owner must spawn [`Lane::run`].
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -19,7 +19,7 @@ use crate::format::sector::{self, SECTOR_BYTES};
 use crate::ids::LaneId;
 use crate::limits::BLOCK_BYTES;
 
-/// What a lane did and holds.
+/// A lane's counters and gauges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LaneStats {
     /// Direct writes of frames.
@@ -27,12 +27,12 @@ pub struct LaneStats {
     /// Rounds made durable: one sync, or one set of durable writes, each.
     pub rounds: u64,
     pub frames: u64,
-    /// Bytes written with padding, headers and filling left out.
+    /// Bytes of frame writes, including padding. Excludes segment headers and zero-filling.
     pub bytes: u64,
     pub filled: u64,
     pub recycled: u64,
     pub removed: u64,
-    /// Segments that hold frames not released.
+    /// Segments that hold unreleased frames.
     pub segments: usize,
     /// Files ready for the next segments.
     pub ready: usize,
@@ -41,12 +41,12 @@ pub struct LaneStats {
     pub starved: bool,
 }
 
-/// What [`Lane::observe`] reports, so that the owner can take times.
+/// The events that [`Lane::observe`] reports, for measuring latency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// A round's writes are handed to the disk.
+    /// A round's writes are being submitted.
     RoundBegins,
-    /// It is durable.
+    /// The round is durable.
     RoundEnds { bytes: u64, frames: u64 },
 }
 
@@ -69,26 +69,26 @@ pub(super) struct Inner<D: Disk> {
     pub(super) state: RefCell<State<D::File>>,
     /// A file to allocate buffers from.
     pub(super) buffers: D::File,
-    /// Something to write.
+    /// Wakes the writer.
     pub(super) work: Signal,
-    /// Something to prepare, recycle or remove.
+    /// Wakes the task that prepares, recycles and removes segments.
     pub(super) upkeep: Signal,
-    /// Something became durable, or failed, or there is room for more.
+    /// Notified when frames become durable, the lane fails or space becomes available.
     pub(super) progress: Signal,
     pub(super) observer: RefCell<Option<Observer>>,
     pub(super) counts: Cell<LaneStats>,
-    /// Says how many bytes a file for a later segment leaves free on the disk.
+    /// Returns the disk space, in bytes, that creating a spare segment must leave free.
     pub(super) left_free: RefCell<Rc<dyn Fn() -> u64>>,
 }
 
 impl<D: Disk> Lane<D> {
-    /// Begins a new era of a lane below `dir`, in a new segment, after what [`super::recover`]
-    /// found (`None`: the lane is new). What was recovered is durable when this returns, and must
-    /// not be shown to clients before.
+    /// Starts a new era of a lane under `dir`, in a new segment. `after` is the tail from
+    /// [`super::recover`], or `None` for a new lane. Recovered frames are durable only once this
+    /// returns, and must not be served to clients earlier.
     ///
     /// # Errors
-    /// `Misuse` for options or an era that cannot be, `Exists` if the lane is there but `after`
-    /// is `None`, `NoSpace`, `Io`.
+    /// `Misuse` for invalid options or era, `Exists` if the lane has segments but `after` is
+    /// `None`, `NoSpace`, `Io`.
     pub async fn create(
         disk: D,
         dir: String,
@@ -146,12 +146,12 @@ impl<D: Disk> Lane<D> {
         Ok(lane)
     }
 
-    /// Queues a frame; the payload is given in pieces and copied once. `done` is called when it
-    /// is durable or when it never will be, but not from here.
+    /// Queues a frame, copying the slices of `payload` once. `done` is called when the frame is
+    /// durable or has failed, but never from within this call.
     ///
     /// # Errors
-    /// `NoSpace` and `Busy` leave everything as it was and may pass; `TooLarge`; after a failed
-    /// write or sync, that error; `Stopped`.
+    /// `NoSpace` and `Busy` change nothing and can be retried. Otherwise `TooLarge`, `Stopped`, or
+    /// the error of an earlier failed write or sync.
     pub fn append(
         &self,
         head: FrameHead,
@@ -176,10 +176,10 @@ impl<D: Disk> Lane<D> {
         result
     }
 
-    /// Whether a frame with a payload of `len` bytes would be queued now; nothing is.
+    /// Checks whether a payload of `len` bytes could be appended now.
     ///
     /// # Errors
-    /// As [`Lane::append`].
+    /// See [`Lane::append`].
     pub fn has_room(&self, len: usize) -> Result<(), WalError> {
         let room = self.0.state.borrow().has_room(len);
         if room == Err(WalError::NoSpace) {
@@ -188,11 +188,11 @@ impl<D: Disk> Lane<D> {
         room
     }
 
-    /// Waits until a frame with a payload of `len` bytes would be queued. On a full disk that
-    /// takes a [`Lane::release`] or [`Lane::retry_space`].
+    /// Waits until a payload of `len` bytes can be appended. On a full disk, this requires a call
+    /// to [`Lane::release`] or [`Lane::retry_space`].
     ///
     /// # Errors
-    /// As [`Lane::append`], without `Busy` and `NoSpace`.
+    /// As for [`Lane::append`], except `Busy` and `NoSpace`.
     pub async fn room(&self, len: usize) -> Result<(), WalError> {
         let look = || match self.0.state.borrow().has_room(len) {
             Err(WalError::Busy | WalError::NoSpace) => None,
@@ -201,10 +201,10 @@ impl<D: Disk> Lane<D> {
         self.0.progress.until(look).await
     }
 
-    /// Waits while a frame with a payload of `len` bytes would be refused as `Busy`.
+    /// Waits until appending a payload of `len` bytes would no longer fail with `Busy`.
     ///
     /// # Errors
-    /// As [`Lane::append`], without `Busy`.
+    /// As for [`Lane::append`], except `Busy`.
     pub async fn while_busy(&self, len: usize) -> Result<(), WalError> {
         let look = || Some(self.has_room(len)).filter(|room| *room != Err(WalError::Busy));
         self.0.progress.until(look).await
@@ -213,8 +213,8 @@ impl<D: Disk> Lane<D> {
     /// Waits until everything appended so far is durable.
     ///
     /// # Errors
-    /// What stopped the lane before that; `NoSpace` if some of it waits for a segment that has no
-    /// space.
+    /// The error that stopped the lane first, or `NoSpace` if frames are waiting for a segment that
+    /// does not fit on the disk.
     pub async fn flush(&self) -> Result<(), WalError> {
         let target = self.0.state.borrow().next_lsn - 1;
         self.0
@@ -231,11 +231,11 @@ impl<D: Disk> Lane<D> {
             .await
     }
 
-    /// The payload at `place`, its checksum verified; also of a frame that is not durable yet.
+    /// Reads the payload at `place`, which need not be durable yet. Disk reads verify the checksum.
     ///
     /// # Errors
-    /// `Released`, `NoSuchFrame`, `Corrupt`, `Io`, or what stopped the lane before it was
-    /// durable.
+    /// `Released`, `NoSuchFrame`, `Corrupt`, `Io`, or the error that stopped the lane before the
+    /// frame was durable.
     pub async fn read(&self, place: FrameLocation) -> Result<Bytes, WalError> {
         let look = || match self.0.state.borrow().locate(place) {
             Ok(Whereabouts::InFlight) => None,
@@ -248,7 +248,7 @@ impl<D: Disk> Lane<D> {
         };
         let path = names::segment(&self.0.dir, place.segment);
         let result = self.read_from(&path, file, place, seed).await;
-        // What was released while it was read may be renamed or begun anew.
+        // If the segment was released during the read, it may have been renamed or overwritten.
         match self.0.state.borrow().locate(place) {
             Err(error @ WalError::Released(_)) => Err(error),
             _ => result,
@@ -290,7 +290,7 @@ impl<D: Disk> Lane<D> {
         }
     }
 
-    /// Frames below `below` are needed no more; [`Lane::run`] uses whole segments of them again.
+    /// Releases the frames below `below`. [`Lane::run`] recycles fully released segments.
     pub fn release(&self, below: Lsn) {
         let mut state = self.0.state.borrow_mut();
         state.released = state.released.max(below.0);
@@ -298,8 +298,7 @@ impl<D: Disk> Lane<D> {
         self.retry_space();
     }
 
-    /// Resolves when the files of all segments that are needed no more are gone or in use again, or
-    /// when the lane stops or has failed.
+    /// Waits until all released segments are removed or recycled, or the lane stops or fails.
     pub async fn let_go(&self) {
         let look = || {
             let state = self.0.state.borrow();
@@ -309,17 +308,17 @@ impl<D: Disk> Lane<D> {
         self.0.progress.until(look).await;
     }
 
-    /// Space may be there again: [`Lane::run`] tries to prepare a segment if one is wanted. The
-    /// lane counts as starved until that succeeds.
+    /// Signals that disk space may have been freed, so that [`Lane::run`] retries preparing a
+    /// segment if it needs one. The lane remains starved until that succeeds.
     ///
-    /// See [`Lane::leave_free`] for what it may take.
+    /// [`Lane::leave_free`] limits the space that it may use.
     pub fn retry_space(&self) {
         self.0.state.borrow_mut().retry = true;
         self.0.upkeep.notify();
     }
 
-    /// Accepts no more frames; [`Lane::run`] returns when what is queued is durable and a closing
-    /// frame records it.
+    /// Rejects further appends. [`Lane::run`] returns once the queued frames and a closing frame
+    /// are durable.
     pub fn stop(&self) {
         self.0.state.borrow_mut().stopping = true;
         self.0.work.notify();
@@ -332,12 +331,12 @@ impl<D: Disk> Lane<D> {
         self.0.progress.until(look).await;
     }
 
-    /// The last frame that is durable, with all before it.
+    /// The LSN up to which all frames are durable.
     pub fn durable(&self) -> Lsn {
         Lsn(self.0.state.borrow().durable)
     }
 
-    /// The number that the next frame gets.
+    /// The LSN that the next frame will get.
     pub fn next(&self) -> Lsn {
         Lsn(self.0.state.borrow().next_lsn)
     }
@@ -347,7 +346,7 @@ impl<D: Disk> Lane<D> {
         self.0.state.borrow().bytes_since(lsn.0)
     }
 
-    /// Bytes on the disk that segments with frames not released take, whatever is used of them.
+    /// Disk space taken by unreleased segments, counting each at its full size.
     pub fn held_bytes(&self) -> u64 {
         let state = self.0.state.borrow();
         state.segments.len() as u64 * state.options.segment_bytes
@@ -368,9 +367,9 @@ impl<D: Disk> Lane<D> {
         }
     }
 
-    /// Has a further segment made of whatever is free, if the lane is starved. Resolves when it is
-    /// there or there is no room. For checkpoints: they let go of segments, but only once the log
-    /// itself says what it is to begin with, which takes room.
+    /// If the lane is starved, tries to create a segment even from reserved space, and waits for
+    /// the attempt. Checkpoints need this: they release segments only after logging each group's
+    /// new start, which itself takes space.
     pub async fn make_room(&self) {
         self.0.state.borrow_mut().is_urgent = true;
         self.retry_space();
@@ -383,13 +382,13 @@ impl<D: Disk> Lane<D> {
         self.0.state.borrow_mut().is_urgent = false;
     }
 
-    /// From now on files for later segments are only made when as many bytes are free after it as
-    /// this says then. One that frames wait for already takes what there is.
+    /// Reserves disk space: a spare segment is created only if `bytes()` would remain free. A
+    /// segment that queued frames are waiting for ignores the reserve.
     pub fn leave_free(&self, bytes: impl Fn() -> u64 + 'static) {
         *self.0.left_free.borrow_mut() = Rc::new(bytes);
     }
 
-    /// Calls `observer` at the begin and the end of each round, so that it can take times.
+    /// Calls `observer` at the start and end of each round, for measuring latency.
     pub fn observe(&self, observer: Observer) {
         *self.0.observer.borrow_mut() = Some(observer);
     }
@@ -401,9 +400,8 @@ impl<D: Disk> Lane<D> {
     }
 }
 
-/// Makes an older segment durable again: the process may have been killed while the power stayed,
-/// and what was read is then in a cache only, which nothing may rest on. Returns it with the bytes
-/// used in it.
+/// Syncs a recovered segment and returns it with its used bytes. If the process was killed without
+/// a power failure, the recovered frames may still be only in a volatile cache.
 async fn reopen<D: Disk>(
     disk: &D,
     dir: &str,

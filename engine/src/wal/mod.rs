@@ -1,19 +1,19 @@
-//! The write-ahead log: lanes of segment files, each an append-only sequence of frames with one
-//! writer. `group` appends and reads back; the node recovers all lanes at start and releases
-//! what a checkpoint covers.
+//! The write-ahead log. Each lane is an append-only sequence of frames in segment files, with one
+//! writer. `group` appends and reads frames. The node recovers all lanes at startup and releases
+//! the frames that a checkpoint covers.
 //!
-//! Segments are written in full once and then recycled by renaming, so a sync moves no metadata.
-//! Below a lane's directory there are:
+//! Segments are zero-filled once and then recycled by renaming, so a sync never has to write
+//! metadata. A lane's directory contains:
 //!
-//! | name | is |
+//! | name | contents |
 //! |---|---|
-//! | `<number>.seg` | a segment: begun, if its header names this number; else ready for use |
-//! | `new-<number>` | a file being filled; worthless after a crash |
+//! | `<number>.seg` | a segment: begun if its header has this number, otherwise a spare |
+//! | `new-<number>` | a file being zero-filled; discarded after a crash |
 //!
-//! Numbers only grow. A file gets the name of a later segment only when it is written in full
-//! and synced, or when every frame in it is released; names change one at a time, oldest first,
-//! each synced, so what is missing after a crash is a prefix. A segment's header is written only
-//! when every earlier frame is durable ([`crate::format::segment`]).
+//! Numbers only increase. A file is renamed to a later segment only once it is fully written and
+//! synced, or all its frames are released. Renames and removals happen one at a time, oldest first,
+//! each followed by a directory sync, so only a prefix can be missing after a crash. A segment's
+//! header is written only once all earlier frames are durable ([`crate::format::segment`]).
 
 mod batch;
 mod ends;
@@ -38,7 +38,7 @@ pub use recover::{
     LaneImage, LaneTail, Recovered, TailSegment, any_lane, era_after, recover, remove_lane,
 };
 
-/// Number of a frame in its lane, dense, from 1; 0 is before the first.
+/// A frame's sequence number in its lane. Consecutive from 1; 0 means before the first frame.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Lsn(pub u64);
 
@@ -48,9 +48,9 @@ pub struct FrameLocation {
     pub lane: LaneId,
     /// Number of the segment in the lane.
     pub segment: u64,
-    /// Offset of the payload in the segment, bytes.
+    /// Byte offset of the payload in the segment.
     pub offset: u32,
-    /// Length of the payload, bytes.
+    /// Payload length in bytes.
     pub len: u32,
 }
 
@@ -63,22 +63,22 @@ impl FrameLocation {
     }
 }
 
-/// Called once, in the order of appends, when a frame is durable or when it never will be.
+/// Called once, in append order, when a frame is durable or has failed.
 pub type Done = Box<dyn FnOnce(Result<(), WalError>)>;
 
-/// How a lane writes, by the tuning profile.
+/// A lane's settings, taken from the tuning profile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LaneOptions {
-    /// Bytes of a segment file: a multiple of the block, below 4 GiB.
+    /// Size of a segment file: a multiple of the block size, below 4 GiB.
     pub segment_bytes: u64,
-    /// Write with O_DSYNC; else write, then sync.
+    /// Whether to write with O_DSYNC instead of syncing after each round.
     pub durable_writes: bool,
     /// Files kept ready for the next segments, at least 1.
     pub spare_segments: usize,
-    /// Files kept in all, in use and ready, before released ones are removed rather than used
-    /// again.
+    /// Released segments are recycled while the lane has fewer files than this, counting spares,
+    /// and removed otherwise.
     pub keep_segments: usize,
-    /// Bytes that may be queued and not yet being written.
+    /// Limit on queued bytes, excluding writes in flight.
     pub queue_bytes: usize,
 }
 

@@ -1,7 +1,7 @@
-//! Walks the frames of one segment held in memory, and distinguishes a torn tail from damage. Pure;
-//! called by recovery.
+//! Parses the frames of a segment held in memory, and distinguishes a torn tail from corruption.
+//! Used by recovery; does no I/O.
 //!
-//! Places are those of data ([`crate::format::sector`]), from the block where frames begin.
+//! Offsets are logical ([`crate::format::sector`]) and start after the segment's header block.
 
 use bytes::Bytes;
 
@@ -9,7 +9,7 @@ use crate::format::frame::{self, Frame, HEAD_BYTES};
 use crate::format::sector::{self, BLOCK_DATA_BYTES, DATA_BYTES, SECTOR_BYTES, Written};
 use crate::format::segment::HEADER_BYTES;
 
-/// A segment's frames and what makes one valid in it.
+/// A segment's data, with the number and seed needed to validate its frames.
 pub(super) struct Segment {
     pub(super) data: Bytes,
     /// When each sector was written.
@@ -18,7 +18,7 @@ pub(super) struct Segment {
     pub(super) seed: u32,
 }
 
-/// Where a walk stands: the next frame's number, its predecessor's crc, and where it may start.
+/// The next expected frame: its LSN, its predecessor's CRC and its earliest offset.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cursor {
     pub(super) lsn: u64,
@@ -26,12 +26,12 @@ pub(super) struct Cursor {
     pub(super) at: usize,
 }
 
-/// What there is in place of the frame that a walk did not find.
+/// Why the next expected frame was not found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Missing {
-    /// Sectors of its write are older than the segment: the write did not end, if it began.
+    /// Some of its sectors are stale: the write was torn or never started.
     NotWritten,
-    /// Every sector of it was written, and it is not what was written.
+    /// All its sectors were written, but the contents are invalid.
     Damaged,
 }
 
@@ -41,14 +41,14 @@ impl Cursor {
     }
 }
 
-/// Where in a segment's file a place is.
+/// Converts a logical offset to an offset in the segment file.
 pub(super) fn offset_of(at: usize) -> u64 {
     (HEADER_BYTES + sector::offset_of(at)) as u64
 }
 
 impl Segment {
-    /// The next frame and where it starts, or none where the valid part ends. A frame follows
-    /// its predecessor, or starts the next write, at the next block.
+    /// Returns the next frame and its offset, or `None` at the end of the valid frames. A frame
+    /// either directly follows its predecessor or starts a new write at the next block.
     pub(super) fn next(&self, cursor: &mut Cursor) -> Option<(usize, Frame)> {
         let (follows, fresh) = starts(cursor);
         let found = self
@@ -74,11 +74,11 @@ impl Segment {
             .slice(at + HEAD_BYTES..at + HEAD_BYTES + frame.len)
     }
 
-    /// Where the frame that the walk did not find should be, and why it is not there.
+    /// Returns where the next expected frame should be, and why it is missing.
     ///
-    /// A write is whole blocks, each of its sectors stamped. So where the last frame's write goes
-    /// on, there is a frame or, to the end of the block, nothing; and at the next block a frame,
-    /// unless nothing was written there.
+    /// A write consists of whole blocks with every sector stamped. So the last valid frame is
+    /// followed by either a frame or zeros to the end of the block, and the next block starts with
+    /// a frame unless it was not written.
     pub(super) fn missing(&self, cursor: &Cursor) -> (usize, Missing) {
         let (follows, fresh) = starts(cursor);
         if follows < fresh && self.was_written(follows) && !self.is_blank(follows) {
@@ -92,8 +92,8 @@ impl Segment {
         }
     }
 
-    /// Why there is no valid frame at `at`. Its head, if valid, gives its length; the write extends
-    /// to the end of the block.
+    /// Classifies the invalid frame at `at` by its sectors' stamps. The header, if valid, gives the
+    /// frame's length; the write extends to the end of the block.
     fn judge(&self, at: usize, cursor: &Cursor) -> Missing {
         let head = frame::parse_head(&self.data[at..], self.number, self.seed);
         let head = head.filter(|head| head.lsn == cursor.lsn && head.chain == cursor.chain);
@@ -106,20 +106,19 @@ impl Segment {
         }
     }
 
-    /// Whether the sector of `at` was written in this use of the file, going by its stamp; false
-    /// behind the end.
+    /// Whether the sector at `at` has a current or damaged stamp. `false` past the end.
     fn was_written(&self, at: usize) -> bool {
         let written = self.written.get(at / DATA_BYTES);
         written.is_some_and(|written| *written != Written::Before)
     }
 
-    /// Whether there is no head at `at` but zeros: frames do not begin so.
+    /// Whether the header at `at` is all zeros, which no frame's is.
     fn is_blank(&self, at: usize) -> bool {
         let head = self.data[at..].iter().take(HEAD_BYTES);
         head.copied().all(|byte| byte == 0)
     }
 
-    /// Bytes of the file from `at` to the last sector that this use of the file wrote.
+    /// File bytes from `at` to the end of the last sector with a current stamp.
     pub(super) fn bytes_behind(&self, at: usize) -> u64 {
         let first = at / DATA_BYTES;
         let behind = self.written.get(first..).unwrap_or_default();
@@ -130,7 +129,7 @@ impl Segment {
         })
     }
 
-    /// Whether a frame behind the cursor proves that the missing one was durable.
+    /// Whether a frame after the cursor records that the missing one was durable.
     pub(super) fn was_durable(&self, cursor: &Cursor) -> bool {
         let (_, fresh) = starts(cursor);
         let mut blocks = (fresh..self.data.len()).step_by(BLOCK_DATA_BYTES);
@@ -142,7 +141,7 @@ impl Segment {
     }
 }
 
-/// Where the next frame starts if it follows in the same write, and where if it begins one.
+/// The next frame's offset if it continues the same write, and if it starts a new one.
 fn starts(cursor: &Cursor) -> (usize, usize) {
     let fresh = cursor.at.next_multiple_of(BLOCK_DATA_BYTES);
     (frame::start(cursor.at), fresh)

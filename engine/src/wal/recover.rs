@@ -1,22 +1,22 @@
-//! Reads back every lane below a directory. Called once, at the node's start.
+//! Recovers every lane under a directory, once at startup.
 //!
-//! | found | means | outcome |
+//! | found | cause | outcome |
 //! |---|---|---|
-//! | no directory, or a lane without segments | nothing was ever durable | nothing |
-//! | frames that chain to the end | a clean end | all of them |
-//! | a frame of the last segment with sectors that are older | a torn write | cut there, reported |
-//! | the same, but a later frame records it as durable | damage | `Corrupt` |
-//! | a broken frame, and no sector of it is older | damage | `Corrupt` |
-//! | a broken frame, a later segment begun | damage: a header is written only after | `Corrupt` |
-//! | frames from an earlier use of the file | another number, another seed | not seen |
-//! | no valid header | prepared, or torn when it was begun | ready for use |
-//! | the same, and the file is shorter than any | damage | `Corrupt` |
-//! | the same, but its frames or a begun segment follow | damage | `Corrupt` |
-//! | a number missing behind a begun segment | a lost file | `LostSegment` |
-//! | numbers missing at the front | released | the rest |
-//! | a segment of a later era | its header has where the former was cut | the rest is not seen |
-//! | `new-...` | killed while filling | left for the lane's start to remove |
-//! | another cluster or member, a newer format | not ours | an error that names it |
+//! | no directory, or a lane without segments | nothing was ever durable | no frames |
+//! | frames that chain to the end | a clean end | all frames |
+//! | a frame with stale sectors in the last segment | a torn write | truncated and logged |
+//! | the same, but a later frame records it as durable | corruption | `Corrupt` |
+//! | an invalid frame without stale sectors | corruption | `Corrupt` |
+//! | an invalid frame, and a later segment is begun | corruption of a durable frame | `Corrupt` |
+//! | frames with another segment number and seed | a recycled file | ignored |
+//! | no valid header | a spare, or a torn header write | used as a spare |
+//! | the same, and the file is too short for a segment | corruption | `Corrupt` |
+//! | the same, but its frames or a begun segment follow | corruption | `Corrupt` |
+//! | a number missing after a begun segment | a lost file | `LostSegment` |
+//! | numbers missing at the front | released | the remaining frames |
+//! | frames beyond the next era's first LSN | truncated by an earlier recovery | ignored |
+//! | `new-...` | killed while zero-filling | removed when the lane starts |
+//! | another cluster or member, or a newer format | a foreign file | a specific error |
 
 use bytes::Bytes;
 
@@ -30,16 +30,16 @@ use crate::format::segment::{Found, HEADER_BYTES, Header, VERSION};
 use crate::ids::LaneId;
 use crate::limits::WAL_FILL_BYTES;
 
-/// A frame read back.
+/// A recovered frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
-    /// The opening of the node it was written in.
+    /// The era in which the frame was written.
     pub era: u64,
     pub lsn: Lsn,
     pub head: FrameHead,
     /// Where its payload is, for reading it again.
     pub place: FrameLocation,
-    /// The payload; borrows the whole segment's memory.
+    /// The payload. It keeps the whole segment's buffer alive.
     pub payload: Bytes,
 }
 
@@ -49,13 +49,13 @@ pub struct TailSegment {
     pub(super) number: u64,
     pub(super) first_lsn: u64,
     pub(super) seed: u32,
-    /// Bytes of the file.
+    /// File size.
     pub(super) bytes: u64,
-    /// Bytes that its frames take.
+    /// Bytes occupied by valid frames.
     pub(super) used: u64,
 }
 
-/// Where a recovered lane ends, for [`super::Lane::create`] to go on from.
+/// The end of a recovered lane, from which [`super::Lane::create`] continues.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LaneTail {
     pub lane: LaneId,
@@ -67,7 +67,7 @@ pub struct LaneTail {
     pub(super) segments: Vec<TailSegment>,
 }
 
-/// A lane as it was found.
+/// A recovered lane.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LaneImage {
     pub lane: LaneId,
@@ -75,10 +75,10 @@ pub struct LaneImage {
     pub frames: Vec<Recovered>,
 }
 
-/// Reads every lane below `dir`, by number. Changes nothing.
+/// Reads every lane under `dir`, in lane order, without modifying anything.
 ///
 /// # Errors
-/// Damage, a log of another identity or of a newer format, `Io`; each names the file.
+/// Corruption, a foreign identity, an unsupported format or `Io`. Each error names the file.
 pub async fn recover<D: Disk>(
     disk: &D,
     dir: &str,
@@ -91,7 +91,7 @@ pub async fn recover<D: Disk>(
     Ok(images)
 }
 
-/// The directory of a lane below `dir`, if there is any: a log was begun there.
+/// The directory of any lane under `dir`, which shows that a log was started there.
 ///
 /// # Errors
 /// `Io`.
@@ -106,15 +106,15 @@ async fn lanes<D: Disk>(disk: &D, dir: &str) -> Result<Vec<LaneId>, WalError> {
     Ok(names.filter_map(|name| names::lane_of(name)).collect())
 }
 
-/// The era of the opening that follows these lanes.
+/// The next era: one above the highest in `images`.
 pub fn era_after(images: &[LaneImage]) -> u64 {
     images.iter().map(|image| image.tail.era).max().unwrap_or(0) + 1
 }
 
-/// Removes a lane's segments, oldest first, once a checkpoint covers them all.
+/// Removes a lane's segments, oldest first. A checkpoint must cover them all.
 ///
 /// # Errors
-/// `Io`. What is left can be recovered and removed again.
+/// `Io`. The remaining segments are still recoverable, and the removal can be retried.
 pub async fn remove_lane<D: Disk>(disk: &D, dir: &str, lane: LaneId) -> Result<(), WalError> {
     let dir = names::lane_dir(dir, lane);
     for name in disk.list(&dir).await.tried("list", &dir)? {
@@ -164,8 +164,8 @@ async fn recover_lane<D: Disk>(
     for number in numbers {
         let path = names::segment(&dir, number);
         let found = open(disk, path.clone(), number, lane, identity).await?;
-        // Also where the next file is only prepared: files are prepared in the order of their
-        // numbers, so the one that is missing was there, and is the lane's end.
+        // A gap is an error even if the next file is only a spare. Files are prepared in order, so
+        // the missing one existed and may have held the end of the lane.
         let due = begun.last().map_or(number, |last| last.header.number + 1);
         if headless.is_none() && number != due {
             return Err(WalError::LostSegment {
@@ -225,7 +225,7 @@ async fn open<D: Disk>(
             if frame::segment_named(first) == number {
                 return corrupt(&path, 0, "the header is damaged; frames follow");
             }
-            // A file gets its name when it is written in full.
+            // A segment is renamed into place only after it is fully written.
             if start.len() < HEADER_BYTES + HEAD_BYTES {
                 return corrupt(&path, start.len() as u64, "the file is cut short");
             }
@@ -258,7 +258,7 @@ async fn open<D: Disk>(
     }))
 }
 
-/// Refuses a segment that another cluster or member wrote.
+/// Rejects a segment written by another cluster or member.
 fn check_owner(path: &str, header: &Header, identity: Identity) -> Result<(), WalError> {
     let (found, own) = (header.identity.cluster.0, identity.cluster.0);
     if found != own {
@@ -331,7 +331,7 @@ async fn read_segment<F: DiskFile>(
     Ok(())
 }
 
-/// A segment's frames may end early only where nothing was durable behind them.
+/// Checks that no durable frame is missing after the last valid one.
 fn check_end(
     path: &str,
     segment: &Segment,
@@ -375,7 +375,7 @@ fn check_end(
     }
 }
 
-/// Reads the blocks of frames, a piece at a time, and takes the stamps out.
+/// Reads everything after the header block and separates the data from the sector stamps.
 async fn read_all<F: DiskFile>(file: &F, header: &Header, seed: u32) -> std::io::Result<Segment> {
     let sectors = (header.bytes as usize - HEADER_BYTES) / SECTOR_BYTES;
     let mut data = Vec::with_capacity(sectors * DATA_BYTES);

@@ -1,5 +1,5 @@
-//! The files of segments: filled with zeros before use, and taken over from an era before.
-//! Called where a lane begins, and by `segments` while it runs.
+//! Creates zero-filled segment files and reuses the spares of the previous era. Used when a lane
+//! starts, and by `segments` while it runs.
 
 use std::collections::VecDeque;
 
@@ -15,11 +15,11 @@ pub(super) fn mode(options: LaneOptions) -> OpenMode {
     }
 }
 
-/// A file of zeros, every block of it written, under the name of segment `number`, if it leaves so
-/// many bytes free.
+/// Creates segment `number` and writes zeros to every block, provided that `left_free` bytes of
+/// disk space would remain.
 ///
 /// # Errors
-/// `NoSpace`, with nothing left behind; `Io`.
+/// `NoSpace`, with no partial file left behind; `Io`.
 pub(super) async fn fill<D: Disk>(
     disk: &D,
     dir: &str,
@@ -56,11 +56,11 @@ async fn write_new<D: Disk>(disk: &D, path: &str, bytes: u64) -> Result<(), WalE
     file.sync().await.tried("sync", path)
 }
 
-/// At the start of an era: removes half-filled files and takes over those that were ready, as
-/// the segments from `next` on.
+/// At the start of an era, removes half-filled files and reuses the spare files as the segments
+/// from `next` on.
 ///
-/// A file that was ready goes only when those with higher numbers are gone: a number that is
-/// missing behind the last segment that was begun means that the lane lost its end.
+/// Surplus spares are removed from the highest number down, because recovery treats a gap after the
+/// last begun segment as a lost segment.
 pub(super) async fn take_over<D: Disk>(
     disk: &D,
     dir: &str,
@@ -98,8 +98,8 @@ pub(super) async fn take_over<D: Disk>(
         disk.sync_dir(dir).await.tried("sync the directory", dir)?;
     }
     for (wanted, (number, _)) in (next..).zip(&mut ready) {
-        // A number is never given to a file that may hold frames under it: numbers go down
-        // here, but stay above every number that was begun.
+        // A file must never get a number under which it may hold frames. Numbers decrease here, but
+        // stay above those of all begun segments.
         if *number != wanted {
             let (path, to) = (names::segment(dir, *number), names::segment(dir, wanted));
             disk.rename(&path, &to).await.tried("rename", &path)?;

@@ -1,5 +1,5 @@
-//! Keeps the files of the next segments ready while a lane runs: fills new ones, uses released ones
-//! again, and removes what is too many. Runs beside the writer, from [`Lane::run`].
+//! Maintains a running lane's spare segments: zero-fills new files, recycles released ones and
+//! removes the surplus. [`Lane::run`] runs this alongside the writer.
 
 use super::batch::{Segment, State};
 use super::error::Tried;
@@ -8,21 +8,20 @@ use super::{Lane, WalError, names};
 use crate::env::{Disk, DiskFile};
 
 enum Job<F> {
-    /// Rename to this number, or remove.
+    /// Recycle the segment under this number, or remove it if `None`.
     Retire(Segment<F>, Option<u64>),
     Fill(u64),
 }
 
 impl<F: DiskFile> State<F> {
-    /// Where what follows the oldest segment starts, if every frame in that one is released and
-    /// what follows is begun.
+    /// The second segment's first LSN, if that segment is begun and the oldest is fully released.
     pub(super) fn releasable(&self) -> Option<u64> {
         let next = self.segments.get(1)?;
         let limit = self.released.min(self.durable + 1);
         (next.begun && next.first_lsn <= limit).then_some(next.first_lsn)
     }
 
-    /// Takes out the oldest segment, if it is needed no more.
+    /// Pops the oldest segment if it is releasable.
     pub(super) fn take_released(&mut self) -> Option<Segment<F>> {
         let first_kept = self.releasable()?;
         while self.marks.get(1).is_some_and(|mark| mark.0 <= first_kept) {
@@ -33,7 +32,8 @@ impl<F: DiskFile> State<F> {
 }
 
 impl<D: Disk> Lane<D> {
-    /// Does whatever there is to do, for ever; returns the first failure. A full disk is none.
+    /// Maintains the segments until an error occurs, and returns it. `NoSpace` only starves the
+    /// lane.
     pub(super) async fn keep_segments(&self) -> WalError {
         loop {
             let job = self.0.upkeep.until(|| self.next_job()).await;
@@ -124,7 +124,7 @@ impl<D: Disk> Lane<D> {
         self.0.state.borrow().starved
     }
 
-    /// Bytes that the segments which are there still take, to within a block for each write.
+    /// Remaining capacity of the existing segments. Each write may lose up to a block to padding.
     pub fn left_bytes(&self) -> u64 {
         self.0.state.borrow().left_bytes()
     }

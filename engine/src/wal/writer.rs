@@ -1,5 +1,5 @@
-//! The one writer of a lane: takes what is queued, writes it in one round, makes it durable and
-//! wakes those who wait for it. Run by the lane's owner through [`Lane::run`].
+//! A lane's single writer: writes the queued frames in rounds, makes each round durable and wakes
+//! its waiters. The lane's owner drives it through [`Lane::run`].
 
 use futures::future::{Either, select, try_join_all};
 use std::pin::pin;
@@ -10,11 +10,11 @@ use super::{Done, Lane, Stage, WalError, names};
 use crate::env::{Disk, DiskFile};
 
 impl<D: Disk> Lane<D> {
-    /// Writes what is appended and keeps segments ready, until [`Lane::stop`] or the first
-    /// failure, after which the lane takes no more. To be run once, for the lane's whole life.
+    /// Writes appended frames and maintains spare segments until [`Lane::stop`] or the first error.
+    /// The lane rejects appends afterwards. Call it once per lane.
     ///
     /// # Errors
-    /// The failure, now or before. The node must stop: nothing that failed is tried again.
+    /// The error that failed the lane. Failed I/O is never retried, so the node must stop.
     pub async fn run(&self) -> Result<(), WalError> {
         if let Some(error) = self.0.state.borrow().failed.clone() {
             return Err(error);

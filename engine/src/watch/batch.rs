@@ -1,6 +1,5 @@
-//! Events that go out together, made once for all watchers that get the same ones. Made by the
-//! hub; the server keeps the encoded form inside, so that 64 watchers of one key cost one
-//! encoding.
+//! A batch of events, shared by all watchers that receive the same ones. The hub builds it and the
+//! server caches the encoding in it, so that 64 watchers of one key cost one encoding.
 
 use std::sync::{Arc, OnceLock};
 
@@ -13,7 +12,7 @@ use crate::format::kv_wire::{KvFields, varint_len};
 #[derive(Debug)]
 pub struct EventBatch {
     events: Arc<[Event]>,
-    /// Wire bytes without and with the former states.
+    /// Encoded size without and with `prev_kv`.
     wire_bytes: [usize; 2],
     lacks_prev: bool,
     encoded: [OnceLock<Bytes>; 2],
@@ -36,8 +35,8 @@ impl EventBatch {
         }
     }
 
-    /// The same events after their former states were compacted. Those that were unknown are still
-    /// to be looked for, so that what goes out together does not depend on who else watches.
+    /// The same events after their previous values were compacted. Unknown ones stay unknown, so
+    /// that the grouping into responses does not depend on other watchers.
     pub(super) fn without_prev(&self) -> Self {
         let bare = |event: &Event| Event {
             prev: match event.prev {
@@ -53,39 +52,39 @@ impl EventBatch {
         &self.events
     }
 
-    /// Bytes of the events as repeated fields of a protobuf message, with the former states or
-    /// without. Exact but for former states that are unknown.
+    /// Size of the events as a repeated protobuf field, with or without previous values. Exact,
+    /// except that unknown previous values are not counted.
     pub fn wire_bytes(&self, prev_kv: bool) -> usize {
         self.wire_bytes[usize::from(prev_kv)]
     }
 
-    /// The encoded events, with the former states (`prev_kv`) or without: made by `encode` at the
-    /// first call and kept for later ones. The format of the bytes is up to the caller.
+    /// The encoded events, with or without previous values. Calls `encode` once per variant and
+    /// caches the result. The caller chooses the format.
     pub fn encoded(&self, prev_kv: bool, encode: impl FnOnce(&[Event]) -> Bytes) -> Bytes {
         self.encoded[usize::from(prev_kv)]
             .get_or_init(|| encode(&self.events))
             .clone()
     }
 
-    /// Whether a former state that a `prev_kv` watcher must get is unknown here.
+    /// Whether any previous value that a `prev_kv` watcher needs is unknown.
     pub(super) fn lacks_prev(&self) -> bool {
         self.lacks_prev
     }
 
-    /// Bytes of memory this keeps alive, roughly.
+    /// Approximate memory that the batch keeps alive.
     pub(super) fn held_bytes(&self) -> usize {
         let fixed = size_of::<Self>() + self.events.len() * size_of::<Event>();
         fixed + self.wire_bytes[1]
     }
 
-    /// The batch of the events at `places`, which ascend.
+    /// A batch of the events at the ascending indexes `places`.
     pub(super) fn pick(&self, places: &[u32]) -> Self {
         let picked = places.iter().map(|&at| self.events[at as usize].clone());
         Self::new(picked.collect::<Vec<_>>())
     }
 
-    /// Splits the events so that each piece stays below `limit` bytes on the wire; an event is
-    /// never split, so one larger than that makes a piece of its own. As etcd's `sendFragments`.
+    /// Splits the events into fragments below `limit` encoded bytes, like etcd's `sendFragments`.
+    /// An event is never split, so a larger one becomes a fragment of its own.
     pub(super) fn pieces(&self, limit: usize, prev_kv: bool) -> Vec<Self> {
         let mut pieces = Vec::new();
         let (mut begin, mut bytes) = (0, 0);
@@ -102,8 +101,7 @@ impl EventBatch {
     }
 }
 
-/// Whether the event replaced something, and what that was is not known. A put that created its
-/// key never has a former state.
+/// Whether the event has a previous value that is unknown. A put that creates its key has none.
 pub(super) fn lacks_prev(event: &Event) -> bool {
     let creates = !event.delete && event.kv.create_revision == event.kv.mod_revision;
     !creates && event.prev == Previous::Unknown

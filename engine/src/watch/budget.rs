@@ -1,21 +1,21 @@
-//! What watchers may hold of the memory: bounds for the node and for each connection, in bytes, so
-//! that neither many watchers nor few with long keys fill it. Part of the hub.
+//! Memory limits for watchers, per node and per connection. They count bytes, so they bound both
+//! many watchers and a few with long keys.
 
 use std::collections::BTreeMap;
 
 use crate::watch::response::CreateRequest;
 
-/// What a watcher costs beside its keys: its state, its places in the range index, among its
-/// stream's ids and in the queue of those behind.
+/// A watcher's memory cost excluding its keys: its state, and its entries in the range index, the
+/// stream's id map and the catch-up queue.
 const WATCHER_BYTES: usize = 512;
 
-/// What a remembered id of an ended watcher costs.
+/// The memory cost of reserving the id of a watcher that compaction cancelled.
 pub(super) const RETIRED_BYTES: usize = 64;
 
-/// Why a watcher is refused whose connection has too many.
+/// Cancel reason when the connection's limit is reached.
 const CONNECTION_FULL: &str = "etcdserver: too many watchers on this connection: cancel some, or \
                                watch ranges instead of single keys";
-/// Why a watcher is refused on a node that has too many.
+/// Cancel reason when the node's limit is reached.
 const NODE_FULL: &str = "etcdserver: too many watchers on this member: cancel some, or watch \
                          ranges instead of single keys";
 
@@ -25,9 +25,9 @@ pub(super) struct Budget {
     node_max: usize,
     owner_max: usize,
     held: usize,
-    /// What the other cores of the node hold.
+    /// Bytes held on the node's other cores.
     elsewhere: usize,
-    /// By connection; those that hold nothing are not here.
+    /// Bytes held per connection. Zero entries are removed.
     owners: BTreeMap<u64, usize>,
 }
 
@@ -46,15 +46,14 @@ impl Budget {
         self.held
     }
 
-    /// Sets what the other cores hold.
     pub(super) fn set_elsewhere(&mut self, bytes: usize) {
         self.elsewhere = bytes;
     }
 
-    /// Takes `bytes` for a connection.
+    /// Reserves `bytes` for connection `owner`.
     ///
     /// # Errors
-    /// It or the node has too much already; the reason is for its client.
+    /// The connection's or the node's limit would be exceeded. The message is for the client.
     pub(super) fn take(&mut self, owner: u64, bytes: usize) -> Result<(), &'static str> {
         let own = self.owners.get(&owner).copied().unwrap_or(0);
         if own + bytes > self.owner_max {

@@ -1,6 +1,6 @@
-//! Watchers that lie behind: from recent events or from history to live, in bounded steps and in
-//! turn. Part of the hub; the core's task that reads history drives it between deliveries, which
-//! never wait for it (etcd 22264).
+//! Brings lagging watchers up to date from recent events or from history, round-robin and in
+//! bounded steps. The core's history task drives this between deliveries, which never wait for it
+//! (etcd 22264).
 
 use std::sync::Arc;
 
@@ -12,26 +12,26 @@ use crate::watch::hub::{Hub, Watcher};
 use crate::watch::queue::{Members, State, WatcherKey};
 use crate::watch::response::{Filters, Kind};
 
-/// What to do next for watchers that lie behind.
+/// The caller's next catch-up action.
 #[derive(Debug)]
 pub enum CatchUp {
     /// Read history and hand it to [`Hub::caught`].
     Read(Job),
-    /// A step was made; ask again, after other work.
+    /// Progress was made. Yield, then call again.
     Again,
     /// No watcher needs history. (Some may wait for their stream to be drained.)
     Idle,
 }
 
-/// A read of history that is under way.
+/// Identifies a history read in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct JobId(u64);
 
-/// History wanted: all changes of the keys of `range` with a main revision in `from..=through`,
-/// in order, but for kinds that `filters` leaves out. It may end early, after any whole revision.
+/// A request to read, in order, all changes in `range` with a main revision in `from..=through`,
+/// except those that `filters` excludes. The read may stop early after any complete revision.
 #[derive(Clone, Debug)]
 pub struct Job {
-    /// Goes back to the hub with the answer.
+    /// Pass it back to the hub with the result.
     pub id: JobId,
     pub range: KeyRange,
     /// The first revision, inclusive.
@@ -40,19 +40,19 @@ pub struct Job {
     pub through: i64,
     /// Kinds of events to leave out.
     pub filters: Filters,
-    /// Whether [`Event::prev`] has to be filled in. What is still unknown then counts as absent.
+    /// Whether [`Event::prev`] must be filled in. Any left unknown is treated as absent.
     pub prev_kv: bool,
     /// End early after this many revisions that have events.
     pub revisions_max: usize,
-    /// End early after the revision with which this many bytes are reached.
+    /// End early after the revision that brings the events to this size.
     pub bytes_max: usize,
 }
 
 /// How a replay of recent events ended.
 enum Replay {
-    /// The watcher is live, or blocked, or gone to the end of the queue.
+    /// The watcher is now live, blocked or requeued.
     Done,
-    /// What it needs next is only in history.
+    /// The watcher's next events must be read from history.
     HistoryNeeded,
 }
 
@@ -82,8 +82,8 @@ impl Hub {
         CatchUp::Read(self.start_job(watcher))
     }
 
-    /// Takes what was read for a job: the events in order, complete through revision `through`.
-    /// An answer to a job that is over (its watchers gone, or after [`Hub::reset`]) is ignored.
+    /// Completes a job with its events, in order and complete through revision `through`. Ignored
+    /// if the job is obsolete (its watchers are gone, or after [`Hub::reset`]).
     pub fn caught(&mut self, job: JobId, events: impl Into<Arc<[Event]>>, through: i64) {
         let Some(members) = self.queue.end_job(job.0) else {
             return;
@@ -93,7 +93,7 @@ impl Hub {
             return;
         };
         let from = self.watcher(first).next;
-        // What lies above the delivered revision comes by delivery.
+        // Later revisions arrive through `deliver`.
         let through = through.min(self.delivered);
         let events = events.into();
         let begin = events.partition_point(|event| event.revision.main < from);
@@ -113,8 +113,8 @@ impl Hub {
         }
     }
 
-    /// A job could not be read now; its watchers wait again. (If its start was compacted
-    /// meanwhile, [`Hub::compacted`] has ended them already.)
+    /// Requeues the watchers of a job that failed temporarily. If its start revision has been
+    /// compacted, [`Hub::compacted`] has already cancelled them.
     pub fn failed(&mut self, job: JobId) {
         let Some(members) = self.queue.end_job(job.0) else {
             return;
@@ -124,7 +124,7 @@ impl Hub {
         }
     }
 
-    /// A job cannot be read, now or later: its watchers end with that reason.
+    /// Cancels, with `reason`, the watchers of a job that failed permanently.
     pub fn broken(&mut self, job: JobId, reason: &str) {
         let Some(members) = self.queue.end_job(job.0) else {
             return;
@@ -136,9 +136,8 @@ impl Hub {
         }
     }
 
-    /// The store was compacted at `revision`. Every watcher that still needs something below it
-    /// is cancelled now, however many are behind (etcd 22294); the revision itself can still be
-    /// read.
+    /// Records a compaction at `revision`. Immediately cancels every watcher that still needs an
+    /// earlier revision, however many are behind (etcd 22294). `revision` itself remains readable.
     pub fn compacted(&mut self, revision: i64) {
         self.compact_revision = self.compact_revision.max(revision);
         self.recent.compacted(self.compact_revision);
@@ -147,10 +146,9 @@ impl Hub {
         }
     }
 
-    /// The store jumped to `settled`, as when a snapshot is installed, or its events may have
-    /// been interrupted, as when the leader changes. Live watchers go on where they were:
-    /// what they have not got they get from history, nothing comes twice (etcd 15271). Reads
-    /// under way are void.
+    /// Resynchronizes after the store jumped to `settled` (snapshot install) or the event feed may
+    /// have been interrupted (leader change). Live watchers get the missed events from history,
+    /// without duplicates (etcd 15271). Reads in progress are discarded.
     pub fn reset(&mut self, settled: i64) {
         for (job, members) in self.queue.end_all_jobs() {
             for watcher in self.still_reading(job, members) {
@@ -171,8 +169,8 @@ impl Hub {
         }
     }
 
-    /// Bytes of events after which a step for one watcher ends: all that it is sent at once, as
-    /// etcd sends it, but less while much is queued for clients that do not read.
+    /// The byte limit of one catch-up step. It is large, to send the events in one response as etcd
+    /// does, but shrinks while slow clients have a lot queued.
     fn catch_up_bytes(&self) -> usize {
         let least = limits::WATCH_CATCH_UP_BYTES_MIN.min(self.settings.catch_up_bytes);
         let left = self.settings.queued_bytes.saturating_sub(self.queued);
@@ -191,7 +189,7 @@ impl Hub {
         self.place(watcher, next, State::Waiting { ticket });
     }
 
-    /// Begins a read for a watcher and all others that wait for the same.
+    /// Starts a read for `watcher` and all others waiting for the same range and revision.
     fn start_job(&mut self, watcher: u32) -> Job {
         let it = self.watcher(watcher);
         let (slot, from) = (it.place.slot, it.next);
@@ -220,7 +218,7 @@ impl Hub {
         }
     }
 
-    /// Those of `members` that still wait for `job`; a slot may have a new watcher by now.
+    /// The `members` that still wait for `job`. A slot may have been reused by another watcher.
     fn still_reading(&self, job: u64, mut members: Members) -> Members {
         members.retain(|&mut watcher| {
             let it = self.watchers.get(watcher as usize);
@@ -229,7 +227,7 @@ impl Hub {
         members
     }
 
-    /// Gives history to a watcher, and then what is recent, if that closes the gap.
+    /// Queues history for a watcher, followed by the recent events if they close the gap.
     fn take_history(&mut self, watcher: u32, batch: Option<Arc<EventBatch>>, through: i64) {
         let next = self.watcher(watcher).next;
         if let Some(batch) = batch
@@ -240,15 +238,15 @@ impl Hub {
         }
         let next = next.max(through + 1);
         self.requeue(watcher, next);
-        // A read always ends a little behind a busy store: going on at once is what lets a
-        // watcher become live at all.
+        // On a busy store a read always ends slightly behind. Without replaying immediately, the
+        // watcher might never become live.
         if next >= self.recent.from() && next > self.watcher(watcher).unseen {
             self.replay(watcher);
         }
     }
 
-    /// Queues a watcher's events of the recent revisions, from its next one on, gathered in
-    /// responses of bounded size as history is.
+    /// Queues a watcher's recent events from its next revision on, with the same response size
+    /// limits as for history.
     fn replay(&mut self, watcher: u32) -> Replay {
         let recent = std::mem::take(&mut self.recent);
         let mut gathered = Gathered::default();
@@ -259,8 +257,8 @@ impl Hub {
             let it = self.watcher(watcher);
             let range = self.ranges.range(it.place.slot);
             if !gathered.add(range, it, batch) {
-                // The events gathered so far are read from history, too: if both sources were
-                // mixed, where responses are cut would depend on what others watch.
+                // Discard the gathered events and read them from history too. Mixing the two
+                // sources would make response boundaries depend on other watchers.
                 history_needed = true;
                 break;
             }
@@ -282,8 +280,8 @@ impl Hub {
         Replay::Done
     }
 
-    /// Queues what was gathered; the watcher then stands at `next`, live if that is above the
-    /// delivered revision. If there is no room it is blocked where it was, and this is false.
+    /// Queues the gathered events and advances the watcher to `next`, making it live if that is
+    /// above the delivered revision. If the stream is full, blocks the watcher and returns `false`.
     fn hand_over(&mut self, watcher: u32, gathered: &mut Gathered, next: i64) -> bool {
         if let Some(batch) = gathered.take()
             && !self.push_events(watcher, self.settled, &batch)
@@ -316,8 +314,8 @@ fn admitted(whole: &Arc<EventBatch>, filters: Filters) -> Option<Arc<EventBatch>
 /// Recent events picked out for one watcher.
 #[derive(Default)]
 struct Gathered {
-    /// Whole batches while each is wanted whole and there is only one, so that its encoding is
-    /// shared; else single events.
+    /// Set while the selection is exactly one whole batch, so that its encoding stays shared.
+    /// Otherwise the events are copied to `events`.
     whole: Option<Arc<EventBatch>>,
     events: Vec<Event>,
     bytes: usize,
@@ -329,8 +327,8 @@ impl Gathered {
         self.events.is_empty() && self.whole.is_none()
     }
 
-    /// Adds the events of one revision that match `watcher`. Returns false, with nothing added, if
-    /// they need a former state that is not in memory.
+    /// Adds the events of one revision that match `watcher`. Returns `false` and adds nothing if a
+    /// required previous value is not in memory.
     fn add(&mut self, range: &KeyRange, watcher: &Watcher, batch: &Arc<EventBatch>) -> bool {
         let wanted =
             |event: &&Event| range.contains(&event.kv.key) && watcher.filters.admits(event.delete);

@@ -1,5 +1,5 @@
-//! The live path: one settled revision to all who want it. Part of the hub, called by the core
-//! loop for each revision. Touches only watchers whose range holds a changed key.
+//! The live path: the core loop delivers each settled revision to the matching watchers. Only
+//! watchers whose range contains a changed key are visited.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use crate::watch::queue::State;
 use crate::watch::response::{Filters, Kind};
 
 impl Hub {
-    /// Delivers all events of one revision, in order of their sub-revisions, when that revision
-    /// and all below it are settled. `settled` is the store's settled revision now.
+    /// Delivers all events of one settled revision, sorted by sub-revision. `settled` is the
+    /// store's current settled revision.
     ///
-    /// Revisions come in ascending order; those left out count as skipped (see [`Hub::advance`]).
-    /// One at or below the delivered revision is ignored, so no watcher gets a revision twice.
-    /// Returns whether it was delivered.
+    /// Revisions must ascend; omitted ones count as skipped (see [`Hub::advance`]). A revision at
+    /// or below the delivered one is ignored, so no watcher receives it twice. Returns whether the
+    /// events were delivered.
     pub fn deliver(&mut self, events: impl Into<Arc<[Event]>>, settled: i64) -> bool {
         let batch = Arc::new(EventBatch::new(events));
         let Some(revision) = batch.events().first().map(|event| event.revision.main) else {
@@ -40,8 +40,8 @@ impl Hub {
         true
     }
 
-    /// Everything through `through` is delivered; revisions that were not handed to
-    /// [`Hub::deliver`] hold no event for a watcher of this hub (see [`Hub::wants`]).
+    /// Marks all revisions up to `through` as delivered. Those not passed to [`Hub::deliver`] must
+    /// have no events for this hub's watchers (see [`Hub::wants`]).
     pub fn advance(&mut self, through: i64) {
         if through > self.delivered {
             self.delivered = through;
@@ -80,7 +80,7 @@ impl Hub {
         }
         let mut cuts = Cuts::new(batch.clone());
         for (slot, places) in matched {
-            // One cut for each combination of filters, made when the first watcher needs it.
+            // One sub-batch per filter combination, built on first use.
             let mut by_class: [Option<Option<Arc<EventBatch>>>; 4] = Default::default();
             for at in 0..self.ranges.watchers(slot).len() {
                 let watcher = self.ranges.watchers(slot)[at];
@@ -95,8 +95,8 @@ impl Hub {
         }
     }
 
-    /// Queues the events of one revision for a watcher, if it is live and starts at or before the
-    /// revision. Where that cannot be done now, the watcher falls behind, at this revision.
+    /// Queues one revision's events for a live watcher that starts at or before it. If the stream
+    /// is full or a previous value is unknown, the watcher falls behind at this revision.
     fn offer(&mut self, watcher: u32, revision: i64, batch: &Arc<EventBatch>) {
         let it = self.watcher(watcher);
         if it.state != State::Live || revision < it.next {
@@ -109,15 +109,15 @@ impl Hub {
         }
     }
 
-    /// Queues events for a watcher, in pieces if it asked for that and they are large. Returns
-    /// false, with nothing queued, if its stream has no room; one that is nearly empty always has.
+    /// Queues events for a watcher, fragmenting them if it asked for that. Returns `false` and
+    /// queues nothing if the stream is full. A nearly empty stream always accepts them.
     pub(super) fn push_events(
         &mut self,
         watcher: u32,
         header_revision: i64,
         batch: &Arc<EventBatch>,
     ) -> bool {
-        /// etcd counts the whole message; header, ids and flags take less than this.
+        /// Upper bound on header, ids and flags, since etcd's limit covers the whole message.
         const MESSAGE_BYTES: usize = 64;
         let room = self.stream_room();
         let it = &mut self.watchers[watcher as usize];

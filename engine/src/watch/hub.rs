@@ -1,5 +1,5 @@
-//! The hub: streams and watchers come and go here. Delivery, catching up and progress are in
-//! the files of those names. Called by the core loop and by the server's watch service.
+//! The hub's state, and the creation and removal of streams and watchers. Delivery, catch-up and
+//! progress have their own modules. Called by the core loop and the server's watch service.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -26,7 +26,7 @@ pub struct Counts {
     pub watchers: usize,
     /// Watchers that are not live.
     pub slow: usize,
-    /// Watchers that want former states: while there are any, events should carry them.
+    /// Watchers that requested `prev_kv`. While there are any, events should carry previous values.
     pub prev_kv: usize,
     /// Events queued on streams, counted once for each watcher.
     pub pending_events: usize,
@@ -46,9 +46,9 @@ pub struct Hub {
     /// The highest settled revision that was passed in, never below `delivered`.
     pub(super) settled: i64,
     pub(super) compact_revision: i64,
-    /// The highest revision that was skipped for lack of interest.
+    /// The highest revision skipped because no watcher matched it.
     pub(super) skipped: i64,
-    /// Streams with timed progress, by when they are due.
+    /// (due time, stream slot) for streams with periodic progress notifications.
     pub(super) timers: BTreeSet<(u64, u32)>,
     /// The latest time that was passed in.
     pub(super) now_ns: u64,
@@ -67,27 +67,27 @@ pub(super) struct Watcher {
     /// The slot of its stream.
     pub(super) stream: u32,
     pub(super) place: RangeSlot,
-    /// Bytes of the budget that it holds.
+    /// Bytes charged to the budget.
     cost: usize,
-    /// The first revision it may still get. Kept up only while it is behind.
+    /// The next revision to send. Not updated while the watcher is live.
     pub(super) next: i64,
-    /// No progress below this revision is reported to it.
+    /// The lowest revision that a progress notification may report to this watcher.
     pub(super) floor: i64,
-    /// Revisions up to here may be missing among the recent ones, because they matched no watcher
-    /// before this one came.
+    /// Revisions up to this one may be missing from `recent`, because they were skipped before this
+    /// watcher was created.
     pub(super) unseen: i64,
     pub(super) state: State,
     pub(super) filters: Filters,
     pub(super) prev_kv: bool,
     pub(super) fragment: bool,
     pub(super) notify: bool,
-    /// No events were sent since the last timed progress notice was due.
+    /// No events have been sent since the last periodic progress notification was due.
     pub(super) quiet: bool,
 }
 
 impl Hub {
-    /// A hub of a store whose events through `delivered` are past, compacted at
-    /// `compact_revision` (0 or less for never).
+    /// Creates a hub whose first live revision is `delivered + 1`. `compact_revision` is 0 or less
+    /// if the store was never compacted.
     pub fn new(settings: Settings, delivered: i64, compact_revision: i64) -> Self {
         Self {
             settings,
@@ -130,14 +130,13 @@ impl Hub {
         self.budget.held()
     }
 
-    /// Sets what the watchers of the other cores of the node hold, bytes.
+    /// Updates the memory held by watchers on the node's other cores.
     pub fn set_held_elsewhere(&mut self, bytes: usize) {
         self.budget.set_elsewhere(bytes);
     }
 
-    /// Opens a stream of connection `owner`. Up to a tenth is added to its interval between timed
-    /// progress notices, as `random`, which is any number, decides: not all streams are due at
-    /// once.
+    /// Opens a stream for connection `owner`. `random` adds up to 10% jitter to its progress
+    /// interval, so that streams are not all due at once.
     pub fn open(&mut self, owner: u64, random: u64) -> StreamId {
         let jitter_ns = random % (self.settings.progress_interval_ns / 10).max(1);
         self.last_serial = self.last_serial.wrapping_add(1);
@@ -147,7 +146,7 @@ impl Hub {
         id
     }
 
-    /// Closes a stream with all its watchers and what is queued. Unknown ones are fine.
+    /// Closes a stream, dropping its watchers and queued responses. Ignores an unknown stream.
     pub fn close(&mut self, stream: StreamId) {
         let Some(slot) = self.stream_slot(stream) else {
             return;
@@ -162,9 +161,9 @@ impl Hub {
         self.budget.give(closed.owner, closed.retired_bytes());
     }
 
-    /// Creates a watcher on a stream and queues `created`, or a refusal with etcd's reason.
-    /// `settled` is the store's settled revision now: a watcher without a start revision gets
-    /// what comes after it. Returns the watcher's id, -1 if it was refused.
+    /// Creates a watcher and queues `created`, or a rejection with etcd's reason. A watcher without
+    /// a start revision starts after `settled`, the store's current settled revision. Returns the
+    /// watch id, or -1 if the request was rejected.
     pub fn create(&mut self, stream: StreamId, request: &CreateRequest, settled: i64) -> i64 {
         let Some(slot) = self.stream_slot(stream) else {
             return NO_WATCHER;
@@ -199,8 +198,8 @@ impl Hub {
         id
     }
 
-    /// Queues a refused create: for checks made outside (permissions, tokens), so that their
-    /// answer keeps its place on the stream.
+    /// Queues the rejection of a create request. Checks outside the hub (permissions, tokens) use
+    /// this to keep responses in order.
     pub fn refuse(&mut self, stream: StreamId, reason: impl Into<Cow<'static, str>>) {
         let Some(slot) = self.stream_slot(stream) else {
             return;
@@ -209,8 +208,8 @@ impl Hub {
         self.push(slot, NO_WATCHER, self.settled, Kind::Refused { reason });
     }
 
-    /// Cancels a watcher on its client's wish and queues `canceled`. An unknown id is answered
-    /// with silence, as in etcd. Returns whether it was there.
+    /// Cancels a watcher at the client's request and queues `canceled`. For an unknown id, returns
+    /// `false` and sends no response, as etcd does.
     pub fn cancel(&mut self, stream: StreamId, watch_id: i64, settled: i64) -> bool {
         self.settled = self.settled.max(settled);
         let Some(slot) = self.stream_slot(stream) else {
@@ -231,8 +230,8 @@ impl Hub {
         true
     }
 
-    /// Streams whose queue has gone from empty to not empty since the last call, each once. The
-    /// caller drains each until it is empty.
+    /// Returns, without duplicates, the streams whose queues became non-empty since the last call.
+    /// The caller must drain each one completely.
     pub fn take_ready(&mut self) -> Vec<StreamId> {
         let mut ready = std::mem::take(&mut self.ready);
         ready.retain(|&stream| match self.stream_slot(stream) {
@@ -261,8 +260,7 @@ impl Hub {
         Some(response)
     }
 
-    /// Takes the next responses of a stream, at most `max`, and none after that with which
-    /// `bytes_max` are reached.
+    /// Takes up to `max` responses from a stream, stopping once they reach `bytes_max`.
     pub fn drain(&mut self, stream: StreamId, max: usize, bytes_max: usize) -> Vec<Response> {
         let mut taken = Vec::new();
         let mut bytes = 0;
@@ -276,13 +274,13 @@ impl Hub {
         taken
     }
 
-    /// Bytes that may be queued on one stream now.
+    /// The current limit on one stream's queued bytes.
     pub(super) fn stream_room(&self) -> usize {
         let left = self.settings.queued_bytes.saturating_sub(self.queued);
         self.settings.stream_bytes.min(left / 4)
     }
 
-    /// Queues a response and announces the stream if it had nothing queued.
+    /// Queues a response and marks the stream ready if its queue was empty.
     pub(super) fn push(&mut self, slot: u32, watch_id: i64, header_revision: i64, kind: Kind) {
         let response = Response {
             watch_id,
@@ -298,7 +296,7 @@ impl Hub {
         }
     }
 
-    /// Moves a watcher to `state`, with `next` the first revision it has not got.
+    /// Moves a watcher to `state`. `next` is the first revision that it has not been sent.
     pub(super) fn place(&mut self, watcher: u32, next: i64, state: State) {
         let it = &mut self.watchers[watcher as usize];
         let stream = &mut self.streams[it.stream as usize];
@@ -320,15 +318,15 @@ impl Hub {
         it.state = state;
     }
 
-    /// Cancels a watcher because what it needs was compacted: `compact_revision` is set and the
-    /// header's revision is 0, as etcd's clients expect.
+    /// Cancels a watcher whose next revision was compacted. The response has `compact_revision` set
+    /// and a header revision of 0, as etcd's clients expect.
     pub(super) fn retire(&mut self, watcher: u32) {
         let kind = Kind::Canceled {
             compact_revision: self.compact_revision,
         };
         let Watcher { id, stream, .. } = *self.watcher(watcher);
         self.end(watcher, 0, kind);
-        // Where there is no room to remember it, the id is free again.
+        // Keep the id reserved only if the budget allows.
         let owner = self.stream(stream).owner;
         if self.budget.take(owner, budget::RETIRED_BYTES).is_ok()
             && !self.streams[stream as usize].retire(id)
@@ -337,7 +335,7 @@ impl Hub {
         }
     }
 
-    /// Ends a watcher with a last response.
+    /// Removes a watcher and queues its final response.
     pub(super) fn end(&mut self, watcher: u32, header_revision: i64, kind: Kind) {
         let Watcher { id, stream, .. } = *self.watcher(watcher);
         self.remove_watcher(watcher);
@@ -358,7 +356,7 @@ impl Hub {
         (found.id == stream).then_some(stream.slot())
     }
 
-    /// Enters a live watcher.
+    /// Adds a watcher in the live state.
     fn add_watcher(&mut self, slot: u32, id: i64, request: &CreateRequest) -> u32 {
         let key = self.watchers.vacant_key() as u32;
         let now = self.settled;

@@ -1,8 +1,8 @@
-//! Watches of one core: which watcher gets which events, what each stream is sent, and how a
-//! watcher that is behind catches up. Called by `node::watching`.
+//! One core's watches: matches events to watchers, queues each stream's responses and catches up
+//! lagging watchers. Called by `node::watching`.
 //!
-//! [`Hub`] is plain code: events, history and times are handed in, responses and read jobs come
-//! out. One hub serves all watch streams of one core's connections.
+//! [`Hub`] does no I/O: it takes events, history and the time as input, and produces responses and
+//! read jobs. One hub serves all watch streams of a core's connections.
 //!
 //! ```text
 //! events of one revision --> Hub::deliver --> ranges (who watches the key)
@@ -12,9 +12,9 @@
 //!      Hub::caught <-- history <-- Hub::next_catch_up <-- behind <----+
 //! ```
 //!
-//! A watcher is *live*, and then gets each revision as it is delivered, or *behind*, and then
-//! gets whole revisions from the recent events or from history until it is live. It is never
-//! cancelled for being slow, only when what it needs next was compacted.
+//! A *live* watcher receives each revision as it is delivered. A watcher that is *behind* receives
+//! whole revisions from the recent events or from history until it is live. A slow watcher is
+//! cancelled only if its next revision has been compacted.
 
 mod batch;
 mod budget;
@@ -36,27 +36,27 @@ pub use hub::{Counts, Hub};
 pub use response::{CreateRequest, Filters, Kind, Response};
 pub use stream::StreamId;
 
-/// The bounds of a hub. The server makes them of its flags; the defaults are in `limits`.
+/// A hub's limits. The server derives them from its flags; the defaults are in `limits`.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
     /// Bytes queued on one stream before its watchers fall behind.
     pub stream_bytes: usize,
     /// Bytes of recent events kept.
     pub recent_bytes: usize,
-    /// Bytes of a response from which it is split, for watchers that asked for it.
+    /// Response size at which watchers that enabled `fragment` get fragments.
     pub fragment_bytes: usize,
-    /// Most revisions of one read of history, or of one response made from recent events.
+    /// Maximum number of revisions per history read, or per response built from recent events.
     pub catch_up_revisions: usize,
-    /// Bytes after which such a read or response ends.
+    /// Byte limit of such a read or response.
     pub catch_up_bytes: usize,
-    /// Bytes queued on all streams, the nearer to which one stream may queue the less.
+    /// Limit on the bytes queued on all streams. The per-stream limit shrinks as it is approached.
     pub queued_bytes: usize,
-    /// Bytes that the watchers of the node may hold.
+    /// Memory limit for all watchers of the node.
     pub watchers_bytes: usize,
-    /// Bytes that the watchers of one connection may hold.
+    /// Memory limit for the watchers of one connection.
     pub connection_bytes: usize,
-    /// Nanoseconds between timed progress notices
-    /// (`--watch-progress-notify-interval`; etcd raises it to 100 ms).
+    /// Interval between periodic progress notifications (`--watch-progress-notify-interval`; etcd's
+    /// minimum is 100 ms).
     pub progress_interval_ns: u64,
 }
 

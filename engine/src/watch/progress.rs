@@ -1,6 +1,6 @@
-//! Progress notices: promises that everything through a revision was sent. Part of the hub.
-//! They travel in the stream's queue like events, so none can overtake an event (etcd 15220),
-//! and one that cannot be promised is not given, nor put off (etcd 17507).
+//! Progress notifications, which guarantee that all events up to a revision have been sent. They
+//! share the stream's queue with events, so they cannot overtake one (etcd 15220). If the guarantee
+//! does not hold, the notification is dropped, not deferred (etcd 17507).
 
 use crate::watch::hub::Hub;
 use crate::watch::queue::State;
@@ -8,8 +8,8 @@ use crate::watch::response::{Kind, NO_WATCHER};
 use crate::watch::stream::StreamId;
 
 impl Hub {
-    /// A client asks how far its stream is. Answered by one notice for all its watchers if each
-    /// of them is live and none begins in the future; else not at all.
+    /// Handles a client's progress request. Sends one notification for the whole stream if all its
+    /// watchers are live and none starts at a future revision. Otherwise sends nothing.
     pub fn progress_request(&mut self, stream: StreamId) {
         let Some(slot) = self.stream_slot(stream) else {
             return;
@@ -30,8 +30,8 @@ impl Hub {
         self.push_progress(slot, NO_WATCHER);
     }
 
-    /// Gives the timed notices that are due at `now_ns`: to each watcher that asked for them, is
-    /// live, and was sent no events since its last turn.
+    /// Sends the periodic notifications due at `now_ns` to each watcher that requested them, is
+    /// live, and received no events in the last interval.
     pub fn progress_tick(&mut self, now_ns: u64) {
         self.now_ns = self.now_ns.max(now_ns);
         while let Some(&(due_ns, slot)) = self.timers.first() {
@@ -46,13 +46,12 @@ impl Hub {
         }
     }
 
-    /// How exact timed notices have to be, nanoseconds: [`Hub::progress_tick`] is to come this
-    /// often.
+    /// How often [`Hub::progress_tick`] should be called.
     pub fn progress_grain_ns(&self) -> u64 {
         self.settings.progress_interval_ns / 8
     }
 
-    /// When [`Hub::progress_tick`] has something to do next.
+    /// When the next [`Hub::progress_tick`] is due, if any timer is set.
     pub fn next_progress_ns(&self) -> Option<u64> {
         self.timers.first().map(|(due_ns, _)| *due_ns)
     }
@@ -75,7 +74,7 @@ impl Hub {
     }
 
     fn notify_stream(&mut self, slot: u32) {
-        // A stream that is not read needs no news, and its queue no more entries.
+        // Do not grow the queue of a stream that the client is not reading.
         let full = self.stream(slot).queued_bytes() >= self.settings.stream_bytes;
         for watcher in self.stream(slot).notify.iter().copied().collect::<Vec<_>>() {
             let it = &mut self.watchers[watcher as usize];

@@ -1,18 +1,17 @@
-//! Which watchers lie behind, in which order they are helped, and which reads of history are
-//! under way. Used by the hub.
+//! The hub's queue of lagging watchers, and the history reads in progress for them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use smallvec::SmallVec;
 
-/// Where a watcher stands between history and the present.
+/// A watcher's catch-up state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     /// Gets each revision as it is delivered.
     Live,
-    /// Behind, in the queue for help.
+    /// Behind, and queued for catch-up.
     Waiting {
-        /// Its number in the queue.
+        /// Determines the order in the queue.
         ticket: u64,
     },
     /// Behind, and its history is being read.
@@ -27,21 +26,21 @@ pub(super) struct WatcherKey {
     pub(super) watcher: u32,
     /// The slot of its range.
     pub(super) slot: u32,
-    /// The first revision it has not got.
+    /// The first revision that it has not been sent.
     pub(super) next: i64,
 }
 
 /// The watchers that are not live.
 #[derive(Debug, Default)]
 pub(super) struct BehindQueue {
-    /// All of them by what they need next, for compaction.
+    /// All of them, ordered by next revision, for compaction.
     by_next: BTreeSet<(i64, u32)>,
-    /// Those that wait, first come first served.
+    /// Waiting watchers by ticket, which is FIFO order.
     waiting: BTreeMap<u64, u32>,
-    /// Those that wait, by range and what they need next, so that one read serves all.
+    /// Waiting watchers by range and next revision, so that they can share a read.
     alike: BTreeSet<(u32, i64, u32)>,
     last_ticket: u64,
-    /// Reads under way with the watchers they are for; some may have gone since.
+    /// Reads in progress and their watchers, some of which may have been removed since.
     jobs: BTreeMap<u64, Members>,
     last_job: u64,
 }
@@ -54,13 +53,13 @@ impl BehindQueue {
         self.by_next.len()
     }
 
-    /// A new number at the end of the queue.
+    /// Issues a ticket for the back of the queue.
     pub(super) fn ticket(&mut self) -> u64 {
         self.last_ticket += 1;
         self.last_ticket
     }
 
-    /// Notes a watcher that is in `state`.
+    /// Indexes a watcher that enters `state`.
     pub(super) fn enter(&mut self, seat: WatcherKey, state: State) {
         if state == State::Live {
             return;
@@ -72,7 +71,7 @@ impl BehindQueue {
         }
     }
 
-    /// Forgets a watcher that was in `state`.
+    /// Removes a watcher that leaves `state`.
     pub(super) fn leave(&mut self, seat: WatcherKey, state: State) {
         if state == State::Live {
             return;
@@ -89,7 +88,7 @@ impl BehindQueue {
         self.waiting.first_key_value().map(|(_, &watcher)| watcher)
     }
 
-    /// The watchers that wait for the same range from the same revision, `seat` among them.
+    /// The watchers waiting for the same range and revision as `seat`, including itself.
     pub(super) fn alike(&self, seat: WatcherKey) -> Members {
         let (slot, next) = (seat.slot, seat.next);
         self.alike
@@ -106,19 +105,19 @@ impl BehindQueue {
             .map(|&(_, watcher)| watcher)
     }
 
-    /// Begins a read for `members`.
+    /// Registers a read for `members` and returns its id.
     pub(super) fn begin_job(&mut self, members: Members) -> u64 {
         self.last_job += 1;
         self.jobs.insert(self.last_job, members);
         self.last_job
     }
 
-    /// Ends a read: the watchers it was for, some of which may have gone.
+    /// Removes a read and returns its watchers, some of which may no longer exist.
     pub(super) fn end_job(&mut self, job: u64) -> Option<Members> {
         self.jobs.remove(&job)
     }
 
-    /// Ends all reads: their watchers.
+    /// Removes all reads and returns their ids and watchers.
     pub(super) fn end_all_jobs(&mut self) -> Vec<(u64, Members)> {
         std::mem::take(&mut self.jobs).into_iter().collect()
     }

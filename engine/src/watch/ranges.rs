@@ -16,7 +16,7 @@ use crate::keys::KeyRange;
 #[derive(Debug, Default)]
 pub(super) struct Ranges {
     entries: Slab<Entry>,
-    /// Never iterated; the hasher is fixed so that no seed is drawn.
+    /// Never iterated. The hasher is unseeded, to keep the engine deterministic.
     singles: HashMap<Bytes, u32, BuildHasherDefault<DefaultHasher>>,
     spans: Intervals,
 }
@@ -27,12 +27,12 @@ struct Entry {
     watchers: SmallVec<[u32; 2]>,
 }
 
-/// Where a watcher stands in [`Ranges`].
+/// A watcher's position in [`Ranges`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RangeSlot {
     /// The entry of its range.
     pub(super) slot: u32,
-    /// Its place among the watchers of the range.
+    /// Its index in the range's list of watchers.
     pub(super) at: u32,
 }
 
@@ -47,7 +47,7 @@ impl Ranges {
         }
     }
 
-    /// Removes the watcher at `place`. Returns the watcher that has moved there, if any.
+    /// Swap-removes the watcher at `place`. Returns the watcher that took its position, if any.
     pub(super) fn remove(&mut self, place: RangeSlot) -> Option<u32> {
         let entry = &mut self.entries[place.slot as usize];
         entry.watchers.swap_remove(place.at as usize);
@@ -92,8 +92,8 @@ impl Ranges {
     }
 
     fn insert(&mut self, range: &KeyRange) -> u32 {
-        // The keys are usually slices of a request's buffer, which must not live as long as the
-        // watcher.
+        // Copy the keys: they are usually slices of a request buffer, which the watcher must not
+        // keep alive.
         let own = |key: &Bytes| Bytes::copy_from_slice(key);
         let range = match range {
             KeyRange::One(key) => KeyRange::One(own(key)),
@@ -119,11 +119,11 @@ impl Ranges {
 
 const NONE: u32 = u32::MAX;
 
-/// A set of spans, each with a value. No two spans are the same.
+/// An interval tree that maps distinct spans to values.
 ///
-/// A treap ordered by (start, end), where each node also has the span of its subtree that ends
-/// last. Priorities come from the values, so the same spans always make the same tree. Finding the
-/// k spans around a key costs O(log n) for each of them, never O(n) for spans that lie elsewhere.
+/// It is a treap ordered by (start, end), in which each node tracks the greatest end in its
+/// subtree. Priorities are derived from the values, so the shape is deterministic. Finding the k
+/// spans that contain a key costs O(log n) each, regardless of how many spans do not match.
 #[derive(Debug)]
 struct Intervals {
     nodes: Slab<Node>,
@@ -133,7 +133,7 @@ struct Intervals {
 #[derive(Debug)]
 struct Node {
     start: Bytes,
-    /// The first key above the span; `None` where it has no end.
+    /// Exclusive end; `None` if unbounded.
     end: Option<Bytes>,
     value: u32,
     priority: u32,
@@ -153,7 +153,6 @@ impl Default for Intervals {
 }
 
 impl Intervals {
-    /// The value of the span, if it is here.
     fn get(&self, start: &[u8], end: Option<&[u8]>) -> Option<u32> {
         let mut at = self.root;
         while at != NONE {
@@ -167,7 +166,7 @@ impl Intervals {
         None
     }
 
-    /// Adds a span that is not here yet. Values are distinct.
+    /// Adds a span. Neither the span nor the value may be present already.
     fn insert(&mut self, start: Bytes, end: Option<Bytes>, value: u32) {
         debug_assert!(self.get(&start, end.as_deref()).is_none());
         let (left, right) = self.split(self.root, &start, end.as_deref());
@@ -187,7 +186,6 @@ impl Intervals {
         self.root = self.join(left, right);
     }
 
-    /// Removes a span, if it is here.
     fn remove(&mut self, start: &[u8], end: Option<&[u8]>) {
         self.root = self.remove_below(self.root, start, end);
     }
@@ -222,7 +220,7 @@ impl Intervals {
         &mut self.nodes[at as usize]
     }
 
-    /// Recomputes `last` after a change below.
+    /// Recomputes `last` from the node's children.
     fn refresh(&mut self, at: u32) {
         let mut last = at;
         for child in [self.node(at).left, self.node(at).right] {
@@ -237,7 +235,7 @@ impl Intervals {
         self.node_mut(at).last = last;
     }
 
-    /// Splits a subtree in what lies below (start, end) and the rest.
+    /// Splits a subtree into the spans that sort before (start, end) and the rest.
     fn split(&mut self, at: u32, start: &[u8], end: Option<&[u8]>) -> (u32, u32) {
         if at == NONE {
             return (NONE, NONE);
@@ -299,7 +297,7 @@ impl Intervals {
     }
 }
 
-/// How (start, end) compares with the node's span; a missing end is above all.
+/// Compares (start, end) with the node's span. An unbounded end sorts last.
 fn order(start: &[u8], end: Option<&[u8]>, node: &Node) -> Ordering {
     let ends = || match (end, node.end.as_deref()) {
         (Some(a), Some(b)) => a.cmp(b),

@@ -1,5 +1,5 @@
-//! The last revisions delivered, so that a watcher can step from history to live without a gap.
-//! Kept by the hub.
+//! The hub's buffer of recently delivered revisions, which lets a watcher switch from history to
+//! live without a gap.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,12 +14,12 @@ pub(super) struct Recent {
     bytes_max: usize,
     /// Every revision from here on is present, except those that matched no watcher.
     from: i64,
-    /// What was before this revision's changes is compacted.
+    /// The compaction revision. Events at or below it have no previous values.
     compacted: i64,
 }
 
 impl Recent {
-    /// Nothing yet; the first revision that can come is `from`.
+    /// Creates an empty buffer that starts at revision `from`.
     pub(super) fn new(bytes_max: usize, from: i64) -> Self {
         Self {
             revisions: VecDeque::new(),
@@ -30,8 +30,8 @@ impl Recent {
         }
     }
 
-    /// The store was compacted at `revision`: nothing below it is asked for any more, and its own
-    /// events lose their former states, as etcd has it.
+    /// Records a compaction: drops the revisions below `revision` and, as in etcd, strips the
+    /// previous values from the events at `revision`.
     pub(super) fn compacted(&mut self, revision: i64) {
         self.compacted = self.compacted.max(revision);
         while self
@@ -57,8 +57,8 @@ impl Recent {
         }
     }
 
-    /// Adds a revision above all others and drops the oldest that do not fit any more. A
-    /// revision too large for the whole is not kept.
+    /// Appends the newest revision and evicts the oldest ones to stay within the limit. A revision
+    /// larger than the whole buffer is not kept.
     pub(super) fn push(&mut self, revision: i64, batch: Arc<EventBatch>) {
         debug_assert!(
             self.revisions
@@ -76,14 +76,14 @@ impl Recent {
         }
     }
 
-    /// Forgets everything; the first revision that can come is `from`.
+    /// Clears the buffer and restarts it at revision `from`.
     pub(super) fn restart(&mut self, from: i64) {
         let compacted = self.compacted;
         *self = Self::new(self.bytes_max, from);
         self.compacted = compacted;
     }
 
-    /// The lowest revision from which on nothing is missing.
+    /// The lowest revision from which the buffer is complete.
     pub(super) fn from(&self) -> i64 {
         self.from
     }

@@ -1,5 +1,5 @@
-//! What a watch stream asks for and what it is answered, without the wire form. Built by the
-//! server's watch service (requests) and by the hub (responses).
+//! Watch requests and responses, independent of the wire format. The server's watch service builds
+//! the requests, and the hub builds the responses.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub struct Filters {
 }
 
 impl Filters {
-    /// Whether a change that is a delete (or else a put) passes.
+    /// Whether a delete, or a put if `delete` is false, passes the filters.
     pub fn admits(self, delete: bool) -> bool {
         if delete {
             !self.no_delete
@@ -28,12 +28,12 @@ impl Filters {
         }
     }
 
-    /// A different number below 4 for each combination.
+    /// A distinct index in `0..4` for each combination.
     pub(super) fn class(self) -> usize {
         usize::from(self.no_put) | usize::from(self.no_delete) << 1
     }
 
-    /// What both leave out.
+    /// Filters that exclude only what both `self` and `other` exclude.
     pub(super) fn common(self, other: Self) -> Self {
         Self {
             no_put: self.no_put && other.no_put,
@@ -45,9 +45,10 @@ impl Filters {
 /// A request for a new watcher, as etcd's `WatchCreateRequest`.
 #[derive(Clone, Debug)]
 pub struct CreateRequest {
-    /// The keys; may be empty, which is refused.
+    /// The keys to watch. An empty range is rejected.
     pub range: KeyRange,
-    /// First revision wanted; 0 for what comes after now, negative is refused.
+    /// The first revision to send. 0 starts after the current revision; negative values are
+    /// rejected.
     pub start_revision: i64,
     pub filters: Filters,
     /// Send the state before each change.
@@ -56,7 +57,7 @@ pub struct CreateRequest {
     pub progress_notify: bool,
     /// Split large responses.
     pub fragment: bool,
-    /// The id wanted, 0 to have one assigned.
+    /// The requested id, or 0 to have one assigned.
     pub watch_id: i64,
 }
 
@@ -80,8 +81,8 @@ impl CreateRequest {
 pub struct Response {
     /// The watcher, or -1.
     pub watch_id: i64,
-    /// The header's revision: for live events theirs, for older ones the store's, 0 when
-    /// cancelled by compaction.
+    /// The events' own revision for live events, the store's for catch-up, and 0 for a cancellation
+    /// due to compaction.
     pub header_revision: i64,
     pub kind: Kind,
 }
@@ -91,28 +92,28 @@ pub struct Response {
 pub enum Kind {
     /// `created`: the first response of a watcher.
     Created,
-    /// `created` and `canceled` together, with watch id -1: there is no such watcher.
+    /// The create request was rejected: `created` and `canceled` are both set, with watch id -1.
     Refused {
         /// etcd's `cancel_reason`.
         reason: Cow<'static, str>,
     },
     /// `canceled`: the last response of a watcher.
     Canceled {
-        /// The compact revision, when what the watcher needed was compacted; else 0.
+        /// The compaction revision if compaction cancelled the watcher; otherwise 0.
         compact_revision: i64,
     },
     /// `canceled`: the last response of a watcher whose history cannot be read.
     Failed { reason: Arc<str> },
-    /// Changes, whole revisions of them unless `fragment`.
+    /// Events. A revision is never split across responses except by fragmentation.
     Events {
         /// The changes, shared with other watchers that get the same ones.
         batch: Arc<EventBatch>,
         /// Whether the state before each change is to be sent.
         prev_kv: bool,
-        /// More of the same answer follows.
+        /// More fragments of this response follow.
         fragment: bool,
     },
-    /// Everything through the header's revision was sent before.
+    /// All events up to the header's revision have been sent.
     Progress,
 }
 
@@ -124,7 +125,7 @@ impl Response {
         }
     }
 
-    /// Bytes this takes on the wire, roughly (control responses) or nearly (events).
+    /// Approximate encoded size.
     pub(super) fn wire_bytes(&self) -> usize {
         const ENVELOPE_BYTES: usize = 64;
         match &self.kind {

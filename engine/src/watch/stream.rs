@@ -21,7 +21,7 @@ impl StreamId {
     }
 }
 
-/// Ids of ended watchers that are remembered; the lowest is forgotten first.
+/// Maximum number of reserved ids per stream. The lowest is evicted first.
 const RETIRED_MAX: usize = 1 << 16;
 
 #[derive(Debug)]
@@ -31,8 +31,8 @@ pub(super) struct Stream {
     pub(super) owner: u64,
     /// Watchers by watch id.
     pub(super) watchers: BTreeMap<i64, u32>,
-    /// Ids of watchers that a compaction ended: as in etcd they are taken until the client cancels
-    /// them, which gets a second answer.
+    /// Ids of watchers that compaction cancelled. As in etcd, each stays reserved until the client
+    /// cancels it, which sends a second response.
     retired: BTreeSet<i64>,
     /// The next id to assign; ids are not used twice, as in etcd.
     pub(super) next_id: i64,
@@ -40,15 +40,15 @@ pub(super) struct Stream {
     pub(super) blocked: BTreeSet<u32>,
     /// Number of watchers that are not live.
     pub(super) behind: usize,
-    /// No watcher may get progress below its own floor; this is the highest floor, or higher.
+    /// Upper bound on the watchers' `floor` values, below which progress must not be reported.
     pub(super) floor_max: i64,
     /// Watchers with `progress_notify`.
     pub(super) notify: BTreeSet<u32>,
-    /// Nanoseconds between two timed progress notices.
+    /// Interval between periodic progress notifications.
     pub(super) period_ns: u64,
-    /// When the next is due; counts only while `notify` is not empty.
+    /// When the next notification is due. Meaningful only while `notify` is not empty.
     pub(super) due_ns: u64,
-    /// It is on the list of streams that have become ready.
+    /// Whether the stream is in the hub's ready list.
     pub(super) announced: bool,
     queue: VecDeque<Response>,
     queued_bytes: usize,
@@ -74,12 +74,12 @@ impl Stream {
         }
     }
 
-    /// Whether a new watcher cannot have the id it asks for; 0 asks for any.
+    /// Whether `id` is in use or reserved. Never true for 0, which requests an automatic id.
     pub(super) fn is_taken(&self, id: i64) -> bool {
         id != 0 && (self.watchers.contains_key(&id) || self.retired.contains(&id))
     }
 
-    /// The id for a new watcher that asked for `wanted`, which is not taken.
+    /// Returns `wanted`, which must be free, or the next free id if it is 0.
     pub(super) fn assign_id(&mut self, wanted: i64) -> i64 {
         if wanted != 0 {
             return wanted;
@@ -92,8 +92,7 @@ impl Stream {
         self.next_id - 1
     }
 
-    /// Keeps the id of a watcher that a compaction ended from being given again. Returns whether
-    /// one more is remembered than before.
+    /// Reserves the id of a watcher that compaction cancelled. Returns whether the set grew.
     pub(super) fn retire(&mut self, id: i64) -> bool {
         let forgets = self.retired.len() == RETIRED_MAX;
         if forgets {
@@ -102,12 +101,12 @@ impl Stream {
         self.retired.insert(id) && !forgets
     }
 
-    /// What the remembered ids take of the budget.
+    /// The budget charged for the reserved ids.
     pub(super) fn retired_bytes(&self) -> usize {
         self.retired.len() * RETIRED_BYTES
     }
 
-    /// Frees such an id. Returns whether it was one.
+    /// Frees a reserved id. Returns whether it was reserved.
     pub(super) fn release(&mut self, id: i64) -> bool {
         self.retired.remove(&id)
     }

@@ -1,4 +1,4 @@
-//! Tests of the hub by what a client would see; `tests/model.rs` holds the random one.
+//! Tests of the hub's client-visible behavior. The randomized test is in `tests/model.rs`.
 #![allow(clippy::unwrap_used)]
 
 mod create;

@@ -1,5 +1,5 @@
-//! Header lists that arrive, in one frame or in several, and what RFC 9113, section 8, asks of
-//! those of a request: what violates it is refused here, before anything above sees it.
+//! Handles incoming HEADERS and CONTINUATION frames. Requests that violate RFC 9113, section 8, are
+//! rejected here, before they reach the handler.
 
 use super::receive::{STREAM_WORK, wrong_size};
 use super::streams::Stream;
@@ -8,29 +8,29 @@ use crate::error::{Broken, Code, Result};
 use crate::frame::{self, Frame, flag};
 use crate::hpack::{Field, Fields, Malformed};
 
-/// Bytes of one header block: as many as etcd reads. What is more than a list may have is read
-/// and not kept.
+/// Maximum encoded size of a header block, as in etcd. Fields beyond the header list limit are
+/// decoded and discarded.
 const BLOCK_BYTES_MAX: usize = 16 << 20;
 
-/// CONTINUATION frames of one header block that may be small.
+/// Maximum number of small CONTINUATION frames in one header block.
 const SMALL_FRAMES_MAX: usize = 256;
 
-/// Bytes from which on a frame of a header block is not small.
+/// A CONTINUATION frame below this size counts as small.
 const SMALL_FRAME_BYTES: usize = 1 << 10;
 
-/// A header block whose last frame has not come.
+/// A header block that is still waiting for END_HEADERS.
 #[derive(Debug)]
 pub(super) struct OpenBlock {
     pub id: u32,
     end_stream: bool,
-    /// Whether the frame that began it makes the stream fail.
+    /// The HEADERS frame was invalid, so the stream is reset once the block is decoded.
     is_wrong: bool,
     bytes: usize,
     frames: usize,
 }
 
 impl<S> Connection<S> {
-    /// Bytes kept of a header block whose end has not come.
+    /// Returns the bytes buffered for an incomplete header block.
     #[must_use]
     pub fn block_held(&self) -> usize {
         match self.block {
@@ -39,7 +39,7 @@ impl<S> Connection<S> {
         }
     }
 
-    /// Keeps no more of the header block that has not ended: its list counts as too large.
+    /// Stops buffering the incomplete header block and marks its list as too large.
     pub fn drop_block(&mut self) {
         if self.block.is_some() {
             self.decoder.shed(&mut self.list);
@@ -167,7 +167,7 @@ impl<S> Connection<S> {
         }
     }
 
-    /// Headers on a stream that is open: the answer's, or trailers.
+    /// Handles response headers or trailers on an open stream.
     fn more_headers<H: Handler<Stream = S>>(
         &mut self,
         block: &OpenBlock,
@@ -182,7 +182,7 @@ impl<S> Connection<S> {
         }
         let fields = self.list.fields();
         let is_right = match self.role {
-            // Trailers are the last of a request.
+            // Trailers must end the request.
             Role::Server => end && is_trailers(fields) && stream.body_left.is_none_or(|n| n == 0),
             Role::Client => fields.is_well_formed(),
         };
@@ -199,7 +199,7 @@ impl<S> Connection<S> {
         }
     }
 
-    /// Headers of a stream that is not open any more, or never was and cannot be any more.
+    /// Handles headers for a stream that is closed or whose ID was skipped.
     fn late_headers(&mut self, id: u32) -> Result {
         if self.forgotten.contains(&id) {
             return Ok(());
@@ -216,7 +216,7 @@ impl<S> Connection<S> {
 /// The pseudo-headers that a request may have, each once.
 const PSEUDO: [&[u8]; 4] = [b":method", b":scheme", b":path", b":authority"];
 
-/// Checks a request's header list; returns the length of its body, if a field gives it.
+/// Validates request headers and returns the `content-length`, if present.
 fn check_request(fields: Fields<'_>) -> Result<Option<u64>, Malformed> {
     let mut seen = [false; PSEUDO.len()];
     let mut content_length = None;
@@ -235,7 +235,7 @@ fn check_request(fields: Fields<'_>) -> Result<Option<u64>, Malformed> {
             return Err(Malformed);
         }
     }
-    // Fields missing from a list that was cut for its size may be the ones that are missing here.
+    // An oversized list was truncated, which may have dropped the required pseudo-headers.
     let is_whole = matches!(seen, [true, true, true, _]) || fields.is_too_large();
     match fields.is_well_formed() && is_whole {
         true => Ok(content_length),

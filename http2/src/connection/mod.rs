@@ -1,5 +1,5 @@
-//! One end of a connection. `receive` reads frames, `headers` those of header lists, `send` writes
-//! them; this file holds what they share.
+//! One endpoint of a connection. `receive` handles incoming frames, `headers` handles header blocks
+//! and `send` writes frames. This file holds their shared state.
 
 mod headers;
 mod receive;
@@ -20,17 +20,17 @@ pub use send::Block;
 pub use streams::Closed;
 use streams::Streams;
 
-/// Streams ended here whose late frames are ignored.
+/// Number of locally reset streams to remember, so that their late frames can be ignored.
 const FORGOTTEN_MAX: usize = 128;
 
-/// Runs of stream numbers that the peer passed over and that are remembered.
+/// Number of ranges of stream IDs skipped by the peer to remember.
 const SKIPPED_MAX: usize = 16;
 
-/// Bytes of acknowledgements that may wait for a peer that does not read.
+/// Maximum bytes of acknowledgements queued for a peer that does not read.
 const CONTROL_BYTES_MAX: usize = 256 << 10;
 
-/// Streams that the peer may cancel in the turn in which it opened them, counted over turns that
-/// leave work for the next: see [`Connection::begin_turn`].
+/// Rapid reset limit: how many streams the peer may cancel in the turn that opened them. The count
+/// carries over while turns exhaust their work budget; see [`Connection::begin_turn`].
 const RESETS_MAX: usize = 1024;
 
 /// Which end of the connection this is.
@@ -38,21 +38,21 @@ const RESETS_MAX: usize = 1024;
 pub enum Role {
     /// Opens streams.
     Client,
-    /// Answers on them.
+    /// Accepts streams and responds on them.
     Server,
 }
 
-/// What is done with what arrives. All of it happens inside [`Connection::receive`] and
-/// [`Connection::pump`], so none of it can call the connection: note it down and act afterwards. An
-/// error is the code with which the stream is reset.
+/// Callbacks for stream events. They run inside [`Connection::receive`] and [`Connection::pump`]
+/// and cannot call back into the connection: record the event and act on it afterwards. Returning
+/// an error resets the stream with that code.
 pub trait Handler {
-    /// What is kept for each open stream.
+    /// Per-stream user state.
     type Stream;
 
-    /// The peer opened a stream (servers only). `end`: nothing follows the headers.
+    /// Called when the peer opens a stream (servers only). `end` is the END_STREAM flag.
     fn opened(&mut self, id: u32, fields: Fields<'_>, end: bool) -> Result<Self::Stream, Code>;
 
-    /// Headers on an open stream: the answer's, or trailers.
+    /// Called for response headers or trailers on an open stream.
     fn headers(
         &mut self,
         id: u32,
@@ -61,8 +61,8 @@ pub trait Handler {
         end: bool,
     ) -> Result<(), Code>;
 
-    /// Bytes of the body. Gives how many of them are done with; the others count against the
-    /// windows until [`Connection::release`].
+    /// Called with body data. Returns the number of bytes consumed; the rest count against the
+    /// flow-control windows until [`Connection::release`].
     fn data(
         &mut self,
         id: u32,
@@ -71,14 +71,15 @@ pub trait Handler {
         end: bool,
     ) -> Result<usize, Code>;
 
-    /// The peer reset a stream, or did what resets it. `unsent` bytes of it will never leave.
+    /// Called when the peer resets a stream or causes a stream error. `unsent` queued bytes were
+    /// dropped.
     fn reset(&mut self, id: u32, stream: Self::Stream, code: Code, unsent: usize);
 
-    /// Bytes of a stream that had to wait were moved to the output.
+    /// Called when `bytes` of a stream's queued data have moved to the output.
     fn moved(&mut self, id: u32, stream: &mut Self::Stream, bytes: usize);
 }
 
-/// One end of a connection, with an `S` for each open stream.
+/// One endpoint of an HTTP/2 connection. `S` is the per-stream user state.
 #[derive(Debug)]
 pub struct Connection<S> {
     role: Role,
@@ -86,40 +87,39 @@ pub struct Connection<S> {
     decoder: hpack::Decoder,
     encoder: hpack::Encoder,
     list: hpack::List,
-    /// Bytes of the client's preface that have not come.
+    /// The part of the client preface that is still expected.
     preface: &'static [u8],
-    /// Whether the peer's first frame came.
+    /// Whether the peer's initial SETTINGS frame has arrived.
     greeted: bool,
-    /// A frame that has not come whole.
+    /// A partially received frame.
     partial: Vec<u8>,
     block: Option<headers::OpenBlock>,
     streams: Streams<S>,
     sending: Schedule,
-    /// Streams ended here before the peer had ended them.
+    /// Recently reset streams, for which the peer may still have frames in flight.
     forgotten: VecDeque<u32>,
     skipped: VecDeque<RangeInclusive<u32>>,
     peer_last: u32,
     own_next: u32,
     send_window: i64,
-    /// What the peer may still send, and what was consumed since the last WINDOW_UPDATE.
+    /// Bytes the peer may still send, and bytes consumed since the last WINDOW_UPDATE.
     receive_window: i64,
     receive_owed: i64,
     peer_payload_max: usize,
     peer_streams_max: u32,
     queued: usize,
     out: Output,
-    /// Bytes of answers to control frames since the output was last empty.
+    /// Bytes of control frame replies written since the output was last empty.
     control_bytes: usize,
-    /// Streams cancelled in the turn in which they were opened, since there last was a turn with
-    /// work to spare.
+    /// Streams cancelled in the turn that opened them, since the last turn that ended under budget.
     resets: usize,
-    /// The present turn, what was done in it, and whether work was left for the next.
+    /// The current turn, the work done in it, and whether it exhausted its budget.
     turn: u64,
     work: usize,
     is_spent: bool,
-    /// Frames and header blocks that came whole.
+    /// Number of complete frames received. A header block counts as one.
     finished: u64,
-    /// Frames in a row that changed nothing.
+    /// Number of consecutive no-op frames.
     idle_frames: usize,
     pings: u32,
     has_sent: bool,
@@ -127,13 +127,13 @@ pub struct Connection<S> {
     peer_leaving: Option<u32>,
 }
 
-/// How far this end has closed the connection to new streams.
+/// Progress of this endpoint's graceful shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Leaving {
     No,
-    /// The first GOAWAY is sent; streams are accepted until the ping behind it comes back.
+    /// The first GOAWAY was sent. Streams are accepted until the PING after it is acknowledged.
     Begun,
-    /// Streams above this one are ignored.
+    /// The final GOAWAY was sent. Streams with a higher ID are ignored.
     Said(u32),
 }
 
@@ -143,7 +143,7 @@ const LEAVING_PING: [u8; 8] = *b"leaving!";
 const LIFE_PING: [u8; 8] = *b"alive?\0\0";
 
 impl<S> Connection<S> {
-    /// A connection with its preface and settings in the output.
+    /// Creates a connection and queues its preface and SETTINGS in the output.
     #[must_use]
     pub fn new(role: Role, config: Config) -> Self {
         let mut connection = Self {
@@ -212,13 +212,13 @@ impl<S> Connection<S> {
         }
     }
 
-    /// What is to be sent. Call [`Connection::sent`] for what was.
+    /// Returns the bytes to write to the socket. Report progress with [`Connection::sent`].
     #[must_use]
     pub fn output(&self) -> &Output {
         &self.out
     }
 
-    /// Notes that bytes of the output were sent.
+    /// Removes `bytes` written bytes from the front of the output.
     pub fn sent(&mut self, bytes: usize) {
         self.out.advance(bytes);
         if self.out.is_empty() {
@@ -226,14 +226,14 @@ impl<S> Connection<S> {
         }
     }
 
-    /// Bytes that wait in streams for window or for room in the output.
+    /// Returns the bytes queued in streams, blocked by flow control or by a full output.
     #[must_use]
     pub fn queued(&self) -> usize {
         self.queued
     }
 
-    /// Begins a turn, with work of its own to do. Bounds that hold for a burst begin anew, unless
-    /// the turn before left some of it.
+    /// Starts a turn with a fresh work budget. Also clears the rapid reset count, unless the
+    /// previous turn exhausted its budget.
     pub fn begin_turn(&mut self) {
         if !std::mem::take(&mut self.is_spent) {
             self.resets = 0;
@@ -242,26 +242,26 @@ impl<S> Connection<S> {
         self.work = 0;
     }
 
-    /// What was done in this turn, as [`Connection::receive_some`] counts it.
+    /// Returns the work done in this turn, in the units of [`Connection::receive_some`].
     #[must_use]
     pub fn work(&self) -> usize {
         self.work
     }
 
-    /// Whether the peer is in the middle of a frame or of a header block, and of which: the number
-    /// is the same as long as it is the same one.
+    /// Returns the sequence number of the partially received frame or header block, if there is
+    /// one. The number stays the same until that frame or block is complete.
     #[must_use]
     pub fn unfinished(&self) -> Option<u64> {
         let is_unfinished = !self.partial.is_empty() || self.block.is_some();
         is_unfinished.then_some(self.finished)
     }
 
-    /// What is kept for a stream, while it is open.
+    /// Returns the user state of an open stream.
     pub fn stream(&mut self, id: u32) -> Option<&mut S> {
         self.streams.get_mut(id).map(|stream| &mut stream.user)
     }
 
-    /// Whether the peer's preface and first settings came.
+    /// Whether the peer's preface and initial SETTINGS have arrived.
     #[must_use]
     pub fn is_greeted(&self) -> bool {
         self.greeted
@@ -283,28 +283,28 @@ impl<S> Connection<S> {
         std::mem::take(&mut self.has_sent)
     }
 
-    /// Takes all streams out: the connection is over.
+    /// Removes all streams and returns their user state. Call this once the connection has closed.
     pub fn take_streams(&mut self) -> Vec<S> {
         self.queued = 0;
         self.sending.clear();
         self.streams.drain().map(|stream| stream.user).collect()
     }
 
-    /// Whether one end has sent GOAWAY and nothing is left to do.
+    /// Whether either endpoint has sent GOAWAY and no streams or output remain.
     #[must_use]
     pub fn is_finished(&self) -> bool {
         let leaving = self.peer_leaving.is_some() || matches!(self.leaving, Leaving::Said(_));
         leaving && self.streams.is_empty() && self.out.is_empty()
     }
 
-    /// Whether the peer's settings came and allow one more stream at present. For clients, before
-    /// [`Connection::open`], which assumes no limit until the settings come.
+    /// Whether the peer's SETTINGS have arrived and allow another concurrent stream. Clients check
+    /// this before [`Connection::open`], which assumes no limit until then.
     #[must_use]
     pub fn has_room(&self) -> bool {
         self.greeted && self.streams.len() < self.peer_streams_max as usize
     }
 
-    /// Whether the peer takes no further streams.
+    /// Whether the peer has sent GOAWAY.
     #[must_use]
     pub fn is_peer_leaving(&self) -> bool {
         self.peer_leaving.is_some()
@@ -317,7 +317,7 @@ impl<S> Connection<S> {
         self.forgotten.push_back(id);
     }
 
-    /// Notes the streams between the last one and a new one: they cannot be opened any more.
+    /// Records the stream IDs that the peer skipped by opening `id`. They can no longer be opened.
     fn note_skipped(&mut self, id: u32) {
         let (first, last) = (self.peer_last + 1, id - 1);
         if last <= first {
@@ -329,7 +329,7 @@ impl<S> Connection<S> {
         self.skipped.push_back(first..=last);
     }
 
-    /// Counts a frame that changes nothing. No client has a use for many of them, and each is work.
+    /// Counts a no-op frame against the flood limit. Each costs CPU, and no real client sends many.
     fn idle_frame(&mut self) -> Result<(), Broken> {
         self.idle_frames += 1;
         if self.idle_frames > self.config.idle_frames_max {

@@ -1,4 +1,4 @@
-//! Frames that arrive.
+//! Handles incoming frames.
 
 use super::{Connection, Handler, LEAVING_PING, Leaving, RESETS_MAX, Role};
 use crate::error::{Broken, Code, Result};
@@ -7,29 +7,29 @@ use crate::frame::{
     kind, setting,
 };
 
-/// Capacity that the buffer of a partial frame keeps.
+/// Maximum capacity that the partial-frame buffer retains between frames.
 const KEEP_BYTES: usize = 4 << 10;
 
-/// Largest frame that is sent, whatever the peer takes: larger ones save nothing, and one is moved
-/// to the output as a whole.
+/// Maximum payload of an outgoing frame, even if the peer accepts more. Larger frames gain nothing,
+/// and each frame moves to the output as a unit.
 const PAYLOAD_BYTES_SENT: usize = 64 << 10;
 
-/// What a frame costs beside its bytes, in bytes that are read and written in the same time.
+/// Fixed cost of a frame, expressed as the number of bytes that take as long to process.
 pub(super) const FRAME_WORK: usize = 64;
 
-/// What it costs to serve a new stream, likewise.
+/// Cost of serving a new stream, in the same unit.
 pub(super) const STREAM_WORK: usize = 512;
 
 impl<S> Connection<S> {
-    /// Takes bytes that arrived, however they are cut. After an error the connection cannot go on:
-    /// call [`Connection::goodbye`], send the output, close.
+    /// Processes received bytes, which may be split at any boundary. Errors are fatal to the
+    /// connection: call [`Connection::goodbye`], flush the output and close.
     pub fn receive<H: Handler<Stream = S>>(&mut self, input: &[u8], handler: &mut H) -> Result {
         self.receive_some(input, usize::MAX, handler).map(drop)
     }
 
-    /// Takes bytes that arrived until the work of this turn comes to `work_max`, counted as bytes
-    /// that are read and written. Gives how many were taken; the others are to be given again in
-    /// another turn. What a frame costs has a bound, so that no turn goes far beyond `work_max`.
+    /// Processes received bytes until this turn's work, measured in bytes read and written, reaches
+    /// `work_max`. Returns the number of bytes consumed; pass the rest again in a later turn. The
+    /// cost of a frame is bounded, so a turn never overshoots `work_max` by much.
     pub fn receive_some<H: Handler<Stream = S>>(
         &mut self,
         all: &[u8],
@@ -76,7 +76,8 @@ impl<S> Connection<S> {
         Ok(all.len() - input.len())
     }
 
-    /// Moves what completes the frame begun from `input` to `partial`; its head once it is whole.
+    /// Moves the rest of the current frame from `input` to `partial`. Returns its head once
+    /// complete.
     fn complete(&self, partial: &mut Vec<u8>, input: &mut &[u8]) -> Result<Option<Head>> {
         let mut take = |partial: &mut Vec<u8>, len: usize| {
             let n = len.saturating_sub(partial.len()).min(input.len());
@@ -129,7 +130,7 @@ impl<S> Connection<S> {
             kind::GOAWAY => self.goaway(frame, handler),
             kind::PRIORITY => self.priority(frame, handler),
             kind::PUSH_PROMISE => Err(Broken::protocol("push is switched off")),
-            // RFC 9113 has unknown kinds ignored.
+            // RFC 9113 requires unknown frame types to be ignored.
             _ => self.idle_frame(),
         }
     }
@@ -181,7 +182,7 @@ impl<S> Connection<S> {
         }
     }
 
-    /// Priorities are ignored; only the form of their frames is checked.
+    /// Validates a PRIORITY frame. The priority itself is ignored.
     fn priority<H: Handler<Stream = S>>(&mut self, frame: Frame<'_>, handler: &mut H) -> Result {
         self.idle_frame()?;
         let id = frame.head.stream;
@@ -285,9 +286,9 @@ impl<S> Connection<S> {
         Ok(())
     }
 
-    /// Ends the streams that the peer will not answer, of which those above `before` have ended
-    /// already. However often the peer sends GOAWAY, each stream is looked at once for it, or as
-    /// many numbers as there are streams are done with.
+    /// Resets the streams above `last`, which the peer will not process. An earlier GOAWAY already
+    /// reset those above `before`. Scans the ID range or the stream table, whichever is smaller, so
+    /// repeated GOAWAYs cost no more in total than the number of IDs they retire.
     fn give_up_above<H: Handler<Stream = S>>(&mut self, last: u32, before: u32, handler: &mut H) {
         let end = before.min(self.own_next.saturating_sub(1));
         let candidates = end.saturating_sub(last) as usize;
@@ -312,7 +313,7 @@ impl<S> Connection<S> {
         }
     }
 
-    /// A frame for a stream that is not open.
+    /// Handles a frame for a stream that is not open.
     pub(super) fn late(&mut self, id: u32) -> Result {
         if self.is_idle(id) {
             return Err(Broken::protocol("a frame of a stream that was not opened"));
@@ -348,7 +349,7 @@ impl<S> Connection<S> {
                 setting::INITIAL_WINDOW_SIZE if i64::from(value) > WINDOW_MAX => {
                     return Err(Broken::window());
                 }
-                // Of several the last one counts.
+                // If the setting is repeated, the last value wins.
                 setting::INITIAL_WINDOW_SIZE => window = Some(i64::from(value)),
                 name => self.setting(name, value)?,
             }
@@ -379,7 +380,7 @@ impl<S> Connection<S> {
         Ok(())
     }
 
-    /// Resets an open stream for what the peer did on it.
+    /// Resets an open stream after a stream error and notifies the handler.
     pub(super) fn fail<H: Handler<Stream = S>>(
         &mut self,
         id: u32,

@@ -1,7 +1,7 @@
-//! Which streams can send. A stream's window is kept as its distance from the window that the
-//! peer's settings give to all, so that a change of settings is one number however many streams
-//! there are. Streams whose window is used up stand in the order of that distance: the first of
-//! them says whether there is one that can go on.
+//! Round-robin send scheduling. A stream's send window is stored as an offset (`distance`) from the
+//! peer's initial window size, so a SETTINGS change updates one number however many streams are
+//! open. Blocked streams are sorted by that offset, so checking the largest shows whether any can
+//! resume.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -9,19 +9,19 @@ use super::streams::{SendState, Stream, Streams};
 use crate::error::Broken;
 use crate::frame::{WINDOW_DEFAULT, WINDOW_MAX};
 
-/// Numbers of streams that are gone which may stand in the queue beside as many that are not.
+/// The ready queue is purged once its closed streams exceed both this count and its open streams.
 const STALE_MAX: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct Schedule {
-    /// Window that the peer's settings give to every stream.
+    /// The peer's SETTINGS_INITIAL_WINDOW_SIZE.
     initial: i64,
-    /// Streams that can send something, in turn; some of them may be gone.
+    /// Round-robin queue of streams that can send. May contain closed streams.
     ready: VecDeque<u32>,
     stale: usize,
-    /// Streams that have data and no window, by their distance.
+    /// Streams with queued data and an exhausted window, sorted by `distance`.
     blocked: BTreeSet<(i64, u32)>,
-    /// Streams whose window is above `initial`, by their distance.
+    /// Streams whose window exceeds `initial`, sorted by `distance`.
     raised: BTreeSet<(i64, u32)>,
 }
 
@@ -38,15 +38,15 @@ impl Default for Schedule {
 }
 
 impl Schedule {
-    /// The window of a stream; below 0 if settings took back what was sent.
+    /// Returns a stream's send window, which can be negative after SETTINGS shrank it.
     pub fn window<S>(&self, stream: &Stream<S>) -> i64 {
         self.initial + stream.distance
     }
 
-    /// Takes the window that the peer's settings give.
+    /// Applies the peer's new initial window size.
     ///
     /// # Errors
-    /// A stream's window would be larger than there can be.
+    /// A stream's window would exceed 2^31 - 1.
     pub fn set_initial(&mut self, initial: i64) -> Result<(), Broken> {
         let highest = self.raised.last().map_or(0, |(distance, _)| *distance);
         if initial + highest > WINDOW_MAX {
@@ -56,7 +56,7 @@ impl Schedule {
         Ok(())
     }
 
-    /// Changes a stream's window: by a negative number for data that it sent.
+    /// Adjusts a stream's send window. `by` is negative for data sent.
     pub fn shift<S>(&mut self, id: u32, stream: &mut Stream<S>, by: i64) {
         let before = stream.distance;
         stream.distance += by;
@@ -72,7 +72,7 @@ impl Schedule {
         }
     }
 
-    /// Gives a stream the place that it has to have now.
+    /// Puts a stream in the ready queue or the blocked set, as its state requires.
     pub fn queue_up<S>(&mut self, id: u32, stream: &mut Stream<S>) {
         let can_send = stream.can_send(self.window(stream));
         match stream.place {
@@ -89,8 +89,8 @@ impl Schedule {
         }
     }
 
-    /// The next stream that may be able to send, and takes it out of the queue. One of those that
-    /// had no window and have it now joins the queue each time.
+    /// Pops the next stream that may be able to send. Each call first moves at most one blocked
+    /// stream whose window has reopened to the ready queue.
     pub fn next<S>(&mut self, streams: &mut Streams<S>) -> Option<u32> {
         if let Some((distance, id)) = self.blocked.last().copied()
             && self.initial + distance > 0
@@ -104,23 +104,23 @@ impl Schedule {
         self.ready.pop_front()
     }
 
-    /// Counts a number that [`Schedule::next`] returned for a stream that is gone.
+    /// Records that [`Schedule::next`] returned a closed stream.
     pub fn was_stale(&mut self) {
         self.stale = self.stale.saturating_sub(1);
     }
 
-    /// Puts back what [`Schedule::next`] returned.
+    /// Returns a stream popped by [`Schedule::next`] to the front of the queue.
     pub fn put_back(&mut self, id: u32) {
         self.ready.push_front(id);
     }
 
-    /// Gives a stream that [`Schedule::next`] returned its next place.
+    /// Reschedules a stream popped by [`Schedule::next`].
     pub fn requeue<S>(&mut self, id: u32, stream: &mut Stream<S>) {
         stream.place = SendState::None;
         self.queue_up(id, stream);
     }
 
-    /// Forgets a stream that is taken out of the table.
+    /// Unschedules a stream that was removed from the table.
     pub fn remove<S>(&mut self, id: u32, stream: &Stream<S>, streams: &Streams<S>) {
         self.unblock(id, stream);
         if stream.distance > 0 {
@@ -129,7 +129,7 @@ impl Schedule {
         if stream.place == SendState::Ready {
             self.stale += 1;
         }
-        // Each pass is paid for by as many streams that went as it looks at.
+        // Amortized O(1): each pass removes at least half of the entries it visits.
         if self.stale > STALE_MAX && self.stale * 2 > self.ready.len() {
             self.ready.retain(|id| streams.get(*id).is_some());
             self.stale = 0;

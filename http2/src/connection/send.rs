@@ -1,4 +1,4 @@
-//! Frames that leave.
+//! Writes outgoing frames.
 
 use super::streams::{Closed, End, OwnedField, SendState, Stream};
 use super::{Connection, Handler, LEAVING_PING, LIFE_PING, Leaving, Role};
@@ -7,11 +7,11 @@ use crate::frame::{self, HEAD_BYTES, Head, WINDOW_MAX, flag, kind};
 use crate::hpack::{Encoder, Field};
 use crate::output::{Output, Pieces};
 
-/// Bytes in the output above which streams wait: so that one answer does not stand in front of all
-/// others, and what was dropped by a reset was not yet copied.
+/// High-water mark of the output. Above it data stays queued in its stream, so that one response
+/// cannot block all others and a reset can drop data before it is copied.
 const OUTPUT_MARK_BYTES: usize = 512 << 10;
 
-/// Takes the fields of a header list, pseudo-headers first.
+/// Encodes the fields of a header block. Add pseudo-headers first.
 #[derive(Debug)]
 pub struct Block<'a> {
     encoder: &'a mut Encoder,
@@ -19,20 +19,20 @@ pub struct Block<'a> {
 }
 
 impl Block<'_> {
-    /// A field that comes in many lists; the tables remember it.
+    /// Adds a frequently repeated field, using the HPACK tables.
     pub fn common(&mut self, name: &[u8], value: &[u8]) {
         self.encoder.common(Field { name, value }, self.out);
     }
 
-    /// A field that hardly comes again.
+    /// Adds a rarely repeated field, without inserting it into the dynamic table.
     pub fn unique(&mut self, name: &[u8], value: &[u8]) {
         self.encoder.unique(Field { name, value }, self.out);
     }
 }
 
 impl<S> Connection<S> {
-    /// Opens a stream (clients only). `None` when the peer takes no more at present, or none at
-    /// all because it is leaving; then `user` is dropped.
+    /// Opens a stream (clients only). Returns `None` and drops `user` if the peer's stream limit is
+    /// reached, the peer has sent GOAWAY or stream IDs are exhausted.
     pub fn open(&mut self, user: S, end: bool, fields: impl FnOnce(&mut Block<'_>)) -> Option<u32> {
         let full = self.streams.len() >= self.peer_streams_max as usize;
         if full || self.peer_leaving.is_some() || i64::from(self.own_next) > WINDOW_MAX {
@@ -65,8 +65,8 @@ impl<S> Connection<S> {
         Ok(())
     }
 
-    /// Sends a piece of the body. Returns the bytes of it that have to wait for window or room;
-    /// [`Handler::moved`] is called as they go on.
+    /// Sends body data. Returns the number of bytes left queued by flow control or a full output;
+    /// [`Handler::moved`] reports their progress.
     pub fn data_out(&mut self, id: u32, mut body: Pieces, end: bool) -> Result<usize, Closed> {
         let stream = self.streams.sendable(id)?;
         if stream.waiting.is_empty() {
@@ -98,8 +98,8 @@ impl<S> Connection<S> {
         Ok(waits)
     }
 
-    /// Ends a stream with trailers, after everything that waits. A server's stream is over then,
-    /// whether the client has ended its side or not.
+    /// Ends a stream with trailers, after any queued data. On a server this closes the stream even
+    /// if the client has not ended its side.
     pub fn trailers_out(&mut self, id: u32, fields: &[(&[u8], &[u8], bool)]) -> Result<(), Closed> {
         let stream = self.streams.sendable(id)?;
         if stream.waiting.is_empty() {
@@ -114,7 +114,7 @@ impl<S> Connection<S> {
         Ok(())
     }
 
-    /// Ends a stream at once; what waits of it is dropped. Gives what was kept for it.
+    /// Resets a stream, drops its queued data and returns its user state.
     pub fn reset_out(&mut self, id: u32, code: Code) -> Option<S> {
         let stream = self.take_out(id)?;
         self.write_reset(id, code);
@@ -126,8 +126,8 @@ impl<S> Connection<S> {
         frame::write_number(self.out.tail(), kind::RST_STREAM, id, code.0);
     }
 
-    /// Moves what waits to the output, as far as windows and room allow, a frame of each stream in
-    /// turn.
+    /// Moves queued data to the output, one frame per stream in round-robin order, as far as flow
+    /// control and the high-water mark allow.
     pub fn pump<H: Handler<Stream = S>>(&mut self, handler: &mut H) {
         while self.out.len() < OUTPUT_MARK_BYTES
             && let Some(id) = self.sending.next(&mut self.streams)
@@ -141,7 +141,7 @@ impl<S> Connection<S> {
             let n = frame_len(waiting, window.min(self.send_window), self.peer_payload_max);
             if n == 0 && waiting > 0 {
                 if self.send_window <= 0 && window > 0 {
-                    // The connection's window is used up: it keeps its place.
+                    // Only the connection window is exhausted, so the stream stays first in line.
                     self.sending.put_back(id);
                     return;
                 }
@@ -175,8 +175,8 @@ impl<S> Connection<S> {
         }
     }
 
-    /// Notes that received bytes of a stream are done with: the peer may send as many again. Those
-    /// of a stream that is over were given back when it ended.
+    /// Returns flow-control credit for `bytes` consumed bytes of a stream. Does nothing for a
+    /// closed stream, whose credit was returned when it closed.
     pub fn release(&mut self, id: u32, bytes: usize) {
         let Some(stream) = self.streams.get_mut(id) else {
             return;
@@ -194,13 +194,13 @@ impl<S> Connection<S> {
         self.consumed(bytes);
     }
 
-    /// Sends a ping, which a peer that lives answers.
+    /// Sends a keepalive PING.
     pub fn ping(&mut self) {
         self.write_ping(0, LIFE_PING);
     }
 
-    /// Ends the connection in order: open streams go on to their end, and so do those that the peer
-    /// opens before GOAWAY reaches it.
+    /// Starts a graceful shutdown. Open streams run to completion, as do those that the peer opens
+    /// before it receives the GOAWAY.
     pub fn leave(&mut self) {
         if self.leaving == Leaving::No {
             self.leaving = Leaving::Begun;
@@ -209,12 +209,12 @@ impl<S> Connection<S> {
         }
     }
 
-    /// Sends the reason for which the connection is closed now.
+    /// Sends the final GOAWAY with `code`.
     pub fn goodbye(&mut self, code: Code) {
         self.goodbye_saying(code, b"");
     }
 
-    /// As [`Connection::goodbye`], with a text that the peer may show.
+    /// Like [`Connection::goodbye`], with debug data that the peer may display.
     pub fn goodbye_saying(&mut self, code: Code, words: &[u8]) {
         self.leaving = Leaving::Said(self.peer_last);
         self.write_goaway(self.peer_last, code, words);
@@ -266,7 +266,7 @@ impl<S> Connection<S> {
         }
     }
 
-    /// The end of a stream was written.
+    /// Updates a stream after its END_STREAM was written.
     fn ended(&mut self, id: u32) {
         let Some(stream) = self.streams.get_mut(id) else {
             return;
@@ -289,21 +289,20 @@ impl<S> Connection<S> {
         }
     }
 
-    /// Whether a byte of body could leave on a stream as far as the peer's windows go. True for a
-    /// stream that is over.
+    /// Whether the stream and connection send windows both allow at least one byte. True for a
+    /// closed stream.
     #[must_use]
     pub fn has_window(&self, id: u32) -> bool {
         let stream = self.streams.get(id);
         stream.is_none_or(|stream| self.sending.window(stream).min(self.send_window) > 0)
     }
 
-    /// What is kept for each open stream.
+    /// Iterates over the user state of all open streams.
     pub fn streams(&mut self) -> impl Iterator<Item = &mut S> {
         self.streams.all().map(|(_, stream)| &mut stream.user)
     }
 
-    /// Resets every stream with bytes that wait for the peer, and drops those. Calls
-    /// [`Handler::reset`] for each.
+    /// Resets every stream that has queued data, drops the data and calls [`Handler::reset`].
     pub fn reset_waiting<H: Handler<Stream = S>>(&mut self, code: Code, handler: &mut H) {
         let waits = self.streams.all().filter(|(_, s)| !s.waiting.is_empty());
         let ids: Vec<u32> = waits.map(|(id, _)| id).collect();
@@ -315,7 +314,7 @@ impl<S> Connection<S> {
         }
     }
 
-    /// Takes a stream out of the table, with what it holds of the connection's bounds.
+    /// Removes a stream and releases its share of the queued bytes and of the connection window.
     pub(super) fn take_out(&mut self, id: u32) -> Option<Stream<S>> {
         let stream = self.streams.remove(id)?;
         self.sending.remove(id, &stream, &self.streams);
@@ -324,7 +323,7 @@ impl<S> Connection<S> {
         Some(stream)
     }
 
-    /// Gives back window of the connection.
+    /// Credits the connection's receive window. Sends WINDOW_UPDATE once half the window is owed.
     pub(super) fn consumed(&mut self, bytes: i64) {
         self.receive_owed += bytes;
         if self.receive_owed * 2 >= i64::from(self.config.window_bytes) {
@@ -335,7 +334,7 @@ impl<S> Connection<S> {
     }
 }
 
-/// Bytes of the next DATA frame of `waiting` ones, as far as windows and the peer's frames allow.
+/// Returns how many of `waiting` bytes fit in the next DATA frame.
 fn frame_len(waiting: usize, window: i64, payload_max: usize) -> usize {
     let window = usize::try_from(window).unwrap_or(0);
     waiting.min(window).min(payload_max)

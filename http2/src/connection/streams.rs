@@ -1,5 +1,5 @@
-//! The open streams, and what the protocol keeps for each. Tests count every look at a stream: that
-//! is the work which a frame makes.
+//! The stream table and per-stream protocol state. Tests count table accesses to measure the work
+//! that a frame causes.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -10,38 +10,39 @@ use crate::output::Pieces;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Closed;
 
-/// A field of trailers that wait for the data before them: name, value, and whether it is common.
+/// A trailer field queued behind data: name, value, and whether to index it.
 pub(super) type OwnedField = (Box<[u8]>, Box<[u8]>, bool);
 
-/// How a stream's sending ends, once what waits has left.
+/// How the sending side of a stream ends once its queued data is written.
 #[derive(Debug)]
 pub(super) enum End {
     Open,
-    /// With the last byte.
+    /// With END_STREAM on the last DATA frame.
     Data,
-    /// With trailers. Encoded when they leave: the order of the tables is that of the wire.
+    /// With trailers. They are encoded only when written, because HPACK state must follow wire
+    /// order.
     Trailers(Vec<OwnedField>),
     Sent,
 }
 
-/// Where a stream stands in the order of sending.
+/// A stream's state in the send scheduler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SendState {
     None,
     Ready,
-    /// Among those whose window is used up.
+    /// The stream's send window is exhausted.
     Blocked,
 }
 
 #[derive(Debug)]
 pub(super) struct Stream<S> {
     pub user: S,
-    /// Its send window, counted from the window that the peer's settings give to every stream.
+    /// Send window minus the peer's initial window size.
     pub distance: i64,
     pub receive_window: i64,
     pub receive_owed: i64,
     pub unreleased: i64,
-    /// Bytes of the body still to come, where the headers gave its length.
+    /// Body bytes still expected, if the headers had a `content-length`.
     pub body_left: Option<u64>,
     pub turn: u64,
     pub received_end: bool,
@@ -67,8 +68,8 @@ impl<S> Stream<S> {
         }
     }
 
-    /// Counts bytes of the body, the last of them if `end`. False if they contradict the length in
-    /// the headers.
+    /// Accounts for body bytes, the final ones if `end`. Returns false on a `content-length`
+    /// mismatch.
     pub fn count_body(&mut self, bytes: u64, end: bool) -> bool {
         let Some(left) = &mut self.body_left else {
             return true;
@@ -80,7 +81,7 @@ impl<S> Stream<S> {
         !end || now == 0
     }
 
-    /// Whether a frame could leave through a window of the stream if the connection's allows it.
+    /// Whether the stream has a frame to send given its `window`. Ignores the connection window.
     pub fn can_send(&self, window: i64) -> bool {
         if self.waiting.is_empty() {
             matches!(self.end, End::Data | End::Trailers(_))
@@ -90,8 +91,8 @@ impl<S> Stream<S> {
     }
 }
 
-/// Hashes stream numbers with one multiplication. The peer chooses the numbers, but they only rise,
-/// and a bad choice slows its own connection alone, within the bound on streams.
+/// Hashes stream IDs with one multiplication. The peer chooses the IDs, but they must increase, and
+/// collisions only slow its own connection, bounded by the stream limit.
 #[derive(Default)]
 pub(super) struct IdHasher(u64);
 

@@ -1,4 +1,4 @@
-//! A client and a server back to back, and a server that hears everything it should not.
+//! Tests of a client and a server connected back to back, and of a server fed invalid input.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::HashMap;
@@ -12,14 +12,14 @@ mod broken;
 mod malformed;
 mod work;
 
-/// Writes down what happened.
+/// A handler that records every event.
 #[derive(Debug, Default)]
 struct Notes {
     opened: Vec<(u32, String)>,
     ended: Vec<u32>,
     reset: Vec<(u32, u32)>,
     moved: usize,
-    /// Whether bytes are done with at once.
+    /// Withholds flow-control credit for received data.
     keep: bool,
     bodies: HashMap<u32, Vec<u8>>,
     trailers: Vec<(u32, String)>,
@@ -107,7 +107,7 @@ impl Side {
     }
 }
 
-/// Lets both talk until neither has anything to say.
+/// Exchanges bytes until neither side has output.
 fn settle(client: &mut Side, server: &mut Side, cut: usize) {
     loop {
         let there = client.take();
@@ -227,7 +227,7 @@ fn nothing_is_sent_beyond_the_windows() {
 fn streams_that_end_unread_give_back_the_connections_window() {
     let (mut client, mut server) = pair();
     server.notes.keep = true;
-    // In all far more than the connection's window; nothing of it is ever released.
+    // The total far exceeds the connection window, and the handler never releases any of it.
     for _ in 0..20 {
         for cancelled in [false, true] {
             let id = open(&mut client, "/call", false);
@@ -251,7 +251,7 @@ fn a_changed_window_moves_the_streams_that_are_open() {
     let (mut client, mut server) = pair();
     let id = open(&mut client, "/call", true);
     settle(&mut client, &mut server, usize::MAX);
-    // Down to 10 bytes and, in the end, to 100; then up.
+    // One SETTINGS frame sets the window to 10, then 100. The window is raised afterwards.
     let window = |n: u32| [&[0, 4][..], &n.to_be_bytes()].concat();
     let down = frame(kind::SETTINGS, 0, 0, &[window(10), window(100)].concat());
     server.hear(&down, usize::MAX).unwrap();
@@ -274,7 +274,7 @@ fn a_reset_reaches_the_other_side_and_late_frames_are_harmless() {
     let (mut client, mut server) = pair();
     let id = open(&mut client, "/call", false);
     settle(&mut client, &mut server, usize::MAX);
-    // Both sides end it at once; each finds the other's frames late.
+    // Both sides end the stream at the same time, so each receives frames for a closed stream.
     assert!(client.h2.reset_out(id, Code::CANCEL).is_some());
     answer(&mut server, id, vec![1; 100]);
     settle(&mut client, &mut server, usize::MAX);
@@ -294,7 +294,7 @@ fn leave_is_taken_without_losing_calls_under_way() {
     let first = open(&mut client, "/first", true);
     settle(&mut client, &mut server, usize::MAX);
     server.h2.leave();
-    // Opened before the client could know.
+    // Opened before the client has seen the GOAWAY.
     let second = open(&mut client, "/second", true);
     settle(&mut client, &mut server, usize::MAX);
     assert_eq!(server.notes.opened.len(), 2);
@@ -333,7 +333,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 /// POST of `/a`, without Huffman.
 const HEADERS: &[u8] = &[0x83, 0x86, 0x44, 2, b'/', b'a'];
 
-/// The beginning of a field whose value has so many bytes.
+/// Encodes a literal field up to the start of its `len`-byte value.
 fn literal_of(len: usize) -> Vec<u8> {
     let mut out = vec![0x00, 1, b'x', 0x7f];
     let mut rest = len - 127;
@@ -345,8 +345,8 @@ fn literal_of(len: usize) -> Vec<u8> {
     out
 }
 
-/// What a server makes of frames after a good beginning: how the connection broke, or the codes
-/// with which it reset streams.
+/// Feeds `frames` to a server after a valid handshake. Returns the codes of its stream resets, or
+/// the connection error.
 fn hear(frames: &[Vec<u8>]) -> Result<Vec<u32>, Code> {
     let mut server = Side::new(Role::Server, Config::default());
     server.hear(PREFACE, 24).unwrap();
@@ -370,5 +370,5 @@ fn hear(frames: &[Vec<u8>]) -> Result<Vec<u32>, Code> {
     Ok(resets)
 }
 
-/// A name, frames, and what comes of them.
+/// Name, input frames and expected result.
 type Case = (&'static str, Vec<Vec<u8>>, Result<Vec<u32>, Code>);

@@ -1,4 +1,4 @@
-//! Header blocks as they arrive.
+//! Incremental decoding of header blocks.
 
 use bytes::Bytes;
 
@@ -7,30 +7,30 @@ use super::integer::Stop;
 use super::table::Table;
 use super::{Malformed, TABLE_BYTES_DEFAULT, huffman, integer};
 
-/// A text of so many coded bytes has more letters than any table takes, whatever the letters.
+/// A string with this many encoded bytes always decodes to more than the dynamic table can hold.
 const LONG_BYTES: usize = TABLE_BYTES_DEFAULT * 4;
 
-/// Reads one direction's header blocks.
+/// Decodes the header blocks of one direction of a connection.
 #[derive(Debug)]
 pub struct Decoder {
     table: Table,
-    /// A field that has not come whole.
+    /// A partially received field.
     rest: Vec<u8>,
-    /// A field too long for its list, of which the rest is passed over.
+    /// Set while skipping a field that is too large for the list.
     skip: Option<Skip>,
     begun: bool,
-    /// Bytes that were read and written for the block.
+    /// Bytes read and written for the current block.
     work: usize,
 }
 
-/// What is to come of a field that is passed over.
+/// What remains of a field that is being skipped.
 #[derive(Debug)]
 struct Skip {
-    /// Bytes of the text that was begun.
+    /// Bytes left in the current string.
     left: usize,
-    /// Whether that text is the name.
+    /// Whether the current string is the name.
     value_follows: bool,
-    /// Whether the tables keep the field.
+    /// Whether the field uses incremental indexing.
     keep: bool,
 }
 
@@ -47,7 +47,7 @@ impl Default for Decoder {
 }
 
 impl Decoder {
-    /// Begins a block whose list may have `list_max` bytes.
+    /// Starts a block whose decoded list is limited to `list_max` bytes.
     pub fn begin(&mut self, list: &mut List, list_max: usize) {
         list.begin(list_max);
         self.rest = Vec::new();
@@ -56,9 +56,9 @@ impl Decoder {
         self.work = 0;
     }
 
-    /// Reads the next piece of a block; `last`, the block ends with it. A list that is too large is
-    /// read to its end, since the table depends on it, but costs what arrives of it and no more:
-    /// nothing is copied that the table does not keep. After an error the connection is of no use.
+    /// Decodes the next fragment of a block; `last` marks the final one. An oversized list is still
+    /// decoded to the end, to keep the dynamic table in sync, but at a cost proportional to its
+    /// encoded size: only what the table stores is copied. Errors are fatal to the connection.
     pub fn read(&mut self, piece: &[u8], last: bool, list: &mut List) -> Result<(), Malformed> {
         self.work += piece.len() + self.rest.len();
         let joined;
@@ -97,13 +97,13 @@ impl Decoder {
         self.work
     }
 
-    /// Bytes kept of a field that has not come whole.
+    /// Returns the bytes buffered for a partially received field.
     #[must_use]
     pub fn held(&self) -> usize {
         self.rest.capacity()
     }
 
-    /// Keeps no more of a block that has not ended: its list counts as too large.
+    /// Stops buffering the incomplete block and marks its list as too large.
     pub fn shed(&mut self, list: &mut List) {
         list.mark_too_large();
         if let Ok(Some(skip)) = whole(&self.rest, LONG_BYTES) {
@@ -114,7 +114,7 @@ impl Decoder {
         self.rest.shrink_to_fit();
     }
 
-    /// Whether nothing is to be passed over any more.
+    /// Consumes input that belongs to a skipped field. Returns true once nothing is left to skip.
     fn pass_over(&mut self, input: &mut &[u8]) -> Result<bool, Malformed> {
         while let Some(skip) = &mut self.skip {
             let n = skip.left.min(input.len());
@@ -141,7 +141,7 @@ impl Decoder {
         Ok(true)
     }
 
-    /// Reads one field, or a new bound of the table.
+    /// Decodes one field or one dynamic table size update.
     fn field(&mut self, block: &mut &[u8], list: &mut List) -> Result<(), Malformed> {
         match block.first().ok_or(Malformed)? {
             0x80.. => {
@@ -195,8 +195,8 @@ impl Decoder {
     }
 }
 
-/// Whether a field has come whole, or else what is to be passed over if one of its texts has more
-/// than `long` coded bytes.
+/// Checks whether `input` starts with a complete field and returns `None` if so. If a string is
+/// incomplete and longer than `long` encoded bytes, returns what to skip.
 fn whole(mut input: &[u8], long: usize) -> Result<Option<Skip>, Stop> {
     let input = &mut input;
     let first = *input.first().ok_or(Stop::Short)?;
@@ -227,7 +227,7 @@ fn whole(mut input: &[u8], long: usize) -> Result<Option<Skip>, Stop> {
     Ok(None)
 }
 
-/// Appends a text that stands at the beginning of `block`; gives its length.
+/// Decodes the string literal at the start of `block` into `out` and returns its decoded length.
 fn text(block: &mut &[u8], out: &mut Vec<u8>) -> Result<usize, Malformed> {
     let coded = block.first().is_some_and(|b| b & 0x80 != 0);
     let len = integer::read(block, 7)?;

@@ -1,15 +1,15 @@
-//! Header blocks to be sent.
+//! Encoding of header blocks.
 
 use bytes::Bytes;
 
 use super::table::Table;
 use super::{Field, TABLE_BYTES_DEFAULT, huffman, integer};
 
-/// Writes one direction's header blocks.
+/// Encodes the header blocks of one direction of a connection.
 #[derive(Debug)]
 pub struct Encoder {
     table: Table,
-    /// The smallest bound since the last block, to be sent in the next.
+    /// The smallest table size set since the last block. The next block must signal it.
     lowered: Option<usize>,
 }
 
@@ -23,7 +23,7 @@ impl Default for Encoder {
 }
 
 impl Encoder {
-    /// What the peer's settings allow. A larger table than the default is not made use of.
+    /// Applies the peer's SETTINGS_HEADER_TABLE_SIZE, capped at the default size.
     pub fn set_table_max(&mut self, max: usize) {
         let max = max.min(TABLE_BYTES_DEFAULT);
         if max != self.table.max() {
@@ -41,7 +41,7 @@ impl Encoder {
         }
     }
 
-    /// Appends a field that will come again: the tables keep it.
+    /// Encodes a field that is likely to repeat, with incremental indexing.
     pub fn common(&mut self, field: Field<'_>, out: &mut Vec<u8>) {
         match self.table.find(field) {
             (Some(index), _) => integer::write(out, 0x80, 7, index),
@@ -54,7 +54,7 @@ impl Encoder {
         }
     }
 
-    /// Appends a field that is not worth a place in the tables.
+    /// Encodes a field without adding it to the dynamic table.
     pub fn unique(&mut self, field: Field<'_>, out: &mut Vec<u8>) {
         match self.table.find(field) {
             (Some(index), _) => integer::write(out, 0x80, 7, index),

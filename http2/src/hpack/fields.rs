@@ -1,4 +1,4 @@
-//! A decoded header list: all letters in one buffer that is used again for the next list.
+//! Decoded header lists. All names and values share one buffer, which is reused for the next list.
 
 use std::ops::Range;
 
@@ -12,7 +12,7 @@ pub struct Field<'a> {
 }
 
 impl<'a> Field<'a> {
-    /// A field.
+    /// Creates a field without validating it.
     #[must_use]
     pub const fn new(name: &'a [u8], value: &'a [u8]) -> Self {
         Self { name, value }
@@ -33,20 +33,20 @@ impl<'a> Fields<'a> {
         })
     }
 
-    /// The first value of a name.
+    /// Returns the value of the first field called `name`.
     #[must_use]
     pub fn get(self, name: &[u8]) -> Option<&'a [u8]> {
         self.iter().find(|f| f.name == name).map(|f| f.value)
     }
 
-    /// Whether the list was larger than allowed; the fields that came later are missing then.
+    /// Whether the list exceeded the size limit, in which case fields are missing from it.
     #[must_use]
     pub fn is_too_large(self) -> bool {
         self.0.too_large
     }
 
-    /// Whether the list is well-formed as HTTP/2 asks for it: names lower-case, pseudo-headers
-    /// first, no field that belongs to the connection.
+    /// Whether the list is well-formed HTTP/2: lower-case names, pseudo-headers first and no
+    /// connection-specific fields.
     #[must_use]
     pub fn is_well_formed(self) -> bool {
         let mut regular = false;
@@ -77,7 +77,7 @@ fn belongs_to_connection(field: Field<'_>) -> bool {
     }
 }
 
-/// What RFC 9110 calls a token, without capitals.
+/// An RFC 9110 token character, excluding upper-case letters.
 fn is_name_byte(byte: u8) -> bool {
     matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'!' | b'#' | b'$' | b'%' | b'&' | b'\'' | b'*'
         | b'+' | b'-' | b'.' | b'^' | b'_' | b'`' | b'|' | b'~')
@@ -87,23 +87,23 @@ fn is_name_byte(byte: u8) -> bool {
 pub struct List {
     pub(super) bytes: Vec<u8>,
     spans: Vec<(Range<u32>, Range<u32>)>,
-    /// As HTTP/2 counts a list.
+    /// Size as defined for SETTINGS_MAX_HEADER_LIST_SIZE.
     size: usize,
     max: usize,
     too_large: bool,
 }
 
-/// Letters, and as many fields as have them, that a list may keep room for when it was read.
+/// Maximum capacity that each of a list's two buffers retains after use.
 const KEEP_BYTES: usize = 8 << 10;
 
 impl List {
-    /// Empties the list; the next may have `max` bytes.
+    /// Empties the list and sets its size limit to `max` bytes.
     pub(super) fn begin(&mut self, max: usize) {
         self.clear();
         (self.size, self.max, self.too_large) = (0, max, false);
     }
 
-    /// Gives back the memory of a large list.
+    /// Empties the list, and frees its buffers if they have grown large.
     pub fn clear(&mut self) {
         if self.bytes.capacity() > KEEP_BYTES || self.spans.capacity() > KEEP_BYTES / 16 {
             (self.bytes, self.spans) = (Vec::new(), Vec::new());
@@ -112,7 +112,7 @@ impl List {
         self.spans.clear();
     }
 
-    /// Drops what was read: it will not be used.
+    /// Marks the list as too large and drops the fields decoded so far.
     pub fn mark_too_large(&mut self) {
         self.clear();
         self.too_large = true;
@@ -130,7 +130,7 @@ impl List {
         }
     }
 
-    /// Takes a field of the table, if there is room; gives the bytes that were copied.
+    /// Appends an indexed field if it fits. Returns the number of bytes copied.
     pub(super) fn add(&mut self, field: Field<'_>) -> usize {
         let len = field.name.len() + field.value.len();
         if len + super::FIELD_OVERHEAD_BYTES > self.room() {
@@ -145,8 +145,8 @@ impl List {
         len
     }
 
-    /// Begins a field with a name of the table, which is not copied into a list that is too large;
-    /// returns its length.
+    /// Starts a field with an indexed name and returns the name's length. Skips the copy if the
+    /// list is already too large.
     pub(super) fn put_name(&mut self, name: &[u8]) -> usize {
         if !self.too_large {
             self.bytes.extend_from_slice(name);
@@ -154,8 +154,8 @@ impl List {
         name.len()
     }
 
-    /// Takes what was appended to `bytes` as a field: its name of `name_len` bytes from `start` on,
-    /// and its value.
+    /// Records the tail of `bytes` as a field: a name of `name_len` bytes at `start`, and a value
+    /// at `value_start`. Drops the field if it does not fit.
     pub(super) fn end_field(&mut self, start: usize, value_start: usize, name_len: usize) {
         let end = self.bytes.len();
         let len = name_len + (end - value_start) + super::FIELD_OVERHEAD_BYTES;

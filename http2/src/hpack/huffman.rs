@@ -6,7 +6,7 @@
 
 use super::Malformed;
 
-/// Bits of each symbol's code; the last is the end mark, which never stands in a text.
+/// Code length of each symbol, in bits. The last symbol is EOS, which must not appear in a string.
 const LENGTHS: [u8; 257] = [
     13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, //
     28, 28, 28, 28, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 28, //
@@ -29,17 +29,17 @@ const LENGTHS: [u8; 257] = [
 
 const LENGTH_MAX: usize = 30;
 
-/// Codes of up to this many bits are found by one look.
+/// Codes of up to this many bits decode with a single table lookup.
 const LOOK_BITS: usize = 8;
 
 struct Tables {
     /// Symbols in the order of their codes.
     symbols: [u16; 257],
-    /// The first code of each length, and where its symbol stands.
+    /// For each length, its first code and the index of that code's symbol in `symbols`.
     first: [u32; LENGTH_MAX + 2],
     offset: [u16; LENGTH_MAX + 2],
     codes: [u32; 257],
-    /// By the next bits: symbol and length, length 0 if the code is longer.
+    /// Symbol and code length, indexed by the next input bits. Length 0 means a longer code.
     look: [(u8, u8); 1 << LOOK_BITS],
 }
 
@@ -85,7 +85,7 @@ const fn tables() -> Tables {
 
 static TABLES: Tables = tables();
 
-/// Appends the text that `input` encodes.
+/// Decodes `input` and appends the result to `out`.
 pub(super) fn decode(input: &[u8], out: &mut Vec<u8>) -> Result<(), Malformed> {
     let mut bits = 0u64;
     let mut have = 0usize;
@@ -100,7 +100,7 @@ pub(super) fn decode(input: &[u8], out: &mut Vec<u8>) -> Result<(), Malformed> {
         if have == 0 {
             return Ok(());
         }
-        // The next bits, followed by ones: padding looks like this.
+        // The next 32 bits, padded with ones like the end of a string.
         let next = if have >= 32 {
             (bits >> (have - 32)) as u32
         } else {
@@ -112,7 +112,7 @@ pub(super) fn decode(input: &[u8], out: &mut Vec<u8>) -> Result<(), Malformed> {
             len => (u16::from(symbol), usize::from(len)),
         };
         if len > have {
-            // Fewer than eight bits are left, and all of them are ones.
+            // Valid padding is fewer than eight bits, all ones.
             let padding = have < 8 && bits & ((1 << have) - 1) == (1 << have) - 1;
             return if padding { Ok(()) } else { Err(Malformed) };
         }
@@ -122,7 +122,7 @@ pub(super) fn decode(input: &[u8], out: &mut Vec<u8>) -> Result<(), Malformed> {
     }
 }
 
-/// The symbol whose code, a long one, stands in the highest bits of `next`.
+/// Decodes a code longer than `LOOK_BITS` from the high bits of `next`. Returns symbol and length.
 fn long(next: u32) -> (u16, usize) {
     let mut len = LOOK_BITS + 1;
     while len < LENGTH_MAX {
@@ -138,7 +138,6 @@ fn long(next: u32) -> (u16, usize) {
     (TABLES.symbols[(at as usize).min(256)], len)
 }
 
-/// Bytes that a text takes in the code.
 pub(super) fn encoded_len(text: &[u8]) -> usize {
     let bits: usize = text
         .iter()
@@ -147,7 +146,7 @@ pub(super) fn encoded_len(text: &[u8]) -> usize {
     bits.div_ceil(8)
 }
 
-/// Appends a text in the code.
+/// Encodes `text` and appends the result to `out`.
 pub(super) fn encode(text: &[u8], out: &mut Vec<u8>) {
     let mut bits = 0u64;
     let mut have = 0u32;

@@ -2,15 +2,15 @@
 
 use super::Malformed;
 
-/// Largest integer that is read: nothing in a header block is longer.
+/// Largest integer accepted. No length within a header block can exceed it.
 const MAX: usize = (1 << 24) - 1;
 
 /// Why an integer was not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stop {
-    /// The input ends in the middle of it.
+    /// The input is truncated.
     Short,
-    /// It is larger than anything here, or has no end.
+    /// The value is too large or has too many continuation bytes.
     Malformed,
 }
 
@@ -20,7 +20,7 @@ impl From<Stop> for Malformed {
     }
 }
 
-/// Reads an integer whose first byte holds `bits` bits of it; takes it off `input`.
+/// Decodes an integer with a `bits`-bit prefix and advances `input` past it.
 pub(super) fn read(input: &mut &[u8], bits: u32) -> Result<usize, Stop> {
     let (&first, mut rest) = input.split_first().ok_or(Stop::Short)?;
     let mask = (1usize << bits) - 1;
@@ -38,7 +38,7 @@ pub(super) fn read(input: &mut &[u8], bits: u32) -> Result<usize, Stop> {
                 break;
             }
             shift += 7;
-            // Zeros may follow for ever otherwise.
+            // Reject an endless run of zero-valued continuation bytes.
             if shift > 21 {
                 return Err(Stop::Malformed);
             }
@@ -48,7 +48,7 @@ pub(super) fn read(input: &mut &[u8], bits: u32) -> Result<usize, Stop> {
     Ok(value)
 }
 
-/// Appends an integer below the bits of `first` that the prefix does not use.
+/// Encodes an integer with a `bits`-bit prefix. `first` supplies the high bits of the first byte.
 pub(super) fn write(out: &mut Vec<u8>, first: u8, bits: u32, mut value: usize) {
     let mask = (1usize << bits) - 1;
     if value < mask {

@@ -1,5 +1,5 @@
-//! HPACK (RFC 7541): header lists as compressed bytes. [`Decoder`] and [`Encoder`] each keep one
-//! direction's table of one connection.
+//! HPACK header compression (RFC 7541). [`Decoder`] and [`Encoder`] each hold the dynamic table for
+//! one direction of a connection.
 
 mod decode;
 mod encode;
@@ -12,13 +12,13 @@ pub use decode::Decoder;
 pub use encode::Encoder;
 pub use fields::{Field, Fields, List};
 
-/// Bytes of a table unless settings change it.
+/// Size of the dynamic table unless SETTINGS changes it.
 pub const TABLE_BYTES_DEFAULT: usize = 4096;
 
-/// What each field costs beside its letters, in tables and in lists.
+/// Per-field overhead added to the name and value lengths when sizing tables and lists.
 pub(crate) const FIELD_OVERHEAD_BYTES: usize = 32;
 
-/// A header block that cannot be read: the tables of both ends have come apart.
+/// A header block could not be decoded, so the two endpoints' dynamic tables are out of sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed;
 

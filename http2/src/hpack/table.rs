@@ -1,4 +1,4 @@
-//! The tables of fields that an index names: 61 that never change, then those that were sent.
+//! The HPACK index space: 61 static entries followed by the dynamic table.
 
 use std::collections::VecDeque;
 
@@ -71,8 +71,8 @@ pub(super) static STATIC: [(&[u8], &[u8]); 61] = [
     (b"www-authenticate", b""),
 ];
 
-/// A field that was sent. Its name is shared with the entry that it was taken from: a reference of
-/// two bytes would otherwise copy the whole of a long name.
+/// A dynamic table entry. An indexed name is shared with its source entry; otherwise two bytes of
+/// input could force a copy of a long name.
 #[derive(Debug)]
 struct Entry {
     name: Bytes,
@@ -89,7 +89,7 @@ impl Entry {
     }
 }
 
-/// The fields that were sent and are kept, newest first.
+/// The dynamic table, newest entry first.
 #[derive(Debug)]
 pub(super) struct Table {
     entries: VecDeque<Entry>,
@@ -110,7 +110,7 @@ impl Table {
         self.max
     }
 
-    /// Sets the bound and drops what is over it.
+    /// Sets the maximum size and evicts entries to fit.
     pub fn resize(&mut self, max: usize) {
         self.max = max;
         self.evict(0);
@@ -124,7 +124,7 @@ impl Table {
         }
     }
 
-    /// The name of an index, to be kept with another value.
+    /// Returns a shared handle to the name at `index`, for use in a new entry.
     pub fn name(&self, index: usize) -> Option<Bytes> {
         let at = index.checked_sub(1)?;
         match STATIC.get(at) {
@@ -133,7 +133,7 @@ impl Table {
         }
     }
 
-    /// Keeps a field; one that is larger than the table empties it.
+    /// Inserts a field. A field larger than the table empties it instead.
     pub fn insert(&mut self, name: Bytes, value: &[u8]) {
         let size = name.len() + value.len() + FIELD_OVERHEAD_BYTES;
         self.evict(size);
@@ -145,13 +145,13 @@ impl Table {
         self.size += size;
     }
 
-    /// Keeps a field that is larger than any table: nothing is left.
+    /// Empties the table, as inserting an oversized field would.
     pub fn clear(&mut self) {
         self.entries.clear();
         self.size = 0;
     }
 
-    /// The index of a field, or else of its name alone.
+    /// Returns the index of an exact match and the index of a name match.
     pub fn find(&self, field: Field<'_>) -> (Option<usize>, Option<usize>) {
         let mut name_at = None;
         let dynamic = self.entries.iter().map(Entry::field);

@@ -1,4 +1,4 @@
-//! The examples of RFC 7541, appendix C, both ways, and what is broken.
+//! Encodes and decodes the examples of RFC 7541, appendix C, and tests malformed input.
 #![allow(clippy::unwrap_used)]
 
 use super::integer::Stop;
@@ -11,7 +11,7 @@ fn hex(text: &str) -> Vec<u8> {
     digits.chunks(2).map(|d| (d[0] * 16 + d[1]) as u8).collect()
 }
 
-/// Reads a whole block into a list that may have `max` bytes.
+/// Decodes a complete block into a list limited to `max` bytes.
 fn whole(
     decoder: &mut Decoder,
     block: &[u8],
@@ -35,7 +35,7 @@ fn pairs(fields: &[(&str, &str)]) -> Vec<(String, String)> {
     fields.iter().map(own).collect()
 }
 
-/// Three requests on one connection: appendix C.3 in plain letters, C.4 in the code.
+/// Three requests on one connection: appendix C.3 without Huffman coding, C.4 with it.
 #[test]
 fn the_rfcs_requests_are_read_with_one_table() {
     let first = [
@@ -131,7 +131,7 @@ fn every_byte_and_every_padding_comes_back_from_the_code() {
             assert_eq!(out, text);
         }
     }
-    // Padding of zeros, padding of a whole byte, the end mark.
+    // Zero padding, a full byte of padding, and EOS.
     for broken in [&[0x18u8][..], &[0x1f, 0xff], &[0xff, 0xff, 0xff, 0xff]] {
         assert_eq!(
             huffman::decode(broken, &mut Vec::new()),
@@ -245,7 +245,7 @@ fn mutated_blocks_never_panic_and_stay_within_the_bound() {
     assert!(read > 1000, "{read}: too wild to test anything");
 }
 
-/// Reads a block in pieces of `cut` bytes; gives the fields, and the most that was held meanwhile.
+/// Decodes a block in `cut`-byte fragments. Returns the list and the peak number of bytes buffered.
 fn in_pieces(decoder: &mut Decoder, block: &[u8], cut: usize, max: usize) -> (List, usize) {
     let mut list = List::default();
     decoder.begin(&mut list, max);
@@ -282,7 +282,7 @@ fn a_block_in_pieces_means_what_it_means_as_a_whole() {
 #[test]
 fn a_field_that_no_list_takes_is_passed_over_and_the_table_goes_on() {
     let long = vec![b'('; 300_000];
-    // In plain letters: Huffman's code makes them longer.
+    // No Huffman coding: it would make these strings longer.
     for (name, value) in [(&b"x"[..], &long[..]), (&long, b"1"), (&long, &long)] {
         for keep in [false, true] {
             let (mut encoder, mut out) = (Encoder::default(), Vec::new());
@@ -293,7 +293,7 @@ fn a_field_that_no_list_takes_is_passed_over_and_the_table_goes_on() {
             out.extend_from_slice(name);
             integer::write(&mut out, 0x00, 7, value.len());
             out.extend_from_slice(value);
-            // What is larger than the table empties it.
+            // Indexing a field larger than the table empties the table.
             let after: &[u8] = if keep { b"\x40\x01y\x012" } else { b"\xbe" };
             out.extend_from_slice(after);
             for cut in [1000, 16_384] {

@@ -1,4 +1,4 @@
-//! Bytes leave in the order in which they came, however they are taken.
+//! The output preserves byte order across partial writes of any size.
 #![allow(clippy::unwrap_used)]
 
 use super::*;

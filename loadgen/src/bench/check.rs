@@ -1,5 +1,5 @@
-//! Checks a server: that what it acknowledged is there, and that watchers got every event once, in
-//! order.
+//! Verifies that acknowledged writes can be read back and that watchers received every event
+//! exactly once, in order.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
@@ -16,9 +16,9 @@ const READ_AT_ONCE: usize = 100;
 
 #[derive(Clone, Debug, Default)]
 struct Known {
-    /// The newest acknowledged change: its revision, and the value or that it is gone.
+    /// Revision and value of the latest acknowledged write. A `None` value is a delete.
     acknowledged: Option<(i64, Option<Bytes>)>,
-    /// Changes of which nothing is known: they failed on the way.
+    /// Writes that failed and may or may not have been applied.
     unknown: Vec<Option<Bytes>>,
 }
 
@@ -29,7 +29,7 @@ pub(super) struct Check {
     faults: RefCell<Vec<String>>,
     count: Cell<u64>,
     checked: Cell<u64>,
-    /// Revisions of this run's writes, of which watchers have to get events.
+    /// Number of acknowledged changes per revision. Watchers must receive an event for each.
     revisions: RefCell<BTreeMap<i64, u32>>,
 }
 
@@ -53,7 +53,7 @@ impl Check {
         }
     }
 
-    /// How much was found, and the first of it in words; how many things were looked at.
+    /// Returns the fault count, the first fault messages and the number of items checked.
     pub fn found(&self) -> (u64, Vec<String>, u64) {
         let told = self.faults.borrow().clone();
         (self.count.get(), told, self.checked.get())
@@ -79,7 +79,7 @@ impl Check {
         known.acknowledged = Some((revision, value.cloned()));
     }
 
-    /// A change of `key` may have been made, or not.
+    /// Records a write to `key` whose outcome is unknown.
     pub fn unknown(&self, key: &Bytes, value: Option<&Bytes>) {
         if self.on {
             let mut keys = self.keys.borrow_mut();
@@ -88,7 +88,7 @@ impl Check {
         }
     }
 
-    /// A client must not get an older revision than before.
+    /// Checks that the revisions one client sees never decrease.
     pub fn in_order(&self, before: &Cell<i64>, revision: i64) {
         if self.on && revision < before.replace(revision) {
             self.fault(format!("revision {revision} is told after a newer one"));
@@ -142,7 +142,8 @@ impl Check {
         self.fault(format!("{key:?} {fault}"));
     }
 
-    /// A watch over all keys got events of these revisions, in this order, from `from` on.
+    /// Checks a watch on all keys that started at revision `from`. `told` holds the revision of
+    /// each event in arrival order.
     pub fn watched(&self, told: &[i64], from: i64) {
         if !told.is_sorted() {
             self.fault("a watch is told of revisions out of order".to_owned());
@@ -161,7 +162,7 @@ impl Check {
                 ));
             }
         }
-        // Each key is in a revision once.
+        // A revision changes a key at most once, so extra events are duplicates.
         let twice = counts
             .iter()
             .filter(|(revision, times)| {

@@ -1,4 +1,4 @@
-//! One client of a run: it makes operations one after the other. Those on leases are in `leases`.
+//! A benchmark client, which runs one operation at a time. Lease operations are in `leases`.
 
 mod leases;
 
@@ -20,7 +20,7 @@ use super::slot::Slot;
 use crate::client::calls::{self, paths};
 use crate::client::{Channel, Status, Stream, frame};
 
-/// Bytes at the start of a value that no other value of the run has.
+/// Length of the prefix that makes each value unique within a run.
 const MARK_BYTES: usize = 16;
 
 pub(super) struct Shared {
@@ -28,9 +28,9 @@ pub(super) struct Shared {
     pub check: Check,
     pub noise: Bytes,
     made: Cell<u64>,
-    /// From when the times count that the values of a fan-out carry.
+    /// Origin of the timestamps embedded in fan-out values.
     zero: Instant,
-    /// When the newest put of a fan-out was due.
+    /// Due time of the latest fan-out put.
     last_due: Cell<Option<Instant>>,
 }
 
@@ -49,11 +49,11 @@ impl Shared {
         }
     }
 
-    /// When the put that a value of a fan-out came with was due.
+    /// Decodes the due time embedded in a fan-out value. `None` if the value is not from this run.
     pub fn due_of(&self, value: &[u8]) -> Option<Instant> {
         let (due, rest) = value.split_first_chunk::<8>()?;
         let seed = &self.load.seed.to_be_bytes();
-        // Not of this run, where the value has room for the seed.
+        // Reject values from other runs, provided the value is long enough to hold the seed.
         if rest.len() >= seed.len() && !rest.starts_with(seed) {
             return None;
         }
@@ -65,8 +65,8 @@ impl Shared {
         self.last_due.get()
     }
 
-    /// A value that no compression shrinks, for a put that was due then. It differs from all others
-    /// of the run; in a fan-out, where it carries that time, from those of other operations.
+    /// Builds an incompressible value that is unique within the run. In a fan-out it embeds `due`
+    /// instead of a counter and is only unique per operation.
     pub fn value(&self, due: Instant) -> Bytes {
         let (size, number) = (self.load.value_size, self.made.get());
         self.made.set(number + 1);
@@ -113,10 +113,10 @@ pub(super) struct Client {
     keys: Keys,
     buffer: BytesMut,
     number: u64,
-    /// The revision that its own key has.
+    /// Last known mod revision of this client's compare-and-put key.
     own: Option<i64>,
     lease: Option<i64>,
-    /// A session that failed and may still hold a lock.
+    /// Lease of a failed session, which may still hold a lock.
     stale: Option<i64>,
     renewals: Option<Stream<pb::LeaseKeepAliveResponse>>,
     told: Cell<i64>,
@@ -154,14 +154,15 @@ impl Client {
         }
     }
 
-    /// Makes an operation. Gives from when its latency counts, if it is not for others to count.
+    /// Runs an operation. Returns the start time for its latency, or `None` if that is recorded
+    /// elsewhere.
     async fn make(&mut self, operation: Operation) -> Result<Option<Instant>, Status> {
         let channel = self.slot.channel().await?;
         if operation == Operation::LeaseExpiry {
             return Box::pin(self.let_expire(&channel)).await.map(Some);
         }
         self.ask_and_wait(operation, &channel).await?;
-        // The watchers count their events.
+        // In a fan-out the watchers record the latency, per event.
         Ok((operation != Operation::WatchFanout).then_some(self.due))
     }
 
@@ -240,12 +241,12 @@ impl Client {
         Ok(())
     }
 
-    /// A range of as many keys as are wanted, if there are so many. It ends behind the last of
-    /// them where names have the order of numbers: behind a limit servers count what is left.
+    /// Builds a request for up to `range_keys` keys. If keys sort numerically, the range ends right
+    /// after the last one, because servers count all keys in the range beyond the limit.
     fn some(&mut self) -> pb::RangeRequest {
         let wanted = self.shared.load.range_keys;
         let number = self.keys.draw(&mut self.random);
-        // Not so near to the end that there are fewer.
+        // Start early enough to get a full result.
         let number = number.min(self.keys.count().saturating_sub(wanted));
         let range_end = match self.shared.load.key_space {
             Space::Kubernetes => self.keys.whole().1,
@@ -264,8 +265,8 @@ impl Client {
         channel.count(path, asked).await.map(drop)
     }
 
-    /// A key that only this client changes, and only by this kind of operation: in a mix one kind
-    /// must not take another's change for that of another client.
+    /// A key private to this client and operation type, so that in a mix one type does not mistake
+    /// another's write for interference by another client.
     fn own_key(&self, operation: Operation) -> Bytes {
         let kind = match operation {
             Operation::WatchChurn => 1,
@@ -315,7 +316,7 @@ impl Client {
             ..Default::default()
         };
         match channel.delete(&request).await {
-            // Nothing was there, nothing has changed.
+            // The key did not exist, so there is no change to record.
             Ok(answer) if answer.deleted == 0 => Ok(()),
             answer => self.changed(&key, None, answer.map(|a| a.header)),
         }
@@ -380,7 +381,7 @@ impl Client {
     }
 }
 
-/// Kinds of operations with keys of a client's own.
+/// Number of operation types that use a per-client key.
 const OWN_KINDS: u64 = 3;
 
 fn told<A>(answer: Option<A>) -> Result<A, Status> {

@@ -1,5 +1,5 @@
-//! All clients of a load: each with one operation on its way, asked for in a closed loop or by the
-//! clock.
+//! The client pool, driven in a closed or open loop. Each client has at most one operation in
+//! flight.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -22,35 +22,35 @@ use super::slot::Slot;
 use crate::client::Status;
 use crate::progress::Stop;
 
-/// Operations that may be on their way in an open loop; further ones wait, and that counts.
+/// Maximum operations in flight in an open loop. The rest queue, which counts as latency.
 const IN_FLIGHT_MAX: usize = 20_000;
 
-/// How often it is seen whether the run was ended while nothing is due.
+/// Interval for polling the stop flag while nothing is due.
 const LISTEN_EVERY: Duration = Duration::from_millis(100);
 
-/// When the operation that a client makes was due.
+/// Due time of a client's current operation, if any.
 type Due = Rc<Cell<Option<Instant>>>;
 
-/// An operation that is due and that no client makes yet.
+/// An operation that is due but not yet picked up by a client.
 #[derive(Clone, Copy)]
 struct Waiting {
     due: Instant,
-    /// Whether it waits for an answer to another one: then not this program is late.
+    /// Queued because of the in-flight limit, so the delay is not the generator's fault.
     for_answer: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Driven {
-    /// All that was due was handed over, or the run was ended.
+    /// The schedule completed or the run was interrupted.
     ToTheEnd,
-    /// Too many were without an answer, at this time.
+    /// Aborted at this time because too many operations were outstanding.
     GivenUp(Instant),
 }
 
 pub(crate) trait Source: 'static {
     type Client: Caller + 'static;
 
-    /// The client with this number, from 0 on, on one of the connections.
+    /// Creates client `number` (zero-based) on the connection in `slot`.
     fn client(self: &Rc<Self>, slot: &Rc<Slot>, number: u64) -> Self::Client;
 }
 
@@ -60,7 +60,7 @@ pub(crate) trait Caller {
 
 pub(crate) struct Called {
     pub name: &'static str,
-    /// From when its latency counts; nothing where others count what comes of it.
+    /// The start time for the latency, or `None` if the latency is recorded elsewhere.
     pub result: Result<Option<Instant>, Status>,
 }
 
@@ -95,13 +95,13 @@ impl<S: Source> Clients<S> {
         self.making.borrow().len()
     }
 
-    /// Operations that are due and have no answer.
+    /// Number of queued and in-flight operations.
     fn on_their_way(&self) -> usize {
-        // A client that was woken is idle until it takes what it was woken for from the queue.
+        // A woken client counts as idle until it dequeues its operation.
         self.queue.borrow().len() + self.count() - self.idle.get()
     }
 
-    /// Adds one; `closed`: it goes on by itself.
+    /// Spawns a client. It loops on its own if `closed`, and otherwise serves the queue.
     fn add(self: &Rc<Self>, closed: bool) {
         let number = self.count();
         let slot = &self.slots[number % self.slots.len()];
@@ -112,7 +112,7 @@ impl<S: Source> Clients<S> {
         if closed {
             tasks.spawn_local(async move { ours.go_round(client, &due).await });
         } else {
-            // It takes its operation from the queue when it runs first.
+            // Idle until its first poll dequeues an operation.
             self.idle.set(self.idle.get() + 1);
             tasks.spawn_local(async move { ours.serve(client, &due).await });
         }
@@ -154,18 +154,18 @@ impl<S: Source> Clients<S> {
         let called = client.call(due).await;
         match called.result {
             Ok(Some(since)) => self.record.took_since(called.name, due, since),
-            // Others count it.
+            // Recorded elsewhere.
             Ok(None) => {}
             Err(status) => {
                 self.record.failed(&status, due);
-                // A call that fails at once must not keep others, and the clock, from their turn.
+                // Calls that fail immediately must not starve other tasks and timers.
                 tokio::task::yield_now().await;
             }
         }
         making.set(None);
     }
 
-    /// An operation is due: the next client that has nothing to do makes it.
+    /// Queues a due operation for the next idle client, spawning one if needed.
     fn arrive(self: &Rc<Self>, due: Instant) {
         let is_taken = self.idle.get() <= self.queue.borrow().len();
         let is_full = self.count() >= IN_FLIGHT_MAX;
@@ -179,8 +179,8 @@ impl<S: Source> Clients<S> {
         self.arrived.notify_one();
     }
 
-    /// Has operations made by a schedule of this length, until it is over, the run should end, or
-    /// more than `behind_max` have no answer.
+    /// Issues operations according to `schedule` until `length` elapses, `stop` is set, or more
+    /// than `behind_max` are outstanding.
     pub async fn follow(
         self: &Rc<Self>,
         schedule: &Schedule,
@@ -196,7 +196,7 @@ impl<S: Source> Clients<S> {
             if due >= length || stop.is_set() {
                 return Ok(Driven::ToTheEnd);
             }
-            // Operations may be minutes apart; ctrl-C is looked for in between.
+            // Operations may be minutes apart, so poll for Ctrl-C in between.
             while Instant::now() + LISTEN_EVERY < start + due {
                 timer.until(Instant::now() + LISTEN_EVERY).await?;
                 if stop.is_set() {
@@ -211,7 +211,7 @@ impl<S: Source> Clients<S> {
             }
             self.arrive(start + due);
             number += 1;
-            // So that answers are read also when the clock is far ahead.
+            // Keep reading responses even when far behind schedule.
             if number % 64 == 0 {
                 tokio::task::yield_now().await;
             }
@@ -224,8 +224,8 @@ impl<S: Source> Clients<S> {
         }
     }
 
-    /// Begins nothing more and waits for what is on its way; what has no answer within `limit`
-    /// has failed.
+    /// Stops the clients and drains outstanding operations. Those not done within `limit` are
+    /// recorded as failed.
     pub async fn finish(&self, limit: Duration) {
         self.stopping.set(true);
         self.arrived.notify_waiters();
@@ -250,12 +250,12 @@ impl Timer {
     pub fn new() -> io::Result<Timer> {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let fd = timerfd_create(TimerfdClockId::Monotonic, flags)?;
-        // SAFETY: an `OwnedFd` always gives the same descriptor, and only closes it when it is
-        // dropped, which the `AsyncFd` that owns it does after it was deregistered.
+        // SAFETY: an `OwnedFd` always returns the same descriptor and closes it only on drop. The
+        // `AsyncFd` owns it and deregisters it before dropping it.
         Ok(Timer(unsafe { AsyncFd::register(fd) }?))
     }
 
-    /// Returns at `at`, or at once if that is over.
+    /// Sleeps until `at`. Returns immediately if that is in the past.
     pub async fn until(&self, at: Instant) -> io::Result<()> {
         let left = at.saturating_duration_since(Instant::now());
         if left < Duration::from_micros(1) {
@@ -273,7 +273,7 @@ impl Timer {
             let mut ready = self.0.readable().await?;
             let mut expired = [0_u8; 8];
             let read = ready.try_io(|fd| Ok(rustix::io::read(fd.get_ref(), &mut expired)?));
-            // Else it was not ready after all.
+            // An error means spurious readiness, so wait again.
             if let Ok(result) = read {
                 return result.map(drop);
             }

@@ -1,4 +1,4 @@
-//! Which key an operation is about.
+//! Key naming and key selection.
 
 use bytes::Bytes;
 use clap::ValueEnum;
@@ -7,16 +7,16 @@ use rand::{Rng, RngExt};
 
 use crate::client::calls::prefix_end;
 
-/// How keys are chosen, and what they look like.
+/// Key distribution and naming scheme.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Space {
-    /// Each as likely as any other.
+    /// All keys are equally likely.
     Uniform,
-    /// A few very often, most hardly ever (Zipf's law with exponent 0.99).
+    /// A few hot keys and a long tail (Zipf's law with exponent 0.99).
     Zipfian,
-    /// One after the other.
+    /// Keys in ascending order.
     Sequential,
-    /// As uniform, under names as kube-apiserver gives them.
+    /// Uniform, with kube-apiserver's key names.
     Kubernetes,
 }
 
@@ -24,7 +24,7 @@ pub const PREFIX: &str = "stoa-loadgen/";
 pub const KUBERNETES_PREFIX: &str = "/registry/pods/stoa-loadgen-";
 const NAMESPACES: u64 = 100;
 
-/// Exponent of the Zipfian space, as YCSB has it.
+/// Zipfian exponent, as in YCSB.
 const THETA: f64 = 0.99;
 
 #[derive(Clone, Debug)]
@@ -72,8 +72,8 @@ impl Zipf {
 }
 
 impl Keys {
-    /// Of `count` keys, at least one, of `key_size` bytes if their names allow it. `first` is where
-    /// a sequential space begins.
+    /// Creates a space of `count` keys (at least one), padded to `key_size` bytes if the naming
+    /// scheme allows. A sequential space starts at index `first`.
     pub fn new(space: Space, count: u64, key_size: usize, first: u64) -> Keys {
         let count = count.max(1);
         Keys {
@@ -91,7 +91,7 @@ impl Keys {
 
     pub fn draw(&mut self, random: &mut SmallRng) -> u64 {
         match (&self.zipf, self.space) {
-            // The popular ones are not neighbours.
+            // Spread the hot keys over the key space.
             (Some(zipf), _) => scatter(zipf.draw(random, self.count), self.count),
             (None, Space::Sequential) => {
                 let number = self.next;
@@ -121,7 +121,7 @@ impl Keys {
 }
 
 fn scatter(rank: u64, count: u64) -> u64 {
-    // A step that shares no factor with the count visits every place once.
+    // A step coprime with `count` makes this a permutation.
     let mut step = (count as f64 * 0.618) as u64 | 1;
     while gcd(step, count) != 1 {
         step += 2;

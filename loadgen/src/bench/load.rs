@@ -1,4 +1,4 @@
-//! What a run asks, how often and for how long.
+//! Workload parameters: operations, rate and duration.
 
 use std::fmt;
 use std::time::Duration;
@@ -18,29 +18,29 @@ pub enum Operation {
     Get,
     /// Reads a key, serializable
     SerializableGet,
-    /// Reads --range-keys keys in one answer
+    /// Reads --range-keys keys in one response
     Range,
     /// Reads --range-keys keys in chunks (etcd 3.7)
     RangeStream,
-    /// Puts a key of the client's own if nobody has changed it
+    /// Updates a per-client key if its revision is unchanged
     CompareAndPut,
     /// Deletes a key
     Delete,
     /// Puts --txn-keys keys in one transaction
     Txn,
-    /// Puts keys that --watchers watch; counted is each event that a watcher is told
+    /// Puts keys watched by --watchers watchers; counts each delivered event
     WatchFanout,
-    /// Opens a watch, is told of a put, and cancels it
+    /// Creates a watch, waits for the event of one put, and cancels the watch
     WatchChurn,
     /// Grants a lease and revokes it
     LeaseGrant,
     /// Renews the client's own lease
     LeaseKeepalive,
-    /// Has leases end: counted is the time from a lease's end to the event of its key's delete
+    /// Lets leases expire; measures the time from expiry to the key's delete event
     LeaseExpiry,
-    /// Takes a lock that all clients want and gives it back
+    /// Acquires and releases a lock that all clients contend for
     Lock,
-    /// Is elected among all clients, and resigns
+    /// Campaigns against all other clients until elected, then resigns
     Election,
 }
 
@@ -81,7 +81,7 @@ impl fmt::Display for Operation {
 pub struct Mix(pub Vec<(Operation, u32)>);
 
 impl Mix {
-    /// Reads `put=1,get=9`; for clap.
+    /// Clap value parser for `put=1,get=9`.
     pub fn parse(text: &str) -> Result<Mix, String> {
         let mut mix = Vec::new();
         for part in text.split(',') {
@@ -102,7 +102,7 @@ impl Mix {
         self.0.iter().filter(|(_, n)| *n > 0).map(|(op, _)| *op)
     }
 
-    /// The one at this place, from 0 to 1, of all shares.
+    /// Maps `place`, from 0 to 1, to an operation in proportion to the weights.
     pub fn at(&self, place: f64) -> Operation {
         let all: f64 = self.0.iter().map(|(_, n)| f64::from(*n)).sum();
         let mut left = place * all;
@@ -116,61 +116,60 @@ impl Mix {
     }
 }
 
-// All of a run but the server. No doc comment: clap would take it for that of the command.
+// All run parameters except the server. Not a doc comment: clap would use it as the command's help.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Load {
     #[arg(skip)]
     pub mix: Mix,
     #[arg(skip)]
     pub schedule: Schedule,
-    // In a closed loop each client has one operation on its way; in an open one more are made when
-    // all have.
+    // Concurrency of a closed loop. An open loop adds clients whenever all are busy.
     #[arg(skip)]
     pub clients: usize,
     #[arg(skip)]
     pub conns: usize,
-    /// Measured time
+    /// Measurement duration
     #[arg(long, default_value = "10s", value_parser = span::parse)]
     pub duration: Duration,
-    /// Time before it that is not measured
+    /// Unmeasured warm-up time
     #[arg(long, default_value = "2s", value_parser = span::parse)]
     pub warmup: Duration,
-    /// Bytes of values
+    /// Value size in bytes
     #[arg(long, default_value_t = 256, value_parser = up_to_64_mib)]
     pub value_size: usize,
-    /// Keys
+    /// Number of keys
     #[arg(long, default_value_t = 10_000, value_parser = at_least_one)]
     pub keys: u64,
-    /// Bytes of keys, if their names allow it
+    /// Key size in bytes, if the naming scheme allows it
     #[arg(long, default_value_t = 32, value_parser = up_to_64_mib)]
     pub key_size: usize,
-    /// How keys are chosen
+    /// Key distribution
     #[arg(long, value_enum, default_value_t = Space::Uniform)]
     pub key_space: Space,
-    /// Keys of a range
+    /// Keys per range request
     #[arg(long, default_value_t = 100, value_parser = at_least_one)]
     pub range_keys: u64,
-    /// Keys of a transaction
+    /// Keys per transaction
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=128))]
     pub txn_keys: u64,
-    /// Watchers of a fan-out
+    /// Number of watchers in watch-fanout
     #[arg(long, default_value_t = 64, value_parser = at_least_one)]
     pub watchers: u64,
-    /// How many of the watchers share a stream, as those of one etcd client do
+    /// Watchers multiplexed on each stream, as in one etcd client
     #[arg(long, default_value_t = 1, value_parser = at_least_one)]
     pub watches_per_stream: u64,
-    /// Seconds that leases live
+    /// Lease TTL in seconds
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(i64).range(1..=86_400))]
     pub lease_ttl: i64,
-    /// Where chance begins: the same seed chooses the same keys
+    /// Random seed; the same seed selects the same keys
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Checks that what was acknowledged is there and that a watch is told of it, once and in order
+    /// Verifies that acknowledged writes can be read back and reach a watch exactly once, in order
     #[arg(long)]
     pub check: bool,
 }
 
-/// More than a server takes, whatever its flags say.
+/// Larger than any request a server accepts, however it is configured.
 const BYTES_MAX: usize = 64 << 20;
 
 fn up_to_64_mib(text: &str) -> Result<usize, String> {
@@ -195,7 +194,7 @@ impl Load {
         self.mix.operations().any(Operation::needs_keys)
     }
 
-    /// Whether events are counted and not puts.
+    /// Whether the run counts watch events instead of puts.
     pub fn is_fanout(&self) -> bool {
         let mut operations = self.mix.operations();
         operations.any(|op| op == Operation::WatchFanout)

@@ -1,11 +1,13 @@
-//! `stoa-loadgen bench`: load on any etcd v3 server.
+//! `stoa-loadgen bench`: generates load on any etcd v3 server.
 //!
-//! A [`load::Load`] says what is asked; [`run::run`] asks it. The engine, which `capacity` uses as
-//! well: a `session` holds connections (`slot`, made again when they break) and puts one load after
-//! the other on them; its `clients` ask in a closed loop or by a `schedule`, each what its source
-//! says; `record` counts. Of this command alone: `client` makes the operations of a load,
-//! `watchers` watch, `check` compares what was acknowledged with what is there, `show` makes the
-//! report.
+//! A [`load::Load`] describes the workload and [`run::run`] executes it.
+//!
+//! The engine is shared with `capacity`: a `session` runs successive loads over reconnecting
+//! connections (`slot`), `clients` issues operations in a closed loop or on a `schedule`, and
+//! `record` collects the results.
+//!
+//! The rest is specific to `bench`: `client` implements the operations, `watchers` consumes events,
+//! `check` verifies acknowledged writes and `show` builds the report.
 
 mod check;
 mod client;
@@ -33,7 +35,7 @@ use load::{Load, Mix, Operation, at_least_one};
 use schedule::Schedule;
 
 const EXIT_FAULT: u8 = 2;
-/// Nothing was answered.
+/// No operation succeeded.
 const EXIT_SILENT: u8 = 3;
 
 /// Options of `stoa-loadgen bench`.
@@ -43,26 +45,26 @@ const EXIT_SILENT: u8 = 3;
 pub struct Args {
     #[command(flatten)]
     server: Options,
-    /// What is asked
+    /// Workload to run
     #[arg(long)]
     workload: Option<Operation>,
-    /// Several workloads and their shares, such as put=1,get=9
+    /// Weighted mix of workloads, such as put=1,get=9
     #[arg(long, value_parser = Mix::parse)]
     mix: Option<Mix>,
-    /// Clients, each with one operation on its way
+    /// Number of clients, each with one operation in flight
     #[arg(long, default_value_t = 64, value_parser = at_least_one)]
     clients: u64,
-    /// Connections that they share
+    /// Number of connections shared by the clients
     #[arg(long, default_value_t = 8, value_parser = at_least_one)]
     conns: u64,
-    /// Operations a second, made by the clock whether answers have come or not; latency counts
-    /// from when each was due [default: each client asks when it has its answer]
+    /// Operations per second, sent without waiting for responses; latency is measured from the
+    /// scheduled time [default: closed loop]
     #[arg(long, value_parser = schedule::rate)]
     rate: Option<f64>,
-    /// Rates one after the other, each for an equal part of the time, such as 1000,2000,4000
+    /// Sequence of rates, each held for an equal time, such as 1000,2000,4000
     #[arg(long, value_parser = Schedule::steps)]
     steps: Option<Schedule>,
-    /// A rate that grows evenly, such as 1000..10000
+    /// Linear ramp between two rates, such as 1000..10000
     #[arg(long, value_parser = Schedule::ramp)]
     ramp: Option<Schedule>,
     #[command(flatten)]
@@ -106,8 +108,8 @@ impl Args {
     }
 }
 
-/// Runs the command. The exit code says whether it could be run (1 if not), whether the check found
-/// a fault (2), and whether nothing was answered (3).
+/// Runs the command. Exits with 1 if it could not run, 2 if the check found a fault, and 3 if no
+/// operation succeeded.
 pub fn main(args: &Args) -> ExitCode {
     let load = match args.load() {
         Ok(load) => load,

@@ -1,4 +1,4 @@
-//! What a run has seen: latencies, errors, the course over time.
+//! Records a run's latencies, errors and timeline.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use crate::measured::{self, Errors, histogram, note};
 const PIECES: u32 = 300;
 const PIECE_LEAST: Duration = Duration::from_millis(100);
 
-/// A stretch without any answer that is worth a mark.
+/// Minimum gap between responses that is reported as a stall.
 const STALL_LEAST: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -25,7 +25,7 @@ pub struct Piece {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Stall {
-    /// From the start of the measured time.
+    /// Offset from the start of the measurement window.
     pub at: Duration,
     pub took: Duration,
 }
@@ -36,23 +36,24 @@ struct Window {
     to: Instant,
 }
 
-/// A record in the making. What was due within the measured time counts, whenever it ended.
+/// Collects results. An operation counts if it was due within the measurement window, regardless of
+/// when it completed.
 pub struct Record {
     window: Cell<Option<Window>>,
     piece_length: Cell<Duration>,
-    /// Latencies by the name of the operation, nanoseconds.
+    /// Latencies in nanoseconds, by operation name.
     pub latencies: RefCell<BTreeMap<&'static str, Histogram<u64>>>,
-    /// Failed operations by the name of their code: how many, and the last message.
+    /// Count and last message of failed operations, by status code name.
     pub errors: RefCell<Errors>,
-    /// The course; the last piece is still going on.
+    /// Timeline intervals. The last one is still open.
     pieces: RefCell<Vec<Piece>>,
     piece: RefCell<Histogram<u64>>,
     last_end: Cell<Option<Instant>>,
     pub stalls: RefCell<Vec<Stall>>,
-    /// Answers may be this far apart without being a stall.
+    /// A longer gap between responses is a stall.
     apart: Cell<Duration>,
-    /// From when an operation of an open loop was due to when it was sent, nanoseconds; not of
-    /// those that had to wait for answers to others.
+    /// Open-loop send delay (due to sent) in nanoseconds. Excludes operations held back by the
+    /// in-flight limit.
     pub lateness: RefCell<Histogram<u64>>,
     steps: RefCell<Steps>,
 }
@@ -64,7 +65,7 @@ impl Default for Record {
 }
 
 impl Record {
-    /// An empty one; nothing counts before [`Record::begin`].
+    /// Creates an empty record, which ignores everything until [`Record::begin`].
     pub fn new() -> Record {
         Record {
             window: Cell::new(None),
@@ -81,7 +82,7 @@ impl Record {
         }
     }
 
-    /// Counts from `from` on, for `length`, what is due by the schedule.
+    /// Sets the measurement window to start at `from` and last for `length`.
     pub fn begin(&self, from: Instant, length: Duration, schedule: &Schedule) {
         let every = schedule.least().map_or(0.0, |rate| 1.0 / rate);
         let every = Duration::from_secs_f64(every);
@@ -95,7 +96,7 @@ impl Record {
         self.last_end.set(Some(from));
     }
 
-    /// The run ends early: nothing that is due from now on counts.
+    /// Ends the measurement window early, at `at`.
     pub fn end(&self, at: Instant) {
         if let Some(window) = self.window.get() {
             let to = window.to.min(at);
@@ -123,12 +124,12 @@ impl Record {
         self.took_since(name, due, due);
     }
 
-    /// As [`Record::took`], with a latency that counts from another time.
+    /// Like [`Record::took`], but measures the latency from `since`.
     pub fn took_since(&self, name: &'static str, due: Instant, since: Instant) {
         self.took_until(name, due, since, Instant::now());
     }
 
-    /// As [`Record::took_since`], of an operation that ended at `now`.
+    /// Like [`Record::took_since`], for an operation that completed at `now`.
     fn took_until(&self, name: &'static str, due: Instant, since: Instant, now: Instant) {
         let Some(window) = self.counts(due) else {
             return;
@@ -176,7 +177,7 @@ impl Record {
         }
     }
 
-    /// Nothing more comes: a stretch without an answer that lasts to the end is a stall, too.
+    /// Finishes the record. A gap that lasts to the end of the window also counts as a stall.
     pub fn close(&self) {
         if let (Some(window), Some(last)) = (self.window.get(), self.last_end.get()) {
             self.stall(window, last, window.to);
@@ -191,12 +192,12 @@ impl Record {
         }
     }
 
-    /// Where the rate changes, the steps that were begun.
+    /// The steps that were started. Empty for a constant rate.
     pub fn steps(&self) -> Vec<Step> {
         self.steps.borrow().begun(self.measured())
     }
 
-    /// The course: the length of a piece, and the pieces.
+    /// Returns the timeline's interval length and its intervals.
     pub fn pieces(&self) -> (Duration, Vec<Piece>) {
         let mut pieces = self.pieces.borrow_mut();
         if !self.piece.borrow().is_empty() {
@@ -216,16 +217,16 @@ impl Record {
 
 #[derive(Clone, Debug)]
 pub struct Step {
-    /// When it began, since the start.
+    /// Offset from the start of the run.
     pub at: Duration,
-    /// How long it was, shorter than the others where the load was ended in it.
+    /// Duration of the step, truncated if the run ended during it.
     pub length: Duration,
-    /// Operations a second that were due; of a ramp, on average.
+    /// Target operations per second; the average for a ramp.
     pub asked: f64,
-    /// Latencies of what was due in it, nanoseconds.
+    /// Latencies of the operations due in this step, in nanoseconds.
     pub latencies: Histogram<u64>,
     pub errors: u64,
-    /// Answers that came in it, whenever they were due.
+    /// Responses received during this step, regardless of due time.
     pub answers: u64,
 }
 
@@ -235,7 +236,7 @@ impl Step {
     }
 }
 
-/// All of them, of equal length; none where the rate does not change.
+/// The equal-length steps of a run. Empty for a constant rate.
 #[derive(Clone, Debug, Default)]
 pub struct Steps {
     length: Duration,
@@ -260,19 +261,18 @@ impl Steps {
         }
     }
 
-    /// The step at a time since the start.
+    /// The step that contains offset `since`.
     fn at(&mut self, since: Duration) -> Option<&mut Step> {
         if since >= self.length || self.all.is_empty() {
             return None;
         }
         let count = self.all.len();
-        // The first operation of a step is due at its start to the nearest nanosecond, which may
-        // be the one before.
+        // Rounding can put the first operation of a step 1 ns before the step starts.
         let place = (since.as_nanos() + 1) * count as u128 / self.length.as_nanos();
         self.all.get_mut((place as usize).min(count - 1))
     }
 
-    /// An operation due at `due` ended well at `end`, both since the start.
+    /// Records a successful operation. `due` and `end` are offsets from the start of the run.
     pub fn took(&mut self, due: Duration, end: Duration, latency: Duration) {
         if let Some(step) = self.at(end) {
             step.answers += 1;
@@ -288,7 +288,7 @@ impl Steps {
         }
     }
 
-    /// Those that were begun within `measured`; the last of them ended with it.
+    /// The steps that started within `measured`, with the last one truncated to fit.
     pub fn begun(&self, measured: Duration) -> Vec<Step> {
         let begun = self.all.iter().filter(|step| step.at < measured).cloned();
         let cut = |step: Step| Step {

@@ -1,4 +1,4 @@
-//! A run from its first connection to its last check.
+//! Drives a run: connect, prefill, measure, verify.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -17,13 +17,13 @@ use crate::progress::{Progress, Stop};
 
 const READ_LIMIT: Duration = Duration::from_secs(120);
 
-/// Puts on their way at a time while keys are filled.
+/// Concurrent puts during the prefill.
 const FILLERS: u64 = 64;
 
 /// Runs a load on the current `LocalSet`.
 ///
 /// # Errors
-/// When the server is not reached at the start, or refuses what is needed before the load.
+/// The server is unreachable at startup or rejects a setup request.
 pub async fn run(
     load: &Load,
     options: &Options,
@@ -53,7 +53,7 @@ pub async fn run(
     Ok(Outcome { check, ..outcome })
 }
 
-/// How long answers are waited for: leases need their time to end.
+/// The drain timeout, extended if the workload waits for leases to expire.
 fn last_limit(load: &Load) -> Duration {
     let expires = load.mix.operations().any(|op| op == Operation::LeaseExpiry);
     let ttl = u64::try_from(load.lease_ttl).unwrap_or_default();
@@ -76,7 +76,7 @@ async fn finish_check(
         return None;
     }
     let read = async { check.read_back(&slots[0].channel().await?).await };
-    // What was measured is not thrown away because the server has gone in the meantime.
+    // Keep the measurements even if the server has since gone down.
     if let Err(status) = within(READ_LIMIT, read).await {
         check.fault(format!(
             "what was acknowledged cannot be read back: {status}"

@@ -1,28 +1,28 @@
-//! When operations are due, in a run whose rate does not depend on the server.
+//! Due times of operations in an open-loop run.
 
 use std::time::Duration;
 
 const RAMP_PARTS: u32 = 10;
 
-/// Most steps of a run: each takes a quarter of a MiB.
+/// Bounds memory use: each step takes 256 KiB.
 const STEPS_MAX: usize = 200;
 
-/// Rates over the time of a run: one for all of it, steps, or a ramp.
+/// The target rate over the course of a run.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Schedule {
-    /// As fast as the clients get their answers.
+    /// Closed loop: each client sends as soon as it has its previous response.
     #[default]
     Closed,
-    /// So many a second.
+    /// A constant number of operations per second.
     Rate(f64),
-    /// One rate after the other, each for an equal part of the time.
+    /// A sequence of rates, each held for an equal time.
     Steps(Vec<f64>),
-    /// From one rate to another, evenly.
+    /// A linear ramp from the first rate to the second.
     Ramp(f64, f64),
 }
 
 impl Schedule {
-    /// When the operation with this number, from 0 on, is due.
+    /// Due time of operation `number` (zero-based), as an offset from the start.
     pub fn time_of(&self, number: u64, length: Duration) -> Duration {
         let (n, all) = (number as f64, length.as_secs_f64());
         let seconds = match self {
@@ -71,8 +71,7 @@ impl Schedule {
         }
     }
 
-    /// Average rates of the parts, of equal length, in which a run is reported; none where the rate
-    /// does not change.
+    /// Average rate of each equal-length reporting step. Empty for a constant rate.
     pub fn parts(&self) -> Vec<f64> {
         match self {
             Schedule::Closed | Schedule::Rate(_) => Vec::new(),
@@ -85,7 +84,7 @@ impl Schedule {
         }
     }
 
-    /// Reads `1000,2000,4000`; for clap.
+    /// Clap value parser for `1000,2000,4000`.
     pub fn steps(text: &str) -> Result<Schedule, String> {
         let rates: Result<Vec<f64>, String> = text.split(',').map(rate).collect();
         let rates = rates?;
@@ -95,7 +94,7 @@ impl Schedule {
         Ok(Schedule::Steps(rates))
     }
 
-    /// Reads `1000..10000`; for clap.
+    /// Clap value parser for `1000..10000`.
     pub fn ramp(text: &str) -> Result<Schedule, String> {
         let bad = || format!("{text:?} is no ramp such as 1000..10000");
         let (from, to) = text.split_once("..").ok_or_else(bad)?;

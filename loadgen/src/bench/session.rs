@@ -1,4 +1,4 @@
-//! Connections, made once, over which one load after the other is put on a server.
+//! Runs successive loads over one set of connections.
 
 use std::cell::Cell;
 use std::io;
@@ -13,10 +13,10 @@ use crate::client::{Options, Status};
 use crate::progress::{Progress, Stop};
 use crate::server_process::{Usage, Watcher};
 
-/// How long answers are waited for after the end of a load that needs no more, or that was ended.
+/// Default timeout for draining responses after a load, and the maximum after an interrupt.
 pub(crate) const LAST_LIMIT: Duration = Duration::from_secs(10);
 
-/// How often the server's process is looked at, and ctrl-C.
+/// Interval for sampling the server processes and polling for Ctrl-C.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 pub(crate) struct Session<S> {
@@ -26,15 +26,14 @@ pub(crate) struct Session<S> {
 }
 
 pub(crate) struct When<'a> {
-    /// By which clock, if by any.
     pub schedule: &'a Schedule,
-    /// Clients of a closed loop.
+    /// Number of clients in a closed loop.
     pub clients: usize,
-    /// Time that is not measured, before what is: at the rate with which the schedule begins.
+    /// Unmeasured warm-up, run at the schedule's initial rate.
     pub warmup: Duration,
     pub duration: Duration,
     pub last_limit: Duration,
-    /// Operations without an answer from which on a load by the clock is given up.
+    /// An open-loop load is aborted when more operations than this are outstanding.
     pub behind_max: Option<usize>,
 }
 
@@ -63,16 +62,16 @@ impl<S: Source> Session<S> {
         &self.source
     }
 
-    /// The connections, at least one.
+    /// The connections. Never empty.
     pub fn slots(&self) -> &[Rc<Slot>] {
         &self.slots
     }
 
-    /// Puts a load on the server, for its time or until the run should end, and waits for the last
-    /// answers; `what` is shown meanwhile.
+    /// Runs a load for its duration or until `stop` is set, then drains outstanding responses.
+    /// `what` labels the progress bar.
     ///
     /// # Errors
-    /// When the kernel gives no timer; failed operations are part of the outcome.
+    /// The timerfd fails. Failed operations are reported in the outcome instead.
     pub async fn hold(
         &self,
         record: &Rc<Record>,
@@ -172,15 +171,14 @@ pub struct Checked {
 
 pub struct Outcome {
     pub record: Rc<Record>,
-    /// What was measured, shorter than asked for if the run was ended.
+    /// Length of the measurement window, shorter than requested if the run ended early.
     pub measured: Duration,
     pub client_cpu_us: u64,
-    /// The servers' processor time in it and the most memory they had, if they are on this
-    /// machine.
+    /// CPU time and peak memory of the servers during the window, if they are local.
     pub server: Option<Usage>,
-    /// Clients at the end: more than asked for where an open loop needed them.
+    /// Final number of clients. An open loop may exceed the configured number.
     pub clients: usize,
-    /// Whether it was given up because the answers fell ever further behind.
+    /// Whether the load was aborted because the backlog kept growing.
     pub is_overrun: bool,
     pub check: Option<Checked>,
 }
@@ -195,7 +193,7 @@ impl Outcome {
         self.operations() as f64 / self.measured.as_secs_f64().max(1e-9)
     }
 
-    /// Microseconds spread over the operations.
+    /// Divides `us` by the number of operations.
     pub fn each(&self, us: u64) -> f64 {
         us as f64 / self.operations().max(1) as f64
     }

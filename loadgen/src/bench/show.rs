@@ -1,4 +1,4 @@
-//! The report of a run.
+//! Builds the `bench` report.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,13 +12,13 @@ use crate::client::Options;
 use crate::measured::errors_json;
 use crate::report::{self, Latency, Part, Plot, Report, Table, Tone, number};
 
-/// Share of one processor from which on this client may be what was measured.
+/// Utilization of one CPU above which the generator may be the bottleneck.
 const BUSY: f64 = 0.9;
 
-/// How late operations may be sent, nanoseconds, before there is a warning.
+/// A p99 send delay above this triggers a warning.
 const LATE_NS: u64 = 1_000_000;
 
-/// Share of the operations of an open loop that has to be answered before the end.
+/// An open loop has kept up if this fraction of its operations completed within the window.
 const KEPT_UP: f64 = 0.95;
 const MARKS_MAX: usize = 50;
 
@@ -48,7 +48,7 @@ fn named(load: &Load) -> String {
     names.join(" + ")
 }
 
-/// Whether the clock went on without the server.
+/// Whether responses fell behind the open-loop schedule.
 fn is_behind(load: &Load, outcome: &Outcome) -> bool {
     let (asked, in_time) = (outcome.operations(), in_time(outcome));
     load.schedule != Schedule::Closed && (in_time as f64) < asked as f64 * KEPT_UP
@@ -116,7 +116,7 @@ fn facts(load: &Load, outcome: &Outcome) -> Vec<(String, String)> {
     ])
 }
 
-/// How many keys there are, and whether the run has put them all before it began.
+/// Formats the key count and whether the keys were prefilled.
 fn keys(load: &Load) -> String {
     let count = number::count(load.keys);
     if load.needs_keys() {
@@ -181,14 +181,13 @@ fn warnings(load: &Load, outcome: &Outcome) -> Vec<Part> {
     parts
 }
 
-/// Operations that were answered before the end. The clock goes on whatever a server does, so all
-/// that were due are no measure of what it can do.
+/// Operations completed within the measurement window. The number that were due depends only on the
+/// schedule, so it does not measure the server's throughput.
 fn in_time(outcome: &Outcome) -> u64 {
     let (_, pieces) = outcome.record.pieces();
     pieces.iter().map(|piece| piece.operations).sum()
 }
 
-/// As many of these a second.
 fn rate_in_time(outcome: &Outcome) -> f64 {
     in_time(outcome) as f64 / outcome.measured.as_secs_f64().max(1e-9)
 }
@@ -368,7 +367,7 @@ fn json(load: &Load, server: &Options, outcome: &Outcome) -> Value {
     all
 }
 
-/// A table and a plot; nothing where the rate does not change.
+/// The per-step table and plot. Empty for a constant rate.
 fn steps_parts(outcome: &Outcome) -> Vec<Part> {
     let steps = outcome.record.steps();
     if steps.is_empty() {

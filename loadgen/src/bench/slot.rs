@@ -1,4 +1,4 @@
-//! A connection that is made again when it broke.
+//! A connection that reconnects on demand.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -8,18 +8,18 @@ use tokio::sync::Mutex;
 
 use crate::client::{Channel, Options, Status};
 
-/// One of a run's connections; many clients share it.
+/// One connection of a run, shared by many clients.
 pub(crate) struct Slot {
     options: Rc<Options>,
     number: Cell<usize>,
     channel: RefCell<Option<Channel>>,
     connecting: Mutex<()>,
-    /// When connecting failed last, and why.
+    /// Time and error of the last failed connection attempt.
     failed: RefCell<Option<(Instant, Status)>>,
 }
 
 impl Slot {
-    /// Between two attempts to connect again.
+    /// Backoff between reconnection attempts.
     pub const PAUSE: Duration = Duration::from_millis(100);
 
     pub async fn open(options: &Rc<Options>, number: usize) -> Result<Rc<Slot>, Status> {
@@ -38,10 +38,10 @@ impl Slot {
         channel.as_ref().filter(|c| c.broken().is_none()).cloned()
     }
 
-    /// The connection; if it broke, a new one, to the next endpoint.
+    /// Returns the connection, reconnecting to the next endpoint if it is broken.
     ///
     /// # Errors
-    /// `UNAVAILABLE`, after a short while: whoever asks may ask again at once.
+    /// `UNAVAILABLE`, after a short backoff, so the caller may retry immediately.
     pub async fn channel(&self) -> Result<Channel, Status> {
         if let Some(channel) = self.sound() {
             return Ok(channel);
@@ -51,8 +51,8 @@ impl Slot {
         if let Some(channel) = self.sound() {
             return Ok(channel);
         }
-        // Those who waited for an attempt that failed have their answer: else a thousand of them
-        // would make a thousand attempts one after the other.
+        // Callers that queued behind a failed attempt share its error. Otherwise each would make
+        // its own attempt in turn.
         if let Some((at, status)) = &*self.failed.borrow()
             && *at >= asked
         {

@@ -1,4 +1,4 @@
-//! Those who watch: the many of a fan-out, or the one that a check needs.
+//! Watchers for the fan-out workload and for `--check`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -19,19 +19,19 @@ use crate::client::{Status, calls, within};
 const LAST_LIMIT: Duration = Duration::from_secs(20);
 const READ_LIMIT: Duration = Duration::from_secs(10);
 
-/// Gets one message: whether the watchers of a stream could begin.
+/// Reports whether all watches of a stream were created.
 type Ready = tokio::sync::oneshot::Sender<Result<(), Status>>;
 
 #[derive(Default)]
 struct Told {
-    /// Revisions, one for each event.
+    /// The revision of each received event.
     revisions: RefCell<Vec<i64>>,
     newest: Cell<i64>,
     news: Notify,
 }
 
 impl From<i64> for Told {
-    /// For a watcher of everything after revision `now`.
+    /// Initial state of a watcher that starts after revision `now`.
     fn from(now: i64) -> Told {
         let told = Told::default();
         told.newest.set(now);
@@ -48,7 +48,7 @@ pub(super) struct Watchers {
 }
 
 impl Watchers {
-    /// Starts as many as the load asks for; returns when all are created.
+    /// Starts the watchers the load needs and waits until all watches are created.
     pub async fn start(
         shared: &Rc<Shared>,
         record: &Rc<Record>,
@@ -75,13 +75,13 @@ impl Watchers {
                 let mut ready = Some(ready);
                 loop {
                     let status = watch(&shared, &record, &slot, &told, &mut ready).await;
-                    // A run that cannot begin does not.
+                    // A failure during setup aborts the run.
                     if let Some(ready) = ready.take() {
                         let _ = ready.send(Err(status));
                         return;
                     }
                     record.failed(&status, std::time::Instant::now());
-                    // A server that refuses is not asked again at once.
+                    // Back off before retrying.
                     tokio::time::sleep(Slot::PAUSE).await;
                 }
             });
@@ -91,11 +91,12 @@ impl Watchers {
         Ok(watchers)
     }
 
-    /// Waits until all have every event, compares with what was acknowledged, and ends them.
+    /// Waits for all watchers to catch up, checks their events against the acknowledged writes, and
+    /// stops them.
     pub async fn finish(mut self, shared: &Shared, record: &Record) {
         let mut revision = shared.check.newest();
         if let Some(slot) = &self.slot {
-            // Without an answer it is not known which events they have to get.
+            // If this read fails, fall back to the newest revision the check has recorded.
             let newest = within(READ_LIMIT, newest_change(slot, &shared.load)).await;
             revision = revision.max(newest.unwrap_or_default());
         }
@@ -132,7 +133,7 @@ async fn newest(slot: &Slot) -> Result<i64, Status> {
     Ok(answer.header.unwrap_or_default().revision)
 }
 
-/// The revision of the newest change of the run's keys that are there.
+/// The highest mod revision among the run's existing keys.
 async fn newest_change(slot: &Slot, load: &Load) -> Result<i64, Status> {
     let (key, range_end) = Keys::new(load.key_space, 1, load.key_size, 0).whole();
     let newest_first = pb::RangeRequest {
@@ -148,8 +149,8 @@ async fn newest_change(slot: &Slot, load: &Load) -> Result<i64, Status> {
     Ok(answer.kvs.first().map_or(0, |kv| kv.mod_revision))
 }
 
-/// One stream with a watch for each of `told`; after it breaks another goes on where it ended.
-/// Gives why it broke.
+/// Runs one stream with a watch per entry of `told` until it breaks, and returns the reason. The
+/// next call resumes after the last event received.
 async fn watch(
     shared: &Shared,
     record: &Record,
@@ -187,7 +188,7 @@ async fn follow(
             request_union: Some(create),
         })?;
     }
-    // Watches are created in the order in which they are asked for.
+    // The server confirms watches in request order.
     let mut created = HashMap::new();
     while let Some(response) = stream.next().await? {
         if response.created && !response.canceled {
@@ -201,7 +202,7 @@ async fn follow(
             return Err(Status::new(Status::ABORTED, response.cancel_reason));
         };
         if response.canceled {
-            // There are no events of what was compacted in the meantime; go on behind it.
+            // Compacted events are gone, so resume at the compaction revision.
             let compacted = response.compact_revision - 1;
             told.newest.set(told.newest.get().max(compacted));
             return Err(Status::new(Status::ABORTED, response.cancel_reason));

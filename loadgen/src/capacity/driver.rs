@@ -1,4 +1,4 @@
-//! A workload on a server: the engine of `bench` with a workload as the source of its operations.
+//! Runs a capacity workload on the `bench` engine.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -17,25 +17,24 @@ use crate::bench::slot::Slot;
 use crate::client::{Channel, Options, Status, Stream, calls, within};
 use crate::progress::{Progress, Stop};
 
-/// Operations on their way, beyond those of [`BEHIND`], from which on a rate is given up.
+/// Outstanding operations allowed on top of [`BEHIND`].
 const SLACK: usize = 500;
-/// Seconds of operations on their way from which on a rate is given up.
+/// Backlog, in seconds at the target rate, above which a trial is aborted.
 const BEHIND: f64 = 2.0;
-/// How long the last operations of a rate may take.
+/// Timeout for draining operations after a trial.
 const REST: Duration = Duration::from_secs(20);
-/// Bytes and operations of a transaction that fills.
+/// Byte and operation limits of a prefill transaction.
 const BATCH: (usize, usize) = (512 << 10, 100);
 
 pub struct Driver {
     session: Session<Workload>,
     stop: Stop,
-    /// They watch until this is dropped.
+    /// Keeps the watches running.
     _watches: Watches,
 }
 
 impl Driver {
-    /// Connects, makes the workload's keys and begins its watches, one for each of `watchers` on
-    /// each prefix.
+    /// Connects, prefills the workload's keys and starts `watchers` watches on each prefix.
     pub async fn new(
         options: &Options,
         connections: usize,
@@ -139,7 +138,7 @@ impl Caller for Sender {
     }
 }
 
-/// Watches that are under way until this is dropped.
+/// Background watches, aborted on drop.
 pub struct Watches(Vec<AbortHandle>);
 
 impl Drop for Watches {
@@ -149,7 +148,7 @@ impl Drop for Watches {
 }
 
 impl Watches {
-    /// One for each of `watchers`, which have a connection each, on each prefix.
+    /// Opens `watchers` connections, each of which watches every prefix.
     pub async fn start(
         options: &Options,
         watchers: usize,
@@ -167,7 +166,7 @@ impl Watches {
                         while let Ok(Some(answer)) = stream.next().await
                             && !answer.canceled
                         {}
-                        // A server that was away has as many watches as before when it is back.
+                        // Recreate the watch so that a restarted server carries the same load.
                         stream = loop {
                             match begin(&slot, &prefix).await {
                                 Ok(stream) => break stream,

@@ -1,12 +1,11 @@
-//! `stoa-loadgen capacity`: the highest rate that meets an objective, and whether a Kubernetes
-//! cluster fits.
+//! `stoa-loadgen capacity`: finds the highest rate that meets an objective, and whether a given
+//! Kubernetes cluster fits.
 //!
-//! | file | job |
-//! |---|---|
-//! | `objective`, `question` | what has to hold, what is asked, and the answer in words |
-//! | `search` | doubling, halving, and holding what is left |
-//! | `driver`, `workload` | the engine of `bench` with drawn operations, and watches |
-//! | `run`, `summary` | one search after the other, and the report |
+//! - `objective`: latency and error limits.
+//! - `question`: parses the cluster description and formats the answer.
+//! - `search`: doubles the rate, bisects, and confirms the result.
+//! - `driver`, `workload`: random operations and watches on the `bench` engine.
+//! - `run`, `summary`: run each search and build the report.
 
 mod driver;
 mod objective;
@@ -32,46 +31,47 @@ use crate::{command, span};
 pub struct Args {
     #[command(flatten)]
     client: Options,
-    /// What has to hold: p50, p90, p99, p999, max below a span; errors=0 or errors<1%
+    /// Limits to meet: p50, p90, p99, p999 or max below a duration; errors=0 or errors<1%
     #[arg(long, default_value = "p99<10ms,errors=0", value_parser = Objective::parse)]
     objective: Objective,
-    /// How long the rate that is found has to hold
+    /// How long the final rate must be sustained
     #[arg(long, value_name = "SPAN", default_value = "60s", value_parser = span::parse)]
     hold: Duration,
-    /// How long each rate is tried on the way
+    /// Duration of each trial during the search
     #[arg(long, value_name = "SPAN", default_value = "5s", value_parser = span::parse)]
     trial: Duration,
-    /// What is searched, one after the other [default: put; kubernetes with a question]
+    /// Workloads, each searched separately [default: put; kubernetes with --question]
     #[arg(long, value_enum, value_delimiter = ',')]
     workload: Vec<Name>,
-    /// Sizes of values, bytes, each searched; kubernetes has its own
+    /// Value sizes in bytes, each searched separately; ignored for kubernetes
     #[arg(long, value_name = "BYTES", value_delimiter = ',', default_value = "256",
           value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
     value_size: Vec<u32>,
-    /// Keys; of kubernetes, objects of each type at most
+    /// Number of keys; for kubernetes, the maximum number of objects per type
     #[arg(long, default_value_t = 10_000,
           value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     keys: u32,
-    /// Whether a Kubernetes cluster fits, such as "5000 nodes, 150000 pods, 200 changes a second"
+    /// Checks whether a Kubernetes cluster fits, such as "5000 nodes, 150000 pods, 200 changes a
+    /// second"
     #[arg(long, value_parser = question::parse)]
     question: Option<Model>,
-    /// kube-apiservers that watch everything in the workload kubernetes
+    /// Number of kube-apiservers watching all objects in the kubernetes workload
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(0..=64))]
     apiservers: u32,
-    /// Connections
+    /// Number of connections
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=1000))]
     connections: u32,
-    /// The rate to begin with, operations a second
+    /// Initial rate in operations per second
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
     first_rate: u32,
-    /// The highest rate that is tried
+    /// Highest rate to try
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1..))]
     max_rate: u32,
-    /// How near the rate that is found is to the highest, percent
+    /// Precision of the search in percent
     #[arg(long, value_name = "PERCENT", default_value_t = 5,
           value_parser = clap::value_parser!(u32).range(1..=50))]
     within: u32,
-    /// Seed of all chance
+    /// Random seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
     #[command(flatten)]
@@ -81,9 +81,9 @@ pub struct Args {
 /// No rate met the objective, or the cluster does not fit.
 const NOT_MET: u8 = 3;
 
-/// Runs the command; the exit code is its verdict: 0 rates were found and what was asked fits, 1
-/// it could not be run, 3 no rate met the objective or the cluster does not fit, 5 it was ended
-/// before that was known.
+/// Runs the command. Exits with 0 if every search found a rate and the cluster fits, 1 if it could
+/// not run, 3 if no rate met the objective or the cluster does not fit, and 5 if the search ended
+/// without a verdict.
 pub fn main(args: &Args) -> ExitCode {
     command::run(
         "capacity",

@@ -1,4 +1,4 @@
-//! What has to hold: `p99<10ms,errors=0`.
+//! Service level objectives such as `p99<10ms,errors=0`.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::span;
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Limit {
     Latency(f64, Duration),
-    /// The part of all operations that may fail.
+    /// Maximum fraction of failed operations.
     Errors(f64),
 }
 
@@ -79,23 +79,23 @@ fn limit(part: &str) -> Option<Limit> {
     Some(Limit::Latency(quantile, span::parse(most.trim()).ok()?))
 }
 
-/// Part of a core from which on this program may have been what was measured.
+/// Utilization of one CPU above which the generator may be the bottleneck.
 const BUSY: f64 = 0.8;
 
-/// Lateness of this program (99th percentile, nanoseconds) that is too much of a latency.
+/// A p99 send delay above this distorts the measured latencies.
 const LATE_NS: u64 = 5_000_000;
 
 #[derive(Clone, Debug)]
 pub struct Held {
-    /// Operations a second that were due.
+    /// Target operations per second.
     pub rate: f64,
     pub seconds: f64,
-    /// From when each was due to its answer, nanoseconds.
+    /// Nanoseconds from due time to response.
     pub latencies: Histogram<u64>,
-    /// From when each was due to when it was sent: how late this program was, nanoseconds.
+    /// The generator's send delay: nanoseconds from due time to send.
     pub lateness: Histogram<u64>,
     pub errors: Errors,
-    /// Whether it was given up because the answers fell ever further behind.
+    /// Whether the trial was aborted because the backlog kept growing.
     pub is_overrun: bool,
     pub own_us: u64,
     pub server: Option<Usage>,
@@ -137,12 +137,12 @@ impl Held {
         self.latencies.len() + self.errors_total()
     }
 
-    /// Whether this program sent so late that its latencies are not those of the server.
+    /// Whether the send delay was too high for the latencies to reflect the server.
     pub fn is_late(&self) -> bool {
         self.lateness.value_at_quantile(0.99) > LATE_NS
     }
 
-    /// Whether this program, not the server, may have been what was measured.
+    /// Whether the generator may have been the bottleneck.
     pub fn is_own_limit(&self) -> bool {
         self.is_late() || self.own_us as f64 / 1e6 > self.seconds * BUSY
     }

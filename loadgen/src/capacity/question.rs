@@ -1,12 +1,11 @@
-//! A question of capacity in words, and its answer: `5000 nodes, 150000 pods, 200 changes a
-//! second`.
+//! Parses and answers capacity questions such as `5000 nodes, 150000 pods, 200 changes a second`.
 
 use crate::kubernetes::model::Model;
 
 const HELP: &str = "a question is such as \"5000 nodes, 150000 pods, 200 changes a second\"; pods \
                     and changes may be left out";
 
-/// Reads a question; what is left out is as in a published large cluster. For clap.
+/// Clap value parser for a question. Omitted values are scaled from a published large cluster.
 pub fn parse(text: &str) -> Result<Model, String> {
     let (mut nodes, mut pods, mut changes) = (None, None, None);
     for part in text.split([',', ';']) {
@@ -38,8 +37,7 @@ pub fn parse(text: &str) -> Result<Model, String> {
     Ok(model)
 }
 
-/// What is left of a rate when the cluster has what it asks for, as a part; below 0 it does not
-/// fit.
+/// Headroom as a fraction of the rate `most`. Negative if `asked` does not fit.
 pub fn spare(asked: f64, most: f64) -> f64 {
     if most <= 0.0 {
         -1.0

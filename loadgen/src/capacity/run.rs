@@ -1,4 +1,4 @@
-//! One search after the other.
+//! Runs one search per workload and value size.
 
 use super::Args;
 use super::driver::Driver;
@@ -12,7 +12,7 @@ use crate::server_process::Usage;
 
 pub struct Found {
     pub name: Name,
-    /// Size of its values, bytes; of kubernetes the average.
+    /// For the kubernetes workload, the average.
     pub value_bytes: usize,
     pub searched: Searched,
 }
@@ -41,10 +41,10 @@ impl Found {
 
 pub struct AllFound {
     pub all: Vec<Found>,
-    /// What was asked and how much of the searched mix that is, operations a second.
+    /// The cluster from `--question` and the operations per second it needs.
     pub asked: Option<(Model, f64)>,
     pub is_cut: bool,
-    /// The highest rate that may be tried.
+    /// The `--max-rate` limit.
     pub most: f64,
 }
 
@@ -54,7 +54,7 @@ impl AllFound {
         found.map_or(0.0, |found| found.searched.rate())
     }
 
-    /// Whether the search went far enough for an answer.
+    /// Whether the result is conclusive, i.e. not cut short by an interrupt or `--max-rate`.
     pub fn is_known(&self) -> bool {
         let is_beyond = |(_, asked): &(Model, f64)| {
             let held = self.kubernetes();
@@ -63,7 +63,7 @@ impl AllFound {
         !self.is_cut && !self.asked.as_ref().is_some_and(is_beyond)
     }
 
-    /// Whether each search found a rate, and what was asked fits.
+    /// Whether every search found a rate and the cluster, if any, fits.
     pub fn is_met(&self) -> bool {
         let fits = |(_, asked): &(Model, f64)| spare(*asked, self.kubernetes()) >= 0.0;
         self.all.iter().all(|found| found.searched.found.is_some())
@@ -141,7 +141,7 @@ async fn one(
     };
     let searched = search(&mut driver, &args.objective, plan, || stop.is_set()).await;
     drop(driver);
-    // Space that is not given back would count against the next search.
+    // Leftover keys would penalize the next search.
     let wiped = Driver::wipe(&args.client).await;
     let searched = searched?;
     wiped.map_err(failed)?;

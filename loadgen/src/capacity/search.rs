@@ -1,5 +1,5 @@
-//! The search: the rate is doubled until the objective is not met, then the span between is halved,
-//! then what is left has to hold for the whole time that is asked for.
+//! The rate search: doubles the rate until the objective is missed, bisects, then confirms the
+//! result for the full hold time.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use super::objective::{Held, Objective};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// The rate to begin with, operations a second.
+    /// Initial rate in operations per second.
     pub first: f64,
     pub most: f64,
-    /// How near what held and what did not have to be, as a part.
+    /// Relative gap between the passing and failing rates at which bisection stops.
     pub near: f64,
     pub trial: Duration,
     pub hold: Duration,
@@ -18,21 +18,21 @@ pub struct Plan {
 
 #[derive(Clone, Debug, Default)]
 pub struct Searched {
-    /// Every rate tried, in order, and whether the objective was met.
+    /// Every trial in order, and whether it met the objective.
     pub steps: Vec<(Held, bool)>,
-    /// Which of them is the answer: the highest that held for the whole time.
+    /// Index into `steps` of the highest rate sustained for the full hold time.
     pub found: Option<usize>,
 }
 
 /// Rates below this are not tried.
 const LEAST: f64 = 1.0;
-/// By how much a rate is lowered that did not hold for the whole time.
+/// Factor applied to a rate that fails the confirmation run.
 const LOWER: f64 = 0.9;
-/// Attempts at a rate while this program is late itself.
+/// Maximum attempts per rate when the generator itself lags.
 const TRIES: u32 = 2;
 
 impl Searched {
-    /// The highest rate that held, operations a second.
+    /// The highest sustained rate in operations per second, or 0 if none.
     pub fn rate(&self) -> f64 {
         self.answer().map_or(0.0, |held| held.rate)
     }
@@ -52,13 +52,13 @@ impl Searched {
         for left in (0..TRIES).rev() {
             let held = load.hold(rate, span).await?;
             if is_over() {
-                // What was cut short proves nothing.
+                // Discard an interrupted trial.
                 return Ok(false);
             }
             let is_met = objective.is_met(&held);
             let was_late = held.is_late();
             self.steps.push((held, is_met));
-            // Where this program was late, the server may not be to blame.
+            // Retry only if the generator's own lag may have caused the failure.
             if is_met || !was_late || left == 0 {
                 return Ok(is_met);
             }
@@ -66,12 +66,12 @@ impl Searched {
         Ok(false)
     }
 
-    /// Whether this program, not the server, may be why no higher rate was found: it was at its
-    /// limit in the answer, or in the lowest rate above it that did not hold.
+    /// Whether the generator may have capped the result: it was saturated at the final rate or at
+    /// the lowest failing rate above it.
     pub fn is_own_limit(&self) -> bool {
         let unmet = self.steps.iter().filter(|(_, is_met)| !is_met);
         let above = unmet.map(|(held, _)| held).filter(|h| h.rate > self.rate());
-        // The last attempt at a rate is the one that counts.
+        // For a retried rate, use the last attempt.
         let lowest = above.reduce(|low, held| if held.rate <= low.rate { held } else { low });
         self.answer()
             .into_iter()
@@ -106,7 +106,7 @@ pub async fn search(
         } else if unmet <= met * (1.0 + plan.near) {
             break;
         } else {
-            // Half way in proportion: rates span orders of magnitude.
+            // Geometric mean, since rates span orders of magnitude.
             (met * unmet).sqrt()
         };
     }
@@ -123,10 +123,10 @@ pub async fn search(
 }
 
 pub trait Load {
-    /// Holds a rate (operations a second) for a while, or until the run should end.
+    /// Runs at `rate` operations per second for `span`, or until interrupted.
     ///
     /// # Errors
-    /// Why it cannot be made at all; failed operations are part of what is held.
+    /// The load cannot run at all. Failed operations are reported in the result instead.
     fn hold(&mut self, rate: f64, span: Duration) -> impl Future<Output = Result<Held, String>>;
 }
 

@@ -1,4 +1,4 @@
-//! The report of all searches.
+//! Builds the `capacity` report.
 
 use serde_json::{Value, json};
 

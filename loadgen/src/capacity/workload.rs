@@ -1,5 +1,4 @@
-//! The operations that are searched: puts, reads of one key, reads of many, and the mix that
-//! Kubernetes makes.
+//! Capacity workloads: puts, point reads, range reads and a Kubernetes mix.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -16,7 +15,7 @@ use crate::kubernetes::model::{Model, Resource, Verb};
 pub const PREFIX: &str = "/stoa-loadgen/capacity/";
 const RANGE_KEYS: i64 = 100;
 
-/// What is searched.
+/// The available workloads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Name {
     /// Puts of random keys
@@ -25,7 +24,7 @@ pub enum Name {
     Get,
     /// Reads of 100 keys
     Range,
-    /// The writes and reads of Kubernetes by its model, with watches on all
+    /// Modelled Kubernetes writes and reads, with all objects watched
     Kubernetes,
 }
 
@@ -51,11 +50,11 @@ enum Op {
     Put,
     Get,
     Range,
-    /// A conditional write, as an apiserver makes it.
+    /// A conditional write like kube-apiserver's.
     Update,
 }
 
-/// Keys of one kind, and what is done to them.
+/// One weighted component of a workload: an operation on a set of keys.
 #[derive(Clone, Debug)]
 struct Share {
     op: Op,
@@ -65,12 +64,12 @@ struct Share {
     weight: f64,
 }
 
-/// A workload: what it does in which proportion.
+/// A weighted mix of operations.
 pub struct Workload {
     name: Name,
     shares: Vec<Share>,
     pub watched: Vec<String>,
-    /// What values are cut from, and the space for requests.
+    /// The value generator and the request encoding buffer.
     state: RefCell<(Values, BytesMut)>,
 }
 
@@ -96,15 +95,14 @@ impl Workload {
         Workload::new(name, vec![share], Vec::new(), seed)
     }
 
-    /// What Kubernetes does by its model: writes and reads in their proportion, on at most `keys`
-    /// objects of each type, all watched.
+    /// Builds the model's mix of writes and reads on at most `keys` objects per type, all watched.
     pub fn kubernetes(model: &Model, keys: usize, seed: u64) -> Workload {
         let prefix = |resource: Resource| format!("{PREFIX}{}/", resource.name());
         let share = |(resource, verb, rate): (Resource, Verb, f64)| Share {
             op: Op::Update,
             prefix: prefix(resource),
             keys: model.objects(resource).clamp(1, keys),
-            // What a deletion leaves in the log is a key.
+            // A delete logs only its key, so model it as a tiny write.
             value_bytes: match verb {
                 Verb::Delete => 16,
                 _ => model.sizes.of(resource),
@@ -137,7 +135,7 @@ impl Workload {
         self.name.name()
     }
 
-    /// All pairs that have to be there before.
+    /// The puts that prefill the workload's keys.
     pub fn pairs(&self) -> Vec<pb::PutRequest> {
         let values = &mut self.state.borrow_mut().0;
         let mut done: Vec<&str> = Vec::new();
@@ -196,8 +194,8 @@ fn read(key: Bytes, range_end: Bytes, limit: i64) -> pb::RangeRequest {
     }
 }
 
-/// A write on the condition that the object is there, which reads it where it is not: as much work
-/// for the server as the apiserver's, without the need to know each revision.
+/// Puts the key if it exists and reads it otherwise. This costs the server as much as
+/// kube-apiserver's update but needs no revision tracking.
 fn update(key: Bytes, value: Bytes) -> pb::TxnRequest {
     let compare = pb::Compare {
         result: pb::compare::CompareResult::Greater as i32,
@@ -229,7 +227,7 @@ mod tests {
             (gets as f64 / expected - 1.0).abs() < 0.2,
             "{gets} of {expected}"
         );
-        // Keys of one type are there once, though they are written and read.
+        // Each key is prefilled once, even if several shares use it.
         let pairs = workload.pairs();
         let pods = pairs
             .iter()

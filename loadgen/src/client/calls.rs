@@ -1,4 +1,4 @@
-//! etcd's services as methods of a channel, and the requests that several commands make.
+//! etcd's RPCs as channel methods, and request builders shared by the commands.
 
 use bytes::{Bytes, BytesMut};
 use proto::etcdserverpb as pb;
@@ -19,8 +19,7 @@ pub mod paths {
     pub const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 }
 
-/// Declares calls with one request and one answer. They fail with what the server says, or with
-/// `UNAVAILABLE`.
+/// Declares unary RPC methods. They fail with the server's status or `UNAVAILABLE`.
 macro_rules! unary {
     ($($name:ident $path:expr, $request:ty => $answer:ty;)+) => {
         impl Channel {
@@ -52,10 +51,10 @@ unary! {
 }
 
 impl Channel {
-    /// Opens a watch stream with a first watch.
+    /// Opens a watch stream and sends its first create request.
     ///
     /// # Errors
-    /// `UNAVAILABLE`; refusals come with the first answer.
+    /// `UNAVAILABLE`. Server errors surface when reading the stream.
     pub fn watch(
         &self,
         create: pb::WatchCreateRequest,
@@ -67,21 +66,21 @@ impl Channel {
         self.stream(paths::WATCH, frame(&mut BytesMut::new(), &request), false)
     }
 
-    /// Opens a stream of renewals with a first one; more are sent as
-    /// [`pb::LeaseKeepAliveRequest`].
+    /// Opens a keep-alive stream and renews `lease` once. Send a [`pb::LeaseKeepAliveRequest`] for
+    /// each further renewal.
     ///
     /// # Errors
-    /// `UNAVAILABLE`; what the server says comes with the first answer.
+    /// `UNAVAILABLE`. Server errors surface when reading the stream.
     pub fn keep_alive(&self, lease: i64) -> Result<Stream<pb::LeaseKeepAliveResponse>, Status> {
         let request = pb::LeaseKeepAliveRequest { id: lease };
         let request = frame(&mut BytesMut::new(), &request);
         self.stream(paths::KEEP_ALIVE, request, false)
     }
 
-    /// Reads keys chunk by chunk; older servers than 3.7 answer `UNIMPLEMENTED`.
+    /// Streams a range in chunks. Servers older than 3.7 return `UNIMPLEMENTED`.
     ///
     /// # Errors
-    /// `UNAVAILABLE`; what the server says comes with the first answer.
+    /// `UNAVAILABLE`. Server errors surface when reading the stream.
     pub fn range_stream(
         &self,
         request: &pb::RangeRequest,
@@ -113,7 +112,7 @@ pub fn op(request: Request) -> pb::RequestOp {
     }
 }
 
-/// "The key was last changed at `revision`": 0 where it must not be there.
+/// Compares the key's mod revision with `revision`. Zero requires the key to be absent.
 pub fn unchanged(key: &Bytes, revision: i64) -> pb::Compare {
     pb::Compare {
         result: pb::compare::CompareResult::Equal as i32,
@@ -124,7 +123,7 @@ pub fn unchanged(key: &Bytes, revision: i64) -> pb::Compare {
     }
 }
 
-/// The end of all keys that begin with `prefix`, whose last byte is below 0xff.
+/// The exclusive range end for `prefix`, whose last byte must be below 0xff.
 pub fn prefix_end(prefix: &str) -> Bytes {
     let mut end = prefix.as_bytes().to_vec();
     if let Some(last) = end.last_mut() {
@@ -133,18 +132,18 @@ pub fn prefix_end(prefix: &str) -> Bytes {
     end.into()
 }
 
-/// Cuts values out of a piece of text that depends on the seed alone.
+/// Generates values by slicing a buffer of seeded random text.
 pub struct Values {
     filler: Bytes,
     pub random: StdRng,
 }
 
 impl Values {
-    /// `most`: bytes of the largest value.
+    /// `most` is the maximum value size in bytes.
     pub fn new(seed: u64, most: usize) -> Values {
         let mut random = StdRng::seed_from_u64(seed);
         let mut filler = vec![0; most];
-        // Stored objects are protobuf with much text in it: bytes of little range, not noise.
+        // Stored objects are text-heavy protobuf, so use printable bytes only.
         filler.fill_with(|| random.random_range(b' '..b'~'));
         Values {
             filler: filler.into(),
@@ -152,14 +151,14 @@ impl Values {
         }
     }
 
-    /// A value of `len` bytes that is most likely different from all others.
+    /// Returns a random, most likely unique value of `len` bytes.
     pub fn cut(&mut self, len: usize) -> Bytes {
         let len = len.min(self.filler.len());
         let from = self.random.random_range(0..=self.filler.len() - len);
         self.filler.slice(from..from + len)
     }
 
-    /// A number from 0 up to 1.
+    /// Returns a random number in `[0, 1)`.
     pub fn chance(&mut self) -> f64 {
         self.random.random()
     }

@@ -1,4 +1,4 @@
-//! Where servers are, and how they are reached: URLs, TLS.
+//! Endpoint parsing, dialing and TLS configuration.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,28 +15,28 @@ use tokio_rustls::client::TlsStream;
 
 use super::status::Status;
 
-/// How servers are reached. Names are those of etcdctl.
+/// Connection options, named as in etcdctl.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Options {
-    /// Servers, such as http://127.0.0.1:2379; more than one separated by commas
+    /// Comma-separated server URLs, such as http://127.0.0.1:2379
     #[arg(long, value_delimiter = ',', default_value = "http://127.0.0.1:2379")]
     pub endpoints: Vec<String>,
-    /// File of the authorities that https servers are checked against [default: the system's]
+    /// CA bundle for verifying https servers [default: system roots]
     #[arg(long, value_name = "FILE")]
     pub cacert: Option<PathBuf>,
-    /// File of this client's certificate
+    /// Client certificate file
     #[arg(long, value_name = "FILE", requires = "key")]
     pub cert: Option<PathBuf>,
-    /// File of the certificate's private key
+    /// Client private key file
     #[arg(long, value_name = "FILE", requires = "cert")]
     pub key: Option<PathBuf>,
-    /// Does not check the certificates of servers
+    /// Skips verification of server certificates
     #[arg(long)]
     pub insecure_skip_tls_verify: bool,
-    /// Name and password to log in with, such as root:secret
+    /// User name and password, such as root:secret
     #[arg(long, value_name = "NAME:PASSWORD")]
     pub user: Option<String>,
-    /// How long a connection may take to be made, in milliseconds
+    /// Connection timeout in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 5000)]
     pub dial_timeout: u64,
 }
@@ -44,16 +44,16 @@ pub struct Options {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     pub tls: bool,
-    /// Name or address; IPv6 without brackets.
+    /// Host name or IP address. IPv6 addresses have no brackets.
     pub host: String,
     pub port: u16,
 }
 
 impl Endpoint {
-    /// Reads a URL; without a scheme it is plain HTTP.
+    /// Parses a URL. The scheme defaults to `http`.
     ///
     /// # Errors
-    /// A text that says what is wrong with it.
+    /// A message describing why the URL is invalid.
     pub fn parse(text: &str) -> Result<Endpoint, String> {
         let bad =
             |why: &str| format!("{text:?} is no endpoint such as http://127.0.0.1:2379: {why}");
@@ -63,7 +63,7 @@ impl Endpoint {
             "https" => true,
             _ => return Err(bad("the scheme has to be http or https")),
         };
-        // Under a scheme without a port of its own: a port that is given has to be seen.
+        // Use a scheme with no default port, or the parser would drop an explicit 80 or 443.
         let url = url::Url::parse(&format!("etcd://{rest}")).map_err(|e| bad(&e.to_string()))?;
         if !matches!(url.path(), "" | "/") || url.query().is_some() {
             return Err(bad("there must be no path"));
@@ -85,10 +85,10 @@ impl Endpoint {
         }
     }
 
-    /// Connects.
+    /// Opens a TCP connection within `limit`.
     ///
     /// # Errors
-    /// `UNAVAILABLE`, with the place and the reason.
+    /// `UNAVAILABLE`, with the address and the cause.
     pub(super) async fn dial(&self, limit: Duration) -> Result<TcpStream, Status> {
         let failed = |why: String| {
             Status::unavailable(format!("cannot connect to {}: {why}", self.authority()))
@@ -139,10 +139,10 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The endpoints, read.
+    /// Parses the endpoints.
     ///
     /// # Errors
-    /// A text that names the one that cannot be read.
+    /// The list is empty or has an invalid endpoint, which the message names.
     pub fn places(&self) -> Result<Vec<Endpoint>, String> {
         let all = self
             .endpoints
@@ -217,7 +217,7 @@ impl Options {
     }
 }
 
-/// Takes every server's certificate for good: `--insecure-skip-tls-verify`.
+/// Accepts any server certificate, for `--insecure-skip-tls-verify`.
 #[derive(Debug)]
 struct AnyServer(Arc<CryptoProvider>);
 

@@ -1,9 +1,9 @@
-//! A cheap gRPC client of any etcd v3 server, on one thread: a put costs it a few microseconds.
+//! A low-overhead, single-threaded gRPC client for any etcd v3 server. A put costs a few
+//! microseconds of client CPU.
 //!
-//! A [`Channel`] is one connection, which many callers share; it needs tokio's `LocalSet`. The
-//! commands of etcd's services are in `calls`. Request frames may be made beforehand ([`frame`])
-//! and answers merely counted ([`Channel::count`]), for loads in which the client must not be what
-//! is measured.
+//! A [`Channel`] is one connection shared by many callers and must run on a tokio `LocalSet`. The
+//! RPC methods are in `calls`. To keep the client from becoming the bottleneck, requests can be
+//! encoded in advance ([`frame`]) and responses left undecoded ([`Channel::count`]).
 
 pub mod calls;
 mod endpoint;
@@ -27,12 +27,12 @@ pub struct Channel {
 }
 
 impl Channel {
-    /// Makes the `number`th connection of a run: the endpoints take turns. Logs in if there is a
-    /// user.
+    /// Connects to the endpoint that `number` selects round-robin, and authenticates if a user is
+    /// configured.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for options that cannot be meant, `UNAVAILABLE` when the server is not
-    /// reached, and what it says of the user.
+    /// `INVALID_ARGUMENT` for invalid options, `UNAVAILABLE` if the server is unreachable, or the
+    /// server's authentication error.
     pub async fn connect(options: &Options, number: usize) -> Result<Channel, Status> {
         let invalid = |why: String| Status::new(Status::INVALID_ARGUMENT, why);
         let places = options.places().map_err(invalid)?;
@@ -55,26 +55,26 @@ impl Channel {
         Ok(channel)
     }
 
-    /// Why no further call can be made on it, if so: the connection broke.
+    /// Returns the reason if the connection accepts no more calls.
     pub fn broken(&self) -> Option<Status> {
         self.link.broken()
     }
 
-    /// Calls `path` (such as `/etcdserverpb.KV/Put`) with a request made by [`frame`]; of the
-    /// answer only the length is taken, in bytes.
+    /// Calls `path` (such as `/etcdserverpb.KV/Put`) with a request encoded by [`frame`]. Discards
+    /// the response and returns its length in bytes.
     ///
     /// # Errors
-    /// What the server says, or `UNAVAILABLE`.
+    /// The server's status, or `UNAVAILABLE`.
     pub async fn count(&self, path: &str, frame: Bytes) -> Result<usize, Status> {
         let body = self.link.call(path, frame, Keep::Length, true)?;
         body.end().await?;
         Ok(body.call.len.get())
     }
 
-    /// As [`Channel::count`], with the answer decoded.
+    /// Like [`Channel::count`], but decodes the response.
     ///
     /// # Errors
-    /// As [`Channel::count`]; `INTERNAL` when the answer is no `A`.
+    /// As for [`Channel::count`], or `INTERNAL` if the response does not decode as `A`.
     pub async fn unary<A: Message + Default>(&self, path: &str, frame: Bytes) -> Result<A, Status> {
         let mut body = self.link.call(path, frame, Keep::Whole, true)?;
         body.end().await?;
@@ -82,10 +82,10 @@ impl Channel {
         decode(message.ok_or_else(|| Status::new(Status::INTERNAL, "no answer and no error"))?)
     }
 
-    /// Opens a stream of answers `A` with a first request; `last`: the only one.
+    /// Starts a streaming call and sends its first request. `last` closes the send side after it.
     ///
     /// # Errors
-    /// `UNAVAILABLE`; what the server says comes with the first answer.
+    /// `UNAVAILABLE`. Server errors surface when reading the stream.
     pub fn stream<A: Message + Default>(
         &self,
         path: &str,
@@ -100,18 +100,18 @@ impl Channel {
     }
 }
 
-/// A stream of answers, and of requests; dropped, it is cancelled. A server that is not read has to
-/// wait once some MiB lie here.
+/// A streaming call, cancelled on drop. Applies backpressure once a few MiB of responses are
+/// unread.
 pub struct Stream<A> {
     body: Body,
     answers: std::marker::PhantomData<A>,
 }
 
 impl<A: Message + Default> Stream<A> {
-    /// The next answer, `None` at the end.
+    /// Returns the next response, or `None` at the end of the stream.
     ///
     /// # Errors
-    /// How the stream ended, if not well; `INTERNAL` when an answer is no `A`.
+    /// The stream's error status, or `INTERNAL` if a response does not decode as `A`.
     pub async fn next(&mut self) -> Result<Option<A>, Status> {
         self.body.next().await?.map(decode).transpose()
     }
@@ -130,10 +130,10 @@ fn decode<A: Message + Default>(message: Bytes) -> Result<A, Status> {
     A::decode(message).map_err(bad)
 }
 
-/// Encodes a request frame into `buffer`, whose space is used again once the frame is sent.
+/// Encodes a gRPC request frame into `buffer`, whose memory is reused once the frame is sent.
 ///
 /// # Panics
-/// Above 4 GiB, which no server takes.
+/// If the message is 4 GiB or larger, which no server accepts.
 pub fn frame(buffer: &mut BytesMut, message: &impl Message) -> Bytes {
     let len = message.encoded_len();
     buffer.reserve(5 + len);
@@ -143,10 +143,10 @@ pub fn frame(buffer: &mut BytesMut, message: &impl Message) -> Bytes {
     buffer.split().freeze()
 }
 
-/// Gives a call a time limit.
+/// Runs `call` with a timeout.
 ///
 /// # Errors
-/// `DEADLINE_EXCEEDED`, or as the call.
+/// `DEADLINE_EXCEEDED`, or the call's own error.
 pub async fn within<T>(
     limit: Duration,
     call: impl Future<Output = Result<T, Status>>,

@@ -1,14 +1,14 @@
-//! How a call ended: gRPC's code and the server's words.
+//! gRPC status codes and messages.
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{} ({code}): {message}", self.name())]
 pub struct Status {
     pub code: u32,
-    /// The server's words, or ours where no server was reached.
+    /// The server's message, or a local one for client-side errors.
     pub message: String,
 }
 
-/// gRPC's codes by their numbers, as its documents spell them.
+/// Canonical gRPC code names, indexed by code.
 const NAMES: [&str; 17] = [
     "OK",
     "CANCELLED",
@@ -55,7 +55,7 @@ impl Status {
         known.copied().unwrap_or("UNKNOWN_CODE")
     }
 
-    /// What trailers say: nothing if the call went well.
+    /// Parses the status trailers. Returns `None` for `OK`.
     pub(super) fn of_trailers(code: &[u8], message: &[u8]) -> Option<Status> {
         let code = std::str::from_utf8(code).ok().and_then(|c| c.parse().ok());
         let message = || {

@@ -1,6 +1,5 @@
-//! One connection: HTTP/2 without I/O from the crate `http2`, on a socket. What is sent and
-//! received in one round of the connection's task is one send and one receive, which is what makes
-//! a call cheap.
+//! Drives a sans-I/O `http2` connection over a socket. Each poll of the connection task batches the
+//! reads and writes of all calls, which keeps the per-call cost low.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -17,19 +16,19 @@ use super::status::Status;
 
 const READ_BYTES: usize = 256 << 10;
 
-/// Whole messages that wait for a slow reader, from which on the server has to wait, too.
+/// Unread response bytes per stream at which backpressure starts.
 const HELD_BYTES: usize = 4 << 20;
 
-/// Windows of a stream and of the connection, bytes.
+/// Stream and connection flow-control windows in bytes.
 const CONFIG_WINDOWS: (u32, u32) = (8 << 20, 64 << 20);
 const LEAVING: &str = "the server is leaving and takes no further calls on this connection";
 
-/// A connection that many callers share. Its task ends when the last of them is gone.
+/// A shared connection. Its task exits when the last reference is dropped.
 pub(super) struct Transport {
     h2: RefCell<Connection<Rc<Call>>>,
     task: RefCell<Option<Waker>>,
     broken: RefCell<Option<Status>>,
-    /// Calls that the server takes no more of at present, in their order.
+    /// FIFO of calls blocked by the server's concurrent stream limit.
     waiting: RefCell<VecDeque<Waiting>>,
     authority: String,
     scheme: &'static str,
@@ -46,20 +45,20 @@ struct Waiting {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Keep {
     Length,
-    /// All of it, as one message.
+    /// Buffer the entire response, without backpressure.
     Whole,
-    /// Message by message, as fast as they are read.
+    /// Deliver message by message, with backpressure.
     Messages,
 }
 
-/// One call's answer, as far as it came.
+/// Receive state of one call.
 pub(super) struct Call {
-    /// Its stream; 0 while it waits for one.
+    /// Stream ID, or 0 while the call is queued.
     id: Cell<u32>,
     keep: Keep,
     pub(super) len: Cell<usize>,
     body: RefCell<BytesMut>,
-    /// Bytes that count against the windows.
+    /// Received bytes not yet released to the flow-control windows.
     held: Cell<usize>,
     end: RefCell<Option<Result<(), Status>>>,
     waker: RefCell<Option<Waker>>,
@@ -81,7 +80,7 @@ impl Call {
         *self.waker.borrow_mut() = Some(cx.waker().clone());
     }
 
-    /// Whether a whole message waits, and so much that the server should wait, too.
+    /// Whether to apply backpressure: the buffer is at its limit and holds a complete message.
     fn is_full(&self) -> bool {
         let body = self.body.borrow();
         body.len() >= HELD_BYTES && message_len(&body).is_some_and(|len| body.len() >= 5 + len)
@@ -140,7 +139,7 @@ impl Handler for Answers {
     fn moved(&mut self, _: u32, _: &mut Rc<Call>, _: usize) {}
 }
 
-/// Runs a connection over `io` on the current `LocalSet`. `scheme` is http or https.
+/// Spawns the connection task for `io` on the current `LocalSet`. `scheme` is `http` or `https`.
 pub(super) fn open(
     io: impl AsyncRead + AsyncWrite + Unpin + 'static,
     scheme: &'static str,
@@ -168,7 +167,7 @@ async fn serve(weak: Weak<Transport>, mut io: impl AsyncRead + AsyncWrite + Unpi
     let mut scratch = vec![0; READ_BYTES];
     let turn = |cx: &mut Context<'_>| match weak.upgrade() {
         Some(link) => link.poll_turn(&mut io, &mut scratch, cx),
-        // Nobody calls any more.
+        // All handles were dropped.
         None => Poll::Ready(String::new()),
     };
     let why = Status::unavailable(poll_fn(turn).await);
@@ -204,8 +203,8 @@ impl Transport {
         }
     }
 
-    /// One round of the connection: everything that came, then everything to be sent. Ready with
-    /// the reason when the connection is over.
+    /// Processes all available input, then flushes output. Returns `Ready` with the reason once the
+    /// connection has closed.
     fn poll_turn(
         &self,
         io: &mut (impl AsyncRead + AsyncWrite + Unpin),
@@ -241,7 +240,7 @@ impl Transport {
         }
     }
 
-    /// Begins calls that wait, as far as the server takes them now.
+    /// Starts queued calls up to the server's concurrent stream limit.
     fn open_waiting(&self, h2: &mut Connection<Rc<Call>>) {
         if h2.is_peer_leaving() {
             return self.refuse_waiting(&Status::unavailable(LEAVING));
@@ -257,7 +256,7 @@ impl Transport {
         }
     }
 
-    /// Opens a call's stream and sends its frames; `last`: nothing follows them.
+    /// Opens a stream for `call` and sends `frames`. `last` closes the send side after them.
     fn open(
         &self,
         h2: &mut Connection<Rc<Call>>,
@@ -279,7 +278,8 @@ impl Transport {
             }
         });
         let Some(id) = id else {
-            // Calls under way go on; who asks again gets another connection.
+            // In-flight calls continue. Marking the connection broken makes later callers
+            // reconnect.
             let why = Status::unavailable("all stream numbers of this connection are used up");
             *self.broken.borrow_mut() = Some(why.clone());
             return Err(why);
@@ -294,8 +294,8 @@ impl Transport {
         Ok(())
     }
 
-    /// Begins a call of `path` with its first frame; `last`: nothing follows it. Where the server
-    /// takes no more calls at present it waits for its turn.
+    /// Starts a call to `path`, or queues it if the stream limit is reached. `last` closes the send
+    /// side after `frame`.
     pub(super) fn call(
         self: &Rc<Self>,
         path: &str,
@@ -335,14 +335,14 @@ impl Transport {
     }
 }
 
-/// The answer to a call; dropped, the call is cancelled.
+/// A call's response body. Dropping it cancels the call.
 pub(super) struct Body {
     link: Rc<Transport>,
     pub(super) call: Rc<Call>,
 }
 
 impl Body {
-    /// Sends a further frame, after which others may follow.
+    /// Sends another request frame and leaves the send side open.
     pub(super) fn send(&self, frame: Bytes) -> Result<(), Status> {
         if let Some(Err(status)) = &*self.call.end.borrow() {
             return Err(status.clone());
@@ -416,13 +416,13 @@ impl Drop for Body {
     }
 }
 
-/// Length of the message at the front, as far as that is known.
+/// Length of the first message, or `None` if its 5-byte prefix is incomplete.
 fn message_len(data: &[u8]) -> Option<usize> {
     let &[_, a, b, c, d] = data.first_chunk::<5>()?;
     Some(u32::from_be_bytes([a, b, c, d]) as usize)
 }
 
-/// The message at the front, if all of it is there.
+/// Removes and returns the first message if it is complete.
 fn take(data: &mut BytesMut) -> Option<Bytes> {
     let len = message_len(data)?;
     if data.len() < 5 + len {

@@ -1,5 +1,5 @@
-//! The tuning profile for a disk: the built-in one that its latency picks, with those settings
-//! changed that a measurement contradicts. Written as a file that the server takes.
+//! Recommends a tuning profile: picks a built-in one by latency, overrides the settings that
+//! measurements contradict, and writes it in the server's format.
 
 use std::io;
 use std::path::Path;
@@ -11,12 +11,12 @@ use super::plan::GROUPED;
 use super::results::Results;
 use super::timeouts::Timeouts;
 
-/// A way of writing must be this much faster than the profile's to replace it.
+/// Speedup required to override the profile's durable write mode.
 const BETTER: f64 = 1.15;
-/// Two logs must get this much more done than one, or they share a log.
+/// Minimum speedup of two logs over one to justify separate lanes.
 const SCALES: f64 = 1.2;
 
-/// A profile and why it is as it is.
+/// A recommended profile and the reasons for it.
 #[derive(Clone, Debug)]
 pub struct Advice {
     pub name: &'static str,
@@ -24,8 +24,8 @@ pub struct Advice {
     pub reasons: Vec<String>,
 }
 
-/// Picks and adapts, with the timeouts that the tail asks for; `None` if durable writes could not
-/// be measured.
+/// Selects and adjusts a profile, applying `timeouts` if given. Returns `None` if durable writes
+/// were not measured.
 pub fn advise(results: &Results, timeouts: Option<Timeouts>) -> Option<Advice> {
     let patterns = [Pattern::DirectDsync, Pattern::OverwriteFdatasync];
     let durable = patterns
@@ -57,7 +57,7 @@ pub fn advise(results: &Results, timeouts: Option<Timeouts>) -> Option<Advice> {
 }
 
 impl Advice {
-    /// One durable write, or a write and a sync: whichever gave clients more, alone or in a crowd.
+    /// Chooses `O_DSYNC` or write-then-sync by WAL throughput with one client and with many.
     fn way_of_writing(&mut self, results: &Results) {
         let rate = |pattern, clients| {
             let measured = results.get(Case::new(pattern).depth(clients))?;
@@ -75,7 +75,7 @@ impl Advice {
             .product::<f64>()
             .powf(1.0 / ratios.len() as f64);
         let better = match ratio {
-            // What finds out by itself goes on doing so.
+            // Do not override run-time detection.
             _ if self.profile.wal.durable_writes == DurableWrites::Auto => return,
             ratio if ratio > BETTER => DurableWrites::Dsync,
             ratio if ratio < 1.0 / BETTER => DurableWrites::WriteSync,
@@ -90,7 +90,7 @@ impl Advice {
         }
     }
 
-    /// Several logs only where the disk serves them at once.
+    /// Falls back to one lane per device if parallel logs do not scale.
     fn lanes(&mut self, results: &Results) {
         let one = results.alone(Pattern::DirectDsync);
         let two = results.get(Case::new(Pattern::DirectDsync).logs(2));
@@ -106,7 +106,7 @@ impl Advice {
         }
     }
 
-    /// The profile as a file, with the reasons as comments.
+    /// Renders the profile as TOML, with the reasons as comments.
     pub fn to_file(&self, dir: &Path) -> String {
         let mut text = format!(
             "# Written by stoa-loadgen for {}. Give it to the server with --tuning-profile.\n",

@@ -1,5 +1,5 @@
-//! A checkpoint beside the log: bursts of large direct writes with a sync at the end of each, as a
-//! node writes its state while its log goes on.
+//! Simulates a checkpoint running concurrently with the log: bursts of large direct writes, each
+//! followed by a sync.
 
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -13,7 +13,7 @@ use crate::progress::Stop;
 
 const WRITE_BYTES: usize = 256 << 10;
 pub const BURST_BYTES: u64 = 8 << 20;
-/// From the beginning of one burst to that of the next; a slow disk goes from one to the next.
+/// Interval between burst starts. On a slow disk bursts run back to back.
 pub const EVERY: Duration = Duration::from_secs(1);
 const FILE_BYTES: u64 = 4 * BURST_BYTES;
 const NAME: &str = "checkpoint";
@@ -24,10 +24,10 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// Starts it below `work`; its file is prepared when this returns.
+    /// Prepares a file in `work` and starts the writer thread.
     ///
     /// # Errors
-    /// When the file cannot be written; `Interrupted` when the run should end.
+    /// The file cannot be written, or `Interrupted` if `stop` is set.
     pub fn start(work: &WorkDir, stop: Stop) -> io::Result<Checkpoint> {
         let path = work.written(NAME, FILE_BYTES, stop)?;
         let file = files::open_direct_if_possible(&path)?;
@@ -74,7 +74,7 @@ impl Checkpoint {
 
 impl Drop for Checkpoint {
     fn drop(&mut self) {
-        // Who did not ask for its error has one already.
+        // A caller that skipped `finish` is already handling another error.
         let _ = self.end_thread();
     }
 }

@@ -1,5 +1,5 @@
-//! What can be measured: a pattern of writes or reads, with its block size, depth and number of
-//! logs. Listed by `plan`, run by `measure`.
+//! Benchmark cases: an I/O pattern with a block size, queue depth and number of logs. `plan`
+//! selects them and `measure` runs them.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::report::number;
 
-/// Bytes of an entry in the patterns that write a log's records: about a Kubernetes object.
+/// Entry size in the log patterns, roughly that of a Kubernetes object.
 pub const ENTRY_BYTES: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
@@ -15,28 +15,28 @@ pub const ENTRY_BYTES: usize = 1024;
 pub enum Pattern {
     /// A buffered write that extends a file, then fdatasync.
     AppendFdatasync,
-    /// A buffered write over written blocks, then fdatasync.
+    /// A buffered overwrite, then fdatasync.
     OverwriteFdatasync,
-    /// The same at depth 1 through the ring.
+    /// The same through io_uring, even at depth 1.
     OverwriteFdatasyncUring,
-    /// One write with `O_DIRECT` and `O_DSYNC` over written blocks, through the ring.
+    /// An overwrite with `O_DIRECT` and `O_DSYNC`, through io_uring.
     DirectDsync,
-    /// The same as a plain system call.
+    /// The same through `pwrite`.
     DirectDsyncPwrite,
-    /// An `O_DIRECT` write over written blocks with a linked fdatasync, through the ring.
+    /// An `O_DIRECT` overwrite with a linked fdatasync, through io_uring.
     LinkedFsync,
-    /// Buffered writes over written blocks that nothing is done for: what a sync adds.
+    /// Buffered overwrites without a sync, as a baseline for the cost of syncing.
     BufferedUnsynced,
-    /// Stoa's write-ahead log, each write durable by itself.
+    /// Stoa's write-ahead log with `O_DSYNC` writes.
     Wal,
-    /// Stoa's write-ahead log, a write and then a sync.
+    /// Stoa's write-ahead log with a separate sync after each write.
     WalWriteSync,
     Etcd,
     SequentialRead,
     RandomRead,
-    /// Direct writes in order, not synced.
+    /// Sequential direct writes without a sync.
     SequentialWrite,
-    /// Direct writes anywhere, not synced.
+    /// Random direct writes without a sync.
     RandomWrite,
 }
 
@@ -60,7 +60,7 @@ impl Pattern {
         }
     }
 
-    /// Whether what it writes is durable when it is counted.
+    /// Whether each counted operation is a durable write.
     pub fn is_durable(self) -> bool {
         !matches!(
             self,
@@ -72,7 +72,7 @@ impl Pattern {
         )
     }
 
-    /// Whether it is a log whose entries share a sync when several wait.
+    /// Whether the pattern is a log with group commit.
     pub fn is_log(self) -> bool {
         matches!(self, Pattern::Wal | Pattern::WalWriteSync | Pattern::Etcd)
     }
@@ -81,19 +81,19 @@ impl Pattern {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Case {
     pub pattern: Pattern,
-    /// Bytes of a write or read; of an entry in a log.
+    /// Size of each read or write, or of an entry in the log patterns.
     pub block_bytes: usize,
-    /// Operations under way at once in each log.
+    /// Operations in flight per log.
     pub depth: usize,
-    /// Files written at once.
+    /// Number of files written in parallel.
     pub logs: usize,
     pub background: bool,
-    /// Its share of the time, relative to the others'.
+    /// Relative share of the time budget.
     pub weight: u32,
 }
 
 impl Case {
-    /// 4 KiB blocks, entries of [`ENTRY_BYTES`] in a log, one at a time, nothing beside it.
+    /// The default case: 4 KiB blocks ([`ENTRY_BYTES`] for logs), depth 1, no background load.
     pub fn new(pattern: Pattern) -> Case {
         let block_bytes = if pattern.is_log() { ENTRY_BYTES } else { 4096 };
         Case {
@@ -130,7 +130,7 @@ impl Case {
         Case { background, ..self }
     }
 
-    /// Whether it measures the same, whatever its share of the time.
+    /// Compares two cases, ignoring their weights.
     pub fn is_same(&self, other: &Case) -> bool {
         self.weight(0) == other.weight(0)
     }

@@ -1,7 +1,7 @@
-//! etcd's way to write its log: segments of 64 MiB whose space is reserved beforehand but not
-//! written, records in multiples of 8 bytes gathered in memory, and for each batch one buffered
-//! write and one fdatasync. A full segment is cut off and synced, and the next one, made ready
-//! meanwhile by another thread, takes its name.
+//! Emulates etcd's WAL I/O. Segments of 64 MiB are preallocated but not written. Records are padded
+//! to 8 bytes and buffered, and each batch costs one buffered write and one fdatasync. A full
+//! segment is truncated and synced, then a spare prepared by a background thread is renamed into
+//! place.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,17 +15,17 @@ use super::files;
 use super::recorder::{Recorder, Stretch};
 
 const SEGMENT_BYTES: u64 = 64 << 20;
-/// What its writer gathers before it writes, in whole pages.
+/// Size of etcd's write buffer, which is flushed in whole pages.
 const GATHER_BYTES: usize = 128 << 10;
-/// The length before each record.
+/// Size of a record's length prefix.
 const LENGTH_BYTES: usize = 8;
-/// The record of the term, the vote and the commit that each batch ends with.
+/// Size of the hard state record (term, vote, commit) that ends each batch.
 const STATE_BYTES: usize = 32;
-/// Segments that stay until a snapshot covers them.
+/// Segments retained, standing in for those not yet covered by a snapshot.
 const KEPT: usize = 2;
 
-/// Writes batches of `batch` entries of `entry_bytes` below `dir`, and records for each entry how
-/// long its batch took.
+/// Appends batches of `batch` entries to a log in `dir`. Each entry is recorded with its batch's
+/// latency.
 pub fn run(
     dir: &Path,
     entry_bytes: usize,
@@ -85,7 +85,7 @@ impl Log {
     fn append(&mut self, records: &[u8]) -> io::Result<()> {
         let mut rest = records;
         while !rest.is_empty() {
-            // What is more than the buffer leaves in whole pages.
+            // A batch larger than the buffer is flushed at page boundaries.
             let room = GATHER_BYTES - (self.at % 4096) as usize;
             let (piece, after) = rest.split_at(rest.len().min(room));
             self.file.write_all_at(piece, self.at)?;
@@ -106,7 +106,7 @@ impl Log {
         let spares = self.spares.as_ref().ok_or_else(ended)?;
         self.file = spares.recv().map_err(|_| ended())??;
         self.number += 1;
-        // The head of a segment: checksum, metadata and state.
+        // Segment header: checksum, metadata and state.
         let head = records(64, 1);
         self.file.write_all_at(&head, 0)?;
         self.at = head.len() as u64;
@@ -126,7 +126,7 @@ impl Drop for Log {
         // The thread ends when its channel is closed.
         drop(self.spares.take());
         let _ = self.pipeline.take().map(JoinHandle::join);
-        // What is left goes with the directory; the next measurement needs the room.
+        // Free the space for the next case. Any leftovers are removed with the directory.
         for number in 1..=self.number + 1 {
             let _ = fs::remove_file(spare(&self.dir, number));
             let _ = fs::remove_file(self.dir.join(format!("{number:016x}.wal")));
@@ -138,7 +138,7 @@ fn spare(dir: &Path, number: usize) -> PathBuf {
     dir.join(format!("{number}.tmp"))
 }
 
-/// Makes the next segment and waits until it is wanted.
+/// Preallocates segments, staying one ahead of the writer.
 fn make_spares(dir: &Path, ready: &SyncSender<io::Result<File>>) {
     for number in 1.. {
         let made = File::create(spare(dir, number))

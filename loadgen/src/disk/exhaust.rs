@@ -1,5 +1,5 @@
-//! Long writing, on request: until the credits of a cloud volume or the fast cells of a drive are
-//! used up, or the limit is reached. It reports whether the rate fell, when and how far.
+//! The optional sustained write test. It runs until a cloud volume's burst credits or a drive's
+//! fast cache are exhausted, or time runs out, and reports when and how far the rate dropped.
 
 use std::fs::{File, OpenOptions};
 use std::time::{Duration, Instant};
@@ -14,13 +14,13 @@ use super::uring::{self, Shape};
 use crate::progress::{Progress, Stop};
 
 const PIECE: Duration = Duration::from_secs(5);
-/// Seconds whose mean is compared.
+/// Averaging window for comparing rates.
 const WINDOW_SECONDS: usize = 10;
-/// Below this share of what it was at first the rate counts as fallen.
+/// A rate below this fraction of the initial one counts as a drop.
 const FALLEN: f64 = 0.6;
-/// It goes on for so long after that, so that what is left is known.
+/// How long to continue after a drop, to measure the sustained rate.
 const AFTER: Duration = Duration::from_secs(30);
-/// Most of the disk that is written; round and round if it takes more.
+/// Maximum size of the written region. Writes wrap around within it.
 const REGION_MOST: u64 = 64 << 30;
 
 #[derive(Clone, Debug, Serialize)]
@@ -33,9 +33,9 @@ pub struct Exhaustion {
     pub bytes: u64,
     pub first_per_second: f64,
     pub last_per_second: f64,
-    /// When the rate fell, in seconds, if it did.
+    /// Seconds from the start until the rate dropped, if it did.
     pub fell_at: Option<f64>,
-    /// Seconds since its beginning, and writes a second from there on.
+    /// Samples of (start offset in seconds, writes per second).
     pub rates: Vec<(f64, f64)>,
 }
 
@@ -59,8 +59,8 @@ impl fmt::Display for Exhaustion {
     }
 }
 
-/// Writes small synced blocks for half of `limit`, then large ones for the other half; each ends
-/// early when the rate has fallen.
+/// Writes small synced blocks for half of `limit`, then large blocks for the other half. Each phase
+/// ends early if its rate drops.
 pub fn run(work: &WorkDir, limit: Duration, stop: Stop) -> io::Result<Vec<Exhaustion>> {
     let mut found = Vec::new();
     let path = work.written("direct-0", FILE_BYTES, stop)?;
@@ -98,7 +98,7 @@ struct Phase {
 }
 
 impl Phase {
-    /// `None` if it was ended before anything was written.
+    /// Returns `None` if stopped before the first write.
     fn run(&self, file: &File, limit: Duration, stop: Stop) -> io::Result<Option<Exhaustion>> {
         let bar = format!("{} until it slows down", self.what);
         let progress = Progress::new(&bar, limit.as_millis() as u64);
@@ -114,7 +114,7 @@ impl Phase {
             let piece = uring::run(file, Shape::Write, block, depth, &mut places, &stretch)?;
             count += piece.count;
             let seconds = piece.length().as_secs_f64().max(1e-6);
-            // What ctrl-C left of a piece has no rate to be compared.
+            // Skip a sample cut too short, e.g. by Ctrl-C, to give a comparable rate.
             if rates.is_empty() || seconds > PIECE.as_secs_f64() / 2.0 {
                 rates.push((piece.began().as_secs_f64(), piece.count as f64 / seconds));
             }
@@ -145,7 +145,7 @@ fn ends(rates: &[(f64, f64)]) -> Option<(f64, f64)> {
     (len > 0).then(|| (mean(&rates[..len]), mean(&rates[rates.len() - len..])))
 }
 
-/// When a whole window first stayed below the share, if the rate is still there at the end.
+/// Start of the first window entirely below the threshold, unless the rate recovered by the end.
 fn fell_at(rates: &[(f64, f64)]) -> Option<f64> {
     let (first, last) = ends(rates)?;
     let is_low = |window: &[(f64, f64)]| window.iter().all(|(_, rate)| *rate < FALLEN * first);

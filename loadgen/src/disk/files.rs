@@ -1,5 +1,5 @@
-//! The files that are measured on: a fresh directory that goes when it is dropped, and files in it
-//! that are written in full and synced before anything is timed.
+//! The temporary work directory and its files, which are fully written and synced before timing
+//! starts.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -12,23 +12,23 @@ use rustix::io::Errno;
 
 use crate::progress::Stop;
 
-/// Bytes of a single write while a file is prepared.
+/// Write size for prefilling a file.
 const FILL_BYTES: usize = 1 << 20;
 
-/// A directory of its own below the one that is measured, removed with all that is in it.
+/// A temporary directory on the disk under test, removed recursively on drop.
 #[derive(Debug)]
 pub struct WorkDir(tempfile::TempDir);
 
 impl WorkDir {
-    /// Makes it below `dir`.
+    /// Creates a work directory inside `dir`.
     ///
     /// # Errors
-    /// When `dir` is not there or cannot be written.
+    /// `dir` does not exist or is not writable.
     pub fn below(dir: &Path) -> io::Result<WorkDir> {
         let made = tempfile::Builder::new()
             .prefix("stoa-loadgen-")
             .tempdir_in(dir);
-        // The kernel's message alone: the crate adds the path that it tried.
+        // Strip the temporary path that `tempfile` adds to the error.
         let plain = |e: io::Error| io::Error::from(e.kind());
         made.map(WorkDir).map_err(plain)
     }
@@ -37,11 +37,11 @@ impl WorkDir {
         self.0.path()
     }
 
-    /// A file of `bytes` (a multiple of 1 MiB) that is written in full and synced; made if it is
-    /// not there yet.
+    /// Returns a fully written and synced file of at least `bytes` (a multiple of 1 MiB), creating
+    /// it if necessary.
     ///
     /// # Errors
-    /// When it cannot be written; `Interrupted` when the run should end.
+    /// The file cannot be written, or `Interrupted` if `stop` is set.
     pub fn written(&self, name: &str, bytes: u64, stop: Stop) -> io::Result<PathBuf> {
         let path = self.path().join(name);
         if fs::metadata(&path).is_ok_and(|found| found.len() >= bytes) {
@@ -60,7 +60,7 @@ impl WorkDir {
         Ok(path)
     }
 
-    /// Makes durable what files were made and removed.
+    /// Fsyncs the directory, making file creations and removals durable.
     pub fn sync(&self) -> io::Result<()> {
         File::open(self.path())?.sync_all()
     }
@@ -72,21 +72,20 @@ impl WorkDir {
     }
 
     pub fn forget(&self, name: &str) {
-        // What is left goes with the directory.
+        // Any leftovers are removed with the directory.
         let _ = fs::remove_file(self.path().join(name));
     }
 }
 
-/// Opens with flags of the system's.
+/// Opens a file with additional `open(2)` flags.
 ///
 /// # Errors
-/// When the file system refuses: `InvalidInput` where it has no direct I/O.
+/// Any open error; `InvalidInput` if the file system does not support direct I/O.
 pub fn open(path: &Path, options: &mut OpenOptions, flags: i32) -> io::Result<File> {
     options.custom_flags(flags).open(path)
 }
 
-/// Opens a file for writing, made if it is not there, past the page cache where the file system
-/// can.
+/// Opens or creates a file for writing, with `O_DIRECT` if the file system supports it.
 pub fn open_direct_if_possible(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options.write(true).create(true);
@@ -96,16 +95,16 @@ pub fn open_direct_if_possible(path: &Path) -> io::Result<File> {
     }
 }
 
-/// Gives `file` so many bytes, with their space where the file system can reserve it.
+/// Extends `file` to `bytes`, preallocating the space if the file system supports it.
 pub fn reserve(file: &File, bytes: u64) -> io::Result<()> {
     match fallocate(file, FallocateFlags::empty(), 0, bytes) {
-        // As etcd does it, on NFS for one.
+        // The same fallback as etcd's, needed on NFS for example.
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => file.set_len(bytes),
         reserved => Ok(reserved?),
     }
 }
 
-/// A buffer fit for direct I/O with bytes that do not compress.
+/// A buffer of incompressible bytes, aligned for direct I/O.
 pub fn random(len: usize) -> DirectBuf {
     let mut buf = DirectBuf::zeroed(len);
     rand::Rng::fill_bytes(&mut rand::rng(), &mut buf);

@@ -1,5 +1,5 @@
-//! What is suspicious or dangerous about a disk beside its speed: syncs that cannot have reached
-//! the medium, settings that lose what was synced, stalls.
+//! Detects disk problems other than speed: implausibly fast syncs, settings that lose synced data,
+//! and stalls.
 
 use std::time::Duration;
 
@@ -15,9 +15,9 @@ use crate::machine::device::{Device, Kind};
 #[serde(rename_all = "lowercase")]
 pub enum Gravity {
     Note,
-    /// To be looked into before the disk is trusted.
+    /// Investigate before trusting the disk.
     Warning,
-    /// What was acknowledged will be lost in a power cut: no log may be there.
+    /// Acknowledged writes will be lost in a power cut. The disk must not hold a log.
     Unfit,
 }
 
@@ -28,16 +28,16 @@ pub struct Finding {
     pub text: String,
 }
 
-/// No device with a wire in front of it answers a write and a flush sooner.
+/// Lower bound for a write and a flush on any bus-attached device.
 const WIRE: Duration = Duration::from_micros(8);
-/// A SATA link with two commands on it takes longer than this.
+/// Lower bound for two commands over SATA.
 const SATA_FLUSH: Duration = Duration::from_micros(40);
-/// A platter of 15,000 turns a minute takes 4 ms for one; half of that is the mean wait.
+/// Lower bound for a spinning disk: at 15,000 rpm the mean rotational delay is 2 ms.
 const TURN: Duration = Duration::from_micros(1500);
-/// A sync that does something takes more than this, compared with the write alone.
+/// A real sync slows a write down by more than this factor.
 const SAME: f64 = 1.25;
 
-/// Fewer operations have no 99th percentile.
+/// Minimum sample size for a meaningful p99.
 const FEW: u64 = 100;
 
 pub fn find(results: &Results, stalls: &Stalls) -> Vec<Finding> {
@@ -110,7 +110,7 @@ fn too_fast(results: &Results) -> Option<Finding> {
     let (measured, median) = fastest(results)?;
     let (bound, gravity, why) = match device.kind {
         Kind::Memory => return None,
-        // Memory that keeps its content has no wire.
+        // Persistent memory really can be this fast.
         _ if device
             .name
             .as_ref()
@@ -118,7 +118,7 @@ fn too_fast(results: &Results) -> Option<Finding> {
         {
             return None;
         }
-        // Behind a hypervisor `rotational` means nothing.
+        // `rotational` is unreliable for virtual devices, so trust it only for SCSI.
         Kind::Scsi if device.rotational == Some(true) => (
             TURN,
             Gravity::Warning,
@@ -146,7 +146,7 @@ fn too_fast(results: &Results) -> Option<Finding> {
     })
 }
 
-/// Syncs that add nothing to a write.
+/// Detects syncs that add no latency to a write.
 fn no_difference(results: &Results) -> Option<Finding> {
     let median = |pattern| Some(results.alone(pattern)?.quantile(0.5).as_secs_f64() * 1e6);
     let synced = median(Pattern::OverwriteFdatasync)?;
@@ -190,7 +190,7 @@ fn throttled(results: &Results) -> Option<Finding> {
     Some(finding("bursts", Gravity::Warning, text))
 }
 
-/// Percentiles of a few operations are their slowest.
+/// Flags samples so small that p99 is just the maximum.
 fn few(results: &Results) -> Option<Finding> {
     let patterns = [Pattern::Etcd, Pattern::Wal, Pattern::DirectDsync].map(Case::new);
     let stream = Case::new(Pattern::SequentialWrite).block(128 << 10);

@@ -1,4 +1,4 @@
-//! The results as JSON: the keys that `docs/disk.md` lists.
+//! JSON output. `docs/disk.md` documents the keys.
 
 use serde_json::{Value, json};
 

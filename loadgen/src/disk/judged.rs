@@ -1,4 +1,4 @@
-//! One disk, measured and judged: everything that a report shows.
+//! One disk's measurements and the conclusions drawn from them, as input to the report.
 
 use super::advice::{self, Advice};
 use super::case::Pattern;
@@ -35,9 +35,9 @@ impl Judged {
         }
     }
 
-    /// The class: what both servers' needs allow, and unfit if what it acknowledges may be lost.
-    /// `None` if nothing can be said: one bad number condemns a disk at any time, but a run that
-    /// was ended before all were measured praises none.
+    /// The lower of the etcd and Stoa classes, or unfit if acknowledged writes may be lost. `None`
+    /// if inconclusive: one bad metric is enough to fail a disk, but an interrupted run cannot pass
+    /// it with metrics missing.
     pub fn class(&self) -> Option<Class> {
         let is_unfit = |finding: &Finding| finding.gravity == Gravity::Unfit;
         if self.findings.iter().any(is_unfit) {
@@ -54,7 +54,7 @@ impl Judged {
         self.etcd.as_ref().is_some_and(has_all) && self.stoa.as_ref().is_some_and(has_all)
     }
 
-    /// Why the class is no better, in words, and what it leaves out of account.
+    /// Describes what limits the class and which metrics are missing.
     pub fn reason(&self) -> String {
         let weakest = self.weakest();
         match self.class() {

@@ -1,5 +1,4 @@
-//! Runs one case: prepares its files, starts a thread for each log, and puts together what they
-//! measured.
+//! Runs one case: prepares its files, spawns a thread per log and merges the results.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -20,28 +19,28 @@ use super::uring::{self, Shape};
 use super::{etcd, wal};
 use crate::progress::Stop;
 
-/// Where places anywhere begin: each run goes to the same ones in the same order.
+/// Fixed seed for random offsets, so that every run uses the same sequence.
 pub const SEED: u64 = 1;
-/// Bytes of the file that is written over.
+/// Size of the overwritten file.
 pub const FILE_BYTES: u64 = 64 << 20;
-/// Bytes of each when several logs are written.
+/// Size of each file when writing parallel logs.
 const LOG_BYTES: u64 = 16 << 20;
-/// Bytes of the file that is written without a sync.
+/// Size of the file for unsynced buffered writes.
 const UNSYNCED_BYTES: u64 = 16 << 20;
-/// Where files that are extended end, all logs' taken together, and their measurement with them.
+/// Total appended bytes, across all logs, at which an append case stops.
 const APPEND_BYTES: u64 = 512 << 20;
-/// Room for what is there beside the files of parallel logs: the files written over, one that is
-/// extended or a log's segments, a checkpoint.
+/// Space for everything but the parallel logs: overwritten files, an appended file or log segments,
+/// and a checkpoint.
 const OTHER_BYTES: u64 = 1 << 30;
 
-/// The file that a case with one log works on, below the work directory.
+/// File name of a single-log case, relative to the work directory.
 pub fn file_of(case: &Case) -> String {
     file_name(case.pattern, 0)
 }
 
-/// Bytes that must be free for a run with up to so many parallel logs.
+/// Free space required for a run with up to `logs` parallel logs.
 pub fn bytes_needed(logs: usize) -> u64 {
-    // Buffered and direct writes have files of their own.
+    // Buffered and direct writes use separate files.
     OTHER_BYTES + 2 * LOG_BYTES * logs as u64
 }
 
@@ -56,13 +55,13 @@ impl Measurement {
         self.recorder.count as f64 / self.recorder.length().as_secs_f64().max(1e-9)
     }
 
-    /// The latency that this share of all operations did not exceed.
+    /// The latency at `quantile`, from 0 to 1.
     pub fn quantile(&self, quantile: f64) -> Duration {
         Duration::from_nanos(self.recorder.histogram.value_at_quantile(quantile))
     }
 
-    /// What a durable write costs in the long run: the mean at depth 1, which is far above the
-    /// median where writes are let through in bursts.
+    /// The mean latency. At depth 1 this is the sustained cost of a write, which is far above the
+    /// median on a disk throttled in bursts.
     pub fn mean(&self) -> Duration {
         Duration::from_nanos(self.recorder.histogram.mean() as u64)
     }
@@ -81,11 +80,11 @@ impl Measurement {
     }
 }
 
-/// Measures `case` below `work` for the length of `stretch`.
+/// Measures `case` in `work` for the length of `stretch`.
 ///
 /// # Errors
-/// `InvalidInput` where the disk does not support the pattern (no direct I/O, or not for blocks
-/// this small); else when it fails.
+/// `InvalidInput` if the disk does not support the pattern (no direct I/O, or the block is too
+/// small), or any I/O error.
 pub fn run(work: &WorkDir, case: &Case, stretch: &Stretch) -> io::Result<Measurement> {
     let beside = case
         .background
@@ -101,7 +100,7 @@ pub fn run(work: &WorkDir, case: &Case, stretch: &Stretch) -> io::Result<Measure
     if let Some(beside) = beside {
         beside.finish()?;
     }
-    // What was removed must not be written while the next case is timed.
+    // Flush file removals now so that they do not disturb the next case.
     work.sync()?;
     match recorder.count {
         0 => Err(io::ErrorKind::Interrupted.into()),
@@ -152,8 +151,7 @@ fn run_threads(work: &WorkDir, case: &Case, stretch: &Stretch) -> io::Result<Rec
     Ok(all)
 }
 
-/// The file of a log. Buffered and direct writes do not share one: each would pay for the other's
-/// pages in the cache.
+/// Buffered and direct writes use separate files, to avoid interfering through the page cache.
 fn file_name(pattern: Pattern, log: usize) -> String {
     let kind = match pattern {
         Pattern::AppendFdatasync => "appended",
@@ -164,7 +162,7 @@ fn file_name(pattern: Pattern, log: usize) -> String {
     format!("{kind}-{log}")
 }
 
-/// Removes what the next measurement would pay for: dirty pages, and space.
+/// Removes files whose dirty pages or size would affect the next case.
 fn tidy(work: &WorkDir, case: &Case, name: &str) {
     if matches!(
         case.pattern,
@@ -174,7 +172,7 @@ fn tidy(work: &WorkDir, case: &Case, name: &str) {
     }
 }
 
-/// Opens the file of one log as the pattern needs it; with how many bytes of it are used.
+/// Opens one log's file as the pattern requires. Also returns the size of the region to use.
 fn prepare(work: &WorkDir, case: &Case, name: &str, stop: Stop) -> io::Result<(File, u64)> {
     let bytes = match case.pattern {
         Pattern::BufferedUnsynced => UNSYNCED_BYTES,
@@ -192,7 +190,7 @@ fn prepare(work: &WorkDir, case: &Case, name: &str, stop: Stop) -> io::Result<(F
         | Pattern::OverwriteFdatasyncUring
         | Pattern::BufferedUnsynced => {
             let path = written()?;
-            // A block that is part of a page must not wait for the page to be read.
+            // Warm the page cache so that partial-page writes need no read.
             io::copy(&mut File::open(&path)?, &mut io::sink())?;
             files::open(&path, write, 0)
         }
@@ -243,25 +241,25 @@ fn drive(
     uring::run(file, shape, block, depth, places, stretch)
 }
 
-/// Offsets of block after block up to `bytes`, and then no more.
+/// Sequential block offsets for one pass over `bytes`.
 fn once(block: usize, bytes: u64) -> impl Iterator<Item = u64> + Clone {
     let block = block as u64;
     (0..(bytes / block).max(1)).map(move |number| number * block)
 }
 
-/// Offsets of block after block over `bytes`, then from the start again.
+/// Sequential block offsets that wrap around at `bytes`.
 pub fn round(block: usize, bytes: u64) -> impl Iterator<Item = u64> {
     once(block, bytes).cycle()
 }
 
-/// Offsets of any blocks of `bytes`.
+/// Random block offsets below `bytes`.
 fn anywhere(block: usize, bytes: u64) -> impl Iterator<Item = u64> {
     let block = block as u64;
     let mut random = SmallRng::seed_from_u64(SEED);
     std::iter::repeat_with(move || random.random_range(0..(bytes / block).max(1)) * block)
 }
 
-/// Writes blocks to `file`, each with an fdatasync if `sync`, and records the two as one.
+/// Writes blocks to `file`. With `sync`, an fdatasync follows each write and is timed with it.
 fn write(
     file: &File,
     block: usize,

@@ -1,8 +1,9 @@
-//! `stoa-loadgen disk`: measures what a durable write costs on a disk, for how large a
-//! cluster it may carry a log, and which settings fit it.
+//! `stoa-loadgen disk`: measures durable writes, rates a disk by the cluster size it can support,
+//! and recommends settings.
 //!
-//! `plan` lists `case`s, `measure` runs each by system calls or with `uring`, `wal` or `etcd`,
-//! `results` holds what came out, `judged` what to think of it, `show` and `json` make the report.
+//! `plan` selects the `case`s, and `measure` runs them with plain system calls, `uring`, `wal` or
+//! `etcd`. `results` stores the measurements, `judged` evaluates them, and `show` and `json` build
+//! the report.
 
 mod advice;
 mod background;
@@ -45,13 +46,13 @@ use crate::span;
 
 /// Nothing could be measured, or a file could not be written.
 const EXIT_FAILED: u8 = 1;
-/// The command line will not do.
+/// Invalid command line.
 const EXIT_USAGE: u8 = 2;
-/// The disk is unfit, or below the class that was required.
+/// The disk is unfit or below the `--require` class.
 const EXIT_UNFIT: u8 = 3;
-/// A record that was promised is not there.
+/// An acknowledged record was lost in the power-cut test.
 const EXIT_LOST: u8 = 4;
-/// The run was ended before there was a verdict.
+/// The run ended without a verdict.
 const EXIT_NO_VERDICT: u8 = 5;
 const SHORTEST: Duration = Duration::from_secs(2);
 
@@ -61,26 +62,26 @@ const SHORTEST: Duration = Duration::from_secs(2);
 pub struct Args {
     #[command(subcommand)]
     command: Option<Command>,
-    /// Directory on the disk to measure; give several to compare disks
+    /// Directory on the disk to measure; repeat to compare disks
     #[arg(long = "dir", value_name = "DIR")]
     dirs: Vec<PathBuf>,
     /// Time for each directory, such as 5s or 2m
     #[arg(long, value_name = "SPAN", default_value = "60s", value_parser = span::parse)]
     duration: Duration,
-    /// Most logs written in parallel [default: 4, or the number of processors, at most 16]
+    /// Maximum number of parallel logs [default: number of CPUs, from 4 to 16]
     #[arg(long, value_parser = clap::value_parser!(u16).range(2..=64))]
     logs: Option<u16>,
-    /// Lets measuring threads that wait for each write run before all others (root only), so that
-    /// busy processors do not count as a slow disk
+    /// Gives real-time priority to threads doing synchronous writes (root only), so that CPU
+    /// contention is not counted as disk latency
     #[arg(long)]
     realtime: bool,
-    /// Afterwards writes on until burst credits and fast caches are used up
+    /// Keeps writing after the benchmark until burst credits and fast caches are exhausted
     #[arg(long)]
     exhaust: bool,
-    /// Longest time for that, for each directory
+    /// Time limit for --exhaust, per directory
     #[arg(long, value_name = "SPAN", default_value = "10m", value_parser = span::parse)]
     exhaust_limit: Duration,
-    /// Ends with exit code 3 when a disk is below this class
+    /// Exits with code 3 if a disk is below this class
     #[arg(long, value_name = "CLASS")]
     require: Option<Class>,
     /// Writes the tuning profile for the disk, or for the best of several, to this file
@@ -92,13 +93,13 @@ pub struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Writes numbered records and tells an observer which are promised, until the power is cut
+    /// Writes numbered records and reports each synced one to an observer, until the power is cut
     #[command(name = "power-cut")]
     Write(power_cut::WriteArgs),
-    /// Takes note of what is promised, on a host whose power stays
+    /// Tracks the records reported as synced; run it on a host that stays powered
     #[command(name = "power-cut-observer")]
     Observe(power_cut::ObserveArgs),
-    /// After the cut: checks that every promised record is there
+    /// Checks that every record reported as synced survived the power cut
     #[command(name = "power-cut-verify")]
     Verify(power_cut::VerifyArgs),
 }
@@ -150,7 +151,7 @@ fn qualify(args: &Args) -> io::Result<ExitCode> {
     for dir in &args.dirs {
         run::check(dir, &settings)?;
     }
-    // Before a long run measures for nothing.
+    // Fail on bad output paths before the long run starts.
     args.outputs.check()?;
     if let Some(path) = &args.profile_out {
         report::check_file(path)?;
@@ -168,7 +169,7 @@ fn qualify(args: &Args) -> io::Result<ExitCode> {
     }
     let is_early = settings.stop.is_set();
     if !disks.is_empty() {
-        // Before a failure is reported: it may be the only copy of a long run.
+        // Publish before returning any error, so that the results of a long run are not lost.
         show::report(&disks, is_early).publish(&args.outputs)?;
     }
     failed?;
@@ -192,7 +193,7 @@ fn qualify(args: &Args) -> io::Result<ExitCode> {
 }
 
 fn write_profile(path: &std::path::Path, disks: &[Judged]) -> io::Result<()> {
-    // Of equals the one that was named first.
+    // On a tie, pick the first directory given.
     let best = disks.iter().rev().max_by_key(|disk| disk.class());
     let advice = best.and_then(|disk| Some((disk, disk.advice.as_ref()?)));
     let Some((disk, advice)) = advice else {
@@ -202,7 +203,7 @@ fn write_profile(path: &std::path::Path, disks: &[Judged]) -> io::Result<()> {
     advice.write(path, &disk.results.dir)
 }
 
-/// The worst of all disks decides.
+/// The worst disk determines the exit code.
 fn exit_code(disks: &[Judged], require: Option<Class>) -> ExitCode {
     let least = require.unwrap_or(Class::Small).max(Class::Small);
     let classes: Vec<Option<Class>> = disks.iter().map(Judged::class).collect();

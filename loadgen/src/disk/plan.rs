@@ -1,19 +1,19 @@
-//! What is measured in the time given: little but the essential in a few seconds, everything in a
-//! minute. Each case gets its share; the report names what is left out.
+//! Selects cases for the time budget, from only the essentials in a few seconds to everything in a
+//! minute. Time is split by weight, and the report lists what was skipped.
 
 use std::time::Duration;
 
 use super::case::{Case, Pattern};
 
-/// From here on the essential cases are joined by sizes, depths and parallel logs.
+/// Minimum budget for adding more block sizes, depths and parallel logs.
 const MORE: Duration = Duration::from_secs(20);
-/// From here on every size is measured at every depth, and everything beside a checkpoint too.
+/// Minimum budget for every size at every depth, with and without a background checkpoint.
 const FULL: Duration = Duration::from_secs(45);
-/// The share of the time that is measured in; the rest prepares files.
+/// Fraction of the budget spent measuring. The rest is for preparing files.
 const MEASURED: f64 = 0.85;
-/// The share of that for what is measured again.
+/// Fraction of the measuring time spent on repeated cases.
 const AGAIN: f64 = 0.25;
-/// Shortest time for one case: below it a slow disk is not measured but guessed.
+/// Minimum time per case. Less would give too few samples on a slow disk.
 const SHORTEST: Duration = Duration::from_millis(100);
 
 const SYNCS: [Pattern; 4] = [
@@ -25,28 +25,27 @@ const SYNCS: [Pattern; 4] = [
 const BLOCKS: [usize; 4] = [512, 4096, 16 << 10, 128 << 10];
 const DEPTHS: [usize; 4] = [1, 2, 4, 8];
 
-/// Clients that wait at once where commits are grouped.
+/// Concurrent clients in the group commit cases.
 pub const GROUPED: usize = 64;
 
-/// The cases in their order, and what there was no time for.
+/// The cases to run, in order, and those skipped for lack of time.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The cases, the essential ones first.
     pub cases: Vec<Case>,
-    /// How many of them the verdict rests on: they come first and are always measured.
+    /// Number of leading cases that the verdict depends on. These are never skipped.
     pub essential: usize,
     pub left_out: Vec<String>,
-    /// What the verdict rests on most. It is measured again now and then, since a disk may slow
-    /// down: the last time at the very end.
+    /// Key cases, repeated during the run and at its end because a disk may slow down.
     pub again: Vec<Case>,
-    /// How often that is.
+    /// Number of times the cases in `again` are repeated.
     pub looks: u32,
     unit: Duration,
     again_unit: Duration,
 }
 
 impl Plan {
-    /// For so much time, and up to so many parallel logs.
+    /// Plans for a budget of `time` and up to `logs` parallel logs.
     pub fn new(time: Duration, logs: usize) -> Plan {
         let mut cases = essential();
         let essential = cases.len();
@@ -61,7 +60,8 @@ impl Plan {
         }
         if time >= FULL {
             cases.extend(full());
-            // All of it again beside a checkpoint: last, since no class rests on it.
+            // Repeat everything with a background checkpoint. These go last as they do not affect
+            // the class.
             let quiet = cases.clone().into_iter();
             cases.extend(quiet.map(|case| case.weight(1).with_background()));
         } else {
@@ -90,7 +90,7 @@ impl Plan {
         }
     }
 
-    /// The time of a case of [`Plan::again`], each time.
+    /// Duration of one repetition of a case in [`Plan::again`].
     pub fn time_again(&self, case: &Case) -> Duration {
         (self.again_unit * case.weight).max(SHORTEST)
     }
@@ -100,7 +100,7 @@ impl Plan {
     }
 }
 
-/// What the verdict, the profile and the findings rest on.
+/// The cases that the verdict, the profile and the findings depend on.
 fn essential() -> Vec<Case> {
     let one = Case::new;
     let mut cases = vec![

@@ -1,6 +1,7 @@
-//! What survives a power cut: numbered records are written and synced, and an observer on another
-//! host gets each promise; after the power was cut by hand, each promised record must be
-//! there. The only test that a disk which lies about syncs cannot pass.
+//! The power-cut durability test. A writer syncs numbered records and reports each one (a
+//! *promise*) to an observer on another host. After the operator cuts the power, every promised
+//! record must still be readable. This is the only test that a disk which ignores syncs cannot
+//! pass.
 
 mod record;
 mod wire;
@@ -15,7 +16,7 @@ use crate::progress::Stop;
 
 use record::{check, promise_all};
 
-/// Name of the file that the records are in, below the directory.
+/// Name of the record file in the test directory.
 pub const FILE: &str = "stoa-power-cut.records";
 
 /// How a record is made durable.
@@ -30,16 +31,16 @@ pub enum Sync {
 /// Options of `disk power-cut`.
 #[derive(Debug, clap::Args)]
 pub struct WriteArgs {
-    /// Directory on the disk to test; its file of records stays there for the check
+    /// Directory on the disk to test; the record file is left there for verification
     #[arg(long)]
     dir: PathBuf,
-    /// Where the observer listens: a host whose power stays
+    /// Address of the observer, on a host that stays powered
     #[arg(long, value_name = "ADDR")]
     observer: SocketAddr,
     /// How records are made durable
     #[arg(long, value_enum, default_value = "fdatasync")]
     sync: Sync,
-    /// Ends after so many records, for a trial without a cut
+    /// Stops after this many records, for a dry run without a power cut
     #[arg(long)]
     records: Option<u64>,
 }
@@ -47,10 +48,10 @@ pub struct WriteArgs {
 /// Options of `disk power-cut-observer`.
 #[derive(Debug, clap::Args)]
 pub struct ObserveArgs {
-    /// Where to listen
+    /// Address to listen on
     #[arg(long, value_name = "ADDR")]
     listen: SocketAddr,
-    /// Keeps the promises in this file too, so that they outlive the observer
+    /// Also saves each run's last synced record number to this file
     #[arg(long, value_name = "FILE")]
     keep: Option<PathBuf>,
 }
@@ -61,24 +62,24 @@ pub struct VerifyArgs {
     /// The directory given to `power-cut`
     #[arg(long)]
     dir: PathBuf,
-    /// The observer, still running
+    /// Address of the still running observer
     #[arg(long, value_name = "ADDR", required_unless_present = "promised")]
     observer: Option<SocketAddr>,
-    /// What it noted instead, as `RUN:NUMBER`
+    /// The `RUN:NUMBER` that the observer printed, as an alternative to --observer
     #[arg(long, value_name = "RUN:NUMBER", conflicts_with = "observer")]
     promised: Option<String>,
 }
 
-/// Prints a line, if anybody reads it: what was promised, and the exit code, do not hang on that.
+/// Prints a line, ignoring errors: a closed stdout must not affect the test or its exit code.
 fn say(line: &str) {
     let _ = writeln!(io::stdout(), "{line}");
 }
 
-/// Writes until the power is cut, the run should end, or all records are written.
+/// Writes records until the power is cut, the run is interrupted or `--records` is reached.
 pub fn write(args: &WriteArgs) -> io::Result<ExitCode> {
     let stop = Stop::listen()?;
     let place = record::place(&args.dir)?;
-    // Before the records of the run before are written over.
+    // Connect first, so that a failure leaves the previous run's records intact.
     let mut observer = wire::Told::connect(args.observer)?;
     let (run, mut medium) = record::create(&args.dir, args.sync)?;
     observer.begin(run, &place)?;

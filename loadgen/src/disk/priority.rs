@@ -1,44 +1,44 @@
-//! Whether processor time was in the way of measuring the disk: a write on a busy machine seems to
-//! take until the next tick of the scheduler. What the measuring threads waited is counted, and on
-//! request those that wait for each write are run as soon as it returns.
+//! Detects and avoids CPU contention. On a busy machine a write appears to last until the next
+//! scheduler tick. This module tracks the measuring threads' run queue delay and can give
+//! synchronous writers real-time priority.
 
 use std::fs;
 use std::time::{Duration, Instant};
 
 use super::case::{Case, Pattern};
 
-/// The share of the time that threads may wait for a processor before it is said.
+/// Fraction of time on the run queue above which the report warns.
 const WAITED_MOST: f64 = 0.05;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, serde::Serialize)]
 pub struct Attention {
-    /// Whether the threads ran before all ordinary ones.
+    /// Whether the threads had real-time priority.
     pub is_realtime: bool,
-    /// The share of the time that was spent waiting for a processor; none if it is not known.
+    /// Fraction of time spent waiting for a CPU, if known.
     pub waited: Option<f64>,
 }
 
-/// Lets this thread, and those that it starts from now on, run before ordinary ones, or with them
-/// again. Whether it was allowed: root may, and who has `CAP_SYS_NICE`.
+/// Turns real-time priority on or off for this thread and those it spawns later. Returns whether
+/// that succeeded; turning it on needs root or `CAP_SYS_NICE`.
 ///
-/// Only for measurements whose threads wait for each write: one with more under way would keep the
-/// kernel's own threads, which complete them, from the processor.
+/// Use it only for threads that block on each write. One with several writes in flight would starve
+/// the kernel threads that complete them.
 pub fn set(is_realtime: bool) -> bool {
     let (policy, sched_priority) = match is_realtime {
         true => (libc::SCHED_FIFO, 1),
         false => (libc::SCHED_OTHER, 0),
     };
     let parameters = libc::sched_param { sched_priority };
-    // SAFETY: the parameters are a valid structure; thread 0 is the caller.
+    // SAFETY: `parameters` is a valid `sched_param`, and pid 0 means the calling thread.
     unsafe { libc::sched_setscheduler(0, policy, &raw const parameters) == 0 }
 }
 
-/// Whether the threads of a case wait for each write, so that they may run before others.
+/// Whether the case's threads block on each write and can therefore use real-time priority.
 pub fn may_run_first(case: &Case) -> bool {
     case.depth == 1 || case.pattern == Pattern::Etcd
 }
 
-/// Time that a thread waited for a processor while it could have run.
+/// Measures the time the current thread spends runnable but waiting for a CPU.
 #[derive(Clone, Copy, Debug)]
 pub struct Watch {
     began: Instant,
@@ -53,14 +53,14 @@ impl Watch {
         }
     }
 
-    /// What it waited since then, and how long that is ago.
+    /// Returns the run queue delay and the wall time since `begin`, if available.
     pub fn end(self) -> Option<(Duration, Duration)> {
         let waited = waited()?.saturating_sub(self.waited?);
         Some((waited, self.began.elapsed()))
     }
 }
 
-/// The second number of `schedstat`: nanoseconds on a queue to run.
+/// Reads the second field of `schedstat`: nanoseconds spent on a run queue.
 fn waited() -> Option<Duration> {
     let text = fs::read_to_string("/proc/thread-self/schedstat").ok()?;
     text.split(' ')

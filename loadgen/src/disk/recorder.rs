@@ -1,5 +1,5 @@
-//! Times of operations: a histogram, the worst of each tenth of a second, and every operation slow
-//! enough to count as a stall. Filled by the drivers, one for each thread, then merged.
+//! Records I/O latencies: a histogram, the maximum per 100 ms, and each stall. Every driver thread
+//! fills its own recorder, and they are merged afterwards.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -9,16 +9,16 @@ use hdrhistogram::Histogram;
 use crate::measured::histogram;
 use crate::progress::Stop;
 
-/// From here on an operation is kept by itself.
+/// Operations at least this slow are recorded individually.
 pub const SLOW: Duration = Duration::from_millis(10);
-/// Slow operations that are kept; the histogram holds them all.
+/// Cap on individually recorded operations. The histogram still counts all of them.
 const SLOW_MAX: usize = 100_000;
 const SLOT: Duration = Duration::from_millis(100);
 
-/// For how long a driver works: until its time is over or the run should end.
+/// The time limit and stop flag of one measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct Stretch {
-    /// What times count from.
+    /// Origin of recorded timestamps.
     pub zero: Instant,
     pub length: Duration,
     pub stop: Stop,
@@ -32,7 +32,7 @@ impl Stretch {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Slow {
-    /// When it began, since the run's zero.
+    /// Start time, relative to the run's `zero`.
     pub at: Duration,
     pub took: Duration,
 }
@@ -40,23 +40,23 @@ pub struct Slow {
 #[derive(Clone, Debug)]
 pub struct Recorder {
     zero: Instant,
-    /// When the first operation began and the last one ended, since the zero: making files ready
-    /// and removing them is no part of what is measured.
+    /// Start of the first and end of the last operation, relative to `zero`. This excludes file
+    /// setup and cleanup from the measured time.
     first: Duration,
     last: Duration,
-    /// Nanoseconds.
+    /// Latencies in nanoseconds.
     pub histogram: Histogram<u64>,
     pub count: u64,
-    /// Slow ones, in the order of their ends.
+    /// Slow operations in completion order, or in start order after a merge.
     pub slow: Vec<Slow>,
-    /// Tenths of a second since the zero: operations that ended there, and the slowest, ns.
+    /// Completion count and maximum latency in nanoseconds, per 100 ms interval since `zero`.
     pub slots: BTreeMap<u64, (u64, u64)>,
-    /// What the threads waited for a processor, and how long they ran; none if not known.
+    /// The threads' run queue delay and wall time, if known.
     pub waited: Option<(Duration, Duration)>,
 }
 
 impl Recorder {
-    /// Nothing measured; times of slow operations count from `zero`.
+    /// Creates an empty recorder with timestamps relative to `zero`.
     pub fn new(zero: Instant) -> Recorder {
         Recorder {
             zero,
@@ -87,7 +87,7 @@ impl Recorder {
         }
     }
 
-    /// When the first operation began, since the zero.
+    /// Start of the first operation, relative to `zero`.
     pub fn began(&self) -> Duration {
         self.first.min(self.last)
     }
@@ -97,7 +97,7 @@ impl Recorder {
     }
 
     pub fn merge(&mut self, other: &Recorder) {
-        // Histograms of the same bounds always add up.
+        // Cannot fail: both histograms have the same bounds.
         let _ = self.histogram.add(&other.histogram);
         self.count += other.count;
         self.first = self.first.min(other.first);
@@ -114,8 +114,7 @@ impl Recorder {
         }
     }
 
-    /// Seconds since the zero and the slowest operation that ended within that tenth, in
-    /// milliseconds.
+    /// Returns (seconds since `zero`, maximum latency in milliseconds) per 100 ms interval.
     pub fn worst_over_time(&self) -> Vec<(f64, f64)> {
         let point = |(slot, (_, worst)): (&u64, &(u64, u64))| {
             (*slot as f64 * SLOT.as_secs_f64(), *worst as f64 / 1e6)

@@ -1,4 +1,4 @@
-//! All that was measured on one disk, and how the rest looks single numbers up in it.
+//! All measurements of one disk, with lookup helpers.
 
 use std::io;
 use std::path::PathBuf;
@@ -15,13 +15,13 @@ use crate::machine::device::Device;
 pub struct Failure {
     pub case: Case,
     pub why: String,
-    /// Whether the disk is not to blame: it takes no blocks so small, or io_uring is
-    /// switched off.
+    /// True if the cause is not a disk fault, e.g. the block size is unsupported or io_uring is
+    /// disabled.
     pub is_unsupported: bool,
 }
 
-/// Errors that a disk or its file system ends a write or a read with; any other means that the
-/// machine or the file system does not let the pattern be measured, and nothing of the disk.
+/// Errors that indicate a disk or file system fault. Any other only means that the pattern cannot
+/// be measured on this system.
 const OF_THE_DISK: [i32; 10] = [
     libc::EIO,
     libc::EROFS,
@@ -36,7 +36,7 @@ const OF_THE_DISK: [i32; 10] = [
 ];
 
 impl Failure {
-    /// What an error means for `case`.
+    /// Classifies an error from running `case`.
     pub fn new(case: Case, error: &io::Error) -> Failure {
         let is_small = case.block_bytes < 4096;
         let block = case.block_bytes;
@@ -51,8 +51,8 @@ impl Failure {
         };
         let is_disks = error.raw_os_error().map_or_else(
             || {
-                // Bytes moved only in part, or not those that were written; or the kernel's error
-                // as the log's writer passes it on, without its number.
+                // A short transfer, corrupt data, or an OS error that the WAL writer passed on
+                // without its errno.
                 let system = io::Error::from_raw_os_error(libc::EIO).kind();
                 let kinds = [io::ErrorKind::WriteZero, io::ErrorKind::InvalidData, system];
                 kinds.contains(&error.kind())
@@ -72,16 +72,16 @@ pub struct Results {
     pub dir: PathBuf,
     pub device: Device,
     pub measurements: Vec<Measurement>,
-    /// What was measured again later.
+    /// Repeated measurements from later in the run.
     pub again: Vec<Measurement>,
     pub failures: Vec<Failure>,
-    /// What there was no time for.
+    /// Descriptions of what was skipped.
     pub left_out: Vec<String>,
-    /// Some of that was planned, and the disk too slow for it.
+    /// Whether planned cases were skipped because the disk was too slow.
     pub is_late: bool,
     pub exhaustion: Vec<Exhaustion>,
     pub is_partial: bool,
-    /// Whether the threads ran before ordinary ones.
+    /// Whether the threads had real-time priority.
     pub is_realtime: bool,
 }
 
@@ -92,14 +92,14 @@ impl Results {
             .find(|measured| measured.case.is_same(&case))
     }
 
-    /// All measurements of a case: a disk is no better than at its worst time.
+    /// All measurements of a case, including repeats, so that callers can use the worst.
     pub fn each(&self, case: Case) -> impl Iterator<Item = &Measurement> {
         let all = self.measurements.iter().chain(&self.again);
         all.filter(move |measured| measured.case.is_same(&case))
     }
 
-    /// The longest durable write but one that had the disk for itself, each measurement taken by
-    /// its longest: a single one may be a pause of the machine.
+    /// The second highest per-measurement maximum among durable writes without background load. The
+    /// highest is ignored because it may be a machine pause.
     pub fn longest_but_one(&self) -> Option<Duration> {
         let all = self.measurements.iter().chain(&self.again);
         let alone = all.filter(|one| one.case.pattern.is_durable() && !one.case.background);
@@ -121,13 +121,12 @@ impl Results {
         }
     }
 
-    /// The measurement of a pattern, one at a time and alone.
+    /// The measurement of `pattern` at depth 1 without background load.
     pub fn alone(&self, pattern: Pattern) -> Option<&Measurement> {
         self.get(Case::new(pattern))
     }
 
-    /// The latency that 999 of 1000 writes of a pattern did not exceed, and the longest, quiet and
-    /// beside a checkpoint taken together.
+    /// The worst p99.9 and maximum latency of `patterns`, with or without a background checkpoint.
     pub fn tail(&self, patterns: &[Pattern]) -> Option<(Duration, Duration)> {
         let cases = patterns.iter().map(|pattern| Case::new(*pattern));
         let cases = cases.flat_map(|case| [case, case.with_background()]);

@@ -1,5 +1,4 @@
-//! Measures one directory after the other, with a progress bar, until all is done or the run should
-//! end.
+//! Executes the plan for each directory, with a progress bar, until done or interrupted.
 
 use std::io;
 use std::path::Path;
@@ -15,20 +14,20 @@ use super::{exhaust, priority};
 use crate::machine::device::Device;
 use crate::progress::{Progress, Stop};
 
-/// How far beyond its time a run may go before what is not essential is left out.
+/// Multiple of the time budget after which non-essential cases are skipped.
 const LATE: f64 = 1.2;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
     pub time: Duration,
     pub logs: usize,
-    /// How long to write for signs of exhaustion, if at all.
+    /// Time limit of the sustained write test. `None` disables it.
     pub exhaust: Option<Duration>,
     pub is_realtime: bool,
     pub stop: Stop,
 }
 
-/// Looks whether `dir` can be measured at all, before anything is.
+/// Checks up front that `dir` is writable and has enough free space.
 pub fn check(dir: &Path, settings: &Settings) -> io::Result<()> {
     let free = files::free_bytes(dir).map_err(|e| named(dir, &e))?;
     let need = measure::bytes_needed(settings.logs);
@@ -41,12 +40,12 @@ pub fn check(dir: &Path, settings: &Settings) -> io::Result<()> {
     WorkDir::below(dir).map(drop).map_err(|e| named(dir, &e))
 }
 
-/// The same error with the directory before it.
+/// Prefixes the error message with `dir`.
 fn named(dir: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", dir.display()))
 }
 
-/// Measures the disk behind `dir`, times counted from `zero`.
+/// Measures the disk that holds `dir`. Timestamps are relative to `zero`.
 pub fn directory(dir: &Path, zero: Instant, settings: &Settings) -> io::Result<Results> {
     let device = Device::behind(dir).map_err(|e| named(dir, &e))?;
     let work = WorkDir::below(dir).map_err(|e| named(dir, &e))?;
@@ -69,7 +68,7 @@ pub fn directory(dir: &Path, zero: Instant, settings: &Settings) -> io::Result<R
         match exhaust::run(&work, limit, settings.stop) {
             Ok(found) => results.exhaustion = found,
             Err(_) if settings.stop.is_set() => {}
-            // What was measured before must not be lost with it.
+            // Keep the results gathered so far.
             Err(error) => results.left_out.push(format!("long writing ({error})")),
         }
     }
@@ -110,7 +109,7 @@ fn all_cases(
     let late = settings.time.mul_f64(LATE);
     let mut looks = 0;
     for (number, case) in plan.cases.iter().enumerate() {
-        // On a slow disk the files to write on take most of the time.
+        // On a slow disk, preparing the files uses up most of the budget.
         if number >= plan.essential && begin.elapsed() > late {
             let rest = plan.cases.len() - number;
             let text = format!("{rest} patterns, since the disk is slow and the time was over");
@@ -137,7 +136,7 @@ impl Run<'_> {
         }
     }
 
-    /// None if it failed, which is noted, or the run should end.
+    /// Returns `None` if interrupted or on failure. Failures are added to the results.
     fn measure(&mut self, case: &Case, length: Duration) -> Option<Measurement> {
         let (zero, stop) = (self.zero, self.settings.stop);
         if stop.is_set() {
@@ -146,7 +145,7 @@ impl Run<'_> {
         let dir = self.results.dir.display();
         self.progress.say(&format!("{dir}: {case}"));
         if self.settings.is_realtime {
-            // Granted once, so granted again.
+            // Permission was already checked at startup.
             priority::set(priority::may_run_first(case));
         }
         let measured = measure::run(self.work, case, &Stretch { zero, length, stop });

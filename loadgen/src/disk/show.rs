@@ -1,5 +1,5 @@
-//! The report of a run: a verdict for each disk, the numbers it rests on, what was measured, and
-//! plots. Several disks stand side by side in the same tables and plots.
+//! Builds the `disk` report: a verdict per disk, the metrics behind it, all measurements, and
+//! plots. Multiple disks share the same tables and plots.
 
 mod plots;
 
@@ -46,7 +46,7 @@ pub fn report(disks: &[Judged], interrupted: bool) -> Report {
         verdict: Some(verdict(disks)),
         facts: match disks {
             [one] => facts(one),
-            // Side by side in a table instead.
+            // Multiple disks get a comparison table instead.
             _ => Vec::new(),
         },
         parts,
@@ -160,7 +160,7 @@ fn sentence(text: &str) -> String {
     format!("{first}{}.", letters.as_str().trim_end_matches('.'))
 }
 
-/// The kernel's facts of a disk: the same facts in the same order of each.
+/// Device properties as reported by the kernel, in the same order for every disk.
 fn facts(disk: &Judged) -> Vec<(String, String)> {
     let device = &disk.results.device;
     let unknown = || "unknown".to_owned();
@@ -193,7 +193,7 @@ fn facts(disk: &Judged) -> Vec<(String, String)> {
     ])
 }
 
-/// What was not measured, and why.
+/// Describes the skipped and unsupported cases.
 fn missing(disk: &Judged) -> Option<String> {
     let failed = disk
         .results
@@ -215,7 +215,7 @@ fn missing(disk: &Judged) -> Option<String> {
     (!lines.is_empty()).then(|| format!("Not measured on {}: {}.", name(disk), lines.join("; ")))
 }
 
-/// What stands side by side, when it was measured on one of the disks.
+/// The cases shown in the comparison table, if measured.
 fn compared_cases() -> Vec<Case> {
     let one = Case::new;
     vec![
@@ -278,7 +278,7 @@ fn us(time: Duration) -> String {
     format!("{:.0}", time.as_secs_f64() * 1e6)
 }
 
-/// The kernel's facts of several disks, side by side.
+/// Device properties with one column per disk.
 fn facts_table(disks: &[Judged]) -> Table {
     let of_each: Vec<_> = disks.iter().map(facts).collect();
     let names = of_each.first().into_iter().flatten();

@@ -1,5 +1,4 @@
-//! Stalls: stretches in which writes took far longer than they should, how many there were, and
-//! whether they came at even intervals, as those of a housekeeping task or a throttle do.
+//! Counts write stalls and detects periodic ones, which suggest a housekeeping task or a throttle.
 
 use std::time::Duration;
 
@@ -8,11 +7,11 @@ use serde::Serialize;
 use super::measure::Measurement;
 use super::recorder::Slow;
 
-/// Stalls that a report marks; the longest are taken.
+/// The report marks at most this many stalls, preferring the longest.
 const MARKED_MAX: usize = 100;
-/// Fewer are no rhythm.
+/// Minimum number of stalls for detecting a period.
 const RHYTHM_LEAST: usize = 5;
-/// How far intervals may stray from their mean, as a share of it.
+/// Maximum standard deviation of periodic intervals, relative to their mean.
 const RHYTHM_SPREAD: f64 = 0.2;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -24,11 +23,11 @@ pub struct Counts {
 
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Stalls {
-    /// Stretches without a break: writes slow at the same time are one.
+    /// Overlapping slow writes count as one stall.
     pub counts: Counts,
-    /// Seconds between them, if they come at even intervals.
+    /// The period, if the stalls are periodic.
     pub every_seconds: Option<f64>,
-    /// The longest ones in the order of time: seconds since the start, and how long.
+    /// The longest stalls, in chronological order.
     pub marked: Vec<Mark>,
 }
 
@@ -36,7 +35,7 @@ pub struct Stalls {
 pub struct Mark {
     /// Seconds since the start.
     pub at: f64,
-    /// Seconds.
+    /// Duration in seconds.
     pub took: f64,
 }
 
@@ -52,11 +51,11 @@ pub fn count(slow: &[Slow]) -> Counts {
     }
 }
 
-/// Nothing takes so long by nature.
+/// A write slower than this is a stall in any pattern.
 const LONG: Duration = Duration::from_secs(1);
 
-/// Finds them in durable writes. Those beside a checkpoint, which may wait for it, and those of
-/// many blocks or many at once take longer by nature: of them only the long ones count.
+/// Finds stalls among durable writes. Large or concurrent writes and those competing with a
+/// checkpoint are expected to be slower, so they count only above `LONG`.
 pub fn find<'a>(measurements: impl IntoIterator<Item = &'a Measurement>) -> Stalls {
     let mut slow: Vec<Slow> = Vec::new();
     let durable = measurements
@@ -94,7 +93,7 @@ fn is_telling(measurement: &Measurement) -> bool {
     is_small && !case.background
 }
 
-/// Slow operations that overlap, as one each.
+/// Merges overlapping operations. `slow` must be sorted by start time.
 fn joined(slow: &[Slow]) -> Vec<Slow> {
     let mut out: Vec<Slow> = Vec::new();
     for one in slow {
@@ -109,8 +108,8 @@ fn joined(slow: &[Slow]) -> Vec<Slow> {
     out
 }
 
-/// The mean interval, if all are about as long. Stalls that follow each other at once are a slow
-/// disk and no rhythm.
+/// Returns the mean interval in seconds if the stalls are periodic. Back-to-back stalls do not
+/// qualify: they just indicate a slow disk.
 fn rhythm(stretches: &[Slow]) -> Option<f64> {
     if stretches.len() < RHYTHM_LEAST {
         return None;

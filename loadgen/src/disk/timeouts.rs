@@ -1,10 +1,9 @@
-//! Heartbeat interval and election timeout that a disk's tail allows.
+//! Derives Raft timeouts from a disk's tail latency.
 //!
-//! A leader that waits for its disk sends no heartbeat, and a follower that waits for its own
-//! answers none. So the heartbeat interval is twice what 999 of 1000 syncs stay below, and an
-//! election is called only when ten heartbeats are missing, or when twice the longest sync seen
-//! and two heartbeats are over. Both are rounded up and never below etcd's defaults. The way
-//! between the members comes on top: it is not measured here.
+//! A leader blocked on its disk sends no heartbeats, and a blocked follower acknowledges none. The
+//! heartbeat interval is therefore twice the p99.9 sync latency. The election timeout is ten
+//! heartbeats, or twice the longest sync plus two heartbeats, whichever is greater. Both are
+//! rounded up and never below etcd's defaults. Network latency is not included.
 
 use std::time::Duration;
 
@@ -13,15 +12,15 @@ use tuning::Raft;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Timeouts {
-    /// `--heartbeat-interval`, ms.
+    /// Value for `--heartbeat-interval`.
     pub heartbeat_ms: u64,
-    /// `--election-timeout`, ms.
+    /// Value for `--election-timeout`.
     pub election_ms: u64,
-    /// Whether the longest sync asks for more than an election timeout may be.
+    /// Whether the election timeout had to be capped at the allowed maximum.
     pub is_beyond: bool,
 }
 
-/// Derives them from the 99.9th percentile and the longest of all syncs.
+/// Derives the timeouts from the p99.9 and maximum sync latency.
 pub fn derive(p999: Duration, longest: Duration) -> Timeouts {
     let ms = |time: Duration| {
         u64::try_from(time.as_millis())

@@ -1,5 +1,5 @@
-//! The driver on io_uring: keeps a fixed number of operations under way on one file. An operation
-//! is a read, a write, or a write and its fdatasync, one after the other or linked.
+//! The io_uring driver, which keeps a fixed number of operations in flight on one file. An
+//! operation is a read, a write, or a write plus a separate or linked fdatasync.
 
 use std::fs::File;
 use std::io;
@@ -18,9 +18,9 @@ use super::recorder::{Recorder, Stretch};
 pub enum Shape {
     Read,
     Write,
-    /// A write; when it is done, an fdatasync.
+    /// A write, with an fdatasync submitted after it completes.
     WriteThenSync,
-    /// A write and an fdatasync in one submission, the second waiting for the first.
+    /// A write and a linked fdatasync in one submission.
     WriteLinkedSync,
 }
 
@@ -40,14 +40,15 @@ struct Driver<'a> {
     recorder: Recorder,
 }
 
-/// The completion of the write or read of a slot, or of its sync.
+/// The low bit of `user_data` distinguishes a slot's read or write from its sync.
 const MAIN: u64 = 0;
 const SYNC: u64 = 1;
 
-/// Runs operations of `block` bytes, `depth` at a time, on `file`.
+/// Runs operations of `block` bytes on `file` at queue depth `depth`.
 ///
 /// # Errors
-/// When an operation fails or there is no ring; everything under way has ended then.
+/// The ring cannot be used, or an operation fails. In the latter case all in-flight operations are
+/// drained first.
 pub fn run(
     file: &File,
     shape: Shape,
@@ -71,7 +72,7 @@ pub fn run(
         failed: None,
         recorder: Recorder::new(stretch.zero),
     };
-    // What fills the buffers takes its time.
+    // Start the clock only now, since filling the buffers is slow.
     let begin = Instant::now();
     loop {
         for index in 0..depth {
@@ -80,7 +81,7 @@ pub fn run(
             }
             let Some(offset) = offsets.next() else { break };
             driver.start(index, offset)?;
-            // By itself: neighbours that are handed over together would be merged into one write.
+            // Submit individually, or the kernel would merge adjacent writes.
             driver.submit(0)?;
         }
         if driver.under_way == 0 {
@@ -94,8 +95,8 @@ pub fn run(
     }
 }
 
-/// The best ring that this kernel has, set up as the server's and fio's are: completions that wait
-/// until they are asked for (Linux 6.1), that interrupt nobody (5.19), or any.
+/// Creates a ring configured like the server's and fio's. Tries `DEFER_TASKRUN` (Linux 6.1), then
+/// `COOP_TASKRUN` (5.19), then the defaults.
 fn ring(entries: u32) -> io::Result<IoUring> {
     let mut best = IoUring::builder();
     best.setup_single_issuer().setup_defer_taskrun();
@@ -109,7 +110,7 @@ fn ring(entries: u32) -> io::Result<IoUring> {
 impl Drop for Driver<'_> {
     fn drop(&mut self) {
         if self.under_way > 0 {
-            // The kernel may still use the buffers: they are given up.
+            // The kernel may still access the buffers, so leak them.
             std::mem::forget(std::mem::take(&mut self.slots));
         }
     }
@@ -148,14 +149,14 @@ impl Driver<'_> {
     }
 
     fn push(&mut self, entries: &[Entry]) -> io::Result<()> {
-        // SAFETY: the buffers belong to slots that outlive what is under way, or are leaked with
-        // it when the driver is dropped early; the file is borrowed for as long.
+        // SAFETY: the slots own the buffers and outlive the in-flight operations, or are leaked if
+        // the driver is dropped early. The file is borrowed for the driver's lifetime.
         let pushed = unsafe { self.ring.submission().push_multiple(entries) };
-        // The ring has room for two entries of every slot.
+        // Should not fail: the ring is sized for two entries per slot.
         pushed.map_err(|_| io::Error::other("the submission queue is full"))
     }
 
-    /// Hands over what is queued and waits for so many completions.
+    /// Submits the queued entries and waits for `want` completions.
     fn submit(&self, want: usize) -> io::Result<()> {
         loop {
             match self.ring.submit_and_wait(want) {
@@ -200,7 +201,7 @@ impl Driver<'_> {
             self.failed.get_or_insert(error);
         }
         match (self.shape, is_sync) {
-            // The linked sync comes by itself, cancelled if the write failed.
+            // The linked sync always completes separately, as cancelled if the write failed.
             (Shape::WriteLinkedSync, false) => return Ok(()),
             (Shape::WriteThenSync, false) if self.failed.is_none() => {
                 let sync = self.sync_entry(index);

@@ -1,5 +1,5 @@
-//! For how large a cluster a disk may carry the log: by what etcd's operators go by, and by what
-//! Stoa needs. Every class is granted or refused on a number that was measured.
+//! Rates a disk by the cluster size it can support, under etcd's operational guidelines and under
+//! Stoa's requirements. Every rating traces back to a measured metric.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,19 +11,19 @@ use super::measure::Measurement;
 use super::plan::GROUPED;
 use super::results::Results;
 
-/// The class of a disk: the largest cluster in the sizes of etcd's hardware guide.
+/// The largest cluster a disk supports, using the sizes in etcd's hardware guide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Class {
-    /// It may not carry a log.
+    /// Not suitable for a write-ahead log.
     Unfit,
-    /// Up to 100 clients and 200 requests a second; 50 nodes of Kubernetes.
+    /// Up to 100 clients and 200 requests per second; 50 Kubernetes nodes.
     Small,
-    /// Up to 500 clients and 1,000 requests a second; 250 nodes.
+    /// Up to 500 clients and 1,000 requests per second; 250 nodes.
     Medium,
-    /// Up to 1,500 clients and 10,000 requests a second; 1,000 nodes.
+    /// Up to 1,500 clients and 10,000 requests per second; 1,000 nodes.
     Large,
-    /// More than that; 3,000 nodes.
+    /// Anything larger; 3,000 nodes.
     Xlarge,
 }
 
@@ -53,9 +53,9 @@ pub struct Number {
     pub what: &'static str,
     pub unit: &'static str,
     pub measured: f64,
-    /// What it takes for small, medium, large and xlarge.
+    /// Thresholds for small, medium, large and xlarge.
     pub needed: [f64; 4],
-    /// Whether more is worse.
+    /// True if the thresholds are upper bounds, false if they are lower bounds.
     pub is_limit: bool,
     pub class: Class,
 }
@@ -64,19 +64,19 @@ pub struct Number {
 pub struct Judgement {
     pub class: Class,
     pub numbers: Vec<Number>,
-    /// What was not measured, so that nothing is known of it.
+    /// Names of the metrics that were not measured.
     pub missing: Vec<&'static str>,
-    /// Commits a second of a single client that waits for each.
+    /// Commits per second of one synchronous client.
     pub commits_alone: f64,
-    /// Commits a second of many clients that share syncs.
+    /// Commits per second of many clients with group commit.
     pub commits_grouped: f64,
 }
 
-/// Synced writes a second, and MB a second in order, for each class.
+/// Required synced writes per second and sequential MB/s, per class.
 const SYNCS_NEEDED: [f64; 4] = [50.0, 50.0, 500.0, 500.0];
 const MEGABYTES_NEEDED: [f64; 4] = [10.0, 10.0, 100.0, 100.0];
 
-/// A number that was measured, or the name of one that was not.
+/// A measured metric, or the name of a missing one.
 type Need = Result<Number, &'static str>;
 
 fn least(what: &'static str, unit: &'static str, needed: [f64; 4], measured: Option<f64>) -> Need {
@@ -103,22 +103,23 @@ fn most(what: &'static str, needed: [f64; 4], measured: Option<f64>) -> Need {
     })
 }
 
-/// The largest class up to which all needs are met.
+/// The highest class whose threshold is met along with all lower ones.
 fn class(is_met: [bool; 4]) -> Class {
     let classes = [Class::Small, Class::Medium, Class::Large, Class::Xlarge];
     let met = classes.into_iter().zip(is_met).take_while(|(_, met)| *met);
     met.last().map_or(Class::Unfit, |(class, _)| class)
 }
 
-/// Judged by etcd's rules: 50 synced writes a second for any cluster and 500 for a busy one, 99 of
-/// 100 syncs of the log within 10 ms, 99 of 100 within 25 ms while its database is written (its
-/// bound for a commit of that), 10 or 100 MB/s for a member that catches up; and twice the requests
-/// of the class, since no disk should be run at its limit. Writes may not take as long as an
-/// election timeout, 1 s by default: its leader would be deposed. What was measured several times
-/// counts as it was at its worst, and what was slower once credits or a fast cache were used up, as
-/// it was then.
+/// Rates the disk by etcd's guidelines:
 ///
-/// `None` if too little was measured.
+/// - 50 synced writes per second, or 500 for a busy cluster.
+/// - WAL sync p99 within 10 ms, or 25 ms (its backend commit limit) during database writes.
+/// - 10 or 100 MB/s for a member that is catching up.
+/// - Twice the class's request rate, for headroom.
+/// - Writes faster than the default 1 s election timeout, or the leader would be deposed.
+///
+/// Repeated measurements count at their worst, as do rates after burst credits or a fast cache ran
+/// out. Returns `None` if too little was measured.
 pub fn by_etcd(results: &Results) -> Option<Judgement> {
     let alone = results.alone(Pattern::Etcd)?;
     let log = Case::new(Pattern::Etcd);
@@ -176,10 +177,10 @@ pub fn by_etcd(results: &Results) -> Option<Judgement> {
     judgement(needs, alone, results.get(grouped))
 }
 
-/// Judged by Stoa's: it shares syncs and does not wait for a database, so it needs fewer of them,
-/// but what a client waits for is the tail.
+/// Rates the disk for Stoa. Stoa batches syncs and does not wait for a database, so it needs fewer
+/// syncs per second, but clients still see the tail latency.
 ///
-/// `None` if too little was measured.
+/// Returns `None` if too little was measured.
 pub fn by_stoa(results: &Results) -> Option<Judgement> {
     let alone = results.alone(Pattern::Wal)?;
     let log = Case::new(Pattern::Wal);
@@ -230,12 +231,12 @@ fn slowest<'a>(measured: impl Iterator<Item = &'a Measurement>) -> Option<f64> {
     measured.map(Measurement::per_second).min_by(f64::total_cmp)
 }
 
-/// Operations that have to be slower than a single measurement's tail: of a few operations the 99th
-/// percentile is the slowest, and that is chance.
+/// Minimum number of samples above a single measurement's tail quantile. In a small sample p99 is
+/// the maximum, which is mostly noise.
 const SLOWER: f64 = 5.0;
 
-/// That of all measurements together, or the tail of one if that is worse: the disk may have slowed
-/// down.
+/// The p99 in milliseconds over all measurements of `case`, or the tail of a single one if that is
+/// worse, since the disk may have slowed down.
 fn p99(results: &Results, case: Case) -> Option<f64> {
     let tail = |measured: &Measurement| {
         let part = 1.0 - SLOWER / measured.recorder.count as f64;

@@ -1,6 +1,5 @@
-//! Stoa's own log on the server's runtime: the engine's WAL writer with its frames, its group
-//! commit and its turnover of segments, and a number of clients that each append one entry and
-//! wait until it is durable.
+//! Benchmarks Stoa's real WAL writer on the server's runtime, including framing, group commit and
+//! segment rotation. Each client appends one entry at a time and waits until it is durable.
 
 use std::cell::RefCell;
 use std::io;
@@ -24,11 +23,11 @@ use super::case::{Case, Pattern};
 use super::priority::Watch;
 use super::recorder::{Recorder, Stretch};
 
-/// How long the log may take to have its spare segment ready before times are taken all the same.
+/// Maximum wait for the spare segment before measuring starts anyway.
 const READY_LIMIT: Duration = Duration::from_secs(3);
-/// How long a log that has no room is asked again: segments are released meanwhile.
+/// How long to retry after `NoSpace` while segments are being released.
 const FULL_LIMIT: Duration = Duration::from_secs(2);
-/// Entries after which what is durable is released, so that segments are used again.
+/// Release the durable prefix every this many entries, so that segments are recycled.
 const RELEASE_EVERY: u64 = 1024;
 
 #[derive(Clone)]
@@ -40,8 +39,7 @@ struct Job {
     result: Sender<io::Result<Recorder>>,
 }
 
-/// Runs `case.logs` lanes below `root`, each on an executor of its own with `case.depth` clients.
-/// Returns what was measured.
+/// Measures `case.logs` lanes in `root`, each on its own executor with `case.depth` clients.
 pub fn run(root: &Path, case: &Case, stretch: &Stretch) -> io::Result<Recorder> {
     let (result, results) = channel();
     let job = Job {
@@ -74,13 +72,13 @@ pub fn run(root: &Path, case: &Case, stretch: &Stretch) -> io::Result<Recorder> 
 
 async fn core_loop(core: u16, job: Job) {
     let measured = measure(core, &job).await;
-    // The receiver is gone when another core failed first.
+    // Nothing to do if the caller has already failed and dropped the receiver.
     let _ = job.result.send(measured);
 }
 
 async fn measure(core: u16, job: &Job) -> io::Result<Recorder> {
     let lane = create(core, job).await;
-    // A core that failed must not let the others wait for ever.
+    // Reach the barrier even on failure, or the other cores would hang.
     job.begin.wait();
     let lane = lane?;
     let running = lane.clone();
@@ -119,7 +117,8 @@ async fn create(core: u16, job: &Job) -> io::Result<Lane<DirectDisk>> {
     lane.await.map_err(of_log)
 }
 
-/// The log's error with the kind by which [`super::results::Failure`] blames the disk or not.
+/// Converts a WAL error, keeping the kind that [`super::results::Failure`] uses to identify disk
+/// faults.
 fn of_log(error: WalError) -> io::Error {
     let kind = match &error {
         WalError::Io { kind, .. } => *kind,
@@ -130,7 +129,7 @@ fn of_log(error: WalError) -> io::Error {
     io::Error::new(kind, error)
 }
 
-/// Runs all clients of a lane, first until its spare segment is ready, then for the stretch.
+/// Warms the lane up until its spare segment is ready, then runs and measures all clients.
 async fn clients(lane: &Lane<DirectDisk>, job: &Job) -> Result<Recorder, WalError> {
     let warm = Instant::now();
     while lane.stats().ready == 0 && warm.elapsed() < READY_LIMIT && !job.stretch.stop.is_set() {
@@ -171,12 +170,12 @@ async fn one(lane: &Lane<DirectDisk>, payload: &[u8]) -> Result<(), WalError> {
     loop {
         let (durable, wait) = oneshot::channel();
         let done = Box::new(move |result| {
-            // The client is gone only when the run has failed.
+            // The receiver is dropped only if the run has failed.
             let _ = durable.send(result);
         });
         match lane.append(head, &[payload], Some(done)) {
             Ok(_) => return wait.await.unwrap_or(Err(WalError::Stopped)),
-            // The next segment is still being written: that is part of what a client waits for.
+            // Retry while the next segment is being prepared. That wait counts as client latency.
             Err(WalError::NoSpace) if begin.elapsed() > FULL_LIMIT => {
                 return Err(WalError::NoSpace);
             }

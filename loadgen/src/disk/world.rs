@@ -1,4 +1,4 @@
-//! Made-up measurements, for the tests of what is concluded from them.
+//! Synthetic measurements for testing the evaluation.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use super::recorder::Recorder;
 use super::results::Results;
 use crate::machine::device::{Device, Kind};
 
-/// A device of which nothing is known.
+/// A device of `kind` with ext4 and otherwise unknown properties.
 pub fn device(kind: Kind) -> Device {
     Device {
         file_system: Some("ext4".into()),
@@ -19,8 +19,7 @@ pub fn device(kind: Kind) -> Device {
     }
 }
 
-/// A measurement whose operations take so many microseconds each; as many as the case's depth are
-/// under way at once.
+/// A measurement with the given latencies, issued `case.depth` at a time.
 pub fn measured(case: Case, took_us: &[u64]) -> Measurement {
     let zero = Instant::now();
     let mut recorder = Recorder::new(zero);
@@ -35,8 +34,7 @@ pub fn measured(case: Case, took_us: &[u64]) -> Measurement {
     Measurement { case, recorder }
 }
 
-/// A disk on which every durable write takes so long, in microseconds, with every hundredth
-/// `tail_us`.
+/// A disk whose durable writes take `write_us`, except for 2% that take `tail_us`.
 pub fn disk(kind: Kind, write_us: u64, tail_us: u64) -> Results {
     let mut times = vec![write_us; 980];
     times.extend([tail_us; 20]);

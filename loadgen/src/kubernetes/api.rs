@@ -13,7 +13,7 @@ use super::record::{Kind, Record};
 use crate::client::calls::{self, op, prefix_end, unchanged};
 use crate::client::{Channel, Options, Status, within};
 
-/// The key over which the compactors of several apiservers agree.
+/// The key that the apiservers' compactors use to coordinate.
 pub const COMPACT_KEY: &str = "compact_rev_key";
 pub const PAGE: i64 = 500;
 
@@ -32,7 +32,7 @@ pub fn revision(header: Option<&pb::ResponseHeader>) -> i64 {
     header.map_or(0, |header| header.revision)
 }
 
-/// The present object in the answer to a transaction that did not succeed.
+/// Extracts the current object from the response to a transaction whose compare failed.
 pub fn present(answer: pb::TxnResponse) -> Option<mvccpb::KeyValue> {
     match answer.responses.into_iter().next()?.response? {
         pb::response_op::Response::ResponseRange(range) => range.kvs.into_iter().next(),
@@ -40,7 +40,7 @@ pub fn present(answer: pb::TxnResponse) -> Option<mvccpb::KeyValue> {
     }
 }
 
-/// `GET` of one object; the apiserver's reads are never serializable.
+/// `GET` of one object. The apiserver's reads are always linearizable.
 pub async fn get(line: &Line, key: &Bytes) -> Result<pb::RangeResponse, Status> {
     let request = pb::RangeRequest {
         key: key.clone(),
@@ -51,13 +51,13 @@ pub async fn get(line: &Line, key: &Bytes) -> Result<pb::RangeResponse, Status> 
         .await
 }
 
-/// The revision that a read which begins now must have.
+/// Fetches the current revision, the minimum for a consistent read that starts now.
 pub async fn fresh(line: &Line, prefix: &'static str) -> Result<i64, Status> {
     let key = Bytes::from_static(prefix.as_bytes());
     Ok(revision(get(line, &key).await?.header.as_ref()))
 }
 
-/// A page of a list from `key` on (0: at the present revision).
+/// Reads one page of a list, starting at `key`. A `revision` of 0 means the current one.
 pub async fn page(
     line: &Line,
     prefix: &str,
@@ -88,7 +88,7 @@ pub async fn count(line: &Line, prefix: &'static str) -> Result<i64, Status> {
     Ok(answer.count)
 }
 
-/// What a watch of a resource behind `revision` asks for.
+/// Builds the request to watch a resource for changes after `revision`.
 pub fn watch(prefix: &'static str, revision: i64) -> pb::WatchCreateRequest {
     pb::WatchCreateRequest {
         key: Bytes::from_static(prefix.as_bytes()),
@@ -107,7 +107,8 @@ pub fn progress() -> pb::WatchRequest {
     }
 }
 
-/// One turn of a compactor: who finds the key at `version` may compact at `revision`.
+/// The transaction that claims a compaction at `revision`. It succeeds only if the compaction key
+/// is still at `version`.
 pub fn turn(version: i64, revision: i64) -> pb::TxnRequest {
     let key = Bytes::from_static(COMPACT_KEY.as_bytes());
     let compare = pb::Compare {
@@ -124,8 +125,8 @@ pub fn turn(version: i64, revision: i64) -> pb::TxnRequest {
     }
 }
 
-/// Whether the apiserver trusts requested progress of a server of this version: from 3.4.31 and
-/// 3.5.13 on, and not where it cannot be read.
+/// Whether kube-apiserver trusts watch progress requests on this etcd version: 3.4.31, 3.5.13 and
+/// later. False if the version does not parse.
 pub fn has_progress(version: &str) -> bool {
     let plain = version.split(['-', '+']).next().unwrap_or_default();
     let parts: Vec<u64> = plain.split('.').filter_map(|p| p.parse().ok()).collect();
@@ -145,12 +146,12 @@ pub struct Line {
     options: Options,
     number: usize,
     channel: RefCell<Option<Channel>>,
-    /// Held while dialling, so that one of many callers does.
+    /// Ensures that only one caller dials at a time.
     dialling: Mutex<()>,
 }
 
 impl Line {
-    /// The `number`th line; endpoints take turns. Nothing is dialled yet.
+    /// Creates a lazy connection to the endpoint that `number` selects round-robin.
     pub fn new(options: &Options, number: usize) -> Line {
         Line {
             options: options.clone(),
@@ -178,7 +179,7 @@ impl Line {
         Ok(channel)
     }
 
-    /// Hangs up; the next call dials.
+    /// Drops the connection. The next call reconnects.
     pub fn close(&self) {
         self.channel.borrow_mut().take();
     }
@@ -191,11 +192,11 @@ impl Line {
     }
 }
 
-/// The first wait after an error; it doubles up to [`WAIT_MAX`].
+/// Initial retry backoff. It doubles up to [`WAIT_MAX`].
 const WAIT: Duration = Duration::from_millis(50);
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// etcd's code for a lease that is not there.
+/// The gRPC code that etcd returns for an unknown lease.
 const NOT_FOUND: u32 = 5;
 
 pub struct Write {
@@ -203,21 +204,22 @@ pub struct Write {
     pub resource: Resource,
     pub key: Bytes,
     pub value: Bytes,
-    /// The object's revision after the last write of this program; 0: none.
+    /// The object's revision after our last write, or 0 if there was none.
     pub revision: i64,
-    /// The lease that it goes with; 0: none.
+    /// The lease to attach, or 0 for none.
     pub lease: i64,
     pub due: Instant,
 }
 
 enum Attempt {
     Done(i64),
-    /// The object is at this revision by now; 0: gone.
+    /// The compare failed. Holds the object's current revision, or 0 if it does not exist.
     Passed(i64),
 }
 
 impl Write {
-    /// `POST`, where there must be none; else `PUT`, `PATCH` or `DELETE` of the object as it was.
+    /// Builds the transaction. A create (`POST`) requires the key to be absent; an update (`PUT`,
+    /// `PATCH`) or `DELETE` requires an unchanged revision.
     fn request(&self) -> pb::TxnRequest {
         let (key, known) = (&self.key, self.revision);
         let delete = pb::DeleteRangeRequest {
@@ -258,12 +260,12 @@ impl Write {
         Ok(Attempt::Passed(present))
     }
 
-    /// Does it; gives the object's revision after it, or nothing where it was given up or the
-    /// object is gone.
+    /// Performs the write with retries. Returns the resulting revision, or `None` if it gave up or
+    /// the object no longer exists.
     pub async fn run(mut self, line: &Line, record: &Record) -> Option<i64> {
         record.sent(self.due);
         let mut wait = WAIT;
-        // After an error it is not known whether the write was done.
+        // Set after an error, since the write may or may not have been applied.
         let mut is_unsure = false;
         loop {
             let attempt = self.attempt(line).await;
@@ -287,10 +289,10 @@ impl Write {
                         return Some(present);
                     }
                     if is_there && self.verb == Verb::Create {
-                        // Another client has made it: it is taken as it is.
+                        // Another client created the object, so adopt it.
                         return Some(present);
                     }
-                    // The server has lost an acknowledged state.
+                    // A lower revision means that the server lost an acknowledged write.
                     if present < self.revision {
                         record.measured.borrow_mut().lost += 1;
                     }

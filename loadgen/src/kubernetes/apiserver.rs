@@ -1,5 +1,5 @@
-//! One kube-apiserver: its connections and caches, the lease of its events, and what it does by the
-//! clock: compaction, counts, its probe of the server's size, reads that have to be consistent.
+//! A simulated kube-apiserver: connections, watch caches, the event lease and periodic tasks
+//! (compaction, object counts, database size probes, consistent reads).
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -29,7 +29,7 @@ pub struct Apiserver {
     lines: Vec<Rc<Line>>,
     caches: RefCell<Vec<Rc<Cache>>>,
     tasks: RefCell<Vec<AbortHandle>>,
-    /// Whether its caches are ready, so that clients come to it.
+    /// Whether the caches are filled and clients are routed here.
     pub is_up: Cell<bool>,
     event_lease: Mutex<EventLease>,
     pub counts: Rc<RefCell<Counts>>,
@@ -45,7 +45,7 @@ impl Apiserver {
         is_streaming: bool,
         record: &Rc<Record>,
     ) -> Rc<Apiserver> {
-        // All lines of an apiserver go to one server.
+        // All connections of an apiserver use the same endpoint.
         let line = |_| Rc::new(Line::new(options, number));
         Rc::new(Apiserver {
             lines: Resource::ALL.iter().map(line).collect(),
@@ -68,7 +68,7 @@ impl Apiserver {
         self.caches.borrow().get(resource as usize).cloned()
     }
 
-    /// Starts its caches, all at once; done when all are filled.
+    /// Starts all caches concurrently and waits until they are filled.
     pub async fn start(&self) {
         let due = Instant::now();
         let mut caches = Vec::new();
@@ -86,7 +86,7 @@ impl Apiserver {
         self.is_up.set(true);
     }
 
-    /// Ends at once, as a process does: its connections break.
+    /// Simulates a process exit: aborts the caches and drops the connections.
     pub fn stop(&self) {
         self.is_up.set(false);
         for task in self.tasks.take() {
@@ -96,7 +96,7 @@ impl Apiserver {
         self.lines.iter().for_each(|line| line.close());
     }
 
-    /// Whether none of its caches is being listed, and all have seen what was acknowledged.
+    /// Whether no cache is listing and all have seen every acknowledged write.
     pub fn is_settled(&self) -> bool {
         let caches = self.caches.borrow();
         caches.iter().all(|cache| cache.is_settled(&self.record))
@@ -119,7 +119,8 @@ impl Apiserver {
         Ok(status.version)
     }
 
-    /// The lease for an event: shared by up to a thousand in a minute, never kept alive.
+    /// Returns the lease for a new event. A lease is reused for up to 1,000 events or one minute
+    /// and is never renewed.
     pub async fn event_lease(&self) -> Result<i64, Status> {
         let mut lease = self.event_lease.lock().await;
         let is_young = lease
@@ -143,7 +144,7 @@ impl Apiserver {
         Ok(lease.id)
     }
 
-    /// Starts what is done by the clock, for ever; a span of zero is never.
+    /// Spawns the periodic tasks, which run until aborted. An interval of zero disables a task.
     pub fn tick(self: &Rc<Self>, args: &Args) -> Vec<AbortHandle> {
         let mut tasks = vec![spawn_local(self.clone().watch_size()).abort_handle()];
         if !args.compact_every.is_zero() {
@@ -187,7 +188,7 @@ impl Apiserver {
                 continue;
             }
             version += 1;
-            // The first turn only learns where the present is.
+            // The first round only records the current revision.
             if before > 0 {
                 let request = pb::CompactionRequest {
                     revision: before,
@@ -227,8 +228,8 @@ impl Apiserver {
         }
     }
 
-    /// Reads that have to be consistent: from the cache when it is as new as a read of the server,
-    /// or where its notices cannot be trusted a page from the server itself.
+    /// Issues consistent reads. Each waits for the cache to reach the server's current revision, or
+    /// reads a page from the server if progress notifications are not trusted.
     async fn read(self: Rc<Self>, every: Duration) {
         let mut clock = clock(every);
         for resource in Resource::ALL.into_iter().cycle() {
@@ -247,7 +248,7 @@ impl Apiserver {
             let Some(wanted) = self.heed(api::fresh(line, prefix).await) else {
                 continue;
             };
-            // A cache that is gone with its apiserver never gets there.
+            // Needs a timeout: the cache stops advancing if its apiserver restarts.
             let reached = tokio::time::timeout(CALL_LIMIT, cache.reaches(wanted));
             if reached.await.is_ok() {
                 self.record.took(Kind::Fresh, resource, due);
@@ -256,7 +257,7 @@ impl Apiserver {
     }
 }
 
-/// A clock whose first tick comes after one span.
+/// An interval timer that does not tick immediately.
 fn clock(every: Duration) -> tokio::time::Interval {
     tokio::time::interval_at(tokio::time::Instant::now() + every, every)
 }

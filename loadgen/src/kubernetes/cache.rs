@@ -1,6 +1,6 @@
-//! A watch cache as the apiserver has one for each resource: a list, then a watch behind it. It
-//! keeps of each object the hash of its key, its revision and a checksum, which suffices to hold it
-//! against a list: a million objects come and go without holding this program up.
+//! The apiserver's per-resource watch cache: a list followed by a watch from its revision. It
+//! stores only a key hash, revision and checksum per object. That is enough to compare it with a
+//! fresh list and cheap enough for a million objects.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -20,19 +20,19 @@ use crate::client::{Status, Stream};
 
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// gRPC's code for "this RPC is not there".
+/// gRPC code for an unsupported RPC.
 const UNIMPLEMENTED: u32 = 12;
 /// gRPC's code of etcd's "required revision has been compacted".
 const OUT_OF_RANGE: u32 = 11;
 
-/// The most objects for which room is made because a server says that there are so many. A table
-/// that grows while it is filled is copied, which takes as long as many calls.
+/// Cap on the capacity reserved from the server's reported count. Reserving avoids rehashing during
+/// a list, which would stall other calls.
 const MADE_ROOM_MAX: i64 = 8 << 20;
 
-/// What is kept of an object: its revision and the checksum of its value.
+/// An object's mod revision and value checksum.
 pub type Seen = (i64, u32);
 
-/// What is kept of all objects, by the hashes of their keys.
+/// Cached objects by key hash.
 pub type Objects = HashMap<u64, Seen, BuildHasherDefault<AsItIs>>;
 
 #[derive(Default)]
@@ -52,28 +52,28 @@ impl Hasher for AsItIs {
     }
 }
 
-/// What an apiserver did, its caches of all its lives taken together.
+/// An apiserver's counters, summed over all caches and restarts.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub struct Counts {
-    /// Events that did not follow from what was there.
+    /// Events that were out of order or did not match the cached previous revision.
     pub gaps: u64,
-    /// Times a watch went on from its revision after it had broken.
+    /// Times a broken watch was resumed.
     pub resumes: u64,
     pub events: u64,
-    /// Lists made, the first ones included.
+    /// Completed lists, including the initial ones.
     pub lists: u64,
-    /// Compactions that it won.
+    /// Compactions performed by this apiserver.
     pub compactions: u64,
 }
 
 pub struct Cache {
     pub resource: Resource,
     pub objects: RefCell<Objects>,
-    /// Everything up to here is in it.
+    /// The cache reflects all changes up to this revision.
     pub revision: Cell<i64>,
-    /// When its last list was whole; what is acknowledged before that cannot be late.
+    /// When the last list completed. Watch lag is measured from this time at the earliest.
     listed_at: Cell<Option<Instant>>,
-    /// Since when a list is wanted that is not whole yet.
+    /// Due time of the list in progress, if any.
     wanted: Cell<Option<Instant>>,
     counts: Rc<RefCell<Counts>>,
     is_streaming: Cell<bool>,
@@ -106,7 +106,7 @@ impl Cache {
         })
     }
 
-    /// Lists and watches for ever; `due` is when the list was wanted.
+    /// Lists and watches forever. The first list's latency is measured from `due`.
     pub async fn run(self: Rc<Cache>, line: Rc<Line>, record: Rc<Record>, due: Instant) {
         let mut due = due;
         loop {
@@ -116,7 +116,7 @@ impl Cache {
                 tokio::time::sleep(AGAIN).await;
             }
             self.moved.notify_waiters();
-            // Until the revision to go on from is compacted.
+            // Keep resuming the watch. Relist only if its revision has been compacted.
             let mut is_first = true;
             while let Err(status) = self.follow(&line, &record, &mut is_first).await {
                 record.failed(&status);
@@ -142,7 +142,8 @@ impl Cache {
         Ok(())
     }
 
-    /// Watches behind the cache's revision; well at its end when that was compacted.
+    /// Watches from the cache's revision. Returns `Ok` if that was compacted and a relist is
+    /// needed.
     async fn follow(
         &self,
         line: &Line,
@@ -171,7 +172,7 @@ impl Cache {
         }
     }
 
-    /// The next response; sends what is asked for meanwhile.
+    /// Waits for the next response, sending any progress requests in the meantime.
     async fn next(
         &self,
         stream: &mut Stream<pb::WatchResponse>,
@@ -220,13 +221,13 @@ impl Cache {
         self.listed_at.get().is_some()
     }
 
-    /// Whether no list is wanted that is not whole yet, and all that was acknowledged was seen.
+    /// Whether no list is in progress and the cache has seen every acknowledged write.
     pub fn is_settled(&self, record: &Record) -> bool {
         self.wanted.get().is_none() && self.revision.get() >= record.newest(self.resource)
     }
 
-    /// Notes of a list on its way that it has taken longer than `limit`, as one that took the time
-    /// until now. Without that the slowest lists would be missing in the report.
+    /// Records the elapsed time of an unfinished list that has exceeded `limit`. Otherwise the
+    /// report would omit the slowest lists.
     pub fn note_unfinished(&self, record: &Record, limit: Duration) {
         let overdue = |due: &Instant| due.elapsed() > limit;
         if let Some(due) = self.wanted.get().filter(overdue) {
@@ -239,7 +240,7 @@ impl Cache {
         self.asked.notify_one();
     }
 
-    /// Waits, asking for progress every 100 ms, until the cache is as new as `wanted`.
+    /// Waits until the cache reaches revision `wanted`, requesting progress after each idle 100 ms.
     pub async fn reaches(&self, wanted: i64) {
         loop {
             let moved = self.moved.notified();
@@ -265,7 +266,7 @@ impl Cache {
 
 type Listed = (Objects, i64);
 
-/// A whole list at one revision, as a stream where that is wanted and there, else in pages.
+/// Lists a resource at a single revision. Streams if enabled and supported, otherwise paginates.
 pub async fn list(
     line: &Line,
     resource: Resource,
@@ -279,7 +280,7 @@ pub async fn list(
     }
     loop {
         match pages(line, resource).await {
-            // The history went away between two pages: from the start.
+            // The revision was compacted between two pages, so start over.
             Err(status) if status.code == OUT_OF_RANGE => {}
             listed => return listed,
         }

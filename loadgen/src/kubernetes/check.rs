@@ -1,4 +1,4 @@
-//! Whether each watch cache holds, in the end, what a fresh list holds.
+//! Verifies at the end of a run that each watch cache matches a fresh list.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use super::cluster::Cluster;
 use super::model::Resource;
 use crate::client::Status;
 
-/// How long a cache may take to get to where a list is when nothing is written any more.
+/// How long a cache may take to catch up after writes have stopped.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, serde::Serialize)]
@@ -42,7 +42,7 @@ pub async fn check(cluster: &Cluster) -> Result<Vec<Checked>, Status> {
     Ok(found)
 }
 
-/// Waits until the cache is as the list; else returns how it differs.
+/// Waits until the cache matches the list. Returns the difference on timeout.
 async fn settle(cache: &Cache, listed: &Objects) -> Option<String> {
     let began = Instant::now();
     loop {

@@ -1,4 +1,4 @@
-//! The cluster that is played: apiservers, and what is known of each object.
+//! The simulated cluster: its apiservers and the last known state of each object.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -36,7 +36,7 @@ pub struct Cluster {
     pub record: Rc<Record>,
     pub apiservers: Vec<Rc<Apiserver>>,
     pub pods_per_node: usize,
-    /// Changes of pods a second for each node.
+    /// Pod creations and deletions per second per node.
     pub changes_per_node: f64,
     pub sizes: Sizes,
     pub values: RefCell<Values>,
@@ -79,8 +79,8 @@ impl Cluster {
         }
     }
 
-    /// Waits until nothing is being listed and every cache has what was acknowledged, so that the
-    /// last events count, too; no longer than `patience`, nor once the run should end.
+    /// Waits until all lists have finished and all caches have caught up, so that the last events
+    /// are measured too. Gives up after `patience` or when `stop` is set.
     pub async fn settled(&self, patience: Duration, stop: Stop) {
         let began = Instant::now();
         let settled = || self.apiservers.iter().all(|a| a.is_settled());
@@ -93,7 +93,7 @@ impl Cluster {
         self.values.borrow_mut().cut(self.sizes.of(resource))
     }
 
-    /// The apiserver that the `client`th client connects to: always the same one while that is up.
+    /// The apiserver that serves `client`: a fixed one, or the next available while that is down.
     pub fn front(&self, client: usize) -> &Rc<Apiserver> {
         let count = self.apiservers.len();
         let turn = |n: usize| &self.apiservers[(client + n) % count];
@@ -101,14 +101,14 @@ impl Cluster {
         up.unwrap_or_else(|| turn(0))
     }
 
-    /// Makes a write of the `client`th client and gives the object's revision, if it is there.
+    /// Writes through `client`'s apiserver. Returns the resulting revision, or `None` on failure.
     pub async fn write(&self, client: usize, write: Write) -> Option<i64> {
         let apiserver = self.front(client).clone();
         let line = apiserver.line(write.resource).clone();
         write.run(&line, &self.record).await
     }
 
-    /// Updates a node or its lease; what is due meanwhile follows.
+    /// Updates a node or its lease, then runs any update that became due in the meantime.
     pub async fn renew(&self, resource: Resource, node: usize, object: Rc<Object>, due: Instant) {
         let mut due = due;
         loop {
@@ -133,7 +133,8 @@ impl Cluster {
         }
     }
 
-    /// Updates what an app has one of; its writers take turns.
+    /// Updates an app's endpoint slice, replica set or deployment. Writers are serialized per
+    /// object.
     pub async fn touch(&self, resource: Resource, app: usize) {
         let object = {
             let apps = self.apps.borrow();
@@ -162,7 +163,7 @@ impl Cluster {
         self.events.set(number + 1);
         let lease = match self.front(app).event_lease().await {
             Ok(lease) => lease,
-            // A component tries to write an event once.
+            // Components do not retry events.
             Err(status) => {
                 self.record.failed(&status);
                 return self.record.bump(|measured| &mut measured.missed);
@@ -193,24 +194,24 @@ impl Cluster {
     }
 }
 
-/// Apps of a namespace: 2,000 deployments are its limit, half that is played.
+/// Half the Kubernetes limit of 2,000 deployments per namespace.
 const APPS_PER_NAMESPACE: usize = 1000;
 
 #[derive(Debug, Default)]
 pub struct Object {
-    /// Its revision after the last write of this program.
+    /// The revision of our last write.
     pub revision: Rc<Cell<i64>>,
     pub is_busy: Cell<bool>,
-    /// Since when another write of it is due.
+    /// Due time of the write queued behind the current one, if any.
     pub waiting: Cell<Option<Instant>>,
-    /// Who of several writers has the turn.
+    /// Serializes writers.
     pub turn: Mutex<()>,
 }
 
-/// A place for a pod in an app; the pod in it is replaced now and then.
+/// One replica slot of an app. Rollouts replace the pod in it.
 #[derive(Debug, Default)]
 pub struct PodSlot {
-    /// How many pods were in it before.
+    /// Number of times the pod has been replaced.
     pub generation: Cell<u32>,
     pub revision: Rc<Cell<i64>>,
     pub is_busy: Cell<bool>,

@@ -1,4 +1,4 @@
-//! The measured phase: everything is due by the clock, whether what came before is done or not.
+//! Drives the measured phase in an open loop: work is scheduled regardless of earlier completions.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -15,11 +15,11 @@ use super::rollout::{Rollouts, replace};
 use crate::progress::{Progress, Stop};
 use crate::server_process::Watcher;
 
-/// The longest sleep, so that ctrl-C ends the run soon.
+/// Maximum sleep, to stay responsive to Ctrl-C.
 const NAP: Duration = Duration::from_millis(100);
 
-/// Replacements a second that one app makes while it is rolled out: four pods at a time (a quarter
-/// of its pods, as Kubernetes allows by default), each done in about four seconds.
+/// Pod replacements per second in one app's rollout: four at a time (the Kubernetes default of
+/// 25%), each taking about four seconds.
 const APP_RATE: f64 = 1.0;
 pub const PATIENCE: Duration = CALL_LIMIT.saturating_mul(2);
 
@@ -37,14 +37,14 @@ struct Phase<'a> {
     args: &'a Args,
     queue: BinaryHeap<Reverse<(Instant, Due)>>,
     rollouts: Rollouts,
-    /// Held by everything that goes on, so that the end can wait for it.
+    /// Cloned into each write task, so that the phase can wait for the count to drop.
     going: Rc<()>,
-    /// Replacements a second, and apps in which they are.
+    /// Pod replacements per second, spread over `apps` apps.
     replacements: f64,
     apps: usize,
 }
 
-/// Drives a phase; gives how long it took in seconds, without the time to let it end.
+/// Runs a phase and returns its duration in seconds, excluding the final drain.
 pub async fn drive(
     cluster: &Rc<Cluster>,
     args: &Args,
@@ -71,7 +71,7 @@ pub async fn drive(
         .iter()
         .flat_map(|apiserver| apiserver.tick(args))
         .collect();
-    // What was due before the end is done, also by a program that was late.
+    // Issue everything due before the end, even if the generator is running late.
     while !stop.is_set() && phase.turn(began, watcher, progress).await {}
     let seconds = began.elapsed().min(args.duration).as_secs_f64();
     clocks.iter().for_each(AbortHandle::abort);
@@ -94,7 +94,7 @@ impl Phase<'_> {
         self.cluster.values.borrow_mut().chance()
     }
 
-    /// The first of everything, spread over its interval.
+    /// Schedules the first run of each recurring action. Node updates start at random offsets.
     fn begin(&mut self, now: Instant, nodes: usize) {
         for node in 0..nodes {
             for (due, seconds) in [
@@ -116,8 +116,7 @@ impl Phase<'_> {
         self.queue.push(Reverse((now + second, Due::Second)));
     }
 
-    /// Does what is due, and sleeps until something is. False when all that is due before the end
-    /// was done.
+    /// Starts all due actions and sleeps until the next. Returns false once the phase is over.
     async fn turn(&mut self, began: Instant, watcher: &Watcher, progress: &Progress) -> bool {
         let (now, end) = (Instant::now(), began + self.args.duration);
         while let Some(&Reverse((at, due))) = self.queue.peek() {
@@ -146,7 +145,7 @@ impl Phase<'_> {
         true
     }
 
-    /// Begins what is due; gives when it is due again and what then.
+    /// Starts an action. Returns the delay until its successor, and the successor.
     fn act(&mut self, at: Instant, due: Due) -> (Duration, Due) {
         let seconds = match due {
             Due::Lease(node) => {
@@ -159,7 +158,7 @@ impl Phase<'_> {
             }
             Due::Replacement => {
                 self.replace(at);
-                // Independent of each other: gaps are exponential.
+                // Poisson arrivals: the gaps are exponentially distributed.
                 -(1.0 - self.chance()).ln() / self.replacements
             }
             Due::Restart(number) => {
@@ -181,7 +180,7 @@ impl Phase<'_> {
             return;
         };
         if object.is_busy.replace(true) {
-            // One more may wait; a kubelet does not pile them up.
+            // Queue at most one update, since a kubelet does not accumulate them.
             match object.waiting.get() {
                 Some(_) => self.cluster.record.bump(|measured| &mut measured.missed),
                 None => object.waiting.set(Some(due)),
@@ -212,7 +211,7 @@ impl Phase<'_> {
         let Some(apiserver) = self.cluster.apiservers.get(number) else {
             return;
         };
-        // One that is still filling its caches is left to it.
+        // Skip an apiserver that is still filling its caches.
         if !apiserver.is_up.get() {
             return;
         }

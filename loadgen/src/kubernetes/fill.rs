@@ -1,5 +1,4 @@
-//! The objects that are there before anything is measured: written in large transactions, as fast
-//! as the server takes them.
+//! Prefills the cluster's objects with large transactions, as fast as the server allows.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -17,14 +16,14 @@ use crate::client::calls::prefix_end;
 use crate::progress::{Progress, Stop};
 
 const WORKERS: usize = 16;
-/// Puts of a transaction; etcd takes 128.
+/// Puts per transaction. etcd's limit is 128.
 const BATCH_OPS: usize = 100;
-/// Bytes of a transaction; etcd takes 1.5 MiB.
+/// Bytes per transaction. etcd's limit is 1.5 MiB.
 const BATCH_BYTES: usize = 512 << 10;
 const PATIENCE: Duration = Duration::from_secs(60);
 const AGAIN: Duration = Duration::from_millis(200);
 
-/// An object to be made, and where its revision is noted.
+/// An object to create, and the cell that receives its revision.
 struct New {
     key: Bytes,
     resource: Resource,
@@ -53,7 +52,7 @@ pub async fn wipe(line: &Line) -> Result<(), Status> {
     Ok(())
 }
 
-/// Makes the cluster one of `nodes` nodes, if it is smaller. False when the run should end.
+/// Grows the cluster to at least `nodes` nodes. Returns false if interrupted.
 pub async fn fill(cluster: &Cluster, nodes: usize, stop: Stop) -> Result<bool, Status> {
     let model = cluster.model(nodes);
     let total: usize = Resource::ALL.iter().map(|r| model.objects(*r)).sum();
@@ -77,7 +76,7 @@ pub async fn fill(cluster: &Cluster, nodes: usize, stop: Stop) -> Result<bool, S
     Ok(!stop.is_set())
 }
 
-/// What is missing; the last comes first.
+/// Registers the missing objects and returns them, to be consumed from the back.
 fn news(cluster: &Cluster, model: &Model) -> Vec<New> {
     let mut news = Vec::new();
     for (resource, objects) in [
@@ -112,7 +111,7 @@ fn news(cluster: &Cluster, model: &Model) -> Vec<New> {
         apps.push(app);
     }
     let mut places = cluster.places.borrow_mut();
-    // Apps are whole, so that a rollout finds each place of its app.
+    // Round up to whole apps so that a rollout can index all of an app's slots.
     for number in places.len()..model.apps() * PODS_PER_APP {
         let place = Rc::new(PodSlot::default());
         if number < model.pods {
@@ -122,7 +121,7 @@ fn news(cluster: &Cluster, model: &Model) -> Vec<New> {
                 revision: place.revision.clone(),
             });
         } else {
-            // There is no pod for it: never free.
+            // A padding slot without a pod. Keep it busy so that rollouts skip it.
             place.is_busy.set(true);
         }
         places.push(place);
@@ -165,7 +164,7 @@ async fn put(cluster: &Cluster, line: &Line, batch: &[New]) -> Result<(), Status
     }
 }
 
-/// Whether a refusal is one that time mends: the server is away, or has too much to do.
+/// Whether the error is transient: the server is unavailable or overloaded.
 fn passes(status: &Status) -> bool {
     let is_busy =
         status.code == Status::RESOURCE_EXHAUSTED && status.message.contains("too many requests");

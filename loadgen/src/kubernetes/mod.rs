@@ -1,13 +1,11 @@
-//! `stoa-loadgen kubernetes`: kube-apiservers in front of many nodes, without the nodes.
+//! `stoa-loadgen kubernetes`: simulates the etcd load of kube-apiservers serving many nodes.
 //!
-//! | file | job |
-//! |---|---|
-//! | `model` | what a cluster asks of etcd, from published figures; `capacity` uses it, too |
-//! | `api` | an apiserver's requests, connections and conditional writes |
-//! | `cache`, `apiserver` | lists and watches, and what is done by the clock |
-//! | `cluster`, `rollout` | the objects, who writes them, how pods are replaced |
-//! | `fill`, `drive`, `run`, `check` | the phases of a run |
-//! | `record`, `outcome`, `summary` | what is measured, and the report |
+//! - `model`: a cluster's load, from published figures. Also used by `capacity`.
+//! - `api`: an apiserver's requests, connections and conditional writes.
+//! - `cache`, `apiserver`: lists, watches and periodic tasks.
+//! - `cluster`, `rollout`: the objects, their writers and pod replacement.
+//! - `fill`, `drive`, `run`, `check`: the phases of a run.
+//! - `record`, `outcome`, `summary`: measurements and the report.
 
 mod api;
 mod apiserver;
@@ -35,35 +33,35 @@ use crate::{command, span};
 pub struct Args {
     #[command(flatten)]
     client: Options,
-    /// Nodes of the cluster; with --find-nodes those to begin with
+    /// Number of nodes; with --find-nodes, the starting point
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     nodes: u32,
-    /// Pods on each node; the published limit of a large cluster is 30 on average
+    /// Pods per node; the published limit for a large cluster is 30 on average
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(0..=1000))]
     pods_per_node: u32,
-    /// kube-apiservers, each with a watch cache of all
+    /// Number of kube-apiservers, each caching and watching all objects
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=64))]
     apiservers: u32,
-    /// How long is measured
+    /// Measurement duration
     #[arg(long, value_name = "SPAN", default_value = "60s", value_parser = span::parse)]
     duration: Duration,
-    /// Pods created and deleted a second [default: 20 for 5,000 nodes, in proportion]
+    /// Pod creations and deletions per second [default: 20 per 5,000 nodes]
     #[arg(long, value_name = "PER_SECOND")]
     changes: Option<f64>,
-    /// Lists as streams, as kube-apiserver 1.37 does, where the server has them
+    /// Streams lists if the server supports it, like kube-apiserver 1.37
     #[arg(long)]
     range_stream: bool,
-    /// How often history is compacted; 0s: never
+    /// Compaction interval; 0s disables it
     #[arg(long, value_name = "SPAN", default_value = "5m", value_parser = span::parse)]
     compact_every: Duration,
-    /// How often each apiserver counts the objects of each resource; 0s: never
+    /// Interval between each apiserver's object counts; 0s disables them
     #[arg(long, value_name = "SPAN", default_value = "1m", value_parser = span::parse)]
     count_every: Duration,
-    /// How often each apiserver answers a read that has to be consistent; 0s: never
+    /// Interval between each apiserver's consistent reads; 0s disables them
     #[arg(long, value_name = "SPAN", default_value = "1s", value_parser = span::parse)]
     read_every: Duration,
-    /// How often one of the apiservers restarts, in turn; 0s: never [default: never, and with
-    /// --find-nodes half of --duration]
+    /// Interval between round-robin apiserver restarts; 0s disables them [default: 0s, or half of
+    /// --duration with --find-nodes]
     #[arg(long, value_name = "SPAN", value_parser = span::parse)]
     restart_apiserver_every: Option<Duration>,
     /// Size of a stored node
@@ -74,26 +72,26 @@ pub struct Args {
     #[arg(long, value_name = "BYTES", default_value_t = 2500,
           value_parser = clap::value_parser!(u32).range(16..=1_000_000))]
     pod_bytes: u32,
-    /// Searches the largest number of nodes for which the objectives hold
+    /// Searches for the largest number of nodes that meets the objectives
     #[arg(long)]
     find_nodes: bool,
-    /// The most nodes that --find-nodes tries
+    /// Upper bound for --find-nodes
     #[arg(long, default_value_t = 100_000,
           value_parser = clap::value_parser!(u32).range(1..=100_000))]
     max_nodes: u32,
-    /// Deletes what is below /registry/ before it begins
+    /// Deletes all keys under /registry/ before starting
     #[arg(long)]
     wipe: bool,
-    /// Limit of the 99th percentile of writes and of reads of one object
+    /// Maximum p99 latency of writes and single-object reads
     #[arg(long, value_name = "SPAN", default_value = "1s", value_parser = span::parse)]
     write_objective: Duration,
-    /// Limit of the 99th percentile of lists
+    /// Maximum p99 latency of lists
     #[arg(long, value_name = "SPAN", default_value = "30s", value_parser = span::parse)]
     list_objective: Duration,
-    /// Limit of the 99th percentile of the watch lag
+    /// Maximum p99 watch lag
     #[arg(long, value_name = "SPAN", default_value = "1s", value_parser = span::parse)]
     lag_objective: Duration,
-    /// Seed of all chance
+    /// Random seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
     #[command(flatten)]
@@ -101,8 +99,8 @@ pub struct Args {
 }
 
 impl Args {
-    /// How often an apiserver restarts; zero: never. In a search each number of nodes has the lists
-    /// of a restart: the first lists of all are made with the first number only.
+    /// The apiserver restart interval, or zero for none. A search restarts by default so that lists
+    /// are measured at every node count, not just the first.
     fn restart(&self) -> Duration {
         let usual = match self.find_nodes {
             true => self.duration / 2,
@@ -115,9 +113,8 @@ impl Args {
 const NOT_HELD: u8 = 3;
 const WRONG: u8 = 4;
 
-/// Runs the command; the exit code is its verdict: 0 the objectives held, 1 it could not be run,
-/// 3 they did not hold, 4 a watch cache was not what the server lists, or a write was lost, 5 it
-/// was ended before that was known.
+/// Runs the command. Exits with 0 if the objectives were met, 1 if it could not run, 3 if they were
+/// missed, 4 if a watch cache diverged or a write was lost, and 5 if interrupted before a verdict.
 pub fn main(args: &Args) -> ExitCode {
     command::run(
         "kubernetes",

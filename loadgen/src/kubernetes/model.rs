@@ -1,17 +1,17 @@
-//! What a Kubernetes cluster asks of its etcd: objects, their sizes, and changes a second, from
-//! published figures. `kubernetes` plays it, `capacity` calculates with it; the sources of the
+//! Models the load a Kubernetes cluster puts on etcd: object counts, sizes and change rates.
+//! `kubernetes` simulates it and `capacity` uses it for sizing. The published sources of the
 //! figures are in `docs/kubernetes.md`.
 
 use std::fmt;
 
-/// A type of objects, with a list, a watch and a connection of its own in each apiserver.
+/// An object type. Each apiserver has a separate list, watch and connection per type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Resource {
     Leases,
     Nodes,
     Pods,
     Events,
-    /// Which pods are behind a service.
+    /// Endpoint slices, which list the pods behind a service.
     Slices,
     ReplicaSets,
     Deployments,
@@ -40,7 +40,7 @@ impl Resource {
         }
     }
 
-    /// What the keys begin with. Nodes are kept as `minions` to this day.
+    /// The key prefix. Nodes are still stored under their historical name, `minions`.
     pub fn prefix(self) -> &'static str {
         match self {
             Resource::Leases => "/registry/leases/",
@@ -77,38 +77,36 @@ impl Verb {
     }
 }
 
-/// Seconds between two renewals of a node's lease: a quarter of its 40 s.
+/// Renewal interval of a node's lease: a quarter of its 40 s duration.
 pub const LEASE_SECONDS: f64 = 10.0;
-/// By how much of itself a renewal is put off at random.
+/// Maximum random delay of a renewal, as a fraction of the interval.
 pub const LEASE_JITTER: f64 = 0.04;
-/// Seconds between two reports of a node's status when nothing changes.
+/// Interval between status reports of an unchanged node.
 pub const STATUS_SECONDS: f64 = 300.0;
-/// Pods on a node in the largest supported cluster: 150,000 on 5,000.
+/// From the largest supported cluster: 150,000 pods on 5,000 nodes.
 pub const PODS_PER_NODE: usize = 30;
-/// Pods behind one service there: 150,000 of 10,000 services.
+/// From the largest supported cluster: 150,000 pods behind 10,000 services.
 pub const PODS_PER_APP: usize = 15;
-/// Changes of pods (creations and deletions) a second for each node in the steady state of the
-/// largest supported cluster: 20 on 5,000 nodes.
+/// Pod creations and deletions per second per node. The largest supported cluster has 20 on 5,000
+/// nodes in steady state.
 pub const CHANGES_PER_NODE: f64 = 20.0 / 5000.0;
-/// Seconds that an event is kept.
+/// Event retention in seconds.
 pub const EVENT_TTL: i64 = 3600;
-/// Seconds for which one lease is given to events.
+/// How long one lease is reused for new events.
 pub const EVENT_LEASE_SECONDS: u64 = 60;
-/// Events that one lease is given to.
+/// Maximum number of events per lease.
 pub const EVENT_LEASE_OBJECTS: usize = 1000;
 
-/// Writes that the replacement of one pod takes, by resource and verb. A replacement is two
-/// changes of pods: a creation and a deletion.
+/// Writes per pod replacement, by resource and verb. A replacement counts as two pod changes: a
+/// creation and a deletion.
 ///
-/// | writes | of whom |
-/// |---|---|
-/// | pod created | replica set controller |
-/// | pod bound | scheduler |
-/// | 3 times its status: initialised, running, ready | kubelet |
-/// | old pod marked for deletion, its last status, gone | controller, kubelet |
-/// | 5 events: scheduled, pulled, created, started, killing | scheduler, kubelet |
-/// | slice twice: one endpoint ready, one gone | endpoint slice controller |
-/// | replica set and deployment twice: replicas, ready replicas | controllers |
+/// - The replica set controller creates the pod and the scheduler binds it.
+/// - The kubelet writes its status 3 times: initialised, running, ready.
+/// - The controller and the kubelet mark the old pod for deletion, write its last status and delete
+///   it.
+/// - The scheduler and the kubelet emit 5 events: scheduled, pulled, created, started, killing.
+/// - The endpoint slice controller writes twice: one endpoint ready, one removed.
+/// - The replica set and the deployment are each updated twice: replicas, ready replicas.
 pub const PER_REPLACEMENT: [(Resource, Verb, f64); 7] = [
     (Resource::Pods, Verb::Create, 1.0),
     (Resource::Pods, Verb::Update, 6.0),
@@ -119,10 +117,10 @@ pub const PER_REPLACEMENT: [(Resource, Verb, f64); 7] = [
     (Resource::Deployments, Verb::Update, 2.0),
 ];
 
-/// Reads of one pod that go with its replacement: one before each write of its status.
+/// Pod reads per replacement, one before each status write.
 pub const GETS_PER_REPLACEMENT: f64 = 4.0;
 
-/// Sizes of objects as they are stored, in bytes.
+/// Stored object sizes in bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Sizes {
     pub node: usize,
@@ -152,18 +150,18 @@ impl Sizes {
     }
 }
 
-/// A cluster, and what it asks.
+/// A cluster's size and churn.
 #[derive(Clone, Copy, Debug)]
 pub struct Model {
     pub nodes: usize,
     pub pods: usize,
-    /// Creations and deletions of pods a second.
+    /// Pod creations and deletions per second.
     pub changes: f64,
     pub sizes: Sizes,
 }
 
 impl Model {
-    /// A cluster with the published number of pods and changes for its nodes.
+    /// Scales the published pod count and churn to `nodes`.
     pub fn of_nodes(nodes: usize) -> Model {
         Model {
             nodes,
@@ -173,12 +171,12 @@ impl Model {
         }
     }
 
-    /// Deployments, each with a replica set, a service and a slice.
+    /// Number of deployments, each with a replica set, a service and an endpoint slice.
     pub fn apps(&self) -> usize {
         self.pods.div_ceil(PODS_PER_APP)
     }
 
-    /// How many objects of a type there are before any event.
+    /// Initial number of objects of a type. There are no events at first.
     pub fn objects(&self, resource: Resource) -> usize {
         match resource {
             Resource::Leases | Resource::Nodes => self.nodes,
@@ -188,13 +186,13 @@ impl Model {
         }
     }
 
-    /// Bytes of all values before any event.
+    /// Total size of the initial objects' values.
     pub fn bytes(&self) -> usize {
         let of = |r: &Resource| self.objects(*r) * self.sizes.of(*r);
         Resource::ALL.iter().map(of).sum()
     }
 
-    /// Pods replaced a second.
+    /// Pod replacements per second.
     pub fn replacements(&self) -> f64 {
         if self.pods == 0 {
             0.0
@@ -203,9 +201,9 @@ impl Model {
         }
     }
 
-    /// Writes a second of each kind.
+    /// Writes per second, by resource and verb.
     pub fn writes(&self) -> Vec<(Resource, Verb, f64)> {
-        // A renewal waits its time and on average half the jitter.
+        // The mean interval includes half the jitter.
         let lease_seconds = LEASE_SECONDS * (1.0 + LEASE_JITTER / 2.0);
         let nodes = self.nodes as f64;
         let mut writes = vec![
@@ -221,13 +219,13 @@ impl Model {
         self.writes().iter().map(|(_, _, rate)| rate).sum()
     }
 
-    /// Reads of one object a second, other than those that caches answer: a kubelet reads a pod
-    /// before it writes its status, and so does whoever ends it.
+    /// Single-object reads per second that bypass the caches. A pod is read before each status
+    /// write, including the one at termination.
     pub fn gets_per_second(&self) -> f64 {
         self.replacements() * GETS_PER_REPLACEMENT
     }
 
-    /// Bytes of values written a second; each watching apiserver is sent them, too.
+    /// Value bytes written per second. Each watching apiserver also receives them.
     pub fn bytes_per_second(&self) -> f64 {
         let of = |(resource, verb, rate): &(Resource, Verb, f64)| match verb {
             Verb::Delete => 0.0,

@@ -1,4 +1,4 @@
-//! What a measured phase came to, and whether the objectives held.
+//! The results of each measured phase, evaluated against the objectives.
 
 use hdrhistogram::Histogram;
 
@@ -13,10 +13,10 @@ use crate::server_process::{Usage, Watcher};
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Objective {
     pub name: String,
-    /// What is allowed, in `unit`.
+    /// Maximum allowed value, in `unit`.
     pub limit: f64,
     pub measured: f64,
-    /// `ms` or nothing, for a number of things.
+    /// `ms`, or empty for a count.
     pub unit: &'static str,
     pub held: bool,
 }
@@ -27,20 +27,20 @@ pub struct Outcome {
     pub seconds: f64,
     pub measured: Measured,
     pub server: Option<Usage>,
-    /// Processor time of this program, microseconds.
+    /// The generator's CPU time in microseconds.
     pub own_us: u64,
     pub objectives: Vec<Objective>,
-    /// It was ended before its time, and proves nothing.
+    /// The phase was interrupted and is inconclusive.
     pub is_cut: bool,
 }
 
 #[derive(Clone, Debug)]
 pub struct Found {
-    /// The phases in their order; one but for a search.
+    /// The phases in order. Only a search has more than one.
     pub phases: Vec<Outcome>,
     pub shown: usize,
     pub caches: Vec<Checked>,
-    /// Why they could not be held against lists, if so.
+    /// The error that prevented verifying the caches, if any.
     pub unchecked: Option<String>,
     pub apiservers: Vec<Counts>,
     pub version: String,
@@ -54,18 +54,18 @@ impl Found {
         self.phases.get(self.shown)
     }
 
-    /// The most nodes for which the objectives held.
+    /// The largest node count that met the objectives, or 0.
     pub fn nodes_held(&self) -> usize {
         let held = self.phases.iter().filter(|phase| phase.is_held());
         held.map(|phase| phase.model.nodes).max().unwrap_or(0)
     }
 
-    /// Whether the objectives held, and that nothing was lost is known.
+    /// Whether some phase met the objectives and the final cache check ran.
     pub fn is_held(&self) -> bool {
         self.nodes_held() > 0 && self.unchecked.is_none()
     }
 
-    /// Events that did not follow from what a cache had.
+    /// Total watch events that were inconsistent with their cache's state.
     pub fn gaps(&self) -> u64 {
         self.apiservers.iter().map(|counts| counts.gaps).sum()
     }
@@ -106,7 +106,7 @@ impl Outcome {
         self.all_of(|kind| matches!(kind, Kind::Write(_))).len()
     }
 
-    /// Writes a second of a kind.
+    /// Measured writes per second for a resource and verb.
     pub fn rate(&self, resource: Resource, verb: Verb) -> f64 {
         let of_kind = self.measured.latencies.get(&(Kind::Write(verb), resource));
         of_kind.map_or(0, Histogram::len) as f64 / self.seconds
@@ -116,7 +116,7 @@ impl Outcome {
         measured::errors_total(&self.measured.errors)
     }
 
-    /// Whether all objectives held for the whole time, and anything was written at all.
+    /// Whether the phase ran to completion, wrote something and met all objectives.
     pub fn is_held(&self) -> bool {
         !self.is_cut && self.writes() > 0 && self.objectives.iter().all(|objective| objective.held)
     }

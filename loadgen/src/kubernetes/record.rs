@@ -1,5 +1,4 @@
-//! What is measured: latencies by resource and kind, watch lag, errors by code, and the course of
-//! the writes over time.
+//! Records latencies by resource and kind, watch lag, errors by code, and a timeline of writes.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -11,7 +10,7 @@ use super::model::{Resource, Verb};
 use crate::client::Status;
 use crate::measured::{self, Errors, histogram, note};
 
-/// Revisions whose acknowledgement is remembered for the watch lag; older ones are forgotten.
+/// Number of recent revisions whose acknowledgement time is kept for computing watch lag.
 const ACKS: usize = 1 << 22;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -19,10 +18,10 @@ pub enum Kind {
     /// A write, from when it was due to its acknowledgement.
     Write(Verb),
     Get,
-    /// A whole list, by a cache that begins.
+    /// A full list that fills a cache.
     List,
     Count,
-    /// From a read that has to be consistent to the cache being as new.
+    /// A consistent read, until the cache has caught up with the server.
     Fresh,
     /// From a write's acknowledgement to its event in a cache.
     Lag,
@@ -44,10 +43,10 @@ impl Kind {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Second {
     pub writes: u64,
-    /// Their 99th percentile and maximum, nanoseconds.
+    /// The p99 and maximum write latency in nanoseconds.
     pub p99: u64,
     pub max: u64,
-    /// The longest watch lag, nanoseconds.
+    /// Maximum watch lag in nanoseconds.
     pub lag: u64,
 }
 
@@ -61,23 +60,21 @@ struct Acks {
 
 #[derive(Clone, Debug)]
 pub struct Measured {
-    /// Latencies, nanoseconds.
+    /// In nanoseconds.
     pub latencies: BTreeMap<(Kind, Resource), Histogram<u64>>,
-    /// From when something was due to when it was sent: how late this program was.
+    /// The generator's send delay: nanoseconds from due time to send.
     pub lateness: Histogram<u64>,
-    /// Failed calls by the name of their code, and the last message.
     pub errors: Errors,
     pub operations: u64,
-    /// Writes that were not done within their limit, and renewals that were left out because the
-    /// one before was still on its way.
+    /// Writes abandoned at their time limit or skipped because earlier ones were still in flight.
     pub missed: u64,
-    /// Conditions that did not hold: another client had written, or an earlier attempt had.
+    /// Failed compares, caused by another client or by an earlier attempt of the same write.
     pub conflicts: u64,
-    /// Objects that were acknowledged and are gone or older than acknowledged.
+    /// Objects found missing or older than their last acknowledged write.
     pub lost: u64,
-    /// Objects that lists brought.
+    /// Total objects returned by lists.
     pub listed: u64,
-    /// Lists that were not whole in the end and count with the time they had taken.
+    /// Overdue lists still running at the end, recorded with their elapsed time.
     pub unfinished: u64,
     pub timeline: Vec<Second>,
 }
@@ -102,13 +99,13 @@ impl Default for Measured {
 pub struct Record {
     on: Cell<bool>,
     pub measured: RefCell<Measured>,
-    /// Latencies of this second's writes, and the longest watch lag.
+    /// Write latencies and maximum watch lag of the current second.
     now: RefCell<(Histogram<u64>, u64)>,
     acks: RefCell<Acks>,
 }
 
 impl Record {
-    /// An empty one, which does not measure yet.
+    /// Creates an empty record with measuring turned off.
     pub fn new() -> Record {
         Record {
             on: Cell::new(false),
@@ -118,7 +115,7 @@ impl Record {
         }
     }
 
-    /// Gives what was measured and begins anew, for another phase of the same cluster.
+    /// Returns the measurements and resets them for the next phase.
     pub fn take(&self) -> Measured {
         self.now.replace((histogram(), 0));
         self.measured.take()
@@ -132,7 +129,7 @@ impl Record {
         self.on.get()
     }
 
-    /// Notes how long something took since `due`.
+    /// Records the time since `due` as a latency.
     pub fn took(&self, kind: Kind, resource: Resource, due: Instant) {
         self.latency(kind, resource, due.elapsed());
     }
@@ -170,20 +167,20 @@ impl Record {
         }
     }
 
-    /// Adds to a counter while it is measured.
+    /// Increments a counter if measuring is on.
     pub fn bump(&self, counter: fn(&mut Measured) -> &mut u64) {
         if self.on.get() {
             *counter(&mut self.measured.borrow_mut()) += 1;
         }
     }
 
-    /// The newest write of a resource that was acknowledged, 0 for none.
+    /// Revision of the resource's latest acknowledged write, or 0.
     pub fn newest(&self, resource: Resource) -> i64 {
         let acks = self.acks.borrow();
         acks.newest.get(&resource).copied().unwrap_or(0)
     }
 
-    /// A write was acknowledged at `revision`.
+    /// Records the time at which the write at `revision` was acknowledged.
     pub fn acknowledged(&self, resource: Resource, revision: i64) {
         let acks = &mut *self.acks.borrow_mut();
         let newest = acks.newest.entry(resource).or_insert(revision);
@@ -194,7 +191,7 @@ impl Record {
         let Ok(at) = usize::try_from(revision - acks.first) else {
             return;
         };
-        // A revision far ahead means that other clients write, too: nothing is kept of that.
+        // A large jump means other clients are writing too. Reset instead of filling the gap.
         if at > acks.times.len() + ACKS {
             acks.times.clear();
             acks.first = revision;
@@ -211,9 +208,9 @@ impl Record {
         }
     }
 
-    /// An event of `revision` was seen by a cache that has been listed since then. One that is seen
-    /// before its acknowledgement has no lag; one from before the run has none either. While a
-    /// cache lists, nobody is served from it: what comes meanwhile counts from the list's end.
+    /// Records the watch lag of an event. It is zero if the event precedes its acknowledgement or
+    /// the run. A cache serves no clients while listing, so lag starts no earlier than `listed`,
+    /// the end of its last list.
     pub fn seen(&self, resource: Resource, revision: i64, listed: Option<Instant>) {
         let lag = {
             let acks = self.acks.borrow();
@@ -224,7 +221,7 @@ impl Record {
         self.latency(Kind::Lag, resource, lag);
     }
 
-    /// A second is over.
+    /// Appends the current second to the timeline and starts the next.
     pub fn tick(&self) {
         if !self.on.get() {
             return;

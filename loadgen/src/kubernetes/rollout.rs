@@ -1,5 +1,5 @@
-//! Rolling updates: pods replaced one after the other, each in the steps that its controllers and
-//! its kubelet take.
+//! Simulates rolling updates, replacing each pod with the writes its controllers and kubelet would
+//! make.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -9,11 +9,11 @@ use super::api::Write;
 use super::cluster::{Cluster, PodSlot, pod_key};
 use super::model::{PODS_PER_APP, Resource, Verb};
 
-/// Apps that are looked at before a replacement is left out as none is free.
+/// Slots to try before skipping a replacement because all are busy.
 const TRIES: usize = 64;
 
-/// From the creation of a pod to: it is bound, initialised, running, ready; the old one is marked,
-/// its containers ended, it is gone. In milliseconds; a pod starts well within the 5 s objective.
+/// Milliseconds from a pod's creation to each step. The first four apply to the new pod, which
+/// starts well within the 5 s objective. Then the old pod is marked, stopped and deleted.
 const BOUND: u64 = 50;
 const INITIALISED: u64 = 500;
 const RUNNING: u64 = 1500;
@@ -22,16 +22,17 @@ const MARKED: u64 = 2100;
 const ENDED: u64 = 3000;
 const GONE: u64 = 3200;
 
-/// Which pods come next: several apps are being rolled out at a time, pod by pod.
+/// Selects the pods to replace. Several apps roll out concurrently, pod by pod.
 #[derive(Default)]
 pub struct Rollouts {
-    /// App and next place in it.
+    /// The app index and next slot of each active rollout.
     active: RefCell<Vec<(usize, usize)>>,
     turn: std::cell::Cell<usize>,
 }
 
 impl Rollouts {
-    /// The next place whose pod is replaced, of the first `apps` apps, `at_once` of them active.
+    /// Claims the next slot to replace among the first `apps` apps, with `at_once` rollouts active.
+    /// Returns `None` if it finds no free slot.
     pub fn next(
         &self,
         cluster: &Cluster,
@@ -74,7 +75,7 @@ struct Pod<'a> {
 }
 
 impl Pod<'_> {
-    /// Writes it; what the step before held up is due when that was done.
+    /// Writes the pod. If the previous step overran, `due` should be when that step finished.
     async fn write(&mut self, verb: Verb, due: Instant) {
         let resource = Resource::Pods;
         let write = Write {
@@ -95,7 +96,7 @@ impl Pod<'_> {
         }
     }
 
-    /// The kubelet writes its status, having read it.
+    /// Reads the pod and writes its status, as the kubelet does.
     async fn status(&mut self, due: Instant) {
         let key = pod_key(self.place, self.generation);
         self.cluster.look(self.place, Resource::Pods, &key).await;
@@ -103,11 +104,11 @@ impl Pod<'_> {
     }
 }
 
-/// Waits until a step is due; gives when that is.
+/// Sleeps until `after` milliseconds past `began` and returns the step's due time.
 async fn step(began: Instant, after: u64) -> Instant {
     let due = began + Duration::from_millis(after);
     tokio::time::sleep_until(due.into()).await;
-    // The step before may have taken longer.
+    // Do not charge this step for an overrun of the previous one.
     due.max(Instant::now() - Duration::from_millis(2))
 }
 

@@ -1,4 +1,4 @@
-//! A run from its beginning to its end, with one measured phase or, in a search, several.
+//! Drives a whole run: one measured phase, or several with `--find-nodes`.
 
 use std::rc::Rc;
 use std::time::Instant;
@@ -12,7 +12,7 @@ use crate::client::Status;
 use crate::progress::{Progress, Stop};
 use crate::server_process::Watcher;
 
-/// A search ends when what held and what did not are as near as this part of the former.
+/// The search stops when the failing node count is within `1 / NEAR` of the passing one.
 const NEAR: usize = 8;
 
 pub async fn run(args: &Args, stop: Stop) -> Result<Found, String> {
@@ -52,7 +52,7 @@ pub async fn run(args: &Args, stop: Stop) -> Result<Found, String> {
     if run.phases.is_empty() {
         return Err("it was told to end before anything was measured".to_owned());
     }
-    // What was measured is reported also where the server is gone by now.
+    // Report the measurements even if the server has since gone down.
     let (caches, unchecked) = match check::check(&run.cluster).await {
         Ok(caches) => (caches, None),
         Err(status) => (Vec::new(), Some(status.to_string())),
@@ -71,7 +71,7 @@ pub async fn run(args: &Args, stop: Stop) -> Result<Found, String> {
     })
 }
 
-/// Sees to it that nothing of another run, or of a real cluster, is there.
+/// Ensures that `/registry/` holds no keys from another run or a real cluster.
 async fn empty(args: &Args, cluster: &Cluster) -> Result<(), String> {
     let line = cluster.front(0).line(Resource::Pods).clone();
     let failed = |status: Status| status.to_string();
@@ -98,7 +98,7 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// Fills up to this many nodes and measures. Nothing is measured if the run should end before.
+    /// Grows the cluster to `nodes` and measures it. Records no phase if interrupted during setup.
     async fn phase(&mut self, nodes: usize) -> Result<(), String> {
         let began = Instant::now();
         let filled = fill::fill(&self.cluster, nodes, self.stop).await;
@@ -108,7 +108,7 @@ impl Run<'_> {
         self.fill_seconds += began.elapsed().as_secs_f64();
         if !self.is_started {
             let starts = self.cluster.apiservers.iter().map(|a| a.start());
-            // The first lists are those of a cold start: all apiservers at once.
+            // Measure the initial lists as a cold start of all apiservers at once.
             self.cluster.record.measure(true);
             tokio::select! {
                 _ = futures::future::join_all(starts) => {}
@@ -116,7 +116,7 @@ impl Run<'_> {
             }
             self.is_started = true;
         }
-        // What the phase before has left behind is not this one's.
+        // Drain the previous phase's backlog so that it is not charged to this one.
         self.cluster.settled(PATIENCE, self.stop).await;
         let seconds = self.args.duration.as_secs();
         let progress = Progress::new(&format!("playing {nodes} nodes"), seconds);
@@ -144,8 +144,8 @@ impl Run<'_> {
         format!("the objects cannot be made: {status}{hint}")
     }
 
-    /// Doubles the nodes until the objectives do not hold, then halves the span between. Gives the
-    /// phase with the most nodes that held, else the first.
+    /// Doubles the node count until the objectives are missed, then bisects. Returns the index of
+    /// the largest passing phase, or 0 if none passed.
     async fn search(&mut self) -> Result<usize, String> {
         let most = self.args.max_nodes as usize;
         let (mut held, mut failed) = (0, None);

@@ -1,4 +1,4 @@
-//! The report of a run: the verdict in words, tables, plots and JSON.
+//! Builds the `kubernetes` report: verdict, tables, plots and JSON.
 
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
@@ -11,7 +11,7 @@ use super::record::Kind;
 use crate::measured;
 use crate::report::{self, Latency, Part, Plot, Report, Table, Tone};
 
-/// Part of a core from which on this program may have been what was measured.
+/// Utilization of one CPU above which the generator may be the bottleneck.
 const BUSY: f64 = 0.8;
 
 fn ms(nanos: u64) -> String {
@@ -294,7 +294,7 @@ fn errors(phase: &Outcome) -> Table {
     )
 }
 
-/// Processor time of an operation, microseconds.
+/// CPU microseconds per operation.
 fn per_operation(cpu_us: u64, phase: &Outcome) -> f64 {
     cpu_us as f64 / phase.measured.operations.max(1) as f64
 }

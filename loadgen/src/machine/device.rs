@@ -1,6 +1,5 @@
-//! The block device and the file system behind a directory, as `/sys` and `/proc/self/mountinfo`
-//! show it, and what they leave out. Read by `disk`; all of it comes from the kernel, which
-//! is often wrong for virtual disks.
+//! Identifies the block device and file system behind a directory from `/sys` and
+//! `/proc/self/mountinfo`, for `disk`. The kernel's data is often wrong for virtual disks.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -16,10 +15,10 @@ pub enum Kind {
     Scsi,
     Virtio,
     Xen,
-    /// Hyper-V's, VMware's or QEMU's disk behind the SCSI layer.
+    /// An emulated SCSI disk, such as Hyper-V's, VMware's or QEMU's.
     VirtualScsi,
     Mmc,
-    /// A file played as a device.
+    /// A file-backed loop device.
     Loop,
     /// Memory: tmpfs, ramfs, zram, brd.
     Memory,
@@ -28,36 +27,37 @@ pub enum Kind {
     Other,
 }
 
-/// What is behind a directory. `None`: it could not be found out, and `unknown` says so.
+/// The storage behind a directory. Properties that could not be determined are `None`; see
+/// `unknown`.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Device {
     /// The file system's type, such as `ext4`.
     pub file_system: Option<String>,
-    /// What is mounted, such as `/dev/sda1`.
+    /// The mount source, such as `/dev/sda1`.
     pub source: Option<String>,
     pub mount_options: Option<String>,
     /// The kernel's name of the device, such as `nvme0n1`.
     pub name: Option<String>,
-    /// Devices below it, if it is made of others.
+    /// The underlying devices of a stacked device.
     pub made_of: Vec<String>,
     pub kind: Kind,
-    /// The cloud whose volume it is, judged by its model.
+    /// The cloud volume type, inferred from the model.
     pub cloud: Option<&'static str>,
     pub model: Option<String>,
-    /// Whether the kernel takes it for one that turns.
+    /// Whether the kernel reports a spinning disk.
     pub rotational: Option<bool>,
     /// `write back` (a flush is needed) or `write through`.
     pub write_cache: Option<String>,
-    /// Whether a single write can be forced through the cache.
+    /// Whether the device supports Force Unit Access writes.
     pub fua: Option<bool>,
     pub scheduler: Option<String>,
-    /// Smallest unit of a write, bytes.
+    /// The smallest addressable write.
     pub logical_block_bytes: Option<u64>,
-    /// Smallest unit that the device writes without reading first, bytes.
+    /// The smallest write that needs no read-modify-write.
     pub physical_block_bytes: Option<u64>,
     pub queue_requests: Option<u64>,
     pub size_bytes: Option<u64>,
-    /// What could not be found out, a line each.
+    /// One description per property that could not be determined.
     pub unknown: Vec<String>,
 }
 
@@ -72,8 +72,8 @@ struct Mount {
 }
 
 impl Kind {
-    /// Whether a hypervisor stands between it and the medium, so that the kernel's facts are those
-    /// that the host made up.
+    /// Whether a hypervisor provides the device, so that its properties may not reflect the real
+    /// medium.
     pub fn is_virtual(self) -> bool {
         matches!(self, Kind::Virtio | Kind::Xen | Kind::VirtualScsi)
     }
@@ -85,10 +85,10 @@ fn is_in_memory(file: &Path) -> bool {
 }
 
 impl Device {
-    /// What is behind `dir`.
+    /// Inspects the device that holds `dir`.
     ///
     /// # Errors
-    /// When `dir` cannot be read.
+    /// `dir` cannot be accessed.
     pub fn behind(dir: &Path) -> io::Result<Device> {
         let dir = fs::canonicalize(dir)?;
         let device = fs::metadata(&dir)?.dev();
@@ -102,7 +102,7 @@ impl Device {
         Ok(device)
     }
 
-    /// The file that is played as this device.
+    /// The backing file, if this is a loop device or is stacked on one.
     fn played_by(&self) -> Option<PathBuf> {
         let names = self.made_of.iter().chain(&self.name);
         let disk = |name: &String| {
@@ -116,7 +116,7 @@ impl Device {
         files.next_back()
     }
 
-    /// As [`Device::behind`] with `/proc` and `/sys` below `root`.
+    /// Like [`Device::behind`], with `/proc` and `/sys` under `root`.
     fn look(root: &Path, dir: &Path, number: (u32, u32)) -> Device {
         let mounts = fs::read_to_string(root.join("proc/self/mountinfo")).unwrap_or_default();
         let mount = mount_of(&mounts, dir, number);
@@ -159,7 +159,7 @@ impl Device {
             .file_name()
             .map(|name| name.to_string_lossy().into_owned());
         self.made_of = names_in(&place.join("slaves"));
-        // How it is attached is a fact of the device below it, how it writes one of its own queue.
+        // Kind and model come from the underlying device, queue settings from this one.
         let lowest = self
             .made_of
             .first()
@@ -210,7 +210,7 @@ impl Device {
             .push("whether its cache survives a power cut (`disk power-cut` tests it)".into());
     }
 
-    /// Whether the write cache is on and there is no way to force one write through it.
+    /// Whether the device has a write-back cache and no FUA.
     pub fn needs_flushes(&self) -> bool {
         self.write_cache.as_deref() == Some("write back") && self.fua == Some(false)
     }
@@ -237,15 +237,15 @@ impl Device {
     }
 }
 
-/// The mount that `dir` is on: that with its device number whose point is the longest above it,
-/// else any with the longest (btrfs and overlays have numbers of their own).
+/// Finds the deepest mount that contains `dir`, preferring those with its device number. On btrfs
+/// and overlays the numbers do not match.
 fn mount_of(mounts: &str, dir: &Path, number: (u32, u32)) -> Option<Mount> {
     let above: Vec<Mount> = mounts
         .lines()
         .filter_map(parse_mount)
         .filter(|mount| dir.starts_with(&mount.point))
         .collect();
-    // The last of equals: a later mount hides an earlier one.
+    // `max_by_key` picks the last on a tie, which is right: a later mount hides an earlier one.
     let same = |mount: &Mount| mount.device == number;
     let depth = |mount: &Mount| mount.point.components().count();
     above
@@ -267,7 +267,7 @@ fn parse_mount(line: &str) -> Option<Mount> {
     })
 }
 
-/// `mountinfo` writes blanks and the like as three octal digits.
+/// Decodes the octal escapes that `mountinfo` uses for spaces and other special characters.
 fn unescaped(text: &str) -> String {
     let mut out = Vec::new();
     let mut rest = text.as_bytes();
@@ -301,7 +301,7 @@ fn place_of(root: &Path, number: (u32, u32), mount: Option<&Mount>) -> Option<Pa
     whole_disk(root, &root.join("sys/class/block").join(real.file_name()?))
 }
 
-/// A partition's queue is that of its disk, one directory up.
+/// Resolves a partition to its parent disk, which has the queue attributes.
 fn whole_disk(root: &Path, place: &Path) -> Option<PathBuf> {
     let real = fs::canonicalize(place).ok()?;
     let is_part = real.join("partition").exists();
@@ -366,7 +366,7 @@ fn cloud_of(vendor: &str, model: &str) -> Option<&'static str> {
     }
 }
 
-/// The one in brackets, or the only one.
+/// The active scheduler: the one in brackets, or the only one listed.
 fn chosen(schedulers: &str) -> String {
     let inside = schedulers
         .split_once('[')

@@ -1,5 +1,5 @@
-//! What was measured on: host, kernel, processors, memory, versions. What a result needs so that
-//! it can be repeated and compared.
+//! Describes the host (kernel, CPUs, memory, versions) so that results can be reproduced and
+//! compared.
 
 pub mod device;
 #[cfg(test)]
@@ -13,10 +13,10 @@ use serde::Serialize;
 
 use crate::report::number;
 
-/// The machine that this process runs on. What could not be found out is none.
+/// The machine this process runs on. Unknown properties are `None`.
 #[derive(Clone, Debug, Serialize)]
 pub struct Machine {
-    /// Its name, where `--with-hostname` is given.
+    /// The host name, set only with `--with-hostname`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
     /// The distribution, such as `Debian GNU/Linux 12 (bookworm)`.
@@ -26,19 +26,19 @@ pub struct Machine {
     pub cpu_model: Option<String>,
     pub cpus: usize,
     pub cpus_online: Option<usize>,
-    /// Cores of the machine, each counted once however many threads it has.
+    /// Number of physical cores.
     pub cores: Option<usize>,
     pub memory_bytes: Option<u64>,
     pub is_virtual: Option<bool>,
-    /// What the firmware calls it, such as `KVM` or `PowerEdge R640`.
+    /// The firmware's product name, such as `KVM` or `PowerEdge R640`.
     pub product: Option<String>,
-    /// What sets the clock of the processors; several if they differ.
+    /// The cpufreq governor, or a comma-separated list if the CPUs differ.
     pub cpu_governor: Option<String>,
-    /// When it was booted, RFC 3339.
+    /// Boot time in RFC 3339 format.
     pub booted: Option<String>,
 }
 
-/// Words in the firmware's names that only virtual machines have.
+/// Substrings of firmware product names that identify a virtual machine.
 const VIRTUAL_PRODUCTS: [&str; 9] = [
     "kvm",
     "qemu",
@@ -56,7 +56,7 @@ impl Machine {
         Machine::read_below(Path::new("/"))
     }
 
-    /// Reads `/proc`, `/sys` and `/etc` below `root`; the rest is this process's.
+    /// Reads `/proc`, `/sys` and `/etc` under `root`. Other values come from system calls.
     fn read_below(root: &Path) -> Machine {
         let text = |path: &str| std::fs::read_to_string(root.join(path)).ok();
         let uname = rustix::system::uname();
@@ -91,7 +91,7 @@ impl Machine {
         self
     }
 
-    /// Name and value of all that is known, for people.
+    /// The known properties as human-readable name and value pairs.
     pub fn facts(&self) -> Vec<(&'static str, String)> {
         let memory = self.memory_bytes.map(number::bytes);
         let kind = match (self.is_virtual, &self.product) {
@@ -140,7 +140,7 @@ fn pretty_name(os_release: &str) -> Option<String> {
     Some(line.trim_matches(['"', '\'']).to_owned())
 }
 
-/// A core is a pair of package and core in the package.
+/// Counts distinct (package, core ID) pairs.
 fn cores(cpuinfo: &str) -> Option<usize> {
     let processors = cpuinfo.split("\n\n");
     let pair = |text: &str| {
@@ -159,14 +159,14 @@ fn memory(meminfo: &str) -> Option<u64> {
 fn booted(stat: &str) -> Option<String> {
     let seconds = stat.lines().find_map(|line| line.strip_prefix("btime "))?;
     let since = Duration::from_secs(seconds.trim().parse().ok()?);
-    // A clock that was never set is a date too far away to be written.
+    // An unset clock can give a date too large to format.
     let at = UNIX_EPOCH
         .checked_add(since)
         .filter(|_| since.as_secs() < 1 << 36)?;
     Some(humantime::format_rfc3339_seconds(at).to_string())
 }
 
-/// Maker and product of x86 firmware, or the model of a device tree.
+/// The DMI vendor and product, or the device tree model.
 fn product(text: impl Fn(&str) -> Option<String>) -> Option<String> {
     let dmi = |name: &str| text(&format!("sys/class/dmi/id/{name}"));
     let parts = [dmi("sys_vendor"), dmi("product_name")];
@@ -183,7 +183,8 @@ fn product(text: impl Fn(&str) -> Option<String>) -> Option<String> {
     Some(model.trim_end_matches('\0').trim().to_owned())
 }
 
-/// From the flags of x86 processors, elsewhere from the firmware; `None` where neither has it.
+/// Checks the firmware product name, then the x86 `hypervisor` flag. `None` if neither is
+/// conclusive.
 fn is_virtual(cpuinfo: &str, product: Option<&str>) -> Option<bool> {
     let product = product.map(str::to_lowercase);
     if product.is_some_and(|p| VIRTUAL_PRODUCTS.iter().any(|word| p.contains(word))) {

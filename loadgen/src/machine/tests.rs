@@ -1,4 +1,4 @@
-//! Tests against made-up `/proc`, `/sys` and `/etc`.
+//! Tests against fake `/proc`, `/sys` and `/etc` trees.
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;

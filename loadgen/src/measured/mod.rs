@@ -1,5 +1,4 @@
-//! What all loads measure with: histograms of nanoseconds, and failed calls by their code. Used by
-//! `bench`, `capacity` and `kubernetes`.
+//! Latency histograms and error counters shared by `bench`, `capacity` and `kubernetes`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,15 +8,15 @@ use serde_json::{Value, json};
 
 use crate::client::Status;
 
-/// An hour, in nanoseconds: longer latencies count as this.
+/// One hour. Longer latencies are clamped to this.
 pub const LONGEST_NS: u64 = 3600 * 1_000_000_000;
 
-/// A histogram of nanoseconds, from one to an hour, with three digits.
+/// Creates a histogram from 1 ns to one hour with three significant digits.
 pub fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LONGEST_NS, 3).expect("valid bounds")
 }
 
-/// Nanoseconds of a span as histograms take them: at least one, at most an hour.
+/// Converts to nanoseconds, clamped to the histogram's range.
 pub fn nanos(span: Duration) -> u64 {
     let nanos = u64::try_from(span.as_nanos()).unwrap_or(LONGEST_NS);
     nanos.clamp(1, LONGEST_NS)
@@ -36,7 +35,7 @@ pub fn sum<'a>(all: impl IntoIterator<Item = &'a Histogram<u64>>) -> Histogram<u
     sum
 }
 
-/// Failed calls by the name of their code: how many, and the last message.
+/// Count and last message of failed calls, by status code name.
 pub type Errors = BTreeMap<&'static str, (u64, String)>;
 
 pub fn failed(errors: &mut Errors, status: &Status) {
@@ -49,7 +48,6 @@ pub fn errors_total(errors: &Errors) -> u64 {
     errors.values().map(|(count, _)| count).sum()
 }
 
-/// Failed calls by their code in a report's JSON.
 pub fn errors_json(errors: &Errors) -> Value {
     let error = |(name, (count, last)): (&&str, &(u64, String))| {
         let error = json!({ "count": count, "last_message": last });

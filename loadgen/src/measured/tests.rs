@@ -1,4 +1,4 @@
-//! Bounds of what is measured.
+//! Tests of latency clamping and error counting.
 
 use super::*;
 

@@ -1,5 +1,4 @@
-//! ctrl-C and SIGTERM: the first asks for an end with what was measured so far, the second ends the
-//! process.
+//! Ctrl-C and SIGTERM handling.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,20 +9,20 @@ use signal_hook::flag::register_conditional_shutdown;
 use signal_hook::iterator::Signals;
 use tokio::sync::watch;
 
-/// What the shell makes of a process that ctrl-C ended.
+/// The shell's conventional exit code for Ctrl-C.
 const ENDED_BY_SIGNAL: i32 = 130;
 
-/// The one that the signal handlers set; a process has them once.
+/// The process-wide instance that the signal handlers set.
 static HEARS: Mutex<Option<Stop>> = Mutex::new(None);
 
-/// Whether the run should end (ctrl-C or SIGTERM). The first such signal asks for an end with
-/// what was measured so far, the second ends the process at once with exit code 130.
+/// A request to stop the run. The first Ctrl-C or SIGTERM sets it, so that the run can report
+/// partial results. The second exits immediately with code 130.
 #[derive(Clone, Copy, Debug)]
 pub struct Stop {
     told: &'static Told,
 }
 
-/// The same twice: read at no cost by those who ask, and sent to those who wait.
+/// The stop state, kept both as an atomic for cheap polling and as a channel for async waiters.
 #[derive(Debug)]
 struct Told {
     flag: AtomicBool,
@@ -43,8 +42,8 @@ impl Stop {
         let stop = Stop::deaf();
         let heard = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM] {
-            // Order matters: the second signal finds the flag that the first has set. The end
-            // happens in the handler, so that no thread that hangs can hold it up.
+            // Order matters: the shutdown handler must run before the flag is set, so that only the
+            // second signal exits. It exits inside the handler, so a hung thread cannot block it.
             register_conditional_shutdown(signal, ENDED_BY_SIGNAL, heard.clone())?;
             signal_hook::flag::register(signal, heard.clone())?;
         }
@@ -61,7 +60,8 @@ impl Stop {
         Ok(stop)
     }
 
-    /// One that no signal sets, only [`Stop::set`]. Each leaks a few bytes.
+    /// Creates a `Stop` that ignores signals and is set only by [`Stop::set`]. Leaks a small
+    /// allocation.
     pub fn deaf() -> Stop {
         let told = Told {
             flag: AtomicBool::new(false),
@@ -77,9 +77,9 @@ impl Stop {
         &self.told.flag
     }
 
-    /// Whether the run should end. A plain load: it may be asked before each operation.
+    /// Whether a stop was requested. Cheap enough to call before every operation.
     pub fn is_set(self) -> bool {
-        // Nothing else is read on the strength of it.
+        // Relaxed suffices: the flag publishes no other data.
         self.told.flag.load(Ordering::Relaxed)
     }
 
@@ -88,10 +88,10 @@ impl Stop {
         self.told.sender.send_replace(true);
     }
 
-    /// Waits until the run should end; at once if it should already.
+    /// Waits for a stop request. Returns immediately if there already was one.
     pub async fn wait(self) {
         let mut receiver = self.told.sender.subscribe();
-        // The sender is never dropped, so there is no other end to this.
+        // Cannot fail: the sender is never dropped.
         let _ = receiver.wait_for(|told| *told).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of the signals, on processes of their own: this executable, told to run one test.
+//! Signal tests. Each re-executes this test binary as a child process that runs a single test.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 use std::fs::File;
@@ -13,15 +13,15 @@ use rustix::termios::{Winsize, tcsetwinsize};
 
 use super::{Progress, Stop};
 
-/// Names what the child does; without it the children's test does nothing.
+/// Environment variable that selects the child's behaviour. Without it the child test is a no-op.
 const ROLE: &str = "STOA_LOADGEN_TEST_ROLE";
 
-/// A child that plays `role`, and what it says.
+/// Spawns a child in `role` and returns it with its stdout lines.
 fn child(role: &str) -> (Child, impl Iterator<Item = String>) {
     child_on(role, Stdio::piped())
 }
 
-/// The same with a standard error of its own.
+/// Like `child`, with stderr redirected to `screen`.
 fn child_on(role: &str, screen: Stdio) -> (Child, impl Iterator<Item = String>) {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "progress::tests::plays_its_role", "--nocapture"])
@@ -53,11 +53,11 @@ fn plays_its_role() {
         .build()
         .unwrap();
     runtime.block_on(stop.wait());
-    // Heard in a thread, too, and by whoever listens later.
+    // The stop is also visible to synchronous code and to later `listen` callers.
     assert!(stop.is_set() && Stop::listen().unwrap().is_set());
     println!("told");
     if role == "hangs" {
-        // Not for ever: a signal that is not heard fails the test instead of hanging it.
+        // Bounded, so that a missed signal fails the test instead of hanging it.
         std::thread::park_timeout(Duration::from_secs(20));
     }
 }
@@ -96,7 +96,7 @@ fn no_bar_is_drawn_where_there_is_no_terminal() {
     assert_eq!(said, "");
 }
 
-/// Both ends of a new terminal of 80 columns.
+/// Opens an 80-column pseudo-terminal and returns both ends.
 fn terminal() -> (File, File) {
     let ours = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
     grantpt(&ours).unwrap();
@@ -121,14 +121,14 @@ fn a_terminal_sees_how_far_a_run_is_and_no_bar_when_it_has_ended() {
     send(&child, Signal::INT);
     assert!(lines.any(|line| line == "told"));
     let mut bytes = Vec::new();
-    // A terminal whose other end is closed says so with an error.
+    // A pty returns an error instead of EOF once the other end is closed.
     let _ = screen.read_to_end(&mut bytes);
     assert!(child.wait().unwrap().success());
     let shown = String::from_utf8_lossy(&bytes);
     for text in ["measures", "30%", "left", "a note"] {
         assert!(shown.contains(text), "{text} in {shown:?}");
     }
-    // The last thing that happens to the line is that it is cleared.
+    // The bar's line must end up cleared.
     let last = shown.rsplit("measures").next().unwrap();
     assert!(last.contains("\u{1b}[2K"), "{last:?}");
 }

@@ -1,5 +1,5 @@
-//! The report as JSON: what every command says about its run, and the command's own keys beside
-//! it. Described in docs/loadgen.md.
+//! Renders a report as JSON: common run metadata plus the command's own keys. Documented in
+//! docs/loadgen.md.
 
 use std::io;
 
@@ -10,7 +10,7 @@ use super::{PROGRAM_VERSION, Part, Report, Run};
 use crate::machine::Machine;
 
 const FORMAT: &str = "stoa-loadgen";
-/// Raised when a key goes or changes its meaning, not for new ones.
+/// Bump when a key is removed or changes meaning, but not when one is added.
 const JSON_VERSION: u32 = 1;
 
 #[derive(Serialize)]
@@ -28,7 +28,7 @@ struct Envelope<'a> {
     own: Map<String, Value>,
 }
 
-/// Keys that no command may use for its own.
+/// Envelope keys, which commands must not use.
 const RESERVED: [&str; 9] = [
     "format",
     "version",
@@ -51,10 +51,10 @@ struct Summary<'a> {
 }
 
 impl Report {
-    /// The JSON as [`Report::publish`] writes it, with a line end.
+    /// Renders the JSON that [`Report::publish`] writes, with a trailing newline.
     ///
     /// # Errors
-    /// When the command's own keys are no JSON, which none does.
+    /// Serialization fails, which no current report can cause.
     pub fn json(&self, run: &Run) -> io::Result<String> {
         let mut own = match &self.json {
             Value::Object(own) => own.clone(),

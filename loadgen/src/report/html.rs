@@ -1,5 +1,5 @@
-//! The report as one HTML file that needs nothing beside it: no script, no font, no picture from
-//! elsewhere, and a policy in its head that lets a browser load none.
+//! Renders a report as one self-contained HTML file. It uses no scripts or external fonts or
+//! images, and its Content Security Policy forbids loading any.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use askama::Template;
 
 use super::{Part, Report, Run, Tone, number};
 
-/// What `templates/report.html` shows; it escapes every text.
+/// Context for `templates/report.html`, which escapes all text.
 #[derive(Template)]
 #[template(path = "report.html")]
 struct Page<'a> {
@@ -21,14 +21,14 @@ struct Page<'a> {
 }
 
 impl Report {
-    /// The HTML as [`Report::publish`] writes it.
+    /// Renders the HTML that [`Report::publish`] writes.
     ///
     /// # Errors
-    /// When the template cannot be written out, which no content makes happen.
+    /// Template rendering fails, which no report content can cause.
     pub fn html(&self, run: &Run) -> io::Result<String> {
         let is_heading = |part: &Part| matches!(part, Part::Heading(_));
         let heading = self.parts.iter().position(is_heading);
-        // Warnings before the first heading belong to the whole run and stand with the verdict.
+        // Warnings before the first heading apply to the whole run and appear next to the verdict.
         let (early, rest) = self.parts.split_at(heading.unwrap_or(self.parts.len()));
         let others = early.iter().filter(|part| part.warning().is_none());
         let began = run.began_text();

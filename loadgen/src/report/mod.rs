@@ -1,5 +1,5 @@
-//! What a command found, and how it is shown: a summary on the terminal, JSON with a version, one
-//! HTML file that needs nothing beside it.
+//! A command's results and their three output formats: terminal summary, versioned JSON and
+//! self-contained HTML.
 
 pub mod number;
 
@@ -24,17 +24,16 @@ pub use run::{Run, begin};
 
 const PROGRAM_VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Where a report goes beside the terminal.
+/// Report outputs in addition to the terminal.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct Outputs {
-    /// Writes all results to this file as JSON; - is standard output, with the summary on
-    /// standard error
+    /// Writes all results to this file as JSON; - writes to stdout and moves the summary to stderr
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
     /// Writes a report with plots to this file as HTML
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
-    /// Names this host in both files
+    /// Includes the host name in the JSON and HTML reports
     #[arg(long)]
     pub with_hostname: bool,
 }
@@ -42,15 +41,15 @@ pub struct Outputs {
 #[derive(Debug, Default)]
 pub struct Report {
     pub command: &'static str,
-    /// What stands above all, such as `Disk /var/lib/etcd`.
+    /// The main heading, such as `Disk /var/lib/etcd`.
     pub title: String,
-    /// The answer in one sentence, and whether it is good.
+    /// The rating and a one-sentence conclusion.
     pub verdict: Option<(Tone, String)>,
-    /// What it was measured on and with, beside the machine: name and value.
+    /// Run parameters other than the machine's, as name and value pairs.
     pub facts: Vec<(String, String)>,
-    /// Text, tables and plots in their order.
+    /// Text, tables and plots in display order.
     pub parts: Vec<Part>,
-    /// The command's own keys in the JSON: an object.
+    /// A JSON object with the command's own keys.
     pub json: Value,
 }
 
@@ -76,10 +75,10 @@ impl Tone {
 pub enum Part {
     Heading(String),
     Text(String),
-    /// A caveat that a reader must not miss; before the first heading it holds for the whole run.
+    /// A highlighted caveat. Before the first heading it applies to the whole run.
     Warning(String),
     Table(Table),
-    /// A plot; the terminal leaves it out.
+    /// Omitted from terminal output.
     Plot(Plot),
 }
 
@@ -97,7 +96,7 @@ pub fn facts<'a>(all: impl IntoIterator<Item = (&'a str, String)>) -> Vec<(Strin
     all.into_iter().map(fact).collect()
 }
 
-/// A table; columns but the first are set to the right when all their cells are numbers.
+/// A table. All-numeric columns other than the first are right-aligned.
 #[derive(Clone, Debug, Default)]
 pub struct Table {
     pub title: String,
@@ -120,8 +119,8 @@ impl Table {
         }
     }
 
-    /// The names of the columns and all rows, each with a cell for every column, and whether that
-    /// is set to the right.
+    /// The header and all rows, padded to equal length. Each cell is paired with whether it is
+    /// right-aligned.
     fn lines(&self) -> Vec<Vec<(&str, bool)>> {
         let is_right = |i: usize| {
             let mut cells = self.rows.iter().filter_map(|row| row.get(i));
@@ -145,38 +144,38 @@ pub enum Plot {
     /// Latency against the percentile, both on log axes (the percentile as 1/(1-p)).
     Percentiles {
         title: String,
-        /// Name and latencies, nanoseconds.
+        /// Name and latency histogram (nanoseconds) of each series.
         series: Vec<(String, Histogram<u64>)>,
     },
     Timeline {
         title: String,
-        /// What the ordinate counts, with its unit.
+        /// The y-axis label, with its unit.
         label: String,
         log: bool,
-        /// Name and points: seconds since the start, and a value.
+        /// Name and (seconds since the start, value) points of each series.
         series: Vec<(String, Vec<(f64, f64)>)>,
-        /// Spans to mark, such as stalls: from, to (seconds), and what happened.
+        /// Intervals to highlight, such as stalls: start and end in seconds, and a label.
         marks: Vec<(f64, f64, String)>,
     },
-    /// One bar for each name, such as ratios or rates.
+    /// A bar chart of named values, such as ratios or rates.
     Bars {
         title: String,
-        /// What the length means, with its unit.
+        /// The value axis label, with its unit.
         label: String,
-        /// Name of each group and its bars: name and value.
+        /// Name and (name, value) bars of each group.
         groups: Vec<(String, Vec<(String, f64)>)>,
     },
-    /// A marker for each name with the span around it, such as ratios of interleaved rounds, on a
-    /// log axis with a line at 1.
+    /// Markers with min-max ranges, such as ratios from interleaved rounds, on a log axis with a
+    /// reference line at 1.
     Spreads {
         title: String,
         label: String,
-        /// Name of each series and its spans; those of one name share a row.
+        /// Name and ranges of each series. Ranges with the same name share a row.
         series: Vec<(String, Vec<Spread>)>,
     },
 }
 
-/// A number that came out differently each time; all of it above 0, or it has no place.
+/// The range of a repeated measurement. Values must be positive to appear on the log axis.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Spread {
     pub name: String,
@@ -186,7 +185,7 @@ pub struct Spread {
     pub aim: Option<f64>,
 }
 
-/// Latencies in a report's JSON, microseconds.
+/// A latency summary for JSON output, in microseconds.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Latency {
     pub p50: f64,

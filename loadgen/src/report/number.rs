@@ -1,37 +1,36 @@
-//! Numbers as people read them: `1.23 ms`, `45,600/s`, `4 KiB`. Used by the commands for the cells
-//! of their tables and by the plots for their axes.
+//! Human-readable number formats for tables and plot axes: `1.23 ms`, `45,600/s`, `4 KiB`.
 
 #[cfg(test)]
 mod tests;
 
-/// Nanoseconds with three digits and the unit that suits: `812 ns`, `45.6 µs`, `1.23 ms`, `12 s`.
+/// Formats nanoseconds to three significant digits: `812 ns`, `45.6 µs`, `1.23 ms`, `12 s`.
 pub fn latency(nanos: u64) -> String {
     latency_of(nanos as f64)
 }
 
-/// As [`latency`], of nanoseconds that need not be whole.
+/// Like [`latency`], for fractional nanoseconds.
 pub fn latency_of(nanos: f64) -> String {
     scaled(nanos, &["ns", "µs", "ms", "s"], 1000.0)
 }
 
-/// A whole number with its thousands apart: `45,600`.
+/// Formats an integer with thousands separators: `45,600`.
 pub fn count(number: u64) -> String {
     grouped(&number.to_string())
 }
 
-/// So many a second: `45,600/s`, below 100 with three digits (`3.21/s`).
+/// Formats a rate: `45,600/s`, or `3.21/s` (three significant digits) below 100.
 pub fn rate(per_second: f64) -> String {
     format!("{}/s", plain(per_second))
 }
 
-/// Bytes in the largest unit of which there is one: `4 KiB`, `1.5 GiB`.
+/// Formats a size in the largest binary unit that fits: `4 KiB`, `1.5 GiB`.
 pub fn bytes(number: u64) -> String {
     let units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
     scaled(number as f64, &units, 1024.0)
 }
 
-/// A number without a unit: whole with its thousands apart from 100 on, three digits below, none
-/// of them a zero at the end. What is no number is `–`.
+/// Formats a unitless number: an integer with thousands separators from 100 up, otherwise three
+/// significant digits without trailing zeros. Non-finite values become `–`.
 pub fn plain(number: f64) -> String {
     if !number.is_finite() {
         return "–".to_owned();
@@ -53,7 +52,7 @@ pub fn plain(number: f64) -> String {
     format!("{sign}{}", grouped(&text))
 }
 
-/// As [`plain`], with a letter for millions and more, for places with little room: `4 M`.
+/// Like [`plain`], but abbreviates millions and above: `4 M`.
 pub fn short(number: f64) -> String {
     if !(1e6..1e15).contains(&number.abs()) {
         return plain(number);
@@ -66,12 +65,12 @@ pub fn short(number: f64) -> String {
     }
 }
 
-/// `number` with the first unit in which it is below `step`, each unit `step` times the one before.
+/// Formats `number` in the first unit that brings it below `step`, the factor between units.
 fn scaled(number: f64, units: &[&str], step: f64) -> String {
     let mut left = number;
     let mut text = digits(left);
     let mut at = 0;
-    // By the text, not the number: 999.96 is written as 1000 and belongs to the next unit.
+    // Compare after rounding: 999.96 prints as 1000 and needs the next unit.
     while at + 1 < units.len() && text.parse::<f64>().is_ok_and(|written| written >= step) {
         left /= step;
         text = digits(left);
@@ -80,13 +79,13 @@ fn scaled(number: f64, units: &[&str], step: f64) -> String {
     format!("{} {}", grouped(&text), units[at])
 }
 
-/// Three digits, or all those before the point if there are more; no zeros at the end of a
-/// fraction.
+/// Rounds to three significant digits, keeping all integer digits and trimming trailing fractional
+/// zeros.
 fn digits(number: f64) -> String {
     if number == 0.0 || !number.is_finite() {
         return "0".to_owned();
     }
-    // 0.00123 needs two places more than 0.123.
+    // 0.00123 needs two more decimals than 0.123.
     let before = number.log10().floor() + 1.0;
     let places = (3.0 - before).clamp(0.0, 12.0) as usize;
     let text = format!("{number:.places$}");
@@ -96,7 +95,7 @@ fn digits(number: f64) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// Commas between the thousands of the digits before the point.
+/// Inserts thousands separators into the integer part.
 fn grouped(text: &str) -> String {
     let (whole, fraction) = text.split_at(text.find('.').unwrap_or(text.len()));
     let mut out = String::with_capacity(text.len() + text.len() / 3);
@@ -109,8 +108,8 @@ fn grouped(text: &str) -> String {
     out + fraction
 }
 
-/// Whether a cell of a table is a number, so that its column is set to the right: `45,600/s`,
-/// `1.23 ms`, `> 3`, or a mark for "none".
+/// Whether a table cell counts as numeric for right alignment: `45,600/s`, `1.23 ms`, `> 3`, a dash
+/// or nothing.
 pub fn is_numeric(cell: &str) -> bool {
     let cell = cell.trim();
     if matches!(cell, "" | "-" | "–" | "—") {
@@ -122,7 +121,7 @@ pub fn is_numeric(cell: &str) -> bool {
         first = words.next().unwrap_or_default();
     }
     let number = first.trim_start_matches(['<', '>', '≤', '≥', '~', '±', '+', '-', '−']);
-    // A number and at most its unit; `2 logs at depth 4` is text.
+    // Only a unit may follow the number, so `2 logs at depth 4` is text.
     let is_date = number.matches(['-', ':']).count() > 0;
     number.starts_with(|c: char| c.is_ascii_digit()) && !is_date && words.count() <= 1
 }

@@ -1,4 +1,4 @@
-//! Where a report goes: the terminal and the files that were asked for.
+//! Writes a report to the terminal and to the requested files.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -8,15 +8,14 @@ use console::Term;
 
 use super::{Outputs, Report, Run};
 
-/// The name of a file that means standard output.
+/// The path that selects stdout.
 const STANDARD: &str = "-";
 
 impl Outputs {
-    /// Makes sure that the files can be written, before a long run measures for nothing. What is
-    /// in them stays for now.
+    /// Checks before a long run that the output files are writable, without modifying them.
     ///
     /// # Errors
-    /// When one cannot be written; it is named.
+    /// A file is not writable (the message names it), or the options conflict.
     pub fn check(&self) -> io::Result<()> {
         if self.html.as_deref() == Some(Path::new(STANDARD)) {
             let what = "--html takes a file; only --json can be - (standard output)";
@@ -33,11 +32,10 @@ impl Outputs {
     }
 }
 
-/// Makes sure that a file can be written, without changing what is in it; `-` is standard output
-/// and always can.
+/// Checks that `path` is writable without modifying it. `-` means stdout and always passes.
 ///
 /// # Errors
-/// When it cannot; it is named.
+/// The file is not writable. The message includes the path.
 pub fn check_file(path: &Path) -> io::Result<()> {
     if path == Path::new(STANDARD) {
         return Ok(());
@@ -52,11 +50,11 @@ pub fn check_file(path: &Path) -> io::Result<()> {
 }
 
 impl Report {
-    /// Prints the summary and writes the files that were asked for. Each is tried, whatever became
-    /// of the others: a full disk must not cost the only copy of an hour's results.
+    /// Prints the summary and writes the requested files. Every output is attempted even if another
+    /// fails, so that a full disk does not lose the results of a long run.
     ///
     /// # Errors
-    /// When a file cannot be written; the first such is named.
+    /// The first write error, naming the file.
     pub fn publish(&self, outputs: &Outputs) -> io::Result<()> {
         let run = Run::now(outputs.with_hostname);
         let mut first = Ok(());
@@ -89,7 +87,7 @@ fn write(path: &Path, text: io::Result<String>) -> io::Result<()> {
     fs::write(path, text?).map_err(|error| named(path, &error))
 }
 
-/// A closed pipe is no error: `head` closes it once it has read enough.
+/// Ignores a broken pipe, e.g. when piping into `head`.
 fn show(to: &mut impl Write, text: &str) -> io::Result<()> {
     let shown = to.write_all(text.as_bytes()).and_then(|()| to.flush());
     match shown {

@@ -1,5 +1,4 @@
-//! The run that a report is about: when it began, how long it took, how it was called, and on what
-//! machine.
+//! Run metadata for reports: start time, duration, command line and machine.
 
 use std::ffi::OsString;
 use std::sync::OnceLock;
@@ -7,29 +6,29 @@ use std::time::{Instant, SystemTime};
 
 use crate::machine::Machine;
 
-/// When the program began; set once by [`begin`].
+/// Program start time, set once by [`begin`].
 static BEGAN: OnceLock<(SystemTime, Instant)> = OnceLock::new();
 
-/// Options whose values are secrets, in whole or from the first colon on.
+/// Options whose value is secret, either entirely or after the first colon.
 const SECRETS: [&str; 3] = ["--user", "--password", "--token"];
 
-/// Starts the clock of the run. Called first in `main`; later calls change nothing.
+/// Records the start time. Call it first in `main`; later calls have no effect.
 pub fn begin() {
     BEGAN.get_or_init(|| (SystemTime::now(), Instant::now()));
 }
 
 #[derive(Clone, Debug)]
 pub struct Run {
-    /// When it began, by the machine's clock.
+    /// Wall-clock start time.
     pub began: SystemTime,
     pub seconds: f64,
-    /// The command line without the program's name and without passwords.
+    /// The command line without the program name and with passwords redacted.
     pub arguments: Vec<String>,
     pub machine: Machine,
 }
 
 impl Run {
-    /// This process's run until now. The host's name is part of it only if asked for.
+    /// Describes this process's run so far. Includes the host name only if `with_hostname`.
     pub fn now(with_hostname: bool) -> Run {
         let now = (SystemTime::now(), Instant::now());
         let (began, start) = *BEGAN.get_or_init(|| now);
@@ -46,14 +45,13 @@ impl Run {
         }
     }
 
-    /// The beginning as RFC 3339 in UTC, to the second: `2026-11-25T17:16:58Z`.
+    /// The start time in RFC 3339, UTC, to the second: `2026-11-25T17:16:58Z`.
     pub fn began_text(&self) -> String {
         humantime::format_rfc3339_seconds(self.began).to_string()
     }
 }
 
-/// A report is passed around, so passwords on the command line stay out of it: those of `--user
-/// name:password` and the like, and those in a URL.
+/// Redacts passwords in URLs and in options like `--user name:password`, since reports get shared.
 pub(super) fn without_secrets(arguments: impl Iterator<Item = OsString>) -> Vec<String> {
     let mut next_is_secret = false;
     let mut shown = Vec::new();
@@ -74,7 +72,7 @@ pub(super) fn without_secrets(arguments: impl Iterator<Item = OsString>) -> Vec<
     shown
 }
 
-/// The name before a colon stays.
+/// Redacts `value`, keeping any user name before a colon.
 fn hidden(value: &str) -> String {
     match value.split_once(':') {
         Some((name, _)) => format!("{name}:***"),
@@ -82,7 +80,7 @@ fn hidden(value: &str) -> String {
     }
 }
 
-/// `http://name:password@host` without the name and the password, wherever in the text.
+/// Redacts the `name:password` part of every URL in `text`.
 fn without_userinfo(text: &str) -> String {
     let mut out = String::new();
     let mut rest = text;

@@ -1,15 +1,14 @@
-//! The report as text for a terminal: tables in columns, warnings, and the verdict last, where it
-//! is seen.
+//! Renders a report as terminal text. The verdict comes last so that it stays on screen.
 
 use console::{Alignment, Style, measure_text_width, pad_str};
 
 use super::{Part, Report, Run, Table, Tone, number};
 
-/// Columns that running text takes at most.
+/// Wrap width for paragraphs.
 const COLUMNS: usize = 96;
 
 impl Report {
-    /// The summary as [`Report::publish`] prints it; in colours if `coloured`.
+    /// Renders the summary that [`Report::publish`] prints, with ANSI colours if `coloured`.
     pub fn text(&self, run: &Run, coloured: bool) -> String {
         let mut page = Page {
             out: String::new(),
@@ -78,7 +77,7 @@ impl Page {
         self.out.push('\n');
     }
 
-    /// `text` behind `word`, in lines of at most [`COLUMNS`].
+    /// Writes `text` prefixed with `word`, wrapped at [`COLUMNS`].
     fn paragraph(&mut self, word: &str, text: &str) {
         let mut line = word.to_owned();
         for part in text.lines() {
@@ -143,7 +142,7 @@ impl Page {
     }
 }
 
-/// A name of a directory may hold what commands a terminal; here it commands nothing.
+/// Replaces control characters so that e.g. a directory name cannot inject escape sequences.
 pub(super) fn clean(text: &str) -> String {
     text.chars()
         .map(|c| if c.is_control() { '\u{fffd}' } else { c })

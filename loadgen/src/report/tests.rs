@@ -1,4 +1,4 @@
-//! Tests of what a reader of the terminal, the JSON and the HTML gets.
+//! Tests of the terminal, JSON and HTML output.
 #![allow(clippy::unwrap_used)]
 
 use std::path::PathBuf;
@@ -71,7 +71,7 @@ fn names_are_text_in_html_wherever_they_stand() {
     let html = evil_everywhere().html(&run()).unwrap();
     assert!(!html.contains("<script"), "a name became a script");
     assert!(!html.contains("\"1\""), "a name ended an attribute");
-    // Once escaped is enough: a reader sees the name as it is.
+    // The name must be escaped exactly once, so that it displays unchanged.
     assert!(html.contains("&lt;script&gt;") || html.contains("&#60;script&#62;"));
     assert!(!html.contains("&amp;lt;") && !html.contains("&#38;#60;"));
 }
@@ -147,7 +147,7 @@ fn the_json_says_what_is_needed_to_repeat_a_run() {
     assert!(value["machine"]["kernel"].is_string());
     assert_eq!(value["summary"]["tone"], "bad");
     assert_eq!(value["summary"]["warnings"], json!([EVIL]));
-    // The command's own keys stand beside those of all commands.
+    // The command's keys are flattened into the envelope.
     assert_eq!(value["disks"], json!([]));
 }
 

@@ -1,12 +1,12 @@
-//! A leader asks the others whether it still leads: reads rest on the answer.
+//! Leadership confirmation for linearizable reads.
 
 use super::{Election, Role};
 use crate::message::Action;
 use crate::quorum;
 
 impl Election {
-    /// Asks the others whether this node still leads; [`Action::Confirmed`] comes with this round
-    /// or a later one. `None` when it does not lead.
+    /// Starts a heartbeat round and returns its number, or `None` if this node is not the leader.
+    /// Once a quorum responds, [`Action::Confirmed`] reports this round or a later one.
     pub fn confirm(&mut self, out: &mut Vec<Action>) -> Option<u64> {
         let Role::Leader(leader) = &mut self.role else {
             return None;

@@ -1,4 +1,4 @@
-//! What a leader makes of others that take part.
+//! Membership changes and the leader's view of which voters are alive.
 
 use super::{Election, Role};
 use crate::NodeId;
@@ -6,7 +6,7 @@ use crate::members::Members;
 use crate::message::Action;
 
 impl Election {
-    /// Others take part from now on.
+    /// Applies a new membership. A leader that is no longer a voter steps down.
     pub fn set_members(&mut self, now: u64, members: Members, out: &mut Vec<Action>) {
         self.members = members;
         let Role::Leader(leader) = &mut self.role else {
@@ -18,14 +18,14 @@ impl Election {
         let voters = &self.members.voters;
         leader.peers.retain(|peer, _| voters.contains(peer));
         for peer in self.members.voters_beside(self.me) {
-            // As if it had just been heard: it may only now begin.
+            // A new voter may still be starting, so give it a full timeout.
             leader.peers.entry(peer).or_insert((now, 0));
         }
         self.due = now;
         self.count_rounds(out);
     }
 
-    /// The other voters that this node has heard within an election timeout, while it leads.
+    /// The other voters that responded within the last election timeout. Empty on a non-leader.
     pub fn heard(&self, now: u64) -> Vec<NodeId> {
         let Role::Leader(leader) = &self.role else {
             return Vec::new();

@@ -1,16 +1,17 @@
-//! What a node makes of the time in which it did nothing, though it was time to: others have said
-//! things meanwhile that it has not taken in yet, and their silence proves nothing.
+//! Compensation for local stalls. When a tick runs late, messages from peers may still be queued,
+//! so their absence does not show that a peer has failed.
 
 use super::{Election, Role};
 
 impl Election {
-    /// How long ago this node should have looked, if that is long.
+    /// How late this tick is, if by more than a heartbeat interval.
     fn stood_still(&self, now: u64) -> Option<u64> {
         Some(now.saturating_sub(self.due)).filter(|late| *late > self.timing.heartbeat)
     }
 
-    /// Whether a follower waits a little longer for what its leader may have sent. Once: a node
-    /// that is always late has to stand for election, too.
+    /// Gives a stalled follower one more heartbeat interval to process its leader's messages, and
+    /// returns whether it did. Only once per timeout, so a node that is always late still
+    /// campaigns.
     pub(super) fn waits_longer(&mut self, now: u64) -> bool {
         let is_led = matches!(
             self.role,
@@ -27,7 +28,7 @@ impl Election {
         true
     }
 
-    /// A leader does not count against the others what it did not hear while it stood still.
+    /// Extends the leader's timeouts by the length of its own stall.
     pub(super) fn forgive(&mut self, now: u64) {
         let late = self.stood_still(now);
         if let (Some(late), Role::Leader(leader)) = (late, &mut self.role) {

@@ -1,9 +1,9 @@
-//! Three nodes and two logs, and every step that they, their disks and their clients can take.
+//! A model of three nodes with two logs, and every step that nodes, disks and clients can take.
 //!
-//! A step is as large as can be without hiding something: an election or the way of one entry to
-//! one node. Messages that are lost, late or repeated are steps that do not happen, or happen
-//! later: a node takes nothing in from earlier terms. A crash loses only what was never
-//! acknowledged, so it is a step where it cuts something in two.
+//! Steps are as coarse as possible without hiding behaviour: a whole election, or replicating one
+//! entry to one node. Lost, late and duplicate messages are modelled as steps that happen later or
+//! never, since nodes reject earlier terms. A crash loses only unacknowledged data, so it is
+//! modelled only where it interrupts an operation.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -18,18 +18,18 @@ use crate::shown::{Entry, Log, What, is_one_order, show};
 pub struct Cluster {
     pub rules: Rules,
     pub terms: u8,
-    /// Revisions given out, and how many of them have a part in both logs.
+    /// Number of revisions to assign; `pairs` of them may have a part in both logs.
     pub writes: u8,
     pub pairs: u8,
     pub metas: u8,
-    /// Members that lose their data.
+    /// Number of times a member may lose its data.
     pub losses: u8,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Node {
     term: u8,
-    /// Whether it has all that others count on.
+    /// False from a data loss until the node has caught up.
     is_whole: bool,
     leads: Option<Lead>,
     logs: [Log; 2],
@@ -37,19 +37,19 @@ pub struct Node {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Lead {
-    /// How much of each log it counted as committed.
+    /// The leader's commit count for each log.
     committed: [u8; 2],
     settled: u8,
-    /// The revision that it gives out next; 0 before it does.
+    /// The next revision to assign; 0 until the leader starts assigning.
     next: u8,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct State {
     nodes: [Node; 3],
-    /// What was committed of each log, whoever remembers.
+    /// The globally committed prefix of each log, independent of any node's state.
     committed: [Log; 2],
-    /// The term of the write that a client was told of, by revision; 0 for none.
+    /// By revision, the term of the write acknowledged to a client; 0 for none.
     answered: Vec<u8>,
     writes: u8,
     pairs: u8,
@@ -66,7 +66,7 @@ pub enum Fault {
     StaleRead,
 }
 
-/// Which node does what. `usize` is a node, then a log.
+/// A transition. The `usize` fields are node indexes, followed by a log index where needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     Elect(usize, usize, Until),
@@ -75,7 +75,7 @@ pub enum Step {
     Write(usize, usize),
     /// A write to both logs.
     WritePair(usize),
-    /// The leader dies when only one log has its part.
+    /// The leader crashes after appending only one of a write's two parts.
     WriteHalf(usize, usize),
     WriteMeta(usize, usize),
     LoseData(usize),
@@ -83,7 +83,7 @@ pub enum Step {
     Rejoin(usize, usize),
 }
 
-/// How far an election comes before the winner dies.
+/// How far an election gets before the winner crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Until {
     Voted,
@@ -105,7 +105,7 @@ const OUTCOMES: [Until; 6] = [
 ];
 
 thread_local! {
-    /// Many states have the same committed logs.
+    /// Memoizes the check, since many states have the same committed logs.
     static CHECKED: RefCell<HashMap<[Log; 2], bool>> = RefCell::default();
 }
 
@@ -113,7 +113,7 @@ fn end(log: &[Entry]) -> (u8, usize) {
     (log.last().map_or(0, |entry| entry.term), log.len())
 }
 
-/// How many entries two logs begin with alike.
+/// Length of the common prefix of two logs.
 fn same(a: &[Entry], b: &[Entry]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
@@ -123,7 +123,7 @@ impl Node {
         BOTH.map(|log| &self.logs[log][..usize::from(committed[log])])
     }
 
-    /// Whether all parts of a revision that it gave out are committed.
+    /// Whether all parts of a revision that this leader assigned are committed.
     fn is_committed(&self, rules: Rules, committed: [u8; 2], wanted: u8) -> bool {
         let mut missing = None;
         for entry in self.applied(committed).concat() {
@@ -138,7 +138,7 @@ impl Node {
 }
 
 impl Cluster {
-    /// The order of the nodes and of the logs makes no difference.
+    /// Symmetry reduction: puts nodes and logs in a canonical order.
     fn same_for_all(mut state: State) -> State {
         state.nodes.sort_unstable();
         let mut other = state.clone();
@@ -215,7 +215,7 @@ impl Cluster {
         }
     }
 
-    /// The leader and one more of three have the first `has` entries of a log.
+    /// Advances the commit count, given that a quorum holds the first `has` entries of `log`.
     fn count(&self, state: &mut State, leader: usize, log: usize, has: usize) {
         let node = &mut state.nodes[leader];
         let Some(mut lead) = node.leads else { return };
@@ -239,7 +239,7 @@ impl Cluster {
         self.check(state);
     }
 
-    /// The leader begins to give out revisions, or answers what has settled.
+    /// Lets the leader start assigning revisions or acknowledge settled writes.
     fn answer(&self, state: &mut State, leader: usize) {
         let node = &state.nodes[leader];
         let Some(mut lead) = node.leads else { return };
@@ -276,7 +276,7 @@ impl Cluster {
         state.nodes[leader].leads = Some(lead);
     }
 
-    /// What must hold whenever more is committed.
+    /// Checks the invariants after each commit.
     fn check(&self, state: &mut State) {
         let is_one = CHECKED.with_borrow_mut(|checked| {
             if let Some(known) = checked.get(&state.committed) {
@@ -298,7 +298,7 @@ impl Cluster {
         }
     }
 
-    /// Whether a node would answer a read with less than somebody was told of.
+    /// Whether any node would serve a read that misses an acknowledged write.
     fn reads_stale(&self, state: &State) -> bool {
         state.nodes.iter().any(|node| {
             let follows = |other: &&Node| other.is_whole && other.term <= node.term;
@@ -421,7 +421,7 @@ impl Model for Cluster {
                     steps.extend(BOTH.map(|log| Step::WriteMeta(at, log)));
                 }
             }
-            // Fewer than a majority at a time.
+            // Only a minority may be without its data at any time.
             if state.losses > 0 && state.nodes.iter().all(|node| node.is_whole) {
                 steps.push(Step::LoseData(at));
             }

@@ -1,8 +1,8 @@
-//! The order of many logs, searched exhaustively: all that three nodes with two logs can do within
-//! some bounds. Every rule is needed, and together they are enough.
+//! Bounded exhaustive model check of the revision order for three nodes with two logs. It shows
+//! that each rule is necessary and that together they are sufficient.
 //!
-//! `STOA_MODEL=full` searches within larger bounds, for which a release build is wanted:
-//! `STOA_MODEL=full cargo test --release -p raft --test model -- --nocapture`.
+//! `STOA_MODEL=full` uses larger bounds and needs a release build: `STOA_MODEL=full cargo test
+//! --release -p raft --test model -- --nocapture`.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 mod cluster;
@@ -74,7 +74,7 @@ fn all_that_can_happen_keeps_every_promise() {
     }
 }
 
-/// One rule is left out, and something that was promised breaks.
+/// Asserts that disabling one rule violates an invariant.
 fn breaks(without: Rule, bounds: Cluster) {
     let rules = Rules {
         without: Some(without),
@@ -94,7 +94,7 @@ macro_rules! needed {
     };
 }
 
-/// Each needs no more than this to break.
+/// Minimal bounds, which each test raises only as far as its counterexample needs.
 const LEAST: Cluster = Cluster {
     rules: Rules { without: None },
     terms: 2,

@@ -1,34 +1,34 @@
-//! The rules, so that each can be left out.
+//! The protocol rules, each of which can be disabled.
 
-/// One that the order of revisions rests on. Numbers are those of `docs/design.md`; the last three
-/// are of the election (`docs/striped-log.md`).
+/// A rule that the revision order depends on. Numbers refer to `docs/design.md`; the unnumbered
+/// rules belong to the election (`docs/striped-log.md`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// 3: a revision is there when all its parts are.
+    /// 3: a revision exists only when all its parts do.
     WholeTransactions,
-    /// 4: a write is answered when all before it is settled too.
+    /// 4: a write is acknowledged only when all earlier revisions are settled too.
     SettledAnswers,
-    /// 5: before a read is answered a majority confirms who leads.
+    /// 5: a quorum confirms the leader before it serves a read.
     ConfirmedReads,
-    /// 6: a leader gives out revisions once its fence is committed in every log.
+    /// 6: a leader assigns revisions only after its fence is committed in every log.
     Fences,
-    /// 7: what is not settled when an epoch ends is void.
+    /// 7: revisions not settled at the end of an epoch are void.
     PartsOfOneEpoch,
-    /// 8: a change without a revision rests on what is settled.
+    /// 8: a change without a revision depends only on settled state.
     SettledMeta,
-    /// 9: one leader a term.
+    /// 9: at most one leader per term.
     OneLeaderATerm,
-    /// 10: a checkpoint says of which epoch it is.
+    /// 10: a checkpoint records its epoch.
     CheckpointKeepsEpoch,
-    /// 12: a member that lost its data counts when it has caught up.
+    /// 12: a member that lost its data counts toward a quorum only after catching up.
     LostMemory,
     /// The winner of an election completes its logs from its voters.
     CompleteLogs,
-    /// A leader counts only majorities that have an entry of its own term.
+    /// A leader commits only when a quorum holds an entry of its own term.
     OwnTerm,
 }
 
-/// All rules, but for one perhaps.
+/// All rules, with at most one disabled.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rules {
     pub without: Option<Rule>,

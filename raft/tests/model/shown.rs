@@ -1,11 +1,10 @@
-//! What a node shows that has applied so much of both logs, as `docs/striped-log.md` has it.
+//! The visible state after applying a prefix of each log, as defined in `docs/striped-log.md`.
 
 use crate::rules::{Rule, Rules};
 
-/// An entry of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Entry {
-    /// Of the leader that wrote it; also its epoch.
+    /// The term of the leader that wrote the entry; also its epoch.
     pub term: u8,
     pub what: What,
 }
@@ -13,14 +12,13 @@ pub struct Entry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum What {
     Fence,
-    /// One of so many parts of a revision. A leader gives a revision out once, so the term says
-    /// whose write it is.
+    /// One of the `parts` parts of a revision. A leader assigns each revision once, so the term
+    /// identifies the write.
     Part {
         revision: u8,
         parts: u8,
     },
-    /// A change without a revision, which rests on what the write `of` that term made of the
-    /// revision.
+    /// A change without a revision. It depends on revision `after` as written in term `of`.
     Meta {
         after: u8,
         of: u8,
@@ -29,18 +27,18 @@ pub enum What {
 
 pub type Log = Vec<Entry>;
 
-/// What stands at a revision: the term of the write, and how many of its parts.
+/// The content of a revision: the term of the write and the number of parts applied.
 pub type Value = (u8, u8);
 
-/// What a node shows.
+/// A node's visible state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shown {
-    /// By revision, from 1 on.
+    /// One value per revision, starting at revision 1.
     pub values: Vec<Value>,
     pub epoch: u8,
-    /// How much of each log: behind a fence it waits for the other.
+    /// Entries applied from each log. A log stops at a fence until the other reaches one.
     pub applied: [usize; 2],
-    /// A change without a revision rests on something that never was.
+    /// A change without a revision depends on a write that never settled.
     pub is_baseless: bool,
 }
 
@@ -51,16 +49,16 @@ struct Part {
     parts: u8,
 }
 
-/// What a node shows that has `logs`.
+/// The visible state of a node that has `logs`.
 pub fn show(rules: Rules, logs: [&[Entry]; 2]) -> Shown {
     show_from(rules, Shown::default(), logs)
 }
 
-/// What a node shows that began with a checkpoint.
+/// The visible state of a node that starts from `checkpoint`.
 fn show_from(rules: Rules, checkpoint: Shown, logs: [&[Entry]; 2]) -> Shown {
     let mut shown = checkpoint;
     let floor = shown.values.len() as u8;
-    // Behind a checkpoint parts of earlier epochs are void.
+    // After a checkpoint, parts from earlier epochs are void.
     let first = match rules.keeps(Rule::CheckpointKeepsEpoch) {
         true => shown.epoch,
         false => 0,
@@ -88,7 +86,7 @@ fn show_from(rules: Rules, checkpoint: Shown, logs: [&[Entry]; 2]) -> Shown {
         let is_other = |(after, of): &(u8, u8)| value(*after).is_some_and(|at| at.0 != *of);
         let is_void = |(after, _): &(u8, u8)| value(*after).is_none();
         shown.is_baseless |= metas.iter().any(is_other);
-        // Behind a fence in one log only, a node waits for the other.
+        // The next epoch starts only when both logs have reached a fence.
         let next = |log: usize| logs[log].get(shown.applied[log]).map(|entry| entry.term);
         let (Some(one), Some(other)) = (next(0), next(1)) else {
             return shown;
@@ -126,8 +124,8 @@ fn settle(rules: Rules, parts: &mut Vec<Part>, values: &mut Vec<Value>) {
     }
 }
 
-/// Whether all nodes show the same, whatever they have applied of these committed logs, also one
-/// that begins anew with a checkpoint.
+/// Whether all prefixes of these committed logs yield the same history, including after a restart
+/// from a checkpoint.
 pub fn is_one_order(rules: Rules, logs: &[Log; 2]) -> bool {
     let full = show(rules, [&logs[0], &logs[1]]);
     let ends = (0..=logs[0].len()).flat_map(|a| (0..=logs[1].len()).map(move |b| [a, b]));
@@ -137,7 +135,7 @@ pub fn is_one_order(rules: Rules, logs: &[Log; 2]) -> bool {
             matches!(entry.what, What::Part { revision, .. }
                 if usize::from(revision) > shown.values.len())
         };
-        // A checkpoint takes the place of what is applied and holds nothing above it.
+        // A checkpoint replaces the applied entries before the first one above its revision.
         let mut checkpoint = shown.clone();
         for (log, applied) in logs.iter().zip(&mut checkpoint.applied) {
             let first = log[..*applied].iter().position(is_above);

@@ -1,5 +1,5 @@
-//! Changes of the voters as entries of log 0. One says that a change is decided on, a later one
-//! that it is in force: nobody goes by it before.
+//! Voter changes encoded as entries of log 0. One entry marks a change as decided and a later one
+//! puts it in force. No node uses the new voters before the second.
 
 use raft::{Members, NodeId};
 
@@ -10,14 +10,14 @@ const VERSION_AT: u32 = 32;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Change {
     pub version: u64,
-    /// A bit for each.
+    /// Bitmask indexed by node ID.
     voters: u64,
     pub is_in_force: bool,
 }
 
 impl Change {
-    /// The next version of `members`: a voter goes, or a learner becomes one. `None` if nobody
-    /// would be left.
+    /// The next version of `members`, with `who` toggled between voter and learner. `None` if no
+    /// voter would remain.
     pub fn of(members: &Members, who: NodeId) -> Option<Self> {
         let bits = members.voters.iter().map(|id| 1 << id).sum::<u64>() ^ (1 << who);
         (bits != 0).then_some(Self {
@@ -34,7 +34,7 @@ impl Change {
         }
     }
 
-    /// As a client's value would stand in the log.
+    /// Encodes the change as the value of a log entry.
     pub fn value(self) -> u64 {
         let flag = if self.is_in_force { IN_FORCE } else { 0 };
         MARK | flag | self.version << VERSION_AT | self.voters
@@ -48,7 +48,7 @@ impl Change {
         })
     }
 
-    /// The members with it; all nodes of the world that do not vote learn.
+    /// The membership after this change. All non-voters are learners.
     pub fn members(self, nodes: u64) -> Members {
         let votes = |id: &NodeId| self.voters & (1 << id) != 0;
         let (voters, learners) = (1..=nodes).partition(votes);

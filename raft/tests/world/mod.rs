@@ -1,5 +1,5 @@
-//! A cluster with all that is around it: disks, cores and a network. What can happen next is a list
-//! of [`Step`]s, so that a random run and an exhaustive search use the same world.
+//! A simulated cluster with disks, cores and a network. Possible transitions are listed as
+//! [`Step`]s, so random runs and exhaustive search can share it.
 
 mod change;
 mod node;
@@ -10,12 +10,11 @@ use raft::{Had, Members, Message, NodeId, Position, Timing, Window};
 
 pub use node::{Entry, Node};
 
-/// What goes over the network.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Packet {
     Election(Message),
     Log(usize, LogMessage),
-    /// Those in force, for a node that does not know of their last change.
+    /// The membership in force, sent to a node with an outdated version.
     Members(Members),
 }
 
@@ -57,47 +56,46 @@ impl LogMessage {
     }
 }
 
-/// Something that can happen.
+/// A state transition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Step {
-    /// The message at this place arrives.
+    /// Delivers the message at this index.
     Deliver(usize),
-    /// It arrives, and once more later.
+    /// Delivers the message and keeps a duplicate in flight.
     Repeat(usize),
-    /// It is lost.
+    /// Drops the message.
     Lose(usize),
-    /// A timer runs out.
+    /// Fires a node's election timer.
     Tick(NodeId),
-    /// A core hears of what core 0 decided.
+    /// A core handles its next command from core 0.
     Order(NodeId, usize),
-    /// The disk has done the next write.
+    /// Completes the next disk write.
     Write(NodeId, usize),
     /// A client writes to a log.
     Propose(NodeId, usize),
-    /// Somebody asks a node to have another one vote, or vote no more.
+    /// Asks the first node to promote or demote the second.
     Change(NodeId, NodeId),
-    /// The node loses its memory and the last writes but for so many, and starts again.
+    /// Crashes and restarts the node. Only the given number of pending writes survive.
     Crash(NodeId, usize),
-    /// The node makes a checkpoint, and sends again what nobody acknowledged.
+    /// The node takes a checkpoint and retransmits unacknowledged entries.
     Remind(NodeId),
 }
 
-/// The cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct World {
     pub now: u64,
     pub nodes: Vec<Node>,
     pub network: Vec<(NodeId, NodeId, Packet)>,
-    /// What is committed of each log, as the first node said that counted it.
+    /// The committed entries of each log, as reported by the first node to commit them.
     pub committed: Vec<Vec<Entry>>,
-    /// Who won each term.
+    /// The winner of each term.
     pub leaders: BTreeMap<u64, NodeId>,
     pub written: u64,
     pub timing: Timing,
 }
 
 impl World {
-    /// The first `voters` nodes vote at the beginning.
+    /// The first `voters` nodes start as voters, the rest as learners.
     pub fn new(nodes: u64, voters: u64, logs: usize, timing: Timing, seed: u64) -> Self {
         let (voters, learners) = (1..=nodes).partition(|id| *id <= voters);
         let members = Members {
@@ -117,7 +115,7 @@ impl World {
         }
     }
 
-    /// All that can happen, but for what is up to clients, faults and timers.
+    /// The enabled steps, excluding client requests, faults and timers.
     pub fn due(&self) -> Vec<Step> {
         let mut steps: Vec<Step> = (0..self.network.len()).map(Step::Deliver).collect();
         for node in &self.nodes {
@@ -133,7 +131,7 @@ impl World {
         steps
     }
 
-    /// Does it; says what is wrong with the world then, if anything is.
+    /// Executes `step`. Returns an error if it violates an invariant.
     pub fn apply(&mut self, step: Step) -> Result<(), String> {
         let now = self.now;
         let mut sent = Vec::new();
@@ -186,7 +184,7 @@ impl World {
         Ok(())
     }
 
-    /// How many entries every node has on its disk, so that none needs a checkpoint of another.
+    /// Number of committed entries on every disk. Purging them forces no checkpoint transfer.
     fn on_all_disks(&self, log: usize) -> usize {
         let committed = &self.committed[log];
         let same = |node: &Node| {
@@ -196,7 +194,7 @@ impl World {
         self.nodes.iter().map(same).min().unwrap_or(0)
     }
 
-    /// Everything that is promised of elections and logs, after something happened at `id`.
+    /// Checks the election and log invariants after a step on node `id`.
     fn check(&mut self, id: NodeId) -> Result<(), String> {
         let node = &self.nodes[id as usize - 1];
         if let Some(term) = node.leads() {

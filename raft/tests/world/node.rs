@@ -1,5 +1,5 @@
-//! One node: its election on core 0, a replica of each log on a core of its own, and a disk that
-//! loses what it was not given time to write.
+//! A simulated node: the election on core 0, each log's replica on its own core, and a disk that
+//! loses pending writes in a crash.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,15 +10,15 @@ use raft::{
 use super::change::Change;
 use super::{LogMessage, Packet};
 
-/// Most entries in a message.
+/// Maximum entries per message.
 const MOST: u64 = 3;
 
 type Sent = Vec<(NodeId, Packet)>;
 
-/// An entry: its term, and what a client wrote; 0 in the first of each leader.
+/// An entry's term and client value. The value is 0 in each leader's first entry.
 pub type Entry = (u64, u64);
 
-/// What core 0 has the others do.
+/// A command from core 0 to a log's core.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Order {
     Seal(u64),
@@ -31,7 +31,7 @@ pub enum Order {
 pub enum Write {
     Keep(usize),
     Push(Entry),
-    /// The log was sealed for this term: all before it is written now.
+    /// Write barrier queued when the log is sealed for this term.
     Sealed(u64),
 }
 
@@ -42,12 +42,12 @@ pub struct Log {
     pub disk: Vec<Entry>,
     pub writes: VecDeque<Write>,
     pub orders: VecDeque<Order>,
-    /// How many entries are in a checkpoint.
+    /// Number of entries covered by a checkpoint.
     pub purged: u64,
-    /// The term whose first entry this node wrote as its leader.
+    /// The last term in which this node wrote the leader's first entry.
     pub led: u64,
-    /// The version of the members that the replica goes by, and how long the log was with the first
-    /// entry that this leader wrote since.
+    /// The replica's membership version, and the log length just after this leader's first entry
+    /// under that version.
     since: (u64, u64),
 }
 
@@ -85,7 +85,7 @@ impl Log {
         end.is_some()
     }
 
-    /// A leader's first entry commits all before it.
+    /// Appends the leader's first entry, which commits all earlier ones.
     fn begin(&mut self) {
         let term = self.replica.term();
         if self.replica.leads() && self.led < term {
@@ -95,7 +95,7 @@ impl Log {
         }
     }
 
-    /// Whether a majority of these members has all that was committed before.
+    /// Whether a quorum of membership `version` holds everything committed before that version.
     fn is_taken_over(&self, version: u64) -> bool {
         self.is_open() && self.since.0 == version && self.replica.committed() >= self.since.1
     }
@@ -114,9 +114,9 @@ pub struct Node {
     nodes: u64,
     first: Members,
     timing: Timing,
-    /// What is on the disk of the last promise.
+    /// The durable term and vote.
     promised: (u64, Option<NodeId>),
-    /// One that is being made, and where the logs end that are sealed for it.
+    /// The term and vote being persisted, and the ends of the logs sealed for it so far.
     promise: Option<(u64, Option<NodeId>, BTreeMap<usize, Position>)>,
 }
 
@@ -141,14 +141,14 @@ impl Node {
         (self.election.leader() == Some(self.id)).then(|| self.election.term())
     }
 
-    /// The last change of the members that is in a log and in force.
+    /// The last membership that `log` puts in force.
     fn found(&self, log: &[Entry]) -> Option<Members> {
         let mut changes = log.iter().rev().filter_map(|entry| Change::read(entry.1));
         let last = changes.find(|change| change.is_in_force);
         last.map(|change| change.members(self.nodes))
     }
 
-    /// Takes in what log 0 says of the members. It is in force even if that entry goes.
+    /// Adopts a newer membership from log 0. It stays in force even if the entry is truncated.
     fn look_at_members(&mut self, now: u64, sent: &mut Sent) {
         let found = self.found(&self.logs[0].entries);
         if let Some(members) = found
@@ -162,7 +162,7 @@ impl Node {
         }
     }
 
-    /// Decides on a change of the voters, if this node may.
+    /// Proposes a voter change, if this node is allowed to.
     pub fn change(&mut self, who: NodeId) {
         let members = self.election.members();
         let version = members.version;
@@ -173,14 +173,14 @@ impl Node {
         }
     }
 
-    /// A change that is in log 0 and not in force.
+    /// A change in log 0 that is not in force yet.
     fn decided(&self) -> Option<(usize, Change)> {
         let entries = self.logs[0].entries.iter().enumerate().rev();
         let mut changes = entries.filter_map(|(at, entry)| Some((at, Change::read(entry.1)?)));
         changes.next().filter(|(_, change)| !change.is_in_force)
     }
 
-    /// Puts in force what was decided on, once that is committed.
+    /// Puts the decided change in force once it is committed.
     fn enforce(&mut self) {
         let committed = self.logs[0].replica.committed();
         if let Some((at, change)) = self.decided()
@@ -334,7 +334,7 @@ impl Node {
     }
 
     pub fn propose(&mut self, at: usize, value: u64) -> bool {
-        // Only what is open takes requests.
+        // Accept requests only after an entry of this term is committed.
         self.logs[at].is_open() && self.logs[at].propose(value)
     }
 
@@ -351,14 +351,14 @@ impl Node {
         }
     }
 
-    /// After anything happened here.
+    /// Runs after every step on this node.
     pub fn finish(&mut self, now: u64, sent: &mut Sent) {
         self.enforce();
         self.look_at_members(now, sent);
         self.send_windows(sent);
     }
 
-    /// A checkpoint takes the place of the first entries of a log.
+    /// Replaces up to `len` committed entries of a log with a checkpoint.
     pub fn purge(&mut self, at: usize, len: usize) {
         let log = &mut self.logs[at];
         let len = (len as u64).min(log.replica.committed());
@@ -378,7 +378,7 @@ impl Node {
         }
     }
 
-    /// The last writes are lost but for the first `kept`, of each log.
+    /// Crashes and restarts. Only the first `kept` pending writes of each log survive.
     pub fn crash(&mut self, now: u64, kept: usize) {
         for log in &mut self.logs {
             for write in log.writes.iter().take(kept) {

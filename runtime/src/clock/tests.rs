@@ -1,4 +1,4 @@
-//! The clock never goes back, and random numbers differ.
+//! Tests of the clock's monotonicity and of the entropy source.
 use super::*;
 
 #[test]

@@ -1,11 +1,11 @@
-//! Chooses how a write becomes durable, by what each way took lately. Used by files of a disk that
-//! was opened with [`super::DirectDisk::choosing`].
+//! Selects the durable write method from recent latencies, for disks opened with
+//! [`super::DirectDisk::choosing`].
 //!
-//! A write with `RWF_DSYNC` is one request and the least CPU. But where the device has a cache and
-//! no way to write through it, the kernel ends such a write on a worker of its own, which on a busy
-//! host waits milliseconds for a CPU. A write and then a sync run on threads of this process, which
-//! ask for short turns (`slice`). Which is quicker depends on the device and on who else runs, and
-//! that changes: so now and then a few writes go the other way, and the quicker one is kept.
+//! A write with `RWF_DSYNC` is a single request and uses the least CPU. But if the device has a
+//! write cache and no FUA, the kernel completes it on a kernel worker, which can wait milliseconds
+//! for a CPU on a busy host. A write followed by a sync runs on this process's threads, which
+//! request short time slices (`slice`). The winner depends on the device and on changing host load,
+//! so the chooser periodically tries the other method for a few writes and keeps the faster.
 
 use std::time::Duration;
 
@@ -27,25 +27,25 @@ impl Way {
     }
 }
 
-/// Writes that a judgement rests on.
+/// Writes per measurement window.
 const WINDOW: usize = 32;
-/// Writes of a trial of the other way.
+/// Writes per trial of the other method.
 const TRIAL: usize = 16;
-/// Most windows between two trials: a trial costs less than a hundredth even where the other way
-/// takes three times as long.
+/// Maximum windows between trials. At this spacing trials cost under 1%, even if the other method
+/// is three times slower.
 const PAUSE_MAX: u32 = 128;
-/// One in so many times is left out, the longest first, as disturbed by other processes.
+/// The slowest `1 / OUTLIERS` of the samples are discarded as noise from other processes.
 const OUTLIERS: usize = 16;
 
-/// The choice for one disk of one core.
+/// Selection state for one core's disk.
 #[derive(Debug)]
 pub(super) struct Chooser {
     way: Way,
-    /// Microseconds of the writes of the present window or trial.
+    /// Write latencies of the current window or trial, in microseconds.
     times: Vec<u64>,
-    /// Mean of the last whole window of `way`, microseconds.
+    /// Mean latency of the last complete window of `way`, in microseconds.
     mean: u64,
-    /// Whether the other way is being tried.
+    /// Whether a trial of the other method is in progress.
     trying: bool,
     /// Windows until the next trial.
     left: u32,
@@ -67,7 +67,7 @@ impl Default for Chooser {
 }
 
 impl Chooser {
-    /// How the next write goes.
+    /// The method to use for the next write.
     pub(super) fn way(&self) -> Way {
         if self.trying {
             self.way.other()
@@ -76,9 +76,9 @@ impl Chooser {
         }
     }
 
-    /// A write that went this way was durable after so long.
+    /// Records the latency of a durable write that used `way`.
     pub(super) fn took(&mut self, way: Way, time: Duration) {
-        // One that was under way when the choice changed.
+        // Ignore a write that was in flight when the method changed.
         if way != self.way() {
             return;
         }
@@ -96,8 +96,8 @@ impl Chooser {
         }
     }
 
-    /// Whether a trial took longer already than as many writes of the present way, the longest one
-    /// left out: the rest of it would only keep clients waiting.
+    /// Whether the trial, minus its slowest write, has already taken longer than `TRIAL` writes
+    /// with the current method. Finishing it would only delay clients.
     fn has_lost(&self) -> bool {
         let longest = self.times.iter().max().copied().unwrap_or(0);
         let all: u64 = self.times.iter().sum();
@@ -105,7 +105,7 @@ impl Chooser {
     }
 
     fn window(&mut self, mean: u64) {
-        // Something changed on the host or the disk: what was found before does not hold.
+        // Latency doubled, so the host or disk has changed. Start a trial immediately.
         if self.mean > 0 && mean > 2 * self.mean {
             self.pause = 1;
             self.left = 1;
@@ -118,7 +118,7 @@ impl Chooser {
     fn judge(&mut self, tried: u64) {
         self.trying = false;
         let is_quicker = match self.way {
-            // It costs more CPU, so it has to be worth it.
+            // Write-then-sync costs more CPU, so it must win by a margin.
             Way::Dsync => tried + tried / 3 < self.mean,
             Way::WriteSync => tried < self.mean,
         };
@@ -133,7 +133,7 @@ impl Chooser {
     }
 }
 
-/// The mean without the longest few, of two or more.
+/// The mean without the slowest outliers. Requires at least two samples.
 fn mean(times: &mut [u64]) -> u64 {
     times.sort_unstable();
     let counted = &times[..times.len() - times.len().div_ceil(OUTLIERS)];
@@ -144,7 +144,7 @@ fn mean(times: &mut [u64]) -> u64 {
 mod tests {
     use super::*;
 
-    /// Makes so many writes, each of which takes `cost` of its way; returns how many went as `way`.
+    /// Simulates `writes` writes that take `cost` microseconds. Returns how many used `way`.
     fn write(chooser: &mut Chooser, writes: u64, way: Way, cost: impl Fn(Way, u64) -> u64) -> u64 {
         let mut count = 0;
         for number in 0..writes {
@@ -162,7 +162,7 @@ mod tests {
         }
     }
 
-    /// Every third write with `RWF_DSYNC` waits for a busy neighbour.
+    /// Models a busy host, where every third `RWF_DSYNC` write waits for a CPU.
     fn busy(way: Way, number: u64) -> u64 {
         match way {
             Way::Dsync if number.is_multiple_of(3) => 4000,

@@ -1,5 +1,5 @@
-//! An open file on direct I/O: reading, writing and syncing go through the core's driver. Made by
-//! [`super::DirectDisk`].
+//! A direct I/O file opened by [`super::DirectDisk`]. Reads, writes and syncs go through the core's
+//! driver.
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, ErrorKind};
@@ -17,32 +17,31 @@ use crate::driver::Operation;
 use crate::errno::{self, Patience};
 use crate::local;
 
-/// Most bytes of one operation; the kernel's own bound is a page below 2 GiB.
+/// Maximum size of one read or write. The kernel's limit is 2 GiB minus one page.
 pub(super) const OPERATION_BYTES: usize = 1 << 30;
 
 /// A descriptor that is closed on the helper thread.
 #[derive(Debug)]
 struct Descriptor(Option<OwnedFd>);
 
-/// An open file. The descriptor is closed with the last clone.
+/// An open file. The descriptor is closed when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct DirectFile {
     fd: Rc<Descriptor>,
-    /// Relative, for messages.
+    /// Relative path, for error messages.
     path: Rc<str>,
-    /// There where writes are durable when they return and this disk chooses how.
+    /// Set if writes must be durable and the method is selected at run time.
     chooser: Option<Rc<RefCell<Chooser>>>,
-    /// Most bytes of one write.
+    /// Larger writes are split into chunks of this size.
     write_bytes: usize,
-    /// A write or sync failed. The kernel reports a failed write-back once and then forgets it, so
-    /// a later sync would succeed over lost bytes.
+    /// Set once a write or sync has failed. The kernel reports a write-back error only once, so a
+    /// later sync would succeed despite the lost data.
     failed: Rc<Cell<bool>>,
 }
 
 impl DirectFile {
-    /// The file behind a descriptor; `path` is for messages. With a chooser every write is durable
-    /// when it returns, in the way that is chosen. `write_bytes` go to the kernel at once, and what
-    /// is more after them.
+    /// Wraps an open descriptor. `path` is for error messages. With a `chooser`, every write is
+    /// durable on return. Writes are issued sequentially in chunks of up to `write_bytes`.
     pub(super) fn new(
         opened: OwnedFd,
         path: Rc<str>,
@@ -64,7 +63,7 @@ impl DirectFile {
         io::Error::new(error.kind(), text)
     }
 
-    /// Refuses after a failure: a failed write or sync is final for the open file.
+    /// Fails if an earlier write or sync failed, which permanently poisons the open file.
     fn check_sound(&self) -> io::Result<()> {
         if self.failed.get() {
             let text = format!("{}: an earlier write or sync failed", self.path);
@@ -73,14 +72,14 @@ impl DirectFile {
         Ok(())
     }
 
-    /// Reads an aligned stretch; fewer bytes where the file ends.
+    /// Reads an aligned range. The result is short at end of file.
     async fn read_aligned(&self, offset: u64, len: usize) -> io::Result<DirectBuf> {
         let mut buf = DirectBuf::empty(len);
         let mut done = 0;
         let mut patience = Patience::default();
         loop {
             let (at, wanted) = (offset + done as u64, (len - done).min(OPERATION_BYTES));
-            // SAFETY: `done` bytes are there, and the buffer has room for `len`.
+            // SAFETY: `done <= len`, and the buffer's capacity is at least `len`.
             let into = unsafe { buf.as_mut_ptr().add(done) };
             let operation = Operation::Read {
                 fd: self.fd.raw(),
@@ -89,7 +88,8 @@ impl DirectFile {
                 offset: at,
             };
             let hold = (buf, self.fd.clone());
-            // SAFETY: buffer and descriptor are held; the buffer's memory does not move with it.
+            // SAFETY: `hold` owns the buffer and descriptor, and moving it does not move the
+            // allocation.
             let op = unsafe { local::current().driver.start(operation, hold) };
             let (read, (returned, _)) = op.await;
             buf = returned;
@@ -101,17 +101,17 @@ impl DirectFile {
                 read => read.map_err(|e| self.error("reading", at, &e))? as usize,
             };
             done += read;
-            // The end of the file, or everything: a piece that stops short of both is a signal
-            // or a device limit, and the rest is asked for again.
+            // Stop at end of file or when done. An aligned short read may be due to a signal or a
+            // device limit, so continue after one.
             if read == 0 || !read.is_multiple_of(ALIGN_BYTES) || done == len {
-                // SAFETY: the kernel wrote them.
+                // SAFETY: the kernel has initialised the first `done` bytes.
                 unsafe { buf.set_len(done) };
                 return Ok(buf);
             }
         }
     }
 
-    /// Writes so that it is durable on return, in the way that is the quicker one at present.
+    /// Writes durably with the chooser's current method and reports the latency to it.
     async fn write_durably(
         &self,
         offset: u64,
@@ -133,13 +133,13 @@ impl DirectFile {
         Ok(())
     }
 
-    /// Writes the buffer, each piece with `flags` of pwritev2(2).
+    /// Writes the whole buffer, passing the pwritev2(2) `flags` with each chunk.
     async fn write_whole(&self, offset: u64, mut buf: DirectBuf, flags: i32) -> io::Result<()> {
         let len = buf.len();
         let (mut done, mut patience) = (0, Patience::default());
         loop {
             let (at, wanted) = (offset + done as u64, (len - done).min(self.write_bytes));
-            // SAFETY: the buffer has `len` bytes, and `done` is less.
+            // SAFETY: `done` is less than the buffer's length.
             let start = unsafe { buf.as_ptr().add(done) };
             let operation = Operation::Write {
                 fd: self.fd.raw(),
@@ -149,7 +149,8 @@ impl DirectFile {
                 flags,
             };
             let hold = (buf, self.fd.clone());
-            // SAFETY: buffer and descriptor are held; the buffer's memory does not move with it.
+            // SAFETY: `hold` owns the buffer and descriptor, and moving it does not move the
+            // allocation.
             let op = unsafe { local::current().driver.start(operation, hold) };
             let (written, (returned, _)) = op.await;
             buf = returned;
@@ -163,8 +164,8 @@ impl DirectFile {
             if done + written == len {
                 return Ok(());
             }
-            // Less than was asked for is no failure: a file system that has room for a part of it
-            // writes that part, and fails at the rest. The rest begins at a block.
+            // A short write is not an error yet: a nearly full file system writes what fits and
+            // fails the next call. Resume at a block boundary.
             let more = written - written % ALIGN_BYTES;
             if more == 0 {
                 let short = format!("only {written} of {wanted} bytes were written");
@@ -175,7 +176,7 @@ impl DirectFile {
         }
     }
 
-    /// Takes space without writing it. False where the file system cannot.
+    /// Preallocates `from..to`. Returns false if the file system does not support `fallocate`.
     async fn allocate(&self, from: u64, to: u64) -> io::Result<bool> {
         let mut patience = Patience::default();
         loop {
@@ -184,7 +185,7 @@ impl DirectFile {
                 offset: from,
                 len: to - from,
             };
-            // SAFETY: the descriptor is held, and there is no memory.
+            // SAFETY: the operation holds the descriptor and references no memory.
             let op = unsafe { local::current().driver.start(operation, self.fd.clone()) };
             let Err(error) = op.await.0 else {
                 return Ok(true);
@@ -199,7 +200,7 @@ impl DirectFile {
 
     async fn sync_data(&self) -> io::Result<()> {
         let operation = Operation::SyncData { fd: self.fd.raw() };
-        // SAFETY: the descriptor is held, and there is no memory.
+        // SAFETY: the operation holds the descriptor and references no memory.
         let op = unsafe { local::current().driver.start(operation, self.fd.clone()) };
         op.await.0.map(|_| ())
     }

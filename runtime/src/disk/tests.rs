@@ -1,4 +1,4 @@
-//! The contract of `engine::env::disk` on a real file system and on a tmpfs.
+//! Tests the `engine::env::disk` contract on a real file system and on tmpfs.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
@@ -14,7 +14,8 @@ fn run<T>(future: impl Future<Output = T>) -> T {
     Executor::new(Duration::ZERO).unwrap().block_on(future)
 }
 
-/// Directories on what this machine has: the temporary one, the build's, and a tmpfs.
+/// Test directories in the system temp directory, the current directory and a tmpfs, where
+/// available.
 fn roots() -> Vec<tempfile::TempDir> {
     let places = [
         std::env::temp_dir(),
@@ -33,7 +34,7 @@ fn on_every_disk<F: Future<Output = ()>>(body: impl Fn(DirectDisk) -> F) {
         for root in roots() {
             executor.block_on(async { body(DirectDisk::open(root.path()).await.unwrap()).await });
         }
-        // And where the disk chooses how writes become durable.
+        // Repeat with run-time selection of the durable write method.
         for root in roots() {
             let open = async { DirectDisk::open(root.path()).await.unwrap().choosing() };
             executor.block_on(async { body(open.await).await });
@@ -103,7 +104,7 @@ fn durable_writes_land_in_a_file_opened_for_them() {
             ..OpenMode::CREATE
         };
         let file = disk.open("wal", mode).await.unwrap();
-        // More than it takes to try both ways of making them durable.
+        // Enough writes to exercise both durable write methods.
         for i in 0..80u64 {
             file.write(i * 4096, filled(&file, 4096, i * 4096))
                 .await
@@ -137,7 +138,7 @@ fn names_can_be_made_listed_renamed_and_removed() {
     });
 }
 
-/// A tmpfs has half of the host's memory free, whatever this process may use of it.
+/// tmpfs reports half of the host's memory as free, regardless of this process's limit.
 #[test]
 fn files_in_memory_have_no_more_room_than_the_process_may_use() {
     let Ok(root) = tempfile::tempdir_in("/dev/shm") else {
@@ -183,7 +184,7 @@ fn writing_what_was_opened_for_reading_fails_and_names_file_and_offset() {
             .unwrap_err()
             .to_string();
         assert!(error.contains("r: writing at offset 8192"), "{error}");
-        // The failure is final, and clones share it.
+        // The failure is permanent and shared by clones.
         let error = file.clone().sync().await.unwrap_err().to_string();
         assert_eq!(error, "r: an earlier write or sync failed");
         assert!(file.read(0, 1).await.unwrap().is_empty(), "reading goes on");
@@ -192,7 +193,7 @@ fn writing_what_was_opened_for_reading_fails_and_names_file_and_offset() {
 
 #[test]
 fn many_writes_at_once_all_land() {
-    // More than a ring is deep, and more than there are threads without one.
+    // Exceeds both the submission queue size and the epoll backend's worker count.
     on_every_disk(|disk| async move {
         let file = disk.open("many", OpenMode::CREATE).await.unwrap();
         let writes = (0..600u64).map(|i| file.write(i * 4096, filled(&file, 4096, i * 4096)));
@@ -221,7 +222,7 @@ fn a_write_that_is_done_in_pieces_lands_whole() {
 fn a_closed_file_gives_its_descriptor_back() {
     on_every_disk(|disk| async move {
         disk.open("f", OpenMode::CREATE).await.unwrap();
-        // More opens than one process may hold open files, were they kept.
+        // Would exceed the open file limit if descriptors leaked.
         for _ in 0..3000 {
             let file = disk.open("f", OpenMode::READ).await.unwrap();
             drop(file.clone());

@@ -1,5 +1,5 @@
-//! Operations without io_uring, which containers mostly forbid: sockets are watched with epoll, and
-//! what blocks, reading and writing files, runs on threads of its own.
+//! The fallback for when io_uring is unavailable, as in most containers. Sockets use epoll, and
+//! blocking file I/O runs on worker threads.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -15,46 +15,46 @@ use rustix::io::Errno;
 use super::operation::Operation;
 use super::workers::{Job, Workers};
 
-/// Events taken from the kernel with one call.
+/// Maximum events per `epoll_wait`.
 const EVENTS: usize = 256;
 
-/// What the workers' events carry in place of a descriptor.
+/// Event token of the workers' doorbell. All other tokens are descriptors.
 const WORKERS: u64 = u64::MAX;
 
-/// Waits that are shorter end in time, and not at the next millisecond.
+/// Timeouts below this get sub-millisecond precision.
 const SHORT: Duration = Duration::from_millis(10);
 
-/// No wait is longer: the call that can is forbidden in some sandboxes.
+/// Cap on timeouts. Very long ones need a system call that some sandboxes forbid.
 const LONGEST: Duration = Duration::from_secs(24 * 3600);
 
-/// Who waits for a descriptor.
+/// An operation waiting for a descriptor to become ready.
 #[derive(Debug)]
 struct Waiter {
     key: usize,
     events: EventFlags,
-    /// Where to read an eventfd to, once there is something.
+    /// For an eventfd read, where to store the counter.
     read: Option<*mut u64>,
 }
 
-/// The epoll instance of the calling thread, which alone may use it.
+/// An epoll instance, usable only by the thread that created it.
 pub(super) struct Epoll {
     epoll: OwnedFd,
-    /// Who waits for each descriptor, by its number.
+    /// Indexed by descriptor.
     waiters: RefCell<Vec<Vec<Waiter>>>,
-    /// The descriptor that an operation waits for, by its key; -1 for those of the workers.
+    /// The descriptor each operation waits on, indexed by key; -1 for worker jobs.
     waits_for: RefCell<Vec<RawFd>>,
-    /// Results that were not handed out yet.
+    /// Completions not yet reaped.
     results: RefCell<VecDeque<(usize, i32)>>,
     workers: Workers,
 }
 
 impl Epoll {
     /// # Errors
-    /// No descriptor is left.
+    /// The process is out of file descriptors.
     pub(super) fn new() -> io::Result<Self> {
         let epoll = epoll::create(CreateFlags::CLOEXEC)?;
         let workers = Workers::new()?;
-        // At an edge: each write to the eventfd is an event, and nobody has to read it.
+        // Edge-triggered: each write raises an event, so the eventfd never needs to be read.
         let edge = EventFlags::IN | EventFlags::ET;
         epoll::add(&epoll, workers.bell(), EventData::new_u64(WORKERS), edge)?;
         Ok(Self {
@@ -88,14 +88,15 @@ impl Epoll {
         }
     }
 
-    /// Ends an operation that nobody waits for any more; false if it still uses its memory.
+    /// Cancels an abandoned operation. Returns false if it will still yield a completion, in which
+    /// case its memory must stay alive until then.
     pub(super) fn cancel(&self, key: usize) -> bool {
         let fd = self.waits_for.borrow()[key];
         let mut all = self.waiters.borrow_mut();
         let Some(waiters) = usize::try_from(fd).ok().and_then(|fd| all.get_mut(fd)) else {
             return false;
         };
-        // Who has a result already is not here.
+        // A completed operation is no longer in this list.
         let before = waiters.len();
         waiters.retain(|waiter| waiter.key != key);
         waiters.len() < before
@@ -119,14 +120,15 @@ impl Epoll {
         }
     }
 
-    /// Has the kernel report once what `waiters` wait for. A descriptor that was closed is unknown
-    /// to it, and may stand for something else by now: only the kernel can say.
+    /// Registers one-shot interest in the events of all `waiters`. Closing a descriptor deregisters
+    /// it and its number may be reused, so try modify and fall back to add.
     fn arm(&self, fd: RawFd, waiters: &[Waiter]) -> Result<(), Errno> {
         let events = waiters
             .iter()
             .fold(EventFlags::ONESHOT, |all, waiter| all | waiter.events);
         let data = EventData::new_u64(fd as u64);
-        // SAFETY: it is used for this call alone; who waits for it keeps it open.
+        // SAFETY: the borrow lasts only for this call, and the waiters' owners keep the descriptor
+        // open.
         let fd = unsafe { BorrowedFd::borrow_raw(fd) };
         match epoll::modify(&self.epoll, fd, data, events) {
             Err(Errno::NOENT) => epoll::add(&self.epoll, fd, data, events),
@@ -138,7 +140,7 @@ impl Epoll {
         !self.results.borrow().is_empty() || self.workers.have_results()
     }
 
-    /// Fetches results. Waits for one if there is none, at most for `timeout`.
+    /// Collects completions. If there are none, waits up to `timeout` (`None`: indefinitely).
     pub(super) fn enter(&self, timeout: Option<Duration>) {
         let sleeps = timeout != Some(Duration::ZERO);
         let must_not_wait = sleeps && (self.workers.fall_asleep() || self.has_results());
@@ -157,7 +159,7 @@ impl Epoll {
             self.workers.wake_up();
         }
         for event in events {
-            // Copied, since the kernel packs the structure.
+            // Copy the fields out because the struct is packed.
             let (data, flags) = (event.data, event.flags);
             if data.u64() != WORKERS {
                 self.came(data.u64() as RawFd, flags);
@@ -168,8 +170,8 @@ impl Epoll {
         }
     }
 
-    /// Waits for a short `timeout` and returns what is to be waited for then, since epoll counts in
-    /// whole milliseconds, and rounds up.
+    /// Waits out a short `timeout` with `poll`, because epoll rounds up to whole milliseconds.
+    /// Returns the timeout left for `epoll_wait`.
     fn wait_shortly(&self, timeout: Duration) -> Timespec {
         let mut left = Timespec {
             tv_sec: timeout.as_secs() as i64,
@@ -177,18 +179,18 @@ impl Epoll {
         };
         if !timeout.is_zero() && timeout < SHORT {
             let mut epoll = [PollFd::new(&self.epoll, PollFlags::IN)];
-            // Whatever it says, the next call looks.
+            // The result does not matter: `epoll_wait` collects any events next.
             let _ = rustix::event::poll(&mut epoll, Some(&left));
             left = Timespec::default();
         }
         left
     }
 
-    /// Hands what came for a descriptor to those who wait for it.
+    /// Completes the waiters on `fd` that match `flags` and re-arms for the rest.
     fn came(&self, fd: RawFd, flags: EventFlags) {
         let mut all = self.waiters.borrow_mut();
         let waiters = &mut all[fd as usize];
-        // These are reported to everybody, as poll(2) does.
+        // As in poll(2), these are reported even if not requested.
         let always = EventFlags::ERR | EventFlags::HUP;
         waiters.retain(|waiter| {
             let seen = flags & (waiter.events | always);
@@ -212,14 +214,15 @@ impl Epoll {
         }
     }
 
-    /// The next result: whose it is, and what the system call returned.
+    /// Pops a completion: the operation's key and its result or negated errno.
     pub(super) fn result(&self) -> Option<(usize, i32)> {
         self.results.borrow_mut().pop_front()
     }
 }
 
 fn read_event(fd: RawFd, into: *mut u64) -> i32 {
-    // SAFETY: by the contract of `Driver::start` both are there until the result is handed out.
+    // SAFETY: the contract of `Driver::start` keeps `fd` and `into` valid until the completion is
+    // reaped.
     let (fd, room) = unsafe {
         (
             BorrowedFd::borrow_raw(fd),

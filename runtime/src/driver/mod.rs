@@ -1,11 +1,11 @@
-//! Operations that the kernel does for one executor: they are started, and their results wake who
-//! waits. Used by `local`, which decides when to enter the kernel, and by files and sockets.
+//! The per-executor I/O driver: submits operations and wakes their tasks on completion. Files and
+//! sockets start operations, and `local` decides when to enter the kernel.
 //!
-//! Two do the work: [`uring`], and where io_uring is missing or forbidden, as in most containers,
-//! [`epoll`] with threads for files. Which one is decided when an executor is made.
+//! The backend is chosen when the executor is created: [`uring`] if possible, or [`epoll`] with
+//! worker threads for files if io_uring is missing or forbidden, as in most containers.
 //!
-//! An operation owns what the kernel reads or writes until it is complete, also if its future was
-//! dropped: then it is cancelled, and its memory is freed when the kernel has completed it.
+//! An operation owns the memory that the kernel accesses until it completes. Dropping its future
+//! cancels it, but the memory is freed only after the kernel reports completion.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -29,34 +29,33 @@ mod operation;
 mod uring;
 mod workers;
 
-/// How long the end of a driver waits for operations that cannot be cancelled.
+/// How long dropping the driver waits for operations that cannot be cancelled.
 const LAST_WAIT: Duration = Duration::from_secs(2);
 
-/// What became of an operation.
+/// The state of an operation.
 enum Slot {
     Waiting(Option<Waker>),
     Done(i32),
-    /// The future was dropped; this is what the kernel may still use.
+    /// The future was dropped. Holds the resources that the kernel may still access.
     Orphan(#[expect(dead_code, reason = "held until the kernel is done")] Box<dyn Any>),
 }
 
-/// Who does the operations.
 enum Backend {
     Uring(Uring),
     Epoll(Epoll),
 }
 
-/// The operations of the calling thread, which alone may use it.
+/// An I/O driver, usable only by the thread that created it.
 pub(super) struct Driver {
     backend: Backend,
     slots: RefCell<Slab<Slot>>,
 }
 
 impl Driver {
-    /// On io_uring, or on epoll where there is none.
+    /// Creates a driver on io_uring, falling back to epoll.
     ///
     /// # Errors
-    /// No descriptor is left.
+    /// The process is out of file descriptors.
     pub(super) fn new() -> io::Result<Self> {
         Self::on_uring().or_else(|error| {
             tracing::info!(%error, "an executor works without io_uring");
@@ -65,13 +64,13 @@ impl Driver {
     }
 
     /// # Errors
-    /// Why the kernel gives no ring.
+    /// io_uring is unavailable. The OS error gives the reason.
     pub(super) fn on_uring() -> io::Result<Self> {
         Uring::new().map(|uring| Self::of(Backend::Uring(uring)))
     }
 
     /// # Errors
-    /// No descriptor is left.
+    /// The process is out of file descriptors.
     pub(super) fn on_epoll() -> io::Result<Self> {
         Epoll::new().map(|epoll| Self::of(Backend::Epoll(epoll)))
     }
@@ -83,7 +82,7 @@ impl Driver {
         }
     }
 
-    /// The descriptor that rings of other executors send messages to, where the kernel can.
+    /// The ring descriptor that other executors can wake with `MSG_RING`, if supported.
     pub(super) fn address(&self) -> Option<RawFd> {
         match &self.backend {
             Backend::Uring(uring) => uring.address(),
@@ -91,7 +90,8 @@ impl Driver {
         }
     }
 
-    /// Wakes the executor behind `address`, with the next submission. False where this one cannot.
+    /// Queues a wake-up for the ring at `address`, sent with the next submission. Returns false if
+    /// this driver cannot send ring messages.
     pub(super) fn message(&self, address: RawFd) -> bool {
         match &self.backend {
             Backend::Uring(uring) if uring.address().is_some() => {
@@ -102,7 +102,7 @@ impl Driver {
         }
     }
 
-    /// Starts an operation; `hold` is what the kernel uses meanwhile.
+    /// Starts an operation and keeps `hold` alive until it completes.
     ///
     /// # Safety
     /// All memory that `operation` points to must be owned by `hold`, at an address that does not
@@ -124,23 +124,23 @@ impl Driver {
         }
     }
 
-    /// Waits until `fd` is ready for one of `events` (of poll(2)).
+    /// Waits until `fd` is ready for one of the poll(2) `events`.
     pub(super) fn ready(self: &Rc<Self>, fd: RawFd, events: i16) -> Op<()> {
-        // SAFETY: there is no memory. A descriptor that is closed and used again for something else
-        // can only make this complete too early, which its users expect.
+        // SAFETY: a poll references no memory. If the descriptor is closed and reused, the worst
+        // case is spurious readiness, which callers tolerate.
         unsafe { self.start(Operation::Poll { fd, events }, ()) }
     }
 
-    /// Whether an entry to the kernel would find something to do.
+    /// Whether entering the kernel may submit operations or deliver completions.
     pub(super) fn has_work(&self) -> bool {
         match &self.backend {
             Backend::Uring(uring) => uring.has_work(),
-            // Only the kernel knows.
+            // epoll needs a system call to find out.
             Backend::Epoll(_) => true,
         }
     }
 
-    /// Whether there are results to hand out.
+    /// Whether completions are ready to be reaped.
     pub(super) fn has_results(&self) -> bool {
         match &self.backend {
             Backend::Uring(uring) => uring.has_results(),
@@ -148,7 +148,7 @@ impl Driver {
         }
     }
 
-    /// Submits what is queued, and waits for a completion, at most for `timeout`.
+    /// Submits queued operations and waits up to `timeout` for a completion.
     pub(super) fn wait(&self, timeout: Option<Duration>) {
         match &self.backend {
             Backend::Uring(uring) => uring.enter(1, timeout),
@@ -156,7 +156,7 @@ impl Driver {
         }
     }
 
-    /// Submits what is queued and lets the kernel deliver, without waiting.
+    /// Submits queued operations and collects completions without blocking.
     pub(super) fn submit(&self) {
         match &self.backend {
             Backend::Uring(uring) => uring.enter(0, None),
@@ -164,7 +164,7 @@ impl Driver {
         }
     }
 
-    /// Hands results to those who wait.
+    /// Processes all available completions and wakes their tasks.
     pub(super) fn reap(&self) {
         loop {
             let result = match &self.backend {
@@ -190,7 +190,7 @@ impl Driver {
             }
             orphan => {
                 slots.remove(key);
-                // What it held may be a file, whose end comes back here.
+                // Release the borrow first: dropping a held file may re-enter the driver.
                 drop(slots);
                 drop(orphan);
             }
@@ -248,14 +248,14 @@ impl Drop for Driver {
             self.wait(Some(Duration::from_millis(10)));
             self.reap();
         }
-        // The kernel may still write there.
+        // Leak the remaining buffers, since the kernel may still write to them.
         for slot in self.slots.borrow_mut().drain() {
             mem::forget(slot);
         }
     }
 }
 
-/// An operation under way. Dropping it cancels it.
+/// An in-flight operation, cancelled on drop.
 pub(super) struct Op<T: 'static> {
     driver: Rc<Driver>,
     key: usize,
@@ -263,7 +263,7 @@ pub(super) struct Op<T: 'static> {
 }
 
 impl<T: Unpin + 'static> Future for Op<T> {
-    /// The kernel's result, and what the operation held.
+    /// The kernel's result and the resources that the operation held.
     type Output = (io::Result<u32>, T);
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {

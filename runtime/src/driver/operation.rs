@@ -1,8 +1,8 @@
-//! What an executor can have the kernel do while it goes on.
+//! The asynchronous operations that the driver supports.
 
 use std::os::fd::RawFd;
 
-/// One operation. Its result is that of the system call of the same name.
+/// An I/O operation. Its result is that of the corresponding system call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Operation {
     /// `pread` of up to `len` bytes.
@@ -24,8 +24,8 @@ pub(crate) enum Operation {
     Allocate { fd: RawFd, offset: u64, len: u64 },
     /// `fdatasync`.
     SyncData { fd: RawFd },
-    /// Waits until `fd` is ready for one of `events` (of `poll`), and returns which.
+    /// Waits until `fd` is ready for one of the `poll` `events`, and returns the ready mask.
     Poll { fd: RawFd, events: i16 },
-    /// Waits until an eventfd was written to, and sets it back to 0.
+    /// Waits until an eventfd is signalled, then reads and resets its counter.
     ReadEvent { fd: RawFd, into: *mut u64 },
 }

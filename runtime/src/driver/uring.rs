@@ -1,5 +1,5 @@
-//! Operations on io_uring. What gathers in a turn of the executor enters the kernel with one call,
-//! which also fetches all results.
+//! The io_uring backend. One system call submits all operations queued during an executor turn and
+//! fetches all completions.
 
 use std::cell::RefCell;
 use std::io;
@@ -12,36 +12,37 @@ use io_uring::{IoUring, Probe, opcode};
 
 use super::operation::Operation;
 
-/// Operations that can be queued before the kernel has to be entered.
+/// Submission queue size.
 const ENTRIES: u32 = 256;
 
-/// Completions that have room before the kernel has to keep some back.
+/// Completion queue size. The kernel buffers any overflow.
 const COMPLETIONS: u32 = 4096;
 
-/// Completions of wake-ups from other executors carry this.
+/// The user data of wake-ups sent by other executors.
 const MESSAGE: u64 = u64::MAX;
 
 /// The user data of completions that are ignored.
 const IGNORED: u64 = u64::MAX - 1;
 
-/// The ring of the calling thread, which alone may use it.
+/// A ring, usable only by the thread that created it.
 pub(super) struct Uring {
     ring: RefCell<IoUring>,
-    /// Whether other rings can be woken with a message.
+    /// Whether the kernel supports waking other rings with `MSG_RING`.
     messages: bool,
 }
 
 impl Uring {
     /// # Errors
-    /// As the kernel reports them.
+    /// The kernel is too old, or fails to create or enter a ring.
     pub(super) fn new() -> io::Result<Self> {
         let ring = build()?;
         if !ring.params().is_feature_ext_arg() {
-            // Before 5.11 a wait has no timeout.
+            // Kernels before 5.11 cannot wait with a timeout.
             return Err(io::Error::from_raw_os_error(libc::ENOSYS));
         }
-        // A sandbox may allow to make one and forbid to use it.
-        // SAFETY: there is nothing to submit, and no signal mask.
+        // A sandbox may allow `io_uring_setup` but forbid `io_uring_enter`, so try it.
+        //
+        // SAFETY: the call submits nothing and passes no signal mask.
         unsafe { ring.submitter().enter::<libc::sigset_t>(0, 0, 0, None) }?;
         let mut probe = Probe::new();
         let messages = ring.submitter().register_probe(&mut probe).is_ok()
@@ -53,7 +54,7 @@ impl Uring {
         })
     }
 
-    /// The descriptor that other rings send messages to; `None` where the kernel cannot.
+    /// The target descriptor for `MSG_RING`, or `None` if unsupported.
     pub(super) fn address(&self) -> Option<RawFd> {
         self.messages.then(|| self.ring.borrow().as_raw_fd())
     }
@@ -67,7 +68,7 @@ impl Uring {
         self.push(entry.user_data(IGNORED));
     }
 
-    /// Wakes the executor behind `address`, with the next submission.
+    /// Queues a wake-up for the ring at `address`, sent with the next submission.
     pub(super) fn message(&self, address: RawFd) {
         let entry = opcode::MsgRingData::new(Fd(address), 0, MESSAGE, None).build();
         self.push(entry.flags(Flags::SKIP_SUCCESS).user_data(IGNORED));
@@ -75,8 +76,8 @@ impl Uring {
 
     fn push(&self, entry: Entry) {
         loop {
-            // SAFETY: by the contract of `Driver::start`; what `message` and `cancel` push points
-            // nowhere.
+            // SAFETY: the contract of `Driver::start` keeps the entry's memory valid. Entries from
+            // `message` and `cancel` contain no pointers.
             if unsafe { self.ring.borrow_mut().submission().push(&entry) }.is_ok() {
                 return;
             }
@@ -94,7 +95,7 @@ impl Uring {
         !self.ring.borrow_mut().completion().is_empty()
     }
 
-    /// Submits what is queued and waits for `want` completions, at most for `timeout`.
+    /// Submits queued entries and waits up to `timeout` for `want` completions.
     pub(super) fn enter(&self, want: usize, timeout: Option<Duration>) {
         let ring = self.ring.borrow();
         let submitter = ring.submitter();
@@ -108,13 +109,13 @@ impl Uring {
         };
         let Err(error) = result else { return };
         match error.raw_os_error() {
-            // The time is over; a signal came; completions wait for room, which reaping makes.
+            // A timeout, a signal, or a full completion queue, which the next reap drains.
             Some(libc::ETIME | libc::EINTR | libc::EBUSY | libc::EAGAIN) => {}
             _ => panic!("io_uring_enter of a ring that was set up here: {error}"),
         }
     }
 
-    /// The next result: whose it is, and what the system call would have returned.
+    /// Pops a completion: the operation's key and its result or negated errno.
     pub(super) fn result(&self) -> Option<(usize, i32)> {
         loop {
             let completion = self.ring.borrow_mut().completion().next()?;
@@ -157,8 +158,9 @@ fn entry(operation: Operation) -> Entry {
     }
 }
 
-/// The best ring that this kernel has: completions that wait until the executor asks for them
-/// (6.1), that do not interrupt the thread (5.19), or any.
+/// Creates a ring with the best flags the kernel supports: `DEFER_TASKRUN` (6.1), which defers
+/// completion work until requested, else `COOP_TASKRUN` (5.19), which avoids interrupting the
+/// thread, else neither.
 fn build() -> io::Result<IoUring> {
     let builder = || {
         let mut builder = IoUring::builder();

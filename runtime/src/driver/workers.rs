@@ -1,5 +1,5 @@
-//! Threads beside an executor without io_uring that read, write and sync its files. Started as they
-//! are needed, ended with the executor.
+//! File I/O threads for an executor without io_uring. They are spawned on demand and exit with the
+//! executor.
 
 use std::cell::Cell;
 use std::mem::MaybeUninit;
@@ -17,17 +17,16 @@ use super::operation::Operation;
 use crate::doorbell::Doorbell;
 use crate::slice;
 
-/// Most threads that read for one executor, and as many that write and sync: a disk is not quicker
-/// with more.
+/// Maximum threads in each of an executor's two pools. More do not make a disk faster.
 const THREADS_MAX: usize = 32;
 
-/// Time after which another thread is tried for when there could be none.
+/// Backoff after a failure to spawn a thread.
 const TRY_AGAIN: Duration = Duration::from_secs(1);
 
-/// Far more than a system call needs.
+/// Ample for threads that only make system calls.
 const STACK_BYTES: usize = 128 << 10;
 
-/// An operation on a file, and whose it is.
+/// A file operation and its driver key.
 pub(super) struct Job {
     pub(super) key: usize,
     pub(super) operation: Operation,
@@ -39,37 +38,37 @@ impl Job {
     }
 }
 
-// SAFETY: by the contract of `Driver::start` memory and descriptor are there until the result is
-// handed out, and nobody else uses the memory until then.
+// SAFETY: by the contract of `Driver::start`, the memory and descriptor stay valid and nothing else
+// accesses the memory until the completion is reaped.
 unsafe impl Send for Job {}
 
-/// A result, and whether the operation was a read.
+/// A completed job. `is_read` identifies its pool.
 struct Done {
     key: usize,
     result: i32,
     is_read: bool,
 }
 
-/// What the threads and their executor share.
+/// State shared between the workers and their executor.
 struct Shared {
     results: SegQueue<Done>,
     bell: Doorbell,
 }
 
-/// Threads that take their jobs from one queue.
+/// Threads that share one job queue.
 struct Pool {
     jobs: Sender<Job>,
-    /// For threads to come.
+    /// Cloned for each new thread.
     taken: Receiver<Job>,
     threads: Cell<usize>,
-    /// Jobs without a result.
+    /// Jobs submitted and not yet reaped.
     at_work: Cell<usize>,
-    /// When there could be no more threads.
+    /// When spawning a thread last failed.
     refused: Cell<Option<Instant>>,
 }
 
-/// The executor's end. Reads have threads of their own: what clients wait for most, the log's
-/// writes, must not wait for them.
+/// The executor's handle to its workers. Reads have a separate pool so that latency-critical WAL
+/// writes never queue behind them.
 pub(super) struct Workers {
     reads: Pool,
     others: Pool,
@@ -78,7 +77,7 @@ pub(super) struct Workers {
 
 impl Workers {
     /// # Errors
-    /// No descriptor is left.
+    /// The process is out of file descriptors.
     pub(super) fn new() -> io::Result<Self> {
         Ok(Self {
             reads: Pool::new(),
@@ -90,15 +89,15 @@ impl Workers {
         })
     }
 
-    /// Rung when there is a result and the executor sleeps.
+    /// The eventfd signalled when a job completes while the executor is parked.
     pub(super) fn bell(&self) -> &OwnedFd {
         self.shared.bell.fd()
     }
 
-    /// Has a thread do `job`.
+    /// Queues `job` for a worker.
     ///
     /// # Errors
-    /// `EAGAIN` if there is no thread, and can be none at present.
+    /// `EAGAIN` if the pool has no thread and cannot spawn one right now.
     pub(super) fn run(&self, job: Job) -> Result<(), Errno> {
         self.pool(job.is_read()).run(job, &self.shared)
     }
@@ -114,7 +113,7 @@ impl Workers {
         !self.shared.results.is_empty()
     }
 
-    /// The next result, and whose it is.
+    /// Pops a completion: the job's key and its result.
     pub(super) fn result(&self) -> Option<(usize, i32)> {
         let done = self.shared.results.pop()?;
         let at_work = &self.pool(done.is_read).at_work;
@@ -122,7 +121,7 @@ impl Workers {
         Some((done.key, done.result))
     }
 
-    /// From now on results ring the bell; whether there is one already.
+    /// Arms the doorbell before parking. Returns true if a completion is already available.
     pub(super) fn fall_asleep(&self) -> bool {
         self.shared.bell.fall_asleep();
         self.have_results()
@@ -151,7 +150,7 @@ impl Pool {
         if threads < at_work.min(THREADS_MAX) && may_try() {
             match self.start_thread(shared.clone()) {
                 Ok(()) => self.threads.set(threads + 1),
-                // Those that are there do it later.
+                // The existing threads will get to the job.
                 Err(_) => self.refused.set(Some(Instant::now())),
             }
         }
@@ -159,7 +158,7 @@ impl Pool {
             return Err(Errno::AGAIN);
         }
         self.at_work.set(at_work);
-        // There is a receiver, since this holds one.
+        // Cannot fail: `self` holds a receiver.
         let _ = self.jobs.send(job);
         Ok(())
     }
@@ -170,7 +169,8 @@ impl Pool {
             .name("stoa-disk".to_string())
             .stack_size(STACK_BYTES)
             .spawn(move || {
-                // As the executor, which waits for it. Without it things only take longer.
+                // Use short time slices like the executor that waits for us. Failure only costs
+                // latency.
                 let _ = slice::ask();
                 for job in jobs {
                     shared.results.push(Done {
@@ -187,9 +187,9 @@ impl Pool {
     }
 }
 
-/// Does it on this thread. Returns what io_uring would: bytes, or the error's number below 0.
+/// Runs `operation` synchronously. Like io_uring, returns a byte count or a negated errno.
 fn perform(operation: Operation) -> i32 {
-    // SAFETY: as for `Job`.
+    // SAFETY: see the `Send` impl of `Job`.
     let result = unsafe { call(operation) };
     match result {
         Ok(n) => n as i32,
@@ -198,9 +198,9 @@ fn perform(operation: Operation) -> i32 {
 }
 
 /// # Safety
-/// Memory and descriptor of `operation` must be there and unused by others.
+/// The memory and descriptor of `operation` must be valid, and nothing else may access the memory.
 unsafe fn call(operation: Operation) -> Result<usize, Errno> {
-    // SAFETY: the caller sees to it.
+    // SAFETY: the caller guarantees that the descriptor is open.
     let open = |fd| unsafe { BorrowedFd::borrow_raw(fd) };
     match operation {
         Operation::Read {
@@ -209,7 +209,7 @@ unsafe fn call(operation: Operation) -> Result<usize, Errno> {
             len,
             offset,
         } => {
-            // SAFETY: the caller sees to it.
+            // SAFETY: the caller guarantees exclusive access to `len` bytes at `into`.
             let room = unsafe {
                 std::slice::from_raw_parts_mut(into.cast::<MaybeUninit<u8>>(), len as usize)
             };
@@ -222,11 +222,11 @@ unsafe fn call(operation: Operation) -> Result<usize, Errno> {
             offset,
             flags,
         } => {
-            // SAFETY: the caller sees to it.
+            // SAFETY: the caller guarantees that `len` bytes at `from` are readable.
             let bytes = unsafe { std::slice::from_raw_parts(from, len as usize) };
             match flags {
                 0 => rustix::io::pwrite(open(fd), bytes, offset),
-                // The only one in use.
+                // The only flag that callers pass.
                 libc::RWF_DSYNC => write_durably(open(fd), bytes, offset),
                 _ => Err(Errno::INVAL),
             }
@@ -244,7 +244,7 @@ unsafe fn call(operation: Operation) -> Result<usize, Errno> {
 fn write_durably(fd: BorrowedFd<'_>, bytes: &[u8], offset: u64) -> Result<usize, Errno> {
     let pieces = [io::IoSlice::new(bytes)];
     match rustix::io::pwritev2(fd, &pieces, offset, ReadWriteFlags::DSYNC) {
-        // Some sandboxes, as gVisor, have files of their own that know no flags.
+        // Some sandboxes, such as gVisor, do not support `pwritev2` flags on their files.
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
             let written = rustix::io::pwrite(fd, bytes, offset)?;
             rustix::fs::fdatasync(fd).map(|()| written)

@@ -1,4 +1,4 @@
-//! Which error numbers are waited out and which are the disk's.
+//! Tests of transient error classification.
 #![allow(clippy::unwrap_used)]
 
 use super::*;

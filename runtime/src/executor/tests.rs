@@ -1,4 +1,4 @@
-//! Starting, ending and failing executors.
+//! Tests of executor startup, exit and failure.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -128,7 +128,7 @@ fn work_that_yields_to_io_lets_sockets_through() {
             });
             Sleep::new(Duration::ZERO).await;
             peer.write_all(&[7]).unwrap();
-            // Work in steps that never leaves the executor idle.
+            // Keep the executor busy so that it never parks.
             let mut read = std::pin::pin!(read);
             for step in 0.. {
                 Sleep::new(Duration::ZERO).await;

@@ -1,4 +1,4 @@
-//! Waking from other threads, fairness, timers, and what is left when an executor ends.
+//! Tests of cross-thread wake-ups, fairness, timers and shutdown.
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
 use std::cell::RefCell;
@@ -14,7 +14,7 @@ use crate::seam::yield_now;
 use crate::tcp::CoalescedStream;
 use crate::timer::Sleep;
 
-/// One on io_uring, where tests may have it, and one without.
+/// One executor on io_uring, if available, and one on epoll.
 pub(crate) fn executors() -> Vec<Executor> {
     let uring = Driver::on_uring().inspect_err(|why| {
         assert!(std::env::var_os("CI").is_none(), "no io_uring: {why}");
@@ -32,7 +32,7 @@ fn on_each(test: impl AsyncFn()) {
     }
 }
 
-/// Records that it was dropped.
+/// Increments the counter on drop.
 struct Falling(Rc<Cell<u32>>);
 
 impl Drop for Falling {

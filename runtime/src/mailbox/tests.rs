@@ -112,8 +112,8 @@ fn sending_never_runs_the_receiver() {
     });
 }
 
-/// Round trips between two cores with timers firing on both: an executor that parks with work
-/// waiting shows here. `STOA_ROUND_TRIPS` sets another number; millions take minutes.
+/// Runs round trips between two cores while timers fire on both, to catch an executor parking with
+/// work pending. `STOA_ROUND_TRIPS` overrides the count; millions take minutes.
 #[test]
 fn round_trips_go_on_while_timers_fire() {
     let trips = std::env::var("STOA_ROUND_TRIPS")
@@ -129,7 +129,7 @@ fn round_trips_go_on_while_timers_fire() {
             });
         }
         let other = CoreId(1 - core.0);
-        // Several balls in the air, so that cores meet each other busy, parked and in between.
+        // Keep several messages in flight so that they hit busy, parked and parking receivers.
         if core == CoreId(0) {
             for ball in 0..4 {
                 outbox.send(other, (core, ball));
@@ -144,7 +144,7 @@ fn round_trips_go_on_while_timers_fire() {
                 outbox.send(other, note);
             }
         }
-        // The other core may still need the balls to reach its own number.
+        // Flush the last replies, which the other core may need to reach its count.
         yield_now().await;
     });
 }
@@ -155,7 +155,7 @@ fn a_lingering_receiver_lets_other_tasks_run_and_still_waits_afterwards() {
         inbox.linger(Duration::from_micros(20));
         let mut batch = Vec::new();
         if core == CoreId(0) {
-            // Long after the other has stopped lingering.
+            // Send long after the receiver has stopped lingering.
             Sleep::new(Duration::from_millis(30)).await;
             outbox.send(CoreId(1), (core, 1));
             inbox.receive(&mut batch).await;

@@ -1,4 +1,4 @@
-//! Reads back what the kernel has set, where this kernel shows it.
+//! Reads the slice setting back, on kernels that report it.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
@@ -13,7 +13,7 @@ fn the_calling_thread_alone_gets_short_turns_and_keeps_its_place() {
     let asked = asked.join().unwrap();
     let place = |attr: &libc::sched_attr| (attr.sched_policy, attr.sched_nice);
     assert_eq!(place(&asked), place(&before));
-    // Kernels before 6.12 keep no such setting.
+    // Kernels before 6.12 ignore the setting.
     let kept = asked.sched_runtime;
     assert!(kept == 0 || kept == TURN.as_nanos() as u64, "{kept}");
     assert_eq!(current().unwrap().sched_runtime, before.sched_runtime);

@@ -1,4 +1,4 @@
-//! Gathering, backpressure and closing of a [`CoalescedStream`], against plain blocking sockets.
+//! Tests coalescing, backpressure and shutdown of a [`CoalescedStream`] against blocking sockets.
 #![allow(clippy::unwrap_used)]
 
 use std::io::{Read, Write};
@@ -10,8 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::*;
 use crate::local::tests::executors;
 
-/// Runs `body` with a gathered stream whose other end is a blocking socket, with io_uring and
-/// without.
+/// Runs `body` on each driver backend with a stream and its blocking peer socket.
 fn with_pair(body: impl AsyncFn(CoalescedStream, Blocking)) {
     for executor in executors() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();

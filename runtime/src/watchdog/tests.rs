@@ -1,4 +1,4 @@
-//! A turning core is left alone, a standing one is seen, counted and handed over.
+//! Tests that only stalled cores are counted and reported to the handler.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::mpsc;
@@ -31,7 +31,7 @@ fn a_core_that_blocks_is_counted_and_handed_over_and_its_neighbour_is_not() {
             spawn_scheduled(pulse.run());
             Sleep::new(Duration::from_millis(5)).await;
             if let Some(blocked) = blocked {
-                // What no task may do: holding the executor.
+                // Deliberately block the executor thread.
                 let _ = blocked.recv();
             } else {
                 std::future::pending::<()>().await;

@@ -1,6 +1,6 @@
-//! The log of who changed what, beside keys and leases: members, alarms, history, space, users and
-//! roles. The member that a client asks writes it, whoever of them answers: it alone knows where
-//! the client is.
+//! The audit log of administrative calls: membership, alarms, compaction, defragmentation, users
+//! and roles, but not keys or leases. The member that receives a call logs it, even if it forwards
+//! the call, because only that member knows the client's address.
 
 use bytes::Bytes;
 use engine::auth::{Change, User};
@@ -13,17 +13,17 @@ use super::{Api, convert};
 use crate::grpc::{Metadata, Method, Status};
 use crate::net::rejected;
 
-/// What is logged of a call once it is answered.
+/// An audit record, logged when its call completes.
 pub(super) struct Noted {
     method: Method,
     what: String,
-    /// The user; empty where nobody has to be one.
+    /// The caller's user name. Empty if authentication is disabled.
     by: String,
     from: String,
     is_answered: bool,
 }
 
-/// Whether a call may change what is logged.
+/// Whether calls of `method` are audited.
 pub(super) fn is_noted(method: Method) -> bool {
     use Method::*;
     let is_of_nodes = matches!(
@@ -44,7 +44,7 @@ pub(super) fn is_noted(method: Method) -> bool {
 }
 
 impl Api {
-    /// What to log of a call; none for one that changes nothing or makes no sense.
+    /// Builds the audit record of a call. Returns `None` for a read-only or undecodable request.
     pub(super) fn noted(&self, method: Method, message: &Bytes, meta: &Metadata) -> Option<Noted> {
         Some(Noted {
             method,
@@ -55,7 +55,8 @@ impl Api {
         })
     }
 
-    /// Logs what came of a call. Refusals have a bound: strangers must not fill the disk.
+    /// Logs a call's outcome. Failures are rate-limited so that anonymous clients cannot fill the
+    /// disk.
     pub(super) fn note<T>(
         &self,
         noted: Option<Noted>,
@@ -65,7 +66,7 @@ impl Api {
         let Some(mut noted) = noted else { return };
         noted.is_answered = true;
         if noted.by.is_empty() {
-            // This member may have heard of the token while it waited for the leader.
+            // The token may have replicated to this member while the call waited for the leader.
             noted.by = self.name_of(meta);
         }
         let Noted { by, from, what, .. } = &noted;
@@ -105,7 +106,7 @@ impl Api {
 }
 
 impl Drop for Noted {
-    /// Who does not wait for the answer may have changed something all the same.
+    /// Logs a cancelled call, which may still have taken effect.
     fn drop(&mut self) {
         let Self { by, from, what, .. } = self;
         if !self.is_answered && self.method != Method::Authenticate && rejected::has_room() {
@@ -179,7 +180,7 @@ fn of_nodes(method: Method, message: &Bytes) -> Option<String> {
     })
 }
 
-/// Users and roles, without passwords. For a log-in the name of the user.
+/// Describes a change to users or roles, omitting passwords. For a login, returns the user name.
 fn of_users(method: Method, message: &Bytes) -> Option<String> {
     let change = match method {
         Method::Authenticate => return Some(read::<pb::AuthenticateRequest>(message)?.name),

@@ -1,5 +1,5 @@
-//! Auth: log-ins, users, roles. Texts, order of checks and what each call needs are etcd's
-//! (`etcdserver/v3_server.go`, `apply/auth.go`).
+//! The Auth service: logins, users and roles. Error messages, order of checks and required
+//! permissions match etcd (`etcdserver/v3_server.go`, `apply/auth.go`).
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,16 +12,16 @@ use proto::etcdserverpb as pb;
 use super::{Api, convert, decode};
 use crate::grpc::{Code, Metadata, Reply, Status};
 
-/// What bcrypt says in Go.
+/// The error message of Go's bcrypt.
 const TOO_LONG: &str = "bcrypt: password length exceeds 72 bytes";
 
 const VERIFY_ONLY: &str = "auth: token signing attempted with verify-only key";
 
-/// What a member adds to a log-in that it passes on to the leader. It makes the rest anew, so that
-/// nothing of this comes from a client.
+/// An extra field that a member appends to a login it forwards to the leader. The member re-encodes
+/// the request first, so a client cannot inject this field.
 #[derive(prost::Message)]
 struct Compared {
-    /// The revision of users and roles for which the password was right. Never 0.
+    /// The auth revision at which the password was verified. Never 0.
     #[prost(uint64, tag = "1000")]
     revision: u64,
 }
@@ -49,7 +49,7 @@ impl Api {
         Ok(Reply::encode(&pb::AuthDisableResponse { header }))
     }
 
-    /// As in etcd everybody may ask.
+    /// Requires no permission, as in etcd.
     pub(super) async fn auth_status(&self, body: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let pb::AuthStatusRequest {} = decode(body)?;
         self.store(meta).await?;
@@ -72,8 +72,9 @@ impl Api {
         }))
     }
 
-    /// A log-in for the leader, which keeps the tokens. As in etcd the member that it came to
-    /// compares the password: one that is flooded with wrong ones holds up its own clients alone.
+    /// Verifies the password and builds the request to forward to the leader, which issues the
+    /// tokens. As in etcd, the receiving member verifies, so a flood of wrong passwords delays only
+    /// its own clients.
     pub(super) async fn compare_here(&self, body: Bytes) -> Result<Bytes, Status> {
         let request = decode(body)?;
         let revision = self.compare(&request).await?;
@@ -82,7 +83,7 @@ impl Api {
         Ok(body.into())
     }
 
-    /// Gives the revision of users and roles for which the password is right.
+    /// Verifies the password and returns the auth revision it was verified at.
     async fn compare(&self, request: &pb::AuthenticateRequest) -> Result<u64, Status> {
         self.core.catch_up_with_leader().await?;
         let accounts = self.core.context().guard.accounts();
@@ -130,7 +131,7 @@ impl Api {
             ..User::default()
         };
         if !has_no_password {
-            // Not for anybody who asks: it takes its time.
+            // Hashing is expensive, so check permission first.
             self.store(meta).await?.check_admin()?;
             user.password = self.hash_password(request.password).await?;
         }
@@ -163,7 +164,7 @@ impl Api {
         store.check_admin()?;
         let password = match request.password.is_empty() {
             false => self.hash_password(request.password).await?,
-            // As in etcd a client may have hashed it.
+            // As in etcd, the client may supply the hash.
             true => match STANDARD.decode(&request.hashed_password) {
                 Ok(hash) => hash,
                 Err(_) => {
@@ -200,7 +201,7 @@ impl Api {
         Ok(Reply::encode(&pb::AuthUserRevokeRoleResponse { header }))
     }
 
-    /// Everybody may look at himself.
+    /// Non-admin users may read their own account.
     pub(super) async fn user_get(&self, body: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let request: pb::AuthUserGetRequest = decode(body)?;
         let store = self.store(meta).await?;
@@ -271,7 +272,7 @@ impl Api {
         }))
     }
 
-    /// Everybody may look at his own roles.
+    /// Non-admin users may read the roles they hold.
     pub(super) async fn role_get(&self, body: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let request: pb::AuthRoleGetRequest = decode(body)?;
         let store = self.store(meta).await?;
@@ -283,7 +284,7 @@ impl Api {
         let accounts = self.core.context().guard.accounts();
         let role = accounts.roles.get(&request.role);
         let role = role.ok_or(AuthError::RoleNotFound)?;
-        // All keys, as etcd writes them for it.
+        // etcd reports this all-keys permission for the root role.
         let all = Permission {
             kind: 2,
             key: Vec::new(),

@@ -1,7 +1,6 @@
-//! The cluster as one client asks it, for what the server does in that client's name and maybe for
-//! longer than a call lasts: locks and elections. Changes go to whoever leads by then, reads and
-//! watches are this member's own, so that a client that waits does not notice when the leader
-//! changes.
+//! An internal client through which locks and elections act on a caller's behalf, possibly after
+//! the call has ended. Writes go to the current leader, while reads and watches are served locally,
+//! so a leader change does not disturb a waiting caller.
 
 use bytes::Bytes;
 use engine::error::Error;
@@ -13,10 +12,10 @@ use super::Api;
 use super::store::Store;
 use crate::grpc::{Code, Credentials, Metadata, Method, Reply, Status};
 
-/// Who may do everything while there are users.
+/// The superuser when authentication is enabled.
 const ROOT: &str = "root";
 
-/// One client. It outlives the call.
+/// Issues requests with one caller's credentials. Can outlive the call.
 #[derive(Clone)]
 pub(super) struct Client {
     api: Api,
@@ -36,34 +35,34 @@ impl Api {
     }
 }
 
-/// What etcd answers when its own client fails with one of etcd's errors: the text is kept, the
-/// code is lost.
+/// Keeps an error's message but sets its code to `Unknown`, as etcd does for errors from its
+/// internal client.
 pub(super) fn unknown(error: impl Into<Status>) -> Status {
     Status::new(Code::Unknown, error.into().message)
 }
 
 impl Client {
-    /// The node itself, which nobody has to permit anything.
+    /// Returns a client that acts as the node itself, with root permissions.
     pub fn node(&self) -> Self {
         self.api.client_of(Credentials::Certified(ROOT.into()))
     }
 
-    /// This member's store.
+    /// Returns the local store, with this client's permissions.
     ///
     /// # Errors
-    /// Who calls is not known any more.
+    /// The credentials are no longer valid.
     pub async fn store(&self) -> Result<Store, Error> {
         self.api.store(&self.meta).await
     }
 
     /// # Errors
-    /// As the call has them.
+    /// Any error of the Txn RPC.
     pub async fn txn(&self, request: &pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
         self.ask(Method::KvTxn, request).await
     }
 
     /// # Errors
-    /// As the call has them.
+    /// Any error of the DeleteRange RPC.
     pub async fn delete(&self, key: Bytes) -> Result<pb::DeleteRangeResponse, Status> {
         let request = pb::DeleteRangeRequest {
             key,
@@ -72,10 +71,10 @@ impl Client {
         self.ask(Method::KvDeleteRange, &request).await
     }
 
-    /// Grants a lease for so many seconds, and returns its id.
+    /// Grants a lease of `ttl_s` seconds and returns its ID.
     ///
     /// # Errors
-    /// As the call has them.
+    /// Any error of the LeaseGrant RPC.
     pub async fn grant(&self, ttl_s: i64) -> Result<i64, Status> {
         let request = pb::LeaseGrantRequest { ttl: ttl_s, id: 0 };
         let granted: pb::LeaseGrantResponse = self.ask(Method::LeaseGrant, &request).await?;
@@ -88,7 +87,7 @@ impl Client {
         request: &impl Message,
     ) -> Result<R, Status> {
         let request = request.encode_to_vec().into();
-        // Locks and elections are calls, too: the type of this future would have itself in it.
+        // Boxed because the future is recursive: `Api::ask` also dispatches locks and elections.
         let answer: LocalBoxFuture<'_, Result<Reply, Status>> =
             Box::pin(self.api.ask(method, request, &self.meta));
         let broken = |error| Error::Storage(format!("an answer of one's own: {error}"));

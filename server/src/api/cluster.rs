@@ -1,5 +1,5 @@
-//! Cluster: who the members are. They come and go through the leader, which refuses what etcd
-//! refuses, in its words.
+//! The Cluster service. Membership changes go through the leader, which rejects the same requests
+//! as etcd, with the same messages.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -12,7 +12,7 @@ use super::{Api, decode};
 use crate::config::{identity, urls::Url};
 use crate::grpc::{Code, Metadata, Reply, Status};
 
-/// Most bytes of a member's peer URLs: they are in the memory of every member.
+/// Maximum total size of a member's peer URLs, which every member holds in memory.
 const PEER_URLS_BYTES_MAX: usize = 64 << 10;
 
 impl Api {
@@ -33,7 +33,7 @@ impl Api {
         }))
     }
 
-    /// As in etcd, nothing is asked of the URLs but that no other member has them.
+    /// As in etcd, the URLs are not parsed, but no other member may be using them.
     pub(super) async fn member_update(
         &self,
         message: Bytes,
@@ -59,7 +59,7 @@ impl Api {
         meta: &Metadata,
     ) -> Result<Reply, Status> {
         let request: pb::MemberAddRequest = decode(message)?;
-        // As in etcd before anybody asks for rights.
+        // As in etcd, validate the URLs before checking permissions.
         let is_bad = |url: &String| Url::of_member(url).is_err();
         if request.peer_urls.is_empty() || request.peer_urls.iter().any(is_bad) {
             return Err(bad_urls());
@@ -118,12 +118,12 @@ impl Api {
         }))
     }
 
-    /// As in etcd, member answers carry no revision.
+    /// As in etcd, membership responses carry no revision.
     fn member_header(&self) -> Option<pb::ResponseHeader> {
         self.pb_header(0)
     }
 
-    /// Whether this member does not vote. Such a one answers little.
+    /// Whether this member is a learner. Learners serve only a few RPCs.
     pub(super) fn is_learner(&self) -> bool {
         let context = self.core.context();
         !context.is_alone() && context.members().is_learner(self.core.about().member)
@@ -142,7 +142,7 @@ fn listed(members: &Members) -> Vec<pb::Member> {
 }
 
 fn check_length(urls: &[String]) -> Result<(), Status> {
-    // Each costs a little, however short it is.
+    // Add a fixed overhead so that empty URLs count too.
     let bytes = |url: &String| url.len() + size_of::<u32>();
     match urls.iter().map(bytes).sum::<usize>() > PEER_URLS_BYTES_MAX {
         true => Err(bad_urls()),

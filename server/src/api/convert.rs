@@ -1,5 +1,5 @@
-//! etcd's request messages as the engine's requests. The services of this directory and the JSON
-//! gateway use it. Checks that depend on the message's form are here; the engine makes the rest.
+//! Converts etcd's request messages to engine requests, for the API services and the JSON gateway.
+//! Checks that depend on the wire format are here; the engine does the rest.
 
 use bytes::Bytes;
 use engine::auth::Permission;
@@ -16,7 +16,7 @@ use proto::etcdserverpb::range_request::{SortOrder as PbOrder, SortTarget as PbT
 use proto::etcdserverpb::watch_create_request::FilterType;
 
 pub fn range(request: pb::RangeRequest) -> Result<RangeRequest, Error> {
-    // etcd looks at the key before it looks at the order.
+    // etcd validates the key before the sort options.
     if request.key.is_empty() {
         return Err(Error::EmptyKey);
     }
@@ -70,8 +70,8 @@ pub fn delete(request: pb::DeleteRangeRequest) -> DeleteRequest {
     }
 }
 
-/// A transaction with everything inside it. A range inside that is malformed is refused in its
-/// turn: etcd looks at the sizes of the transaction first.
+/// Converts a transaction recursively. The error for a malformed range is deferred as
+/// `Op::Refused`, because etcd checks the transaction's size limits first.
 pub fn txn(request: pb::TxnRequest) -> TxnRequest {
     TxnRequest {
         compare: request.compare.into_iter().map(compare).collect(),
@@ -95,7 +95,7 @@ fn op(op: pb::RequestOp) -> Op {
     }
 }
 
-/// What is compared with is zero or empty when it is missing or of another kind than the target
+/// The operand defaults to zero or empty if it is missing or does not match the target
 /// (`server/etcdserver/txn/txn.go`).
 fn compare(compare: pb::Compare) -> Compare {
     use pb::compare::{CompareResult as PbResult, CompareTarget as PbTarget, TargetUnion};
@@ -126,8 +126,7 @@ fn compare(compare: pb::Compare) -> Compare {
     }
 }
 
-/// A new watcher. An empty key stands for the lowest there is; filters outside the enumeration
-/// filter nothing.
+/// An empty key means the lowest possible key. Unknown filters are ignored.
 pub fn watch_create(request: pb::WatchCreateRequest) -> CreateRequest {
     let key = if request.key.is_empty() {
         Bytes::from_static(&[0])
@@ -149,7 +148,7 @@ pub fn watch_create(request: pb::WatchCreateRequest) -> CreateRequest {
     }
 }
 
-/// A role's permission as etcd has it, on the wire and in its database.
+/// Converts a permission to the message that etcd uses on the wire and in its database.
 pub fn permission(it: &Permission) -> authpb::Permission {
     authpb::Permission {
         perm_type: it.kind,

@@ -1,5 +1,5 @@
-//! What the answer to a request may take, estimated from the request's bytes before it is decoded.
-//! A request that cannot be read costs nothing: it is refused.
+//! Estimates the size of a response by scanning the request before it is decoded. A malformed
+//! request needs no estimate, because decoding rejects it.
 
 use crate::grpc::{Cost, Method};
 
@@ -13,7 +13,7 @@ const TXN_COMPARE: u64 = 1;
 const COMPARE_RANGE_END: u64 = 64;
 const TTL_KEYS: u64 = 2;
 
-/// How deep transactions are looked into; deeper ones may cost anything.
+/// Maximum nesting depth to scan. Deeper transactions count as `Cost::Large`.
 const DEPTH_MAX: usize = 8;
 
 pub(super) fn of(method: Method, message: &[u8]) -> Cost {
@@ -87,10 +87,10 @@ fn txn(message: &[u8], depth: usize) -> Cost {
     most
 }
 
-/// Values that a transaction may answer with and still count as one.
+/// Maximum number of values that a transaction may return and still count as `Cost::Value`.
 const VALUES_MAX: usize = 8;
 
-/// A compare of many keys reads them all.
+/// A compare over a range reads every key in it.
 fn compare(message: &[u8]) -> Cost {
     match fields(message).any(|f| f.is(COMPARE_RANGE_END)) {
         true => Cost::Large,
@@ -113,20 +113,20 @@ fn operation(message: &[u8], depth: usize) -> Cost {
 
 struct Field<'a> {
     number: u64,
-    /// Its number, if it is one.
+    /// The value of a varint field, otherwise 0.
     value: u64,
-    /// Its bytes, if it has any.
+    /// The payload of a length-delimited field, otherwise empty.
     bytes: &'a [u8],
 }
 
 impl Field<'_> {
-    /// Whether it is this field, and not empty.
+    /// Whether this is field `number` with a non-default value.
     fn is(&self, number: u64) -> bool {
         self.number == number && (self.value != 0 || !self.bytes.is_empty())
     }
 }
 
-/// The fields of a message, as far as they can be read.
+/// Iterates over a message's fields, stopping at the first that it cannot parse.
 fn fields(mut rest: &[u8]) -> impl Iterator<Item = Field<'_>> {
     std::iter::from_fn(move || {
         let tag = varint(&mut rest)?;

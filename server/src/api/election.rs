@@ -59,7 +59,7 @@ impl Api {
         }
     }
 
-    /// Also without a place that could be given up, as in etcd.
+    /// Succeeds even if the leader key no longer exists, as in etcd.
     pub(super) async fn resign(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let request: pb::ResignRequest = decode(message)?;
         let place = place(request.leader)?;
@@ -71,8 +71,9 @@ impl Api {
         }))
     }
 
-    /// Sends who leads and what they proclaim, for as long as the client listens. As in etcd it
-    /// hears of no error, whatever else ends that: rights that it has not, or no leader.
+    /// Streams the election's leaders and their proclaimed values until the client cancels. As in
+    /// etcd, failures such as a missing permission or no cluster leader end the stream without an
+    /// error.
     pub(super) async fn observe(
         &self,
         mut inbound: Inbound,
@@ -128,7 +129,7 @@ fn place(leader: Option<pb::LeaderKey>) -> Result<QueueKey, Status> {
     })
 }
 
-/// The present leader, or else the next, and the revision at which they led.
+/// Returns the election's leader and a revision at which it led, waiting for one if necessary.
 async fn elected(
     store: &Store,
     owner: u64,
@@ -156,7 +157,7 @@ async fn first(store: &Store, name: &[u8]) -> Result<(i64, Option<mvccpb::KeyVal
     Ok((reply.revision, pairs.into_iter().next()))
 }
 
-/// Sets the value of a candidate who still is one. Answers with the revision.
+/// Updates a candidate's value if its key is still in the queue. Returns the revision.
 async fn proclaim(client: &Client, place: &QueueKey, value: Bytes) -> Result<i64, Status> {
     let txn = pb_kv::TxnRequest {
         compare: vec![queue::created_at(place.key.clone(), place.created)],
@@ -170,7 +171,7 @@ async fn proclaim(client: &Client, place: &QueueKey, value: Bytes) -> Result<i64
     }
 }
 
-/// Becomes a candidate, or finds that this lease is one already.
+/// Registers the lease as a candidate, or reuses its existing key.
 async fn enter(
     client: Client,
     queues: Rc<QueueWatches>,

@@ -1,6 +1,6 @@
-//! Calls that only the leader can answer, on a node that is not it: they go to the leader as they
-//! came, and its answer goes to the client. Each is sent once: when the connection or the
-//! leadership ends before the answer, nobody knows whether it was done, and the client is told so.
+//! Forwards leader-only calls from a follower to the leader and relays the response. A call that
+//! may have executed is never retried: if the connection or the leadership is lost before the
+//! response, the client gets an error that leaves the outcome unknown.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -16,16 +16,16 @@ use super::{Api, cluster, convert, decode};
 use crate::grpc::{Code, Metadata, Method, Reply, Status};
 use crate::peer::dial::Links;
 
-/// How long a call waits for a leader, beside two election timeouts: as in etcd.
+/// A call waits this long plus two election timeouts for a leader, as in etcd.
 const LEADER_MAX: Duration = Duration::from_secs(5);
 
-/// Between two looks for a leader that can be reached.
+/// Retry interval while no leader is reachable.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
-/// A header has four numbers of at most 11 bytes each, and what says how long it is.
+/// A response header is four varint fields of at most 11 bytes each, plus its tag and length.
 const HEADER_BYTES_MAX: usize = 48;
 
-/// How every answer begins. The rest may be long, and is not looked at.
+/// Decodes only the header at the start of a response, whose remainder may be large.
 fn header_of(reply: &Reply) -> Option<pb::ResponseHeader> {
     let mut start = reply.start(HEADER_BYTES_MAX);
     let (field, _) = decode_key(&mut start).ok()?;
@@ -34,7 +34,7 @@ fn header_of(reply: &Reply) -> Option<pb::ResponseHeader> {
     pb::ResponseHeader::decode(header).ok()
 }
 
-/// What a member answers that does not vote: as in etcd its state, and reads that may be old.
+/// As in etcd, a learner serves only Status and serializable reads.
 fn is_for_learners(method: Method, message: &Bytes) -> Result<bool, Status> {
     Ok(match method {
         Method::Status => true,
@@ -47,8 +47,8 @@ fn is_of_users(method: Method) -> bool {
     method.service() == "etcdserverpb.Auth"
 }
 
-/// In etcd only reads are told that the leader changed. Whoever asked for a change is told that
-/// nobody knows whether it was done.
+/// Maps "leader changed" to a timeout for writes, whose outcome is unknown. etcd returns "leader
+/// changed" only for reads.
 pub(super) fn proposal_lost(method: Method, status: Status) -> Status {
     let is_change = matches!(
         method,
@@ -67,7 +67,7 @@ pub(super) fn proposal_lost(method: Method, status: Status) -> Status {
     Status::new(Code::Unavailable, text)
 }
 
-/// Whether a change was refused for what the data says.
+/// Whether the error depends on the contents of the store.
 fn rests_on_data(status: &Status) -> bool {
     let refusals = [
         Error::KeyNotFound,
@@ -80,8 +80,8 @@ fn rests_on_data(status: &Status) -> bool {
 }
 
 impl Api {
-    /// Answers a call on the node that leads, as far as that knows. Where a change is refused for
-    /// what the data says, another member may lead already, whose data says something else.
+    /// Serves a call on a node that believes it is the leader. Confirms leadership before rejecting
+    /// a write because of the store's contents, since a newer leader may have different data.
     pub(super) async fn answer_leading(
         &self,
         method: Method,
@@ -96,7 +96,7 @@ impl Api {
         answer
     }
 
-    /// Answers a call where this node leads, and else has the leader answer it.
+    /// Serves a call locally if this node is the leader, and otherwise forwards it if necessary.
     pub(super) async fn ask_cluster(
         &self,
         links: &Links,
@@ -109,7 +109,7 @@ impl Api {
             false => Err(Error::NoLeader.into()),
         };
         match own {
-            // Nothing was done: this node leads no more, or did not before.
+            // This node is not the leader and executed nothing, so a retry is safe.
             Err(status) if status == Error::NoLeader.into() => {
                 Box::pin(self.ask_leader(links, method, message, meta)).await
             }
@@ -117,7 +117,7 @@ impl Api {
         }
     }
 
-    /// Answers a call on a node that does not lead.
+    /// Handles a call on a follower or learner, forwarding it if it needs the leader.
     async fn ask_leader(
         &self,
         links: &Links,
@@ -142,7 +142,7 @@ impl Api {
         loop {
             if order.is_open() {
                 match self.answer_leading(method, message.clone(), meta).await {
-                    // Nothing was done: it leads no more.
+                    // This node lost leadership and executed nothing. Retry.
                     Err(status) if status == Error::NoLeader.into() => {}
                     answered => return answered,
                 }
@@ -152,11 +152,11 @@ impl Api {
                 let call =
                     pin!(links.call(leader, method, self.credentials(meta), message.clone()));
                 match select(call, pin!(self.given_up(leader))).await {
-                    // Nothing was done: it leads no more, or not yet.
+                    // The target is no longer, or not yet, the leader and executed nothing. Retry.
                     Either::Left((Some(Err(status)), _)) if status == Error::NoLeader.into() => {}
                     Either::Left((Some(answer), _)) => {
                         if let Ok(reply) = &answer {
-                            // One that is far behind answers all the same.
+                            // A member that lags far behind responds anyway at the deadline.
                             select(pin!(self.follow_answer(method, reply)), late.as_mut()).await;
                         }
                         return answer;
@@ -172,7 +172,7 @@ impl Api {
         }
     }
 
-    /// Waits until this member shows what the leader has done.
+    /// Waits until the effect of a forwarded call is visible on this member.
     async fn follow_answer(&self, method: Method, reply: &Reply) {
         let has_more = matches!(
             method,
@@ -182,10 +182,11 @@ impl Api {
         self.core.follow_answer(revision, has_more).await;
     }
 
-    /// Resolves when no answer of `leader` is to be expected: another member has led for a while,
-    /// or none has for long. A member that hands over answers first, and over another connection
-    /// than the one that tells of the next leader. The connection alone does not tell: that of a
-    /// process that hangs stays up.
+    /// Resolves once no response from `leader` can be expected: an election timeout after another
+    /// member became leader, or after `LEADER_MAX` without a leader. The grace period covers
+    /// leadership transfer, where the old leader responds first, but on a different connection than
+    /// the one that announces its successor. Watching the connection is not enough, because a hung
+    /// process keeps it open.
     async fn given_up(&self, leader: u64) -> Error {
         let context = self.core.context();
         let (order, changed) = (&context.order, &context.leader_changed);
@@ -206,8 +207,8 @@ impl Api {
         }
     }
 
-    /// What etcd says where a leader was not found in time, or not reached. A change that nobody
-    /// took counts as a proposal that failed.
+    /// Returns etcd's error for a leader that was not found or not reached in time. Counts an
+    /// undelivered write as a failed proposal.
     fn waited_in_vain(&self, method: Method) -> Status {
         let context = self.core.context();
         let is_known = context.order.leader() != 0;
@@ -244,9 +245,9 @@ impl Api {
             | Method::MemberPromote
             | Method::Downgrade
             | Method::Alarm => true,
-            // As in etcd the member signs it, if it has the key for that.
+            // As in etcd, the receiving member signs JWTs itself.
             Method::Authenticate => self.auth.jwt.is_none(),
-            // As in etcd users and roles are looked at in the order of their changes.
+            // As in etcd, reads of users and roles are ordered with their changes.
             _ => is_of_users(method),
         })
     }

@@ -1,5 +1,5 @@
-//! Health, of gRPC itself: as in etcd there is one service, without a name, and it is served for as
-//! long as the node runs.
+//! The standard gRPC Health service. As in etcd, it knows only the empty service name, which
+//! reports SERVING for as long as the node runs.
 
 use std::future::pending;
 

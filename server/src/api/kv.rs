@@ -13,8 +13,7 @@ use proto::etcdserverpb as pb;
 use super::{Api, convert, decode};
 use crate::grpc::{Code, Inbound, Metadata, Outbound, Reply, Status, wire};
 
-/// What etcd's envelope of a proposal adds to the request it carries, bytes: the bound of a
-/// request is on both together.
+/// Size of etcd's proposal envelope, which counts towards the request size limit.
 const ENVELOPE_BYTES: usize = 18;
 
 const FIRST_PART_KEYS: i64 = 10;
@@ -78,7 +77,7 @@ impl Api {
     ) -> Result<(), Status> {
         let request = convert::range(decode(inbound.only().await?)?)?;
         let store = self.store(meta).await?;
-        // Leave to read a part is kept until the part is sent.
+        // Hold the large-response permit from reading a part until it is sent.
         let leave = Cell::new(None);
         let fetch = async |request: RangeRequest| {
             leave.set(Some(outbound.large().await));
@@ -93,16 +92,16 @@ impl Api {
         parts(request, self.request_bytes_max, fetch, send).await
     }
 
-    /// Whether a write is over `--max-request-bytes`. etcd looks at its form first, and bounds
-    /// nothing that only reads.
+    /// Whether a write exceeds `--max-request-bytes`. etcd validates the request first, and does
+    /// not apply the limit to reads.
     fn is_large(&self, message: &Bytes) -> bool {
         message.len() + ENVELOPE_BYTES > self.request_bytes_max
     }
 }
 
-/// Reads a range in parts, all at the revision of the first, and sends each before it reads the
-/// next. Parts double and halve in keys so that they come out near `part_bytes`. Only the last
-/// carries revision, `more` and count; the revision is the store's when the first was read.
+/// Reads a range in parts, all at the same revision, sending each before reading the next. The key
+/// count per part doubles or halves to keep parts near `part_bytes`. Only the last part carries
+/// `more`, the count and the revision, which is the store's revision at the first read.
 async fn parts(
     request: RangeRequest,
     part_bytes: usize,
@@ -133,10 +132,10 @@ async fn parts(
         if ask.revision <= 0 {
             ask.revision = revision;
         }
-        // Leadership was confirmed for the first part; the revision is fixed since.
+        // The first read confirmed leadership and fixed the revision.
         ask.serializable = true;
         let last = last_key(&part);
-        // As in etcd a target without an order orders each part by itself.
+        // As in etcd, a sort target without a sort order sorts each part separately.
         if target != SortTarget::Key
             && let Some(last) = &last
         {
@@ -165,7 +164,7 @@ async fn parts(
     }
 }
 
-/// Refuses what etcd does not stream.
+/// Rejects the options that etcd's RangeStream does not support.
 fn check_streamed(request: &RangeRequest) -> Result<(), Status> {
     let is_by_key = request.target == SortTarget::Key && request.order == Some(Order::Ascend);
     let text = match request.order.is_none() || is_by_key {
@@ -176,7 +175,7 @@ fn check_streamed(request: &RangeRequest) -> Result<(), Status> {
     Err(Status::new(Code::Unimplemented, text))
 }
 
-/// What of a range lies above `key`.
+/// Returns the part of `range` after `key`.
 fn beyond(range: &KeyRange, key: &[u8]) -> KeyRange {
     let start = behind(key);
     match range {
@@ -185,7 +184,7 @@ fn beyond(range: &KeyRange, key: &[u8]) -> KeyRange {
     }
 }
 
-/// The key that comes next after `key`.
+/// Returns the smallest key greater than `key`.
 fn behind(key: &[u8]) -> Bytes {
     let mut next = BytesMut::with_capacity(key.len() + 1);
     next.put_slice(key);

@@ -1,6 +1,6 @@
-//! Calls of clients that send `hasleader: true`: they are of use only while there is a leader. As
-//! in etcd a request is refused at once where none is known. A stream goes on for three election
-//! timeouts without one, since many clients that open theirs anew are a load.
+//! Handles calls with `hasleader: true` metadata. As in etcd, a new call fails immediately if no
+//! leader is known. An open stream survives three election timeouts without a leader, to avoid the
+//! load of many clients reconnecting at once.
 
 use std::cell::Cell;
 use std::pin::{Pin, pin};
@@ -20,13 +20,14 @@ const ELECTIONS_MAX: u32 = 3;
 /// Ends the streams of one core when there is no leader.
 #[derive(Default)]
 pub(super) struct LeaderWatch {
-    /// How often that was so.
+    /// Incremented each time the streams are ended.
     ends: Cell<u64>,
     ended: Signal,
 }
 
 impl LeaderWatch {
-    /// Runs a stream until it ends or is ended.
+    /// Runs a stream to completion, or fails it with `NoLeader` when the leader is missing too
+    /// long.
     pub(super) async fn run(
         &self,
         stream: Pin<&mut impl Future<Output = Result<(), Status>>>,
@@ -39,7 +40,8 @@ impl LeaderWatch {
         }
     }
 
-    /// Ends the streams whenever there was no leader for too long.
+    /// Background task that ends the streams after `ELECTIONS_MAX` election timeouts without a
+    /// leader.
     pub(super) async fn watch(self: Rc<Self>, core: Rc<Core>) {
         let context = core.context();
         let has_leader = || context.order.leader() != 0;

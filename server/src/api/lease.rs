@@ -1,4 +1,4 @@
-//! Lease: grants, renewals, questions.
+//! The Lease service: grants, revocations, renewals and queries.
 
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
@@ -38,7 +38,7 @@ impl Api {
         }))
     }
 
-    /// Renewals one after the other, as etcd does; a lease that is gone has a time of 0.
+    /// Processes renewals sequentially, as etcd does. A lease that does not exist gets a TTL of 0.
     pub(super) async fn keep_alive(
         &self,
         mut inbound: Inbound,

@@ -26,7 +26,7 @@ impl Api {
         }))
     }
 
-    /// A plain delete, as in etcd: also of a key that is not there, or is no lock.
+    /// A plain delete, as in etcd. It succeeds even if the key is missing or is not a lock.
     pub(super) async fn unlock(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let request: pb::UnlockRequest = decode(message)?;
         self.store(meta).await.map_err(unknown)?;
@@ -38,7 +38,7 @@ impl Api {
     }
 }
 
-/// Takes a place, or finds the one that this lease has already.
+/// Joins the lock's queue, or reuses the lease's existing key.
 async fn enter(
     client: Client,
     queues: Rc<QueueWatches>,

@@ -1,4 +1,4 @@
-//! Maintenance: state, alarms, hashes, space.
+//! The Maintenance service: status, alarms, hashes, defragmentation and snapshots.
 
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -17,16 +17,16 @@ use crate::backup::export;
 use crate::config::version;
 use crate::grpc::{Code, Inbound, Metadata, Outbound, Reply, Status};
 
-/// Time in which the reader of a snapshot has to take [`STALL_BYTES`].
+/// A client must read [`STALL_BYTES`] of a snapshot within this time.
 const STALL: Duration = Duration::from_secs(300);
 
-/// Bytes of a snapshot after which its reader has [`STALL`] again.
+/// Snapshot bytes after which the [`STALL`] timer restarts.
 const STALL_BYTES: usize = 1 << 20;
 
 const TRANSFER_TIMED_OUT: &str = "etcdserver: request timed out, leader transfer took too long";
 
 impl Api {
-    /// Works without a leader: the answer is about this node alone.
+    /// Works without a leader, because it describes only this node.
     pub(super) async fn status(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let pb::StatusRequest {} = decode(message)?;
         self.store(meta).await?.check_named()?;
@@ -69,7 +69,7 @@ impl Api {
                 alarms
             }
             Ok(AlarmAction::Activate) => self.core.alarm_set(kind, request.member_id, true).await?,
-            // As in etcd only the very alarm named is cleared; etcdctl names each that it finds.
+            // As in etcd, clear only an exact match. etcdctl lists the alarms and clears each.
             Ok(AlarmAction::Deactivate) => {
                 let up = self.core.alarms().await?;
                 if up.contains(&(request.member_id, kind)) {
@@ -91,7 +91,7 @@ impl Api {
         }))
     }
 
-    /// As in etcd, the answer has no header.
+    /// As in etcd, the response has no header.
     pub(super) async fn defragment(
         &self,
         message: Bytes,
@@ -103,7 +103,8 @@ impl Api {
         Ok(Reply::encode(&pb::DefragmentResponse::default()))
     }
 
-    /// etcd hashes its whole file here, for its own tests only. Ours is the hash of all keys.
+    /// Returns the hash of all keys. etcd hashes its whole database file here, only for its own
+    /// tests.
     pub(super) async fn hash(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let pb::HashRequest {} = decode(message)?;
         self.store(meta).await?.check_admin()?;
@@ -114,8 +115,8 @@ impl Api {
         }))
     }
 
-    /// A whole file of etcd's, and its SHA-256 in a message of its own. As in etcd, without
-    /// headers.
+    /// Streams an etcd database file, then its SHA-256 in a separate message. As in etcd, the
+    /// responses have no header.
     pub(super) async fn snapshot(
         &self,
         mut inbound: Inbound,
@@ -139,8 +140,8 @@ impl Api {
         export::run(&self.core, send).await
     }
 
-    /// Has the cluster go back to the release before, as in etcd. No etcd can read a data directory
-    /// of Stoa's: the way back to that is a snapshot.
+    /// Downgrades the cluster to the previous release, as in etcd. etcd itself cannot read a Stoa
+    /// data directory; use a snapshot to migrate back to it.
     pub(super) async fn downgrade(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let request: pb::DowngradeRequest = decode(message)?;
         self.store(meta).await?.check_admin()?;
@@ -157,7 +158,7 @@ impl Api {
                 let change = ChangeMembers::Downgrade(to);
                 self.core.change_members(change).await?
             }
-            // As in etcd, whether there is one to cancel or not.
+            // As in etcd, succeeds even if no downgrade is in progress.
             Ok(DowngradeAction::Cancel) => {
                 let change = ChangeMembers::Downgrade(0);
                 self.core.change_members(change).await?
@@ -171,8 +172,8 @@ impl Api {
         }))
     }
 
-    /// As in etcd only the leader is asked for that, it is no error to name the leader, and the
-    /// answer has no header.
+    /// Transfers leadership. As in etcd, the request must be sent to the leader, the target may be
+    /// the leader itself, and the response has no header.
     pub(super) async fn move_leader(
         &self,
         message: Bytes,
@@ -193,7 +194,7 @@ impl Api {
         if request.target_id != own {
             let handed = self.core.hand_over(request.target_id).await;
             handed.map_err(|error| match error {
-                // etcd's table of errors lacks it.
+                // etcd maps this error to no gRPC code.
                 Error::Timeout => Status::new(Code::Unknown, TRANSFER_TIMED_OUT),
                 other => other.into(),
             })?;
@@ -217,8 +218,8 @@ impl Api {
     }
 }
 
-/// The level ([`engine::level`]) that a version of etcd's names: two numbers or three, with what a
-/// release adds behind the third. 1 for one that there is none of.
+/// Parses an etcd version (`X.Y`, or `X.Y.Z` with an optional suffix) into a level
+/// ([`engine::level`]). Returns 1 for a well-formed version that has no level.
 fn target_of(text: &str) -> Result<u16, Status> {
     let (numbers, added) = match text.find(['-', '+']) {
         Some(at) => (&text[..at], true),
@@ -237,8 +238,8 @@ fn target_of(text: &str) -> Result<u16, Status> {
     Ok(level.unwrap_or(1))
 }
 
-/// How long a snapshot waits for its reader. While it is open no space of compacted versions is
-/// given back, so a reader who has stopped, or hardly reads, is given up.
+/// The stall timeout of a snapshot stream. An open snapshot prevents reclaiming the space of
+/// compacted versions, so a stalled or very slow reader is aborted.
 struct Patience<S, N> {
     begin: N,
     left: Pin<Box<S>>,

@@ -1,6 +1,6 @@
-//! etcd's services over the engine: one [`Api`] per core answers every call of the core's
-//! connections. Each file here is one service: it checks what etcd checks at this level, converts,
-//! asks the engine and encodes the answer.
+//! etcd's gRPC services on top of the engine. One [`Api`] per core serves all calls on that core's
+//! connections. Each service has its own file, which validates requests as etcd does, converts
+//! them, calls the engine and encodes the response.
 
 pub mod convert;
 
@@ -40,11 +40,11 @@ use crate::peer::dial::Links;
 #[derive(Clone)]
 pub struct Api {
     core: Rc<Core>,
-    /// The member whose clients are answered: it is in the header of every answer.
+    /// ID of the member that the client is connected to. Goes in every response header.
     member: u64,
     header: HeaderBase,
-    /// The way to the other members, for calls that only the leader can answer; none where such a
-    /// call came that way.
+    /// Connections for forwarding calls to the leader. `None` in an `Api` that serves forwarded
+    /// calls.
     links: Option<Rc<Links>>,
     queues: Rc<queue_watch::QueueWatches>,
     auth: Arc<Authenticator>,
@@ -68,7 +68,7 @@ impl Api {
         }
     }
 
-    /// Passes on to the leader what only it can answer, and looks whether there is one.
+    /// Enables forwarding to the leader and spawns the task that detects leader loss.
     #[must_use]
     pub fn with_links(mut self, links: Rc<Links>) -> Self {
         self.links = Some(links);
@@ -77,7 +77,7 @@ impl Api {
         self
     }
 
-    /// Answers as if this were `member`.
+    /// Puts `member` in response headers instead of this node's ID.
     #[must_use]
     pub fn on_behalf_of(mut self, member: u64) -> Self {
         self.member = member;
@@ -93,8 +93,8 @@ impl Api {
         self.header.at(revision, self.core.term())
     }
 
-    /// The header as a message, for answers that prost encodes. The revision is 0 on calls that
-    /// do not touch keys.
+    /// Builds the header of a prost-encoded response. The revision is 0 for calls that do not touch
+    /// keys.
     fn pb_header(&self, revision: i64) -> Option<pb::ResponseHeader> {
         Some(pb::ResponseHeader {
             cluster_id: self.core.about().cluster,
@@ -110,7 +110,7 @@ impl Api {
         message: Bytes,
         meta: &Metadata,
     ) -> Result<Reply, Status> {
-        // Every call has the room of the largest that is not boxed, and all that is moved around.
+        // Every call's future is as large as the largest unboxed branch, and is moved whole.
         match method {
             Method::KvRange => self.range(message, meta).await,
             Method::KvPut => self.put(message, meta).await,
@@ -120,7 +120,7 @@ impl Api {
         }
     }
 
-    /// The calls that are rare: apart, so that the future of a hot call stays small.
+    /// Dispatches infrequent calls. Separate so that the future of a hot call stays small.
     async fn rare(&self, method: Method, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         match method {
             Method::KvCompact => self.compact(message, meta).await,
@@ -212,7 +212,7 @@ impl Service for Api {
 }
 
 impl Api {
-    /// As [`Api::ask`], for calls that are logged. Apart, so that the future of others stays small.
+    /// [`Api::ask`] with audit logging. Separate so that the future of other calls stays small.
     async fn ask_noted(
         &self,
         method: Method,
@@ -225,7 +225,7 @@ impl Api {
         answer
     }
 
-    /// Has a call answered by whoever can: this member, or the leader.
+    /// Serves a call locally or forwards it to the leader.
     async fn ask(&self, method: Method, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         self.check_leader(meta)?;
         let answer = match &self.links {
@@ -233,13 +233,13 @@ impl Api {
                 Box::pin(self.ask_cluster(links, method, message, meta)).await
             }
             _ if self.is_alone() => self.answer(method, message, meta).await,
-            // Another member asks, which takes this one for the leader.
+            // Forwarded by a member that considers this node the leader.
             _ => Box::pin(self.answer_leading(method, message, meta)).await,
         };
         answer.map_err(|status| forward::proposal_lost(method, status))
     }
 
-    /// Refuses a call that wants a leader where none is known.
+    /// Rejects a `hasleader` call if no leader is known.
     fn check_leader(&self, meta: &Metadata) -> Result<(), Status> {
         match meta.require_leader && self.core.context().order.leader() == 0 {
             true => Err(Error::NoLeader.into()),
@@ -272,12 +272,12 @@ impl Api {
 }
 
 fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
-    // grpc-go's text.
+    // Same message as grpc-go.
     let text = |error| format!("grpc: error unmarshalling request: {error}");
     M::decode(message).map_err(|error| Status::new(Code::Internal, text(error)))
 }
 
-/// For methods of etcd's that this node does not serve.
+/// The error for an etcd method that this node does not implement.
 fn unserved(method: Method) -> Status {
     let text = format!("method {} not implemented", method.name());
     Status::new(Code::Unimplemented, text)
@@ -290,7 +290,7 @@ mod tests {
     use super::Api;
     use crate::grpc::call_bytes;
 
-    /// Every call moves all of it, whatever it asks for. With 3.3 KB gets took 13 to 29% more CPU.
+    /// Every call moves this whole future. At 3.3 KB, gets used 13 to 29% more CPU.
     #[test]
     fn an_open_call_is_small() {
         let bytes = call_bytes::<Api, LocalTime>();

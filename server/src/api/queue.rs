@@ -1,6 +1,6 @@
-//! The queue behind locks and elections. A client in it has a key `NAME/LEASE`, the lease in
-//! hexadecimal, and has its turn when no key under `NAME/` is older: as etcd's client library
-//! (`client/v3/concurrency`) has it, so that both work on one queue.
+//! The wait queue behind locks and elections. Each waiter owns the key `NAME/LEASE`, with the lease
+//! ID in hexadecimal, and is at the front when no key under `NAME/` is older. This matches etcd's
+//! client library (`client/v3/concurrency`), so both can share a queue.
 
 use std::future::Future;
 use std::pin::pin;
@@ -27,10 +27,10 @@ use super::client::{Client, unknown};
 use crate::Core;
 use crate::grpc::{Code, Status};
 
-/// Time to live of a lease that is granted to a caller who names none, seconds.
+/// TTL of the lease granted to a caller that supplies none.
 const LEASE_TTL_S: i64 = 60;
 
-/// How often a place is tried to be given up while the leader changes.
+/// Maximum attempts to delete a queue key across leader changes.
 const LEAVE_TRIES: usize = 3;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,15 +40,15 @@ pub(super) struct QueueKey {
     pub lease: i64,
 }
 
-/// A call that took a place and waits for its turn.
+/// A call that has joined a queue. `wait` resolves when it reaches the front.
 pub(super) struct Entered<W> {
     pub place: QueueKey,
-    /// Whether it is new: if not, another call of the same lease stands there, too.
+    /// Whether this call created the key. If not, it shares the key with another call on its lease.
     pub is_new: bool,
     pub wait: W,
 }
 
-/// The lease to stand on: the one named, or a new one.
+/// Returns `named`, or grants a new lease if that is 0.
 pub(super) async fn lease(client: &Client, named: i64) -> Result<i64, Status> {
     match named {
         0 => client.grant(LEASE_TTL_S).await,
@@ -56,8 +56,7 @@ pub(super) async fn lease(client: &Client, named: i64) -> Result<i64, Status> {
     }
 }
 
-/// The key of a lease in the queue `name`. Go writes negative numbers with a sign, in hexadecimal
-/// too.
+/// Returns a lease's key in the queue `name`. Negative IDs get a minus sign, as with Go's `%x`.
 pub(super) fn key(name: &[u8], lease: i64) -> Bytes {
     let sign = if lease < 0 { "-" } else { "" };
     let lease = format!("/{sign}{:x}", lease.unsigned_abs());
@@ -77,7 +76,7 @@ pub(super) fn first(name: &[u8]) -> RangeRequest {
     }
 }
 
-/// Whether `key` was created at this revision; 0 is a key that does not exist.
+/// Builds a compare on the create revision of `key`. Revision 0 matches a missing key.
 pub(super) fn created_at(key: Bytes, revision: i64) -> pb::Compare {
     pb::Compare {
         key,
@@ -103,7 +102,6 @@ fn op(request: Request) -> pb::RequestOp {
     }
 }
 
-/// The revision that an answer says.
 pub(super) fn revision(header: Option<pb::ResponseHeader>) -> i64 {
     header.unwrap_or_default().revision
 }
@@ -114,16 +112,16 @@ pub(super) fn pairs(reply: &RangeReply) -> Result<Vec<mvccpb::KeyValue>, Error> 
     Ok(decoded.map_err(broken)?.kvs)
 }
 
-/// A place that was taken, or that the lease had already.
+/// The result of joining a queue.
 pub(super) struct Taken {
     pub place: QueueKey,
-    /// The value there, if the lease had the place already.
+    /// The key's value, if the key already existed.
     pub former: Option<Bytes>,
     pub revision: i64,
 }
 
-/// Takes a place in the queue `name` for a lease, or finds the one it has. As etcd's client
-/// library, but for the look at the queue, which would cost as much as there are in it.
+/// Creates a lease's key in the queue `name`, or finds the existing one. Matches etcd's client
+/// library, except that it does not read the queue, which would take time linear in its length.
 pub(super) async fn take(
     client: &Client,
     name: &[u8],
@@ -131,7 +129,7 @@ pub(super) async fn take(
     value: Bytes,
 ) -> Result<Taken, Status> {
     let lease = lease(client, named_lease).await.map_err(unknown)?;
-    // etcd's library looks at the queue as the caller.
+    // etcd's library reads the queue as the caller, so require the same permission.
     let store = client.store().await.map_err(unknown)?;
     store.check_watch(&all(name)).await.map_err(unknown)?;
     let key = key(name, lease);
@@ -168,7 +166,7 @@ pub(super) async fn take(
     })
 }
 
-/// Gives a place up, unless its key is another's by now. Answers with the store's revision.
+/// Deletes a queue key unless it has since been recreated. Returns the store's revision.
 pub(super) async fn leave(client: &Client, place: &QueueKey) -> Result<i64, Status> {
     let delete = pb::DeleteRangeRequest {
         key: place.key.clone(),
@@ -182,21 +180,21 @@ pub(super) async fn leave(client: &Client, place: &QueueKey) -> Result<i64, Stat
     Ok(revision(client.txn(&txn).await?.header))
 }
 
-/// Gives a place up whose call has ended, whatever its caller may do by now. Where that cannot be
-/// done the lease takes it away.
+/// Deletes the queue key of an ended call, as root because the caller's permissions may have
+/// changed. If that fails, the key expires with its lease.
 async fn leave_for(client: &Client, place: &QueueKey) {
     let node = client.node();
     for _ in 0..LEAVE_TRIES {
         match leave(&node, place).await {
-            // The leader went, with or without having done it.
+            // The leader failed and the outcome is unknown. Retry.
             Err(status) if matches!(status.code, Code::Unavailable | Code::DeadlineExceeded) => {}
             _ => return,
         }
     }
 }
 
-/// Waits until no place in the queue `name` is before `place`, for queues too long to be listed
-/// (see `queue_watch`): until the youngest of those before it goes, and then looks again.
+/// Waits until `place` is at the front of the queue `name`, by repeatedly waiting for its nearest
+/// predecessor to be deleted. The fallback for queues too long for `queue_watch` to cache.
 pub(super) async fn turn(core: &Rc<Core>, name: &[u8], place: &QueueKey) -> Result<(), Error> {
     loop {
         let before = RangeRequest {
@@ -213,7 +211,7 @@ pub(super) async fn turn(core: &Rc<Core>, name: &[u8], place: &QueueKey) -> Resu
         };
         let range = KeyRange::One(before.key);
         let mut changes = Changes::open(core, 0, range, reply.revision + 1).await?;
-        // A compaction that went past the watch ends it: then one looks again, too.
+        // If compaction cancels the watch, read the queue again as well.
         while let Some((_, events)) = changes.next().await? {
             if events.iter().any(|event| event.delete) {
                 break;
@@ -222,11 +220,11 @@ pub(super) async fn turn(core: &Rc<Core>, name: &[u8], place: &QueueKey) -> Resu
     }
 }
 
-/// What happens to some keys from a revision on.
+/// An internal watch on a key range.
 pub(super) struct Changes(WatchStream<NodeEnv>, Vec<WatchResponse>);
 
 impl Changes {
-    /// Changes of `range` from `start` on, for the connection `owner`, 0 for none.
+    /// Watches `range` from revision `start`. `owner` is the connection ID, or 0 for none.
     pub(super) async fn open(
         core: &Rc<Core>,
         owner: u64,
@@ -238,7 +236,7 @@ impl Changes {
         Ok(Self(stream, Vec::new()))
     }
 
-    /// The next of them with the store's revision; none when they were compacted.
+    /// Returns the store's revision and the next events, or `None` if they were compacted.
     pub(super) async fn next(&mut self) -> Result<Option<(i64, Vec<Event>)>, Error> {
         loop {
             while self.1.is_empty() {
@@ -258,8 +256,8 @@ impl Changes {
     }
 }
 
-/// Stands in a queue in a task of its own: a client that goes away takes the call with it, and
-/// then the place has to be given up.
+/// Joins a queue and waits in a separate task. The call's future is dropped when the client goes
+/// away, and the task must then delete the queue key.
 pub(super) async fn stand<R: 'static, W>(
     core: &Rc<Core>,
     client: Client,

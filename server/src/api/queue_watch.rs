@@ -1,6 +1,6 @@
-//! The queues of locks and elections with calls that wait on one core: for each name there is one
-//! list of the keys in the queue, which one watch keeps up to date, however many wait. A key that
-//! goes costs a step in a tree and wakes the next waiter, instead of a look at the whole queue.
+//! Per-core cache of the lock and election queues that have waiters. One watch per queue keeps its
+//! keys up to date, however many calls wait. Deleting a key costs one tree operation and wakes the
+//! next waiter, instead of a scan of the whole queue.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
@@ -15,10 +15,10 @@ use futures::channel::oneshot;
 use super::queue::{self, Changes, QueueKey};
 use crate::Core;
 
-/// Keys of one queue that are listed; a longer queue is not.
+/// Queues with more keys than this are not cached.
 const KEYS_MAX: usize = 32_768;
 
-/// Keys of all queues that are listed on one core.
+/// Maximum number of cached keys per core.
 const ALL_KEYS_MAX: usize = 8 * KEYS_MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ type Waiter = oneshot::Sender<Result<Turn, Ended>>;
 pub(super) struct QueueWatches {
     core: Rc<Core>,
     queues: RefCell<HashMap<Bytes, Rc<RefCell<QueueWatch>>>>,
-    /// Keys listed in all of them.
+    /// Total number of cached keys.
     keys: Cell<usize>,
 }
 
@@ -51,7 +51,7 @@ impl QueueWatches {
         })
     }
 
-    /// Waits until no place in the queue `name` is before `place`.
+    /// Waits until `place` is at the front of the queue `name`.
     pub(super) async fn turn(
         self: &Rc<Self>,
         name: &Bytes,
@@ -105,7 +105,7 @@ impl QueueWatches {
             }
             let opened = Changes::open(&self.core, 0, queue::all(name), start).await;
             let mut changes = opened.map_err(Ended::Failed)?;
-            // A compaction that went past the watch ends it: then all is read again.
+            // If compaction cancels the watch, reload the queue.
             while let Some((_, events)) = changes.next().await.map_err(Ended::Failed)? {
                 queue.borrow_mut().take(&events);
                 self.count(queue, counted)?;
@@ -116,7 +116,7 @@ impl QueueWatches {
         }
     }
 
-    /// Reads the queue. Returns the revision at which it stands so.
+    /// Loads the queue's keys and returns the revision they were read at.
     async fn load(&self, name: &Bytes, queue: &RefCell<QueueWatch>) -> Result<i64, Ended> {
         let all = RangeRequest {
             keys_only: true,
@@ -147,11 +147,11 @@ impl QueueWatches {
 #[derive(Default)]
 struct QueueWatch {
     keys: HashMap<Bytes, i64>,
-    /// How many were created at each revision.
+    /// Number of keys per create revision.
     order: BTreeMap<i64, usize>,
-    /// The revision at which the list stands so; 0 before it was read.
+    /// The revision that the cache reflects, or 0 before the first load.
     through: i64,
-    /// Who waits, by the create revision of the place.
+    /// Waiters by the create revision of their key.
     waiting: BTreeMap<i64, Vec<Waiter>>,
 }
 
@@ -169,7 +169,7 @@ impl QueueWatch {
         self.admit();
     }
 
-    /// Events of whole revisions.
+    /// Applies watch events, which must cover whole revisions.
     fn take(&mut self, events: &[Event]) {
         for event in events {
             let revision = event.revision.main;
@@ -203,7 +203,7 @@ impl QueueWatch {
                 self.order.remove(&created);
             }
         }
-        // Who gave up has given the place up, too.
+        // A cancelled waiter deletes its key, so drop cancelled waiters here.
         if let Some(tellers) = self.waiting.get_mut(&created) {
             tellers.retain(|tell| !tell.is_canceled());
             if tellers.is_empty() {
@@ -212,7 +212,7 @@ impl QueueWatch {
         }
     }
 
-    /// Answers those whose turn it is.
+    /// Wakes the waiters that have reached the front.
     fn admit(&mut self) {
         let first = self.order.keys().next().copied().unwrap_or(i64::MAX);
         while let Some(next) = self.waiting.first_entry()

@@ -1,7 +1,7 @@
-//! The store as one caller may use it. What etcd checks before it does something is checked here,
-//! for the services and for what the server itself does on behalf of a client (locks, elections).
-//! Where users or roles change meanwhile, a request is looked at again: once a change was
-//! acknowledged, nothing that it forbids is put in order any more.
+//! Authorization. Applies etcd's permission checks to the services' requests and to those that the
+//! server makes on a client's behalf (locks, elections). If users or roles change while a request
+//! is in flight, it is checked again: once an auth change is acknowledged, no write that it forbids
+//! can be sequenced.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -26,7 +26,7 @@ use PermissionKind::{Read, Write};
 
 const OUTRUN: Error = Error::Auth(AuthError::Outrun);
 
-/// The store, for one caller.
+/// A view of the store that enforces one caller's permissions.
 #[derive(Clone)]
 pub(super) struct Store {
     core: Rc<Core>,
@@ -34,13 +34,13 @@ pub(super) struct Store {
 }
 
 impl Api {
-    /// The store for who calls.
+    /// Authenticates the caller and returns its view of the store.
     ///
     /// # Errors
-    /// Its token does not hold.
+    /// The token is invalid.
     pub(super) async fn store(&self, meta: &Metadata) -> Result<Store, Error> {
         let caller = match self.core.context().guard.anybody() {
-            // As in etcd nobody looks at tokens then.
+            // As in etcd, tokens are ignored while authentication is disabled.
             Some(_) => None,
             None => match self.caller(meta) {
                 Ok(caller) => caller,
@@ -58,8 +58,8 @@ impl Api {
             revision: None,
         };
         if let Some(token) = meta.token() {
-            // Only the member that is asked knows when a token was used last. It may not know yet
-            // that the token is void, where users have changed since.
+            // Trust the forwarding member, since only it knows when the token was last used. The
+            // exception is a newer auth revision, which may have invalidated the token.
             if let Some((user, revision)) = &meta.session
                 && *revision >= context.guard.accounts().revision
             {
@@ -72,20 +72,22 @@ impl Api {
         Ok(meta.certified.as_ref().map(named))
     }
 
-    /// The user that calls, as far as this member knows; none where nobody says who it is.
+    /// Returns the caller's user name according to local state, or `None` if it is not
+    /// authenticated.
     pub(super) fn user_of(&self, meta: &Metadata) -> Option<Arc<str>> {
         let caller = self.caller(meta).ok().flatten();
         caller.map(|caller| caller.user)
     }
 
-    /// What says to the leader who calls. A token that is not known here may be known there.
+    /// Returns the credentials to forward to the leader, which may know a token that this member
+    /// does not.
     pub(super) fn credentials(&self, meta: &Metadata) -> Credentials {
         let credentials = meta.credentials();
         let guard = &self.core.context().guard;
         let Credentials::Token(token) = credentials else {
             return credentials;
         };
-        // First the revision: of what becomes void later the leader hears with a later one.
+        // Read the revision first, so that any later invalidation has a higher one.
         let revision = guard.accounts().revision;
         let now = self.core.context().clock.now_ns();
         match guard.session(&token, now) {
@@ -98,7 +100,7 @@ impl Api {
         }
     }
 
-    /// This member may not know yet who has logged in on another one.
+    /// Retries authentication, catching up first if the token's login has not replicated here yet.
     async fn late_caller(&self, meta: &Metadata) -> Result<Option<Caller>, Error> {
         let number = meta.token().and_then(|token| token.rsplit_once('.'));
         let number = number.and_then(|(_, number)| number.parse::<u64>().ok());
@@ -111,7 +113,7 @@ impl Api {
 }
 
 impl Store {
-    /// The node's own core, for what nobody has to be permitted.
+    /// Returns the underlying core, which does no permission checks.
     pub fn core(&self) -> &Rc<Core> {
         &self.core
     }
@@ -128,13 +130,13 @@ impl Store {
     }
 
     /// # Errors
-    /// Who calls has not the root role.
+    /// The caller lacks the root role.
     pub fn check_admin(&self) -> Result<(), Error> {
         Ok(self.permit().check_admin()?)
     }
 
     /// # Errors
-    /// Who calls does not say who it is.
+    /// Authentication is enabled and the caller is anonymous.
     pub fn check_named(&self) -> Result<(), Error> {
         Ok(self.permit().check_named()?)
     }
@@ -152,8 +154,8 @@ impl Store {
         user.is_some_and(|user| user.roles.iter().any(|has| has == role))
     }
 
-    /// Leave to read. A member may not know yet what was granted: unless old answers will do, it
-    /// asks the leader before it refuses.
+    /// Authorizes a read. This member may not have seen a recent grant, so unless `may_be_old` it
+    /// catches up with the leader before denying access.
     async fn leave(
         &self,
         may_be_old: bool,
@@ -172,7 +174,7 @@ impl Store {
         Ok(permit)
     }
 
-    /// Leave to watch these keys.
+    /// Checks that the caller may watch `range`.
     pub async fn check_watch(&self, range: &KeyRange) -> Result<(), Error> {
         let check = |permit: &Permit| permit.check(Read, range);
         self.leave(false, check).await.map(drop)
@@ -239,7 +241,7 @@ impl Store {
             };
             match self.core.txn(stamped).await {
                 Err(OUTRUN) => {}
-                // It was not put in order, so nobody has looked since.
+                // Auth changed, and the engine does not check the stamp of a read-only txn. Retry.
                 Ok(_)
                     if !self.holds(&permit) && self.core.check_txn(&request).is_ok_and(|w| !w) => {}
                 done => return done,
@@ -247,7 +249,7 @@ impl Store {
         }
     }
 
-    /// What etcd refuses for its form comes first.
+    /// Validates a transaction, then authorizes it, in the same order as etcd.
     async fn check_txn(&self, request: &TxnRequest) -> Result<Permit, Error> {
         self.core.check_txn(request)?;
         let leases = RefCell::default();
@@ -262,10 +264,11 @@ impl Store {
         Ok(permit)
     }
 
-    /// The keys that were looked at; none where all are permitted.
+    /// Checks permission on every key attached to a lease. Returns those keys, or `None` if no
+    /// check was needed.
     ///
     /// # Errors
-    /// A key that hangs on the lease may not be read, or not changed.
+    /// The caller lacks `kind` permission on one of the keys.
     async fn check_lease(
         &self,
         permit: &Permit,
@@ -324,7 +327,7 @@ impl Store {
         }
     }
 
-    /// As in etcd who is not the root has to be permitted to read every key of every lease.
+    /// As in etcd, a non-root caller needs read permission on every key of every lease.
     pub async fn leases(&self) -> Result<(i64, Vec<i64>), Error> {
         let permit = self.permit();
         permit.check_named()?;
@@ -354,7 +357,7 @@ impl Store {
     }
 }
 
-/// Who asks for the values before has to be let read them.
+/// Checks write permission, and read permission too if `prev_kv` is set.
 fn check_change(permit: &Permit, range: &KeyRange, prev_kv: bool) -> Result<(), AuthError> {
     permit.check(Write, range)?;
     match prev_kv {
@@ -363,7 +366,7 @@ fn check_change(permit: &Permit, range: &KeyRange, prev_kv: bool) -> Result<(), 
     }
 }
 
-/// All that a transaction may do, whichever branch runs. Adds the leases that it names.
+/// Authorizes the compares and both branches. Collects the leases of puts in `leases`.
 fn check_txn(
     permit: &Permit,
     request: &TxnRequest,
@@ -381,7 +384,7 @@ fn check_txn(
             }
             Op::Delete { request, .. } => check_change(permit, &request.range, request.prev_kv)?,
             Op::Txn(inner) => check_txn(permit, inner, leases)?,
-            // Its form is wrong, and it is refused for that.
+            // Validation rejects this operation anyway.
             Op::Refused(_) => {}
         }
     }

@@ -1,5 +1,5 @@
-//! Watch: one stream of watchers between a client and the engine's hub. What is sent and when is
-//! the hub's affair; here it is only carried, with back-pressure.
+//! The Watch service. Relays a stream between a client and the engine's watch hub, with
+//! backpressure. The hub decides what is sent and when.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -16,7 +16,7 @@ use runtime::NodeEnv;
 use super::{Api, convert, decode};
 use crate::grpc::{Inbound, Metadata, Outbound, Status, wire};
 
-/// Where watchers are made and their output comes from.
+/// The watch hub's interface, as a trait so that tests can fake it.
 trait Feed {
     fn create(&self, request: &CreateRequest) -> impl Future<Output = Result<(), Error>>;
     fn cancel(&self, watch_id: i64);
@@ -24,7 +24,7 @@ trait Feed {
     fn next(&self) -> impl Future<Output = Vec<Response>>;
 }
 
-/// The hub, for one caller.
+/// A hub stream that enforces one caller's permissions.
 struct Permitted<'a> {
     api: &'a Api,
     meta: &'a Metadata,
@@ -32,7 +32,7 @@ struct Permitted<'a> {
 }
 
 impl Permitted<'_> {
-    /// As in etcd it is looked at for each watcher who calls, and whether he may see the keys.
+    /// As in etcd, the caller is authenticated and authorized again for each new watcher.
     async fn check(&self, request: &CreateRequest) -> Result<(), Error> {
         let store = self.api.store(self.meta).await?;
         store.check_watch(&request.range).await
@@ -41,7 +41,7 @@ impl Permitted<'_> {
 
 impl Feed for Permitted<'_> {
     async fn create(&self, request: &CreateRequest) -> Result<(), Error> {
-        // One that begins before all revisions is refused for that.
+        // The error for a negative start revision takes precedence.
         if request.start_revision >= 0
             && let Err(refusal) = self.check(request).await
         {
@@ -49,7 +49,7 @@ impl Feed for Permitted<'_> {
                 return Err(refusal);
             };
             let Status { code, message } = refusal.into();
-            // The text of an error of Go's client.
+            // Formatted like a grpc-go error.
             let reason = format!("rpc error: code = {} desc = {message}", code.label());
             self.stream.refuse(reason);
             return Ok(());
@@ -90,7 +90,7 @@ impl Api {
     }
 }
 
-/// Requests of one stream that are taken in one turn, before other streams have theirs.
+/// Requests that one stream may process before it yields.
 const TURN_REQUESTS: usize = 64;
 
 enum Next {
@@ -98,12 +98,12 @@ enum Next {
     Input(Result<Option<Bytes>, Status>),
 }
 
-/// Carries requests in and responses out until the call is cancelled: as in etcd a client that has
-/// ended its side still gets responses.
+/// Relays requests and responses until the call is cancelled. As in etcd, a client that has
+/// half-closed the stream still gets responses.
 ///
-/// While the client does not read, nothing is taken from the hub, whose queues are bounded, and no
-/// request either: each is answered, and the answers would queue. So a request is taken only when
-/// what came of those before it is on its way.
+/// While the client is not reading, responses stay in the hub's bounded queues. No requests are
+/// read either, because each would queue another response. A request is read only after the
+/// responses to earlier ones have been sent.
 async fn carry(
     feed: &impl Feed,
     mut inbound: Inbound,
@@ -151,7 +151,7 @@ async fn request(feed: &impl Feed, message: Bytes) -> Result<(), Status> {
         }
         Some(RequestUnion::CancelRequest(request)) => feed.cancel(request.watch_id),
         Some(RequestUnion::ProgressRequest(_)) => feed.progress(),
-        // As etcd: a request without content is passed over.
+        // As in etcd, an empty request is ignored.
         None => {}
     }
     Ok(())

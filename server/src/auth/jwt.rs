@@ -1,9 +1,9 @@
-//! Tokens that say themselves who has them: JSON Web Tokens (RFC 7519) with the claims of etcd's,
-//! `username`, `revision` and `exp`. The way in which they are signed is the flag's, whatever a
-//! token says.
+//! JSON Web Tokens (RFC 7519) with etcd's claims: `username`, `revision` and `exp`. The signing
+//! algorithm comes from the flag, never from the token.
 //!
-//! The crate `jsonwebtoken` would bring a second library of cryptography beside `ring`, which TLS
-//! has here: one that needs more than a C compiler, or an RSA with an open advisory.
+//! The `jsonwebtoken` crate is not used because it would add a second crypto library next to
+//! `ring`, which TLS uses: either one that needs more than a C compiler, or an RSA implementation
+//! with an open advisory.
 
 mod keys;
 
@@ -33,7 +33,7 @@ struct Claims<'a> {
     username: &'a str,
 }
 
-/// What is read of a token. Times may have fractions.
+/// The claims read from a token. Times may be fractional.
 #[derive(Deserialize)]
 struct Claimed {
     exp: Option<f64>,
@@ -42,7 +42,7 @@ struct Claimed {
     username: String,
 }
 
-/// Makes and checks tokens.
+/// Issues and verifies tokens.
 #[derive(Debug)]
 pub struct Jwt {
     config: JwtConfig,
@@ -55,10 +55,10 @@ fn now_s() -> u64 {
 }
 
 impl Jwt {
-    /// Reads the keys, and reads them again whenever a file changes.
+    /// Loads the keys and reloads them whenever a key file changes.
     ///
     /// # Errors
-    /// One line that names the file and what is wrong with it.
+    /// A one-line message naming the file and the problem.
     pub fn load(config: JwtConfig) -> Result<Arc<Self>, String> {
         let files = config.public_key.iter().chain(&config.private_key);
         let watched = Watched::new("the keys of tokens", files.cloned().collect());
@@ -87,7 +87,7 @@ impl Jwt {
         keys.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// A token for a user; none where there is no key to sign with.
+    /// Issues a token for `user`. `None` if there is no signing key.
     pub fn make(&self, user: &str, revision: u64) -> Option<String> {
         self.make_at(user, revision, now_s())
     }
@@ -109,7 +109,7 @@ impl Jwt {
         Some(format!("{message}.{}", URL_SAFE_NO_PAD.encode(signature)))
     }
 
-    /// Who has this token; none if it is not signed, or holds no more.
+    /// Returns the token's user, or `None` if the token is invalid or expired.
     pub fn caller(&self, token: &str) -> Option<Caller> {
         self.caller_at(token, now_s())
     }
@@ -121,7 +121,8 @@ impl Jwt {
     }
 }
 
-/// Who has a token, if it holds and `is_signed` takes its method, what is signed and the signature.
+/// Returns the token's user if the token is valid at `now_s` and `is_signed` accepts its algorithm,
+/// signed message and signature.
 pub fn read(
     token: &str,
     now_s: u64,

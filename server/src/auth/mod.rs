@@ -1,5 +1,4 @@
-//! How users show who they are: passwords, and the tokens that they get for them. What each may do
-//! is decided in the engine (`engine/src/auth`).
+//! Authentication: passwords and tokens. Authorization is in the engine (`engine/src/auth`).
 
 pub mod jwt;
 mod passwords;
@@ -12,18 +11,17 @@ use crate::config::auth::{AuthConfig, Tokens};
 use jwt::Jwt;
 pub use passwords::Passwords;
 
-/// What a node takes as a proof of who somebody is.
+/// Verifies client credentials.
 #[derive(Debug)]
 pub struct Authenticator {
-    /// None where tokens are kept by the cluster.
+    /// `None` for simple tokens, which the cluster stores.
     pub jwt: Option<Arc<Jwt>>,
-    /// Checks and makes their hashes.
     pub passwords: Passwords,
 }
 
 impl Authenticator {
     /// # Errors
-    /// One line that names the file and what is wrong with it.
+    /// A one-line message naming the file and the problem.
     pub fn new(config: &AuthConfig) -> Result<Arc<Self>, String> {
         let jwt = match &config.tokens {
             Tokens::Simple => None,
@@ -35,7 +33,7 @@ impl Authenticator {
         }))
     }
 
-    /// Who has this token; none if it does not hold.
+    /// Returns the token's user, or `None` if the token is invalid or expired.
     pub fn caller(&self, guard: &Guard, token: &str, now_ns: u64) -> Option<Caller> {
         match &self.jwt {
             None => guard.session(token, now_ns),

@@ -1,7 +1,8 @@
-//! Passwords as bcrypt's hashes. One costs some 50 ms of a CPU, so they are made and checked on
-//! threads of their own, and what waits for them is bounded.
-//! Who logs in again and again is checked once: of a password that was right this process keeps a
-//! keyed hash, in memory alone. A wrong one is always compared in full.
+//! bcrypt password hashing. A hash takes about 50 ms of CPU, so hashing and verification run on
+//! dedicated threads behind a bounded queue.
+//!
+//! To make repeated logins cheap, a keyed hash of each verified password is cached, in memory only.
+//! A wrong password always goes through bcrypt.
 
 use std::collections::HashSet;
 use std::io;
@@ -13,16 +14,16 @@ use sha2::{Digest, Sha256};
 
 use crate::workers::Workers;
 
-/// Passwords that wait for their turn; more are refused. With two CPUs this is some 3 s.
+/// Maximum queued jobs; more are rejected. About 3 s of work on two CPUs.
 const WAITING_MAX: usize = 128;
 
-/// Right passwords that are remembered.
+/// Maximum number of cached verified passwords.
 const KNOWN_MAX: usize = 16 << 10;
 
-/// Stands for the hash of a user that there is none of, so that time does not tell.
+/// Dummy hash for unknown users, so that timing does not reveal whether a user exists.
 const NOBODY: &str = "abcdefghijklmnopqrstuuabcdefghijklmnopqrstuvwxyzabcde";
 
-/// A hash of hash and password that nobody else can make.
+/// A digest of bcrypt hash and password, keyed with a per-process secret.
 type Mark = [u8; 32];
 
 enum Job {
@@ -30,13 +31,13 @@ enum Job {
     Hash(String, oneshot::Sender<Option<Vec<u8>>>),
 }
 
-/// Hashes passwords, and compares them with their hashes.
+/// Hashes and verifies passwords.
 #[derive(Debug)]
 pub struct Passwords {
     cost: u32,
     key: [u8; 32],
     known: Arc<Mutex<HashSet<Mark>>>,
-    /// The threads are there from the first password on.
+    /// Started on first use.
     threads: OnceLock<Workers<Job>>,
 }
 
@@ -45,7 +46,7 @@ fn lock(known: &Mutex<HashSet<Mark>>) -> MutexGuard<'_, HashSet<Mark>> {
 }
 
 impl Passwords {
-    /// Makes hashes of this cost, 4 to 31: each more costs twice as much.
+    /// `cost` is the bcrypt cost of new hashes, 4 to 31. Each step doubles the time.
     pub fn new(cost: u32) -> Self {
         Self {
             cost,
@@ -55,10 +56,10 @@ impl Passwords {
         }
     }
 
-    /// Whether `password` is the one of `hash`; never, but as late, where there is no hash.
+    /// Whether `password` matches `hash`. Without a hash, takes just as long and returns false.
     ///
     /// # Errors
-    /// Too many wait.
+    /// The queue is full.
     pub async fn check(&self, hash: Option<&[u8]>, password: String) -> Result<bool, Error> {
         let nobody = || format!("$2b${:02}${NOBODY}", self.cost);
         let hash = hash.map(|hash| String::from_utf8_lossy(hash).into_owned());
@@ -72,10 +73,10 @@ impl Passwords {
         told.await.map_err(|_| Error::Stopped)
     }
 
-    /// The hash of a password; none where that is longer than bcrypt takes.
+    /// Hashes `password`. `None` if it is too long for bcrypt.
     ///
     /// # Errors
-    /// Too many wait.
+    /// The queue is full.
     pub async fn hash(&self, password: String) -> Result<Option<Vec<u8>>, Error> {
         let (tell, told) = oneshot::channel();
         self.add(Job::Hash(password, tell))?;
@@ -112,7 +113,7 @@ fn do_job(job: Job, known: &Mutex<HashSet<Mark>>, cost: u32) {
             if tell.is_canceled() {
                 return;
             }
-            // Somebody else may have been first.
+            // Another job may have verified the same password in the meantime.
             let is_right =
                 lock(known).contains(&mark) || bcrypt::verify(password, &hash).unwrap_or_default();
             if is_right {
@@ -131,7 +132,7 @@ fn do_job(job: Job, known: &Mutex<HashSet<Mark>>, cost: u32) {
     }
 }
 
-/// As in etcd longer passwords are refused: bcrypt would not look at the rest.
+/// Longer passwords are rejected, as in etcd, because bcrypt would ignore the extra bytes.
 const LENGTH_MAX: usize = 72;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Users and roles as etcd keeps them in its database, and back.
+//! Converts users and roles to and from etcd's database format.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::api::convert;
 /// A key and its value.
 type Pair = (Vec<u8>, Vec<u8>);
 
-/// The bucket `authUsers`.
+/// Encodes the `authUsers` bucket.
 pub fn users(accounts: &Accounts) -> Vec<Pair> {
     let pair = |(name, user): (&String, &Arc<User>)| {
         let value = authpb::User {
@@ -28,7 +28,7 @@ pub fn users(accounts: &Accounts) -> Vec<Pair> {
     accounts.users.iter().map(pair).collect()
 }
 
-/// The bucket `authRoles`.
+/// Encodes the `authRoles` bucket.
 pub fn roles(accounts: &Accounts) -> Vec<Pair> {
     let pair = |(name, role): (&String, &Arc<Role>)| {
         let permissions = role.permissions.iter();
@@ -41,13 +41,13 @@ pub fn roles(accounts: &Accounts) -> Vec<Pair> {
     accounts.roles.iter().map(pair).collect()
 }
 
-/// A name that can be written again.
+/// Accepts only names that can be exported again: UTF-8 and within the length limit.
 fn name(bytes: &[u8]) -> Option<String> {
     let is_short = bytes.len() <= NAME_BYTES_MAX;
     String::from_utf8(bytes.to_vec()).ok().filter(|_| is_short)
 }
 
-/// Adds a pair of `authUsers`; none if it makes no sense.
+/// Adds an entry of `authUsers`. `None` if it is malformed.
 pub fn add_user(
     users: &mut BTreeMap<String, Arc<User>>,
     (key, value): (&[u8], &[u8]),
@@ -64,7 +64,7 @@ pub fn add_user(
     Some(())
 }
 
-/// Adds a pair of `authRoles`; none if it makes no sense.
+/// Adds an entry of `authRoles`. `None` if it is malformed.
 pub fn add_role(
     roles: &mut BTreeMap<String, Arc<Role>>,
     (key, value): (&[u8], &[u8]),

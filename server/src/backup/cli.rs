@@ -10,7 +10,7 @@ use super::restore::{self, RestoreArgs};
 use super::status::{self, Form};
 use crate::fatal::Exit;
 
-/// The word that the command line of the subcommands begins with.
+/// The first argument that selects these subcommands.
 pub const WORD: &str = "snapshot";
 
 #[derive(Debug, Parser)]
@@ -26,15 +26,15 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Says what is in a snapshot file.
+    /// Show a summary of a snapshot file.
     Status {
-        /// The file.
+        /// Path to the snapshot file.
         file: PathBuf,
-        /// Form of the answer.
+        /// Output format.
         #[arg(short, long, value_enum, default_value = "simple")]
         write_out: Form,
     },
-    /// Makes a data directory out of a snapshot file.
+    /// Create a data directory from a snapshot file.
     Restore(Box<RestoreArgs>),
 }
 
@@ -56,7 +56,7 @@ pub fn run(args: &[String]) -> Result<(), Exit> {
     Ok(())
 }
 
-/// clap's error without its page of hints.
+/// Reduces clap's error to one line, without the usage text.
 fn one_line(error: &clap::Error) -> String {
     let text = error.to_string();
     let lines = text
@@ -71,7 +71,7 @@ fn one_line(error: &clap::Error) -> String {
     format!("{text}; `stoa snapshot --help` tells more")
 }
 
-/// To standard output; a closed pipe is the reader's business.
+/// Writes to stdout, ignoring errors such as a closed pipe.
 fn say(text: &str) {
     let _ = std::io::stdout().write_all(text.as_bytes());
 }

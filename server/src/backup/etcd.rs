@@ -1,26 +1,25 @@
-//! What etcd keeps in which bucket of its database, as bytes. Used by both ways: `export`,
-//! `restore` and `import`.
+//! The buckets and encodings of etcd's database. Used by `export`, `restore` and `import`.
 //!
 //! | bucket | key | value |
 //! |---|---|---|
-//! | `key` | revision: main, `_`, sub, `t` behind it for a delete | `mvccpb.KeyValue` |
-//! | `lease` | id, 8 bytes big-endian | `leasepb.Lease`: id, seconds granted, seconds left |
-//! | `alarm` | `AlarmMember` | nothing |
+//! | `key` | revision: main, `_`, sub, then `t` for a tombstone | `mvccpb.KeyValue` |
+//! | `lease` | id, 8 bytes big-endian | `leasepb.Lease`: id, TTL, remaining TTL |
+//! | `alarm` | `AlarmMember` | empty |
 //! | `members` | id, 16 hexadecimal digits | JSON |
 //! | `meta` | `consistent_index`, `term` | 8 bytes big-endian |
 //! | `meta` | `confState` | `raftpb.ConfState` as JSON |
 //! | `meta` | `scheduledCompactRev`, `finishedCompactRev` | revision |
 //! | `meta` | `storageVersion` | text, since 3.6 |
-//! | `auth` | `authEnabled` | 1 if it is on |
+//! | `auth` | `authEnabled` | 1 if enabled |
 //! | `auth` | `authRevision` | 8 bytes big-endian |
 //! | `authUsers` | name | `authpb.User` |
 //! | `authRoles` | name | `authpb.Role` |
 //!
-//! The parts of a revision have 8 bytes each, big-endian.
+//! Main and sub revision are 8 bytes each, big-endian.
 //!
-//! There are no more in what is written. What is written is a file of 3.7, but for `clusterVersion`
-//! in the bucket `cluster`: an etcd that restores it sets its own, and older ones that need nothing
-//! new in the file would refuse it for that alone.
+//! Exported files contain nothing else. They use the 3.7 format but omit `clusterVersion` from the
+//! `cluster` bucket: etcd sets its own after a restore, and older versions that could otherwise
+//! read the file would reject it for that key alone.
 
 use std::io;
 use std::path::Path;
@@ -32,11 +31,11 @@ use proto::etcdserverpb::AlarmMember;
 /// The database in etcd's data directory.
 pub const DATABASE: &str = "member/snap/db";
 
-/// A file that looks to etcd like a log of its own, and that it cannot read: without one an etcd
-/// that is started on the data of Stoa begins an empty store, and says nothing of what there is.
+/// A guard file that etcd takes for one of its WAL files but cannot read. Without it, etcd would
+/// silently start an empty store in a Stoa data directory.
 pub const NO_LOG: &str = "0000000000000000-0000000000000000.wal";
 
-/// What is in it: one record, for people to read.
+/// The guard file's contents: one record with a message for the operator.
 pub fn no_log() -> Vec<u8> {
     let text = "The data in this directory is that of Stoa, not of etcd. To go back to etcd, save \
                 a snapshot and restore it with etcdutl.\n";
@@ -45,7 +44,7 @@ pub fn no_log() -> Vec<u8> {
     record
 }
 
-/// Whether a file is that one.
+/// Whether `path` is the guard file.
 pub fn is_no_log(path: &Path) -> io::Result<bool> {
     match std::fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
@@ -53,7 +52,7 @@ pub fn is_no_log(path: &Path) -> io::Result<bool> {
     }
 }
 
-/// Whether there is a log of etcd's in `dir`.
+/// Whether `dir` contains a real etcd WAL.
 pub fn has_log(dir: &Path) -> bool {
     let files = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let mut logs = files.map(|file| file.path());
@@ -63,8 +62,8 @@ pub fn has_log(dir: &Path) -> bool {
     })
 }
 
-/// Whether a server of etcd's has its data in `dir`. Where nobody may look there is some: to take a
-/// directory for new that is not would be worse.
+/// Whether `dir` contains an etcd database. Returns true if the check fails, since mistaking a used
+/// directory for a new one would be worse.
 pub fn has_data(dir: &Path) -> bool {
     dir.join(DATABASE).try_exists().unwrap_or(true)
 }
@@ -98,8 +97,8 @@ pub const CONF_STATE: &[u8] = b"confState";
 pub const SCHEDULED: &[u8] = b"scheduledCompactRev";
 pub const FINISHED: &[u8] = b"finishedCompactRev";
 
-/// In [`META`]: the version of etcd whose files are written. `SnapshotResponse.version` is the
-/// same.
+/// Key in [`META`]: the etcd version of the file format. `SnapshotResponse.version` has the same
+/// value.
 pub const STORAGE_VERSION: &[u8] = b"storageVersion";
 
 pub const REVISION_MAX: usize = 18;
@@ -116,7 +115,7 @@ pub fn revision_key(revision: Revision, is_delete: bool) -> ([u8; REVISION_MAX],
     (key, revision_len(is_delete))
 }
 
-/// The revision in a key, and whether it is of a delete.
+/// Decodes a key into its revision and whether it is a tombstone.
 pub fn read_revision(key: &[u8]) -> Option<(Revision, bool)> {
     let is_delete = match key.get(17..)? {
         [] => false,
@@ -136,7 +135,7 @@ pub struct Lease {
     /// Seconds granted.
     #[prost(int64, tag = "2")]
     pub ttl: i64,
-    /// Seconds left when that was last noted, 0 for all.
+    /// Seconds left at the last lease checkpoint; 0 means the full TTL.
     #[prost(int64, tag = "3")]
     pub remaining_ttl: i64,
 }

@@ -1,8 +1,8 @@
-//! The data directory of an etcd that becomes ours: which files are whose, and how etcd's are set
-//! aside. Used by `import`.
+//! File handling for the in-place import of an etcd data directory: separates etcd's files from
+//! Stoa's and moves etcd's aside. Used by `import`.
 //!
-//! The mark [`IMPORTING`] is there from before the first file that is made until etcd's are set
-//! aside. What was cut short is begun again, until etcd's database is not in its place any more.
+//! The [`IMPORTING`] marker exists from before the first file is created until etcd's files have
+//! been moved aside. An interrupted import starts over as long as etcd's database is in place.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -19,13 +19,13 @@ use crate::fatal::{Exit, lock};
 use crate::store_dir;
 use crate::whole_file::{self, sync};
 
-/// Etcd's files are being taken over; the name that they get then.
+/// Marks an import in progress. Contains the directory name that etcd's files will move to.
 const IMPORTING: &str = "IMPORTING";
 
-/// That name, with a number behind it if it is taken.
+/// Where etcd's files are moved. A number is appended if the name is taken.
 const ASIDE: &str = "member.etcd";
 
-/// What the making of a store leaves in its directory beside the log, the mark last.
+/// What building a store creates in its directory, apart from the WAL. The marker comes last.
 const PARTS: [&str; 5] = [
     superblock::NAME,
     checkpoint::DIR,
@@ -34,10 +34,10 @@ const PARTS: [&str; 5] = [
     RESTORING,
 ];
 
-/// Where etcd's files are, and those that are made of them.
+/// The directories that hold etcd's files and the store built from them.
 pub struct EtcdDir<'a> {
     pub dir: &'a Path,
-    /// The directory of the log, where it does not lie in `dir`.
+    /// The WAL directory, if it is outside `dir`.
     pub wal: Option<&'a Path>,
 }
 
@@ -46,7 +46,7 @@ impl EtcdDir<'_> {
         self.dir.join(IMPORTING)
     }
 
-    /// The name that etcd's files get, if they are being taken over.
+    /// The directory name that etcd's files will move to. `None` if no import is in progress.
     fn aside(&self) -> io::Result<Option<PathBuf>> {
         match fs::read_to_string(self.mark()) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -54,13 +54,13 @@ impl EtcdDir<'_> {
         }
     }
 
-    /// Etcd's own log.
+    /// etcd's WAL directory.
     pub fn log(&self) -> PathBuf {
         let own = || self.dir.join("member/wal");
         self.wal.map_or_else(own, Path::to_owned)
     }
 
-    /// What cannot be taken over, and what to do about it.
+    /// The error for data that cannot be imported. `what` gives the reason and the remedy.
     pub fn refused(&self, what: &str) -> Exit {
         Exit::NewerFormat {
             file: self.dir.join(etcd::DATABASE).display().to_string(),
@@ -72,7 +72,7 @@ impl EtcdDir<'_> {
         Exit::of_io(&self.dir.display().to_string(), error)
     }
 
-    /// Opens etcd's database, which no other process changes as long as it is open.
+    /// Opens and locks etcd's database. No other process changes it while the file is open.
     pub fn hold(&self) -> Result<File, Exit> {
         let path = self.dir.join(etcd::DATABASE);
         let failed = |error: io::Error| Exit::of_io(&path.display().to_string(), &error);
@@ -86,8 +86,8 @@ impl EtcdDir<'_> {
         }
     }
 
-    /// Whether an etcd that was started on a store of ours has made a database: it does before it
-    /// finds out that it cannot read the log there.
+    /// Whether etcd was started on a Stoa store and left a database behind. etcd creates one before
+    /// it fails on the WAL guard file.
     pub fn has_stray(&self) -> io::Result<bool> {
         let is_ours = store_dir::has_store(self.dir)?;
         Ok(is_ours
@@ -96,7 +96,7 @@ impl EtcdDir<'_> {
             && etcd::is_no_log(&self.log().join(etcd::NO_LOG))?)
     }
 
-    /// Sets what such an etcd made aside.
+    /// Moves such a stray database aside.
     pub fn remove_stray(&self) -> Result<(), Exit> {
         let _held = self.hold()?;
         let aside = self.dir.join(self.free_name());
@@ -107,8 +107,7 @@ impl EtcdDir<'_> {
         renamed.map_err(|error| self.failed(&error))
     }
 
-    /// Refuses to make a store whose log would lie among the files of an etcd whose data is
-    /// elsewhere.
+    /// Refuses to create a store if `--wal-dir` holds the WAL of an etcd whose data is elsewhere.
     pub fn check_new(&self) -> Result<(), Exit> {
         let Some(wal) = self.wal else { return Ok(()) };
         let has_store = store_dir::has_store(self.dir);
@@ -123,10 +122,10 @@ impl EtcdDir<'_> {
         )))
     }
 
-    /// Marks the directory, and removes what a former try has made.
+    /// Writes the import marker, or cleans up after an earlier attempt.
     pub fn begin(&self) -> Result<(), Exit> {
         self.check_log_place()?;
-        // What is removed is what was made here: others' logs may have such names.
+        // Cleanup must remove only our files, but etcd's WAL may be at the path we would use.
         let log = self.own_log();
         if etcd::has_log(&log) {
             return Err(self.in_the_way(&[log]));
@@ -163,7 +162,7 @@ impl EtcdDir<'_> {
         ))
     }
 
-    /// What is below `member` goes with it.
+    /// Rejects a WAL directory under `member`, which would be moved aside along with it.
     fn check_log_place(&self) -> Result<(), Exit> {
         let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
         let member = real(&self.dir.join("member"));
@@ -180,12 +179,12 @@ impl EtcdDir<'_> {
         self.wal.unwrap_or(self.dir).join(WAL_DIR)
     }
 
-    /// The parts of a store.
+    /// The paths that make up a store.
     fn parts(&self) -> impl Iterator<Item = PathBuf> {
         std::iter::once(self.own_log()).chain(PARTS.map(|part| self.dir.join(part)))
     }
 
-    /// Removes what was made. Etcd's files are there as they were.
+    /// Removes the partial store and leaves etcd's files untouched.
     fn clear(&self) -> io::Result<()> {
         for path in self.parts() {
             let removed = match path.is_dir() {
@@ -200,13 +199,13 @@ impl EtcdDir<'_> {
         sync(self.dir)
     }
 
-    /// Leaves the directory to etcd.
+    /// Aborts the import, leaving the directory usable by etcd.
     pub fn give_up(&self) -> io::Result<()> {
         self.clear()?;
         fs::remove_file(self.mark())
     }
 
-    /// A name that nothing has in any of the directories.
+    /// A name that is unused in both the data and the WAL directory.
     fn free_name(&self) -> String {
         let is_free = |name: &String| {
             let mut dirs = std::iter::once(self.dir).chain(self.wal);
@@ -221,7 +220,7 @@ impl EtcdDir<'_> {
         name
     }
 
-    /// From here on the data is ours.
+    /// Moves etcd's `member` directory aside. This is the commit point of the import.
     pub fn set_aside(&self) -> Result<(), Exit> {
         let aside = self.aside().map_err(|error| self.failed(&error))?;
         let aside = self.dir.join(aside.unwrap_or_else(|| ASIDE.into()));
@@ -239,7 +238,7 @@ impl EtcdDir<'_> {
         sync(self.dir).map_err(|error| self.failed(&error))
     }
 
-    /// Sets etcd's log aside, too, where it lies elsewhere, and takes the mark away.
+    /// Moves etcd's WAL aside if it has its own directory, then removes the marker.
     pub fn end(&self) -> io::Result<()> {
         let Some(aside) = self.aside()? else {
             return Ok(());

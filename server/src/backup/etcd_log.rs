@@ -1,11 +1,11 @@
-//! What etcd's own log says beside its database: who the members are, which the database of some
-//! releases tells wrongly, and whether it has changes that the database lacks, as it does after a
-//! crash. Used by `import`.
+//! Reads etcd's WAL for `import`. It provides the membership, which some releases record
+//! incorrectly in the database, and shows whether any changes are missing from the database, as
+//! after a crash.
 //!
-//! A log is a row of files `<number>-<first index>.wal`, 16 hexadecimal digits each. A record is 8
-//! bytes little-endian, the lower 56 bits of which are its length and the next 3 that of the
-//! padding behind it, and a protobuf message ([`Record`]); zeros are behind the last one. Each
-//! record's CRC-32C goes on from that of the record before, over its data alone.
+//! The WAL is a sequence of files `<number>-<first index>.wal`, 16 hexadecimal digits each. A
+//! record is an 8-byte little-endian header (low 56 bits: length; next 3 bits: padding length), a
+//! protobuf message ([`Record`]) and padding. Zeros follow the last record. Each CRC-32C covers
+//! only the record's data and continues from the previous record's.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -15,24 +15,23 @@ use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
 use proto::etcdserverpb as pb;
 
-/// Kinds of records.
+/// Record types.
 const METADATA: i64 = 1;
 const ENTRY: i64 = 2;
 const STATE: i64 = 3;
 const CRC: i64 = 4;
 const SNAPSHOT: i64 = 5;
 
-/// Fields of a request in an entry that change nothing of the store: ids and headers, what the old
-/// store of version 2 has, reads, how much time leases have left, logins, questions about users and
-/// roles, versions, and what members say of themselves.
+/// Tags of request fields that do not change the store: IDs and headers, v2 store requests, reads,
+/// lease checkpoints, logins, user and role queries, versions, and member attributes.
 const WITHOUT_EFFECT: [u32; 14] = [
     1, 2, 3, 11, 100, 1012, 1013, 1102, 1106, 1107, 1202, 1300, 1301, 1302,
 ];
 
-/// `etcdserverpb.InternalRaftRequest`, of which no more is looked at.
+/// The one field of `etcdserverpb.InternalRaftRequest` that needs decoding.
 #[derive(Clone, PartialEq, Message)]
 struct Request {
-    /// Raises or lifts an alarm, or asks which there are.
+    /// Activates, deactivates or lists alarms.
     #[prost(message, optional, tag = "10")]
     alarm: Option<pb::AlarmRequest>,
 }
@@ -57,15 +56,15 @@ struct Metadata {
     cluster: u64,
 }
 
-/// `raftpb.Entry`, and `raftpb.HardState`, which has no more than the first three fields.
+/// `raftpb.Entry`. Also decodes `raftpb.HardState`, which has only the first three fields.
 #[derive(Clone, PartialEq, Message)]
 struct Entry {
-    /// 0 for a request, 1 for a change of the members. The state's term.
+    /// 0 for a request, 1 for a membership change. In a `HardState`, the term.
     #[prost(uint64, tag = "1")]
     kind: u64,
     #[prost(uint64, tag = "2")]
     term: u64,
-    /// The state's: up to which entry all is committed.
+    /// In a `HardState`, the commit index.
     #[prost(uint64, tag = "3")]
     index: u64,
     #[prost(bytes = "vec", tag = "4")]
@@ -84,8 +83,7 @@ impl Entry {
             let Ok((tag, wire)) = decode_key(&mut left) else {
                 return true;
             };
-            // Up to 3.4 requests to the store of version 2 stand there as they are, with a flag in
-            // this field.
+            // Up to 3.4, v2 store requests are logged unwrapped and have a boolean in this field.
             if (tag, wire) == (5, WireType::Varint) {
                 return false;
             }
@@ -99,7 +97,7 @@ impl Entry {
 /// `raftpb.ConfChange`.
 #[derive(Clone, PartialEq, Message)]
 struct MemberChange {
-    /// 0 adds or promotes, 1 removes, 2 moves, 3 adds a learner.
+    /// 0 adds or promotes, 1 removes, 2 updates, 3 adds a learner.
     #[prost(uint64, tag = "2")]
     kind: u64,
     #[prost(uint64, tag = "3")]
@@ -109,7 +107,7 @@ struct MemberChange {
     about: Vec<u8>,
 }
 
-/// `walpb.Snapshot`: up to which entry a snapshot has all.
+/// `walpb.Snapshot`: the last entry covered by a snapshot.
 #[derive(Clone, PartialEq, Message)]
 struct Snapshot {
     #[prost(uint64, tag = "1")]
@@ -119,7 +117,7 @@ struct Snapshot {
     voting: Option<Voting>,
 }
 
-/// `raftpb.ConfState`: who votes, and who learns.
+/// `raftpb.ConfState`.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Voting {
     #[prost(uint64, repeated, tag = "1")]
@@ -143,24 +141,24 @@ impl Voting {
     }
 }
 
-/// What a log says.
+/// Summary of an etcd WAL.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct EtcdLog {
     pub member: u64,
     pub cluster: u64,
-    /// Entries behind the one that was asked for which change the store.
+    /// Number of entries after the applied index that change the store.
     pub unapplied: usize,
-    /// The members as of that entry; none where what is left of the log does not say.
+    /// The membership at the applied index. `None` if the retained WAL does not determine it.
     pub voting: Option<Voting>,
-    /// What was last said, as JSON, of those that were added or moved since the snapshot that this
-    /// rests on, unless etcd refused to.
+    /// The latest JSON of each member added or updated since the snapshot that `voting` is based
+    /// on. etcd may have rejected the change after logging it.
     pub changed: BTreeMap<u64, Vec<u8>>,
 }
 
-/// Reads the log in `dir`, of which the database has all entries up to `applied`.
+/// Reads the WAL in `dir`. `applied` is the index of the last entry applied to the database.
 ///
 /// # Errors
-/// What is wrong with it, in words.
+/// A message if the WAL is missing, corrupt or inconsistent with the database.
 pub fn read(dir: &Path, applied: u64) -> Result<EtcdLog, String> {
     let entries = std::fs::read_dir(dir).map_err(|error| error.to_string())?;
     let files = entries.flatten().map(|entry| entry.path());
@@ -186,18 +184,18 @@ pub fn read(dir: &Path, applied: u64) -> Result<EtcdLog, String> {
     reader.end()
 }
 
-/// What was read so far.
+/// State accumulated while reading records.
 #[derive(Default)]
 struct Reader {
     applied: u64,
     log: EtcdLog,
-    /// The last entry, at least `applied`: before that there may be gaps.
+    /// Index of the last entry, but at least `applied`, below which gaps are allowed.
     last: u64,
-    /// The last entry or snapshot that there is, and the first one from which on none is missing.
+    /// Highest index of any entry or snapshot. No entry is missing between `first` and `end`.
     end: u64,
     first: u64,
     committed: u64,
-    /// Entries behind `applied` that change the store.
+    /// Indexes of entries after `applied` that change the store.
     unapplied: BTreeSet<u64>,
     snapshots: BTreeMap<u64, Option<Voting>>,
     changes: BTreeMap<u64, MemberChange>,
@@ -220,7 +218,7 @@ impl Reader {
             SNAPSHOT => {
                 let snapshot = Snapshot::decode(data).map_err(|_| damaged())?;
                 if snapshot.index > self.end {
-                    // The leader sent it in the place of the entries before it.
+                    // A snapshot received from the leader replaces all earlier entries.
                     (self.first, self.end) = (snapshot.index, snapshot.index);
                 }
                 self.snapshots.insert(snapshot.index, snapshot.voting);
@@ -231,7 +229,7 @@ impl Reader {
         Ok(())
     }
 
-    /// An entry takes the place of all that had its index or more.
+    /// Adds an entry, replacing all entries at or above its index.
     fn add(&mut self, entry: &Entry) -> Result<(), String> {
         if entry.index > self.last + 1 && !self.snapshots.contains_key(&(entry.index - 1)) {
             return Err(format!("entry {} is missing", self.last + 1));
@@ -261,12 +259,12 @@ impl Reader {
                 self.end, self.applied
             ));
         }
-        // One that the leader sent, and that was not taken in. What is not committed is none.
+        // Detect a snapshot received from the leader but not applied. Ignore uncommitted ones.
         let is_newer = |index: &&u64| **index > self.applied && **index <= self.committed;
         if let Some(index) = self.snapshots.keys().find(is_newer) {
             return Err(format!("it has a snapshot as of entry {index}"));
         }
-        // Before the first entry there is nobody. Up to 3.4 snapshots do not say who votes.
+        // The membership is empty at index 0. Up to 3.4, snapshot records do not list voters.
         let known = self.snapshots.range(..=self.applied).rev();
         let known = known.take_while(|(index, _)| **index >= self.first);
         let mut known = known.filter_map(|(index, voting)| match index {
@@ -318,7 +316,7 @@ impl<'a> Records<'a> {
         self.left = behind.get(padding..).ok_or_else(cut)?;
         let record = Record::decode(bytes).map_err(|_| cut())?;
         if record.kind == CRC {
-            // The file goes on from the one before, or begins anew.
+            // A CRC record seeds the checksum, from the previous file if there is one.
             self.crc = record.crc;
         } else {
             self.crc = crc32c::crc32c_append(self.crc, &record.data);

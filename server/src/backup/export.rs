@@ -1,9 +1,9 @@
-//! A snapshot of the running node as a file of etcd's, in one stream and in bounded memory.
+//! Streams a snapshot of the running node in etcd's file format, in bounded memory.
 //!
-//! The position of its end stands at the start of the file. So the store is walked twice at one
-//! revision: once for the lengths, which the index has without reading a value, and once for the
-//! records. A temporary file would do with one walk, but costs the disk as much again as the data
-//! takes, and writes it beside the log.
+//! The file starts with its own size, so the store is scanned twice at the same revision: once for
+//! the lengths, which come from the index without reading values, and once for the records. A
+//! temporary file would need only one scan, but would double the disk usage and compete with WAL
+//! writes.
 
 use std::rc::Rc;
 
@@ -21,14 +21,14 @@ use super::{accounts, etcd};
 use crate::Core;
 use crate::config::version;
 
-/// Bytes of the file in one message, as etcd's.
+/// File bytes per message, as in etcd.
 const BLOB_BYTES: usize = 32 << 10;
 
-/// A bucket that is small enough to be at hand.
+/// A bucket small enough to build in memory.
 type Small = (&'static [u8], Vec<(Vec<u8>, Vec<u8>)>);
 
-/// Sends the file through `send` in blobs, each with the bytes of the file that are left, and at
-/// last its SHA-256.
+/// Calls `send` with each blob of the file and the number of bytes remaining, and finally with the
+/// file's SHA-256.
 pub async fn run<F: From<Error>>(
     core: &Rc<Core>,
     mut send: impl AsyncFnMut(Vec<u8>, u64) -> Result<(), F>,
@@ -53,7 +53,7 @@ pub async fn run<F: From<Error>>(
         writer.add(&key[..len], bytes);
         out.drain(&mut writer, BLOB_BYTES, &mut send).await?;
     }
-    // What follows is at hand: the shards may sweep again.
+    // The rest is in memory, so the shards can resume sweeping.
     drop(dump);
     writer.end();
     for (name, pairs) in &small {
@@ -100,7 +100,7 @@ async fn count(dump: &mut Dump<NodeEnv>) -> Result<u64, Error> {
     Ok(size.pages())
 }
 
-/// Most bytes of a key.
+/// Length of the longest key.
 fn key_max(pairs: &[(Vec<u8>, Vec<u8>)]) -> usize {
     pairs.iter().map(|(key, _)| key.len()).max().unwrap_or(0)
 }

@@ -1,5 +1,5 @@
-//! A snapshot file: a database of etcd's, and behind it, where it came through `snapshot save`, the
-//! SHA-256 of it. Used by `status`, `restore` and `import`.
+//! A snapshot file: an etcd database, followed by its SHA-256 if it came from `snapshot save`. Used
+//! by `status`, `restore` and `import`.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read};
@@ -13,21 +13,21 @@ use crate::fatal::Exit;
 
 const HASH_BYTES: u64 = 32;
 
-/// The database is a multiple of this many bytes: by it a file with a hash is known, as in etcd.
+/// The database size is a multiple of this, so the remainder reveals a trailing hash, as in etcd.
 const SECTOR_BYTES: u64 = 512;
 
 pub struct SnapshotFile {
     path: PathBuf,
     database: Database<File>,
-    /// The SHA-256 of the database, where it was checked.
+    /// The SHA-256 of the database, if it was verified.
     hash: Option<Hash>,
 }
 
 type Hash = [u8; HASH_BYTES as usize];
 
 impl SnapshotFile {
-    /// Opens the file. Its hash is checked, unless `skip_hash`; without one it is refused if
-    /// `need_hash`.
+    /// Opens the file. Unless `skip_hash` is set, verifies the hash and, with `need_hash`, rejects
+    /// a file that has none.
     pub fn open(path: &Path, skip_hash: bool, need_hash: bool) -> Result<Self, Exit> {
         let bad = |what: String| Exit::BadSnapshot(format!("{}: {what}", path.display()));
         let file = File::open(path).map_err(|error| bad(error.to_string()))?;
@@ -78,7 +78,7 @@ impl SnapshotFile {
         self.database.buckets().map_err(|error| self.bad(&error))
     }
 
-    /// A walk over the pairs of the bucket called `name`; `None` if there is no such bucket.
+    /// A cursor over the bucket `name`, or `None` if there is no such bucket.
     pub fn bucket(&self, name: &[u8]) -> Result<Option<Pairs<'_>>, Exit> {
         let found = self.database.bucket(name);
         match found.map_err(|error| self.bad(&error))? {
@@ -122,10 +122,10 @@ impl Pairs<'_> {
     }
 }
 
-/// Bytes that are hashed at once.
+/// Read buffer size for hashing, in bytes.
 const HASH_STEP: usize = 1 << 20;
 
-/// Compares the hash behind the first `len` bytes.
+/// Verifies the first `len` bytes against the hash that follows them.
 fn check_hash(mut file: &File, len: u64) -> Result<Hash, String> {
     let found = hash(file, len).map_err(|error| error.to_string())?;
     let mut expected = Hash::default();
@@ -137,7 +137,7 @@ fn check_hash(mut file: &File, len: u64) -> Result<Hash, String> {
     Err("its SHA-256 is another than the one behind it: it is damaged".to_owned())
 }
 
-/// Of the first `len` bytes; leaves the file behind them.
+/// Hashes the first `len` bytes and leaves the file position after them.
 fn hash(file: &File, len: u64) -> io::Result<Hash> {
     let progress = Progress::new("checking", len);
     let mut hash = Sha256::new();
@@ -146,7 +146,7 @@ fn hash(file: &File, len: u64) -> io::Result<Hash> {
     Ok(hash.finalize().into())
 }
 
-/// A bar over some bytes on a terminal; nothing is shown where standard error is none.
+/// A progress bar that counts bytes. Hidden unless stderr is a terminal.
 pub struct Progress(ProgressBar);
 
 impl Progress {

@@ -1,5 +1,5 @@
-//! The data directory of etcd itself, where this server takes its place: the database becomes the
-//! store, and etcd's files are set aside. Called at the start by who holds the directory.
+//! In-place migration from etcd: builds the store from etcd's database and moves etcd's files
+//! aside. Runs at startup with the data directory locked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -38,15 +38,15 @@ struct Member {
 }
 
 impl Member {
-    /// Its id, if it does not vote.
+    /// The member's ID if it is a learner.
     fn learns(&self) -> Option<u64> {
         self.is_learner.then_some(self.id)
     }
 }
 
-/// Takes over what etcd left in the data directory, if it did. An etcd that is started there
-/// meanwhile waits as long as the file is open that is returned. Ends the process if it is asked to
-/// stop before all is done: it is begun again then.
+/// Imports etcd's data from the data directory, if there is any. Returns the locked database file;
+/// an etcd started there blocks while it is open. A stop signal during the import exits the
+/// process, and the next start redoes the import.
 pub fn run(config: &Config, tls: Option<&Tls>, signals: &Signals) -> Result<Option<File>, Exit> {
     let found = EtcdDir {
         dir: &config.data_dir,
@@ -62,7 +62,7 @@ pub fn run(config: &Config, tls: Option<&Tls>, signals: &Signals) -> Result<Opti
         match signals.end_during(|| take_over(config, tls, &found)) {
             Ok(database) => held = Some(database),
             Err(error) => {
-                // It says why itself, and is tried again at the next start.
+                // Report the import error, not a cleanup error. The next start retries both.
                 let _ = found.give_up();
                 return Err(error);
             }
@@ -75,7 +75,7 @@ pub fn run(config: &Config, tls: Option<&Tls>, signals: &Signals) -> Result<Opti
     Ok(held)
 }
 
-/// Makes the store; returns etcd's database, which no other process may change while it is open.
+/// Builds the store and returns etcd's database file, still locked.
 fn take_over(config: &Config, tls: Option<&Tls>, found: &EtcdDir<'_>) -> Result<File, Exit> {
     let begun = Instant::now();
     let database = found.hold()?;
@@ -116,7 +116,7 @@ fn take_over(config: &Config, tls: Option<&Tls>, found: &EtcdDir<'_>) -> Result<
     Ok(database)
 }
 
-/// Etcd's log, which has nothing that the database lacks.
+/// Reads etcd's WAL. Fails if it has changes that the database lacks.
 fn read_log(file: &SnapshotFile, found: &EtcdDir<'_>) -> Result<EtcdLog, Exit> {
     let applied = file.value(etcd::META, etcd::CONSISTENT_INDEX)?;
     let applied = applied.map_or(0, |bytes| (&bytes[..]).try_get_u64().unwrap_or(0));
@@ -143,7 +143,7 @@ fn read_log(file: &SnapshotFile, found: &EtcdDir<'_>) -> Result<EtcdLog, Exit> {
     Ok(log)
 }
 
-/// Who they are is in the log, how they are reached in the database.
+/// Combines the membership from the WAL with the names and URLs from the database.
 fn read_members(file: &SnapshotFile, log: &EtcdLog, is_reduced: bool) -> Result<Members, Exit> {
     let mut all = BTreeMap::new();
     let mut pairs = file.bucket(etcd::MEMBERS)?;
@@ -154,7 +154,7 @@ fn read_members(file: &SnapshotFile, log: &EtcdLog, is_reduced: bool) -> Result<
     let mut learners: BTreeSet<u64> = all.values().filter_map(Member::learns).collect();
     if let Some(voting) = &log.voting {
         if !all.contains_key(&log.member) {
-            // What 3.4 has restored has the former members in its database.
+            // A database restored by 3.4 still lists the old cluster's members.
             let told = log.changed.values();
             let told = told.filter_map(|about| serde_json::from_slice::<Member>(about).ok());
             all = told.map(|member| (member.id, member)).collect();
@@ -162,7 +162,7 @@ fn read_members(file: &SnapshotFile, log: &EtcdLog, is_reduced: bool) -> Result<
         learners = voting.learners.iter().copied().collect();
         let ids: BTreeSet<u64> = learners.iter().chain(&voting.voters).copied().collect();
         all.retain(|id, _| ids.contains(id));
-        // Etcd logs a new member before it finds out whether it may be one.
+        // etcd logs a new member before validating it, so the database may lack it.
         let is_known = |id: &&u64| all.contains_key(id) || log.changed.contains_key(id);
         if let Some(id) = ids.iter().find(|id| !is_known(id)) {
             return Err(file.bad(&format!("it does not say how the member {id:x} is reached")));
@@ -180,7 +180,7 @@ fn read_members(file: &SnapshotFile, log: &EtcdLog, is_reduced: bool) -> Result<
         let peer = Peer {
             name: member.name,
             peer_urls: member.peer_urls.unwrap_or_default(),
-            // As of one that has not served here yet.
+            // Empty, as for any member that has not started yet.
             client_urls: Vec::new(),
             level,
         };
@@ -192,9 +192,9 @@ fn read_members(file: &SnapshotFile, log: &EtcdLog, is_reduced: bool) -> Result<
     ))
 }
 
-/// Members that do not begin with the same store must not meet: what is in it goes into the
-/// cluster's id. They may have stopped at different revisions. What a compaction has left to be
-/// removed is another matter on each.
+/// Derives the cluster ID from the store's contents, so that members with different data (say,
+/// stopped at different revisions) cannot form a cluster. Records up to the compaction revision are
+/// excluded, because members differ in how many of them they have removed.
 fn shared_id(
     file: &SnapshotFile,
     id: u64,
@@ -225,7 +225,7 @@ fn shared_id(
         while let Some((key, value)) = pairs.as_mut().map_or(Ok(None), |pairs| pairs.next())? {
             hash.update(key);
             if name == etcd::AUTH_USERS {
-                // In 3.4 each member hashed passwords by itself.
+                // In 3.4 each member hashed passwords independently, so the hashes differ.
                 let mut user = User::decode(value).map_err(|error| file.bad(&error))?;
                 user.password.clear();
                 hash.update(user.encode_to_vec());

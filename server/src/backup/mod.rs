@@ -1,5 +1,5 @@
-//! Snapshots: the store as a file of etcd's, out of a running node and into a new data directory.
-//! `api/maintenance` streams one; `main` hands `stoa snapshot` to [`cli`].
+//! Snapshots in etcd's file format: export from a running node and restore into a new data
+//! directory. `api/maintenance` streams exports; `main` passes `stoa snapshot` to [`cli`].
 
 mod accounts;
 pub mod bbolt;

@@ -1,5 +1,5 @@
-//! From the records of a snapshot file to a data directory. In bounded memory beside the index,
-//! which the node holds in memory, too. Used by `restore` and `import`.
+//! Builds a data directory from the records of a snapshot file. Memory use is bounded except for
+//! the index, which a running node also keeps in memory. Used by `restore` and `import`.
 
 use std::fs;
 use std::path::Path;
@@ -24,17 +24,17 @@ use super::{accounts, etcd};
 use crate::config::{CLUSTER_SHARDS, version};
 use crate::fatal::{Exit, boot};
 
-/// What the new directory begins with, beside the records.
+/// The new directory's initial state, apart from the records.
 pub struct Start {
     pub superblock: Superblock,
     pub members: Members,
-    /// As [`read_end`] has it.
+    /// The result of [`read_end`].
     pub end: RestoreEnd,
-    /// How much the revision is raised; all up to there counts as compacted then.
+    /// Added to the revision. If positive, the store is marked compacted at the new revision.
     pub bump_revision: i64,
 }
 
-/// Of cluster `ids.0` and member `ids.1`. All members have to make the same of the same records.
+/// The superblock for cluster `ids.0`, member `ids.1`. All members must shard the records alike.
 pub fn superblock(ids: (u64, u64), shards: Option<u16>, members: usize) -> Superblock {
     let cores = || std::thread::available_parallelism().map_or(1, |n| n.get().min(1024) as u16);
     let usual = || match members {
@@ -51,8 +51,8 @@ pub fn superblock(ids: (u64, u64), shards: Option<u16>, members: usize) -> Super
     }
 }
 
-/// The level that a store of so many members begins with. All have to write the same, and each says
-/// later of which level it is.
+/// The initial level of a store with this many members. In a cluster all must write the same value,
+/// and each announces its real level later.
 pub fn level(members: usize) -> u16 {
     match members {
         1 => version::RELEASE.level,
@@ -60,7 +60,7 @@ pub fn level(members: usize) -> u16 {
     }
 }
 
-/// Fills the directory, in which nothing of a node may be yet; what it has in the end.
+/// Writes the store into `dir`, which must not hold node data yet, and returns its final state.
 pub fn write(
     file: &SnapshotFile,
     start: Start,
@@ -81,7 +81,7 @@ pub fn write(
         let restore = restore.map_err(|error| boot_exit(file, &error))?;
         let mut restore = restore.with_members(members);
         let latest = fill(file, &mut restore).await?;
-        // As etcd: a compaction may have left nothing of the last revisions.
+        // As in etcd: compaction may have removed every record of the latest revisions.
         end.revision = latest.max(end.compacted).max(1);
         if bump_revision > 0 {
             end.revision += bump_revision;
@@ -94,7 +94,7 @@ pub fn write(
     Ok(end)
 }
 
-/// Takes over all records; the last revision among them.
+/// Copies all records and returns the highest revision.
 async fn fill(file: &SnapshotFile, restore: &mut Restore<DirectDisk>) -> Result<i64, Exit> {
     let Some(mut pairs) = file.bucket(etcd::KEY)? else {
         return Err(file.bad(&"it has no bucket `key`: it is not of etcd"));
@@ -117,8 +117,8 @@ async fn fill(file: &SnapshotFile, restore: &mut Restore<DirectDisk>) -> Result<
     Ok(latest)
 }
 
-/// A pair of the bucket `key`. A record without a key is what etcdutl leaves when it raises the
-/// revision: it counts for that alone.
+/// Decodes an entry of the `key` bucket; `None` if malformed. etcdutl bumps the revision by writing
+/// a record without a key, which yields only its revision.
 fn record(key: &[u8], value: &[u8]) -> Option<(i64, Option<RestoreRecord>)> {
     let (revision, is_delete) = etcd::read_revision(key)?;
     let fields = KvFields::read(value)?;
@@ -142,14 +142,14 @@ fn record(key: &[u8], value: &[u8]) -> Option<(i64, Option<RestoreRecord>)> {
     Some((revision.main, Some(record)))
 }
 
-/// What the store has beside its records.
+/// Reads the compaction revision, leases, alarms and accounts.
 pub fn read_end(file: &SnapshotFile) -> Result<RestoreEnd, Exit> {
     let mut end = RestoreEnd {
         compacted: -1,
         accounts: read_accounts(file)?,
         ..RestoreEnd::default()
     };
-    // As etcd at its start, which ends a compaction that was begun.
+    // A scheduled compaction counts as finished, since etcd would finish it at startup.
     for name in [etcd::SCHEDULED, etcd::FINISHED] {
         let Some(value) = file.value(etcd::META, name)? else {
             continue;
@@ -183,7 +183,6 @@ pub fn read_end(file: &SnapshotFile) -> Result<RestoreEnd, Exit> {
     Ok(end)
 }
 
-/// Users and roles.
 fn read_accounts(file: &SnapshotFile) -> Result<Accounts, Exit> {
     let mut found = Accounts {
         is_enabled: file.value(etcd::AUTH, etcd::AUTH_ENABLED)?.as_deref() == Some(&[1]),
@@ -209,7 +208,7 @@ fn read_accounts(file: &SnapshotFile) -> Result<Accounts, Exit> {
     Ok(found)
 }
 
-/// The directory's own name outlives a power cut.
+/// Fsyncs the parent directory so that `dir` survives a power loss.
 fn sync_name(dir: &Path) -> std::io::Result<()> {
     match dir.parent() {
         Some(parent) => fs::File::open(parent)?.sync_all(),
@@ -217,7 +216,7 @@ fn sync_name(dir: &Path) -> std::io::Result<()> {
     }
 }
 
-/// Records that cannot be are the file's fault, all else is the disk's.
+/// Reports inconsistent records as a bad snapshot and anything else as a storage error.
 fn boot_exit(file: &SnapshotFile, error: &BootError) -> Exit {
     match error {
         BootError::Broken(what) => file.bad(what),

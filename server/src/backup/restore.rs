@@ -1,4 +1,4 @@
-//! `stoa snapshot restore`: a new data directory out of a snapshot file.
+//! `stoa snapshot restore`: creates a data directory from a snapshot file.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -27,42 +27,42 @@ const LOST: &str = "lost+found";
 /// The arguments of `stoa snapshot restore`.
 #[derive(Clone, Debug, Args)]
 pub struct RestoreArgs {
-    /// The file.
+    /// Path to the snapshot file.
     pub file: PathBuf,
-    /// The directory to make; it must not exist or be empty [default: NAME.stoa]
+    /// Data directory to create; must be empty if it exists [default: NAME.stoa]
     #[arg(long)]
     pub data_dir: Option<PathBuf>,
-    /// Directory of the write-ahead log, where it should not lie in the data directory.
+    /// Directory for the write-ahead log, if separate from the data directory.
     #[arg(long)]
     pub wal_dir: Option<PathBuf>,
     /// Name of this member.
     #[arg(long, default_value = "default")]
     pub name: String,
-    /// Members of the new cluster, as NAME=URL [default: this member alone]
+    /// Members of the new cluster, as NAME=URL [default: only this member]
     #[arg(long)]
     pub initial_cluster: Option<String>,
-    /// Token that goes into the ids of the new cluster.
+    /// Token used to derive the IDs of the new cluster and its members.
     #[arg(long, default_value = "etcd-cluster")]
     pub initial_cluster_token: String,
-    /// Peer URLs that the other members are told.
+    /// Peer URLs to advertise to the other members.
     #[arg(long, default_value = "http://localhost:2380")]
     pub initial_advertise_peer_urls: String,
-    /// Do not check the hash of the file: for a database that was copied.
+    /// Skip the integrity hash check; needed for a database copied from a data directory.
     #[arg(long, value_name = "BOOL", value_parser = go_bool, default_value = "false")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub skip_hash_check: bool,
-    /// How much to raise the revision, so that no client finds it lower than it was.
+    /// Amount to add to the revision, so that clients never see it decrease.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(i64).range(0..=1 << 60))]
     pub bump_revision: i64,
-    /// Take all revisions up to the raised one for compacted, so that watchers start anew.
+    /// Mark all revisions up to the bumped one as compacted, forcing watchers to resync.
     #[arg(long, value_name = "BOOL", value_parser = go_bool, default_value = "false")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub mark_compacted: bool,
-    /// Of etcd's: changes nothing here, where no file is mapped into memory.
+    /// Accepted for etcd compatibility and ignored; no file is memory-mapped.
     #[arg(long, hide = true)]
     pub initial_memory_map_size: Option<u64>,
-    /// Shards of the new data directory, 1 to 1024, the same for all members [default: the CPUs
-    /// this process may use; of several members 4]
+    /// Number of shards, 1 to 1024; must be the same on all members [default: the CPUs available to
+    /// this process, or 4 with several members]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub shards: Option<u16>,
 }
@@ -71,8 +71,8 @@ fn go_bool(text: &str) -> Result<bool, String> {
     parse_bool(text).ok_or_else(|| "write true or false".to_owned())
 }
 
-/// Makes the data directory; returns a line about what is in it. What was begun and cannot be ended
-/// is removed; a restore that is cut short leaves its mark, and no node opens it.
+/// Creates the data directory and returns a one-line summary. A failed restore removes its files.
+/// An interrupted one leaves a marker that stops any node from opening the directory.
 pub fn run(args: &RestoreArgs) -> Result<String, Exit> {
     if (args.bump_revision > 0) != args.mark_compacted {
         let what = "--bump-revision and --mark-compacted are given together or not at all: \
@@ -89,7 +89,7 @@ pub fn run(args: &RestoreArgs) -> Result<String, Exit> {
     if members.peers.len() > 1 {
         superblock.cluster = restored_id(superblock.cluster, &file, args)?;
     }
-    // Held before anything is made or removed: another restore may have begun here meanwhile.
+    // Lock before creating or removing anything: another restore may have started here.
     let _lock = dir.take()?;
     let _wal_lock = wal.as_ref().map(TargetDir::take).transpose()?;
     dir.mark()?;
@@ -127,7 +127,7 @@ struct TargetDir {
 }
 
 impl TargetDir {
-    /// A directory that is not there, or empty.
+    /// Fails unless the directory is absent or empty.
     fn new(path: PathBuf) -> Result<Self, Exit> {
         let place = |path: PathBuf, was_there| Self { path, was_there };
         let path = match absolute(&path) {
@@ -197,8 +197,8 @@ impl TargetDir {
     }
 }
 
-/// Members that do not begin with the same data must not meet, whatever their flags say: the file
-/// goes into the cluster's id.
+/// Mixes the snapshot's hash into the cluster ID, so that members restored from different data
+/// cannot form a cluster even with matching flags.
 fn restored_id(id: u64, file: &SnapshotFile, args: &RestoreArgs) -> Result<u64, Exit> {
     let mut hash = Sha256::new();
     hash.update(id.to_le_bytes());
@@ -207,7 +207,7 @@ fn restored_id(id: u64, file: &SnapshotFile, args: &RestoreArgs) -> Result<u64, 
     Ok((&hash.finalize()[..]).get_u64_le())
 }
 
-/// Who the new node is, by the rules of the node's own flags, and who the members are.
+/// Derives the node's identity and the membership by the same rules as the server's flags.
 fn superblock(args: &RestoreArgs) -> Result<(Superblock, Members), Exit> {
     let bad = |flag: &str, why: String| Exit::BadConfig(format!("--{flag}: {why}"));
     let mut advertised = urls::parse_list(&args.initial_advertise_peer_urls)
@@ -218,7 +218,7 @@ fn superblock(args: &RestoreArgs) -> Result<(Superblock, Members), Exit> {
         None => InitialCluster::single(&args.name, &advertised),
     };
     identity::check_self(&cluster, &args.name, &advertised).map_err(Exit::BadConfig)?;
-    // The others make this member's id of what the list says, which may be a name for an address.
+    // Peers derive this member's ID from the list, which may use a host name for the address.
     let advertised = cluster.urls_of(&args.name).unwrap_or(&advertised);
     let token = &args.initial_cluster_token;
     let id = cluster.cluster_id(token).0;

@@ -1,6 +1,5 @@
-//! Moves a store to its place in the data directory. What is made of a snapshot or of etcd's own
-//! files is made in the data directory itself, and moved when it is whole; earlier builds left it
-//! there.
+//! Moves a store to its final location in the data directory. Restores and imports build it at the
+//! top level and move it once complete; earlier builds left it at the top level.
 
 use std::fs;
 use std::io;
@@ -17,7 +16,7 @@ use crate::fatal::Exit;
 use crate::store_dir;
 use crate::whole_file::sync;
 
-/// What there may be of a store in its directory.
+/// The files and directories that a store can contain.
 const PARTS: [&str; 8] = [
     WAL_DIR,
     checkpoint::DIR,
@@ -29,8 +28,8 @@ const PARTS: [&str; 8] = [
     superblock::NAME,
 ];
 
-/// Makes the place of the store, and moves there what lies in the data directory itself. If that
-/// is cut short the next call goes on. `wal` is where the log lies, if that is elsewhere.
+/// Creates the store directory and moves any top-level store files into it. The next call resumes
+/// an interrupted move. `wal` is the separate WAL directory, if any.
 pub fn settle(dir: &Path, wal: Option<&Path>) -> Result<(), Exit> {
     let store = store_dir::of(dir);
     let failed = |error: io::Error| Exit::of_io(&store.display().to_string(), &error);
@@ -52,7 +51,7 @@ pub fn settle(dir: &Path, wal: Option<&Path>) -> Result<(), Exit> {
                 to.display()
             )));
         }
-        // A link would lead elsewhere from there.
+        // A moved symlink could resolve to a different target.
         let moved = match from.is_symlink() {
             true => Err(io::Error::other("it is a link")),
             false => fs::rename(&from, &to),
@@ -69,7 +68,7 @@ pub fn settle(dir: &Path, wal: Option<&Path>) -> Result<(), Exit> {
     places.into_iter().try_for_each(sync).map_err(failed)
 }
 
-/// Whether a directory has logs of cores and nothing else: others may have given it its name.
+/// Whether `wal` contains only lanes, as opposed to being an unrelated directory of that name.
 fn is_own_log(wal: &Path) -> bool {
     let entries = fs::read_dir(wal).into_iter().flatten().flatten();
     let names: Vec<_> = entries.map(|entry| entry.file_name()).collect();
@@ -94,7 +93,7 @@ mod tests {
         fs::create_dir(dir.join("pages")).unwrap();
         fs::write(dir.join("SUPERBLOCK"), "1").unwrap();
         assert!(has_store(dir).unwrap());
-        // As if it had been cut short before.
+        // Simulate an interrupted move.
         fs::create_dir_all(of(dir).join("checkpoint")).unwrap();
         settle(dir, None).unwrap();
         for part in ["wal/lane-00000", "pages", "checkpoint", "SUPERBLOCK"] {
@@ -103,7 +102,7 @@ mod tests {
         }
         assert!(has_store(dir).unwrap());
         settle(dir, None).unwrap();
-        // Of another one.
+        // The superblock of a second store.
         fs::write(dir.join("SUPERBLOCK"), "2").unwrap();
         let line = settle(dir, None).unwrap_err().line();
         assert!(line.contains("two stores"), "{line}");

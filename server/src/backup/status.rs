@@ -1,4 +1,4 @@
-//! `stoa snapshot status`: what is in a snapshot file, in the words of `etcdutl snapshot status`.
+//! `stoa snapshot status`: summarizes a snapshot file in the format of `etcdutl snapshot status`.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -17,23 +17,23 @@ struct Status {
     /// CRC-32C of names, keys and values of all buckets.
     hash: u32,
     revision: i64,
-    /// Keys that are alive.
+    /// Number of live keys.
     keys: usize,
     bytes: u64,
-    /// The version of etcd that the file is of; nothing before 3.6.
+    /// etcd's storage version; empty before 3.6.
     version: String,
 }
 
-/// Form of an answer.
+/// Output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Form {
-    /// Separated by commas.
+    /// Comma-separated values.
     Simple,
-    /// A line for each, with its name.
+    /// One named field per line.
     Fields,
     /// One JSON object.
     Json,
-    /// For people.
+    /// A human-readable table.
     Table,
 }
 
@@ -111,7 +111,7 @@ impl Status {
     }
 }
 
-/// One row under its heads, each in the middle of its column, and its cells at the right end.
+/// Renders a one-row table with centered headers and right-aligned cells.
 fn table(columns: &[(&str, &str)]) -> String {
     let mut lines = ["┌", "│", "├", "│", "└"].map(str::to_owned);
     for (number, (head, cell)) in columns.iter().enumerate() {

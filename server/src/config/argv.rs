@@ -1,6 +1,6 @@
-//! Command line and environment, read by the rules of Go's `flag` package and etcd's `ETCD_`
-//! variables, and handed to clap in the one form it takes (`--name=value`). Pure: arguments and
-//! variables are input.
+//! Parses the command line by the rules of Go's `flag` package, merges etcd's `ETCD_` variables,
+//! and normalizes both to `--name=value` for clap. Does no I/O: the caller passes in the arguments
+//! and the environment.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,20 +17,20 @@ pub enum Request {
     Help,
     Version,
     Run(Settings),
-    /// All settings are in this file. There may be a warning that others were given.
+    /// The config file that holds all settings, and a warning if other flags were given.
     File(String, Option<String>),
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     pub values: BTreeMap<String, Setting>,
-    /// Flags and variables that change nothing, one warning line each.
+    /// One warning per flag or variable that has no effect.
     pub notes: Vec<String>,
 }
 
 const CONFIG_FILE: &str = "config-file";
 
-/// Flags proper that stand for `true` without a value.
+/// Supported boolean flags, which mean `true` when given without a value.
 const SWITCHES: [&str; 11] = [
     "discovery-insecure-transport",
     "discovery-insecure-skip-tls-verify",
@@ -45,8 +45,8 @@ const SWITCHES: [&str; 11] = [
     "force-new-cluster",
 ];
 
-/// What scripts give with nothing in it, where a variable of theirs is not set: as in etcd that is
-/// the default.
+/// Flags for which an empty value means the default, as in etcd. Scripts pass empty values when a
+/// shell variable is unset.
 const KEPT_IF_EMPTY: [&str; 5] = [
     "initial-advertise-peer-urls",
     "listen-client-http-urls",
@@ -55,7 +55,7 @@ const KEPT_IF_EMPTY: [&str; 5] = [
     "listen-peer-urls",
 ];
 
-/// A value and how the user named it (`--name` or `ETCD_NAME`), for messages.
+/// A value and its source (`--name` or `ETCD_NAME`), for messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
     pub value: String,
@@ -89,13 +89,13 @@ pub fn is_known(name: &str) -> bool {
     OURS.contains(name) || known::find(name).is_some()
 }
 
-/// Whether a flag is either true or false.
+/// Whether the flag is boolean.
 pub fn is_switch(name: &str) -> bool {
     SWITCHES.contains(&name) || known::find(name).is_some_and(Known::is_bool)
 }
 
-/// Reads `args` (without the program's name) and `env`. A flag given twice has its last value; an
-/// empty variable is as good as none, as in etcd.
+/// Parses `args` (without the program name) and `env`. As in etcd, the last value of a repeated
+/// flag wins and an empty variable counts as unset.
 pub fn read(
     args: &[String],
     env: impl Iterator<Item = (String, String)>,
@@ -105,7 +105,7 @@ pub fn read(
     let mut rest = args.iter();
     while let Some(arg) = rest.next() {
         if arg == "--" {
-            // No flag comes after it, and there are no other words.
+            // `--` ends the flags, and the server takes no positional arguments.
             match rest.next() {
                 None => break,
                 Some(word) => return Err(format!("{word:?} is not a flag")),
@@ -156,12 +156,12 @@ pub fn read(
     settle(given, notes).map(Request::Run)
 }
 
-/// Takes URLs with nothing in them as if they were not given.
+/// Treats empty URL lists as unset.
 fn forget_empty(given: &mut BTreeMap<String, Setting>) {
     given.retain(|name, it| !it.value.is_empty() || !KEPT_IF_EMPTY.contains(&name.as_str()));
     let told = given.get("advertise-client-urls");
     if told.is_some_and(|told| told.value.is_empty()) {
-        // It has to be given where the others are.
+        // This flag is required with `--listen-client-urls`, so fall back to that value.
         match given.get("listen-client-urls").cloned() {
             Some(listened) => given.insert("advertise-client-urls".to_owned(), listened),
             None => given.remove("advertise-client-urls"),
@@ -169,7 +169,7 @@ fn forget_empty(given: &mut BTreeMap<String, Setting>) {
     }
 }
 
-/// Takes out the settings that change nothing here, with a warning of each that asks for something.
+/// Removes the settings that have no effect, with a warning for each non-default value.
 pub fn settle(given: BTreeMap<String, Setting>, notes: Vec<String>) -> Result<Settings, String> {
     let mut settings = Settings {
         notes,
@@ -209,7 +209,7 @@ fn add_variables(
         }
         match given.entry(name) {
             Entry::Occupied(flag) => {
-                // Which of the two is meant is not for the server to guess.
+                // Fail rather than guess which one was intended.
                 return Err(format!(
                     "--{} and the environment variable {variable} are both given; leave one out",
                     flag.key()
@@ -226,7 +226,7 @@ fn add_variables(
     Ok(())
 }
 
-/// Splits `-name=value`. None for a word that is no flag; a dash alone is such a word, too.
+/// Splits `-name=value`. `None` if the argument is not a flag, which includes a lone dash.
 fn split(arg: &str) -> Result<Option<(&str, Option<&str>)>, String> {
     let Some(after) = arg.strip_prefix('-') else {
         return Ok(None);
@@ -244,7 +244,7 @@ fn split(arg: &str) -> Result<Option<(&str, Option<&str>)>, String> {
     }))
 }
 
-/// A line about a flag that is not acted on, or why it cannot be left unheeded.
+/// For a non-default value, returns a warning if the flag is ignored and an error if it is refused.
 fn treat(known: &Known, setting: &Setting) -> Result<Option<String>, String> {
     let Setting { value, origin } = setting;
     if known.name == "feature-gates" {
@@ -266,7 +266,7 @@ fn treat(known: &Known, setting: &Setting) -> Result<Option<String>, String> {
     }
 }
 
-/// A misspelt gate is an error in etcd, too: the user would believe it on.
+/// Rejects unknown gates, as etcd does, so that a misspelled one is not assumed to be enabled.
 fn check_gates(setting: &Setting) -> Result<(), String> {
     let parts = setting.value.split(',').map(str::trim);
     for part in parts.filter(|part| !part.is_empty()) {

@@ -1,44 +1,43 @@
-//! How users log in: `--auth-token` and what goes with it.
+//! Authentication settings: `--auth-token` and related flags.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use super::{Flags, duration};
 
-/// bcrypt's costs.
+/// Valid bcrypt costs.
 const COSTS: std::ops::RangeInclusive<u32> = 4..=31;
 
 const COST_DEFAULT: u32 = 10;
 
-/// How long a token of JWT holds unless `ttl=` says otherwise.
+/// JWT lifetime unless `ttl=` is given.
 const JWT_TTL: Duration = Duration::from_secs(300);
 
-/// How users log in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthConfig {
     pub tokens: Tokens,
-    /// Of new passwords' hashes.
+    /// Applies to newly hashed passwords.
     pub bcrypt_cost: u32,
-    /// How long a simple token holds after it was used.
+    /// How long a simple token stays valid after its last use.
     pub token_ttl: Duration,
 }
 
-/// What users get for their passwords.
+/// The kind of token issued at login.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tokens {
-    /// Random letters, which the cluster remembers.
+    /// Random strings stored by the cluster.
     Simple,
-    /// Signed statements.
+    /// Signed JSON Web Tokens.
     Jwt(JwtConfig),
 }
 
-/// How JWT are signed.
+/// JWT signing settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JwtConfig {
-    /// As in the tokens: `RS256`, `HS512` and so on.
+    /// The JWT `alg` name, such as `RS256` or `HS512`.
     pub method: String,
     pub public_key: Option<PathBuf>,
-    /// Without it tokens are only checked.
+    /// Without a private key, tokens can be verified but not issued.
     pub private_key: Option<PathBuf>,
     pub ttl: Duration,
 }
@@ -47,7 +46,7 @@ impl AuthConfig {
     pub(super) fn new(flags: &Flags, notes: &mut Vec<String>) -> Result<Self, String> {
         let mut cost = flags.bcrypt_cost;
         if !COSTS.contains(&cost) {
-            // As in etcd.
+            // Fall back to the default, as etcd does.
             notes.push(format!(
                 "--bcrypt-cost {cost} is not within 4 to 31: {COST_DEFAULT} is used"
             ));

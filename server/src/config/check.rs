@@ -1,4 +1,4 @@
-//! Flags checked against each other and turned into a [`Config`]. Called once, by
+//! Validates flags against each other and builds a [`Config`]. Called once, by
 //! [`parse`](super::parse).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,13 +22,13 @@ use super::{AutoCompaction, Config, LogConfig, LogOutput, Rotation, duration};
 use crate::backup::etcd;
 use crate::store_dir;
 
-/// A quota over this earns a warning in etcd, too.
+/// A larger quota logs a warning, as in etcd.
 const QUOTA_BYTES_ADVISED: i64 = 8 << 30;
-/// One value has to fit one log entry, with room for the fields around it.
+/// A value and its surrounding fields must fit in one log entry.
 const REQUEST_BYTES_MAX: u64 = limits::REQUEST_BYTES_MAX as u64;
-/// Where clients are served, as etcd has it.
+/// etcd's default client URL.
 pub const CLIENT_URL: &str = "http://localhost:2379";
-/// etcd's floor under the interval of progress messages.
+/// etcd's minimum interval between watch progress notifications.
 const PROGRESS_MIN: Duration = Duration::from_millis(100);
 
 pub fn check(mut flags: Flags, settings: Settings) -> Result<Config, String> {
@@ -101,8 +101,8 @@ pub fn check(mut flags: Flags, settings: Settings) -> Result<Config, String> {
 }
 
 impl Config {
-    /// Has the new cluster begin with these members. One of them has this one's name, and addresses
-    /// that lead to it.
+    /// Sets the initial members of a new cluster and recomputes the IDs. `cluster` must list this
+    /// member's name with URLs that resolve to it.
     pub fn begin_with(&mut self, cluster: InitialCluster) {
         if let Some(urls) = cluster.urls_of(&self.flags.name) {
             self.flags.initial_advertise_peer_urls = urls.to_vec();
@@ -120,7 +120,7 @@ impl Config {
     }
 }
 
-/// As in etcd, where less is given.
+/// As in etcd, treats 0 streams as unlimited and enforces the minimum progress interval.
 fn raise_to_least(flags: &mut Flags) {
     if flags.max_concurrent_streams == 0 {
         flags.max_concurrent_streams = u32::MAX;
@@ -129,7 +129,7 @@ fn raise_to_least(flags: &mut Flags) {
     *interval = (*interval).max(PROGRESS_MIN);
 }
 
-/// Data and log directory, absolute: the executors open directories by absolute path only.
+/// The data and WAL directories as absolute paths, which the executors require.
 fn directories(
     flags: &Flags,
     notes: &mut Vec<String>,
@@ -141,7 +141,7 @@ fn directories(
     let of_etcd = format!("{}.etcd", flags.name);
     let exists = |dir: &str| Path::new(dir).exists();
     let dir = match flags.data_dir.as_str() {
-        // Where the data of an etcd is that ran here without the flag.
+        // Use the default directory of an etcd that ran here without `--data-dir`.
         "" if exists(&of_etcd) && !exists(&own) => &of_etcd,
         "" => {
             if exists(&of_etcd) {
@@ -167,7 +167,7 @@ fn directories(
     Ok((data_dir, wal_dir))
 }
 
-/// As in etcd: with other listeners the URLs for clients have to be given, too.
+/// The listen and advertise URLs. As in etcd, setting the former requires setting the latter.
 fn client_urls(flags: &Flags) -> Result<(Vec<Url>, Vec<Url>), String> {
     let default = || urls::parse_list(CLIENT_URL).expect("the default client URL is well formed");
     match (&flags.listen_client_urls, &flags.advertise_client_urls) {
@@ -183,7 +183,7 @@ fn client_urls(flags: &Flags) -> Result<(Vec<Url>, Vec<Url>), String> {
     }
 }
 
-/// The certificates of the listeners for clients and for pages alone, if one needs any.
+/// The TLS config of the client and metrics listeners. `None` if none of them uses TLS.
 fn client_tls(
     flags: &Flags,
     data_dir: &Path,
@@ -194,7 +194,7 @@ fn client_tls(
     let urls = clients.iter().chain(&pages).copied();
     let (secure, plain): (Vec<&Url>, Vec<&Url>) = urls.partition(|url| url.is_tls());
     match (&found, secure.first()) {
-        // Both begin with etcd's words.
+        // Both messages start with etcd's wording.
         (None, Some(url)) => Err(match pages.contains(url) {
             true => format!(
                 "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure \
@@ -223,7 +223,7 @@ fn client_tls(
     }
 }
 
-/// Where HTTP is served apart from gRPC, and where pages alone; each may be nowhere.
+/// The HTTP-only client URLs and the metrics URLs. Either list may be empty.
 fn other_urls(flags: &Flags, settings: &Settings) -> Result<[Vec<Url>; 2], String> {
     let urls = |name: &str, text: &str| match text {
         "" => Ok(Vec::new()),
@@ -235,7 +235,7 @@ fn other_urls(flags: &Flags, settings: &Settings) -> Result<[Vec<Url>; 2], Strin
     ])
 }
 
-/// The certificates between members, if one of the URLs for that needs any.
+/// The TLS config for peer connections, if any.
 fn peer_tls(
     flags: &Flags,
     data_dir: &Path,
@@ -254,15 +254,15 @@ fn peer_tls(
                  have such URLs alone"
                     .to_owned(),
             );
-            // None is made for that.
+            // Do not generate a self-signed certificate just for outgoing connections.
             Ok(found.filter(|tls| tls.own_years.is_none()))
         }
         _ => Ok(found),
     }
 }
 
-/// Listeners have addresses, and no two the same one, unless one flag has it for TLS and for plain
-/// HTTP. Port 0 is any free port, so never the same.
+/// Checks that listen addresses are valid and distinct. One flag may use an address for both TLS
+/// and plain HTTP. Port 0 picks any free port and never conflicts.
 fn check_listeners(all: &[(&'static str, &[Url])]) -> Result<(), String> {
     let all = all
         .iter()
@@ -284,8 +284,8 @@ fn check_listeners(all: &[(&'static str, &[Url])]) -> Result<(), String> {
     Ok(())
 }
 
-/// As [`cluster`]. What is wrong with it does not matter, as in etcd, where there is data already.
-/// The URLs that others are told become those that it has for this member.
+/// Like [`cluster`], but if data already exists errors are only warnings, as in etcd. Replaces the
+/// advertised peer URLs with those listed for this member.
 fn first_cluster(
     flags: &mut Flags,
     settings: &Settings,
@@ -307,14 +307,14 @@ fn first_cluster(
         let urls = &flags.initial_advertise_peer_urls;
         Ok(InitialCluster::single(&flags.name, urls))
     })?;
-    // The ids are made of these, which may have a name where the flag has its address.
+    // IDs derive from the listed URLs, which may use a host name where the flag has an address.
     if let Some(urls) = found.urls_of(&flags.name) {
         flags.initial_advertise_peer_urls = urls.to_vec();
     }
     Ok(found)
 }
 
-/// The members, this one among them. Without `--initial-cluster` it is this member alone.
+/// The initial members, including this one. Without `--initial-cluster`, only this member.
 fn cluster(flags: &Flags, settings: &Settings) -> Result<InitialCluster, String> {
     if flags.initial_cluster.is_empty() {
         return Ok(InitialCluster::single(
@@ -329,7 +329,7 @@ fn cluster(flags: &Flags, settings: &Settings) -> Result<InitialCluster, String>
     Ok(cluster)
 }
 
-/// The members beside `name`. Each says itself where clients reach it.
+/// All members except `name`. Each publishes its own client URLs later.
 fn others(cluster: &InitialCluster, name: &str, token: &str) -> BTreeMap<u64, Peer> {
     let peer = |(id, name, urls): (MemberId, &str, &[Url])| {
         let peer = Peer {
@@ -343,7 +343,7 @@ fn others(cluster: &InitialCluster, name: &str, token: &str) -> BTreeMap<u64, Pe
     cluster.others(name, token).map(peer).collect()
 }
 
-/// What was asked for, if anything was: with one of the two flags the other is etcd's default.
+/// Raft timing from the flags, or `None` if neither is set. An unset one takes etcd's default.
 fn timing(flags: &Flags) -> Result<Option<Raft>, String> {
     let given = (flags.heartbeat_interval, flags.election_timeout);
     if given == (None, None) {
@@ -389,7 +389,7 @@ fn check_sizes(flags: &Flags, notes: &mut Vec<String>) -> Result<(), String> {
     Ok(())
 }
 
-/// Retention by mode. A bare number of the periodic mode is hours, as in etcd.
+/// Parses the retention for `mode`. In periodic mode a bare number means hours, as in etcd.
 fn auto_compaction(mode: &str, retention: &str) -> Result<AutoCompaction, String> {
     let number = retention.parse::<u32>().ok();
     match (mode, number) {
@@ -441,7 +441,7 @@ fn log_outputs(text: &str) -> Result<Vec<LogOutput>, String> {
             "default" if text.trim() != "default" => {
                 return Err("default goes with no other output; write stderr instead".to_owned());
             }
-            // The journal takes its lines from there.
+            // journald captures stderr.
             "default" | "stderr" | "systemd/journal" => LogOutput::Stderr,
             "stdout" => LogOutput::Stdout,
             file => LogOutput::File(PathBuf::from(file)),

@@ -1,14 +1,14 @@
-//! What others are told where a server listens on all addresses and the URLs for others are the
-//! defaults: as in etcd the host's own address, since `localhost` leads nobody here.
+//! If the server listens on all addresses and the advertise URLs are the defaults, it advertises
+//! the host's address, as etcd does, because other hosts cannot reach it at `localhost`.
 
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 
 use super::urls::Url;
 
-/// An address far away, of those that are kept for documents (RFC 5737).
+/// A non-local address from the range reserved for documentation (RFC 5737).
 const ANYWHERE: (Ipv4Addr, u16) = (Ipv4Addr::new(192, 0, 2, 1), 9);
 
-/// The URLs to tell others in place of `told`, if that is the default and `listened` is for all.
+/// The URLs to advertise instead of `told`, if it is the default and `listened` is on 0.0.0.0.
 pub fn instead(told: &[Url], default: &str, listened: &[Url]) -> Option<Vec<Url>> {
     let is_default = told.len() == 1 && told[0].as_str() == default;
     let listens = listened.first().filter(|url| url.host() == "0.0.0.0")?;
@@ -19,7 +19,7 @@ pub fn instead(told: &[Url], default: &str, listened: &[Url]) -> Option<Vec<Url>
     Some(vec![url])
 }
 
-/// The address that others see this host by. Nothing is sent: the kernel only chooses the way.
+/// The host's outbound address. Connecting a UDP socket selects a route but sends nothing.
 fn address() -> Option<IpAddr> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
     socket.connect(ANYWHERE).ok()?;
@@ -38,7 +38,7 @@ mod tests {
         let of = |told: &str, listened: &str| instead(&url(told), default, &url(listened));
         assert_eq!(of(default, "http://127.0.0.1:1"), None);
         assert_eq!(of("http://127.0.0.1:2380", "http://0.0.0.0:1"), None);
-        // Without a way to anywhere there is nothing better.
+        // A host without a default route has no address to substitute.
         if let Some(host) = address() {
             let expected = url(&format!("http://{host}:1"));
             assert_eq!(of(default, "http://0.0.0.0:1"), Some(expected));

@@ -1,5 +1,4 @@
-//! Where a new cluster's members are found that no flag lists: in the DNS, or at an etcd that
-//! collects them.
+//! Discovery settings: finding a new cluster's members through DNS or an etcd discovery service.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,14 +9,14 @@ use super::number::go_bool;
 use super::tls::{Allowed, Offer, TlsConfig, file};
 use super::{duration, urls};
 
-/// etcd's text.
+/// Matches etcd's error message.
 const CONFLICT: &str = "multiple discovery or bootstrap flags are set. Choose one of \
                         \"initial-cluster\", \"discovery-endpoints\" or \"discovery-srv\"";
 
-/// The flags as given.
+/// The raw discovery flags.
 #[derive(Clone, Debug, Args)]
 pub struct DiscoveryFlags {
-    /// Domain whose DNS records (SRV) name the members of the new cluster.
+    /// Domain whose DNS SRV records list the members of the new cluster.
     #[arg(
         long,
         value_name = "DOMAIN",
@@ -25,7 +24,7 @@ pub struct DiscoveryFlags {
         hide_default_value = true
     )]
     pub discovery_srv: String,
-    /// What the names of these records end with, where a domain has several clusters.
+    /// Suffix of the SRV service name, to distinguish clusters in one domain.
     #[arg(
         long,
         value_name = "NAME",
@@ -33,7 +32,7 @@ pub struct DiscoveryFlags {
         hide_default_value = true
     )]
     pub discovery_srv_name: String,
-    /// Where an etcd is reached that collects the members of new clusters.
+    /// Endpoints of the etcd discovery service.
     #[arg(
         long,
         value_name = "URLS",
@@ -41,7 +40,7 @@ pub struct DiscoveryFlags {
         hide_default_value = true
     )]
     pub discovery_endpoints: String,
-    /// Which of these new clusters this one is.
+    /// Token that identifies this cluster to the discovery service.
     #[arg(
         long,
         value_name = "TOKEN",
@@ -49,21 +48,21 @@ pub struct DiscoveryFlags {
         hide_default_value = true
     )]
     pub discovery_token: String,
-    /// How long it may take to connect to that etcd.
+    /// Timeout for connecting to the discovery service.
     #[arg(long, value_parser = duration::parse, value_name = "TIME", default_value = "2s")]
     pub discovery_dial_timeout: Duration,
-    /// How long it may take to answer.
+    /// Timeout for discovery requests.
     #[arg(long, value_parser = duration::parse, value_name = "TIME", default_value = "5s")]
     pub discovery_request_timeout: Duration,
-    /// Whether it is reached without TLS where its URL does not say.
+    /// Connect without TLS to discovery endpoints that have no URL scheme.
     #[arg(long, value_parser = go_bool, value_name = "BOOL",
           action = ArgAction::Set, default_value = "true")]
     pub discovery_insecure_transport: bool,
-    /// Takes any certificate that it shows: for tests alone.
+    /// Skip verification of the discovery service's certificate; for testing only.
     #[arg(long, value_parser = go_bool, value_name = "BOOL",
           action = ArgAction::Set, default_value = "false")]
     pub discovery_insecure_skip_tls_verify: bool,
-    /// Certificate that it is shown (PEM).
+    /// Client certificate for the discovery service (PEM).
     #[arg(
         long,
         value_name = "FILE",
@@ -71,7 +70,7 @@ pub struct DiscoveryFlags {
         hide_default_value = true
     )]
     pub discovery_cert: String,
-    /// Its key (PEM).
+    /// Private key for --discovery-cert (PEM).
     #[arg(
         long,
         value_name = "FILE",
@@ -79,7 +78,7 @@ pub struct DiscoveryFlags {
         hide_default_value = true
     )]
     pub discovery_key: String,
-    /// Certificates that may vouch for that of its own (PEM).
+    /// CA certificates for verifying the discovery service (PEM).
     #[arg(
         long,
         value_name = "FILE",
@@ -87,7 +86,7 @@ pub struct DiscoveryFlags {
         hide_default_value = true
     )]
     pub discovery_cacert: String,
-    /// User to log in there as, or NAME:PASSWORD.
+    /// User name for the discovery service, or NAME:PASSWORD.
     #[arg(
         long,
         value_name = "NAME",
@@ -95,7 +94,7 @@ pub struct DiscoveryFlags {
         hide_default_value = true
     )]
     pub discovery_user: String,
-    /// Password of that user.
+    /// Password for --discovery-user.
     #[arg(
         long,
         value_name = "PASSWORD",
@@ -105,24 +104,24 @@ pub struct DiscoveryFlags {
     pub discovery_password: String,
 }
 
-/// Who knows the members.
+/// The source of the initial membership.
 #[derive(Clone, Debug)]
 pub enum Discovery {
     Dns {
         domain: String,
-        /// Empty, or what is behind a dash in the names of the records.
+        /// Suffix of the SRV service name including its leading dash, or empty.
         suffix: String,
     },
     Registry(Box<Registry>),
 }
 
-/// An etcd that collects them.
+/// An etcd discovery service.
 #[derive(Clone, Debug)]
 pub struct Registry {
     /// Not empty; each is `http://` or `https://`.
     pub endpoints: Vec<urls::Url>,
     pub token: String,
-    /// For those that are reached by TLS.
+    /// Used for `https://` endpoints.
     pub tls: TlsConfig,
     /// Name and password.
     pub user: Option<(String, String)>,
@@ -131,10 +130,10 @@ pub struct Registry {
 }
 
 impl DiscoveryFlags {
-    /// None where nothing is to be found.
+    /// Validates the flags. `None` if discovery is not configured.
     ///
     /// # Errors
-    /// One line that says which flags do not go together.
+    /// A one-line message naming the conflicting flags.
     pub fn check(&self, initial_cluster: &str) -> Result<Option<Discovery>, String> {
         let ways = [
             initial_cluster,
@@ -203,7 +202,7 @@ impl DiscoveryFlags {
             _ => return Err("--discovery-cert and --discovery-key go together".to_owned()),
         };
         Ok(TlsConfig {
-            // Nobody connects to this side.
+            // This config is client-only and needs no server certificate.
             cert: PathBuf::new(),
             key: PathBuf::new(),
             client,

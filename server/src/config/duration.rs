@@ -1,12 +1,11 @@
-//! Durations as Go writes them (`300ms`, `1h30m`, `1.5h`), because that is how etcd's flags are
-//! given. Called by the flag parser and by the checks on compaction retention.
+//! Go duration syntax (`300ms`, `1h30m`, `1.5h`), as used by etcd's flags and compaction retention.
 
 use std::time::Duration;
 
-/// Reads a Go duration.
+/// Parses a Go duration.
 ///
-/// Bounds as Go's: up to 2^63-1 nanoseconds (about 292 years). A bare `0` is the only number
-/// that needs no unit. Negative durations are refused: no flag here has a use for one.
+/// As in Go, the maximum is 2^63-1 nanoseconds (about 292 years) and only `0` may omit the unit.
+/// Negative durations are rejected because no flag needs them.
 pub fn parse(text: &str) -> Result<Duration, String> {
     let bad = || format!("{text:?} is not a duration (write it like 300ms, 10s or 1h30m)");
     if text.starts_with('-') {
@@ -35,7 +34,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// One number with its unit: its nanoseconds and what follows it.
+/// Parses one number with its unit. Returns nanoseconds and the remaining text.
 fn term(text: &str) -> Option<(u128, &str)> {
     let digits = |s: &str| s.bytes().take_while(u8::is_ascii_digit).count();
     let whole_len = digits(text);

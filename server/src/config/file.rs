@@ -1,6 +1,5 @@
-//! The file of `--config-file`, as etcd reads it: YAML, or JSON, whose names are those of the
-//! flags. Flags for certificates stand in a section for clients and one for members. Pure: its text
-//! is input.
+//! Parses `--config-file` as etcd does: YAML or JSON keyed by flag name, with TLS flags in separate
+//! client and peer sections. Does no I/O: the caller passes in the text.
 
 use std::collections::BTreeMap;
 
@@ -16,11 +15,11 @@ const SECTIONS: [&str; 4] = [
     "socket-options",
 ];
 
-/// Has sections of its own, whose names mean what they mean in it.
+/// A section with subsections, whose keys are treated as if they were directly in it.
 const DISCOVERY: &str = "discovery-config";
 const OF_DISCOVERY: [&str; 3] = ["client", "secure", "auth"];
 
-/// Flags that etcd takes as numbers of nanoseconds there.
+/// Flags that etcd reads from the file as integer nanoseconds.
 const DURATIONS: [&str; 15] = [
     "backend-batch-interval",
     "compact-hash-check-time",
@@ -39,14 +38,13 @@ const DURATIONS: [&str; 15] = [
     "watch-progress-notify-interval",
 ];
 
-/// Of clients, which etcd reads there and does not look at.
+/// A key of the client TLS section that etcd parses but ignores.
 const ALLOWED_CN: &str = "allowed-cn";
 
-/// Reads the text of the file at `path`. As in etcd names that belong to no flag change nothing;
-/// here there is a warning of them.
+/// Parses `text`, the contents of `path`. Unknown keys are ignored as in etcd, but with a warning.
 ///
 /// # Errors
-/// The text is not YAML, a name has no value that its flag can take, or a flag is refused.
+/// The text is not YAML, a value is invalid for its flag, or a flag is unsupported.
 pub fn read(path: &str, text: &str) -> Result<Settings, String> {
     let documents = YamlLoader::load_from_str(text).map_err(|error| format!("{path}: {error}"))?;
     let entries = match documents.first() {
@@ -68,7 +66,7 @@ pub fn read(path: &str, text: &str) -> Result<Settings, String> {
             notes.push(format!("{origin} belongs to no flag"));
         }
     }
-    // Given there alone the URLs to listen at leave the others at their default.
+    // In a file, listen URLs do not require advertise URLs; those keep their default.
     if given.contains_key("listen-client-urls") {
         let default = || Setting {
             value: CLIENT_URL.to_owned(),
@@ -80,7 +78,7 @@ pub fn read(path: &str, text: &str) -> Result<Settings, String> {
     settle(given, notes)
 }
 
-/// The flags that a section names, with their values. What is empty is left out.
+/// The flag names and values in a section, omitting empty values.
 fn entries(path: &str, section: &str, yaml: &Yaml) -> Result<Vec<(String, String)>, String> {
     let all = match yaml {
         Yaml::Hash(all) => all,
@@ -122,7 +120,7 @@ fn entries(path: &str, section: &str, yaml: &Yaml) -> Result<Vec<(String, String
     Ok(found)
 }
 
-/// The flag for what a section calls `name`.
+/// Maps a key in a section to its flag name.
 fn flag(section: &str, name: &str) -> String {
     match (section, name) {
         ("client-transport-security", "allowed-hostname") => "client-cert-allowed-hostname".into(),
@@ -137,7 +135,7 @@ fn flag(section: &str, name: &str) -> String {
     }
 }
 
-/// A value as the flag takes it.
+/// Converts a YAML value to flag syntax.
 fn text(flag: &str, value: &Yaml) -> Option<String> {
     Some(match value {
         Yaml::Null => String::new(),
@@ -152,7 +150,7 @@ fn text(flag: &str, value: &Yaml) -> Option<String> {
             _ => text.clone(),
         },
         Yaml::String(text) => match text.to_ascii_lowercase().as_str() {
-            // As YAML had it before 1.2, and Go's library still has it.
+            // Booleans from before YAML 1.2, which Go's library still accepts.
             "yes" | "on" if is_switch(flag) => "true".to_owned(),
             "no" | "off" if is_switch(flag) => "false".to_owned(),
             _ => text.clone(),
@@ -165,7 +163,7 @@ fn text(flag: &str, value: &Yaml) -> Option<String> {
     })
 }
 
-/// A value of a list, which may not be a list again.
+/// Converts a list element. Nested lists are rejected.
 fn text_of(flag: &str, value: &Yaml) -> Option<String> {
     match value {
         Yaml::Array(_) => None,

@@ -11,20 +11,20 @@ use super::number::{go_bool, go_int, go_uint};
 use super::urls::{self, Url};
 use super::{ClusterState, LogFormat, PinCores, discovery, duration, tls};
 
-/// Where members are reached, as etcd has it.
+/// etcd's default peer URL.
 pub const PEER_URL: &str = "http://localhost:2380";
 
-/// etcd's text.
+/// etcd's default, verbatim.
 const ROTATION: &str =
     r#"{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}"#;
 
-/// URLs of one flag. An alias, so that clap takes the list as one value.
+/// A URL list. The alias makes clap treat the list as a single value.
 pub type Urls = Vec<Url>;
 
-/// Origins of one flag, likewise.
+/// A list of CORS origins, aliased for the same reason.
 pub type Origins = Vec<String>;
 
-/// The flags as given, each value checked by itself.
+/// The raw flags, each validated in isolation.
 #[derive(Clone, Debug, Parser)]
 #[command(
     name = "stoa",
@@ -37,7 +37,8 @@ pub type Origins = Vec<String>;
                   --version prints the versions, --help this page."
 )]
 pub struct Flags {
-    /// File with the flags, in YAML, as etcd's: no other flags and variables count then.
+    /// YAML config file in etcd's format. If set, other flags and environment variables are
+    /// ignored.
     #[arg(
         long,
         value_name = "FILE",
@@ -48,22 +49,22 @@ pub struct Flags {
     /// Name of this member.
     #[arg(long, default_value = "default")]
     pub name: String,
-    /// Directory of all data [default: NAME.stoa, or NAME.etcd if only that is there]
+    /// Data directory [default: NAME.stoa, or NAME.etcd if only that exists]
     #[arg(long, default_value = "", hide_default_value = true)]
     pub data_dir: String,
-    /// Directory of the write-ahead log, where it should not lie in the data directory.
+    /// Directory for the write-ahead log, if separate from the data directory.
     #[arg(long, default_value = "", hide_default_value = true)]
     pub wal_dir: String,
-    /// Where to listen for clients: IP addresses or localhost, separated by commas.
+    /// Comma-separated URLs to listen on for clients; hosts must be IP addresses or localhost.
     #[arg(long, value_parser = urls::parse_list, value_name = "URLS")]
     pub listen_client_urls: Option<Urls>,
-    /// Client URLs that the other members and clients are told.
+    /// Client URLs to advertise to other members and to clients.
     #[arg(long, value_parser = urls::parse_list, value_name = "URLS")]
     pub advertise_client_urls: Option<Urls>,
-    /// Where to listen for other members.
+    /// URLs to listen on for peer traffic.
     #[arg(long, value_parser = urls::parse_members, value_name = "URLS", default_value = PEER_URL)]
     pub listen_peer_urls: Urls,
-    /// Peer URLs that the other members are told.
+    /// Peer URLs to advertise to the other members.
     #[arg(long, value_parser = urls::parse_members, value_name = "URLS",
           default_value = "http://localhost:2380")]
     pub initial_advertise_peer_urls: Urls,
@@ -73,17 +74,16 @@ pub struct Flags {
     pub peer_tls: tls::PeerFlags,
     #[command(flatten)]
     pub tls: tls::CommonFlags,
-    /// What users get for their passwords: simple, or
-    /// jwt,sign-method=METHOD,pub-key=FILE,priv-key=FILE,ttl=DURATION.
+    /// Auth token type: simple, or jwt,sign-method=METHOD,pub-key=FILE,priv-key=FILE,ttl=DURATION.
     #[arg(long, value_name = "KIND", default_value = "simple")]
     pub auth_token: String,
-    /// Seconds that a simple token holds after it was used.
+    /// Seconds that a simple token stays valid after its last use.
     #[arg(long, value_name = "SECONDS", value_parser = go_uint::<u32>, default_value = "300")]
     pub auth_token_ttl: u32,
-    /// Cost of new passwords' hashes, 4 to 31: each more takes twice the time.
+    /// bcrypt cost for new password hashes, 4 to 31; each step doubles the time.
     #[arg(long, value_name = "COST", value_parser = go_uint::<u32>, default_value = "10")]
     pub bcrypt_cost: u32,
-    /// Where to serve HTTP apart from gRPC: --listen-client-urls has gRPC alone then.
+    /// URLs to listen on for HTTP clients. If set, --listen-client-urls serves only gRPC.
     #[arg(
         long,
         value_name = "URLS",
@@ -91,7 +91,7 @@ pub struct Flags {
         hide_default_value = true
     )]
     pub listen_client_http_urls: String,
-    /// Where else to serve /metrics, /health and the like.
+    /// Additional URLs that serve /metrics, /health and similar endpoints.
     #[arg(
         long,
         value_name = "URLS",
@@ -99,52 +99,51 @@ pub struct Flags {
         hide_default_value = true
     )]
     pub listen_metrics_urls: String,
-    /// What /metrics shows: basic, or extensive, which has the times of all calls besides.
+    /// Detail of /metrics: basic, or extensive to add the latency of every RPC.
     #[arg(long, value_name = "LEVEL", default_value = "basic")]
     pub metrics: String,
-    /// Origins whose scripts may read answers: * (all) or URLs, separated by commas.
+    /// Allowed CORS origins: * (all) or comma-separated URLs.
     #[arg(long, value_parser = urls::parse_origins, value_name = "ORIGINS", default_value = "*")]
     pub cors: Origins,
-    /// Names by which the node may be called in the Host header: * (all) or hosts.
+    /// Allowed values of the Host header: * (all) or comma-separated host names.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',', default_value = "*")]
     pub host_whitelist: Vec<String>,
-    /// Whether etcd's calls are served as JSON below /v3/.
+    /// Serve the etcd API as JSON under /v3/.
     #[arg(long, value_parser = go_bool, value_name = "BOOL",
           action = ArgAction::Set, default_value = "true")]
     pub enable_grpc_gateway: bool,
-    /// Members of the new cluster, as NAME=URL,NAME=URL [default: this member alone]
+    /// Members of the new cluster, as NAME=URL,NAME=URL [default: only this member]
     #[arg(long, default_value = "", hide_default_value = true)]
     pub initial_cluster: String,
     /// Whether the cluster is new or existing.
     #[arg(long, value_enum, value_name = "STATE", default_value = "new")]
     pub initial_cluster_state: ClusterState,
-    /// Token that goes into the ids of a new cluster.
+    /// Token used to derive the IDs of a new cluster and its members.
     #[arg(long, value_name = "TOKEN", default_value = "etcd-cluster")]
     pub initial_cluster_token: String,
     #[command(flatten)]
     pub discovery: discovery::DiscoveryFlags,
-    /// Whether changes of the members are refused that would leave too few that are up.
+    /// Reject membership changes that would cause a loss of quorum.
     #[arg(long, value_parser = go_bool, value_name = "BOOL",
           action = ArgAction::Set, default_value = "true")]
     pub strict_reconfig_check: bool,
-    /// Most members that may learn at a time.
+    /// Maximum number of learners in the cluster.
     #[arg(long, value_name = "N", value_parser = go_uint::<u32>, default_value = "1")]
     pub max_learners: u32,
-    /// Makes this member, with the data it has, the only one: for a cluster that has lost its
-    /// majority for good.
+    /// Form a one-member cluster from this member's data, to recover from permanent loss of quorum.
     #[arg(long, value_parser = go_bool, value_name = "BOOL",
           action = ArgAction::Set, default_value = "false")]
     pub force_new_cluster: bool,
-    /// Bytes of data at which writes are refused; 0 is 2 GiB, a negative number is no limit.
+    /// Data size in bytes at which writes are rejected; 0 means 2 GiB, negative means no limit.
     #[arg(long, value_name = "BYTES", value_parser = go_int::<i64>, default_value = "0")]
     pub quota_backend_bytes: i64,
-    /// Most operations in one transaction.
+    /// Maximum number of operations in a transaction.
     #[arg(long, value_name = "N", value_parser = go_uint::<u32>, default_value = "128")]
     pub max_txn_ops: u32,
-    /// Most bytes of one request.
+    /// Maximum request size in bytes.
     #[arg(long, value_name = "BYTES", value_parser = go_uint::<u64>, default_value = "1572864")]
     pub max_request_bytes: u64,
-    /// Most streams that one client connection may have open.
+    /// Maximum concurrent streams per client connection.
     #[arg(long, value_name = "N", value_parser = go_uint::<u32>, default_value = "4294967295")]
     pub max_concurrent_streams: u32,
     /// Milliseconds between heartbeats [default: 100].
@@ -153,66 +152,66 @@ pub struct Flags {
     /// Milliseconds without a leader before an election [default: 1000].
     #[arg(long, value_name = "MS", value_parser = go_uint::<u64>)]
     pub election_timeout: Option<u64>,
-    /// How often a quiet watch is told the current revision.
+    /// Interval between progress notifications on an idle watch.
     #[arg(long, value_parser = duration::parse, value_name = "DURATION", default_value = "10m")]
     pub watch_progress_notify_interval: Duration,
-    /// Warn of changes that take longer than this to apply.
+    /// Log a warning if applying a change takes longer than this.
     #[arg(long, value_parser = duration::parse, value_name = "DURATION", default_value = "100ms")]
     pub warning_apply_duration: Duration,
-    /// Warn of requests that take longer than this.
+    /// Log a warning if a unary request takes longer than this.
     #[arg(long, value_parser = duration::parse, value_name = "DURATION", default_value = "300ms")]
     pub warning_unary_request_duration: Duration,
-    /// Clients that ping more often than this are sent away.
+    /// Minimum interval between client pings; clients that ping more often are disconnected.
     #[arg(long, value_parser = duration::parse, value_name = "DURATION", default_value = "5s")]
     pub grpc_keepalive_min_time: Duration,
-    /// How often a quiet client connection is pinged; 0 is never.
+    /// Interval between pings on an idle client connection; 0 disables them.
     #[arg(long, value_parser = duration::parse, value_name = "DURATION", default_value = "2h")]
     pub grpc_keepalive_interval: Duration,
-    /// How long a pinged client has to answer; 0 is no limit.
+    /// How long to wait for a client's ping response; 0 means no limit.
     #[arg(long, value_parser = duration::parse, value_name = "DURATION", default_value = "20s")]
     pub grpc_keepalive_timeout: Duration,
-    /// What --auto-compaction-retention counts: periodic (time) or revision.
+    /// How to interpret --auto-compaction-retention: periodic (time) or revision.
     #[arg(long, value_parser = ["periodic", "revision"], value_name = "MODE",
           default_value = "periodic")]
     pub auto_compaction_mode: String,
-    /// How much history to keep: 5m, 1h or hours as a number (periodic), revisions (revision);
-    /// 0 keeps everything.
+    /// History to keep: a duration such as 5m or a number of hours (periodic mode), or a number of
+    /// revisions (revision mode); 0 keeps everything.
     #[arg(long, value_name = "RETENTION", default_value = "0")]
     pub auto_compaction_retention: String,
-    /// Least severe log lines that are written.
+    /// Minimum severity to log.
     #[arg(long, value_name = "LEVEL", default_value = "info",
           value_parser = log_level)]
     pub log_level: Level,
-    /// Form of the log lines.
+    /// Log format.
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "json")]
     pub log_format: LogFormat,
-    /// Where log lines go: stderr (default), stdout, or files, separated by commas.
+    /// Comma-separated log destinations: stderr (default), stdout or file paths.
     #[arg(long, value_name = "OUTPUTS", default_value = "default")]
     pub log_outputs: String,
-    /// Begins the log file anew when it is full; there has to be exactly one.
+    /// Rotate the log file; requires exactly one file in --log-outputs.
     #[arg(long, value_parser = go_bool, value_name = "BOOL",
           action = ArgAction::Set, default_value = "false")]
     pub enable_log_rotation: bool,
-    /// When it is full (maxsize, megabytes), how many former files stay (maxbackups) and for how
-    /// many days (maxage), and whether they are compressed. Their names have the time in UTC.
+    /// Log rotation settings: maxsize (megabytes), maxbackups (old files to keep), maxage (days to
+    /// keep them) and compress. Rotated file names use UTC.
     #[arg(long, value_name = "JSON", default_value = ROTATION)]
     pub log_rotation_config_json: String,
-    /// Shards of a new cluster, 1 to 1024 [default: the number of cores, or 4 with other members]
+    /// Shards in a new cluster, 1 to 1024 [default: the number of cores, or 4 with several members]
     #[arg(long, value_name = "N", value_parser = up_to_1024)]
     pub shards: Option<u16>,
-    /// Executor threads, 1 to 1024 [default: the CPUs this process was given; of a whole host, one
-    /// less]
+    /// Executor threads, 1 to 1024 [default: the CPUs available to this process, minus one if it
+    /// has the whole host]
     #[arg(long, value_name = "N", value_parser = up_to_1024)]
     pub cores: Option<u16>,
-    /// Whether each core has a CPU of its own: auto (where no one else may use it), always or
-    /// never.
+    /// Pin each executor thread to a CPU: auto (if the CPUs are exclusive to this process), always
+    /// or never.
     #[arg(long, value_enum, value_name = "WHEN", default_value = "auto")]
     pub pin_cores: PinCores,
-    /// Bytes of data kept in memory for reading [default: a quarter of the memory that this process
-    /// may use, at most the quota]
+    /// Read cache size in bytes [default: a quarter of the memory available to this process, at
+    /// most the quota]
     #[arg(long, value_name = "BYTES", value_parser = go_uint::<u64>)]
     pub page_cache_bytes: Option<u64>,
-    /// How to treat the disk: the name of a built-in profile or a file [default: found by a probe]
+    /// Disk tuning profile: a built-in name or a file [default: chosen by probing the disk]
     #[arg(long, value_name = "PROFILE")]
     pub tuning_profile: Option<String>,
 }
@@ -224,7 +223,7 @@ fn up_to_1024(text: &str) -> Result<u16, String> {
     }
 }
 
-/// The level, in letters of any size as in etcd. Its `dpanic`, `panic` and `fatal` are errors here.
+/// Parses a level case-insensitively, as etcd does. `dpanic`, `panic` and `fatal` map to error.
 fn log_level(text: &str) -> Result<Level, String> {
     Ok(match text.to_ascii_lowercase().as_str() {
         "debug" => Level::DEBUG,

@@ -1,5 +1,5 @@
-//! Who this node is: the members named by `--initial-cluster` and the ids etcd derives from them.
-//! Used by the checks on the flags and by the boot, which compares them with those on the disk.
+//! The members in `--initial-cluster` and the IDs that etcd derives from them. Used by flag
+//! validation and by boot, which compares the IDs with those on disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,10 +14,10 @@ pub struct InitialCluster {
 }
 
 impl InitialCluster {
-    /// Reads `name=url,name=url`; a name may come several times, once for each of its URLs.
+    /// Parses `name=url,name=url`. A name is repeated for each of its URLs.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut members: BTreeMap<String, Vec<Url>> = BTreeMap::new();
-        // As in etcd a comma too many does no harm.
+        // Extra commas are ignored, as in etcd.
         let parts = text.split(',').map(str::trim);
         for part in parts.filter(|part| !part.is_empty() || text.trim().is_empty()) {
             let Some((name, url)) = part.split_once('=') else {
@@ -60,7 +60,7 @@ impl InitialCluster {
         self.members.len()
     }
 
-    /// The members beside `name`: id, name and peer URLs.
+    /// The ID, name and peer URLs of every member except `name`.
     pub fn others(
         &self,
         name: &str,
@@ -85,8 +85,8 @@ impl std::fmt::Display for InitialCluster {
     }
 }
 
-/// etcd's member id: the first 8 bytes, big-endian, of SHA-1 over the sorted peer URLs run together
-/// and the cluster token.
+/// etcd's member ID: the first 8 bytes, big-endian, of the SHA-1 of the concatenated sorted peer
+/// URLs and the cluster token.
 pub fn member_id(peer_urls: &[Url], token: &str) -> MemberId {
     let mut sorted: Vec<&str> = peer_urls.iter().map(Url::as_str).collect();
     sorted.sort_unstable();
@@ -96,8 +96,8 @@ pub fn member_id(peer_urls: &[Url], token: &str) -> MemberId {
     MemberId(first_eight(hash))
 }
 
-/// The id of a member that is added to a cluster that runs, likewise with the time in seconds since
-/// 1970 in the place of the token.
+/// The ID of a member added at runtime: like `member_id`, with the Unix time in seconds instead of
+/// the token.
 pub fn added_id(peer_urls: &[String], now_s: u64) -> u64 {
     let mut sorted: Vec<&String> = peer_urls.iter().collect();
     sorted.sort_unstable();
@@ -118,7 +118,7 @@ fn cluster_id(members: impl Iterator<Item = MemberId>) -> ClusterId {
     ClusterId(first_eight(hash))
 }
 
-/// Whether names and addresses stand for each other. Looks names up, which may take a while.
+/// Whether the two lists resolve to the same addresses. May block on DNS.
 fn lead_to_the_same(some: &[Url], others: &[Url]) -> bool {
     let is_found = |url: &Url| {
         let found = url.addresses();
@@ -129,7 +129,7 @@ fn lead_to_the_same(some: &[Url], others: &[Url]) -> bool {
     some.len() == others.len() && some.iter().all(is_found)
 }
 
-/// Checks that `advertised` is what `cluster` lists for `name`, by other names at most.
+/// Checks that `advertised` equals the URLs listed for `name`, or resolves to the same addresses.
 pub fn check_self(cluster: &InitialCluster, name: &str, advertised: &[Url]) -> Result<(), String> {
     let Some(listed) = cluster.urls_of(name) else {
         return Err(format!(

@@ -1,20 +1,20 @@
-//! Flags of etcd 3.7 that this server does not act on, so that a start script written for etcd
-//! either works or fails with the name of the flag that stands in the way. Read by `argv.rs`.
+//! etcd 3.7 flags that this server does not implement. They are listed so that a start script
+//! written for etcd either works or fails naming the unsupported flag. Used by `argv.rs`.
 
-/// What becomes of a flag set to something else than etcd's default.
+/// How to handle a flag whose value differs from etcd's default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Treatment {
-    /// Taken, with a warning that it changes nothing, and why.
+    /// Accept it, with a warning that explains why it has no effect.
     Ignored(&'static str),
-    /// Refused, with the reason: doing without it would not be what was asked for.
+    /// Reject it with this reason, because ignoring it would defeat the user's intent.
     Refused(&'static str),
 }
 
 #[derive(Clone, Copy, Debug)]
 pub struct Known {
-    /// Without dashes.
+    /// Without leading dashes.
     pub name: &'static str,
-    /// etcd's default: given so, the flag asks for nothing and passes silently.
+    /// etcd's default. This value is accepted without a warning.
     pub default: &'static str,
     pub treatment: Treatment,
 }
@@ -29,7 +29,7 @@ pub fn find(name: &str) -> Option<&'static Known> {
     KNOWN.iter().find(|known| known.name == name)
 }
 
-/// Switches that etcd has taken without a word since its second version, for old start scripts.
+/// Flags that etcd has silently ignored since v2, for the sake of old start scripts.
 pub const LONG_GONE: [&str; 13] = [
     "cluster-active-size",
     "cluster-remove-delay",
@@ -46,7 +46,7 @@ pub const LONG_GONE: [&str; 13] = [
     "vv",
 ];
 
-/// etcd's gates with their stages, and whether what they stand for is so here.
+/// etcd's feature gates: name, stage, and whether this server has the gated behaviour.
 pub const GATES: [(&str, &str, bool); 11] = [
     ("AllAlpha", "ALPHA", false),
     ("AllBeta", "BETA", false),
@@ -84,10 +84,10 @@ const IN_STEPS: &str = "compaction works in small steps of its own";
 const CHECKED: &str = "data is checked whenever it is read from disk";
 const TIMEOUTS: &str = "links between members have their own deadlines";
 
-/// Declares the flags: name, etcd's default, what becomes of any other value, and why.
+/// Declares each flag's name, etcd's default, the treatment of other values, and the reason.
 macro_rules! known {
     ($($name:literal $default:literal $treatment:ident $why:expr;)*) => {
-        /// Every flag of etcd 3.7 that is not among the flags proper.
+        /// Every etcd 3.7 flag that is not in `Flags`.
         pub const KNOWN: &[Known] = &[$(Known {
             name: $name,
             default: $default,

@@ -31,82 +31,81 @@ pub use identity::InitialCluster;
 pub use known::GATES;
 pub use urls::Url;
 
-/// Shards of a new cluster of several members unless `--shards` says otherwise: the number has to
-/// be the same on all, however many cores each has.
+/// Default shard count of a new multi-member cluster. It is fixed because all members must agree on
+/// it, regardless of their core counts.
 pub const CLUSTER_SHARDS: u16 = 4;
 
 #[derive(Debug)]
 pub enum Parsed {
-    /// Print this text and leave: `--help` or `--version`.
+    /// Print this text and exit, for `--help` or `--version`.
     Print(String),
     Run(Box<Config>),
 }
 
-/// A checked configuration: the flags, and what was made of those that are not used as they stand.
+/// A validated configuration: the raw flags and the values derived from them.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub flags: Flags,
-    /// Absolute.
+    /// An absolute path.
     pub data_dir: PathBuf,
-    /// Where the log lies, if not in the data directory; absolute.
+    /// Absolute path of the WAL directory, if separate from the data directory.
     pub wal_dir: Option<PathBuf>,
-    /// Each has a [`Url::bind_addr`] or a [`Url::socket`], as have those of the other listeners.
+    /// Every listen URL, here and below, has a [`Url::bind_addr`] or a [`Url::socket`].
     pub listen_client_urls: Vec<Url>,
     pub advertise_client_urls: Vec<Url>,
-    /// Where HTTP is served apart from gRPC; with none the client URLs have both.
+    /// HTTP-only listeners. If empty, the client URLs serve both HTTP and gRPC.
     pub listen_http_urls: Vec<Url>,
     pub listen_metrics_urls: Vec<Url>,
-    /// Of the listeners for clients and for pages, where one has TLS.
+    /// TLS for the client and metrics listeners, if any of them uses it.
     pub client_tls: Option<tls::TlsConfig>,
-    /// Of what members say to each other, where a URL for that is `https://`.
+    /// TLS for connections on `https://` peer URLs.
     pub peer_tls: Option<tls::TlsConfig>,
-    /// How users log in.
     pub auth: auth::AuthConfig,
-    /// The members of a new cluster; this member is one of them.
+    /// The members of a new cluster, including this one.
     pub initial_cluster: InitialCluster,
     pub member_id: MemberId,
-    /// The members that this one begins with, beside itself, by id.
+    /// The other initial members, by ID.
     pub others: BTreeMap<u64, Peer>,
-    /// Those among all of them that do not vote.
+    /// The initial members that are learners, possibly including this one.
     pub learners: BTreeSet<u64>,
-    /// How the members of a new cluster are found; none where the flags list them.
+    /// How to discover a new cluster's members. `None` if the flags list them.
     pub discovery: Option<discovery::Discovery>,
-    /// The cluster's id, by etcd's rule, when it is new.
+    /// The ID for a new cluster, derived as in etcd.
     pub cluster_id: ClusterId,
-    /// Bytes of data at which writes are refused; none is no limit.
+    /// Data size at which writes are rejected. `None` means no limit.
     pub quota_bytes: Option<u64>,
-    /// None leaves it to the tuning profile.
+    /// `None` if neither timing flag is set, in which case etcd's defaults apply.
     pub timing: Option<tuning::Raft>,
     pub auto_compaction: AutoCompaction,
     pub log: LogConfig,
-    /// Settings of the disk; none leaves the choice to a probe.
+    /// The disk tuning profile. `None` means it is chosen by a probe.
     pub tuning: Option<tuning::Profile>,
-    /// Warnings to log at start: what was given and changes nothing.
+    /// Warnings to log at startup, such as for settings that have no effect.
     pub notes: Vec<String>,
 }
 
-// Doc comments on the values of these three would appear on the page of `--help`.
+// The variants of the next three enums avoid doc comments, which would show up in `--help`.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum PinCores {
-    // Where no other process may use the CPUs.
+    // Pin only if no other process may use the CPUs.
     Auto,
-    // Wherever there are enough CPUs.
+    // Always pin. Requires enough CPUs.
     Always,
     Never,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum ClusterState {
-    // Make the cluster if the data directory is empty.
+    // Bootstrap the cluster if the data directory is empty.
     New,
-    // The cluster exists; this member joins it or comes back to it.
+    // Join or rejoin an existing cluster.
     Existing,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
-    // One JSON object a line, with etcd's field names.
+    // One JSON object per line, with etcd's field names.
     Json,
     // Columns separated by tabs.
     Console,
@@ -126,21 +125,21 @@ pub struct LogConfig {
     pub format: LogFormat,
     /// Not empty.
     pub outputs: Vec<LogOutput>,
-    /// Whether and how log files are begun anew.
+    /// `None` disables log rotation.
     pub rotation: Option<Rotation>,
 }
 
-/// `--log-rotation-config-json`. 0 is no limit, but for the size.
+/// `--log-rotation-config-json`. 0 means no limit, except for `maxsize`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Rotation {
-    /// Megabytes of a file; 0 is 100.
+    /// Maximum file size in megabytes; 0 means 100.
     pub maxsize: u32,
-    /// Days that former files are kept.
+    /// Days to keep rotated files.
     pub maxage: u32,
-    /// How many former files are kept.
+    /// Number of rotated files to keep.
     pub maxbackups: u32,
-    /// Whether former files are compressed.
+    /// Whether to compress rotated files.
     pub compress: bool,
 }
 
@@ -151,8 +150,8 @@ pub enum LogOutput {
     File(PathBuf),
 }
 
-/// Reads command line (without the program's name) and environment. An error is one line with the
-/// flag or variable and what to do.
+/// Parses the command line (without the program name) and the environment. An error is one line
+/// that names the flag or variable and how to fix it.
 pub fn parse(
     args: &[String],
     env: impl Iterator<Item = (String, String)>,
@@ -179,7 +178,7 @@ pub fn parse(
     check::check(flags, settings).map(|config| Parsed::Run(Box::new(config)))
 }
 
-/// clap's error without its page of hints.
+/// Reduces clap's error to one line, without the usage text.
 fn one_line(error: &clap::Error, settings: &argv::Settings) -> String {
     use clap::error::{ContextKind, ContextValue};
     let text = |kind| match error.get(kind) {

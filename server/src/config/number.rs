@@ -1,8 +1,8 @@
-//! Numbers of flags as Go's `flag` package reads them: `strconv.ParseInt` and `ParseUint` with base
-//! 0. Called by clap for each flag that is a number.
+//! clap value parsers that match Go's `flag` package, which parses numbers with `strconv.ParseInt`
+//! and `ParseUint` in base 0.
 
-/// A whole number with or without a sign: decimal, or after `0x`, `0o`, `0b` or `0` of that base;
-/// with single underscores between digits where the base is written out.
+/// Parses an optionally signed integer: decimal, or with a base prefix `0x`, `0o`, `0b` or `0`.
+/// Single underscores may separate digits.
 pub fn go_int<N: TryFrom<i128>>(text: &str) -> Result<N, String> {
     let (sign, digits) = match text.as_bytes().first() {
         Some(b'-') => (-1, &text[1..]),
@@ -33,7 +33,7 @@ fn magnitude(text: &str) -> Option<i128> {
         _ => (10, &lower[..]),
     };
     let has_prefix = digits.len() < lower.len();
-    // An underscore stands between two digits, or between the prefix and one.
+    // An underscore must be between two digits, or between the prefix and a digit.
     let parts: Vec<&str> = digits.split('_').collect();
     let is_sound = |(at, part): (usize, &&str)| {
         let may_be_empty = at == 0 && has_prefix && parts.len() > 1;

@@ -1,4 +1,4 @@
-//! What a user gets for a whole command line.
+//! Tests of parsing complete command lines.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
@@ -81,7 +81,7 @@ fn who_may_ask_over_http_is_told_as_in_etcd() {
     assert_eq!(c.cors, ["http://a:1", "https://b:2"]);
     assert_eq!(c.host_whitelist, ["a", "b"]);
     assert!(!c.enable_grpc_gateway);
-    // What real etcd refuses, too.
+    // etcd rejects these too.
     for wrong in ["a.example:80", "http://a", "http://a:80/", "*,http://a:80"] {
         assert!(try_parse(&format!("--cors={wrong}")).is_err(), "{wrong}");
     }
@@ -92,7 +92,7 @@ fn who_may_ask_over_http_is_told_as_in_etcd() {
 fn the_name_goes_into_directory_and_cluster() {
     let c = config("--name n1 --initial-advertise-peer-urls http://10.0.0.1:2380");
     assert!(c.data_dir.ends_with("n1.stoa"));
-    // An etcd ran here without the flag, too.
+    // Simulate an etcd that ran here without `--data-dir`.
     let home = tempfile::tempdir().unwrap();
     let name = home.path().join("n1").display().to_string();
     let data_dir = || config(&format!("--name {name}")).data_dir;
@@ -137,7 +137,7 @@ fn retention_is_read_by_its_mode() {
     assert_eq!(revision.auto_compaction, AutoCompaction::Revision(1000));
 }
 
-/// As generated start scripts give them.
+/// Generated start scripts pass empty values.
 #[test]
 fn flags_without_a_value_ask_for_what_is_usual() {
     let c = config("--auto-compaction-retention= --discovery-srv= --discovery-fallback=proxy");
@@ -355,7 +355,7 @@ fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-/// Command lines of today, word by word.
+/// Valid sample command lines.
 const LINES: [&str; 4] = [
     "--name n1 --data-dir d --listen-client-urls http://127.0.0.1:2379,http://[::1]:2379 \
      --advertise-client-urls http://10.0.0.1:2379",

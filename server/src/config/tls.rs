@@ -1,5 +1,5 @@
-//! The flags about TLS, with etcd's names, and what they say together. `tls` makes rustls
-//! configurations of it.
+//! The TLS flags, named as in etcd, and their validation. The `tls` module builds rustls
+//! configurations from the result.
 
 use std::path::{Path, PathBuf};
 
@@ -7,10 +7,10 @@ use clap::{ArgAction, Args};
 
 use super::number::{go_bool, go_uint};
 
-/// Below the data directory: certificates that were made here, as in etcd.
+/// Subdirectory of the data directory for self-signed certificates, as in etcd.
 pub const MADE_DIR: &str = "fixtures";
 
-/// Texts of one flag, separated by commas; an empty one is none.
+/// The comma-separated values of one flag, without empty ones.
 pub type Names = Vec<String>;
 
 fn names(text: &str) -> Result<Names, String> {
@@ -21,10 +21,10 @@ fn names(text: &str) -> Result<Names, String> {
     Ok(names.map(str::to_owned).collect())
 }
 
-/// Certificates of the listeners for clients and of those for pages.
+/// TLS flags for the client and metrics listeners.
 #[derive(Clone, Debug, Args)]
 pub struct ClientFlags {
-    /// Certificate that clients are shown, and those that vouch for it (PEM).
+    /// Server certificate chain presented to clients (PEM).
     #[arg(
         long,
         value_name = "FILE",
@@ -32,7 +32,7 @@ pub struct ClientFlags {
         hide_default_value = true
     )]
     pub cert_file: String,
-    /// Its key (PEM).
+    /// Private key for --cert-file (PEM).
     #[arg(
         long,
         value_name = "FILE",
@@ -40,11 +40,11 @@ pub struct ClientFlags {
         hide_default_value = true
     )]
     pub key_file: String,
-    /// Whether clients have to show a certificate. With --trusted-ca-file they always have to.
+    /// Require client certificates. They are always required if --trusted-ca-file is set.
     #[arg(long, value_parser = go_bool, value_name = "BOOL",
           action = ArgAction::Set, default_value = "false")]
     pub client_cert_auth: bool,
-    /// Certificates that may vouch for those of clients (PEM).
+    /// CA certificates for verifying clients (PEM).
     #[arg(
         long,
         value_name = "FILE",
@@ -52,7 +52,7 @@ pub struct ClientFlags {
         hide_default_value = true
     )]
     pub trusted_ca_file: String,
-    /// List of revoked client certificates (DER or PEM).
+    /// Certificate revocation list for clients (DER or PEM).
     #[arg(
         long,
         value_name = "FILE",
@@ -60,11 +60,11 @@ pub struct ClientFlags {
         hide_default_value = true
     )]
     pub client_crl_file: String,
-    /// Hosts of which the certificate of a client has to name one.
+    /// Accept only client certificates that are valid for one of these hosts.
     #[arg(long, value_name = "HOSTS", value_parser = names, default_value = "",
           hide_default_value = true)]
     pub client_cert_allowed_hostname: Names,
-    /// Certificate for connections that etcd makes to itself; there are none here.
+    /// Unused: etcd needs this certificate to connect to itself, which this server never does.
     #[arg(
         long,
         value_name = "FILE",
@@ -72,7 +72,7 @@ pub struct ClientFlags {
         hide_default_value = true
     )]
     pub client_cert_file: String,
-    /// Its key.
+    /// Private key for --client-cert-file.
     #[arg(
         long,
         value_name = "FILE",
@@ -80,16 +80,16 @@ pub struct ClientFlags {
         hide_default_value = true
     )]
     pub client_key_file: String,
-    /// Has a certificate made where none is given.
+    /// Generate a self-signed certificate if --cert-file is not set.
     #[arg(long, value_parser = go_bool, value_name = "BOOL",
           action = ArgAction::Set, default_value = "false")]
     pub auto_tls: bool,
 }
 
-/// Certificates between members.
+/// TLS flags for peer connections.
 #[derive(Clone, Debug, Args)]
 pub struct PeerFlags {
-    /// Certificate that other members are shown, and those that vouch for it (PEM).
+    /// Certificate chain presented to peers (PEM).
     #[arg(
         long,
         value_name = "FILE",
@@ -97,7 +97,7 @@ pub struct PeerFlags {
         hide_default_value = true
     )]
     pub peer_cert_file: String,
-    /// Its key (PEM).
+    /// Private key for --peer-cert-file (PEM).
     #[arg(
         long,
         value_name = "FILE",
@@ -105,11 +105,11 @@ pub struct PeerFlags {
         hide_default_value = true
     )]
     pub peer_key_file: String,
-    /// Whether members have to show a certificate. With --peer-trusted-ca-file they always have to.
+    /// Require certificates from peers. They are always required if --peer-trusted-ca-file is set.
     #[arg(long, value_parser = go_bool, value_name = "BOOL",
           action = ArgAction::Set, default_value = "false")]
     pub peer_client_cert_auth: bool,
-    /// Certificates that may vouch for those of members (PEM).
+    /// CA certificates for verifying peers (PEM).
     #[arg(
         long,
         value_name = "FILE",
@@ -117,7 +117,7 @@ pub struct PeerFlags {
         hide_default_value = true
     )]
     pub peer_trusted_ca_file: String,
-    /// List of revoked certificates (DER or PEM).
+    /// Certificate revocation list for peers (DER or PEM).
     #[arg(
         long,
         value_name = "FILE",
@@ -125,15 +125,15 @@ pub struct PeerFlags {
         hide_default_value = true
     )]
     pub peer_crl_file: String,
-    /// Common names of which the certificate of a member has to have one.
+    /// Accept only peer certificates with one of these common names.
     #[arg(long, value_name = "NAMES", value_parser = names, default_value = "",
           hide_default_value = true)]
     pub peer_cert_allowed_cn: Names,
-    /// Hosts of which the certificate of a member has to name one.
+    /// Accept only peer certificates that are valid for one of these hosts.
     #[arg(long, value_name = "HOSTS", value_parser = names, default_value = "",
           hide_default_value = true)]
     pub peer_cert_allowed_hostname: Names,
-    /// Certificate for connections to other members [default: that of --peer-cert-file]
+    /// Certificate for outgoing peer connections [default: same as --peer-cert-file]
     #[arg(
         long,
         value_name = "FILE",
@@ -141,7 +141,7 @@ pub struct PeerFlags {
         hide_default_value = true
     )]
     pub peer_client_cert_file: String,
-    /// Its key.
+    /// Private key for --peer-client-cert-file.
     #[arg(
         long,
         value_name = "FILE",
@@ -149,79 +149,79 @@ pub struct PeerFlags {
         hide_default_value = true
     )]
     pub peer_client_key_file: String,
-    /// Has a certificate made where none is given.
+    /// Generate a self-signed certificate if --peer-cert-file is not set.
     #[arg(long, value_parser = go_bool, value_name = "BOOL",
           action = ArgAction::Set, default_value = "false")]
     pub peer_auto_tls: bool,
-    /// Takes a member's certificate from wherever it comes, whatever addresses it names.
+    /// Do not check a connecting peer's address against the SANs in its certificate.
     #[arg(long, value_parser = go_bool, value_name = "BOOL",
           action = ArgAction::Set, default_value = "false")]
     pub peer_skip_client_san_verification: bool,
 }
 
-/// What holds for all listeners.
+/// TLS flags for all listeners.
 #[derive(Clone, Debug, Args)]
 pub struct CommonFlags {
-    /// How long certificates hold that are made here, years.
+    /// Validity of generated self-signed certificates, in years.
     #[arg(long, value_name = "YEARS", value_parser = go_uint::<u32>, default_value = "1")]
     pub self_signed_cert_validity: u32,
-    /// Cipher suites of TLS 1.2 [default: all that are safe]
+    /// TLS 1.2 cipher suites [default: all secure suites]
     #[arg(long, value_name = "NAMES", value_parser = names, default_value = "",
           hide_default_value = true)]
     pub cipher_suites: Names,
-    /// Oldest version of TLS: TLS1.2 or TLS1.3.
+    /// Minimum TLS version: TLS1.2 or TLS1.3.
     #[arg(long, value_name = "VERSION", value_parser = ["", "TLS1.2", "TLS1.3"],
           default_value = "TLS1.2")]
     pub tls_min_version: String,
-    /// Newest version of TLS [default: TLS1.3]
+    /// Maximum TLS version [default: TLS1.3]
     #[arg(long, value_name = "VERSION", value_parser = ["", "TLS1.2", "TLS1.3"],
           default_value = "", hide_default_value = true)]
     pub tls_max_version: String,
 }
 
-/// Which versions and suites are offered.
+/// The enabled TLS versions and cipher suites.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Offer {
     pub tls12: bool,
     pub tls13: bool,
-    /// Of TLS 1.2, by name; all if there are none.
+    /// TLS 1.2 suites by name. Empty enables all.
     pub suites: Names,
 }
 
-/// Whose certificates are taken, beside being vouched for.
+/// Name restrictions on remote certificates, in addition to CA verification.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Allowed {
     #[default]
     All,
-    /// Those that name one of these hosts.
+    /// The certificate must be valid for one of these hosts.
     Hosts(Names),
-    /// Those that have one of these common names.
+    /// The certificate must have one of these common names.
     Names(Names),
 }
 
-/// One side's certificates and what it asks of the other's.
+/// The local certificates and the requirements on remote ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsConfig {
     pub cert: PathBuf,
     pub key: PathBuf,
-    /// Certificate and key for connections that this side makes, if it does.
+    /// Certificate and key for outgoing connections, if any.
     pub client: Option<(PathBuf, PathBuf)>,
-    /// Who may vouch for the other side.
+    /// CA file for verifying the remote certificate.
     pub trusted_ca: Option<PathBuf>,
-    /// Whether the other side has to show a certificate.
+    /// Whether incoming connections must present a certificate.
     pub asks_for_cert: bool,
-    /// Whether the name in its certificate is its user.
+    /// Whether a client certificate's common name authenticates that user.
     pub names_users: bool,
     pub crl: Option<PathBuf>,
     pub allowed: Allowed,
-    /// Whether the other side has to come from where its certificate says.
+    /// Whether the remote address must match the certificate's SANs.
     pub checks_addresses: bool,
     pub offer: Offer,
-    /// The files are made if they are not there, and hold for so many years.
+    /// If set, missing files are generated self-signed and valid for this many years.
     pub own_years: Option<u32>,
 }
 
-/// The file that a flag names, if it does.
+/// The path in a flag, or `None` if the flag is empty.
 pub(super) fn file(text: &str) -> Option<PathBuf> {
     (!text.is_empty()).then(|| PathBuf::from(text))
 }
@@ -247,17 +247,17 @@ impl CommonFlags {
     }
 }
 
-/// The pairs of files of one kind of listener, and how they are named.
+/// The certificate and key flags of one kind of listener, and their name prefix.
 struct Files<'a> {
     prefix: &'a str,
     own: (&'a str, &'a str),
     client: (&'a str, &'a str),
-    /// Where they are made if none are given.
+    /// Where to generate a self-signed pair, if auto TLS is on.
     made_in: Option<PathBuf>,
 }
 
 impl Files<'_> {
-    /// The rest is as for anybody; none where no certificate is given or to be made.
+    /// Builds a config without remote checks. `None` if there is no certificate and no auto TLS.
     fn check(self, common: &CommonFlags) -> Result<Option<TlsConfig>, String> {
         let offer = common.offer()?;
         let Self {
@@ -302,7 +302,7 @@ impl Files<'_> {
 }
 
 impl ClientFlags {
-    /// What the listeners for clients do; none where no certificate is given or to be made.
+    /// The TLS config for client listeners. `None` if there is no certificate and no auto TLS.
     pub fn check(
         &self,
         common: &CommonFlags,
@@ -319,7 +319,7 @@ impl ClientFlags {
         let trusted_ca = file(&self.trusted_ca_file);
         Ok(files.check(common)?.map(|tls| TlsConfig {
             client: None,
-            // As in etcd.
+            // As in etcd, a CA file implies that client certificates are required.
             asks_for_cert: self.client_cert_auth || trusted_ca.is_some(),
             names_users: self.client_cert_auth,
             trusted_ca,
@@ -334,7 +334,7 @@ impl ClientFlags {
 }
 
 impl PeerFlags {
-    /// What members do between them; none where no certificate is given or to be made.
+    /// The TLS config for peers. `None` if there is no certificate and no auto TLS.
     pub fn check(
         &self,
         common: &CommonFlags,

@@ -1,18 +1,17 @@
-//! URLs of listeners and members, with the rules of etcd's `types.NewURLs`: a scheme, a host and
-//! a port, nothing else, or the path of a Unix socket. Kept as written, because member ids are
-//! hashes of the text.
+//! Listener and member URLs, validated like etcd's `types.NewURLs`: exactly a scheme, host and
+//! port, or a Unix socket path. The original text is kept because member IDs are hashes of it.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
-/// One checked URL. Orders as its text does, which is the order etcd hashes member URLs in.
+/// A validated URL. Sorts by its text, which is the order in which etcd hashes member URLs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Url {
     text: String,
     host: String,
     port: u16,
-    /// Of `unix://` and `unixs://`, which have neither host nor port.
+    /// The path of a `unix://` or `unixs://` URL, which has no host or port.
     socket: Option<PathBuf>,
     is_tls: bool,
 }
@@ -59,10 +58,10 @@ impl Url {
         })
     }
 
-    /// Reads the URL of a member, whom others reach over the network.
+    /// Parses a peer URL, which must not be a Unix socket.
     ///
     /// # Errors
-    /// One line that says what is wrong with it.
+    /// A one-line description of the problem.
     pub fn of_member(text: &str) -> Result<Self, String> {
         let url = Self::parse(text)?;
         match url.socket {
@@ -73,7 +72,7 @@ impl Url {
         }
     }
 
-    /// Reads `unix:` or `unixs:` and a path, with slashes before it or without, as etcd does.
+    /// Parses `unix:` or `unixs:`, an optional `//` and a path, as etcd does.
     fn parse_socket(text: &str) -> Option<Result<Self, String>> {
         let (scheme, rest) = text.split_once(':')?;
         let is_tls = match scheme.to_ascii_lowercase().as_str() {
@@ -106,8 +105,8 @@ impl Url {
         self.is_tls
     }
 
-    /// Where it listens: the path of a socket, or an address. None for any free port, which no two
-    /// share, and for what cannot be listened on. 0.0.0.0 is all addresses, as `[::]` is.
+    /// The normalized socket path or address, for detecting conflicts; `[::]` counts as 0.0.0.0.
+    /// `None` for port 0, which never conflicts, and for URLs that cannot be bound.
     pub fn place(&self) -> Option<String> {
         if let Some(path) = &self.socket {
             return Some(path.display().to_string());
@@ -148,14 +147,14 @@ impl Url {
 }
 
 impl Url {
-    /// The addresses to connect to. Looks a name up, which may take a while.
+    /// Resolves the addresses to connect to; empty on failure. May block on DNS.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         let found = (self.host.as_str(), self.port).to_socket_addrs();
         found.map(Iterator::collect).unwrap_or_default()
     }
 }
 
-/// Reads the origins of `--cors`, by etcd's rule: all, or URLs of host and port.
+/// Parses `--cors` as etcd does: `*`, or URLs with host and port.
 pub fn parse_origins(text: &str) -> Result<Vec<String>, String> {
     if text == "*" {
         return Ok(vec![text.to_owned()]);
@@ -173,12 +172,12 @@ impl fmt::Display for Url {
     }
 }
 
-/// Reads a comma-separated list: sorted and without doubles, as etcd keeps it.
+/// Parses a comma-separated list, then sorts and deduplicates it as etcd does.
 pub fn parse_list(text: &str) -> Result<Vec<Url>, String> {
     parse_each(text, Url::parse)
 }
 
-/// As [`parse_list`], for URLs of members.
+/// Like [`parse_list`], for peer URLs.
 pub fn parse_members(text: &str) -> Result<Vec<Url>, String> {
     parse_each(text, Url::of_member)
 }

@@ -1,20 +1,20 @@
-//! Versions: the one of etcd this server answers as, and its own. Read by `--version`, by
-//! `/version`, by the Status call and by the metrics page.
+//! The etcd version that this server reports, and its own version. Used by `--version`, `/version`,
+//! the Status RPC and `/metrics`.
 
 use std::sync::LazyLock;
 
 use engine::level;
 
-/// The etcd version reported to clients. Kubernetes decides by it what it may use.
+/// The etcd version reported to clients. Kubernetes enables features based on it.
 pub const ETCD: &str = "3.7.3";
 
 pub const OWN: &str = env!("CARGO_PKG_VERSION");
 
-/// The release that this process is. Builds for tests can play a later one.
+/// The release of this process. Debug builds can pose as a later one, for tests.
 pub struct Release {
     /// See [`engine::level`].
     pub level: u16,
-    /// The etcd version that it answers as.
+    /// The etcd version to report.
     pub etcd: String,
 }
 
@@ -35,12 +35,12 @@ pub static RELEASE: LazyLock<Release> = LazyLock::new(|| {
     }
 });
 
-/// A level as etcd writes the version of a cluster.
+/// Formats a level as an etcd cluster version.
 pub fn of_level(level: u16) -> String {
     format!("3.{level}.0")
 }
 
-/// What `--version` prints. The first line is etcd's, because scripts read it.
+/// The output of `--version`. The first line matches etcd's because scripts parse it.
 pub fn page() -> String {
     let (os, arch) = (std::env::consts::OS, std::env::consts::ARCH);
     format!("etcd Version: {ETCD}\nStoa Version: {OWN}\nOS/Arch: {os}/{arch}\n")

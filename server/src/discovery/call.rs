@@ -1,4 +1,4 @@
-//! A call of gRPC to another server, on a thread that may wait: each has a connection of its own.
+//! A blocking unary gRPC client that opens one connection per call.
 
 use std::io::{IoSlice, Read, Write};
 use std::net::TcpStream;
@@ -17,24 +17,24 @@ use crate::grpc::message::PREFIX_BYTES;
 
 const READ_BYTES: usize = 16 << 10;
 
-/// Members are few, and each has a line.
+/// Response size limit; ample for a few members at one line each.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 
-/// Parts that go out in one write.
+/// Maximum buffers per vectored write.
 const SLICES: usize = 16;
 
-/// A server, and how long it may take.
+/// An endpoint with its credentials and timeouts.
 #[derive(Debug)]
 pub struct Caller {
     pub endpoint: Url,
     pub tls: Option<Arc<ClientConfig>>,
     pub dial_timeout: Duration,
     pub request_timeout: Duration,
-    /// Who asks, as the server's Auth service named it.
+    /// The token from the server's Auth service.
     pub token: Option<String>,
 }
 
-/// What has come of the answer.
+/// The response received so far.
 #[derive(Debug, Default)]
 struct Answer {
     body: BytesMut,
@@ -83,7 +83,7 @@ impl Handler for Answer {
 
 impl Caller {
     /// # Errors
-    /// It is not reached, takes too long, or refuses the call.
+    /// The server is unreachable, times out or returns an error.
     pub fn call<A: Message + Default>(
         &self,
         path: &str,
@@ -137,7 +137,7 @@ impl Caller {
         A::decode(body).map_err(|error| error.to_string())
     }
 
-    /// Sends one message and gives what comes back.
+    /// Sends one request message and returns the response body.
     fn exchange(
         &self,
         mut io: impl Read + Write,

@@ -1,5 +1,5 @@
-//! The members as SRV records (RFC 2782) of a domain name them: those of `_etcd-server-ssl._tcp`
-//! are reached by TLS, those of `_etcd-server._tcp` without.
+//! Discovery through DNS SRV records (RFC 2782): `_etcd-server-ssl._tcp` lists TLS peers and
+//! `_etcd-server._tcp` plaintext peers.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs, UdpSocket};
@@ -17,15 +17,15 @@ const SERVICES: [(&str, &str); 2] = [("https", "etcd-server-ssl"), ("http", "etc
 
 const PORT: u16 = 53;
 
-/// Of a datagram.
+/// Receive buffer size for a UDP response.
 const ANSWER_BYTES: usize = 64 << 10;
 
-/// Where a service is: host, without a dot behind it, and port.
+/// An SRV target: host without the trailing dot, and port.
 type Target = (String, u16);
 
-/// All members, as `--initial-cluster` has them. This one has its name, the others that of their
-/// host: who they are they say when they meet. One whose address is not known is waited for: the
-/// cluster would begin without it.
+/// Returns all members in `--initial-cluster` syntax. Other members are named after their host
+/// until they connect and report their real names. An unresolvable target is a retryable error,
+/// since skipping it would bootstrap the cluster without that member.
 pub fn members(domain: &str, suffix: &str, config: &Config) -> Result<String, Failure> {
     let servers = Servers::of_host();
     let own = config.flags.initial_advertise_peer_urls.iter();
@@ -57,18 +57,18 @@ pub fn members(domain: &str, suffix: &str, config: &Config) -> Result<String, Fa
     }
 }
 
-/// Who is asked, and which names.
+/// Resolver configuration.
 struct Servers {
     addresses: Vec<SocketAddr>,
     timeout: Duration,
     attempts: u32,
-    /// What a name may lack at its end. One with so many dots is tried as it is first.
+    /// Search domains. A name with at least `ndots` dots is first tried without them.
     search: Vec<String>,
     ndots: usize,
 }
 
 impl Servers {
-    /// As `/etc/resolv.conf` has them.
+    /// Reads `/etc/resolv.conf`.
     fn of_host() -> Self {
         let text = std::fs::read("/etc/resolv.conf").unwrap_or_default();
         let (found, _) = resolv_conf::Config::parse_with_errors(&text);
@@ -86,7 +86,7 @@ impl Servers {
         }
     }
 
-    /// The names that `name` may stand for, in the order of Go's programs.
+    /// The candidate names for `name`, in the order that Go's resolver tries them.
     fn names(&self, name: &str) -> Vec<String> {
         if name.ends_with('.') {
             return vec![name.to_owned()];
@@ -98,14 +98,14 @@ impl Servers {
         names
     }
 
-    /// What there is of the first of the names that has any; nothing if none has.
+    /// The targets of the first candidate name that has any, or an empty list.
     fn look_up(&self, name: &str) -> Result<Vec<Target>, String> {
         let mut failed = None;
         for longer in self.names(name) {
             match self.ask_all(&longer) {
                 Ok(found) if !found.is_empty() => return Ok(found),
                 Ok(_) => {}
-                // What a search domain answers says nothing of the name itself.
+                // Only a failure for the name itself counts, not one under a search domain.
                 Err(_) if longer != name => {}
                 Err(why) => failed = Some(why),
             }
@@ -113,7 +113,7 @@ impl Servers {
         failed.map_or(Ok(Vec::new()), Err)
     }
 
-    /// The first answer of any of them.
+    /// Queries each name server in turn and returns the first successful response.
     fn ask_all(&self, name: &str) -> Result<Vec<Target>, String> {
         let mut last = String::new();
         for _ in 0..self.attempts {
@@ -159,7 +159,7 @@ impl Servers {
         let mut answer = vec![0; ANSWER_BYTES];
         loop {
             let len = socket.recv(&mut answer)?;
-            // Others are answers to nobody's question.
+            // Ignore datagrams with a different query ID.
             if answer[..len].starts_with(&id.to_be_bytes()) {
                 answer.truncate(len);
                 return Ok(answer);
@@ -167,7 +167,7 @@ impl Servers {
         }
     }
 
-    /// Over TCP, where an answer may be longer than a datagram.
+    /// Queries over TCP, for responses too large for a datagram.
     fn ask_at_length(&self, server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
         let mut stream = TcpStream::connect_timeout(&server, self.timeout)?;
         stream.set_read_timeout(Some(self.timeout))?;
@@ -180,7 +180,7 @@ impl Servers {
     }
 }
 
-/// The services that an answer names; none where it says that there are none.
+/// Extracts the SRV targets from a response. NXDOMAIN is not an error.
 fn read(answer: &[u8]) -> Result<Vec<Target>, String> {
     let answer = Packet::parse(answer).map_err(|error| error.to_string())?;
     match answer.rcode() {

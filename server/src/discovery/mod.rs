@@ -1,8 +1,8 @@
-//! Finds the members of a new cluster where the flags say who knows them, in the place of
-//! `--initial-cluster`. Called once, before any core runs.
+//! Discovers a new cluster's members, as an alternative to `--initial-cluster`. Runs once, before
+//! any core starts.
 //!
-//! What was found is written down before anything else is made: a member whose first start was cut
-//! short begins with the same ones again, and not alone.
+//! The result is persisted before any other state is created, so a member whose first start is
+//! interrupted restarts with the same members instead of alone.
 
 mod call;
 mod dns;
@@ -17,30 +17,29 @@ use crate::config::{Config, InitialCluster, identity};
 use crate::fatal::Exit;
 use crate::whole_file;
 
-/// The members as they were found, in the data directory.
+/// File in the data directory that stores the discovered members.
 const FOUND: &str = "DISCOVERED";
 
-/// Between two looks whether all members are there.
+/// Polling interval while waiting for all members to register.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Between two tries to reach who knows them, at first and at most: each is twice as long as the
-/// one before.
+/// Initial and maximum retry delay. The delay doubles after each failure.
 const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(32));
 
-/// Why it is not known who the members are.
+/// A failed discovery attempt.
 #[derive(Debug)]
 enum Failure {
-    /// Who knows them is not reached, or does not serve: this may pass.
+    /// Retryable: DNS or the discovery service is unavailable.
     Later(String),
-    /// What was found makes no cluster.
+    /// Permanent: the result does not describe a valid cluster.
     Never(String),
 }
 
-/// Fills in the members. Waits for all of them to be there, and for who knows them to answer.
-/// `is_new`: there is no data yet.
+/// Sets the initial members in `config`, blocking until all are known. `is_new` means that the node
+/// has no data yet.
 ///
 /// # Errors
-/// What was found makes no cluster with this member in it; the text says what to do.
+/// The result is not a valid cluster containing this member.
 pub fn find(config: &mut Config, is_new: bool) -> Result<(), Exit> {
     let Some(discovery) = config.discovery.clone() else {
         return Ok(());
@@ -52,7 +51,7 @@ pub fn find(config: &mut Config, is_new: bool) -> Result<(), Exit> {
             Ok(cluster) => cluster,
             Err(error) if is_new => return Err(error),
             Err(error) => {
-                // The member may have moved since.
+                // The member's peer URLs may have changed since discovery.
                 tracing::warn!(%error, "the data counts, which has the members");
                 return Ok(());
             }
@@ -74,7 +73,7 @@ pub fn find(config: &mut Config, is_new: bool) -> Result<(), Exit> {
     Ok(())
 }
 
-/// The members, of which this one has to be one.
+/// Parses the member list and checks that it includes this member.
 fn read(found: &str, config: &Config) -> Result<InitialCluster, Exit> {
     let flags = &config.flags;
     let cluster = InitialCluster::parse(found).and_then(|cluster| {
@@ -112,7 +111,7 @@ fn ask(discovery: &Discovery, config: &Config) -> Result<String, Exit> {
     }
 }
 
-/// What went wrong on a socket with a time limit.
+/// Describes a socket error, with a clearer message for timeouts.
 fn said(error: &io::Error) -> String {
     match error.kind() {
         ErrorKind::WouldBlock | ErrorKind::TimedOut => "it does not answer in time".to_owned(),

@@ -1,10 +1,10 @@
-//! An etcd that collects the members of new clusters: who starts one writes how many it will have,
-//! each member writes how it is reached, and all wait until there are enough.
+//! Client of an etcd discovery service. The operator stores the cluster size, each member registers
+//! its peer URLs, and all wait until enough have registered.
 //!
-//! | key, below `/_etcd/registry/TOKEN` | value |
+//! | key, under `/_etcd/registry/TOKEN` | value |
 //! |---|---|
-//! | `/_config/size` | how many members the cluster begins with |
-//! | `/members/ID` | `NAME=URL`, for each of its peer URLs, separated by commas |
+//! | `/_config/size` | initial number of members |
+//! | `/members/ID` | `NAME=URL` for each peer URL, separated by commas |
 
 use proto::etcdserverpb as pb;
 use proto::mvccpb::KeyValue;
@@ -17,15 +17,15 @@ use crate::tls::files;
 
 const ROOT: &str = "/_etcd/registry";
 
-/// This member there.
+/// This member's registration with the discovery service.
 pub struct Registration<'a> {
     registry: &'a Registry,
     key: String,
     value: String,
     is_written: bool,
-    /// How many members there were at the last look.
+    /// Number of members registered at the last poll.
     found: usize,
-    /// Who answered then.
+    /// The endpoint that served the last poll.
     caller: Option<Caller>,
 }
 
@@ -42,8 +42,8 @@ impl<'a> Registration<'a> {
         }
     }
 
-    /// Writes down this member, if that is not done, and gives all of them, as `--initial-cluster`
-    /// has them, when all are there.
+    /// Registers this member if necessary and polls once. Returns the members in
+    /// `--initial-cluster` syntax, or `None` while some are missing.
     pub fn look(&mut self) -> Result<Option<String>, Failure> {
         let (caller, size) = self.reach()?;
         let mut members = self.members(&caller)?;
@@ -60,7 +60,7 @@ impl<'a> Registration<'a> {
             members = self.members(&caller)?;
         }
         self.caller = Some(caller);
-        // Another one may have been faster.
+        // Another member may have taken the last slot first.
         self.check_room(&members, size)?;
         if members.len() < size {
             if std::mem::replace(&mut self.found, members.len()) != members.len() {
@@ -72,8 +72,8 @@ impl<'a> Registration<'a> {
         Ok(Some(values.collect::<Vec<_>>().join(",")))
     }
 
-    /// An endpoint that has a leader to ask, and how many members there will be. That of the last
-    /// time comes first.
+    /// Finds an endpoint that has a leader and reads the cluster size from it. The last working
+    /// endpoint is tried first.
     fn reach(&mut self) -> Result<(Caller, usize), Failure> {
         let mut why = String::new();
         let former = self.caller.take().map(Ok);
@@ -139,7 +139,7 @@ impl<'a> Registration<'a> {
         }
     }
 
-    /// The keys and values of those that are registered, who came first before the others.
+    /// The keys and values of the registered members, in registration order.
     fn members(&self, caller: &Caller) -> Result<Vec<(String, String)>, Failure> {
         let from = format!("{ROOT}/{}/members/", self.registry.token);
         let to = format!("{ROOT}/{}/members0", self.registry.token);

@@ -1,5 +1,4 @@
-//! What of the data directory kept the node from starting, as a named end of the process. Called by
-//! the boot, and by who makes a data directory.
+//! Maps errors from opening or creating a data directory to exit reasons.
 
 use engine::format::fault::Fault;
 use engine::mvcc::checkpoint::CheckpointError;
@@ -9,8 +8,8 @@ use engine::wal::WalError;
 
 use super::Exit;
 
-/// The named end for an operation that the system refused at the start. What is there and is no
-/// file, or is not there, is not the device's fault, and starting again does not help.
+/// Classifies an I/O error at startup. A missing file or a wrong file type counts as corruption:
+/// the device is not at fault and a restart would not help.
 fn io_exit(kind: std::io::ErrorKind, path: &str, text: String) -> Exit {
     use std::io::ErrorKind;
     match kind {

@@ -1,5 +1,4 @@
-//! The data directory: made if it is not there, and held by one process at a time. Called by the
-//! boot before anything else touches the disk.
+//! Creates and exclusively locks the data directory. Boot does this before any other disk access.
 
 use std::fs::File;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
@@ -13,21 +12,21 @@ use super::Exit;
 /// Earlier builds locked a file of this name in the data directory.
 const FORMER: &str = "LOCK";
 
-/// Holds the data directory until it is dropped or the process ends. The directory itself is
-/// locked: nothing is left in it for which `etcdutl snapshot restore` would refuse it.
+/// Locks the data directory until dropped or the process exits. The lock is on the directory
+/// itself, because a leftover lock file would make `etcdutl snapshot restore` reject it.
 #[derive(Debug)]
 pub struct DataDirLock {
     _dir: File,
 }
 
-/// A process that was killed holds the lock until its memory is given back. Whoever starts the next
-/// one may not have waited for that.
+/// How long to wait for the lock. A killed process holds it until the kernel has freed its memory,
+/// and a supervisor may start the next process before then.
 pub const PATIENCE: Duration = Duration::from_secs(10);
 
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
-/// Makes `dir` (for this user alone, as etcd does) if need be, and takes it. Another process has so
-/// long to let go of it.
+/// Creates `dir` if necessary (mode 0700, as etcd does) and locks it, waiting up to `patience` for
+/// another process to release it.
 pub fn take(dir: &Path, patience: Duration) -> Result<DataDirLock, Exit> {
     let unusable = |error: std::io::Error| match Exit::of_io(&dir.display().to_string(), &error) {
         no_space @ Exit::NoSpace(_) => no_space,
@@ -62,7 +61,7 @@ pub fn take(dir: &Path, patience: Duration) -> Result<DataDirLock, Exit> {
     Ok(DataDirLock { _dir: taken })
 }
 
-/// Locks a file until it is closed; false if another process has it for all this time.
+/// Locks `file` until it is closed. Returns false if it is still held elsewhere after `patience`.
 pub fn hold(file: &File, patience: Duration) -> std::io::Result<bool> {
     let begun = Instant::now();
     loop {
@@ -77,7 +76,7 @@ pub fn hold(file: &File, patience: Duration) -> std::io::Result<bool> {
     }
 }
 
-/// Warns that others may read the directory, or change it. There may be a reason for it.
+/// Warns if other users can access the directory. Not an error, since it may be intentional.
 fn warn_of_others(dir: &Path) {
     let mode = std::fs::metadata(dir).map_or(0, |about| about.permissions().mode() & 0o777);
     if mode & 0o077 != 0 {
@@ -89,7 +88,7 @@ fn warn_of_others(dir: &Path) {
     }
 }
 
-/// Who holds a lock on `file`, as far as the kernel says.
+/// Names the process that holds the lock on `file`, if `/proc/locks` shows it.
 fn holder(file: &File) -> String {
     let inode = file.metadata().map_or(0, |about| about.ino());
     let locks = std::fs::read_to_string("/proc/locks").unwrap_or_default();
@@ -100,7 +99,7 @@ fn holder(file: &File) -> String {
             return None;
         };
         let is_it = of.rsplit(':').next() == Some(&inode.to_string());
-        // Of a process in another namespace it says 0.
+        // The PID is 0 for a process in another namespace.
         let pid = pid.parse::<u32>().ok().filter(|pid| *pid > 0);
         pid.filter(|_| is_it)
     });

@@ -1,4 +1,4 @@
-//! Names and codes against the documentation, the lock, and the exit itself in a child process.
+//! Tests of the documented exit codes, the directory lock, and exiting (in a child process).
 #![allow(clippy::unwrap_used)]
 
 use super::{Exit, lock};
@@ -77,7 +77,7 @@ fn the_documentation_lists_exactly_these_names_and_codes() {
         .map(|exit| (exit.code(), exit.name().to_owned()))
         .collect();
     assert_eq!(documented, coded);
-    // The list above must not fall behind the type: count the arms of `code`.
+    // Check that `one_of_each` covers every variant by counting the arms of `code_and_name`.
     let source = include_str!("../fatal.rs");
     let arms = source
         .lines()
@@ -105,7 +105,7 @@ fn a_full_disk_is_told_apart_from_a_broken_one() {
     assert_eq!(named(libc::ENOSPC), "NoSpace");
     assert_eq!(named(libc::EDQUOT), "NoSpace");
     assert_eq!(named(libc::EIO), "DiskFailed");
-    // Neither is one that this process may not write, or may open nothing more of.
+    // Permission errors and resource limits are not disk failures.
     assert_eq!(named(libc::EROFS), "DataDirUnusable");
     assert_eq!(named(libc::EACCES), "DataDirUnusable");
     assert_eq!(named(libc::EMFILE), "TooFewDescriptors");
@@ -205,7 +205,7 @@ fn a_port_that_cannot_be_had_ends_by_its_name_and_flag() {
     );
 }
 
-/// Supervisors start the next process before the kernel is through with the one that was killed.
+/// A supervisor may start the next process before the kernel has torn down the killed one.
 #[test]
 fn a_directory_is_waited_for_while_its_last_holder_ends() {
     let dir = tempfile::tempdir().unwrap();

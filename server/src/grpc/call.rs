@@ -58,7 +58,7 @@ pub(super) async fn run<S: Service, T: Time>(context: Rc<Context<S, T>>, id: u32
     begun.end(code);
 }
 
-/// Bytes that every open call takes beside its messages.
+/// Returns the size of the future behind every open call, excluding its messages.
 #[cfg(test)]
 pub fn call_bytes<S: Service, T: Time>() -> usize {
     fn of<A, B, C, F>(_: fn(A, B, C) -> F) -> usize {
@@ -68,7 +68,7 @@ pub fn call_bytes<S: Service, T: Time>() -> usize {
 }
 
 impl<S, T: Time> Context<S, T> {
-    /// Whether a call has to wait for the connection's next turn; it is woken for that.
+    /// Whether the call must yield until the connection's next turn. If so, schedules its wake-up.
     fn is_turn_over(&self, cx: &TaskContext<'_>) -> bool {
         let is_over = self.link.turn.ends(|| self.node.time.now_ns());
         if is_over {
@@ -77,8 +77,8 @@ impl<S, T: Time> Context<S, T> {
         is_over
     }
 
-    /// Lets the service work on a call until it is done, the client is gone, time is up or, if
-    /// `ends_with_drain`, the node drains.
+    /// Polls `work` until it completes, the client goes away, the deadline passes or, if
+    /// `ends_with_drain`, the node starts draining.
     pub(super) async fn work<R>(
         &self,
         id: u32,
@@ -112,7 +112,7 @@ impl<S, T: Time> Context<S, T> {
     }
 }
 
-/// What was asked and since when, for the warning about calls that take long.
+/// The request and its start time, kept for the slow request warning.
 struct Asked {
     request: Bytes,
     begun_ns: u64,
@@ -162,7 +162,7 @@ async fn unary<S: Service, T: Time>(
     code
 }
 
-/// Has the service answer a call, once there is room for what it answers.
+/// Reserves memory for the response, then calls the service.
 async fn answer<S: Service, T: Time>(
     context: &Context<S, T>,
     method: Method,
@@ -173,7 +173,7 @@ async fn answer<S: Service, T: Time>(
     let (link, service) = (&context.link, &context.node.service);
     link.turn.begun();
     let message = Inbound::new(link.clone(), id).only().await?;
-    // Work is begun only when its answer has somewhere to go.
+    // Start no work until the response has a reservation.
     let mut wanted = Wanted {
         link,
         id,
@@ -193,14 +193,15 @@ async fn answer<S: Service, T: Time>(
         room.learn(wanted.answer);
         drop(room);
         room = wanted.find().await?;
-        // Until now the call waited for the client, not for the server.
+        // Time spent waiting for the client to read does not count as server latency.
         asked.begun_ns = context.deadlines.now();
         reply = service.unary(method, asked.request.clone(), meta).await?;
     }
     Ok((reply, room))
 }
 
-/// A stream may last for ever, so it ends when the node drains, and its client goes on elsewhere.
+/// Runs a streaming call. Streams can last forever, so a drain ends them and clients reconnect
+/// elsewhere.
 async fn streaming<S: Service, T: Time>(
     context: &Context<S, T>,
     method: Method,
@@ -228,8 +229,7 @@ async fn streaming<S: Service, T: Time>(
     result.err().map_or(Code::Ok, |status| status.code)
 }
 
-/// A request that was answered. If it took longer than it should, that is logged with etcd's texts,
-/// so that scripts which look for those find it.
+/// A completed request. Slow ones are logged with etcd's messages, so existing log filters match.
 #[derive(Debug)]
 struct Answered<'a> {
     method: Method,
@@ -240,9 +240,9 @@ struct Answered<'a> {
 }
 
 impl Answered<'_> {
-    /// Warns of the request if it took longer than one of the limits. 0 is no limit.
+    /// Logs a warning for each threshold that the request reached. A threshold of 0 is disabled.
     fn warn_if_slow(&self, limits: &Limits, counters: &Counters) {
-        // What is answered within one turn of the executor takes some time, too.
+        // A call that completes within one executor turn may measure as 0 ns.
         let took = Duration::from_nanos(self.took_ns.max(1));
         let is_over = |limit: Duration| !limit.is_zero() && took >= limit;
         if self.method.request_type().is_some() && is_over(limits.warning_apply) {
@@ -284,7 +284,7 @@ impl Answered<'_> {
     }
 }
 
-/// What a request asks for: keys and sizes, never values.
+/// Summarizes a request for the log: keys and sizes, never values.
 fn content(method: Method, request: &Bytes) -> String {
     let key = |key: &[u8]| format!("{:?}", String::from_utf8_lossy(key));
     let range = |request: &pb::RangeRequest| {

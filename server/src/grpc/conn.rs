@@ -28,20 +28,21 @@ use crate::net::linger::{Rest, linger};
 
 const READ_BYTES: usize = 64 << 10;
 
-/// Time between two looks for room, while a call waits for that of all connections.
+/// How often a connection wakes up while one of its calls waits for the core's response budget.
 const ROOM_EVERY: Duration = Duration::from_millis(500);
 
-/// Bytes to be sent above which nothing more is read: the peer does not take its answers.
+/// Reading pauses at this many unsent bytes, as backpressure on a peer that does not read.
 const UNSENT_BYTES: usize = 1 << 20;
 
 thread_local! {
-    /// What is read is looked at before the next connection of the core reads.
+    /// Read buffer shared by the core's connections. Each is done with it before the next one
+    /// reads.
     static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// Serves one connection until it ends. `begun` was read of it before; HTTP/2's preface begins
-/// there. `pages` answers requests that are no calls. TimedOut is a peer that shows no life,
-/// InvalidData one that breaks the protocol.
+/// Serves a connection until it closes. `begun` holds the bytes already read, starting with the
+/// HTTP/2 preface. `pages` handles non-gRPC requests. Fails with `TimedOut` for an unresponsive
+/// peer and `InvalidData` for a protocol violation.
 pub async fn serve<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
     node: Rc<Node<S, T>>,
     begun: &[u8],
@@ -83,7 +84,7 @@ pub async fn serve<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
         opened: Vec::new(),
     };
     poll_fn(|cx| driver.poll_turn(cx)).await?;
-    // All but the byte stream goes now, calls that were still open with it.
+    // Keep only the socket. Calls that are still open are never polled again.
     let Driver { io, .. } = driver;
     linger(io, &time, Rest::LITTLE, &context.drain).await;
     Ok(())
@@ -104,7 +105,7 @@ struct Driver<'a, S, T: Time, IO, F, B> {
     pings: Pings,
     pace: Pace<'a>,
     timer: Option<(u64, Pin<Box<T::Sleep>>)>,
-    /// Nothing was read in this turn, since too much was unsent.
+    /// Reading was paused in this turn because too much output was unsent.
     is_held_back: bool,
     opened: Vec<(u32, Head)>,
     io: IO,
@@ -128,7 +129,7 @@ where
         result
     }
 
-    /// Reads what there is, lets the calls run, and sends what they answered.
+    /// Runs one turn: reads the available input, polls the calls and sends their responses.
     fn turn(&mut self, cx: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
         let now = self.time.now_ns();
         self.context.deadlines.set_now(now);
@@ -160,7 +161,7 @@ where
             }
         }
         if link.turn.is_over() || was_behind {
-            // Some calls wait, or the socket was not polled, and so does not wake this task.
+            // Calls are still runnable, or the socket was not polled and will not wake this task.
             cx.waker().wake_by_ref();
         }
         self.take_counts();
@@ -185,7 +186,7 @@ where
         }
     }
 
-    /// Takes what arrived; ready when the connection is over.
+    /// Reads and processes input. Returns `Ready` when the connection has ended.
     fn poll_read(&mut self, now: u64, cx: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
         let mut scratch = SCRATCH.take();
         scratch.resize(READ_BYTES, 0);
@@ -245,8 +246,8 @@ where
                 self.pace.is_block_too_much(h2.block_held());
             }
         }
-        // Every piece of an answer counts, not every answer: clients ping while a long one comes,
-        // to learn how much the way holds.
+        // Every response frame clears the ping strikes, not just every response: clients ping
+        // during long responses to estimate the bandwidth-delay product.
         self.pings.has_answered |= h2.take_has_sent();
         for _ in 0..h2.take_pings() {
             let has_calls = h2.open_streams() > 0;
@@ -258,14 +259,14 @@ where
             }
         }
         self.life.is_greeted |= h2.is_greeted();
-        // What is not read here is not the peer's fault.
+        // The frame timeout does not run while this side has paused reading.
         let may_blame = h2.output().len() < UNSENT_BYTES && !self.pace.is_behind();
         let unfinished = h2.unfinished().filter(|_| may_blame);
         self.life.note_unfinished(unfinished, now);
         Poll::Pending
     }
 
-    /// Sends as much as the socket takes; pending while something is left for it.
+    /// Writes as much as the socket accepts. Returns `Pending` while output remains.
     fn poll_send(&mut self, cx: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
         let link = &self.context.link;
         let h2 = &mut *link.h2.borrow_mut();
@@ -286,7 +287,8 @@ where
         counters.sent_bytes.add(link.sent_bytes.take());
     }
 
-    /// Drops what the client has not taken, or not completed, where that is in the way of others.
+    /// Carries out a pending eviction: drops this connection's buffered requests or unread
+    /// responses.
     fn give_up(&mut self) -> Result<(), io::Error> {
         let link = &self.context.link;
         if link.shared.take_condemned(&**link) {
@@ -297,7 +299,7 @@ where
         }
         let h2 = &mut *link.h2.borrow_mut();
         if h2.queued() == 0 {
-            // It takes not even what is on its way.
+            // The client is not even reading the output buffer, so close the connection.
             return Err(io::ErrorKind::TimedOut.into());
         }
         let mut incoming = Incoming::sending(&link.held, &mut self.opened);
@@ -305,7 +307,7 @@ where
         Ok(())
     }
 
-    /// Notes what is left to send, at the end of a turn.
+    /// Updates the unread-bytes accounting and the write stall timer at the end of a turn.
     fn note_unsent(&mut self, now: u64, full: bool) {
         let link = &self.context.link;
         let queued = link.unread();
@@ -319,7 +321,7 @@ where
         };
     }
 
-    /// Ready when the connection has to be given up; otherwise the timer is set.
+    /// Returns `Ready` if a timeout closes the connection. Otherwise arms the timer.
     fn poll_timers(&mut self, now: u64, cx: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
         let next = match self.next_event(now, cx) {
             Ok(next) => next,
@@ -329,7 +331,7 @@ where
                 return Poll::Ready(kind.map_or(Ok(()), |kind| Err(kind.into())));
             }
         };
-        // A timer that fires too early costs one turn; setting it for each call costs more.
+        // Keep an earlier timer: a spurious turn is cheaper than re-arming for every call.
         if self.timer.as_ref().is_none_or(|(at, _)| *at > next) {
             let sleep = self.time.sleep(Duration::from_nanos(next - now));
             self.timer = Some((next, Box::pin(sleep)));
@@ -343,8 +345,8 @@ where
         Poll::Pending
     }
 
-    /// When something is next to be done about time; `Err` when the connection is over, with the
-    /// kind of error if that is one.
+    /// Returns the time of the next timer event. `Err` closes the connection: with the given error
+    /// kind, or cleanly if `None`.
     fn next_event(
         &mut self,
         now: u64,
@@ -378,7 +380,7 @@ where
         Ok(next.max(now))
     }
 
-    /// Asks a silent peer whether it is there; gives the time of the next look.
+    /// Pings an idle peer. Returns the time of the next keepalive check.
     fn poll_keepalive(
         &mut self,
         now: u64,

@@ -1,4 +1,4 @@
-//! What the connections of a core have in common, and what the calls of one connection have.
+//! State shared by the connections of a core, and by the calls of a connection.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -22,9 +22,9 @@ pub struct Node<S, T> {
     pub limits: Limits,
     pub shared: Rc<Shared>,
     pub counters: Arc<Counters>,
-    /// Bytes of large requests of HTTP/1 whose heads have not come whole.
+    /// Bytes buffered for large, incomplete HTTP/1 request heads.
     pub heads: Cell<usize>,
-    /// Bytes of bodies and messages of HTTP/1 and websockets that have not come whole.
+    /// Bytes buffered for incomplete HTTP/1 bodies and websocket messages.
     pub bodies: Cell<usize>,
     pub(super) kept: Kept,
 }
@@ -50,19 +50,19 @@ pub(super) struct Context<S, T> {
     pub deadlines: Deadlines,
     pub drain: Drain,
     pub client: Client,
-    /// What answers requests that are no calls, where they are answered.
+    /// Handler for non-gRPC requests, if this listener serves them.
     pub pages: Option<Pages>,
 }
 
-/// Who is at the other end of a connection.
+/// The remote end of a connection.
 #[derive(Clone, Debug, Default)]
 pub struct Client {
     pub address: Option<SocketAddr>,
-    /// The name in its certificate, where that is its user.
+    /// The name in the client certificate, if it serves as the user name.
     pub certified: Option<Arc<str>>,
-    /// Whether it speaks TLS.
+    /// Whether the connection uses TLS.
     pub is_secured: bool,
-    /// Whether it may ping as often as it likes.
+    /// Whether the client is exempt from the ping rate limit.
     pub may_ping: bool,
 }
 
@@ -77,7 +77,7 @@ impl From<Option<SocketAddr>> for Client {
     }
 }
 
-/// The deadlines that some call of the connection is waiting for. Times are monotonic nanoseconds.
+/// The pending deadlines of a connection's calls, in monotonic nanoseconds.
 #[derive(Debug, Default)]
 pub struct Deadlines {
     now: Cell<u64>,

@@ -1,22 +1,22 @@
-//! What the driver of a connection keeps about its peer: signs of life, and how often it pings.
+//! Per-connection liveness tracking and ping rate enforcement.
 
 use std::time::Duration;
 
 use runtime::seam::ns;
 
-/// Signs of life and of its end. Times are monotonic nanoseconds.
+/// The timestamps behind a connection's timeouts, in monotonic nanoseconds.
 #[derive(Default)]
 pub(super) struct Life {
     pub begun: u64,
     pub last_read: u64,
-    /// Whether the peer's preface and first settings came.
+    /// Whether the peer's preface and initial SETTINGS have arrived.
     pub is_greeted: bool,
-    /// When the peer was asked whether it is there.
+    /// When the outstanding keepalive ping was sent.
     pub pinged: Option<u64>,
-    /// The frame or header list that is not complete, and since when.
+    /// Sequence number of the incomplete frame or header block, and when it started.
     pub unfinished: Option<(u64, u64)>,
     pub draining: Option<u64>,
-    /// Since when the socket takes nothing, and what was queued then.
+    /// When writes stalled, and how many bytes were queued at that time.
     pub stalled: Option<(u64, usize)>,
 }
 
@@ -37,24 +37,25 @@ impl Life {
     }
 }
 
-/// Pings that come too early before the client is sent away.
+/// Number of early pings tolerated. One more closes the connection.
 const STRIKES_MAX: u32 = 2;
 
-/// Between pings of a connection without calls, which has nothing to keep alive.
+/// Minimum ping interval on a connection without open calls.
 const IDLE_MIN_TIME: Duration = Duration::from_secs(2 * 3600);
 
-/// How often one client pings: `--grpc-keepalive-min-time`, by the rules of grpc-go's server, which
-/// clients of etcd expect. Times are monotonic nanoseconds.
+/// Enforces `--grpc-keepalive-min-time` with the rules of grpc-go's server, which etcd clients
+/// expect. Times are monotonic nanoseconds.
 #[derive(Debug, Default)]
 pub(super) struct Pings {
     last_ns: Option<u64>,
     strikes: u32,
-    /// Something was sent to the client since its last ping, which forgives the earlier ones.
+    /// Headers or data were sent since the last ping, which clears the strikes.
     pub has_answered: bool,
 }
 
 impl Pings {
-    /// A ping came; whether that is one too many. `has_calls`: some call is open.
+    /// Records a ping and returns whether it exceeds the limit. `has_calls` is true if any call is
+    /// open.
     pub fn is_one_too_many(&mut self, now_ns: u64, min_time: Duration, has_calls: bool) -> bool {
         let min_time = if has_calls { min_time } else { IDLE_MIN_TIME };
         let last = self.last_ns.replace(now_ns);

@@ -1,112 +1,109 @@
-//! Every bound of one client connection and of a core's connections together. `node` fills it from
-//! the configuration; `conn`, `call` and `net` obey it.
+//! Per-connection and per-core limits for clients. `node` derives them from the configuration;
+//! `conn`, `call` and `net` enforce them.
 
 use std::time::Duration;
 
 use engine::limits::REQUEST_BYTES_DEFAULT;
 use http2::Config;
 
-/// What etcd adds to `--max-request-bytes` for the gRPC envelope, bytes.
+/// The allowance that etcd adds to `--max-request-bytes` for the gRPC envelope.
 pub const MESSAGE_OVERHEAD_BYTES: usize = 512 << 10;
 
-/// Bytes of messages begun and not complete on one connection, or one of the largest.
+/// Per-connection limit on incomplete messages. Raised if needed to fit one maximum-size message.
 const PARTIAL_BYTES_MAX: usize = 64 << 20;
-/// Answer bytes that all connections of a node may leave unread before no further large answer is
-/// begun, and those who take none of theirs lose them. Each core has its share.
+/// Node-wide limit on response bytes that clients have not read, divided among the cores. Above it
+/// no large response starts, and stalled clients lose their queued responses.
 pub const NODE_UNREAD_BYTES: usize = 384 << 20;
 
-/// Bytes of messages begun and not complete on all connections of a node. Past it the connection
-/// that holds most of them is refused its own, or several where all hold little. Each core has its
-/// share.
+/// Node-wide limit on incomplete messages, divided among the cores. Above it the connection that
+/// buffers the most loses its messages, or several connections do if all buffer little.
 pub const NODE_PARTIAL_BYTES: usize = 256 << 20;
 
-/// Calls that all connections of a node may have open before those with many are refused further
-/// ones. Each core has its share.
+/// Node-wide limit on open calls, divided among the cores. Above it, connections with many open
+/// calls are refused new ones.
 pub const NODE_CALLS: usize = 100_000;
 
-/// Least share of a core in the bounds of the node: a few large answers, some messages, calls.
+/// Minimum per-core shares of the node-wide limits.
 const CORE_CALLS: usize = 10_000;
 const CORE_UNREAD_BYTES: usize = 64 << 20;
 const CORE_PARTIAL_BYTES: usize = 16 << 20;
 
-/// Memory set aside on a core for large answers that are read from the store. One is always read,
-/// whatever it takes.
+/// Per-core budget for large responses being read from the store. One may always proceed, whatever
+/// its size.
 pub const LARGE_BYTES: usize = 32 << 20;
 
-/// The part of the memory that unread answers may take, and messages that are not complete.
+/// Unread responses and incomplete messages may each use the memory size divided by this.
 const MEMORY_PARTS: u64 = 8;
 
-/// Least that is set aside for a large answer, whose size is not known before it is read.
+/// Minimum reservation for a large response, whose size is unknown until it has been read.
 pub const LARGE_ESTIMATE_BYTES: usize = 4 << 20;
 
-/// What is set aside for the first ones.
+/// Initial reservation for a large response, before any sizes have been observed.
 pub const LARGE_FIRST_ESTIMATE_BYTES: usize = 16 << 20;
 
-/// Large answers of one connection that are read from the store at once.
+/// Maximum number of large responses that one connection reads from the store concurrently.
 pub const LARGE_CALLS_MAX: usize = 4;
 
-/// Memory set aside on a core for answers of one value that are read from the store.
+/// Per-core budget for single-value responses being read from the store.
 pub const VALUES_BYTES: usize = 64 << 20;
 
-/// Least that is set aside for an answer of one value that is read. Its size is not known before it
-/// has come, so this bounds how many such answers can come at once, however large.
+/// Minimum reservation for a single-value read. The real size is unknown in advance, so this bounds
+/// the number of concurrent reads, however large their values are.
 pub const VALUE_ESTIMATE_BYTES: usize = 64 << 10;
 
-/// Least that is set aside for a value in the answer to a change. Changes wait for their disk: more
-/// of them have to be under way.
+/// Minimum reservation for a write that returns a value. It is lower because writes wait for the
+/// disk and so need more concurrency.
 pub const FORMER_ESTIMATE_BYTES: usize = 8 << 10;
 
-/// Time after which a client that takes nothing of its answers loses them, where others need the
-/// room.
+/// A client that stalls this long loses its queued responses if others need the memory.
 pub const GIVE_UP_AFTER: Duration = Duration::from_secs(3);
 
-/// What a client has to take in that time.
+/// Bytes that a client must read within `GIVE_UP_AFTER` to not count as stalled.
 pub const PROGRESS_BYTES: usize = 64 << 10;
 
-/// Answer bytes queued on one stream before that stream waits. One message may pass it.
+/// Queued response bytes above which a stream blocks. One message may overshoot it.
 pub const STREAM_QUEUED_BYTES: usize = 256 << 10;
 
 /// Largest header list of a request, decoded.
 const HEADER_BYTES_MAX: u32 = 1 << 20;
 
-/// Time a peer may take none of the bytes queued for it before its connection is closed.
+/// A connection is closed if the peer reads none of its queued bytes for this long.
 pub const STALLED_WRITE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Bounds of one connection. All sizes are bytes.
+/// Limits of a client connection. All sizes are in bytes.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Largest message taken; etcd: `--max-request-bytes` plus [`MESSAGE_OVERHEAD_BYTES`].
+    /// Maximum message size. As in etcd, `--max-request-bytes` plus [`MESSAGE_OVERHEAD_BYTES`].
     pub message_bytes_max: usize,
-    /// Bytes of messages begun and not complete, over all calls of the connection.
+    /// Limit on incomplete messages across all calls of the connection.
     pub partial_bytes_max: usize,
     /// The same over all connections of the core; see [`NODE_PARTIAL_BYTES`].
     pub core_partial_bytes_max: usize,
-    /// Answer bytes queued on all connections of the core; see [`NODE_UNREAD_BYTES`].
+    /// Limit on queued responses across the core's connections; see [`NODE_UNREAD_BYTES`].
     pub core_unread_bytes_max: usize,
-    /// Memory set aside on the core for large answers; see [`LARGE_BYTES`].
+    /// The core's budget for large responses; see [`LARGE_BYTES`].
     pub core_large_bytes_max: usize,
     /// Calls open on all connections of the core; see [`NODE_CALLS`].
     pub core_calls_max: usize,
-    /// Calls open at once, as announced to the peer.
+    /// Maximum concurrent calls, as advertised to the peer.
     pub streams_max: u32,
-    /// Answer bytes queued on the connection before no further call of it is begun and its
-    /// streams wait. One answer may pass it.
+    /// Queued response bytes above which the connection starts no calls and its streams block. One
+    /// response may overshoot it.
     pub queued_bytes_max: usize,
-    /// A connection whose preface and settings have not come by then is closed.
+    /// Time allowed for the client's preface and SETTINGS to arrive.
     pub handshake_timeout: Duration,
-    /// Time a peer has for the rest of a frame, or of a header list, that it has begun.
+    /// Time allowed to finish a frame or header block once it has started.
     pub frame_timeout: Duration,
-    /// A peer that pings more often, while it has calls open, is sent away;
-    /// `--grpc-keepalive-min-time`.
+    /// Minimum ping interval while calls are open (`--grpc-keepalive-min-time`). A peer that pings
+    /// more often is disconnected.
     pub ping_min_time: Duration,
-    /// Silence after which the peer is asked whether it is there; `--grpc-keepalive-interval`.
+    /// Idle time before the server sends a keepalive ping (`--grpc-keepalive-interval`).
     pub keepalive_interval: Duration,
     pub keepalive_timeout: Duration,
     pub drain_timeout: Duration,
-    /// A change or range that takes longer is worth a warning; `--warning-apply-duration`, 0 for
-    /// none.
+    /// Warning threshold for slow writes and ranges (`--warning-apply-duration`). 0 disables it.
     pub warning_apply: Duration,
-    /// A request that takes longer likewise; `--warning-unary-request-duration`.
+    /// Warning threshold for any unary request (`--warning-unary-request-duration`).
     pub warning_request: Duration,
 }
 
@@ -143,8 +140,8 @@ impl Limits {
         }
     }
 
-    /// What each of so many cores may take of the bounds of the node. Those in bytes are lower
-    /// where there is little memory, but never so low that usual requests are refused.
+    /// Divides the node-wide limits among `cores`. Byte limits shrink when `memory` is small, but
+    /// never so far that ordinary requests are rejected.
     #[must_use]
     pub fn shared_by(self, cores: usize, memory: u64) -> Self {
         let cores = cores.max(1);

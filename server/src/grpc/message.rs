@@ -1,5 +1,5 @@
-//! gRPC's length-prefixed messages: [`Reply`] is one ready to send, [`Decoder`] finds them in what
-//! arrives. `call` and `stream` use both; the API services build replies.
+//! gRPC's length-prefixed messages. [`Reply`] is a framed outgoing message and [`Decoder`] splits
+//! incoming data into messages. `call` and `stream` use both; the API services build replies.
 //!
 //! | offset | size | content |
 //! |---|---|---|
@@ -24,8 +24,8 @@ pub const PREFIX_BYTES: usize = 5;
 
 const COMPRESSED: u8 = 1;
 
-/// One framed message: a first piece and, for large answers, further ones that are borrowed from
-/// where they are stored and never joined.
+/// One framed message. A large one consists of several pieces, which reference the stored data
+/// instead of copying it.
 #[derive(Debug, Default)]
 pub struct Reply(Pieces);
 
@@ -55,7 +55,7 @@ impl Reply {
         self.0.len()
     }
 
-    /// Whether clients can be sent it.
+    /// Fails if the message is too large to send to a client.
     pub(super) fn check(&self) -> Result<(), Status> {
         Ok(check_answer(self.len().saturating_sub(PREFIX_BYTES) as u64)?)
     }
@@ -65,8 +65,7 @@ impl Reply {
         self.0.is_empty()
     }
 
-    /// The message in one piece, without its prefix: for tests and for answers that go out over
-    /// HTTP/1.
+    /// Copies the message, without its prefix, into one buffer. For tests and HTTP/1 responses.
     pub fn message(&self) -> Bytes {
         let mut buf = BytesMut::with_capacity(self.len());
         self.0.iter().for_each(|piece| buf.put_slice(piece));
@@ -104,21 +103,21 @@ impl Reply {
     }
 }
 
-/// Writes the prefix of a message of `len` bytes. One that is too long for it is not sent:
-/// [`Reply::check`] finds it.
+/// Writes the prefix of a `len`-byte message. The length saturates; [`Reply::check`] rejects such a
+/// message before it is sent.
 pub(super) fn put_prefix(buf: &mut impl BufMut, len: usize) {
     buf.put_u8(0);
     buf.put_u32(u32::try_from(len).unwrap_or(u32::MAX));
 }
 
-/// Finds messages in chunks as they arrive, and copies them: what they arrived in is used again.
+/// Reassembles messages from incoming chunks. Copies them, because the read buffer is reused.
 #[derive(Debug)]
 pub struct Decoder {
     max: usize,
     takes_compressed: bool,
     prefix: [u8; PREFIX_BYTES],
     prefix_have: usize,
-    /// The message begun, when it did not fit in its first chunk.
+    /// The current message so far, if it spans several chunks.
     partial: BytesMut,
 }
 
@@ -133,7 +132,7 @@ impl Decoder {
         }
     }
 
-    /// Takes compressed messages, too, and gives them as they are.
+    /// Sets whether to accept compressed messages. They are returned still compressed.
     #[must_use]
     pub fn with_compressed(mut self, takes_compressed: bool) -> Self {
         self.takes_compressed = takes_compressed;
@@ -144,7 +143,7 @@ impl Decoder {
         self.prefix[0] == COMPRESSED
     }
 
-    /// Memory held for a message that is not complete, bytes.
+    /// Returns the bytes allocated for an incomplete message.
     pub fn held(&self) -> usize {
         self.partial.capacity()
     }
@@ -153,8 +152,8 @@ impl Decoder {
         self.prefix_have == 0
     }
 
-    /// Takes from `chunk` until a message is complete or the chunk is used up. After an error the
-    /// stream cannot go on.
+    /// Consumes `chunk` until a message is complete or the chunk is empty. Errors are fatal to the
+    /// stream.
     pub fn push(&mut self, chunk: &mut &[u8]) -> Result<Option<Bytes>, Status> {
         if self.prefix_have < PREFIX_BYTES {
             let n = chunk.len().min(PREFIX_BYTES - self.prefix_have);
@@ -183,13 +182,13 @@ impl Decoder {
         Ok(Some(std::mem::take(&mut self.partial).freeze()))
     }
 
-    /// Makes room for `more` bytes of a message of `len`, at most doubling what is there: nothing
-    /// is taken on the word of the prefix alone.
+    /// Grows the buffer by doubling to fit `more` bytes of a `len`-byte message. Allocation follows
+    /// the bytes received, never the untrusted length prefix alone.
     fn make_room(&mut self, more: usize, len: usize) {
         let have = self.partial.len();
         if self.partial.capacity() - have < more {
             let room = (2 * have).max(have + more).min(len);
-            // `reserve` would take more than was asked for.
+            // `reserve` would over-allocate.
             let mut grown = BytesMut::with_capacity(room);
             grown.put_slice(&self.partial);
             self.partial = grown;
@@ -216,14 +215,13 @@ impl Decoder {
     }
 }
 
-/// The largest answer that is compressed. Larger ones go out as they are, which every client
-/// takes: compressing one would hold up the others of its core.
+/// Largest response to compress. A larger one would stall the core, and every client accepts it
+/// uncompressed.
 const DEFLATE_BYTES_MAX: usize = 512 << 10;
 
 const MAGIC: [u8; 2] = [0x1f, 0x8b];
 
-/// The message that `bytes` are compressed from, if it has at most `max` bytes. The errors are
-/// grpc-go's.
+/// Decompresses a gzip message of at most `max` decompressed bytes. The errors match grpc-go's.
 pub fn inflate(bytes: &[u8], max: usize) -> Result<Bytes, Status> {
     if !bytes.starts_with(&MAGIC) {
         let why = match bytes.is_empty() {
@@ -249,7 +247,7 @@ pub fn inflate(bytes: &[u8], max: usize) -> Result<Bytes, Status> {
     Ok(message.into())
 }
 
-/// An answer, compressed if it is neither empty nor too large.
+/// Compresses a response unless it is empty or too large.
 pub(super) fn deflate(reply: Reply) -> Reply {
     let len = reply.len().saturating_sub(PREFIX_BYTES);
     if len == 0 || len > DEFLATE_BYTES_MAX {

@@ -8,18 +8,18 @@ use http2::Field;
 
 use super::status::{Code, Status};
 
-/// Bytes of a header that is kept as long as its call. Nothing that means something is longer.
+/// Maximum size of a header value retained for the life of a call. No valid value is longer.
 const KEPT_BYTES_MAX: usize = 4 << 10;
 
-/// What says who calls.
+/// Identifies a caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Credentials {
     None,
     Token(Box<str>),
-    /// A name in a certificate that was checked.
+    /// The name from a verified client certificate.
     Certified(Arc<str>),
-    /// A token that held when the member looked that was asked, and whose it was, by this revision
-    /// of users and roles.
+    /// A token that the forwarding member validated, with its user and the auth revision at that
+    /// time.
     Session {
         token: Box<str>,
         user: Arc<str>,
@@ -31,18 +31,18 @@ pub enum Credentials {
 pub struct Metadata {
     token: Option<Box<[u8]>>,
     authorization: Option<Box<[u8]>>,
-    /// `hasleader: true`: refuse, and end streams, while there is no leader.
+    /// `hasleader: true`: reject the call, or end the stream, when there is no leader.
     pub require_leader: bool,
     pub client_api_version: Option<Box<str>>,
-    /// Whether the messages of the call are compressed with gzip, and its answers are to be.
+    /// Whether requests may be gzip-compressed and responses should be.
     pub gzip: bool,
-    /// When the caller stops waiting, in the node's monotonic nanoseconds.
+    /// The call's deadline, in the node's monotonic nanoseconds.
     pub deadline_ns: Option<u64>,
-    /// Where the client is; none for one behind a Unix socket or another member.
+    /// The client's address. `None` for Unix sockets and forwarded calls.
     pub from: Option<SocketAddr>,
-    /// The name in the client's certificate, where that is its user.
+    /// The name in the client certificate, if it serves as the user name.
     pub certified: Option<Arc<str>>,
-    /// Who has the token, by another member, as of a revision of users and roles.
+    /// The token's user according to the forwarding member, and that member's auth revision.
     pub session: Option<(Arc<str>, u64)>,
 }
 
@@ -53,7 +53,7 @@ impl Metadata {
         Some(value.strip_prefix("Bearer ").unwrap_or(value))
     }
 
-    /// What says who calls, for another member that answers in this one's place.
+    /// Returns the caller's credentials, for forwarding the call to another member.
     pub fn credentials(&self) -> Credentials {
         match (self.token(), &self.certified) {
             (Some(token), _) => Credentials::Token(token.into()),
@@ -62,7 +62,7 @@ impl Metadata {
         }
     }
 
-    /// The metadata of a call that another member passes on.
+    /// Builds the metadata of a forwarded call.
     pub fn of(credentials: Credentials) -> Self {
         let mut meta = Self::default();
         match credentials {
@@ -81,8 +81,8 @@ impl Metadata {
         meta
     }
 
-    /// Reads the headers; `now_ns` turns the time limit into a deadline. Refuses what grpc-go and
-    /// etcd refuse.
+    /// Parses request headers, using `now_ns` to turn `grpc-timeout` into a deadline. Rejects the
+    /// same headers as grpc-go and etcd.
     pub fn parse<'a>(
         fields: impl Iterator<Item = Field<'a>>,
         now_ns: u64,
@@ -132,7 +132,7 @@ impl Metadata {
     }
 }
 
-/// A call refused by its headers: the HTTP status beside the gRPC one.
+/// The HTTP and gRPC statuses for a call rejected because of its headers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     pub http: u16,
@@ -153,7 +153,7 @@ pub(super) fn is_of_grpc(http: u16) -> bool {
     !matches!(http, 405 | 415)
 }
 
-/// A header's value as text, if all of it can be printed.
+/// Returns a header value as text if it is all printable ASCII.
 fn text(value: &[u8]) -> Option<&str> {
     let printable = |b: &u8| matches!(b, b'\t' | 0x20..=0x7e);
     let value = value.iter().all(printable).then_some(value)?;
@@ -177,7 +177,7 @@ fn check_content_type(bytes: &[u8]) -> Result<bool, Refusal> {
     }
 }
 
-/// At most eight digits and a unit, as nanoseconds.
+/// Parses a `grpc-timeout` value (at most eight digits and a unit) into nanoseconds.
 pub(crate) fn parse_timeout(value: &[u8]) -> Option<u64> {
     let (unit, digits) = value.split_last()?;
     if digits.is_empty() || digits.len() > 8 {

@@ -1,21 +1,20 @@
-//! Counts answer bytes that are queued and not yet written, so that a client that does not read
-//! costs bounded memory. `transport` reports to it as bytes go to the socket or are dropped; `call`
-//! and `stream` wait on it. Calls count here, too, what their answers may become while they are
-//! worked on.
+//! Backpressure on queued response bytes, so that a client that does not read costs bounded memory.
+//! `transport` updates the meter as bytes are written or dropped; `call` and `stream` wait on it.
+//! Calls in progress also reserve their estimated response size here.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-/// Bytes queued, with a mark above which writers wait; reports to a parent, too.
+/// A byte counter with a high-water mark above which writers wait. Counts propagate to the parent.
 #[derive(Debug)]
 pub struct Meter {
     bytes: Cell<usize>,
     taken: Cell<usize>,
     mark: usize,
     parent: Option<Rc<Meter>>,
-    /// By stream, so that a stream that polls twice waits once.
+    /// Keyed by stream, so that polling twice registers only one waker.
     waiting: RefCell<BTreeMap<u64, Waker>>,
 }
 
@@ -35,7 +34,7 @@ impl Meter {
         self.bytes.get()
     }
 
-    /// Bytes taken off since the beginning; wraps.
+    /// Returns the wrapping total of bytes ever sent or dropped.
     pub(super) fn taken(&self) -> usize {
         self.taken.get()
     }
@@ -45,8 +44,8 @@ impl Meter {
         self.bytes.get() <= self.mark && self.parent.as_ref().is_none_or(|p| p.has_room())
     }
 
-    /// Ready when there is room. `waiter` names who waits. Finding room wakes the next waiter, so
-    /// that many waiters cost no more than those that can go on.
+    /// Ready when this meter and its parents are at or below their marks. `waiter` identifies the
+    /// caller. Each waiter that proceeds wakes the next, which avoids a thundering herd.
     pub fn poll_room(&self, waiter: u64, cx: &mut Context<'_>) -> Poll<()> {
         if self.bytes.get() > self.mark {
             self.waiting.borrow_mut().insert(waiter, cx.waker().clone());
@@ -60,7 +59,7 @@ impl Meter {
         {
             return Poll::Pending;
         }
-        // Woken by something else, it may still stand here.
+        // The waiter is still registered if something else woke it.
         self.waiting.borrow_mut().remove(&waiter);
         self.wake_next();
         Poll::Ready(())
@@ -69,7 +68,7 @@ impl Meter {
     pub fn forget(&self, waiter: u64) {
         let waited = self.waiting.borrow_mut().remove(&waiter).is_some();
         if !waited {
-            // It may have been woken, and then the room is another's.
+            // The waiter may have consumed a wake-up, so pass it on.
             self.wake_next();
         }
         if let Some(parent) = &self.parent {
@@ -79,7 +78,7 @@ impl Meter {
 
     pub(super) fn wake_next(&self) {
         if self.bytes.get() <= self.mark {
-            // Taken out first: waking may run code that waits again.
+            // End the borrow first: waking may run code that registers again.
             let next = self.waiting.borrow_mut().pop_first();
             if let Some((_, waker)) = next {
                 waker.wake();
@@ -94,7 +93,7 @@ impl Meter {
         }
     }
 
-    /// Takes off what the client took, or what it will never get.
+    /// Subtracts bytes that were sent or dropped.
     pub(super) fn sub(&self, n: usize) {
         self.taken.set(self.taken.get().wrapping_add(n));
         self.release(n);
@@ -103,7 +102,7 @@ impl Meter {
         }
     }
 
-    /// Takes off what was only set aside.
+    /// Subtracts reserved bytes, from this meter only and without counting them as sent.
     pub(super) fn release(&self, n: usize) {
         let before = self.bytes.get();
         debug_assert!(before >= n);

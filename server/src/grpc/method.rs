@@ -109,7 +109,8 @@ methods! {
 }
 
 impl Method {
-    /// The name under which etcd times requests of this kind; none for what it does not time.
+    /// Returns the label that etcd's latency metrics use for this method, or `None` if they omit
+    /// it.
     pub fn request_type(self) -> Option<&'static str> {
         Some(match self {
             Self::KvCompact => "Compaction",
@@ -127,13 +128,13 @@ impl Method {
     pub fn is_timed(self) -> bool {
         self.request_type().is_some() || matches!(self, Self::Defragment | Self::Snapshot)
     }
-    /// Whether a call that has one answer may wait for it as long as others please. Such a call
-    /// ends when the node drains, as streams do.
+    /// Whether this unary call can block indefinitely on other clients. Like streams, such calls
+    /// end when the node drains.
     pub fn waits(self) -> bool {
         matches!(self, Self::ElectionCampaign | Self::LockLock)
     }
 
-    /// grpc-go's words for a path that names no method here.
+    /// Returns grpc-go's error message for an unknown method path.
     pub fn unknown(path: &str) -> String {
         let trimmed = path.strip_prefix('/').unwrap_or(path);
         let Some((service, method)) = trimmed.rsplit_once('/') else {

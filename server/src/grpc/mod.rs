@@ -1,13 +1,13 @@
-//! gRPC over our `http2` crate: what lies between a byte stream and the API services.
+//! gRPC on the `http2` crate: the layer between a byte stream and the API services.
 //!
-//! `net` hands a connection that opened with HTTP/2's preface to [`conn::serve`]; that runs every
-//! call of the connection inside the connection's own task and gives each to the [`Service`].
+//! `net` passes each connection that starts with the HTTP/2 preface to [`conn::serve`], which runs
+//! all of its calls in the connection's task and dispatches them to the [`Service`].
 //!
-//! How a burst is handled (one *turn* of a connection): all readable frames are taken, all calls
-//! in them are started, each runs as far as it can, all answers are encoded, and one send goes
-//! out. There is no task per call, and no flush per answer.
+//! A connection works in *turns*. Each turn reads the available frames, starts their calls, polls
+//! each call as far as it can go, encodes the responses and writes them together. There is no task
+//! per call and no flush per response.
 //!
-//! Bounds: every growth that a peer can cause has a field in [`limits::Limits`].
+//! Every resource that a peer can grow is limited by a field of [`limits::Limits`].
 
 pub mod conn;
 pub mod context;

@@ -1,25 +1,24 @@
-//! How much of a core one connection gets at a time: [`Pace`] bounds what it reads, and what the
-//! core keeps of that meanwhile; [`Turn`] bounds how long its calls work before the others of the
-//! core have their turn. The bytes of a call do not show its cost: a filtered range may look at
-//! thousands of keys and answer with none.
+//! Fairness between the connections of a core. [`Pace`] limits how much a connection reads and
+//! buffers. [`Turn`] limits how long its calls run before it yields, since bytes alone do not
+//! measure cost: a filtered range may scan thousands of keys and return none.
 
 use std::cell::Cell;
 
 use crate::net::share::Share;
 
-/// Work of a connection in one turn, in bytes that are read and written: what its frames carry and
-/// what its header lists become, and what each frame and each call costs besides.
+/// A connection's work budget per turn, in bytes: frame payloads, decoded headers and a fixed cost
+/// per frame and per call.
 pub(super) const TURN_WORK: usize = 512 << 10;
 
-/// Bytes that a core may keep of what its connections sent and it has not looked at, since their
-/// turns were over. Above, they read little at once.
+/// Per-core limit on input that was read but left unprocessed when a turn ended. Above it,
+/// connections use small reads.
 const UNREAD_BYTES_MAX: usize = 16 << 20;
 
-/// Bytes read at once, then.
+/// Read size while the core is over `UNREAD_BYTES_MAX`.
 const READ_LITTLE_BYTES: usize = 4 << 10;
 
-/// Bytes that a core may keep of header lists that have not ended. Above, those that are not small
-/// count as too large for their calls.
+/// Per-core limit on incomplete header blocks. Above it, blocks over `SMALL_BLOCK_BYTES` are
+/// rejected as too large.
 const BLOCK_BYTES_MAX: usize = 32 << 20;
 
 const SMALL_BLOCK_BYTES: usize = 64 << 10;
@@ -30,7 +29,7 @@ pub(super) struct Kept {
     blocks: Cell<usize>,
 }
 
-/// What one connection has read of its socket and not looked at, and its part of [`Kept`].
+/// A connection's unprocessed input and its share of [`Kept`].
 #[derive(Debug)]
 pub(super) struct Pace<'a> {
     unread: Vec<u8>,
@@ -68,18 +67,17 @@ impl<'a> Pace<'a> {
         !self.unread.is_empty()
     }
 
-    /// Notes the bytes of a header list that has not ended; whether it has to let go of them.
+    /// Records the size of an incomplete header block. Returns true if it must be dropped.
     pub fn is_block_too_much(&mut self, held: usize) -> bool {
         self.block
             .is_too_much(held, SMALL_BLOCK_BYTES, BLOCK_BYTES_MAX)
     }
 }
 
-/// Work of a connection's calls in one turn, nanoseconds. A call that has begun is not cut short.
+/// Time slice of a connection's calls per turn. A running call is not preempted.
 const TURN_NS: u64 = 1_000_000;
 
-/// Calls that may run on, without one that ends, until the clock is read. A call that ends reads it
-/// anyway.
+/// Maximum call polls between clock reads. A call that completes reads the clock anyway.
 const LOOK_EVERY: u32 = 16;
 
 #[derive(Debug, Default)]
@@ -97,7 +95,7 @@ impl Turn {
         self.unseen.set(0);
     }
 
-    /// Notes the time, whenever the clock was read.
+    /// Records a clock reading and checks it against the time slice.
     pub fn note(&self, now_ns: u64) {
         self.unseen.set(0);
         self.is_over.set(now_ns >= self.end_ns.get());
@@ -107,7 +105,8 @@ impl Turn {
         self.is_over.get()
     }
 
-    /// The same, for a call before it goes on.
+    /// Whether the turn is over. Called before each poll of a call; reads the clock only
+    /// occasionally.
     pub fn ends(&self, now_ns: impl FnOnce() -> u64) -> bool {
         let unseen = self.unseen.get() + 1;
         self.unseen.set(unseen);
@@ -125,7 +124,7 @@ impl Turn {
         self.unbegun.set(self.unbegun.get() - 1);
     }
 
-    /// Whether some have not begun. Nothing more is read then.
+    /// Whether any opened calls have not started yet. Reading pauses until they have.
     pub fn is_behind(&self) -> bool {
         self.unbegun.get() > 0
     }

@@ -1,6 +1,6 @@
-//! Requests over HTTP/2 that are no gRPC calls. Where pages are served beside calls, as etcd does
-//! behind TLS, each is answered as one over HTTP/1: through a pipe in memory, by the very code that
-//! serves those (`serve_page`).
+//! Non-gRPC requests over HTTP/2. On a listener that serves HTTP endpoints alongside gRPC, as etcd
+//! does over TLS, each is translated to HTTP/1 and passed through an in-memory pipe to the HTTP/1
+//! server (`serve_page`).
 
 use std::future::Future;
 use std::pin::Pin;
@@ -9,32 +9,32 @@ use std::rc::Rc;
 use http2::{Field, Fields};
 use tokio::io::DuplexStream;
 
-/// Serves HTTP/1 at the far end of a pipe, of which the head of a request was read.
+/// Serves HTTP/1 on one end of a pipe. The first argument is the request head.
 pub type Pages = Rc<dyn Fn(Vec<u8>, DuplexStream) -> Pin<Box<dyn Future<Output = ()>>>>;
 
-/// Most bytes of the names and values of a request's headers.
+/// Maximum total size of a request's header names and values, in bytes.
 const HEAD_MAX: usize = 16 << 10;
 
-/// A head is there as text, as it is parsed, and as its headers.
+/// A request head is held three times: as text, in the parser and as parsed headers.
 const COPIES: usize = 3;
 
-/// Whether a request is for a page. etcd tells calls by the type of their content.
+/// Whether a request is plain HTTP rather than gRPC. As in etcd, the content type decides.
 pub(super) fn is_page(fields: Fields<'_>) -> bool {
     let kind = fields.get(b"content-type").unwrap_or_default();
     !kind.starts_with(b"application/grpc")
 }
 
-/// A request as HTTP/1 has it.
+/// A request translated to HTTP/1.
 #[derive(Debug)]
 pub(super) struct Page {
     pub head: Vec<u8>,
     pub has_body: bool,
-    /// Whether the answer is a head alone.
+    /// Whether this is a HEAD request.
     pub wants_head: bool,
 }
 
 impl Page {
-    /// None where its headers are too long.
+    /// Translates request headers. Returns `None` if they are too large.
     pub fn of(fields: Fields<'_>, is_whole: bool) -> Option<Self> {
         let len = |field: Field<'_>| field.name.len() + field.value.len();
         if fields.iter().map(len).sum::<usize>() > HEAD_MAX {
@@ -51,7 +51,7 @@ impl Page {
             add(b"host", host);
         }
         for Field { name, value } in fields.iter() {
-            // The body comes in chunks, and without being asked for.
+            // The body is sent chunked, without waiting for 100 Continue.
             let is_other = matches!(name, b"host" | b"content-length" | b"expect" | b"upgrade");
             if !is_other && !name.starts_with(b":") {
                 add(name, value);
@@ -68,13 +68,13 @@ impl Page {
         })
     }
 
-    /// Bytes that its head takes until it is answered.
+    /// Returns the bytes that the head occupies until the request completes.
     pub fn held(&self) -> usize {
         self.head.len() * COPIES
     }
 }
 
-/// Whether a header is of HTTP/1 alone.
+/// Whether a header is specific to an HTTP/1 connection.
 pub(super) fn is_of_connection(name: &str) -> bool {
     ["connection", "transfer-encoding", "keep-alive"]
         .iter()

@@ -1,5 +1,5 @@
-//! The receiving side of a connection's calls: [`Incoming`] is what the protocol calls as frames
-//! arrive, [`Receiving`] is what it keeps for each call.
+//! The receiving side of a connection's calls. [`Incoming`] is the HTTP/2 event handler and
+//! [`Receiving`] is its per-call state.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -18,23 +18,23 @@ use super::shared::Shared;
 use super::status::{Code, Status};
 use super::usage::{OpenCall, Rank};
 
-/// What a message counts with while it waits to be taken, however short it is.
+/// Minimum size charged for a queued message.
 pub(super) const MESSAGE_BYTES_MIN: usize = 64;
 
-/// What a request begins with.
+/// The result of parsing a request's headers.
 #[derive(Debug)]
 pub(super) enum Head {
     Call(Method, Metadata),
     Refused(Refusal),
-    /// It is no call, where others are answered, too.
+    /// A non-gRPC request, on a listener that serves them.
     Page(Page),
 }
 
-/// Bytes of messages that were begun, or are complete and not taken, of all calls.
+/// Accounts for a connection's buffered messages, both incomplete and not yet consumed.
 #[derive(Debug)]
 pub(super) struct Held {
     pub bytes: Cell<usize>,
-    /// How often all that waited were sent away.
+    /// Incremented each time an eviction fails the calls that are waiting for a reservation.
     pub sent_away: Cell<u64>,
     pub max: usize,
     pub message_max: usize,
@@ -45,7 +45,7 @@ pub(super) struct Held {
 }
 
 impl Held {
-    /// A call holds `after` bytes, and no longer `before`.
+    /// Changes one call's share from `before` to `after` bytes.
     pub fn change(&self, before: usize, after: usize) {
         let bytes = self.bytes.get() - before + after;
         self.bytes.set(bytes);
@@ -53,7 +53,8 @@ impl Held {
         self.shared.hold(before, after);
     }
 
-    /// Whether a call that begins a message or goes on with one has to be refused.
+    /// Whether a call that buffers more data must be rejected. May evict other connections'
+    /// messages instead.
     pub fn is_refused(&self) -> bool {
         let bytes = self.bytes.get();
         bytes > self.max || self.shared.is_refused(self.number, bytes)
@@ -64,19 +65,19 @@ impl Held {
 pub(super) struct Receiving {
     _open: OpenCall,
     pub decoder: Decoder,
-    /// Whether what comes is passed on as it is, and not taken for messages.
+    /// Whether the body is passed through raw instead of being decoded as gRPC messages.
     is_page: bool,
-    /// What the head of a page takes until that is answered.
+    /// Bytes charged for the head of a non-gRPC request until it completes.
     head: usize,
-    /// Whether messages may be compressed with gzip, and answers are to be.
+    /// Whether requests may be gzip-compressed and responses should be.
     pub gzip: bool,
     /// Messages, and whether they are compressed.
     pub messages: VecDeque<(Bytes, bool)>,
     pub queued: usize,
-    /// Bytes of the message that was made plain last: who took it may still have it.
+    /// Size of the last decompressed message, which the handler may still hold.
     pub plain: usize,
     pub owed: usize,
-    /// What of [`Held::bytes`] is ours.
+    /// This call's share of [`Held::bytes`].
     pub held: usize,
     pub failed: Option<Status>,
     pub ended: bool,
@@ -118,7 +119,7 @@ impl Receiving {
         self.held = held;
     }
 
-    /// Fails the call, whose message is not complete, and lets go of that.
+    /// Fails the call and frees its incomplete message.
     pub fn refuse(&mut self, all: &Held) {
         self.failed = Some(too_many());
         self.decoder = Decoder::new(0);
@@ -151,7 +152,7 @@ impl Receiving {
     }
 }
 
-/// Why nothing more is taken, when too much is held.
+/// The error for exceeding a limit on buffered messages.
 pub(super) fn too_many() -> Status {
     Status::new(
         Code::ResourceExhausted,
@@ -169,14 +170,14 @@ pub(super) fn set_waker(slot: &mut Option<Waker>, cx: &Context<'_>) {
 pub(super) struct Incoming<'a> {
     pub held: &'a Held,
     pub now_ns: u64,
-    /// Whether pages are served beside calls.
+    /// Whether non-gRPC requests are served.
     pub has_pages: bool,
-    /// Calls that were opened, to be begun when all frames were taken.
+    /// New calls, to be started after the input has been processed.
     pub opened: &'a mut Vec<(u32, Head)>,
 }
 
 impl<'a> Incoming<'a> {
-    /// For frames that are sent: none opens a call.
+    /// Creates a handler for the send path, which never opens calls.
     pub fn sending(held: &'a Held, opened: &'a mut Vec<(u32, Head)>) -> Self {
         Self {
             held,
@@ -192,7 +193,7 @@ impl Handler for Incoming<'_> {
 
     fn opened(&mut self, id: u32, fields: Fields<'_>, end: bool) -> Result<Receiving, H2Code> {
         let open = self.held.shared.calls.take(&self.held.calls);
-        // By this code the client may try again: nothing was done.
+        // REFUSED_STREAM means that nothing was executed, so the client may retry.
         let open = open.ok_or(H2Code::REFUSED_STREAM)?;
         let is_page = self.has_pages && page::is_page(fields);
         let page = is_page.then(|| Page::of(fields, end)).flatten();
@@ -237,7 +238,7 @@ impl Handler for Incoming<'_> {
         _: Fields<'_>,
         _: bool,
     ) -> Result<(), H2Code> {
-        // Trailers of a request mean nothing here, but that it ends.
+        // Request trailers only mark the end of the stream.
         call.ended = true;
         wake(&mut call.reader);
         Ok(())
@@ -259,7 +260,7 @@ impl Handler for Incoming<'_> {
         }
         wake(&mut call.reader);
         if call.messages.is_empty() {
-            // What is held of a message that is not complete has a bound of its own.
+            // Return the flow-control credit now: incomplete messages have their own limit.
             return Ok(data.len());
         }
         call.owed += data.len();
@@ -291,8 +292,8 @@ type Admitted = Result<(Method, Metadata), Refusal>;
 
 /// The method and metadata of a call, or why it is refused.
 fn admit(fields: Fields<'_>, now_ns: u64) -> Result<Admitted, H2Code> {
-    // The protocol has seen to it that each is there, once. Any text passes as the authority, as
-    // with Go: etcd's client 3.4 sends whole URLs.
+    // The HTTP/2 layer has checked that `:method` and `:path` appear exactly once. Like Go, accept
+    // any `:authority`: etcd's 3.4 client sends whole URLs.
     let get = |name: &[u8]| fields.get(name).ok_or(H2Code::PROTOCOL_ERROR);
     let (name, path) = (get(b":method")?, get(b":path")?);
     if fields.get(b":authority").or(fields.get(b"host")).is_none() {

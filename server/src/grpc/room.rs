@@ -1,8 +1,8 @@
-//! Room for answers. What an answer may take is set aside while it is worked on: bounds that were
-//! only looked at would let a whole burst of calls pass before the first answer counts. Of answers
-//! that may be large a connection reads a bounded number from the store at once, and none while its
-//! client has closed its window or leaves too much unread. The room that all connections of the
-//! core have is in `shared`.
+//! Memory reservations for responses. A call reserves its estimated response size before it runs,
+//! because merely checking a limit would admit a whole burst before the first response is counted.
+//! A connection reads a bounded number of large responses from the store at once, and starts none
+//! while its client's flow-control window is closed or too much is unread. The per-core budgets are
+//! in `shared`.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -16,18 +16,18 @@ use super::status::Status;
 use super::transport::Transport;
 use super::usage::Waiter;
 
-/// What an answer may take.
+/// The expected size class of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cost {
-    /// Next to nothing.
+    /// Negligible.
     Small,
     /// A value or a few.
     Value,
-    /// Anything, up to all that is stored.
+    /// Up to the size of the whole store.
     Large,
 }
 
-/// Room for one answer, given back when this is dropped.
+/// A reservation for one response, released on drop.
 #[derive(Debug)]
 pub(super) enum Room {
     Small,
@@ -39,8 +39,8 @@ pub(super) enum Room {
 pub(super) struct Value {
     link: Rc<Transport>,
     bytes: usize,
-    /// Also in the bound of all connections. Changes are not: they may wait for their disk, and
-    /// reads must not wait for them.
+    /// Reads also count against the per-core budget. Writes do not: they may wait for the disk, and
+    /// reads must not queue behind them.
     is_read: bool,
 }
 
@@ -62,7 +62,7 @@ impl Drop for Value {
     }
 }
 
-/// The request of a call that waits: it counts among the messages that are held.
+/// Charges a waiting call's request to the connection's buffered messages until dropped.
 struct Kept<'a>(&'a Transport, usize);
 
 impl<'a> Kept<'a> {
@@ -82,17 +82,16 @@ pub(super) struct Wanted<'a> {
     pub link: &'a Rc<Transport>,
     pub id: u32,
     pub cost: Cost,
-    /// It changes nothing.
+    /// Whether the call is read-only.
     pub is_read: bool,
     pub request: usize,
-    /// Bytes of its answer, where that was read before and there was no room for it.
+    /// On a retry, the size of the response that did not fit. Otherwise 0.
     pub answer: usize,
 }
 
 impl Wanted<'_> {
-    /// Waits for room on the connection and, for answers that may take more, in the bounds of all
-    /// connections of the core. Fails when too much is held, and this connection had to let go of
-    /// its part.
+    /// Waits for a reservation on the connection and, for larger responses, in the core's budget.
+    /// Fails if the connection's buffered messages are evicted meanwhile.
     pub async fn find(&self) -> Result<Room, Status> {
         if self.has_room()
             && let Some(room) = self.take()
@@ -110,7 +109,7 @@ impl Wanted<'_> {
                 None => Room::Large(self.link.large(self.id).await),
             }
         });
-        // Who sends it away wakes the call.
+        // Eviction wakes the call, so no waker is registered here.
         poll_fn(|cx| match sent_away.get() == before {
             true => room.as_mut().poll(cx).map(Ok),
             false => Poll::Ready(Err(too_many())),
@@ -139,7 +138,7 @@ impl Wanted<'_> {
         Poll::Ready(())
     }
 
-    /// Takes room that is there; none where a large answer has to wait.
+    /// Reserves without waiting. Returns `None` if a large response has to wait.
     fn take(&self) -> Option<Room> {
         match self.cost {
             Cost::Small => Some(Room::Small),
@@ -161,13 +160,13 @@ impl Wanted<'_> {
     }
 }
 
-/// A waiter's name among all connections.
+/// Returns a waiter ID that is unique across the core's connections.
 fn name(link: &Transport, id: u32) -> u64 {
     link.usage.number << 32 | u64::from(id)
 }
 
-/// A place among those that wait. Left also when the connection ends with all its calls: a waiter
-/// that is woken in vain keeps the next from being woken.
+/// Deregisters a waiter on drop, including when the connection drops all its calls. A stale waiter
+/// would swallow the next one's wake-up.
 struct Place<'a>(&'a Transport, u32);
 
 impl Drop for Place<'_> {
@@ -179,8 +178,8 @@ impl Drop for Place<'_> {
 }
 
 impl Room {
-    /// Whether an answer of `bytes` may be kept. What is read can be read again, so where more came
-    /// than was set aside, and others took the rest, it is not.
+    /// Whether a response of `bytes` may be kept. A read that exceeded its reservation on a full
+    /// connection is discarded, since it can be repeated.
     pub fn admits(&self, bytes: usize) -> bool {
         match self {
             Self::Value(value) if value.is_read => {
@@ -198,7 +197,7 @@ impl Room {
         }
     }
 
-    /// Gives the room back, once the answer of `bytes` counts itself.
+    /// Releases the reservation once the actual response of `bytes` is queued and counted.
     pub fn settle(self, link: &Transport, bytes: usize, now_ns: impl Fn() -> u64) {
         self.learn(bytes);
         if let Self::Large(_) = self {
@@ -207,10 +206,10 @@ impl Room {
     }
 }
 
-/// Calls that are looked at in search of one whose stream has a window.
+/// Maximum number of waiting calls to scan for one with an open flow-control window.
 const LOOK_MAX: usize = 16;
 
-/// Leave to read a large answer from the store, until it is dropped.
+/// A permit to read a large response from the store, released on drop.
 #[derive(Debug)]
 pub struct Large {
     link: Rc<Transport>,
@@ -218,7 +217,7 @@ pub struct Large {
 }
 
 impl Large {
-    /// Counts a large answer that is begun; what is set aside for it.
+    /// Counts a new large response, reserves its estimated size and returns that size.
     fn begin(link: &Transport) -> usize {
         let usage = &link.usage;
         usage.begun.set(usage.begun.get() + 1);
@@ -268,7 +267,7 @@ impl Drop for Waiting {
 }
 
 impl Transport {
-    /// Leave to read a large answer for a stream, if nothing is in its way.
+    /// Returns a large-response permit for a stream if one is available without waiting.
     pub fn try_large(self: &Rc<Self>, id: u32) -> Option<Large> {
         let shared = &self.shared;
         let is_first = !self.usage.waits() && !shared.has_queue();
@@ -307,7 +306,7 @@ impl Transport {
         }
     }
 
-    /// Lets the first waiting call begin that may; whether one did.
+    /// Grants a permit to the first eligible waiting call. Returns false if there is none.
     pub fn grant(&self) -> bool {
         let Some(id) = self.next_to_begin() else {
             return false;
@@ -321,8 +320,7 @@ impl Transport {
         true
     }
 
-    /// The first call that waits to begin a large answer, with nothing but the room of all
-    /// connections in its way.
+    /// Returns the first waiting call that is blocked only by the core's budget.
     pub fn next_to_begin(&self) -> Option<u32> {
         let waiting = self.usage.waiting.borrow();
         let first = waiting.keys().take(LOOK_MAX).copied();

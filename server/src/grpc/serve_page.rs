@@ -1,5 +1,4 @@
-//! Answers requests for pages that came over HTTP/2: passes them through a pipe to the code that
-//! serves HTTP/1, and its answers back.
+//! Serves non-gRPC HTTP/2 requests by proxying them through a pipe to the HTTP/1 server.
 
 use std::future::{pending, poll_fn};
 use std::io;
@@ -21,20 +20,20 @@ use crate::http::body::{Body, Framing};
 
 const PIPE_BYTES: usize = 64 << 10;
 
-/// Bytes of an answer that are sent in one piece, or more.
+/// Minimum buffer space for each read of the response.
 const PIECE_BYTES: usize = 16 << 10;
 
-/// More than the answers of pages have.
+/// More headers than any of the server's responses has.
 const HEADERS_MAX: usize = 64;
 
-/// Answers a request for a page.
+/// Serves one non-gRPC request.
 pub(super) async fn run<S, T: Time>(context: &Context<S, T>, pages: &Pages, id: u32, page: Page) {
     let link = &context.link;
     link.turn.begun();
     let (near, far) = duplex(PIPE_BYTES);
     let (from, to) = split(near);
     let served = pages(page.head, far);
-    // The answer tells how it ends.
+    // Completion is determined by the response, not by the handler returning.
     let served = served.then(|()| pending());
     let inbound = Inbound::new(link.clone(), id);
     let asked = async {
@@ -63,7 +62,7 @@ fn broken(error: io::Error) -> Status {
     Status::new(Code::Internal, error.to_string())
 }
 
-/// Passes on the body of a request, in chunks.
+/// Writes the request body to the pipe with chunked encoding.
 async fn ask(mut inbound: Inbound, mut to: WriteHalf<DuplexStream>) -> Result<(), Status> {
     while let Some(piece) = inbound.next().await? {
         let size = format!("{:x}\r\n", piece.len());
@@ -74,7 +73,7 @@ async fn ask(mut inbound: Inbound, mut to: WriteHalf<DuplexStream>) -> Result<()
     to.write_all(b"0\r\n\r\n").await.map_err(broken)
 }
 
-/// Passes on an answer.
+/// Reads the HTTP/1 response from the pipe and relays it to the client.
 async fn tell(
     mut from: ReadHalf<DuplexStream>,
     outbound: &Outbound,

@@ -1,5 +1,5 @@
-//! The seam between gRPC and the API: `call` gives every call to a [`Service`]; `api` is the one
-//! that answers for etcd, benches and tests bring their own.
+//! The interface between gRPC and the API. `call` dispatches every call to a [`Service`]. `api`
+//! implements etcd's; benchmarks and tests supply their own.
 
 use std::future::Future;
 
@@ -12,25 +12,25 @@ use super::room::Cost;
 use super::status::Status;
 use super::stream::{Inbound, Outbound};
 
-/// Answers calls. One per core; all calls of the core's connections go through it.
+/// Handles calls. There is one instance per core, shared by all of its connections.
 ///
-/// The futures are dropped when the client cancels, its time limit passes or its connection ends:
-/// whatever must not be lost half done belongs to the engine, not in here. They run inside the
-/// connection's task, so long computation in one holds up the others of its core.
+/// The futures are dropped when the client cancels, the deadline passes or the connection closes,
+/// so work that is not cancel-safe belongs in the engine. They run in the connection's task, so a
+/// long computation blocks the other calls on the core.
 pub trait Service: 'static {
-    /// What the answer to a unary call may take: it is looked at before the call is begun, so that
-    /// answers which are not read stay bounded.
+    /// Estimates the response size of a unary call. Used to reserve memory before the call starts,
+    /// which keeps unread responses bounded.
     fn cost(&self, method: Method, message: &[u8]) -> Cost {
         let _ = (method, message);
         Cost::Small
     }
 
-    /// Whether callers have to be users.
+    /// Whether authentication is enabled.
     fn asks_for_users(&self) -> bool {
         false
     }
 
-    /// Answers a call of [`super::Kind::Unary`]. `message` is a slice of the receive buffer.
+    /// Handles a [`super::Kind::Unary`] call. `message` is the encoded request, without its prefix.
     fn unary(
         &self,
         method: Method,
@@ -38,8 +38,8 @@ pub trait Service: 'static {
         meta: &Metadata,
     ) -> impl Future<Output = Result<Reply, Status>>;
 
-    /// Runs a call of another kind until it ends; the result is its final status. What is sent
-    /// through `outbound` goes out before it.
+    /// Runs a streaming call and returns its final status, which is sent after everything written
+    /// to `outbound`.
     fn stream(
         &self,
         method: Method,

@@ -1,12 +1,11 @@
-//! What the connections of one core may take together: unread answers, answers that are being read
-//! from the store, and messages that are not complete. `conn` reports what each connection holds,
-//! `call` and `stream` ask before they begin what may take much.
+//! Memory budgets shared by a core's connections: for unread responses, responses being read from
+//! the store, and incomplete messages. `conn` reports each connection's usage; `call` and `stream`
+//! reserve before they start anything that may be large.
 //!
-//! Most answers are small, and nothing is asked for them here. The size of a large one is not known
-//! before it has been read, so that an estimate from the last ones is set aside for it meanwhile.
-//! Once it is read it counts as unread until the client has taken it. As long as too much is
-//! unread, no large answer is begun; where one waits for that, clients that take nothing lose what
-//! they have not taken.
+//! Most responses are small and need no reservation. The size of a large one is unknown until it
+//! has been read, so it reserves an estimate based on recent ones. It then counts as unread until
+//! the client has received it. No large response starts while too much is unread, and if one is
+//! waiting, stalled clients lose their queued responses.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
@@ -22,40 +21,40 @@ use super::limits::{
 use super::meter::Meter;
 use super::usage::{Holders, OpenCalls, Rank, Turn, Usage};
 
-/// Time between two looks for those who take nothing, ns.
+/// Minimum interval between scans for stalled clients.
 const LOOK_EVERY_NS: u64 = 100_000_000;
 
 /// A connection of the core.
 pub(super) trait Link: std::fmt::Debug {
     fn usage(&self) -> &Usage;
     fn meter(&self) -> &Meter;
-    /// Bytes of messages that it holds, and its place among the others by that.
+    /// Returns the bytes of buffered messages and the connection's rank by that measure.
     fn held(&self) -> (usize, &Rank);
-    /// The call that could begin a large answer.
+    /// Returns the next call that is eligible to start a large response.
     fn next_to_begin(&self) -> Option<u32>;
-    /// Has that call begin; whether another one waits.
+    /// Grants that call its permit. Returns false if there is no such call.
     fn grant(&self) -> bool;
-    /// Has it lose, in its next turn, the answers that its client does not take.
+    /// Makes the connection drop its unread responses in its next turn.
     fn give_up(&self);
     fn touch(&self);
 }
 
-/// The bounds that a core's connections share, and how far they are used.
+/// A core's shared budgets and their current usage.
 #[derive(Debug)]
 pub struct Shared {
     unread: Cell<usize>,
     unread_max: usize,
-    /// Estimates of large answers that are being read from the store.
+    /// Bytes reserved for large responses being read from the store.
     reserved: Cell<usize>,
     reserved_max: usize,
     pub(super) large: Estimate,
-    /// Estimates of the answers of one value that are being read.
+    /// Bytes reserved for single-value reads in progress.
     pub(super) values: Rc<Meter>,
     pub(super) value: Estimate,
-    /// The same for changes that answer with a value.
+    /// Size estimate for writes that return a value.
     pub(super) former: Estimate,
-    /// Connections that could begin a large answer if there were room, by how often they lost
-    /// answers that they did not take, and by when they came.
+    /// Connections waiting to start a large response, ordered by how often their responses were
+    /// evicted and then by arrival.
     queue: RefCell<BTreeMap<Turn, Weak<dyn Link>>>,
     links: RefCell<BTreeMap<u64, Weak<dyn Link>>>,
     next: Cell<u64>,
@@ -64,14 +63,14 @@ pub struct Shared {
     partial_max: usize,
     pub(super) holders: Holders,
     pub(super) calls: OpenCalls,
-    /// What of `partial` belongs to connections that are to let go of it.
+    /// The part of `partial` held by connections marked for eviction.
     condemned: Cell<usize>,
-    /// What was added to `partial` since all who hold little were looked at.
+    /// Bytes added to `partial` since the last scan by `condemn_many`.
     added: Cell<usize>,
     given_up: Cell<u64>,
 }
 
-/// An unread answer that no gRPC connection counts.
+/// Counts a response outside any gRPC connection as unread until dropped.
 #[derive(Debug)]
 pub struct Elsewhere(Rc<Shared>, usize);
 
@@ -82,7 +81,7 @@ impl Drop for Elsewhere {
     }
 }
 
-/// What an answer of a kind may take, learnt from the last ones: raised at once, lowered slowly.
+/// A running estimate of response size that rises immediately and decays slowly.
 #[derive(Debug)]
 pub(super) struct Estimate {
     bytes: Cell<usize>,
@@ -141,7 +140,7 @@ impl Shared {
         self.reserved.get()
     }
 
-    /// Bytes of messages that are not complete, or not taken by their calls.
+    /// Returns the bytes of messages that are incomplete or not yet consumed by their calls.
     pub fn partial(&self) -> usize {
         self.partial.get()
     }
@@ -150,12 +149,12 @@ impl Shared {
         self.given_up.get()
     }
 
-    /// Whether those who take nothing of their answers are in the way of others.
+    /// Whether unread responses are over budget while other calls wait for that memory.
     pub fn is_wanted(&self) -> bool {
         self.unread.get() > self.unread_max && self.has_queue()
     }
 
-    /// Counts an answer of `bytes` that goes out over HTTP/1, until that is dropped.
+    /// Counts an HTTP/1 response of `bytes` as unread until the guard is dropped.
     pub fn unread_elsewhere(self: &Rc<Self>, bytes: usize) -> Elsewhere {
         self.unread.set(self.unread.get() + bytes);
         Elsewhere(self.clone(), bytes)
@@ -202,7 +201,7 @@ impl Shared {
         self.reserved.set(self.reserved.get() - bytes);
     }
 
-    /// Has a connection wait for room here, if it has a call that could begin.
+    /// Queues a connection for the large-response budget if it has an eligible call.
     pub(super) fn enter(&self, link: Rc<dyn Link>) {
         let usage = link.usage();
         if usage.turn.get().is_none() && link.next_to_begin().is_some() {
@@ -213,14 +212,14 @@ impl Shared {
         }
     }
 
-    /// Takes a connection out of the queue: none of its calls waits any more.
+    /// Dequeues a connection that has no more waiting calls.
     pub(super) fn leave(&self, usage: &Usage) {
         if let Some(turn) = usage.turn.take() {
             self.queue.borrow_mut().remove(&turn);
         }
     }
 
-    /// Lets those begin that wait here, as far as there is room, a call of each in turn.
+    /// Grants permits round-robin, one call per connection, while the budget allows.
     pub(super) fn admit(&self) {
         while self.has_place() {
             let first = self.queue.borrow_mut().pop_first();
@@ -249,8 +248,8 @@ impl Shared {
         }
     }
 
-    /// Has those give up their answers who took nothing of them for a while, if they are in the
-    /// way of others.
+    /// Evicts the responses of stalled clients if others need the memory or usage is far over
+    /// budget.
     pub(super) fn clear(&self, now_ns: u64) {
         let unread = self.unread.get();
         let is_far_over = unread > self.unread_max.saturating_mul(2);
@@ -265,7 +264,7 @@ impl Shared {
             link.usage().unread.get() > 0 && waits_ns >= ns(GIVE_UP_AFTER)
         });
         idle.sort_by_key(|link| link.usage().since.get());
-        // A quarter of the room, so that this is not done for each answer anew.
+        // Free a quarter of the budget, so that this does not run again for every response.
         let mut over = unread - self.unread_max / 4 * 3;
         for link in idle {
             if over == 0 {
@@ -277,7 +276,7 @@ impl Shared {
         }
     }
 
-    /// Notes that a connection holds `after` bytes of messages, and no longer `before`.
+    /// Changes a connection's buffered messages from `before` to `after` bytes.
     pub(super) fn hold(&self, before: usize, after: usize) {
         self.partial.set(self.partial.get() - before + after);
         let added = self
@@ -287,14 +286,14 @@ impl Shared {
         self.added.set(added);
     }
 
-    /// What is held, without that which is let go of soon.
+    /// Returns the buffered bytes, excluding those marked for eviction.
     fn kept(&self) -> usize {
         self.partial.get().saturating_sub(self.condemned.get())
     }
 
-    /// Whether a connection that holds `bytes` of messages must not hold more, since all together
-    /// hold too many and none holds more than it does. A connection that holds more lets go of it;
-    /// where all hold little, many do.
+    /// Whether a connection that buffers `bytes` must be refused more, because the core is over
+    /// budget and no other connection buffers more. Otherwise, when over budget, evicts the largest
+    /// holder, or many holders if all are small.
     pub(super) fn is_refused(&self, number: u64, bytes: usize) -> bool {
         if self.kept() <= self.partial_max {
             return false;
@@ -311,7 +310,7 @@ impl Shared {
         }
     }
 
-    /// Has a connection let go of what it holds, in its next turn.
+    /// Marks a connection to drop its buffered messages in its next turn.
     fn condemn(&self, link: &dyn Link) {
         let held = link.held().0;
         link.usage().condemned.set(held);
@@ -320,11 +319,11 @@ impl Shared {
         link.touch();
     }
 
-    /// Has connections other than `number` let go of what they hold, those first that hold most,
-    /// until a quarter of the room is free; whether there was one.
+    /// Marks connections other than `number` for eviction, largest first, until a quarter of the
+    /// budget is free. Returns whether it found any.
     fn condemn_many(&self, number: u64) -> bool {
-        // As much has to come before it is full again. If less came, they could not let go, and
-        // it would be in vain to look at all of them for each frame.
+        // A successful scan frees a quarter of the budget. If less than that has arrived since, the
+        // last scan could not free it, and rescanning on every frame would be wasted work.
         if self.added.get() < self.partial_max / 4 {
             return false;
         }
@@ -344,7 +343,7 @@ impl Shared {
         !others.is_empty()
     }
 
-    /// Whether a connection has to let go of the messages that it holds; true once.
+    /// Clears a connection's eviction mark and returns whether it was set.
     pub(super) fn take_condemned(&self, link: &dyn Link) -> bool {
         let condemned = link.usage().condemned.take();
         if condemned > 0 {

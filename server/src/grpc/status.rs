@@ -1,5 +1,5 @@
-//! gRPC codes and what of ours becomes which. `call` puts a [`Status`] into trailers; the API
-//! services make them from engine errors. Texts and codes are etcd's (`api/v3rpc/rpctypes`).
+//! gRPC status codes and the mapping from engine errors. The API services create a [`Status`] and
+//! `call` writes it to the trailers. Messages and codes match etcd (`api/v3rpc/rpctypes`).
 
 use std::borrow::Cow;
 
@@ -48,17 +48,17 @@ codes! {
     16 Unauthenticated "Unauthenticated";
 }
 
-/// Bytes of a text that are sent: it may repeat what the client sent, which may be long.
+/// Messages are truncated to this size, because they may echo long client input.
 const TEXT_BYTES_MAX: usize = 8 << 10;
 
-/// What `grpc-message` carries in percent notation, beside all that is not ASCII.
+/// Characters that `grpc-message` percent-encodes, in addition to all non-ASCII ones.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     /// The code; never [`Code::Ok`].
     pub code: Code,
-    /// The text; clients of etcd compare it byte for byte.
+    /// The error message. etcd clients compare it byte for byte.
     pub message: Cow<'static, str>,
 }
 
@@ -70,15 +70,15 @@ impl Status {
         }
     }
 
-    /// The text as `grpc-message` carries it, and no more than its first 8 KiB.
+    /// Returns the first 8 KiB of the message, percent-encoded for `grpc-message`.
     pub fn encoded_message(&self) -> Cow<'_, str> {
         let end = self.message.floor_char_boundary(TEXT_BYTES_MAX);
         utf8_percent_encode(&self.message[..end], ESCAPED).into()
     }
 }
 
-/// The code etcd gives each error. For `too many requests` etcd's own table holds the wrong value,
-/// so that Unknown reaches the wire; here it is the code that was meant.
+/// Returns etcd's gRPC code for an error. The exception is `too many requests`: a wrong entry in
+/// etcd's table makes it send Unknown, whereas this returns the intended code.
 pub fn code(error: &Error) -> Code {
     match error {
         Error::EmptyKey
@@ -99,7 +99,7 @@ pub fn code(error: &Error) -> Code {
         | Error::LearnerNotReady
         | Error::DowngradeInProgress
         | Error::TooManyLearners => Code::FailedPrecondition,
-        // Here etcd's table holds a wrong value, too, and its clients know what comes of it.
+        // etcd's table is wrong here too, but its clients expect the resulting code.
         Error::NotEnoughStarted => Code::Unknown,
         Error::NoSpace | Error::TooManyRequests | Error::AnswerTooLarge(_) => {
             Code::ResourceExhausted

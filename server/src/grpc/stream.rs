@@ -1,5 +1,5 @@
-//! Both directions of a call: [`Inbound`] gives the client's messages, [`Outbound`] takes ours.
-//! `call` makes them, the API services use them.
+//! The two directions of a call: [`Inbound`] receives messages and [`Outbound`] sends them. `call`
+//! creates them for the API services.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -32,18 +32,18 @@ impl Inbound {
         }
     }
 
-    /// Messages given out so far; stays readable when the stream is gone.
+    /// Returns the counter of received messages, which outlives the stream.
     pub(super) fn messages(&self) -> Rc<Cell<u64>> {
         self.messages.clone()
     }
 
-    /// The next message, or `None` when the client has ended its side. Canceled when the client
-    /// reset the call or its connection ended.
+    /// Returns the next message, or `None` once the client has half-closed. Fails with Canceled if
+    /// the client reset the call or the connection closed.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    /// The only message of a call that has exactly one.
+    /// Returns the call's single request message. Fails unless there is exactly one.
     pub async fn only(&mut self) -> Result<Bytes, Status> {
         let Some(message) = self.next().await? else {
             let text = "cardinality violation: received no request message";
@@ -66,7 +66,7 @@ impl Inbound {
     }
 }
 
-/// Takes messages for the client. Clones send on the same call.
+/// Sends messages to the client. Clones send on the same call.
 #[derive(Clone, Debug)]
 pub struct Outbound(Rc<Sending>);
 
@@ -81,7 +81,7 @@ struct Sending {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Headers are not sent.
+    /// Response headers have not been sent yet.
     Fresh,
     Open,
     Closed,
@@ -98,13 +98,13 @@ impl Outbound {
         }))
     }
 
-    /// Waits until the client has taken enough of what was sent before, then sends.
+    /// Waits until backpressure allows, then sends.
     pub async fn send(&self, reply: Reply) -> Result<(), Gone> {
         self.room().await;
         self.send_now(reply)
     }
 
-    /// Waits until there is room. A call that is over has room: the next send fails.
+    /// Waits for send capacity. Also resolves for a closed call, whose next send then fails.
     pub async fn room(&self) {
         poll_fn(|cx| self.poll_room(cx)).await;
     }
@@ -114,15 +114,15 @@ impl Outbound {
         self.0.meter.poll_room(self.0.id.into(), cx)
     }
 
-    /// Waits until there is room and a large message may be read from the store for it. What is
-    /// given is kept until the message is sent.
+    /// Waits for send capacity and a permit to read a large message from the store. Hold the permit
+    /// until the message is sent.
     pub async fn large(&self) -> Large {
         self.room().await;
         self.0.link.large(self.0.id).await
     }
 
-    /// Sends without waiting. Before sending many messages wait for room: that bounds the memory
-    /// that a client costs which does not read.
+    /// Sends without backpressure. Callers that send many messages must wait for `room` in between,
+    /// to bound the memory used by a client that does not read.
     pub fn send_now(&self, reply: Reply) -> Result<(), Gone> {
         let sending = &*self.0;
         if let Err(status) = reply.check() {
@@ -140,7 +140,7 @@ impl Outbound {
         Ok(())
     }
 
-    /// Sends the head of a page; `is_whole` if nothing comes after it.
+    /// Sends the headers of a non-gRPC response. `is_whole` means that no body follows.
     pub(super) fn send_page_head(
         &self,
         status: u16,
@@ -153,7 +153,7 @@ impl Outbound {
             .send_page_head(sending.id, status, headers, is_whole)
     }
 
-    /// Sends a part of a page.
+    /// Sends part of the body of a non-gRPC response.
     pub(super) fn send_page(&self, part: Bytes, is_last: bool) -> Result<(), Gone> {
         let sending = &*self.0;
         let part = part.into();
@@ -164,7 +164,7 @@ impl Outbound {
         Ok(())
     }
 
-    /// Names the client's connection, while it stands.
+    /// Returns an ID for the client's connection, unique among open connections.
     pub fn connection(&self) -> u64 {
         Rc::as_ptr(&self.0.link) as u64
     }

@@ -1,5 +1,5 @@
-//! The HTTP/2 connection as its calls see it: `conn` feeds and drains it, `call` and `stream` read
-//! requests from it and write answers to it. What arrives is kept by `receiving`.
+//! The HTTP/2 connection shared by its calls. `conn` does the socket I/O; `call` and `stream` read
+//! requests and write responses. `receiving` buffers the input.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -19,11 +19,11 @@ use super::shared::{Link, Shared};
 use super::status::{Code, Status};
 use super::usage::{Rank, Usage};
 
-/// Bytes that are compressed and made plain in one turn of a connection. The message that passes it
-/// is the last; answers go out as they are then.
+/// Budget for gzip compression and decompression per turn. One message may overshoot it. After
+/// that, compressed requests wait for the next turn and responses are sent uncompressed.
 const CODED_BYTES_MAX: usize = 1 << 20;
 
-/// The answer to a request that is no gRPC call.
+/// Response body for a request that is not a gRPC call.
 const NO_GRPC: &[u8] = b"This port serves gRPC: a call is a POST whose content-type begins with \
     application/grpc. Pages, and calls in JSON below /v3/, are served over HTTP/1.1.\n";
 
@@ -32,16 +32,17 @@ pub(super) struct Transport {
     pub h2: RefCell<Connection<Receiving>>,
     pub meter: Rc<Meter>,
     pub held: Held,
-    /// The bounds of all connections of the core, and what of them is used here.
+    /// The core's shared budgets, and this connection's usage of them.
     pub shared: Rc<Shared>,
     pub usage: Usage,
-    /// Sums for the metrics page, taken over by `conn`.
+    /// Byte counts that `conn` moves to the metrics each turn.
     pub received_bytes: Cell<u64>,
     pub sent_bytes: Cell<u64>,
-    /// Bytes that were compressed and made plain in this turn.
+    /// Bytes compressed or decompressed in this turn.
     pub coded: Cell<usize>,
     pub turn: Turn,
-    /// True while the connection's task is polled. Otherwise whoever has output wakes it.
+    /// True while the connection's task is being polled. At other times, writing output must wake
+    /// it.
     pub in_turn: Cell<bool>,
     pub waker: RefCell<Option<Waker>>,
 }
@@ -123,8 +124,8 @@ impl Transport {
         h2.queued() + h2.output().len()
     }
 
-    /// Lets go of messages that are not complete or not taken, and of those whose calls wait for
-    /// room: the calls fail. So do streams that may still have a message that was made plain.
+    /// Evicts buffered requests. Fails every call that has an incomplete or unconsumed message, is
+    /// waiting for a reservation, or is a stream that may still hold a decompressed message.
     pub fn let_go(&self) {
         self.held.sent_away.set(self.held.sent_away.get() + 1);
         let h2 = &mut *self.h2.borrow_mut();
@@ -146,7 +147,7 @@ impl Transport {
         if let Some((_, true)) = call.messages.front()
             && self.coded.get() >= CODED_BYTES_MAX
         {
-            // The others of the core have their turn before the next is made plain.
+            // Yield to the core's other tasks before decompressing more.
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
@@ -180,7 +181,7 @@ impl Transport {
         Poll::Ready(Err(Status::new(Code::Internal, "unexpected EOF")))
     }
 
-    /// Makes a message plain, or the call fail.
+    /// Decompresses a message. An error also fails the call.
     fn inflate(&self, message: &[u8], call: &mut Receiving) -> Result<Bytes, Status> {
         let plain = message::inflate(message, self.held.message_max);
         let made = plain.as_ref().map_or(self.held.message_max, Bytes::len);
@@ -194,13 +195,13 @@ impl Transport {
         plain.inspect_err(|status| call.failed = Some(status.clone()))
     }
 
-    /// Drops what comes of a request that is no gRPC call.
+    /// Discards the rest of a non-gRPC request's body.
     pub fn pass_over(&self, id: u32) {
         self.dismiss(&mut self.h2.borrow_mut(), id);
     }
 
-    /// Ready when the client has sent all, or has reset the call. An answer before that would end
-    /// the stream, and errors in the rest of the request would not be reported.
+    /// Ready once the client has ended or reset its request. An earlier response would close the
+    /// stream and hide protocol errors in the rest of the request.
     pub fn poll_said(&self, id: u32, cx: &Context<'_>) -> Poll<()> {
         match self.h2.borrow_mut().stream(id) {
             Some(call) if !call.ended => {
@@ -211,7 +212,7 @@ impl Transport {
         }
     }
 
-    /// Ready when nothing more is taken of the call, because too much is held.
+    /// Ready once the call is closed or its input has failed, for example on a buffer limit.
     pub fn poll_failed(&self, id: u32, cx: &Context<'_>) -> Poll<Status> {
         match self.h2.borrow_mut().stream(id) {
             None => Poll::Ready(canceled()),
@@ -248,7 +249,7 @@ impl Transport {
         .map_err(|_| Gone)
     }
 
-    /// Sends a message; what has to wait counts on `meter`.
+    /// Sends a message, charging any bytes left queued to `meter`.
     pub fn send(&self, id: u32, reply: Reply, meter: &Rc<Meter>) -> Result<(), Gone> {
         let bytes = self.sent_bytes.get() + reply.len() as u64;
         let gzip = self.h2.borrow_mut().stream(id).is_some_and(|c| c.gzip);
@@ -263,7 +264,7 @@ impl Transport {
         Ok(())
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw body bytes, without gRPC framing or compression.
     pub fn send_pieces(&self, id: u32, pieces: Pieces, meter: &Rc<Meter>) -> Result<(), Gone> {
         let h2 = &mut *self.h2.borrow_mut();
         let waits = h2.data_out(id, pieces, false).map_err(|_| Gone)?;
@@ -302,12 +303,12 @@ impl Transport {
     pub fn end_page(&self, id: u32) {
         let h2 = &mut *self.h2.borrow_mut();
         self.dismiss(h2, id);
-        // One that is gone needs no end.
+        // Fails only if the stream is already closed.
         let _ = h2.data_out(id, Bytes::new().into(), true);
         self.touch();
     }
 
-    /// Gives up a request that was answered in part.
+    /// Resets a stream whose response cannot be completed.
     pub fn abandon(&self, id: u32) {
         let h2 = &mut *self.h2.borrow_mut();
         self.dismiss(h2, id);
@@ -321,7 +322,7 @@ impl Transport {
         let status: (&[u8], &[u8], bool) = (b"grpc-status", digits.as_bytes(), true);
         let h2 = &mut *self.h2.borrow_mut();
         self.dismiss(h2, id);
-        // A call that is gone needs no end.
+        // Fails only if the stream is already closed.
         let _ = match text {
             None => h2.trailers_out(id, &[status]),
             Some(text) => h2.trailers_out(id, &[status, (b"grpc-message", text.as_bytes(), false)]),
@@ -329,8 +330,7 @@ impl Transport {
         self.touch();
     }
 
-    /// Answers with a status alone: headers that are trailers, too. A request that is no gRPC call
-    /// at all is answered with a text besides.
+    /// Sends a trailers-only error response. A request that is not gRPC also gets a text body.
     pub fn refuse(&self, id: u32, http: u16, status: &Status) {
         let h2 = &mut *self.h2.borrow_mut();
         self.dismiss(h2, id);
@@ -351,14 +351,14 @@ impl Transport {
             }
         });
         if !is_grpc {
-            // Clients of plain HTTP read no trailers. The text takes no memory of its own, and so
-            // does not count as an answer that is not read.
+            // Plain HTTP clients do not read trailers. The text is static, so it is not charged to
+            // the meter.
             let _ = h2.data_out(id, Bytes::from_static(NO_GRPC).into(), true);
         }
         self.touch();
     }
 
-    /// Drops what a call received and has not read.
+    /// Drops a call's unconsumed input and returns its flow-control credit.
     fn dismiss(&self, h2: &mut Connection<Receiving>, id: u32) {
         if let Some(call) = h2.stream(id) {
             self.held.change(call.held, 0);

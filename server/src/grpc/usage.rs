@@ -1,29 +1,28 @@
-//! What one connection uses of the bounds that `shared` has for all connections of a core, and the
-//! lists by which `shared` finds connections: who holds most, who has calls open.
+//! A connection's usage of the per-core budgets in `shared`, the ranking of connections by buffered
+//! bytes, and the open call limit.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::task::Waker;
 
-/// Place of a connection in the queue for room: how often it lost answers that it did not take, and
-/// when it came.
+/// Sort key in the large-response queue: the connection's eviction count, then its arrival order.
 pub(super) type Turn = (u32, u64);
 
-/// What of the bounds that connections share belongs to one of them.
+/// One connection's usage of the shared budgets.
 #[derive(Debug, Default)]
 pub(super) struct Usage {
     pub number: u64,
     pub unread: Cell<usize>,
-    /// When the client last took a good deal, and the meter's count then.
+    /// When the client last made read progress, and the meter's running total at that time.
     pub since: Cell<u64>,
     pub taken: Cell<usize>,
     pub losses: Cell<u32>,
-    /// Whether it is to lose those that it has.
+    /// Whether its unread responses are marked for eviction.
     pub is_given_up: Cell<bool>,
-    /// Bytes of messages that it is to let go of.
+    /// Bytes of buffered messages marked for eviction.
     pub condemned: Cell<usize>,
-    /// Its place, while it waits for room.
+    /// Its key in the large-response queue, while queued.
     pub turn: Cell<Option<Turn>>,
     pub begun: Cell<usize>,
     pub waiting: RefCell<BTreeMap<u32, Rc<Waiter>>>,
@@ -44,17 +43,16 @@ impl Usage {
 
 #[derive(Debug, Default)]
 pub(super) struct Waiter {
-    /// Bytes set aside for it, once it may begin.
+    /// The reserved bytes, once the permit is granted.
     pub granted: Cell<Option<usize>>,
     pub waker: RefCell<Option<Waker>>,
 }
 
-/// Bytes in which holdings are compared. Who holds less is not listed: most requests are small, and
-/// nothing is done for them here.
+/// Granularity of the ranking. Connections that buffer less are not listed, so that small requests,
+/// the common case, cost nothing here.
 const UNIT_BYTES: usize = 64 << 10;
 
-/// The connections of a core by what they hold of messages that are not complete, in order, so that
-/// the one that holds most is found without a look at all others.
+/// A core's connections ranked by buffered message bytes, to find the largest without a scan.
 #[derive(Debug, Default)]
 pub(super) struct Holders {
     places: RefCell<BTreeSet<(usize, u64)>>,
@@ -65,7 +63,7 @@ pub(super) struct Holders {
 #[derive(Debug, Default)]
 pub(super) struct Rank {
     units: Cell<usize>,
-    /// It is to let go of what it holds, and is not asked again before it did.
+    /// Marked for eviction, and not listed again until that has happened.
     is_condemned: Cell<bool>,
 }
 
@@ -85,12 +83,12 @@ impl Holders {
         }
     }
 
-    /// Whether who holds `bytes` is listed.
+    /// Whether a connection that buffers `bytes` is listed.
     pub fn lists(bytes: usize) -> bool {
         bytes >= UNIT_BYTES
     }
 
-    /// The connection that holds most, `number` left out.
+    /// Returns the connection other than `number` that buffers the most.
     pub fn first_but(&self, number: u64) -> Option<u64> {
         let places = self.places.borrow();
         let mut names = places.iter().rev().map(|(_, name)| *name);
@@ -107,19 +105,19 @@ impl Holders {
         self.set(number, rank, 0);
     }
 
-    /// Lists a connection again, which holds `bytes`.
+    /// Lists a connection again, with its current `bytes`.
     pub fn pardon(&self, number: u64, rank: &Rank, bytes: usize) {
         rank.is_condemned.set(false);
         self.set(number, rank, bytes);
     }
 }
 
-/// Calls that each connection may have open although the core has too many: those who open few do
-/// not suffer from those who open many.
+/// Open calls guaranteed to each connection even when the core is at its limit, so that heavy
+/// clients cannot lock out light ones.
 const OWN_CALLS: usize = 100;
 
-/// How many calls the connections of a core may have open together. An idle call takes some 6 KiB
-/// until it ends, and a client may open tens of thousands on each connection.
+/// Limits the open calls across a core's connections. An idle call uses about 6 KiB, and a client
+/// can open tens of thousands per connection.
 #[derive(Debug)]
 pub(super) struct OpenCalls {
     open: Rc<Cell<usize>>,
@@ -140,8 +138,8 @@ impl OpenCalls {
         }
     }
 
-    /// A place for one more call of a connection, whose calls `connection` counts; `None` if the
-    /// call has to be refused.
+    /// Acquires a slot for a new call. `connection` is its connection's open call counter. Returns
+    /// `None` if the call must be refused.
     pub fn take(&self, connection: &Rc<Cell<usize>>) -> Option<OpenCall> {
         if self.open.get() >= self.max && connection.get() >= OWN_CALLS {
             return None;

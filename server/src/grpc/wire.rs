@@ -1,6 +1,6 @@
-//! Answers encoded by hand where it counts: header parts that never change are encoded once per
-//! node, pairs that the engine gives as wire bytes are passed on without a copy. The API services
-//! call it; the result is what prost would write for the same message.
+//! Hand-written protobuf encoding for the API's hot responses. Constant header fields are encoded
+//! once, and key-value pairs that the engine has already encoded are passed through without
+//! copying. The output is identical to prost's.
 
 use std::collections::VecDeque;
 
@@ -12,7 +12,7 @@ use engine::watch::{Kind, Response as WatchResponse};
 
 use super::message::{PREFIX_BYTES, Reply, put_prefix};
 
-/// A piece at least this large is passed on as it is; a smaller one is cheaper copied.
+/// Pieces of at least this size are referenced. Smaller ones are cheaper to copy.
 const PIECE_BYTES: usize = 4 << 10;
 
 // Field numbers and wire types, from the `.proto` files.
@@ -44,7 +44,7 @@ const RANGE_RESPONSE: u8 = 0x0a;
 
 #[derive(Clone, Debug)]
 pub struct HeaderBase {
-    /// Cluster and member, as fields.
+    /// The encoded `cluster_id` and `member_id` fields.
     fixed: Vec<u8>,
 }
 
@@ -109,21 +109,21 @@ pub fn delete(header: Header<'_>, reply: &DeleteReply) -> Reply {
     rope.finish()
 }
 
-/// `RangeResponse`. Large pieces of pairs are borrowed, here and elsewhere.
+/// Encodes a `RangeResponse` without copying large key-value data.
 pub fn range(header: Header<'_>, reply: &RangeReply) -> Reply {
     let mut rope = RopeWriter::new(range_body_len(&header, reply));
     range_body(&mut rope, &header, reply);
     rope.finish()
 }
 
-/// `TxnResponse`. Large pieces of pairs are borrowed.
+/// Encodes a `TxnResponse` without copying large key-value data.
 pub fn txn(header: Header<'_>, reply: &TxnReply) -> Reply {
     let mut rope = RopeWriter::new(txn_body_len(&header, reply));
     txn_body(&mut rope, &header, reply);
     rope.finish()
 }
 
-/// `RangeStreamResponse`: only the last one has a header, `more` and `count`.
+/// Encodes a `RangeStreamResponse`. Only the last one has a header, `more` and `count`.
 pub fn range_part(last: Option<Header<'_>>, reply: &RangeReply) -> Reply {
     let Some(header) = last else {
         let kvs: usize = reply.kvs.iter().map(Bytes::len).sum();
@@ -139,7 +139,7 @@ pub fn range_part(last: Option<Header<'_>>, reply: &RangeReply) -> Reply {
     rope.finish()
 }
 
-/// `WatchResponse`. Events are encoded once for all watchers that get the same batch.
+/// Encodes a `WatchResponse`. Events are encoded once for all watchers that share a batch.
 pub fn watch(header: Header<'_>, response: &WatchResponse) -> Reply {
     let mut buf = Vec::with_capacity(64);
     header.put(&mut buf);
@@ -231,8 +231,8 @@ fn range_body(rope: &mut RopeWriter, header: &Header<'_>, reply: &RangeReply) {
     put_int(&mut rope.buf, COUNT, reply.count as u64);
 }
 
-/// The tag of an answer inside a transaction and the length of its body. etcd gives nested
-/// transactions an empty header and every other operation one with its revision.
+/// Returns the tag and body length of one response within a transaction. etcd gives a nested
+/// transaction an empty header, and every other operation a header with only its revision.
 fn op_len(op: &OpReply) -> (u8, usize) {
     match op {
         OpReply::Range(r) => (
@@ -272,7 +272,7 @@ fn txn_body(rope: &mut RopeWriter, header: &Header<'_>, reply: &TxnReply) {
     }
 }
 
-/// Bytes of a pair as a field with a one-byte tag.
+/// Encoded size of a key-value field with a one-byte tag.
 fn kv_len(kv: &KeyValue) -> usize {
     field_len(fields(kv).encoded_len())
 }
@@ -294,7 +294,7 @@ fn fields(kv: &KeyValue) -> KvFields<'_> {
     }
 }
 
-/// Bytes of a length-delimited field with a one-byte tag.
+/// Encoded size of a length-delimited field with a one-byte tag.
 fn field_len(len: usize) -> usize {
     1 + varint_len(len as u64) + len
 }
@@ -333,7 +333,7 @@ impl RopeWriter {
         }
     }
 
-    /// A pair as a field, its value borrowed if that is large.
+    /// Writes a key-value field without copying a large value.
     fn kv(&mut self, tag: u8, kv: &KeyValue) {
         let fields = fields(kv);
         put_len(&mut self.buf, tag, fields.encoded_len());

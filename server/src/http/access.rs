@@ -1,6 +1,5 @@
-//! Who may ask over HTTP/1, as etcd's access control has it: the hosts by whose names the node may
-//! be called (which keeps a page of another site from reaching it through a DNS answer of its own
-//! making), and the origins whose scripts may read the answers. One for each kind of listener.
+//! etcd's HTTP access control, configured per kind of listener: the host whitelist, which prevents
+//! DNS rebinding, and the allowed CORS origins.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +10,7 @@ use super::Response;
 
 const ALL: &str = "*";
 
-/// Headers for scripts of other origins, besides the one that names theirs.
+/// CORS headers sent along with `Access-Control-Allow-Origin`.
 const CORS: [(HeaderName, &str); 2] = [
     (
         http::header::ACCESS_CONTROL_ALLOW_HEADERS,
@@ -26,7 +25,7 @@ const CORS: [(HeaderName, &str); 2] = [
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Access {
     origins: BTreeSet<String>,
-    /// Hosts by their names; none allows all.
+    /// Allowed host names. `None` allows all.
     hosts: Option<BTreeSet<String>>,
     pub has_gateway: bool,
     /// Whether OPTIONS is answered for every path.
@@ -44,7 +43,7 @@ impl Access {
         }
     }
 
-    /// The rules of a listener for pages alone: neither gateway nor scripts, and any name.
+    /// The rules of a metrics and health listener: no gateway, no CORS and any host name.
     pub fn pages() -> Self {
         Self {
             origins: BTreeSet::new(),
@@ -54,14 +53,14 @@ impl Access {
         }
     }
 
-    /// The refusal of what such a listener does not say: who may look at metrics and health may not
-    /// know the command line.
+    /// Returns 404 for the endpoints that a metrics listener hides. Access to metrics and health
+    /// must not reveal the command line.
     pub fn hidden(&self, path: &str) -> Option<Response> {
         let is_hidden = !self.answers_options && ["/version", "/debug/vars"].contains(&path);
         is_hidden.then(Response::not_found)
     }
 
-    /// The refusal, if the host that the request names is not among those let in.
+    /// Returns an error response if the Host header is not on the whitelist.
     pub fn refusal(&self, headers: &HeaderMap) -> Option<Response> {
         let hosts = self.hosts.as_ref()?;
         let named = headers.get(HOST).and_then(|host| host.to_str().ok());
@@ -77,7 +76,7 @@ impl Access {
         Some(Response::text(StatusCode::MISDIRECTED_REQUEST, text).nosniff())
     }
 
-    /// The headers that let a script of the request's origin read the answer.
+    /// Returns the CORS response headers, or none if the request's origin is not allowed.
     pub fn cors(&self, request: &HeaderMap) -> Vec<(HeaderName, HeaderValue)> {
         let origin = match self.origins.contains(ALL) {
             true => Some(HeaderValue::from_static(ALL)),
@@ -98,8 +97,7 @@ impl Access {
     }
 }
 
-/// A host's name or address without the port, and then without the brackets of an address: as Go
-/// splits the two, which leaves alone what has no port.
+/// Strips the port and any IPv6 brackets. As in Go, a host without a port is left unchanged.
 fn without_port(host: &str) -> &str {
     match host.rsplit_once(':') {
         Some((address, port)) if !port.contains(']') => {

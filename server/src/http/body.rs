@@ -1,16 +1,15 @@
-//! The body of an HTTP/1 request, taken off the wire as it comes: of a length given in the head, or
-//! in chunks (RFC 9112, 7.1), whose sizes, extensions and trailers are passed over. `serve` and the
-//! gateway call it.
+//! Incremental decoder for HTTP/1 request bodies, either fixed-length or chunked (RFC 9112, 7.1).
+//! Chunk extensions and trailers are discarded. Used by `serve` and the gateway.
 
 use bytes::{Buf, BytesMut};
 use http::StatusCode;
 
-/// Most bytes of the line with the size of a chunk.
+/// Maximum length of a chunk-size line, in bytes.
 const SIZE_LINE_MAX: usize = 256;
 
 const TRAILERS_MAX: usize = 16 << 10;
 
-/// Most digits of a chunk's size: no body may be so long that it needs more.
+/// Maximum number of digits in a chunk size. No acceptable body needs more.
 const SIZE_DIGITS_MAX: usize = 15;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,13 +47,13 @@ impl Body {
         matches!(self.state, State::Ended)
     }
 
-    /// Whether content is to come next, for which there has to be room.
+    /// Whether the next bytes are content rather than framing.
     pub fn wants_room(&self) -> bool {
         matches!(self.state, State::Plain { .. } | State::Chunk { .. })
     }
 
-    /// Moves content from the front of `buf` to the end of `out`, at most `room` bytes. Fails with
-    /// the status to refuse with.
+    /// Moves at most `room` bytes of content from `buf` to `out`. The error is the status to
+    /// respond with.
     pub fn take(
         &mut self,
         buf: &mut BytesMut,
@@ -107,7 +106,7 @@ impl Body {
     }
 }
 
-/// A line without its end, if it is complete; it may have `max` bytes.
+/// Removes a line of at most `max` bytes and returns it without CRLF, or `None` if incomplete.
 fn line(buf: &mut BytesMut, max: usize) -> Result<Option<BytesMut>, StatusCode> {
     let window = &buf[..buf.len().min(max + 2)];
     let Some(at) = window.iter().position(|byte| *byte == b'\n') else {

@@ -1,6 +1,6 @@
-//! HTTP/1.1 beside gRPC on the same port: health, version, metrics, and the JSON gateway.
-//! `net::conn` hands connections to [`serve`]; what is answered comes from a [`Handler`] given by
-//! `node`, and below `/v3/` from the gateway.
+//! HTTP/1.1 on the gRPC port: health, version, metrics and the JSON gateway. `net::conn` passes
+//! connections to [`serve`], which routes `/v3/` to the gateway and everything else to a
+//! [`Handler`] supplied by `node`.
 
 pub mod access;
 pub mod body;
@@ -23,12 +23,13 @@ use parse::Head;
 #[derive(Debug)]
 pub struct Request {
     pub head: Head,
-    /// The body, at most [`parse::body_max`]; of a call that takes many messages, what was there.
+    /// The body, at most [`parse::body_max`] bytes. For a bidirectional stream, the part received
+    /// so far.
     pub body: Bytes,
     pub peer: Option<SocketAddr>,
 }
 
-/// An answer; length and connection headers are added when it is written.
+/// An HTTP response. Length and connection headers are added when it is written.
 #[derive(Clone, Debug)]
 pub struct Response {
     pub status: StatusCode,
@@ -56,12 +57,12 @@ impl Response {
         Self::new(status, "application/json", body)
     }
 
-    /// What Go's server answers for an unknown path.
+    /// The 404 response of Go's HTTP server.
     pub fn not_found() -> Self {
         Self::text(StatusCode::NOT_FOUND, "404 page not found\n").nosniff()
     }
 
-    /// Forbids browsers to guess what the body is, as Go's server does with errors.
+    /// Disables content sniffing in browsers, as Go's server does for errors.
     #[must_use]
     pub fn nosniff(mut self) -> Self {
         let value = HeaderValue::from_static("nosniff");

@@ -1,5 +1,5 @@
-//! The pages beside gRPC: health, liveness, readiness, version, metrics, as etcd's
-//! (`server/etcdserver/api/etcdhttp`). One per core; every core answers for the node.
+//! etcd's HTTP endpoints for health, liveness, readiness, version and metrics
+//! (`server/etcdserver/api/etcdhttp`). Each core has a handler that responds for the whole node.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -22,7 +22,7 @@ use crate::grpc::context::Node;
 use crate::metrics::Metrics;
 use crate::metrics::node::alarm_name;
 
-/// How often a core publishes what it counted while the page is not requested.
+/// How often a core publishes its counters in the absence of scrapes.
 const PUBLISH_EVERY: Duration = Duration::from_secs(15);
 
 pub struct Pages {
@@ -54,8 +54,8 @@ impl Pages {
         }
     }
 
-    /// Publishes this core's counters whenever a core shows the page, and now and then, so that
-    /// what gathers until it is published stays small. Runs for ever.
+    /// Publishes this core's counters on every scrape of any core, and periodically so that
+    /// unpublished samples do not pile up. Never returns.
     pub async fn publish(self: Rc<Self>) {
         let pages = Rc::downgrade(&self);
         let report = move || {
@@ -101,7 +101,7 @@ impl Pages {
         let reason = self
             .unhealthy(serializable, |alarm| has(&format!("exclude={alarm}")))
             .await;
-        // Bumped wherever the check was asked for: a few lost counts do not matter here.
+        // Any core may increment these. An occasional lost update is acceptable.
         let (status, health) = match reason {
             None => {
                 self.metrics.node().health_success.inc();
@@ -159,7 +159,7 @@ impl Pages {
         }
         let verbose = has(&|pair| pair == "verbose" || pair.starts_with("verbose="));
         let response = match (failed, verbose) {
-            // Go's server ends an error with a line of its own.
+            // Go's server appends a newline to error bodies.
             (true, _) => Response::text(StatusCode::SERVICE_UNAVAILABLE, format!("{lines}\n")),
             (false, true) => Response::text(StatusCode::OK, format!("{lines}ok\n")),
             (false, false) => Response::text(StatusCode::OK, "ok\n"),
@@ -191,7 +191,7 @@ impl Pages {
         }
     }
 
-    /// What etcd shows by Go's `expvar`, but for Go's own `memstats`.
+    /// Serves etcd's `expvar` variables, except for Go's `memstats`.
     async fn variables(&self) -> Response {
         let arguments: Vec<String> = std::env::args_os()
             .map(|argument| argument.to_string_lossy().into_owned())
@@ -222,7 +222,7 @@ impl Pages {
     }
 
     async fn metrics_page(&self) -> Response {
-        // What was acknowledged before the page was asked for is on it, whichever core counted it.
+        // Collect from all cores, so the scrape includes everything acknowledged before it.
         if let Err(error) = self.core.report_all().await {
             let text = format!("{error}\n");
             return Response::text(StatusCode::SERVICE_UNAVAILABLE, text);
@@ -247,7 +247,7 @@ impl Handler for Pages {
         if !is_page(&request.head.path) {
             return Response::not_found();
         }
-        // As in etcd: the page of metrics alone is answered to any method.
+        // As in etcd, only `/metrics` accepts methods other than GET.
         if request.head.method != Method::GET && request.head.path != "/metrics" {
             let status = StatusCode::METHOD_NOT_ALLOWED;
             let mut refusal = Response::text(status, "Method Not Allowed\n").nosniff();
@@ -277,13 +277,13 @@ impl Handler for Pages {
     }
 }
 
-/// Whether a path is a page, or may be one with a check of its own.
+/// Whether `path` is a known endpoint or lies under one, like an individual health check.
 fn is_page(path: &str) -> bool {
     let first = path.split('/').nth(1).unwrap_or_default();
     ["health", "livez", "readyz", "version", "metrics"].contains(&first) || path == "/debug/vars"
 }
 
-/// In etcd's order: there are scripts that cut the first value out.
+/// Fields are in etcd's order, because some scripts extract the first value by position.
 #[derive(Serialize)]
 struct Versions<'a> {
     etcdserver: String,

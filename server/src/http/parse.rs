@@ -1,4 +1,4 @@
-//! HTTP/1 requests out of bytes, with bounds. `serve` calls it.
+//! Parses HTTP/1 request heads for `serve`, with size limits.
 
 use bytes::BytesMut;
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING};
@@ -7,23 +7,23 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use super::body::Framing;
 use super::path;
 
-/// Most bytes of request line and headers: as many as Go's server takes.
+/// Maximum size of the request line and headers, as in Go's server.
 pub const HEAD_BYTES_MAX: usize = (1 << 20) + (4 << 10);
 
-/// Bytes up to which a head is looked at as it comes, so that nonsense is refused at once. A larger
-/// one is looked at once, when it is whole.
+/// A head up to this size is parsed after every read, so garbage is rejected early. A larger one is
+/// parsed only when complete.
 pub const SMALL_HEAD_BYTES: usize = 16 << 10;
 
 const HEADERS_MAX: usize = 10_000;
 const FEW_HEADERS: usize = 64;
 
-/// Largest body taken where a message may have `message_max` bytes: in JSON, bytes grow by a third,
-/// and there are names around them.
+/// Returns the body size limit for messages of `message_max` bytes. It allows for base64, which
+/// adds a third, and for JSON field names.
 pub fn body_max(message_max: usize) -> usize {
     message_max.saturating_mul(2)
 }
 
-/// Whether bytes begin with a line that is HTTP/1's: a method, a target, and the version.
+/// Whether `bytes` starts with an HTTP/1 request line: method, target and version.
 pub fn is_http_1(bytes: &[u8]) -> bool {
     let Some(end) = bytes.iter().position(|b| *b == b'\n') else {
         return false;
@@ -43,15 +43,15 @@ pub struct Head {
     pub query: String,
     pub headers: HeaderMap,
     pub framing: Framing,
-    /// Whether the client uses HTTP/1.1, and so takes answers in chunks, and not HTTP/1.0.
+    /// True for HTTP/1.1, which accepts chunked responses, and false for HTTP/1.0.
     pub is_1_1: bool,
     pub keep_alive: bool,
     /// Whether the client waits for `100 Continue` before it sends its body.
     pub expects_continue: bool,
 }
 
-/// Takes a head off the front of `buf`; `None` when more bytes are needed. After an error the
-/// connection is of no use.
+/// Parses and removes a request head from `buf`. Returns `None` if more bytes are needed. Errors
+/// are fatal to the connection.
 pub fn take_head(buf: &mut BytesMut) -> Result<Option<Head>, Refused> {
     let too_large = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
     let is_partial = buf.len() > SMALL_HEAD_BYTES && !has_end(buf);
@@ -95,11 +95,11 @@ fn parse<'b>(bytes: &'b [u8], slots: &mut [httparse::Header<'b>]) -> httparse::R
     })
 }
 
-/// A request that is refused before its content is looked at.
+/// The error for a request that is rejected before its body is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Refused {
     pub status: StatusCode,
-    /// What is wrong, where the status alone does not show it.
+    /// Detail beyond the status. May be empty.
     pub why: &'static str,
 }
 
@@ -143,7 +143,7 @@ fn origin_form(target: &str) -> &str {
     rest.find('/').map_or("/", |at| &rest[at..])
 }
 
-/// HTTP/1.1 asks for one host (RFC 9112, 3.2).
+/// HTTP/1.1 requires exactly one Host header (RFC 9112, 3.2).
 fn check_host(headers: &HeaderMap, is_1_1: bool) -> Result<(), Refused> {
     let why = match headers.get_all(HOST).iter().count() {
         0 if is_1_1 => "missing required Host header",
@@ -154,8 +154,8 @@ fn check_host(headers: &HeaderMap, is_1_1: bool) -> Result<(), Refused> {
     Err(Refused { status, why })
 }
 
-/// Two lengths that differ, or a length beside a transfer encoding, are how requests are
-/// smuggled: refused. Chunks are the only encoding there is.
+/// Determines the body framing. Rejects conflicting lengths, and a length combined with a transfer
+/// encoding, to prevent request smuggling. Only the chunked encoding is supported.
 fn framing(headers: &HeaderMap) -> Result<Framing, StatusCode> {
     let mut length = None;
     for value in headers.get_all(CONTENT_LENGTH) {

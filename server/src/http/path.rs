@@ -1,9 +1,9 @@
-//! Paths of requests as Go's server takes them: decoded once, and sent elsewhere when they are not
-//! in their shortest form. `parse` and `serve` call it.
+//! Request path handling for `parse` and `serve`. As in Go's server, paths are percent-decoded once
+//! and redirected if they are not canonical.
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
-/// What is escaped in a path that is sent to a client.
+/// Characters to percent-encode in a redirect path.
 const ESCAPED: &AsciiSet = &CONTROLS
     .add(b' ')
     .add(b'"')
@@ -21,8 +21,7 @@ const ESCAPED: &AsciiSet = &CONTROLS
     .add(b'|')
     .add(b'}');
 
-/// A path with its `%` sequences decoded; `None` where one is not of two hexadecimal digits, or
-/// what comes out is no text.
+/// Percent-decodes a path. Returns `None` for a malformed escape or invalid UTF-8.
 pub fn decode(path: &str) -> Option<String> {
     let mut rest = path.split('%').skip(1);
     let is_sound = rest.all(|after| {
@@ -33,8 +32,8 @@ pub fn decode(path: &str) -> Option<String> {
     is_sound.then(|| decoded.into_owned())
 }
 
-/// Where a request for `path` is sent, as the path is not in its shortest form: without empty
-/// elements, `.` and `..`, from `/` on. A slash at its end stays.
+/// Returns the redirect target if `path` is not canonical. A canonical path starts with `/` and has
+/// no empty, `.` or `..` segments. A trailing slash is preserved.
 pub fn elsewhere(path: &str) -> Option<String> {
     let mut elements: Vec<&str> = Vec::new();
     for element in path.split('/') {

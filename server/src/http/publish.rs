@@ -1,4 +1,4 @@
-//! Carries what a core counted into the block of the metrics page that belongs to it.
+//! Copies a core's local counters into its block of the shared metrics.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -13,10 +13,10 @@ use crate::grpc::shared::Shared;
 use crate::metrics::peer::LogState;
 use crate::metrics::{CoreMetrics, Counters, Metrics};
 
-/// What a disk should take for a write of the log at most, as in etcd.
+/// WAL writes that take this long log a warning, as in etcd.
 const SLOW: Duration = Duration::from_secs(1);
 
-/// Has the core's log put the time of each round into the core's histograms.
+/// Records the duration of each write round of the core's lane in its WAL histograms.
 pub fn time_log(core: &Core, metrics: &Metrics) {
     let Some(block) = metrics.core(core.context().core.0).cloned() else {
         return;
@@ -28,7 +28,7 @@ pub fn time_log(core: &Core, metrics: &Metrics) {
         Stage::RoundEnds { .. } => {
             let took = began.get().elapsed();
             if took >= SLOW {
-                // etcd's words, which tools look for.
+                // Same message as etcd, because tools match on it.
                 let (took, expected) = (format!("{took:?}"), format!("{SLOW:?}"));
                 tracing::warn!(took, "expected-duration" = expected, "slow fdatasync");
             }
@@ -138,7 +138,8 @@ fn publish_logs(core: &Core, block: &CoreMetrics) {
     block.peers.set_logs(logs);
 }
 
-/// Notes the time if history was compacted since the last look at `before`, but for the first look.
+/// Records the current time if the compaction revision differs from `before`. The first call only
+/// initializes `before`.
 pub fn note_compaction(core: &Core, metrics: &Metrics, before: &Cell<Option<i64>>) {
     let compacted = core.context().order.compacted();
     if before
@@ -151,7 +152,7 @@ pub fn note_compaction(core: &Core, metrics: &Metrics, before: &Cell<Option<i64>
     }
 }
 
-/// Publishes the state of the node as a whole; any core may.
+/// Publishes the node-wide metrics. Can be called on any core.
 pub async fn publish_node(core: &Core, metrics: &Metrics) {
     let node = metrics.node();
     let Ok(status) = core.status().await else {

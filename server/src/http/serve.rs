@@ -1,5 +1,4 @@
-//! One HTTP/1 connection: request after request until either side has had enough. `net::conn`
-//! calls it.
+//! Serves the requests of one HTTP/1 connection until either side closes it. Called by `net::conn`.
 
 use std::future::{Future, pending, poll_fn};
 use std::io;
@@ -27,11 +26,10 @@ use crate::net::Front;
 use crate::net::linger::{Rest, linger};
 use crate::net::share::Share;
 
-/// Bytes of heads that a core may keep until they are whole. Above, those that are not small are
-/// refused.
+/// Per-core limit on incomplete request heads. Above it, only small heads are accepted.
 const HEADS_BYTES_MAX: usize = 32 << 20;
 
-/// Serves one connection to its end. `begun` was read of it before.
+/// Serves a connection until it closes. `begun` holds the bytes already read.
 pub async fn serve<S: Service, T: Time, H: Handler, IO: AsyncRead + AsyncWrite + Unpin>(
     front: &Front<S, T, H>,
     begun: &[u8],
@@ -51,8 +49,8 @@ pub async fn serve<S: Service, T: Time, H: Handler, IO: AsyncRead + AsyncWrite +
     let mut rest = Rest::LITTLE;
     loop {
         if buf.is_empty() {
-            // As in etcd a client may keep its connection for later for as long as it likes, here
-            // unless others need the place.
+            // As in etcd, there is no idle timeout. An idle connection is evicted only if a new one
+            // needs its slot.
             let more = poll_fn(|cx| poll_fill(&mut io, &mut buf, cx));
             let waiting = front.idle.enter();
             match waiting.hear(more, pending(), front.drain.begins()).await? {
@@ -63,7 +61,8 @@ pub async fn serve<S: Service, T: Time, H: Handler, IO: AsyncRead + AsyncWrite +
         let timeout = node.time.sleep(REQUEST_TIMEOUT);
         let (head, taken) = match next_request(&mut io, &mut buf, &wait, timeout).await? {
             Next::End => break,
-            // As in etcd: a client of another protocol would not understand an answer.
+            // As in etcd, close silently: a client of another protocol could not parse the
+            // response.
             Next::RefuseHead(_) if is_first && !parse::is_http_1(&buf) => break,
             Next::RefuseHead(refused) => {
                 let wire = encode(&refusal(refused), Manner::LAST);
@@ -93,7 +92,7 @@ pub async fn serve<S: Service, T: Time, H: Handler, IO: AsyncRead + AsyncWrite +
             break;
         }
     }
-    // What the client still sends must not take away what it was answered.
+    // Lingering close, so that a client that is still sending does not lose the response.
     linger(io, &node.time, rest, &front.drain).await;
     Ok(())
 }
@@ -115,7 +114,7 @@ async fn answer<S: Service, T: Time, H: Handler, IO: AsyncRead + AsyncWrite + Un
         Taken::TooLarge { size, .. } => (Bytes::new(), None, Some(size)),
     };
     let refusal = host_refusal(access, client, &head.headers);
-    // As in etcd, a refusal for the host name has no headers about origins.
+    // As in etcd, a Host rejection has no CORS headers.
     let cors = match refusal {
         Some(_) => Vec::new(),
         None => access.cors(&head.headers),
@@ -148,14 +147,14 @@ async fn answer<S: Service, T: Time, H: Handler, IO: AsyncRead + AsyncWrite + Un
             unseen: None,
             due: None,
         };
-        // Boxed, so that a connection that only reads pages stays small.
+        // Boxed to keep the future small for connections that do not use the gateway.
         let answered = match (rest, too_large) {
             (Some(rest), _) => Box::pin(link.answer(request, rest)).await?,
             (None, size) => link.too_large(size.unwrap_or_default()).await?,
         };
         return Ok(answered);
     }
-    // The rest of a body that only the call would have read could be taken for a request.
+    // Only the gateway reads the rest of a streaming body, which could be mistaken for a request.
     manner.keep_alive &= rest.is_none_or(|rest| rest.is_ended());
     let mut response = match own {
         Some(own) => own,
@@ -167,14 +166,14 @@ async fn answer<S: Service, T: Time, H: Handler, IO: AsyncRead + AsyncWrite + Un
     Ok(manner.keep_alive)
 }
 
-/// What etcd answers a client who may think that its certificate says who it is.
+/// etcd's response to a gateway client that may expect its certificate's CN to authenticate it.
 fn certificate_ignored() -> Response {
     let text = "CommonName of client sending a request against gateway will be ignored and not \
                 used as expected\n";
     Response::text(StatusCode::BAD_REQUEST, text).nosniff()
 }
 
-/// The answer to what is no request, in the words of Go's server.
+/// The response to a malformed request, worded as in Go's server.
 fn refusal(refused: Refused) -> Response {
     let status = refused.status;
     let reason = status.canonical_reason().unwrap_or("Refused");
@@ -185,7 +184,8 @@ fn refusal(refused: Refused) -> Response {
     Response::text(status, format!("{} {reason}{why}", status.as_u16()))
 }
 
-/// By TLS no name leads a browser here that is not in the certificate.
+/// Checks the host whitelist on plaintext connections. With TLS, the certificate prevents DNS
+/// rebinding.
 fn host_refusal(access: &Access, client: &Client, headers: &HeaderMap) -> Option<Response> {
     match client.is_secured {
         true => None,
@@ -193,7 +193,7 @@ fn host_refusal(access: &Access, client: &Client, headers: &HeaderMap) -> Option
     }
 }
 
-/// The answer to a request whose body cannot be taken, in the manner of what it asked for.
+/// The response to a rejected body: JSON for gateway requests, plain text otherwise.
 fn body_refusal(
     access: &Access,
     client: &Client,
@@ -211,7 +211,7 @@ fn body_refusal(
     })
 }
 
-/// Sends a request on whose path is not in its shortest form, as Go's server does.
+/// Redirects a request with a non-canonical path, as Go's server does.
 fn elsewhere(head: &Head) -> Option<Response> {
     let path = match head.path.as_str() {
         "/v3" => "/v3/".to_owned(),
@@ -249,15 +249,15 @@ fn options(access: &Access, head: &Head) -> Option<Response> {
 
 enum Next {
     Request(Box<Head>, Taken),
-    /// What is in front is no head of a request.
+    /// The request head is malformed or too large.
     RefuseHead(Refused),
-    /// The head was one; the body that follows it is none, or there is no room for it.
+    /// The head is valid, but the body is malformed or exceeds the core's budget.
     RefuseBody(StatusCode, Option<Box<Head>>),
     /// The client closed.
     End,
 }
 
-/// Takes in a request whose first bytes are there.
+/// Reads the request whose first bytes are in `buf`.
 async fn next_request<IO: AsyncRead + AsyncWrite + Unpin>(
     io: &mut IO,
     buf: &mut BytesMut,

@@ -1,5 +1,5 @@
-//! Takes a request whose head is there off the wire, with its body. What is too large is passed
-//! over to its end, so that the client, which first sends all, reads the refusal. `serve` calls it.
+//! Reads a request's body for `serve`. An oversized body is read and discarded, so that a client
+//! that sends everything before reading still gets the error.
 
 use std::cell::Cell;
 
@@ -12,33 +12,33 @@ use super::gateway;
 use super::parse::Head;
 use crate::net::drain::Drain;
 
-/// Bytes of a body that are passed over before its client is answered; after them it is left alone.
+/// Maximum bytes of an oversized body to discard before responding anyway.
 const PASSED_OVER_MAX: usize = 256 << 20;
 
 pub(super) struct Wait<'a> {
     pub access: &'a Access,
     pub body_max: usize,
     pub drain: &'a Drain,
-    /// What the core keeps of heads, bytes.
+    /// Bytes of incomplete heads buffered on the core.
     pub heads: &'a Cell<usize>,
-    /// What it keeps of bodies, bytes.
+    /// Bytes of incomplete bodies buffered on the core.
     pub bodies: &'a Cell<usize>,
 }
 
 impl Wait<'_> {
-    /// Whether the node drains: what is refused is then not waited for.
+    /// Whether the node is draining, in which case oversized bodies are rejected without waiting.
     pub fn is_draining(&self) -> bool {
         self.drain.begun()
     }
 
-    /// Whether a request goes to a call that takes its messages as they come.
+    /// Whether the request is a bidirectional stream, which starts before its body is complete.
     pub fn may_begin_early(&self, head: &Head) -> bool {
         self.access.has_gateway && head.method == Method::POST && gateway::takes_many(&head.path)
     }
 }
 
 pub enum Taken {
-    /// What was there of its body, and the rest of that.
+    /// The body received so far, and the decoder for the rest.
     Whole(Bytes, Body),
     TooLarge {
         size: usize,
@@ -47,18 +47,18 @@ pub enum Taken {
 }
 
 impl Taken {
-    /// Whether more of a body that is not read may come, which could be taken for a request.
+    /// Whether unread body bytes may follow, which could be mistaken for the next request.
     pub fn is_left(&self) -> bool {
         matches!(self, Taken::TooLarge { is_left: true, .. })
     }
 }
 
 pub struct Taking {
-    /// None once it was handed on.
+    /// `None` once returned to the caller.
     head: Option<Box<Head>>,
     body: Body,
     content: BytesMut,
-    /// How large a body is that is too large, as far as it is known, bytes.
+    /// If the body is oversized, its size in bytes as far as known.
     too_large: Option<usize>,
     passed_over: usize,
 }
@@ -97,8 +97,8 @@ impl Taking {
         self.waits() && self.too_large.is_none() && !is_there
     }
 
-    /// Takes what is there off the front of `buf`; the request, once it may be answered. Fails with
-    /// the status to refuse with.
+    /// Consumes body bytes from `buf` and returns the request once it can be served. The error is
+    /// the status to respond with.
     pub fn take(
         &mut self,
         buf: &mut BytesMut,

@@ -1,5 +1,4 @@
-//! Reading and writing on an HTTP/1 connection, and the form of an answer: what the pages and the
-//! gateway for JSON have in common.
+//! HTTP/1 socket I/O and response encoding, shared by the HTTP endpoints and the JSON gateway.
 
 use std::future::Future;
 use std::io::{self, Write as _};
@@ -14,20 +13,19 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 
 use super::Response;
 
-/// Time a client has to send a whole request, from the answer before it on.
+/// Time allowed for a client to send a complete request, counted from its first bytes.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Bytes of bodies that a core may keep until they are whole. Above, those that are not small are
-/// refused.
+/// Per-core limit on incomplete bodies. Above it, only small bodies are accepted.
 pub const BODIES_BYTES_MAX: usize = 128 << 20;
 
 pub const SMALL_BODY_BYTES: usize = 64 << 10;
 
 const READ_BYTES: usize = 8 << 10;
 
-/// Reads what has come, up to a few KiB, behind what is in `buf`; 0 where the peer has closed.
+/// Appends up to `READ_BYTES` of input to `buf`. Returns the number of bytes read, or 0 at EOF.
 pub fn poll_fill<IO: AsyncRead + Unpin>(
     io: &mut IO,
     buf: &mut BytesMut,
@@ -58,14 +56,14 @@ pub async fn write<IO: AsyncWrite + Unpin>(
 
 #[derive(Clone, Copy)]
 pub struct Manner {
-    /// Without its body.
+    /// Omit the body, for a HEAD request.
     pub head_only: bool,
     pub keep_alive: bool,
     pub is_1_1: bool,
 }
 
 impl Manner {
-    /// Of the last answer of a connection.
+    /// For the last response before the connection closes.
     pub const LAST: Manner = Manner {
         head_only: false,
         keep_alive: false,

@@ -1,5 +1,5 @@
-//! One event as one line: JSON with the field names and order of etcd's log (`level`, `ts`,
-//! `caller`, `msg`, then the rest), or columns for people. Called by the subscriber; pure.
+//! Formats an event as one line: JSON with etcd's field names and order (`level`, `ts`, `caller`,
+//! `msg`, then the rest), or human-readable columns. Does no I/O.
 
 use std::fmt::{Debug, Write};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -7,10 +7,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level};
 
-/// Longest line, bytes. What is longer is cut: a key or value in a message may be of any size.
+/// Lines are truncated to about this size, since a logged key or value can be arbitrarily large.
 pub const LINE_BYTES_MAX: usize = 8 << 10;
 
-/// What only the last line of a process has.
+/// The field that identifies the fatal exit event.
 const EXIT_CODE: &str = "exit_code";
 
 #[derive(Clone, Copy, Debug)]
@@ -49,7 +49,7 @@ impl Fields {
         fields
     }
 
-    /// As in etcd a line that says why the process ends is fatal, which is no level here.
+    /// The exit event is logged as `fatal`, as in etcd; `tracing` has no such level.
     fn level(&self, head: &Head<'_>) -> String {
         match self.others.iter().any(|(name, _)| *name == EXIT_CODE) {
             true => "fatal".to_owned(),
@@ -68,7 +68,7 @@ impl Fields {
 impl Visit for Fields {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
         let mut text = Bounded::default();
-        // A value that refuses to be written leaves what it wrote before.
+        // On an error, including truncation, keep the partial output.
         let _ = write!(text, "{value:?}");
         self.add(field, Value::Text(text.0));
     }
@@ -100,8 +100,8 @@ impl Visit for Fields {
 }
 
 impl Fields {
-    /// Appends the fields but for the message as members of a JSON object. Those that do not fit
-    /// into [`LINE_BYTES_MAX`] are left out, and `cut` stands for them.
+    /// Appends all fields except the message as JSON object members. Fields beyond
+    /// [`LINE_BYTES_MAX`] are replaced by a `cut` marker.
     fn put_others(&self, line: &mut String, first: &str, comma: &str, colon: &str) {
         let mut separator = first;
         for (name, value) in &self.others {
@@ -144,7 +144,7 @@ pub fn console(head: &Head<'_>, fields: &Fields) -> Vec<u8> {
     line.into_bytes()
 }
 
-/// UTC with milliseconds, as etcd writes it: `2026-11-22T08:00:00.123Z`. Before 1970 is 1970.
+/// UTC with milliseconds, as in etcd: `2026-11-22T08:00:00.123Z`. Clamped to the Unix epoch.
 pub fn time(at: SystemTime) -> String {
     humantime::format_rfc3339_millis(at.max(UNIX_EPOCH)).to_string()
 }
@@ -163,8 +163,7 @@ fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
-/// Text that stops growing at half a line, and then ends with dots: two long fields still make one
-/// line.
+/// A string truncated with `...` at half the line limit, so that one field cannot fill a line.
 #[derive(Default)]
 struct Bounded(String);
 

@@ -1,8 +1,8 @@
-//! The server's log: lines with etcd's field names, written by a thread of their own. `main.rs`
-//! installs it; all others use `tracing`'s macros.
+//! Logging with etcd's field names, written by a dedicated thread. `main.rs` installs the
+//! subscriber; all other code uses the `tracing` macros.
 //!
-//! A slow terminal or a full pipe must not stop an executor: lines go through a bounded queue,
-//! and what does not fit is dropped and counted.
+//! A slow terminal or a full pipe must not block an executor, so lines go through a bounded queue.
+//! When it is full, lines are dropped and counted.
 
 mod line;
 mod rotation;
@@ -25,7 +25,7 @@ pub const READY: &str = "ready to serve client requests";
 
 static WRITER: OnceLock<Writer> = OnceLock::new();
 
-/// Opens the outputs and takes `tracing`'s events from now on, once in a process.
+/// Opens the outputs and installs the global `tracing` subscriber. Fails if called twice.
 pub fn install(config: &LogConfig) -> Result<(), String> {
     let writer = Writer::start(&config.outputs, config.rotation)?;
     let subscriber = Log {
@@ -38,7 +38,7 @@ pub fn install(config: &LogConfig) -> Result<(), String> {
     tracing::subscriber::set_global_default(subscriber).map_err(|_| twice())
 }
 
-/// Waits until what was logged so far is written, for at most `most`.
+/// Waits up to `most` for all queued lines to be written.
 pub fn flush(most: Duration) {
     if let Some(writer) = WRITER.get() {
         writer.flush(most);
@@ -49,7 +49,7 @@ pub fn dropped_lines() -> u64 {
     WRITER.get().map_or(0, Writer::dropped)
 }
 
-/// Turns events into lines. Spans are not kept: nothing below reads them.
+/// The `tracing` subscriber. Spans are ignored because no format uses them.
 #[derive(Debug)]
 struct Log {
     level: Level,
@@ -58,8 +58,8 @@ struct Log {
 }
 
 impl Log {
-    /// The libraries below talk in their own terms about things an operator cannot change: one
-    /// level less of them.
+    /// Dependencies are filtered one level more strictly, since operators cannot act on most of
+    /// their messages.
     fn wants(&self, metadata: &Metadata<'_>) -> bool {
         if metadata.is_span() {
             return false;
@@ -90,7 +90,7 @@ impl Subscriber for Log {
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {
-        // Never asked for, since no span is wanted.
+        // Never called, since all spans are disabled.
         Id::from_u64(1)
     }
 

@@ -1,5 +1,5 @@
-//! A log file that begins anew when it is full, by etcd's settings and with its names:
-//! `etcd.log` becomes `etcd-2026-12-22T12-52-33.123.log`. Used by the writer's thread.
+//! Size-based log rotation with etcd's settings and file names: `etcd.log` becomes
+//! `etcd-2026-12-22T12-52-33.123.log`. Runs on the writer thread.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -24,7 +24,7 @@ fn bytes_max(rotation: Rotation) -> u64 {
     }
 }
 
-/// Appends to a file.
+/// Opens or creates a file for appending.
 pub fn open(path: &Path) -> io::Result<File> {
     File::options().create(true).append(true).open(path)
 }
@@ -39,7 +39,7 @@ pub struct RotatedFile {
 
 impl RotatedFile {
     /// # Errors
-    /// The file cannot be made, or not be written to.
+    /// The file cannot be created or opened for writing.
     pub fn open(path: &Path, rotation: Rotation) -> io::Result<Self> {
         let file = open(path)?;
         Ok(Self {
@@ -50,7 +50,7 @@ impl RotatedFile {
         })
     }
 
-    /// The name of a file that was full at this time.
+    /// The path of a file rotated at `time`.
     fn former_name(&self, time: SystemTime) -> PathBuf {
         let time = line::time(time).replace(':', "-");
         let name = format!("{}{}", beginning(&self.path), time.trim_end_matches('Z'));
@@ -62,7 +62,7 @@ impl RotatedFile {
         former
     }
 
-    /// Gives the file its former name, and begins the next one.
+    /// Renames the current file and opens a new one.
     fn rotate(&mut self) -> io::Result<()> {
         let mut time = SystemTime::now();
         let is_taken = |former: PathBuf| {
@@ -70,20 +70,20 @@ impl RotatedFile {
             packed.as_mut_os_string().push(".gz");
             former.exists() || packed.exists()
         };
-        // Several may be full within a millisecond.
+        // Several rotations can fall in the same millisecond.
         while is_taken(self.former_name(time)) {
             time += Duration::from_millis(1);
         }
         let former = self.former_name(time);
         match fs::rename(&self.path, &former) {
-            // Somebody has taken it away.
+            // The file was moved or deleted externally.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             renamed => renamed?,
         }
         self.file = open(&self.path)?;
         self.bytes = 0;
         let (path, rotation) = (self.path.clone(), self.rotation);
-        // To compress takes longer than lines can wait.
+        // Compression is too slow to run on the writer thread.
         let tidying = std::thread::Builder::new().name("stoa-log-tidy".to_owned());
         tidying.spawn(move || tidy(&path, rotation)).map(drop)
     }
@@ -93,7 +93,7 @@ impl Write for RotatedFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let len = bytes.len() as u64;
         if self.bytes > 0 && self.bytes + len > bytes_max(self.rotation) {
-            // Where that fails, a long file is better than no log.
+            // If rotation fails, an oversized file is better than lost lines.
             let _ = self.rotate();
         }
         let written = self.file.write(bytes)?;
@@ -106,13 +106,13 @@ impl Write for RotatedFile {
     }
 }
 
-/// How the names of former files begin.
+/// The name prefix of rotated files.
 fn beginning(path: &Path) -> String {
     let stem = path.file_stem().unwrap_or_default();
     format!("{}-", stem.to_string_lossy())
 }
 
-/// Former files, the latest first.
+/// The rotated files, newest first.
 fn former(path: &Path) -> Vec<PathBuf> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
     let beginning = beginning(path);
@@ -121,7 +121,7 @@ fn former(path: &Path) -> Vec<PathBuf> {
         let Some(rest) = name.strip_prefix(&beginning) else {
             return false;
         };
-        // `2026-12-22T12-52-33.123`, and the endings.
+        // A timestamp such as `2026-12-22T12-52-33.123`, then the extensions.
         let (date, endings) = rest.split_at_checked(23).unwrap_or_default();
         let own = path.extension().unwrap_or_default().to_string_lossy();
         let endings = endings.strip_suffix(".gz").unwrap_or(endings);
@@ -144,9 +144,9 @@ fn former(path: &Path) -> Vec<PathBuf> {
     all
 }
 
-/// Removes and compresses former files. What fails is tried again with the next one.
+/// Prunes and compresses rotated files. Failures are retried at the next rotation.
 fn tidy(path: &Path, rotation: Rotation) {
-    /// One at a time: they would compress the same files.
+    /// Stops concurrent runs from compressing the same files.
     static TIDYING: Mutex<()> = Mutex::new(());
     let _only = TIDYING.lock().unwrap_or_else(PoisonError::into_inner);
     let too_old = SystemTime::now().checked_sub(DAY * rotation.maxage);
@@ -169,7 +169,7 @@ fn compress(former: &Path) -> io::Result<()> {
         path
     };
     let mut whole = File::open(former)?;
-    // If this is cut short, the next one begins it anew.
+    // Write to a temporary name, so that the next run redoes an interrupted compression.
     let part = with(".part");
     let mut packed = GzEncoder::new(File::create(&part)?, Compression::default());
     io::copy(&mut whole, &mut packed)?;

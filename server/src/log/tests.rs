@@ -1,4 +1,4 @@
-//! Events through the subscriber, as the rest of the server makes them.
+//! Tests that send `tracing` events through the subscriber.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::{Arc, Mutex};

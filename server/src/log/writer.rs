@@ -1,4 +1,4 @@
-//! The thread that writes log lines, and the bounded queue before it. Used by the subscriber.
+//! The log writer thread and its bounded queue.
 
 use std::io::{self, Write, stderr, stdout};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use super::line;
 use super::rotation::{self, RotatedFile};
 use crate::config::{LogOutput, Rotation};
 
-/// Lines that may wait. With lines of at most 8 KiB that is 16 MiB.
+/// Queue capacity: 16 MiB at 8 KiB per line.
 const QUEUE_LINES: usize = 2048;
 
 #[derive(Clone, Debug)]
@@ -22,18 +22,18 @@ pub struct Writer {
 #[derive(Debug)]
 enum Job {
     Line(Vec<u8>),
-    /// Answered when all before it is written.
+    /// Acknowledged once all earlier lines are written.
     Flush(SyncSender<()>),
 }
 
 impl Writer {
-    /// Files among the outputs are rotated, if that is asked for.
+    /// Opens the outputs and starts the thread. `rotation` applies to file outputs.
     pub fn start(outputs: &[LogOutput], rotation: Option<Rotation>) -> Result<Self, String> {
         let opened = outputs.iter().map(|output| open(output, rotation));
         let mut outputs = opened.collect::<Result<Vec<_>, _>>()?;
         Self::start_with(QUEUE_LINES, move |bytes| {
             for output in &mut outputs {
-                // A log that cannot be written has nowhere to complain.
+                // There is nowhere to report a failure to write the log.
                 let _ = output.write_all(bytes);
             }
         })
@@ -53,7 +53,7 @@ impl Writer {
         Ok(Self { queue, dropped })
     }
 
-    /// Hands a line over, or drops and counts it. Never waits.
+    /// Queues a line, or drops and counts it if the queue is full. Never blocks.
     pub fn write(&self, line: Vec<u8>) {
         match self.queue.try_send(Job::Line(line)) {
             Ok(()) => {}
@@ -63,7 +63,7 @@ impl Writer {
         }
     }
 
-    /// Waits until what was handed over is written, for at most `most`.
+    /// Waits up to `most` for all queued lines to be written.
     pub fn flush(&self, most: Duration) {
         let deadline = Instant::now() + most;
         let (done, answer) = sync_channel(1);
@@ -97,12 +97,12 @@ fn open(output: &LogOutput, rotation: Option<Rotation>) -> Result<Box<dyn Write 
     opened.map_err(|error| format!("--log-outputs: {}: {error}", path.display()))
 }
 
-/// Writes until every sender is gone. Writes a line of its own when lines were dropped.
+/// Writes lines until all senders are gone, adding a warning whenever lines were dropped.
 fn run(jobs: &Receiver<Job>, dropped: &AtomicU64, mut sink: impl FnMut(&[u8])) {
     let mut told = 0;
     while let Ok(first) = jobs.recv() {
-        // Lines are dropped only while the queue is full, so that one look when it is empty again
-        // finds them all, and an idle process has nothing to wake for.
+        // Lines are dropped only while the queue is full, so one check after draining it catches
+        // every drop, and an idle process needs no periodic wake-up.
         for job in std::iter::once(first).chain(jobs.try_iter()) {
             match job {
                 Job::Line(line) => sink(&line),

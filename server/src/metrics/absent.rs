@@ -1,6 +1,6 @@
-//! What etcd counts of parts that are not here: its first store, its proxy, the files of its
-//! snapshots, the phases of its database's commits. All of it is 0, so that templates and probes
-//! that ask for every name of etcd's find them.
+//! etcd metrics for components that Stoa lacks: the v2 store, the gRPC proxy, snapshot files and
+//! bbolt commit phases. They are exported as 0 for monitoring templates and probes that expect
+//! every etcd metric.
 
 use super::page::Page;
 
@@ -47,7 +47,7 @@ const NUMBERS: [(&str, &str, &str); 8] = [
     ),
 ];
 
-/// By action.
+/// Counters and the values of their `action` label.
 const ACTIONS: [(&str, &[&str]); 2] = [
     ("etcd_debugging_store_reads_total", &["get", "getRecursive"]),
     (
@@ -56,7 +56,7 @@ const ACTIONS: [(&str, &[&str]); 2] = [
     ),
 ];
 
-/// Histograms of seconds.
+/// Duration histograms.
 const TIMES: [&str; 8] = [
     "etcd_debugging_disk_backend_commit_rebalance_duration_seconds",
     "etcd_debugging_disk_backend_commit_spill_duration_seconds",

@@ -1,8 +1,8 @@
 //! Counters, gauges and histograms with one writer and any number of readers.
 //!
-//! The writer adds with a plain load and store, which cost what a variable costs; readers see each
-//! value whole, some a little later than others. Two writers of one counter would lose counts: a
-//! block belongs to one core.
+//! The writer adds with a relaxed load and store, which is as cheap as a plain variable. Readers
+//! never see a torn value, but get no consistent snapshot across values. Two writers would lose
+//! updates, so each block of metrics belongs to one core.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -19,7 +19,7 @@ impl Counter {
         self.0.store(self.0.load(Relaxed).wrapping_add(n), Relaxed);
     }
 
-    /// Sets the sum, of what is counted elsewhere. Only the owner may.
+    /// Stores a total that is counted elsewhere. Only the owning core may call this.
     pub fn set(&self, sum: u64) {
         self.0.store(sum, Relaxed);
     }
@@ -33,7 +33,7 @@ impl Counter {
 pub struct Gauge(AtomicI64);
 
 impl Gauge {
-    /// Sets the value. Any thread may, if all of them only set.
+    /// Sets the value. Any thread may call this, provided none calls `add`.
     pub fn set(&self, value: i64) {
         self.0.store(value, Relaxed);
     }
@@ -50,16 +50,16 @@ impl Gauge {
 /// Upper bounds of a histogram's buckets, in nanoseconds, ascending.
 pub type Bounds = [u64; BUCKETS];
 
-/// Buckets of a histogram, without the last one that has no bound.
+/// Number of histogram buckets, excluding `+Inf`.
 pub const BUCKETS: usize = 14;
 
 /// etcd's buckets for disk latencies: 1 ms doubled up to 8.192 s.
 pub const DISK_BOUNDS: Bounds = growing(1_000_000, 1);
 
-/// Buckets for calls, as etcd's for ranges as far as they go: 0.1 ms doubled up to 0.8 s.
+/// RPC latency buckets, the first of etcd's range buckets: 0.1 ms doubled up to 0.8 s.
 pub const CALL_BOUNDS: Bounds = growing(100_000, 1);
 
-/// Buckets for what takes microseconds: 1 us times 4 up to 67 s.
+/// Fine-grained buckets: 1 us quadrupled up to 67 s.
 pub const FINE_BOUNDS: Bounds = growing(1_000, 2);
 
 /// The default buckets of Prometheus' library, 5 ms to 10 s, and three above them.
@@ -76,7 +76,7 @@ pub const HANDLING_BOUNDS: Bounds = {
     bounds
 };
 
-/// Each bound is the one before, shifted by some bits.
+/// Exponential bounds: each is the previous one shifted left by `bits`.
 const fn growing(first: u64, bits: usize) -> Bounds {
     let mut bounds = [0; BUCKETS];
     let mut i = 0;
@@ -90,7 +90,7 @@ const fn growing(first: u64, bits: usize) -> Bounds {
 #[derive(Debug)]
 pub struct Histogram {
     bounds: &'static Bounds,
-    /// How many fell into each bucket (not below its bound, as the page has it).
+    /// Observations per bucket. Not cumulative, unlike the exported values.
     counts: [Counter; BUCKETS + 1],
     sum_ns: Counter,
 }
@@ -119,11 +119,11 @@ impl Histogram {
     }
 }
 
-/// Histograms added up.
+/// The sum of several histograms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
     pub bounds: &'static Bounds,
-    /// How many fell into each; the last has no bound.
+    /// Observations per bucket; the last bucket is `+Inf`.
     pub counts: [u64; BUCKETS + 1],
     pub sum_ns: u64,
 }

@@ -1,5 +1,5 @@
-//! What each core counts for itself. The page adds the cores up under etcd's names; what is worth
-//! seeing core by core is shown so under `stoa_core_`.
+//! Per-core metrics. Most are summed over the cores and exported under etcd's names; those named
+//! `stoa_core_` are exported per core.
 
 use std::sync::{Arc, OnceLock};
 
@@ -8,20 +8,20 @@ use super::grpc::Counters;
 use super::page::Page;
 use super::peer::PeerMetrics;
 
-/// Declares the block, and how each field is shown: `sum` over the cores under one name, or
-/// `each` core by itself with a label `core`.
+/// Declares the struct and how each field is exported: `sum` over all cores, or `each` with a
+/// `core` label. A field's doc comment is its HELP text.
 macro_rules! core_metrics {
     ($(
         $(#[doc = $doc:literal])+
         $field:ident: $kind:ident $(($bounds:ident))? => $show:ident $name:literal;
     )+) => {
-        /// One core's counters. Only this core writes them, any may read. Aligned, so that no two
-        /// cores share a cache line.
+        /// One core's metrics. Only that core writes them; any core may read. Aligned to avoid
+        /// false sharing.
         #[derive(Debug)]
         #[repr(align(128))]
         pub struct CoreMetrics {
             $($(#[doc = $doc])+ pub $field: $kind,)+
-            /// What the core's gRPC side counts, once there is one.
+            /// The core's gRPC counters, set once its gRPC server exists.
             pub grpc: OnceLock<Arc<Counters>>,
             pub peers: PeerMetrics,
         }
@@ -36,7 +36,7 @@ macro_rules! core_metrics {
             }
         }
 
-        /// Writes all but the gRPC calls and what is of other members.
+        /// Renders everything except the gRPC and peer metrics.
         pub fn render(cores: &[&CoreMetrics], page: &mut Page) {
             $(core_metrics!(
                 @$show $kind, page, cores, $field, $name, concat!($($doc),+) $(, $bounds)?
@@ -75,11 +75,11 @@ core_metrics! {
     puts: Counter => sum "etcd_mvcc_put_total";
     /// Deletes applied on this member.
     deletes: Counter => sum "etcd_mvcc_delete_total";
-    /// Ranges answered by this member.
+    /// Range requests served by this member.
     ranges: Counter => sum "etcd_mvcc_range_total";
     /// Transactions applied on this member.
     txns: Counter => sum "etcd_mvcc_txn_total";
-    /// Keys that exist now.
+    /// Number of live keys.
     keys: Gauge => sum "etcd_debugging_mvcc_keys_total";
     /// Events sent to watchers.
     events: Counter => sum "etcd_debugging_mvcc_events_total";
@@ -87,9 +87,9 @@ core_metrics! {
     pending_events: Gauge => sum "etcd_debugging_mvcc_pending_events_total";
     /// Bytes of keys and values put.
     put_bytes: Gauge => sum "etcd_debugging_mvcc_total_put_size_in_bytes";
-    /// Versions of keys forgotten by compaction.
+    /// Key versions removed by compaction.
     compacted_keys: Counter => sum "etcd_debugging_mvcc_db_compaction_keys_total";
-    /// Defragmentations under way.
+    /// Defragmentations in progress.
     defrags: Gauge => sum "etcd_disk_defrag_inflight";
     /// Watchers.
     watchers: Gauge => sum "etcd_debugging_mvcc_watcher_total";
@@ -105,9 +105,9 @@ core_metrics! {
     leases_renewed: Counter => sum "etcd_debugging_lease_renewed_total";
     /// Leases that expired.
     leases_expired: Counter => sum "etcd_debugging_server_lease_expired_total";
-    /// Entries committed, as far as this member knows, the logs of all shards together.
+    /// Entries that this member knows are committed, summed over all shards.
     proposals_committed: Gauge => sum "etcd_server_proposals_committed_total";
-    /// Entries applied, the logs of all shards together.
+    /// Entries applied, summed over all shards.
     proposals_applied: Gauge => sum "etcd_server_proposals_applied_total";
     /// Changes that failed.
     proposals_failed: Counter => sum "etcd_server_proposals_failed_total";
@@ -121,33 +121,33 @@ core_metrics! {
     read_indexes_failed: Counter => sum "etcd_server_read_indexes_failed_total";
     /// Seconds to make a batch of the write-ahead log durable.
     wal_fsync: Histogram(DISK_BOUNDS) => sum "etcd_disk_wal_fsync_duration_seconds";
-    /// Seconds to write a batch of the write-ahead log; a durable write is its own sync.
+    /// Seconds to write a batch of the write-ahead log, including the sync for durable writes.
     wal_write: Histogram(DISK_BOUNDS) => sum "etcd_disk_wal_write_duration_seconds";
     /// Bytes written to the write-ahead log.
     wal_bytes: Gauge => sum "etcd_disk_wal_write_bytes_total";
-    /// Seconds to seal staged changes into pages: what comes nearest to a backend commit.
+    /// Seconds to seal staged changes into pages, the closest equivalent of a backend commit.
     page_commit: Histogram(DISK_BOUNDS) => sum "etcd_disk_backend_commit_duration_seconds";
-    /// Seconds to make a batch of the write-ahead log durable, in finer steps.
+    /// Seconds to make a batch of the write-ahead log durable, with finer buckets.
     wal_fsync_fine: Histogram(FINE_BOUNDS) => sum "stoa_wal_sync_duration_seconds";
     /// Bytes received from clients.
     client_received_bytes: Counter => sum "etcd_network_client_grpc_received_bytes_total";
     /// Bytes sent to clients.
     client_sent_bytes: Counter => sum "etcd_network_client_grpc_sent_bytes_total";
-    /// Reads of much that run now; the node permits a few at once.
+    /// Heavy reads in progress; the node allows a few at a time.
     heavy_reads: Gauge => sum "stoa_heavy_reads";
-    /// Most reads of much that ran at once.
+    /// Peak number of concurrent heavy reads.
     heavy_reads_most: Gauge => sum "stoa_heavy_reads_most";
-    /// Bytes that watchers hold beside what is sent to them.
+    /// Bytes held by watchers, excluding their outgoing events.
     watcher_bytes: Gauge => sum "stoa_watcher_bytes";
     /// Client connections open on this core.
     connections: Gauge => each "stoa_core_connections";
-    /// Answer bytes that clients of this core have not taken.
+    /// Response bytes that this core's clients have not read yet.
     answers_unread: Gauge => each "stoa_core_answers_unread_bytes";
-    /// Times that a client lost answers which it did not take, since others needed the room.
+    /// Times a client's unread responses were dropped to free memory for other clients.
     answers_given_up: Counter => each "stoa_core_answers_given_up_total";
-    /// Bytes of requests that have not come whole.
+    /// Bytes of partially received requests.
     partial_bytes: Gauge => each "stoa_core_partial_request_bytes";
-    /// Requests taken in on this core.
+    /// Requests received on this core.
     requests: Counter => each "stoa_core_requests_total";
     /// Requests refused because a queue was full.
     requests_refused: Counter => each "stoa_core_requests_refused_total";
@@ -157,12 +157,12 @@ core_metrics! {
     batches: Counter => each "stoa_core_batches_total";
     /// Operations carried by proposed Raft entries.
     batched_operations: Counter => each "stoa_core_batched_operations_total";
-    /// Page reads answered from memory.
+    /// Page reads served from memory.
     page_hits: Counter => each "stoa_core_page_hits_total";
     /// Page reads that went to the disk.
     page_misses: Counter => each "stoa_core_page_misses_total";
     /// Bytes of pages in memory.
     page_cache_bytes: Gauge => each "stoa_core_page_cache_bytes";
-    /// Times the watchdog woke this core because it had stopped turning.
+    /// Times the watchdog woke this core because its event loop had stalled.
     watchdog_wakeups: Counter => each "stoa_core_watchdog_wakeups_total";
 }

@@ -1,5 +1,5 @@
-//! What one core counts of its gRPC calls, and how the page shows it: under the names of grpc-go's
-//! Prometheus interceptor and, for times and versions of clients, under etcd's.
+//! Per-core gRPC metrics. Call counts use the names of grpc-go's Prometheus interceptor; latencies
+//! and client versions use etcd's.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -9,13 +9,13 @@ use super::cell::{CALL_BOUNDS, Counter, Gauge, HANDLING_BOUNDS, Histogram, Snaps
 use super::page::Page;
 use crate::grpc::{Code, Kind, Method};
 
-/// Versions of clients that are counted by themselves. All others count as one, which comes last.
+/// Number of client versions counted separately. The rest share one extra, final slot.
 const VERSIONS_MAX: usize = 16;
 
-/// Stands for the version of clients that send none.
+/// Label for clients that send no version.
 const UNKNOWN: &str = "unknown";
 
-/// Stands for all versions beyond [`VERSIONS_MAX`].
+/// Label for all versions beyond [`VERSIONS_MAX`].
 const OTHER: &str = "other";
 
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub struct MethodCounters {
     pub received: Counter,
     pub sent: Counter,
     handled: [Counter; Code::ALL.len()],
-    /// Times of the calls that failed, and of those that succeeded; none for methods not timed.
+    /// Latencies of failed and of successful calls. `None` for methods that are not timed.
     times: Option<[Histogram; 2]>,
 }
 
@@ -39,13 +39,13 @@ impl MethodCounters {
     }
 }
 
-/// A call that has begun. It counts as ended when this is dropped: as cancelled, if its connection
-/// was gone before there was a status.
+/// Guard that counts a call as finished when dropped. A call without a status, because its
+/// connection closed, counts as cancelled.
 #[derive(Debug)]
 pub struct Begun<'a> {
     method: &'a MethodCounters,
     code: Code,
-    /// Where its time goes, and when it began, if all calls are timed.
+    /// The latency histogram and start time, if all calls are timed.
     timed: Option<(&'a Histogram, Instant)>,
 }
 
@@ -64,8 +64,7 @@ impl Drop for Begun<'_> {
     }
 }
 
-/// Counts of one core, written by this core alone. Aligned, so that no two cores share a cache
-/// line.
+/// One core's gRPC counters, written only by that core. Aligned to avoid false sharing.
 #[derive(Debug)]
 #[repr(align(128))]
 pub struct Counters {
@@ -77,9 +76,9 @@ pub struct Counters {
     pub connections_refused: Counter,
     /// Requests that took longer than `--warning-apply-duration`.
     pub slow: Counter,
-    /// Unary calls and streams by the version of their clients, of which the first have a name.
+    /// Unary and streaming call counts by client version. Slots are assigned on first use.
     versions: [(OnceLock<Box<str>>, [Counter; 2]); VERSIONS_MAX + 1],
-    /// Times of all calls by method, if asked for.
+    /// Per-method latency of all calls, if enabled.
     handling: OnceLock<Vec<Histogram>>,
 }
 
@@ -114,7 +113,7 @@ impl Counters {
         &self.methods[method as usize]
     }
 
-    /// Calls begun, and calls refused for want of room, of all methods.
+    /// Calls started, and calls rejected with `ResourceExhausted`, over all methods.
     pub fn totals(&self) -> (u64, u64) {
         let refused = |method: &MethodCounters| method.handled(Code::ResourceExhausted);
         let each = self.methods.iter().map(|m| (m.started.get(), refused(m)));
@@ -135,7 +134,7 @@ impl Counters {
         }
     }
 
-    /// Whether all calls are timed. Before the first one comes.
+    /// Enables timing of all calls if `is_on`. Call this before serving.
     pub fn time_all(&self, is_on: bool) {
         if is_on {
             let all = Method::ALL.iter().map(|_| Histogram::new(&HANDLING_BOUNDS));
@@ -163,8 +162,8 @@ fn labels(method: Method) -> [(&'static str, &'static str); 3] {
     ]
 }
 
-/// Writes the calls of all cores together. Methods nobody called, and codes that never came up, are
-/// shown as zero, so that a rate over them exists.
+/// Renders the sums over all cores. Unused methods and codes are exported as zero so that rate
+/// queries on them are defined.
 pub fn render(cores: &[&Counters], page: &mut Page) {
     type Pick = fn(&MethodCounters) -> &Counter;
     let plain: [(&str, &str, Pick); 3] = [
@@ -235,7 +234,7 @@ fn render_times(cores: &[&Counters], page: &mut Page) {
         };
         for (at, success) in outcomes.clone() {
             let times = of(*method, &[at]);
-            // As in etcd: what never came is not there.
+            // As in etcd, omit series without observations.
             if times.counts.iter().any(|count| *count > 0) {
                 page.buckets(name, &[("success", success), ("type", kind)], &times);
             }

@@ -1,10 +1,10 @@
-//! What the node counts, and the page that shows it at `/metrics`. Every core bumps counters of
-//! its own; any core can render the page.
+//! The node's metrics and their rendering for `/metrics`. Each core updates its own counters; any
+//! core can render them all.
 //!
-//! [`Metrics`] is made once by the boot. Core i gets `metrics.core(i)`, an `Arc` to a block that
-//! only it writes: no lock and no locked instruction on the way of a request. What belongs to the
-//! node as a whole is in [`NodeMetrics`]. Names, types and buckets are those of etcd 3.7, so that
-//! its dashboards and alerts work; what etcd has no name for begins with `stoa_`.
+//! Boot creates one [`Metrics`]. Core i gets `metrics.core(i)`, an `Arc` to a block that only it
+//! writes, so the request path needs no lock or atomic read-modify-write. Node-wide values are in
+//! [`NodeMetrics`]. Names, types and buckets match etcd 3.7 so that its dashboards and alerts work.
+//! Metrics that etcd lacks start with `stoa_`.
 
 pub mod absent;
 mod cell;
@@ -44,13 +44,13 @@ impl Metrics {
         &self.node
     }
 
-    /// The block of one core; only this core may write it. None if there is no such core.
+    /// The metrics of `core`, which only that core may write. `None` if there is no such core.
     pub fn core(&self, core: u16) -> Option<&Arc<CoreMetrics>> {
         self.cores.get(usize::from(core))
     }
 
-    /// The page in Prometheus' text format (version 0.0.4). Takes some 100 us: values are read
-    /// one by one while cores go on counting.
+    /// Renders the Prometheus text format (version 0.0.4) in about 100 us. Values are read one by
+    /// one while the cores keep updating them.
     pub fn render(&self) -> String {
         let mut page = Page::default();
         let cores: Vec<&CoreMetrics> = self.cores.iter().map(Arc::as_ref).collect();

@@ -8,14 +8,14 @@ use super::page::Page;
 use crate::config::{GATES, version};
 use crate::tls::expiry::DaysLeft;
 
-/// Declares the block and how it is shown.
+/// Declares the struct and its rendering. A field's doc comment is its HELP text.
 macro_rules! node_metrics {
     ($($(#[doc = $doc:literal])+ $field:ident: $kind:ident => $show:ident $name:literal;)+) => {
-        /// The node's gauges. Those that go up only have one writer, the leader's core.
+        /// Node-wide metrics. A counter that several cores increment may lose updates.
         #[derive(Debug)]
         pub struct NodeMetrics {
             $($(#[doc = $doc])+ pub $field: $kind,)+
-            /// Of the cluster ([`engine::level`]).
+            /// The cluster's level ([`engine::level`]).
             pub level: Gauge,
             member_id: u64,
             checks: Mutex<BTreeMap<(&'static str, &'static str), Checked>>,
@@ -51,25 +51,25 @@ macro_rules! node_metrics {
 node_metrics! {
     /// Whether a leader is known: 1 or 0.
     has_leader: Gauge => gauge "etcd_server_has_leader";
-    /// Whether this member leads: 1 or 0.
+    /// Whether this member is the leader: 1 or 0.
     is_leader: Gauge => gauge "etcd_server_is_leader";
     /// Whether this member is a learner: 1 or 0.
     is_learner: Gauge => gauge "etcd_server_is_learner";
-    /// Leaders that were elected since the start, as far as this member saw it.
+    /// Leader changes seen by this member since it started.
     leader_changes: Counter => counter "etcd_server_leader_changes_seen_total";
-    /// Bytes of data at which writes are refused; 0 is no limit.
+    /// Data size in bytes at which writes are rejected; 0 means no limit.
     quota_bytes: Gauge => gauge "etcd_server_quota_backend_bytes";
-    /// Bytes of data as the quota counts them.
+    /// Data size in bytes, as counted against the quota.
     data_bytes: Gauge => gauge "etcd_mvcc_db_total_size_in_bytes";
-    /// Bytes of data that live keys and kept history need.
+    /// Bytes used by live keys and retained history.
     data_in_use_bytes: Gauge => gauge "etcd_mvcc_db_total_size_in_use_in_bytes";
     /// The settled revision.
     current_revision: Gauge => gauge "etcd_debugging_mvcc_current_revision";
-    /// The revision below which history is gone.
+    /// The revision of the last compaction.
     compact_revision: Gauge => gauge "etcd_debugging_mvcc_compact_revision";
-    /// When history was last compacted, Unix seconds, and at most 15 s late; 0 since the start.
+    /// Unix time in seconds of the last compaction, up to 15 s late; 0 if none since startup.
     last_compaction_s: Gauge => gauge "etcd_debugging_mvcc_db_compaction_last";
-    /// How often the rules of access have changed.
+    /// The revision of the auth configuration.
     auth_revision: Gauge => gauge "etcd_debugging_auth_revision";
     /// Health checks that passed.
     health_success: Counter => counter "etcd_server_health_success";
@@ -77,20 +77,20 @@ node_metrics! {
     health_failures: Counter => counter "etcd_server_health_failures";
     /// Snapshots being applied now.
     snapshots_applying: Gauge => gauge "etcd_server_snapshot_apply_in_progress_total";
-    /// Revisions given out and not settled.
+    /// Revisions assigned but not yet settled.
     unsettled_revisions: Gauge => gauge "stoa_unsettled_revisions";
     /// Whether the disk is full, so that puts are refused: 1 or 0.
     disk_full: Gauge => gauge "stoa_disk_full";
-    /// The epoch: rises with each leader that has begun to give out revisions.
+    /// The current epoch, which increases whenever a new leader starts assigning revisions.
     epoch: Gauge => gauge "stoa_epoch";
-    /// Milliseconds from the last sign of the former leader until this member gave out revisions,
-    /// when it last began to lead; 0 for never.
+    /// Milliseconds from the last contact with the previous leader until this member could assign
+    /// revisions, at its latest takeover; 0 if there was none.
     fail_over_ms: Gauge => gauge "stoa_fail_over_milliseconds";
     /// Checkpoints written.
     checkpoints: Counter => counter "stoa_checkpoints_total";
 }
 
-/// What came of one of the checks behind `/livez` and `/readyz`.
+/// Results of one `/livez` or `/readyz` check.
 #[derive(Clone, Copy, Debug, Default)]
 struct Checked {
     passes: bool,
@@ -99,7 +99,7 @@ struct Checked {
 }
 
 impl NodeMetrics {
-    /// A check of `/livez` or `/readyz` (`probe`) was made.
+    /// Records the result of check `name` of `probe` (`/livez` or `/readyz`).
     pub fn checked(&self, probe: &'static str, name: &'static str, passes: bool) {
         let mut checks = self.checks.lock().unwrap_or_else(PoisonError::into_inner);
         let checked = checks.entry((probe, name)).or_default();
@@ -110,7 +110,7 @@ impl NodeMetrics {
         }
     }
 
-    /// The alarms that are raised: members and kinds.
+    /// Sets the active alarms, as member ID and alarm type.
     pub fn set_alarms(&self, alarms: Vec<(u64, u8)>) {
         *self.alarms.lock().unwrap_or_else(PoisonError::into_inner) = alarms;
     }
@@ -146,7 +146,7 @@ impl NodeMetrics {
         }
     }
 
-    /// For how many days certificates hold: those for clients, 0, or for members, 1.
+    /// Sets the days until certificates expire. `listeners` is 0 for clients and 1 for peers.
     pub fn set_certificates(&self, listeners: usize, left: DaysLeft) {
         let all = self.certificates.lock();
         all.unwrap_or_else(PoisonError::into_inner)[listeners] = left;
@@ -160,7 +160,7 @@ impl NodeMetrics {
         let mut least = BTreeMap::new();
         for (whose, left) in ["clients", "members"].into_iter().zip(all.iter()) {
             for ((label, known), days) in left {
-                // Names are those of users, which this page does not tell; the log does.
+                // These names identify users, so they appear only in the log, not in metrics.
                 let sample = match *label {
                     "name" => ("shown_by", whose),
                     label => (label, known.as_str()),
@@ -174,7 +174,7 @@ impl NodeMetrics {
         }
     }
 
-    /// Learners that were to vote, by why that was refused; empty where it was not.
+    /// Sets the learner promotion counts by failure reason. The empty key counts successes.
     pub fn set_promotions(&self, promotions: BTreeMap<String, u64>) {
         *self
             .promotions

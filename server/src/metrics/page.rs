@@ -1,5 +1,4 @@
-//! Prometheus' text format: help, type and samples of each metric. Called by the parts of the
-//! metrics page.
+//! Writer for the Prometheus text format: help, type and samples of each metric.
 
 use std::fmt::{Display, Write};
 

@@ -1,5 +1,5 @@
-//! What a core counts of its links to the other members, and how the page shows it: under the
-//! names of etcd's package `rafthttp`, each member once, however many cores it has links to.
+//! Per-core metrics of peer links. They are aggregated per member across cores and exported under
+//! the names of etcd's `rafthttp` package.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,15 +7,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::cell::{CALL_BOUNDS, Counter, Gauge, Histogram, Snapshot};
 use super::page::Page;
 
-/// Counts of one core's links with one other member. Only this core writes them.
+/// Counters for one core's links to one peer. Only that core writes them.
 #[derive(Debug)]
 #[repr(align(128))]
 pub struct LinkCounters {
     pub sent_bytes: Counter,
     pub received_bytes: Counter,
-    /// Messages that were dropped: there was no connection, or no room.
+    /// Messages dropped because the link was down or its queue was full.
     pub sent_failures: Counter,
-    /// Heartbeats that were sent late, by this member as the leader.
+    /// Heartbeats that this member sent late while leader.
     pub late_heartbeats: Counter,
     /// Whether this core is connected to that member: 1 or 0.
     pub is_connected: Gauge,
@@ -37,17 +37,17 @@ impl Default for LinkCounters {
     }
 }
 
-/// The log of a shard, as the core sees it that owns the shard.
+/// Replication state of a shard's log, reported by the core that owns the shard.
 #[derive(Debug)]
 pub struct LogState {
     pub shard: u16,
-    /// Entries that are there to be sent.
+    /// Number of entries retained for replication.
     pub kept: u64,
-    /// Entries that other members lack, by member.
+    /// Each peer's ID and the number of entries it lacks.
     pub lacking: Vec<(u64, u64)>,
 }
 
-/// All that one core has of the other members.
+/// One core's peer metrics.
 #[derive(Debug, Default)]
 pub struct PeerMetrics {
     links: Mutex<BTreeMap<u64, Arc<LinkCounters>>>,
@@ -55,13 +55,13 @@ pub struct PeerMetrics {
 }
 
 impl PeerMetrics {
-    /// The counters of the links with `member`.
+    /// The counters for `member`, created on first use.
     pub fn link(&self, member: u64) -> Arc<LinkCounters> {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         links.entry(member).or_default().clone()
     }
 
-    /// `member` is none any more.
+    /// Drops the counters of a removed member.
     pub fn forget(&self, member: u64) {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         links.remove(&member);

@@ -1,10 +1,10 @@
-//! What the kernel reports of this process, under the names of Prometheus' process collector.
-//! `etcdctl check datascale` reads `process_resident_memory_bytes`. Reads `/proc/self`, which is
-//! memory and does not wait for a disk; what cannot be read is left out.
+//! Process statistics, named as in Prometheus' process collector. `etcdctl check datascale` relies
+//! on `process_resident_memory_bytes`. They come from `/proc/self`, which never blocks on disk;
+//! unreadable values are omitted.
 
 use super::page::Page;
 
-/// When this process began, Unix seconds; 0 if that cannot be read.
+/// The process start time in Unix seconds, or 0 if unavailable.
 pub fn start_time_s() -> f64 {
     let ticks_per_s = rustix::param::clock_ticks_per_second() as f64;
     let begun = read("/proc/self/stat")
@@ -39,7 +39,7 @@ pub fn render(started_s: f64, page: &mut Page) {
     let name = "process_start_time_seconds";
     page.gauge(name, "Start, Unix seconds.", started_s);
     if let Ok(entries) = std::fs::read_dir("/proc/self/fd") {
-        // One of them is the directory being read.
+        // Exclude the descriptor used for this listing.
         let open = entries.count().saturating_sub(1);
         page.gauge("process_open_fds", "Open files.", open);
         page.gauge("os_fd_used", "Open files.", open);
@@ -61,8 +61,8 @@ struct Stat {
 }
 
 impl Stat {
-    /// Reads the line. The second field is the name in brackets and may itself hold brackets and
-    /// blanks, so the fields are counted from the last bracket on.
+    /// The second field is the process name in parentheses and may itself contain parentheses and
+    /// spaces, so fields are counted from the last `)`.
     fn parse(text: &str) -> Option<Self> {
         let (_, after_name) = text.rsplit_once(')')?;
         let fields: Vec<&str> = after_name.split_whitespace().collect();

@@ -1,4 +1,4 @@
-//! The page as Prometheus and etcd's dashboards read it.
+//! Tests that `/metrics` is what Prometheus and etcd's dashboards expect.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -153,7 +153,7 @@ fn links_of_all_cores_are_one_peer() {
     assert_eq!(told("disconnected_peers_total", remote), 1.0);
 }
 
-/// What the dashboards and alerts of etcd's mixin read, as far as one node has it.
+/// The metrics used by the dashboards and alerts of etcd's mixin that apply to a single node.
 #[test]
 fn the_mixins_names_are_all_there() {
     let text = metrics().render();

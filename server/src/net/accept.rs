@@ -1,5 +1,5 @@
-//! Takes connections on one core and starts a task for each. `node` runs one [`serve`] per core
-//! and listening address, after `port::check`.
+//! Accepts connections on one core and spawns a task for each. `node` runs one [`serve`] per core
+//! and listen address, after `port::check`.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -21,16 +21,16 @@ use crate::grpc::service::Service;
 use crate::http;
 use crate::metrics::Counters;
 
-/// Connections accepted before the other tasks of the core have a turn.
+/// Connections to accept before yielding to the core's other tasks.
 const ACCEPTS_PER_TURN: usize = 32;
 
-/// Wait after an accept that failed for want of descriptors or memory.
+/// Backoff after a failed accept, typically from running out of file descriptors or memory.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
-/// Connections of a core that have sent nothing yet; beyond it the oldest is closed.
+/// Maximum connections per accept loop that have sent nothing yet. Beyond it the oldest is closed.
 const SILENT_MAX: usize = 1 << 10;
 
-/// Connections for each core that a node has room for, where files are plenty.
+/// The node's connection limit per core, if the file descriptor limit allows it.
 pub const CORE_CONNECTIONS_MAX: usize = 1 << 14;
 
 pub async fn serve<L, S, T, H>(listener: &L, front: Front<S, T, H>, spawn: &impl Spawn)
@@ -57,7 +57,7 @@ where
             Some(place) => place,
             None if silent.evict() || front.idle.evict() => {
                 let place = front.slots.enter_for_another();
-                // The other one closes before the next is accepted.
+                // Yield so that the evicted connection closes before the next accept.
                 front.node.time.sleep(Duration::ZERO).await;
                 place
             }
@@ -74,7 +74,7 @@ where
         let (front, silent) = (front.clone(), silent.clone());
         spawn.spawn(async move {
             let _guards = guards;
-            // Only the peer is concerned by the end of its connection, and it notices.
+            // A connection error affects only its peer, which sees the close.
             let ended = match &front.tls {
                 None => conn::serve(&front, &silent, io, peer.into()).await,
                 Some(tls) => Box::pin(conn::serve_secured(&front, &silent, tls, io, peer)).await,

@@ -1,5 +1,5 @@
-//! A connection of which one byte was read to find out what is spoken on it. `conn` makes one where
-//! TLS and plain HTTP share a port.
+//! A stream wrapper that replays the byte read for protocol detection. `conn` uses it when TLS and
+//! plaintext share a port.
 
 use std::io;
 use std::pin::Pin;
@@ -14,7 +14,7 @@ pub struct Begun<IO> {
 }
 
 impl<IO> Begun<IO> {
-    /// `first` was read of `io`, and comes first again.
+    /// Wraps `io` so that reads return `first` before anything else.
     pub fn new(first: u8, io: IO) -> Self {
         let first = Some(first);
         Self { first, io }

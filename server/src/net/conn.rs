@@ -1,5 +1,5 @@
-//! One client connection from its first byte: finds out whether it is HTTP/2 or HTTP/1 and hands
-//! over. `accept` starts one [`serve`] per connection.
+//! Detects whether a client connection is HTTP/2 or HTTP/1 and dispatches it. `accept` starts one
+//! [`serve`] per connection.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,13 +19,13 @@ use crate::grpc::service::Service;
 use crate::http;
 use crate::tls::Tls;
 
-/// The part of HTTP/2's preface that is looked at: HTTP/1 has no method `PRI`.
+/// Enough of the HTTP/2 preface to detect it, since HTTP/1 has no `PRI` method.
 const PREFACE: &[u8] = b"PRI ";
 
-/// How TLS begins: the type of a record with a handshake.
+/// The first byte of a TLS connection: the handshake record type.
 pub const HANDSHAKE: u8 = 0x16;
 
-/// Runs a connection to its end. TimedOut also for a peer that never sent its first bytes.
+/// Serves a connection until it closes. Fails with `TimedOut` if the peer never sends anything.
 pub async fn serve<S, T, H, IO>(
     front: &Rc<Front<S, T, H>>,
     silent: &Silent,
@@ -54,7 +54,7 @@ where
     }
 }
 
-/// What answers requests over HTTP/2 that are no calls: as in etcd there are such by TLS alone.
+/// Returns the handler for non-gRPC HTTP/2 requests. As in etcd, they are served only over TLS.
 fn pages<S, T, H>(front: &Rc<Front<S, T, H>>, client: &Client) -> Option<Pages>
 where
     S: Service,
@@ -68,13 +68,13 @@ where
     Some(Rc::new(move |head, io| {
         let (front, client) = (front.clone(), client.clone());
         Box::pin(async move {
-            // Who reads the answer learns of it.
+            // The other end of the pipe sees any failure.
             let _ = http::serve::serve(&front, &head, io, client).await;
         })
     }))
 }
 
-/// As [`serve`], where TLS is spoken, or that and plain HTTP.
+/// Like [`serve`], for a TLS listener that may also accept plaintext.
 pub async fn serve_secured<S, T, H, IO>(
     front: &Rc<Front<S, T, H>>,
     silent: &Silent,
@@ -98,7 +98,7 @@ where
     }
 }
 
-/// Serves behind a TLS handshake.
+/// Performs the TLS handshake, then serves the connection.
 async fn shake_hands<S, T, H, IO>(
     front: &Rc<Front<S, T, H>>,
     silent: &Silent,
@@ -122,14 +122,14 @@ where
         address: peer,
         certified: tls.user_of(&secured),
         is_secured: true,
-        // In etcd Go's server has the connection then, which does not count them.
+        // etcd serves these connections with Go's HTTP server, which does not limit pings.
         may_ping: front.traffic == Traffic::All,
     };
     serve(front, silent, secured, client).await
 }
 
-/// Hears the first that a connection has to say, which may take so long as a handshake; none if the
-/// node drains before.
+/// Awaits a connection's first input within the handshake timeout. Returns `None` if the node
+/// starts draining first.
 async fn hear<S, T: Time, H, R>(
     front: &Front<S, T, H>,
     silent: &Silent,
@@ -141,8 +141,8 @@ async fn hear<S, T: Time, H, R>(
     waiting.hear(heard, timeout, front.drain.begins()).await
 }
 
-/// Reads until it is clear whether the preface stands there. Fewer bytes than the preface come
-/// back when they already differ, none when the peer closed.
+/// Reads just enough to detect the HTTP/2 preface. Returns the bytes read and their count, which is
+/// 0 if the peer closed without sending anything.
 async fn sniff<IO: AsyncRead + Unpin>(io: &mut IO) -> io::Result<([u8; PREFACE.len()], usize)> {
     let mut head = [0; PREFACE.len()];
     let mut have = 0;

@@ -1,5 +1,5 @@
-//! The signal that a core is to close its client connections. `node` gives it; acceptors and
-//! connections of the same core obey.
+//! The per-core signal to close client connections. `node` raises it, and the core's accept loops
+//! and connections watch it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ impl Drain {
         Self::default()
     }
 
-    /// Gives the signal. Once given it stays.
+    /// Starts the drain. It cannot be undone.
     pub fn begin(&self) {
         self.0.begun.set(true);
         let waiting = self.0.waiting.take();
@@ -35,7 +35,7 @@ impl Drain {
         self.0.begun.get()
     }
 
-    /// Counts a connection that has to end, for as long as the handle lives.
+    /// Registers a connection that the drain must wait for, until the guard is dropped.
     pub fn guest(&self) -> Guest {
         self.0.guests.set(self.0.guests.get() + 1);
         Guest(self.clone())
@@ -68,7 +68,7 @@ impl Drain {
     }
 }
 
-/// A connection that has to end.
+/// Guard for a connection that the drain waits for.
 #[derive(Debug)]
 pub struct Guest(Drain);
 

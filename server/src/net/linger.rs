@@ -1,4 +1,4 @@
-//! The last moments of a connection that this side ends in order. Called by `grpc::conn` and
+//! Lingering close for connections that the server ends gracefully. Used by `grpc::conn` and
 //! `http::serve`.
 
 use std::future::{Future, poll_fn};
@@ -11,13 +11,13 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::drain::Drain;
 
-/// Time a peer may send nothing, and not close either; and all that it has once the node drains.
+/// Idle timeout while lingering, and the total time allowed once the node is draining.
 const SILENCE: Duration = Duration::from_secs(1);
 
-/// Bytes read before everything else that is ready has its turn.
+/// Bytes to read before yielding to other tasks.
 const TURN_BYTES: usize = 256 << 10;
 
-/// What a peer may go on sending to a connection that ends.
+/// Limits on how long to linger and how much input to discard.
 #[derive(Clone, Copy, Debug)]
 pub struct Rest {
     pub time: Duration,
@@ -25,24 +25,24 @@ pub struct Rest {
 }
 
 impl Rest {
-    /// For a peer that has its answers: what is on its way.
+    /// For a normal close: enough for data already in flight.
     pub const LITTLE: Self = Self {
         time: Duration::from_secs(1),
         bytes: 1 << 20,
     };
 
-    /// Of a peer that was refused in the middle of a large request, and may read the answer only
-    /// when it has sent the rest.
+    /// For a peer rejected in the middle of a large request, which may read the response only after
+    /// sending the rest.
     pub const REQUEST: Self = Self {
         time: Duration::from_secs(30),
         bytes: 1 << 30,
     };
 }
 
-/// Closes the sending side, then reads until the peer has closed, too, or its time is over.
+/// Shuts down the write side, then discards input until the peer closes or a limit is reached.
 ///
-/// If a socket is closed at once, the next write of the peer fails, and a client whose write fails
-/// may drop what it has received and not read: its last answers.
+/// Closing the socket immediately would fail the peer's next write, and a client may then drop the
+/// final responses that it has received but not yet read.
 pub async fn linger<IO: AsyncRead + AsyncWrite + Unpin>(
     mut io: IO,
     time: &impl Time,

@@ -1,4 +1,4 @@
-//! Listening, and the life of a client connection. `node` starts one [`accept::serve`] per core.
+//! Listeners and the lifecycle of client connections. `node` starts one [`accept::serve`] per core.
 
 pub mod accept;
 pub mod begun;
@@ -23,17 +23,17 @@ use drain::Drain;
 use silent::Silent;
 use slots::ConnectionSlots;
 
-/// What is served on a listener.
+/// The protocols that a listener serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Traffic {
     All,
-    /// gRPC alone.
+    /// gRPC only.
     Calls,
-    /// HTTP/1 alone.
+    /// HTTP/1 only.
     Pages,
 }
 
-/// What is spoken on a listener.
+/// Whether a listener accepts plaintext, TLS or both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Speech {
     Plain,
@@ -41,24 +41,22 @@ pub enum Speech {
     Both,
 }
 
-/// What a listener's connections are served with.
+/// The configuration and state shared by a listener's connections.
 #[derive(Debug)]
 pub struct Front<S, T, H> {
     pub node: Rc<Node<S, T>>,
     pub handler: Rc<H>,
     pub access: Access,
-    /// Who asks for something else is disconnected, as by etcd.
+    /// Clients that use another protocol are disconnected, as in etcd.
     pub traffic: Traffic,
     pub drain: Drain,
-    /// Places for connections, shared with other listeners. When none is left a new connection
-    /// takes that of the oldest silent one of its core; where all have spoken it is closed as it
-    /// comes.
+    /// Connection slots, shared with other listeners. When none is free, a new connection evicts
+    /// the oldest silent or idle one on its core, or is closed if there is none.
     pub slots: Arc<ConnectionSlots>,
-    /// Connections of this core that are kept for later requests; the oldest gives its place to a
-    /// new one when none is left.
+    /// This core's idle keep-alive connections. The oldest is evicted when a new one finds no slot.
     pub idle: Rc<Silent>,
-    /// None where connections are plain.
+    /// `None` on a plaintext listener.
     pub tls: Option<Arc<Tls>>,
-    /// Whether they may be plain where TLS is spoken, too.
+    /// Whether a TLS listener also accepts plaintext.
     pub takes_plain: bool,
 }

@@ -1,5 +1,5 @@
-//! Where clients connect: an address of the network, on which every core listens for itself, or a
-//! file, whose socket they share.
+//! A client endpoint: a TCP address, on which each core has its own listener, or a Unix socket that
+//! all cores share.
 
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -20,18 +20,18 @@ pub enum Place {
 }
 
 impl Place {
-    /// An address, which is free now.
+    /// Checks that a TCP address is free.
     ///
     /// # Errors
-    /// It stays in use for `patience`, or is none of this host.
+    /// The address is still in use after `patience`, or is not local.
     pub fn address(addr: SocketAddr, patience: Duration) -> io::Result<Self> {
         port::check_patiently(addr, patience).map(Self::Address)
     }
 
-    /// A file, which is made. One that a server has left behind is replaced.
+    /// Binds a Unix socket, replacing a stale socket file.
     ///
     /// # Errors
-    /// A server listens there, it is no socket, or it cannot be made.
+    /// Another server is listening on `path`, it is not a socket, or binding fails.
     pub fn file(path: &Path) -> io::Result<Self> {
         match path.symlink_metadata() {
             Ok(found) if !found.file_type().is_socket() => {
@@ -46,10 +46,10 @@ impl Place {
         Ok(Self::File(path.to_owned(), socket))
     }
 
-    /// A core's listener.
+    /// Creates a listener for the calling core.
     ///
     /// # Errors
-    /// As the kernel reports them.
+    /// Any error from the operating system.
     pub fn listen(&self) -> io::Result<Listener> {
         match self {
             Self::Address(addr) => Listener::bind(*addr),
@@ -57,10 +57,10 @@ impl Place {
         }
     }
 
-    /// Takes the file away, if it is one.
+    /// Removes the socket file, if there is one.
     pub fn leave(&self) {
         if let Self::File(path, _) = self {
-            // The next server replaces it.
+            // If this fails, the next server replaces the file.
             let _ = std::fs::remove_file(path);
         }
     }
@@ -86,7 +86,7 @@ mod tests {
         let first = Place::file(&path).expect("it is free");
         let taken = Place::file(&path).map(drop).map_err(|e| e.kind());
         assert_eq!(taken, Err(ErrorKind::AddrInUse));
-        // As a server that was killed.
+        // Leaves the socket file behind, as a killed server would.
         drop(first);
         Place::file(&path).expect("nobody listens").leave();
         assert!(!path.exists());

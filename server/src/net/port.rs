@@ -1,5 +1,5 @@
-//! Whether an address can be listened on. Every core listens with SO_REUSEPORT, so the kernel
-//! would let two servers share a port without a word: `node` asks here first.
+//! Checks that a listen address is free. The cores listen with SO_REUSEPORT, so the kernel would
+//! silently let two servers share a port unless `node` checked first.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 
 use runtime::listen::every_family;
 
-/// Between two looks at a busy port.
+/// Retry interval for a busy port.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
-/// Checks that `addr` is free, and returns it with port 0 replaced by a free one. The check takes
-/// the port for a moment without SO_REUSEPORT, which fails if it is in use.
+/// Checks that `addr` is free by briefly binding it without SO_REUSEPORT. Returns it with port 0
+/// replaced by a free port.
 ///
-/// A server that was killed a moment ago may still hold its port: the kernel takes its rings apart,
-/// with the listeners in them, after its parent was notified of its end. So a busy port is looked
-/// at again for `patience`.
+/// Retries a busy port for up to `patience`. A server that was just killed may still hold its port,
+/// because the kernel tears down its io_uring instances, and the listeners they reference, after
+/// notifying its parent.
 pub fn check_patiently(addr: SocketAddr, patience: Duration) -> io::Result<SocketAddr> {
     let end = Instant::now() + patience;
     let mut is_said = false;

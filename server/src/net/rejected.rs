@@ -1,5 +1,5 @@
-//! Lines of the log about connections that TLS refuses, in etcd's words: operators look for them,
-//! and so do their tools. And how many lines there may be about strangers.
+//! Logs rejected TLS connections with etcd's messages, which operators and their tools search for.
+//! Also rate-limits log lines that unauthenticated peers can trigger.
 
 use std::cell::Cell;
 use std::io;
@@ -8,18 +8,18 @@ use std::time::{Duration, Instant};
 
 use crate::tls::words;
 
-/// Lines of a core in [`SPELL`] at most: strangers must not fill the disk.
+/// Maximum lines per core per [`SPELL`], so that unauthenticated peers cannot fill the disk.
 const LINES_MAX: u32 = 20;
 
 const SPELL: Duration = Duration::from_secs(1);
 
 thread_local! {
-    /// When the present spell began, and its lines until now.
+    /// The start of the current interval and the lines counted in it.
     static LINES: Cell<Option<(Instant, u32)>> = const { Cell::new(None) };
 }
 
-/// Logs why a connection for a client or a peer was refused, unless its end shows that nobody meant
-/// to speak TLS, or many were just now.
+/// Logs a rejected client or peer connection, unless it looks like a port probe or the rate limit
+/// is reached.
 pub fn note(whose: &str, peer: Option<SocketAddr>, error: &io::Error) {
     let is_probe = [io::ErrorKind::UnexpectedEof, io::ErrorKind::TimedOut];
     if is_probe.contains(&error.kind()) || !has_room() {
@@ -30,7 +30,7 @@ pub fn note(whose: &str, peer: Option<SocketAddr>, error: &io::Error) {
     tracing::warn!("remote-addr" = address, %error, "rejected connection on {whose} endpoint");
 }
 
-/// Whether one more line about a stranger may be written now.
+/// Counts a log line against the rate limit and returns whether it may be written.
 pub fn has_room() -> bool {
     let now = Instant::now();
     let current = LINES.get().filter(|(begun, _)| now - *begun < SPELL);

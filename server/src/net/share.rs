@@ -1,9 +1,8 @@
-//! What one connection takes of a bound that all connections of its core have together. `grpc` and
-//! `http` count with it what arrives and is kept.
+//! A connection's share of a per-core byte budget. `grpc` and `http` use it for buffered input.
 
 use std::cell::Cell;
 
-/// One connection's part of a sum; given back when it is dropped.
+/// One connection's contribution to a shared total, subtracted on drop.
 #[derive(Debug)]
 pub struct Share<'a> {
     all: &'a Cell<usize>,
@@ -15,7 +14,7 @@ impl<'a> Share<'a> {
         Self { all, own: 0 }
     }
 
-    /// Takes `own` bytes instead of what was taken before; gives what all take together.
+    /// Sets this share to `own` bytes and returns the new total.
     pub fn set(&mut self, own: usize) -> usize {
         let all = self.all.get() - self.own + own;
         self.all.set(all);
@@ -23,7 +22,7 @@ impl<'a> Share<'a> {
         all
     }
 
-    /// As [`Share::set`]; whether all take more than `most` and this one is not `small`.
+    /// Calls [`Share::set`] and returns whether the total exceeds `most` and `own` exceeds `small`.
     pub fn is_too_much(&mut self, own: usize, small: usize, most: usize) -> bool {
         self.set(own) > most && own > small
     }

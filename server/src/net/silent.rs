@@ -1,5 +1,5 @@
-//! Connections that say nothing: new ones, and those kept for later requests. When there are too
-//! many the oldest is closed, so that a flood of silent ones does not keep others out.
+//! Tracks silent connections, either new or idle between requests. When there are too many the
+//! oldest is closed, so that a flood of them cannot lock other clients out.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -37,7 +37,7 @@ impl Silent {
         self.len() == 0
     }
 
-    /// A new connection; it has the place until that is dropped.
+    /// Registers a connection as silent until the guard is dropped.
     pub fn enter(&self) -> Waiting<'_> {
         let slot = Rc::new(Slot::default());
         self.waiting.borrow_mut().push_back(slot.clone());
@@ -47,7 +47,7 @@ impl Silent {
         Waiting { silent: self, slot }
     }
 
-    /// Has the oldest silent connection closed; whether there was one.
+    /// Signals the oldest silent connection to close. Returns false if there is none.
     pub fn evict(&self) -> bool {
         let Some(oldest) = self.waiting.borrow_mut().pop_front() else {
             return false;
@@ -60,7 +60,7 @@ impl Silent {
     }
 }
 
-/// The place of a connection among the silent ones.
+/// A connection's entry in the silent list.
 #[derive(Debug)]
 pub struct Waiting<'a> {
     silent: &'a Silent,
@@ -68,10 +68,10 @@ pub struct Waiting<'a> {
 }
 
 impl Waiting<'_> {
-    /// Hears a connection out; none if it was `over` before.
+    /// Awaits the read `heard`. Returns `None` if `over` resolves first.
     ///
     /// # Errors
-    /// It took until `timeout`, or has to make room for others.
+    /// The read fails, `timeout` expires or the connection is evicted.
     pub async fn hear<T>(
         &self,
         heard: impl Future<Output = io::Result<T>>,
@@ -80,7 +80,7 @@ impl Waiting<'_> {
     ) -> io::Result<Option<T>> {
         let (mut heard, mut timeout, mut over) = (pin!(heard), pin!(timeout), pin!(over));
         poll_fn(|cx| {
-            // Its place is taken, whatever it says now.
+            // The slot was already given away, so eviction wins over pending input.
             if self.slot.evicted.get() {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }

@@ -1,5 +1,5 @@
-//! How many client connections the node may have open at once, over all cores and listeners: each
-//! takes a file descriptor, and the log needs some, too. `accept` takes a place for each.
+//! Limits open client connections across all cores and listeners. Each uses a file descriptor, and
+//! some must remain for the WAL. `accept` acquires one slot per connection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 pub struct ConnectionSlots {
     most: usize,
     taken: AtomicUsize,
-    /// The warning that little room is left was logged, and there has not been more since.
+    /// The warning at 80% usage has been logged. Cleared when usage falls below 60%.
     told: AtomicBool,
 }
 
-/// The slots of a node. Monitoring has its own, so that it works also when clients have taken all
-/// of theirs.
+/// A node's connection slots. Monitoring has its own, so it keeps working when clients exhaust
+/// theirs.
 #[derive(Clone, Debug)]
 pub struct NodeSlots {
     pub clients: Arc<ConnectionSlots>,
@@ -23,7 +23,7 @@ pub struct NodeSlots {
 pub const PAGES_MAX: usize = 64;
 
 impl NodeSlots {
-    /// Slots for so many clients, and the usual number for the others.
+    /// Creates `clients` client slots and `PAGES_MAX` monitoring slots.
     pub fn new(clients: usize) -> Self {
         Self {
             clients: ConnectionSlots::new(clients),
@@ -51,7 +51,7 @@ impl ConnectionSlots {
         Some(ConnectionSlot(self.clone()))
     }
 
-    /// A place beyond the bound, for a connection that replaces one which is being closed.
+    /// Acquires a slot beyond the limit, for a connection that replaces an evicted one.
     pub fn enter_for_another(self: &Arc<Self>) -> ConnectionSlot {
         self.taken.fetch_add(1, Relaxed);
         ConnectionSlot(self.clone())

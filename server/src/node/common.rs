@@ -1,4 +1,4 @@
-//! What the cores of a node have in common. The main thread makes it before they start.
+//! State shared by all cores, created by the main thread before they start.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,17 +17,17 @@ use crate::tls::Tls;
 
 pub(super) struct Common {
     pub order: Arc<Order>,
-    /// Chosen anew at each start: tells two processes apart that are the same member.
+    /// Random per start, to distinguish two processes running as the same member.
     pub run: u64,
     pub config: Config,
     pub tuning: Profile,
     pub places: Places,
     pub tls: Option<Arc<Tls>>,
     pub auth: Arc<Authenticator>,
-    /// Addresses for other members, each with whether TLS is spoken there.
+    /// Peer listen addresses, and whether each uses TLS.
     pub peer_addresses: Vec<(SocketAddr, bool)>,
     pub peer_tls: Option<Arc<Tls>>,
-    /// Their connections, to the cores that they are for.
+    /// Channels that hand accepted peer connections to their target cores.
     pub to_cores: Vec<flume::Sender<Accepted>>,
     pub metrics: Metrics,
     pub stalls: StallCounts,

@@ -1,4 +1,4 @@
-//! One core's life: start with the others, serve its connections, stop.
+//! The main task of each core: start in step with the others, serve connections, shut down.
 
 use std::future::pending;
 use std::net::SocketAddr;
@@ -41,21 +41,20 @@ use crate::peer::stand_in::{self, Others};
 use crate::store_dir;
 use crate::tls::Tls;
 
-/// Longest wait for clients that do not close their connections: a little more than a connection
-/// gives its calls.
+/// Timeout for draining clients; slightly longer than a connection's grace period for its calls.
 const DRAIN_MAX: Duration = Duration::from_secs(7);
 
-/// How long a node whose disk has failed lives on to tell the others.
+/// Delay before exiting on a disk failure, so that the node can notify its peers.
 const LAST_WORDS: Duration = Duration::from_millis(20);
 
-/// Before a node that was alone tries again to listen for other members.
+/// Retry interval for binding the peer port on a node that started alone.
 const LISTEN_AGAIN: Duration = Duration::from_secs(1);
 
-/// Data in memory may take one of so many parts of it before anything is put.
+/// On a memory-backed file system such as tmpfs, at most 1/N of the usable memory counts as free.
 const MEMORY_PARTS: u64 = 4;
 
 pub(super) struct Input {
-    /// Connections of other members.
+    /// Incoming peer connections.
     pub accepted: flume::Receiver<Accepted>,
     pub mailbox: Mailbox<Message>,
     pub pulse: Pulse,
@@ -93,10 +92,10 @@ pub(super) async fn run(id: CoreId, input: Input) {
     let drain = serving.drain();
     // The node's main thread waits for every core.
     let _ = handle.serving.send(());
-    // The other end is gone only when the process ends.
+    // The sender is dropped only when the process exits.
     let _ = handle.stop.recv_async().await;
     if id == CoreId(0) && !core.context().is_alone() && core.context().order.is_open() {
-        // The others need not wait until they miss this node.
+        // Transfer leadership so that the peers need not wait for an election timeout.
         let handed = core.hand_over(0).await;
         let _ = handed.inspect_err(|error| tracing::warn!(%error, "nobody took over"));
     }
@@ -105,7 +104,7 @@ pub(super) async fn run(id: CoreId, input: Input) {
     core.stop().await;
 }
 
-/// Lets the clients of all cores get their last answers: until then every core's shards are there.
+/// Waits until all cores have drained, since any core's last requests may need this core's shards.
 async fn drain_clients(drain: &Drain, handle: &CoreHandle) {
     let late = LocalTime::default().sleep(DRAIN_MAX);
     select(pin!(drain.left()), pin!(late)).await;
@@ -127,14 +126,14 @@ async fn open_disk(config: &Config, tuning: &Profile) -> Result<DirectDisk, Boot
     })
 }
 
-/// What comes to a core and goes from it.
+/// A core's mailboxes and incoming peer connections.
 struct Outside {
     outbox: MailboxSender<Message>,
     inbox: MailboxReceiver<Message>,
     accepted: flume::Receiver<Accepted>,
 }
 
-/// A core's ways to the other members. On core 0 a thread sends heartbeats when that is busy.
+/// Creates a core's peer links. Core 0 also starts a thread that sends heartbeats while it is busy.
 fn link_up(id: CoreId, options: &NodeOptions, common: &Common) -> Rc<Links> {
     let others = (id == CoreId(0)).then(Others::default);
     let tls = common.peer_tls.clone();
@@ -194,7 +193,7 @@ async fn start(
     core.run();
     drop(spawn_scheduled(receive(core.clone(), outside.inbox)));
     let serving = Serving::new(&core, links, common);
-    // As in etcd before there is a leader: how long there is none is what is looked for there.
+    // Serve metrics before there is a leader, as etcd does, so that its absence can be monitored.
     serving.open_to_monitoring(common);
     if let Some(coordinator) = &handle.coordinator {
         if let Err(error) = core.catch_up_with_cluster().await {
@@ -203,7 +202,7 @@ async fn start(
                 .stopped()
                 .is_some_and(|why| why != Error::Stopped)
             {
-                // `stop_when_broken` knows what to do.
+                // `stop_when_broken` handles this error.
                 pending::<()>().await;
             }
             return Err(error.into());
@@ -228,8 +227,8 @@ fn open_to_members(core: &Rc<Core>, common: &Common) {
     drop(spawn_scheduled(listening));
 }
 
-/// Core 0: listens for other members, at once where the port is free or any are expected, else as
-/// soon as there are any, or former ones, who are to learn what they are.
+/// Core 0: listens for peers. If the port is taken and no peers are expected, binding is deferred
+/// until the cluster has other members, or removed ones that must learn of their removal.
 async fn listen_to_members(
     core: Rc<Core>,
     expects_members: bool,
@@ -249,7 +248,7 @@ async fn listen_to_members(
     for (addr, tls) in addresses {
         match Listener::bind_alone(addr) {
             Ok(listener) => listen(listener, addr, tls),
-            // Somebody else has the usual port, and this node may never need it.
+            // Another process has the default port, and this node may never need it.
             Err(error) if was_alone => {
                 tracing::info!(address = %addr, %error, "other members cannot connect yet");
                 taken.push((addr, tls));
@@ -262,7 +261,7 @@ async fn listen_to_members(
         let listener = loop {
             match Listener::bind_alone(addr) {
                 Ok(listener) => break listener,
-                // It has clients: these come first.
+                // Retry instead of exiting, since the node is already serving clients.
                 Err(error) => {
                     tracing::error!(address = %addr, %error, "other members cannot connect");
                     core.sleep(LISTEN_AGAIN).await;

@@ -1,13 +1,12 @@
-//! How many executors there are, which CPUs they are pinned to, and why. Called once at the start.
+//! Chooses the number of executors and their CPU pinning at startup.
 //!
-//! A pinned thread waits while another process uses its CPU, although others may be idle. So
-//! threads are pinned only where that does not happen: on CPUs that the kernel keeps free
-//! (`isolcpus=`), in a cpuset that is this process's alone, or where the flag or the profile asks
-//! for it. Elsewhere the scheduler decides, which costs nothing on a host that is otherwise idle.
+//! A pinned thread waits while another process uses its CPU, even if other CPUs are idle. So
+//! threads are pinned only on isolated CPUs (`isolcpus=`), in an exclusive cpuset, or if the flag
+//! or the profile requests it. Otherwise the scheduler places them, which costs nothing on an
+//! otherwise idle host.
 //!
-//! One executor for each CPU has the same cost: executors wake each other, and a thread that is
-//! woken waits until its CPU is free. Clients, an apiserver and the kernel's own workers need one,
-//! too.
+//! Running an executor on every CPU has the same problem: executors wake each other, and a woken
+//! thread waits until its CPU is free. Clients, an apiserver and kernel workers also need a CPU.
 
 use std::num::NonZero;
 use std::path::Path;
@@ -18,14 +17,14 @@ use rustix::thread::CpuSet;
 
 use crate::config::PinCores;
 
-/// CPUs that the kernel gives only to threads pinned to them.
+/// Lists the CPUs that the kernel reserves for pinned threads.
 const ISOLATED: &str = "devices/system/cpu/isolated";
 
 const ONLINE: &str = "devices/system/cpu/online";
 
 const CORES_MAX: u16 = 1024;
 
-/// Where control groups are mounted, below the directory of the kernel's objects.
+/// The cgroup mount point, relative to `/sys`.
 const GROUPS: &str = "fs/cgroup";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,9 +33,9 @@ pub(super) struct Chosen {
     pub why: String,
 }
 
-/// How many executors there are by default: one for each CPU that this process has for itself or
-/// was given; where it may use all of the host, one CPU is left to others. A container may have all
-/// CPUs and a quota of their time: more executors than that is worth would only wait.
+/// The default number of executors: one per CPU that is assigned or exclusive to this process, or
+/// one fewer if it shares the whole host. Capped by the container's CPU quota, since additional
+/// executors would only be throttled.
 pub(super) fn count(asked: PinCores) -> u16 {
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let quota = thread::available_parallelism().map_or(usize::MAX, NonZero::get);
@@ -99,8 +98,8 @@ fn are_isolated(cpus: &[usize], sys: &Path) -> bool {
     !cpus.is_empty() && cpus.iter().all(|cpu| isolated.contains(cpu))
 }
 
-/// Whether the control group of this process has its CPUs for itself. The group at the root has
-/// whatever there is, and shares it.
+/// Whether this process's cgroup has an exclusive cpuset. The root cgroup does not count, because
+/// it is shared.
 fn is_exclusive(groups: &str, sys: &Path) -> bool {
     let mount = sys.join(GROUPS);
     groups.lines().any(|line| {
@@ -124,7 +123,7 @@ fn is_exclusive(groups: &str, sys: &Path) -> bool {
     })
 }
 
-/// The numbers of a list of the kernel's, as `0-3,8`.
+/// Parses a kernel CPU list such as `0-3,8`.
 fn list(text: &str) -> Vec<usize> {
     let mut numbers = Vec::new();
     for part in text.trim().split(',') {

@@ -1,5 +1,5 @@
-//! How many client connections the limit on open files leaves room for. What files, rings and
-//! listeners need is kept back, so that clients never use up what the log needs.
+//! Derives the client connection limit from the open file limit. Descriptors for files, rings and
+//! listeners are reserved so that clients cannot starve the WAL.
 
 use engine::limits::PAGE_FILE_BYTES;
 use runtime::descriptors::KEPT_MIN;
@@ -8,16 +8,16 @@ use crate::fatal::Exit;
 use crate::net::accept::CORE_CONNECTIONS_MAX;
 use crate::net::slots::PAGES_MAX;
 
-/// Descriptors of each core: its ring, what wakes it, its listeners, its helper's.
+/// Descriptors per core: ring, waker, listeners and those of its helper thread.
 const OF_CORE: u64 = 8;
 
-/// Descriptors of each log beside its segments: those being filled, removed, and the directory.
+/// Descriptors per lane besides its segments: files being filled or removed, and the directory.
 const OF_LOG: u64 = 4;
 
-/// Descriptors of each shard beside its pages: an index, a manifest, pages being rewritten.
+/// Descriptors per shard besides its pages: index, manifest and pages being rewritten.
 const OF_SHARD: u64 = 4;
 
-/// Standard streams, locks, log files, what `/metrics` reads, sockets that are closing.
+/// Standard streams, locks, log files, files read for `/metrics`, and closing sockets.
 const OF_PROCESS: u64 = 50;
 
 #[derive(Clone, Copy, Debug)]
@@ -27,13 +27,13 @@ pub(super) struct Needs {
     pub segments: u32,
     pub shards: u16,
     pub pages: bool,
-    /// Most bytes of data; none without a limit.
+    /// `None` means no quota.
     pub quota_bytes: Option<u64>,
 }
 
 impl Needs {
-    /// Descriptors to keep back of `limit`: what is needed, but no more than half of them where
-    /// they are few.
+    /// Descriptors to reserve: the estimated need, capped at half of `limit` but at least
+    /// `KEPT_MIN`.
     fn kept(self, limit: u64) -> u64 {
         let each = |count: u64, of: u64| count.saturating_mul(of);
         // Files are rewritten before they are half garbage.
@@ -53,7 +53,7 @@ impl Needs {
         needed.min(limit / 2).max(KEPT_MIN)
     }
 
-    /// Client connections that the node has room for under `limit`, the limit on open files.
+    /// The maximum number of client connections under the open file limit `limit`.
     pub(super) fn connections_max(self, limit: u64) -> Result<usize, Exit> {
         let room = limit.saturating_sub(self.kept(limit));
         if room == 0 {

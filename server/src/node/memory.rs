@@ -1,5 +1,5 @@
-//! How much memory this process may use: the machine's, or what a control group leaves of it. And
-//! how memory that was freed goes back to the kernel.
+//! Determines the usable memory from physical RAM and cgroup limits, and returns freed memory to
+//! the kernel.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,10 +9,10 @@ use runtime::seam::Time;
 
 const GROUPS: &str = "/sys/fs/cgroup";
 
-/// Below it memory is little: what was freed goes back soon.
+/// With less usable memory than this, freed memory is returned promptly.
 const LITTLE_BYTES: u64 = 1 << 30;
 
-/// Whether this process may use so little that it must not keep what it does not need.
+/// Whether memory is too tight to retain freed allocations.
 pub fn is_little() -> bool {
     usable() < LITTLE_BYTES
 }
@@ -24,9 +24,9 @@ pub(super) fn usable() -> u64 {
     machine.min(limit(&groups, Path::new(GROUPS)))
 }
 
-/// The lowest limit of the control groups that `/proc/self/cgroup` lists and of those above them,
-/// `u64::MAX` where there is none. In a container the listed path is often the host's and does not
-/// exist: there the root that is mounted holds the container's limit.
+/// The lowest limit among the cgroups in `/proc/self/cgroup` and their ancestors, or `u64::MAX`. In
+/// a container the listed path is often the host's and does not exist; the mounted root then holds
+/// the container's limit.
 fn limit(groups: &str, root: &Path) -> u64 {
     let lowest = groups.lines().filter_map(|line| {
         let mut fields = line.splitn(3, ':').skip(1);
@@ -50,20 +50,20 @@ fn limit(groups: &str, root: &Path) -> u64 {
     lowest.min().unwrap_or(u64::MAX)
 }
 
-/// The number in a file; none where it holds `max` or does not exist.
+/// Reads a number from a file. `None` if the file contains `max` or does not exist.
 fn number(file: &Path) -> Option<u64> {
     fs::read_to_string(file).ok()?.trim().parse().ok()
 }
 
-/// Time between two looks. What was freed is kept for ten seconds before (`main`), since a busy
-/// server needs it again.
+/// Interval between collections. Freed memory is first retained for ten seconds (see `main`),
+/// because a busy server reuses it.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// The same where there is little memory.
+/// The interval when memory is tight.
 const LOOK_OFTEN: Duration = Duration::from_millis(200);
 
-/// Gives back what this thread freed some time ago, again and again. The allocator itself does so
-/// only when a thread allocates a lot: one at rest after a burst would keep what the burst took.
+/// Periodically returns this thread's freed memory to the kernel. mimalloc does so only while a
+/// thread allocates heavily, so a thread that goes idle after a burst would keep its peak usage.
 pub(super) async fn give_back_freed(time: impl Time) {
     let every = match is_little() {
         true => LOOK_OFTEN,
@@ -71,8 +71,8 @@ pub(super) async fn give_back_freed(time: impl Time) {
     };
     loop {
         time.sleep(every).await;
-        // SAFETY: the call may be made from any thread at any time; without the allocator behind
-        // it (in tests) it finds nothing.
+        // SAFETY: any thread may call this at any time. If mimalloc is not the global allocator (in
+        // tests), there is nothing to collect.
         unsafe { libmimalloc_sys::mi_collect(false) };
     }
 }

@@ -1,5 +1,5 @@
-//! The node: from a checked configuration to cores that serve clients, and back down. Called by
-//! `main`; it alone joins the runtime, the engine, the network and the API.
+//! Node startup and shutdown, called by `main`. This is the only module that wires together the
+//! runtime, the engine, the network and the API.
 
 mod common;
 mod core_main;
@@ -58,7 +58,7 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     let _lock: DataDirLock = take(&config.data_dir)?;
     let _wal_lock = config.wal_dir.as_deref().map(take).transpose()?;
     discover(&mut config, &signals)?;
-    // What can be wrong with the flags is found out before anything is made of the data.
+    // Detect configuration errors before modifying any data.
     let peer_tls = secured::for_members(&config)?;
     let tls = secured::for_clients(&config)?;
     let auth = secured::for_users(&config)?;
@@ -120,7 +120,7 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     fatal::exit_cleanly()
 }
 
-/// Has the first signal stop the cores, or end the process where it does not serve yet.
+/// On the first signal, stops the cores, or exits at once if the node is not serving yet.
 fn stop_on_signal(
     signals: Signals,
     stop: impl FnOnce() + Send + 'static,
@@ -130,7 +130,7 @@ fn stop_on_signal(
     let stopping = move |_: &str| {
         let _ = shutdown::notify(shutdown::STOPPING);
         if !serves.load(SeqCst) {
-            // It may wait for other members, and has nothing to hand over.
+            // Startup may be blocked on other members, and there is nothing to hand over.
             common.places.leave();
             fatal::exit_cleanly();
         }
@@ -156,7 +156,7 @@ fn is_new(config: &Config) -> bool {
     volume::is_new(&config.data_dir, config.wal_dir.as_deref())
 }
 
-/// Finds the members of a new cluster where no flag lists them.
+/// Runs discovery, if configured.
 fn discover(config: &mut Config, signals: &Signals) -> Result<(), Exit> {
     if config.discovery.is_none() {
         return Ok(());
@@ -165,7 +165,7 @@ fn discover(config: &mut Config, signals: &Signals) -> Result<(), Exit> {
     signals.end_during(|| discovery::find(config, is_new))
 }
 
-/// A new member of a cluster that runs asks the others who it is.
+/// A new member of an existing cluster fetches its identity from its peers.
 fn join_cluster(config: &mut Config, tls: Option<&Tls>, signals: &Signals) -> Result<(), Exit> {
     let joins = config.flags.initial_cluster_state == ClusterState::Existing;
     match joins && options::is_cluster(config) && is_new(config) {
@@ -176,7 +176,7 @@ fn join_cluster(config: &mut Config, tls: Option<&Tls>, signals: &Signals) -> Re
 
 fn check_volume(config: &Config) -> Result<(), Exit> {
     match options::is_cluster(config) || config.discovery.is_some() {
-        // It copies the data of the others.
+        // A cluster member can recover missing data from its peers.
         true => Ok(()),
         false => {
             let state = config.flags.initial_cluster_state;
@@ -185,7 +185,7 @@ fn check_volume(config: &Config) -> Result<(), Exit> {
     }
 }
 
-/// A core that does not turn ends the node.
+/// Watchdog callback: exits the process because a core has stalled.
 fn give_up(core: CoreId, checks: u32) {
     let checked_ms = WatchdogConfig::default().check.as_millis() as u64;
     fatal::exit(&Exit::CoreStalled {
@@ -194,8 +194,7 @@ fn give_up(core: CoreId, checks: u32) {
     })
 }
 
-/// What the host's CPUs and its limit on open files are used for; one line in the log has all of
-/// it.
+/// Chooses CPU pinning and connection limits for this host, and logs the effective settings.
 fn fit_to_host(
     config: &Config,
     cores: u16,
@@ -243,7 +242,7 @@ fn pin_cores(config: &Config, tuning: &Profile) -> PinCores {
     }
 }
 
-/// Client connections that the limit on open files leaves room for; raises the limit first.
+/// Raises the open file limit and returns the number of client connections it allows.
 fn connections_max(config: &Config, cores: u16, tuning: &Profile) -> Result<usize, Exit> {
     let needs = descriptors::Needs {
         cores,

@@ -1,4 +1,4 @@
-//! The configuration in the engine's terms.
+//! Converts the server configuration to engine options.
 
 use std::time::Duration;
 
@@ -17,18 +17,18 @@ use crate::config::{AutoCompaction, CLUSTER_SHARDS, ClusterState, Config, versio
 use crate::grpc::limits::MESSAGE_OVERHEAD_BYTES;
 use crate::node::memory;
 
-/// The part of the memory that pages may take: one of so many. The rest is for the index, requests
-/// and whoever else is on the machine.
+/// The page cache defaults to 1/N of the memory. The rest is for the index, requests and other
+/// processes.
 const MEMORY_PARTS: u64 = 4;
 
-/// The part of the memory that requests under way may take, as much for changes that are not in
-/// pages yet, and as much for events that wait for slow watchers.
+/// In-flight requests, staged changes and events queued for slow watchers each get 1/N of the
+/// memory.
 const CHANGES_PARTS: u64 = 8;
 
-/// What a shard's changes may take in any case.
+/// Minimum budget for a shard's staged changes.
 const STAGED_BYTES_LEAST: u64 = 16 << 20;
 
-/// What a core's requests may take beside the largest one, and its events.
+/// Minimum per-core budget for watch events, and for requests on top of one of maximum size.
 const REQUESTS_BYTES_LEAST: u64 = 16 << 20;
 
 pub(super) fn node_options(config: &Config, profile: &Profile, cores: u16) -> NodeOptions {
@@ -99,15 +99,15 @@ pub(super) fn is_cluster(config: &Config) -> bool {
     config.initial_cluster.members() > 1
 }
 
-/// Whether the port for members has to be free at the start: where the configuration names some, or
-/// says where they are to connect. A node by itself does without the usual port if others have it.
+/// Whether the peer port must be free at startup: true if other members or a non-default peer
+/// listen URL are configured. A standalone node can start with the default port taken.
 pub(super) fn expects_members(config: &Config) -> bool {
     let mut listened = config.flags.listen_peer_urls.iter();
     is_cluster(config) || listened.any(|url| url.as_str() != PEER_URL)
 }
 
 pub(super) fn call_limits(config: &Config) -> crate::grpc::Limits {
-    /// Where the flag's 0 stands for never.
+    /// A flag value of 0 means never.
     fn or_never(time: Duration) -> Duration {
         if time.is_zero() { Duration::MAX } else { time }
     }
@@ -122,17 +122,17 @@ pub(super) fn call_limits(config: &Config) -> crate::grpc::Limits {
     limits
 }
 
-/// What each of so many may take of the part of the memory that is for changes.
+/// One `CHANGES_PARTS` fraction of `memory`, divided by `among`.
 fn share(memory: u64, among: u16) -> u64 {
     memory / CHANGES_PARTS / u64::from(among.max(1))
 }
 
-/// Bytes that one of `shards` may have changed and not in pages yet, with so much memory.
+/// Per-shard limit on staged bytes.
 fn staged_bytes_max(shards: u16, memory: u64) -> u64 {
     share(memory, shards).clamp(STAGED_BYTES_LEAST, STAGED_BYTES_MAX as u64)
 }
 
-/// What one of `cores` may ask at once, with so much memory; some of the largest requests at least.
+/// Per-core limit on in-flight requests, with a floor that covers a maximum-size request.
 fn load_max(cores: u16, memory: u64, request_bytes_max: u64) -> LoadMax {
     let usual = LoadMax::of_core(cores);
     let part = share(memory, cores).max(request_bytes_max + REQUESTS_BYTES_LEAST);
@@ -142,7 +142,7 @@ fn load_max(cores: u16, memory: u64, request_bytes_max: u64) -> LoadMax {
     }
 }
 
-/// Bytes of events that wait for slow watchers of one of `cores`, with so much memory.
+/// Per-core limit on the bytes of events queued for slow watchers.
 fn watch_bytes_max(cores: u16, memory: u64) -> usize {
     let part = share(memory, cores).max(REQUESTS_BYTES_LEAST);
     let usual = Settings::default().queued_bytes;
@@ -153,7 +153,7 @@ pub(super) fn page_cache_bytes(config: &Config) -> u64 {
     page_cache_of(config, memory::usable())
 }
 
-/// The flag, else a part of the memory, but no more than data may take.
+/// The flag's value, or else a fraction of the memory capped at the quota.
 fn page_cache_of(config: &Config, memory: u64) -> u64 {
     let quota = config.quota_bytes.unwrap_or(u64::MAX);
     let usual = (memory / MEMORY_PARTS).min(quota);
@@ -161,8 +161,8 @@ fn page_cache_of(config: &Config, memory: u64) -> u64 {
     config.flags.page_cache_bytes.unwrap_or(usual)
 }
 
-/// The flags, else etcd's defaults. Members have to keep the same time, whatever their disks, and a
-/// node that is alone may have others later: so the profile says nothing.
+/// Timing from the flags or etcd's defaults. The tuning profile is ignored: all members need the
+/// same timing regardless of their disks, and a standalone node may gain members later.
 pub(super) fn timing(config: &Config) -> Timing {
     let raft = config.timing.unwrap_or_default();
     Timing {
@@ -171,7 +171,7 @@ pub(super) fn timing(config: &Config) -> Timing {
     }
 }
 
-/// Least time to live of a lease.
+/// Minimum lease TTL.
 fn ttl_min_s(config: &Config) -> i64 {
     timing(config).ttl_min_s()
 }
@@ -203,9 +203,9 @@ mod tests {
         };
         let small = 256 << 20;
         assert!(all(small) <= small * 7 / 8, "{}", all(small));
-        // A large machine does not have more of it than is useful.
+        // The budgets stop growing on large machines.
         assert_eq!(all(32 << 30), all(64 << 30));
-        // Also with many cores, each of which has a small share, usual requests are taken.
+        // Ordinary requests still fit when many cores each get a small share.
         let grpc = call_limits(&config("")).shared_by(31, small);
         assert!(grpc.core_partial_bytes_max >= 2 * grpc.message_bytes_max);
         assert!(load_max(63, small, 60 << 20).bytes > 60 << 20);
@@ -216,7 +216,7 @@ mod tests {
         for profile in Profile::built_in_names() {
             let profile = Profile::built_in(profile).expect("built in");
             let of = |flags: &str| node_options(&config(flags), &profile, 1).ttl_min_s;
-            // What etcd 3.7.3 answers to a grant of one second.
+            // The TTLs that etcd 3.7.3 returns for a one-second grant.
             assert_eq!(of(""), 2, "{}", profile.name);
             assert_eq!(of("--election-timeout 1350"), 2);
             assert_eq!(of("--heartbeat-interval 300 --election-timeout 1700"), 3);

@@ -1,4 +1,4 @@
-//! Where the node listens: the flags' URLs, each checked before a core serves.
+//! The node's listen addresses, each checked before any core starts serving.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,11 +10,11 @@ use crate::net::{Speech, port};
 
 use super::options;
 
-/// Addresses in use are looked at again for so long: as the data directory, they may be held by a
-/// process that has ended, until the kernel comes to it.
+/// How long to retry an address that is in use. Like the data directory lock, it may be held by a
+/// dead process that the kernel has not torn down yet.
 const PATIENCE: Duration = crate::fatal::lock::PATIENCE;
 
-/// Places of one flag, each with what is spoken there.
+/// The listen addresses of one flag, each serving TLS, plaintext or both.
 #[derive(Debug)]
 pub(super) struct Kind {
     pub flag: &'static str,
@@ -54,11 +54,11 @@ impl Kind {
     }
 }
 
-/// Where clients connect.
+/// The client and metrics listen addresses.
 #[derive(Debug)]
 pub(super) struct Places {
     pub clients: Kind,
-    /// For HTTP alone: the first have gRPC alone then.
+    /// HTTP-only addresses. If there are any, `clients` serves only gRPC.
     pub http: Kind,
     pub metrics: Kind,
 }
@@ -72,7 +72,7 @@ impl Places {
         })
     }
 
-    /// Takes away what would be left of them on the disk.
+    /// Removes the Unix socket files.
     pub fn leave(&self) {
         let all = [&self.clients, &self.http, &self.metrics];
         all.into_iter()
@@ -81,7 +81,7 @@ impl Places {
     }
 }
 
-/// Where other members connect, each with whether TLS is spoken there.
+/// The peer listen addresses, and whether each uses TLS.
 pub(super) fn of_members(config: &Config) -> Result<Vec<(SocketAddr, bool)>, Exit> {
     let place = |url: &Url| {
         let mut addr = url.bind_addr().map_err(Exit::BadConfig)?;

@@ -1,4 +1,4 @@
-//! Certificates and keys of this node, off the files that the flags name.
+//! Loads the node's certificates and keys from the configured files.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,27 +10,27 @@ use crate::fatal::Exit;
 use crate::metrics::Metrics;
 use crate::tls::Tls;
 
-/// For the listeners for clients and for pages.
+/// TLS for the client and metrics listeners.
 pub(super) fn for_clients(config: &Config) -> Result<Option<Arc<Tls>>, Exit> {
     let urls = config.listen_client_urls.iter();
     let urls = urls.chain(&config.advertise_client_urls);
     load(config.client_tls.as_ref(), urls)
 }
 
-/// For what members say to each other.
+/// TLS for peer connections.
 pub(super) fn for_members(config: &Config) -> Result<Option<Arc<Tls>>, Exit> {
     let urls = config.flags.listen_peer_urls.iter();
     let urls = urls.chain(&config.flags.initial_advertise_peer_urls);
     load(config.peer_tls.as_ref(), urls)
 }
 
-/// For those who log in.
+/// The authenticator, with its JWT keys if configured.
 pub(super) fn for_users(config: &Config) -> Result<Arc<Authenticator>, Exit> {
     let made = Authenticator::new(&config.auth);
     made.map_err(|why| Exit::BadConfig(format!("--auth-token: {why}")))
 }
 
-/// Where certificates are made here, they are for the hosts of these URLs.
+/// If a self-signed certificate is generated, it covers the hosts of `urls`.
 fn load<'a>(
     config: Option<&TlsConfig>,
     urls: impl Iterator<Item = &'a Url>,
@@ -41,7 +41,7 @@ fn load<'a>(
     config.map(load).transpose().map_err(Exit::BadConfig)
 }
 
-/// Has files read again that change, and shows how long certificates hold.
+/// Starts reloading changed TLS files and exporting certificate expiry as metrics.
 pub(super) fn keep_fresh(all: [&Option<Arc<Tls>>; 2], metrics: &Metrics) {
     for (listeners, tls) in all.into_iter().enumerate() {
         let metrics = metrics.clone();

@@ -1,4 +1,4 @@
-//! What a core serves and where: calls and pages for clients, pages alone for monitoring.
+//! A core's listeners: gRPC and HTTP for clients, and HTTP only for monitoring.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub(super) struct Serving {
 }
 
 impl Serving {
-    /// Nothing is open yet.
+    /// Sets up the services without opening any listener.
     pub fn new(core: &Rc<Core>, links: Rc<Links>, common: &Common) -> Self {
         let flags = &common.config.flags;
         let request_bytes_max = flags.max_request_bytes as usize;
@@ -54,7 +54,7 @@ impl Serving {
         }
     }
 
-    /// What ends the connections.
+    /// The handle that drains connections at shutdown.
     pub fn drain(&self) -> Drain {
         self.drain.clone()
     }
@@ -115,7 +115,7 @@ impl Serving {
 }
 
 fn listen(id: CoreId, addr: &Place, flag: &'static str, front: Front<Api, LocalTime, Pages>) {
-    // etcd's words.
+    // These messages match etcd's.
     let serving = match front.tls.is_some() && !front.takes_plain {
         true => "serving client traffic securely",
         false => "serving client traffic insecurely; this is strongly discouraged!",

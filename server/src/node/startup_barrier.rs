@@ -1,6 +1,6 @@
-//! Keeps the cores in step while the node starts and stops. Core 0 coordinates: it reads the disk
-//! and gives each core its share, and says when to serve. Also carries the request to drain
-//! clients, and to stop when all cores have.
+//! Synchronizes the cores during startup and shutdown. Core 0 coordinates: it reads the disk, sends
+//! each core its share and signals when to serve. At shutdown, all cores drain their clients before
+//! any of them stops.
 
 use std::time::Duration;
 
@@ -11,42 +11,42 @@ use runtime::seam::Time;
 
 use crate::fatal::{self, Exit};
 
-/// Room in each queue: more messages than any core is ever sent before it takes one.
+/// Channel capacity, large enough that a send never blocks.
 const ROOM: usize = 4096;
 
-/// How long a core waits for the reason of core 0, which has ended.
+/// After core 0 dies, how long other cores wait for the process to exit with core 0's error.
 const REASON_MAX: Duration = Duration::from_secs(5);
 
-/// What core 0 sends to every core, in this order.
+/// Messages from core 0 to every core, in the order they are sent.
 #[derive(Debug)]
 pub(super) enum StartupMessage {
-    /// This core's share of what is on the disk.
+    /// This core's share of the on-disk state.
     Share(Box<CoreImage>),
     /// All cores are prepared.
     Run,
     /// The node has caught up with its cluster.
     Serve,
-    /// No core has clients any more.
+    /// All cores have drained their clients.
     Stop,
 }
 
 pub(super) struct CoreHandle {
     /// From core 0.
     messages: Receiver<StartupMessage>,
-    /// To core 0: this core has come to where the next message is awaited.
+    /// To core 0: this core has reached the barrier.
     step: Sender<()>,
-    /// To the node: this core listens.
+    /// To the main thread: this core is listening.
     pub serving: Sender<()>,
-    /// Asks to drain clients.
+    /// Receives the request to drain clients and stop.
     pub stop: Receiver<()>,
-    /// On core 0 only: the ends of all cores.
+    /// Set on core 0 only.
     pub coordinator: Option<Coordinator>,
 }
 
 impl CoreHandle {
-    /// Waits until every core has come here; core 0 then sends them this message.
+    /// Waits until every core reaches this barrier. Core 0 then releases them with `message`.
     pub async fn meet(&self, message: impl Fn() -> StartupMessage) {
-        // The other end is gone only when the process ends.
+        // The receiver is dropped only when the process exits.
         let _ = self.step.send(());
         if let Some(coordinator) = &self.coordinator {
             coordinator.all().await;
@@ -55,8 +55,8 @@ impl CoreHandle {
         self.next().await;
     }
 
-    /// The next message of core 0. Where that has ended for a reason, it or the node is about to
-    /// end the process with it, which must not be hidden behind another one of this core.
+    /// Receives the next message from core 0. If core 0 has died, the process is about to exit with
+    /// its error, so this waits before exiting to avoid masking that error.
     pub async fn next(&self) -> StartupMessage {
         if let Ok(message) = self.messages.recv_async().await {
             return message;
@@ -67,7 +67,7 @@ impl CoreHandle {
     }
 }
 
-/// Core 0's end: what it sends to the others and gets from them.
+/// Core 0's channels to and from all cores.
 pub(super) struct Coordinator {
     pub messages: Vec<Sender<StartupMessage>>,
     steps: Receiver<()>,
@@ -76,12 +76,12 @@ pub(super) struct Coordinator {
 impl Coordinator {
     pub fn send(&self, message: impl Fn() -> StartupMessage) {
         for core in &self.messages {
-            // A core that is gone ends the process with its own reason.
+            // If the core has died, the process exits with that core's error.
             let _ = core.send(message());
         }
     }
 
-    /// Waits until every core has come to its next step; false if none is left to do so.
+    /// Waits until every core reaches the barrier. Returns false if all senders are gone.
     async fn all(&self) -> bool {
         for _ in &self.messages {
             if self.steps.recv_async().await.is_err() {
@@ -123,7 +123,7 @@ impl StartupBarrier {
         }
     }
 
-    /// The cores' ends, core 0 first. Once.
+    /// Takes the cores' handles, core 0 first. Call this only once.
     pub fn handles(&mut self) -> Vec<CoreHandle> {
         std::mem::take(&mut self.handles)
     }
@@ -133,13 +133,13 @@ impl StartupBarrier {
         let cores = self.stop.clone();
         move || {
             for core in &cores {
-                // A core that is gone has stopped.
+                // A send fails only if the core has already stopped.
                 let _ = core.send(());
             }
         }
     }
 
-    /// Calls `ready` when every core listens; not if one ends before.
+    /// Calls `ready` once every core is listening. Returns without calling it if the cores exit.
     pub fn wait_ready(&self, ready: impl FnOnce()) {
         for _ in 0..self.cores {
             if self.serving.recv().is_err() {

@@ -1,6 +1,6 @@
-//! Which tuning profile is in force: the one that was asked for, else the one kept beside the
-//! store, else the one that a short probe of the disk picks, which is then kept. Called once at the
-//! start, while the data directory is held and before any executor runs.
+//! Selects the tuning profile: the one given by flag, else the one saved next to the store, else
+//! one chosen by a short disk probe and then saved. Runs once at startup, with the data directory
+//! locked and before any executor starts.
 
 use std::fs::File;
 use std::io;
@@ -13,20 +13,18 @@ use tuning::{Durable, DurableWrites, Profile, Told};
 use crate::fatal::Exit;
 use crate::whole_file;
 
-/// The file that keeps what the probe picked. Made to be read, changed or removed by people:
-/// without it the next start probes again.
+/// Stores the probed profile. Operators may edit it, or delete it to probe again at the next start.
 const KEPT_FILE: &str = "TUNING.toml";
 
-/// Its place in the data directory, with all other data: who moves that away finds the directory as
-/// empty as etcd leaves it.
+/// The file is kept with all other data, so that moving `member` away leaves the data directory
+/// empty, as with etcd.
 const PLACE: &str = "member";
 
 const PROBE_FILE: &str = ".tuning-probe";
 const BLOCK_BYTES: usize = 4096;
-/// How often the probe looks at the disk. What is kept for good must not go by a moment in which
-/// somebody else was busy on the machine.
+/// Number of probe rounds, so that a momentary load spike does not determine the saved profile.
 const LOOKS: usize = 3;
-/// Durable writes of a look, and when it ends with fewer.
+/// Durable writes per round. A round stops early once it exceeds `BUDGET`.
 const WRITES: usize = 48;
 const BUDGET: Duration = Duration::from_millis(100);
 
@@ -36,8 +34,8 @@ pub struct Tuned {
     pub why: String,
 }
 
-/// Finds the profile for the data directory `dir`, which is held and has its `member`, and the log
-/// in it or in `log_dir`. `given` is the one of `--tuning-profile`; it is used and not kept.
+/// Selects the profile for `dir`, which must be locked and contain `member`. The probe uses
+/// `log_dir` if set. `given` comes from `--tuning-profile`; it takes precedence and is not saved.
 pub fn find(dir: &Path, log_dir: Option<&Path>, given: Option<&Profile>) -> Result<Tuned, Exit> {
     if let Some(profile) = given {
         return Ok(Tuned {
@@ -46,7 +44,7 @@ pub fn find(dir: &Path, log_dir: Option<&Path>, given: Option<&Profile>) -> Resu
         });
     }
     let kept = dir.join(PLACE).join(KEPT_FILE);
-    // Earlier builds had it there.
+    // Earlier builds stored the file at the top level.
     let _ = std::fs::rename(dir.join(KEPT_FILE), &kept);
     match std::fs::read_to_string(&kept) {
         Ok(text) => {
@@ -92,16 +90,16 @@ fn probe_and_keep(dir: &Path, probed: &Path) -> io::Result<Tuned> {
     })
 }
 
-/// Times durable 4 KiB writes to space that was written before, as those of the log are.
+/// Times durable 4 KiB overwrites of existing data, which is how the WAL writes.
 fn measure(path: &Path) -> io::Result<Durable> {
     let plain = whole_file::create(path)?;
     plain.write_all_at(&vec![0x5a; WRITES * BLOCK_BYTES], 0)?;
     plain.sync_all()?;
     drop(plain);
     let open = |flags| File::options().write(true).custom_flags(flags).open(path);
-    // A file system in memory has no direct writes.
+    // In-memory file systems may not support `O_DIRECT`.
     let file = open(libc::O_DSYNC | libc::O_DIRECT).or_else(|_| open(libc::O_DSYNC))?;
-    // Direct writes come from aligned memory.
+    // `O_DIRECT` needs an aligned buffer.
     let memory = vec![0xa5; 2 * BLOCK_BYTES];
     let skip = memory.as_ptr().align_offset(BLOCK_BYTES);
     let block = &memory[skip..skip + BLOCK_BYTES];
@@ -121,7 +119,7 @@ fn measure(path: &Path) -> io::Result<Durable> {
     looks.collect::<io::Result<Vec<_>>>().map(together)
 }
 
-/// Median, mean and 99th percentile; there is at least one time.
+/// Median, mean and 99th percentile. `times_us` must not be empty.
 fn summary(mut times_us: Vec<u64>) -> Durable {
     times_us.sort_unstable();
     let at = |percent: usize| times_us[(times_us.len() - 1) * percent / 100];
@@ -132,9 +130,9 @@ fn summary(mut times_us: Vec<u64>) -> Durable {
     }
 }
 
-/// The result of all looks, of which there is at least one. Others on the machine only ever make a
-/// write slower, so that the best median and tail are the disk's own; of the means it is the middle
-/// one, since a limit on operations lets the first look through in a burst.
+/// Combines one or more rounds. Interference can only slow writes down, so the lowest p50 and p99
+/// describe the disk best. For the mean, the median round is used, because an IOPS limit lets the
+/// first round through as a burst.
 fn together(looks: Vec<Durable>) -> Durable {
     let sorted = |figure: fn(&Durable) -> u64| {
         let mut figures: Vec<_> = looks.iter().map(figure).collect();
@@ -148,7 +146,7 @@ fn together(looks: Vec<Durable>) -> Durable {
     }
 }
 
-/// What the kernel reports of the device below `dir`.
+/// Reads the properties of the device that holds `dir` from sysfs.
 fn told(dir: &Path) -> Told {
     let Ok(metadata) = std::fs::metadata(dir) else {
         return Told::default();
@@ -167,7 +165,7 @@ fn told(dir: &Path) -> Told {
     }
 }
 
-/// Whether the kernel takes a device for one that turns; `None` where it does not report it.
+/// The kernel's `rotational` flag, or `None` if it is not reported.
 fn rotational(base: &str) -> Option<bool> {
     // A partition's queue is that of its disk, one directory up.
     let text = ["queue", "../queue"]
@@ -180,7 +178,7 @@ fn rotational(base: &str) -> Option<bool> {
     }
 }
 
-/// How a write is made durable, for the log.
+/// The name of the durability mode, for logging.
 pub fn durable(profile: &Profile) -> &'static str {
     match profile.wal.durable_writes {
         DurableWrites::Auto => "auto",

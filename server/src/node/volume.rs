@@ -1,5 +1,5 @@
-//! Whether the data directory is the one that was meant: a volume that was not mounted looks like a
-//! new directory. Called at the start, before anything is made there.
+//! Startup checks of the data directory, run before anything is created in it. They catch an
+//! unmounted volume, which looks like a new directory.
 
 use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -14,20 +14,19 @@ use crate::config::ClusterState;
 use crate::fatal::Exit;
 use crate::store_dir;
 
-/// What the making of a node leaves in its directory before the superblock. Others may have files
-/// of their own there.
+/// What initialization creates before the superblock. Any other files may be unrelated.
 const PARTS: [&str; 4] = [WAL_DIR, checkpoint::DIR, pages::DIR, RESTORING];
 
-/// Directories that scripts beside etcd look for: without them they take the member for one that
-/// never was. Programs that open etcd's files in them are not helped by that.
+/// Scripts written for etcd check these directories to decide whether a member has run before.
+/// Tools that open etcd's files inside them still do not work.
 const OF_ETCD: [&str; 2] = ["member/snap", "member/wal"];
 
-/// Makes the data directory look like one of etcd's from outside.
+/// Creates etcd's directory layout and the WAL guard file.
 pub(super) fn resemble(dir: &Path, wal: Option<&Path>) {
     let own_log = dir.join(OF_ETCD[1]);
     for part in OF_ETCD {
         let mut made = std::fs::DirBuilder::new();
-        // Nothing here needs them: a full disk says so elsewhere.
+        // Best effort: the server does not need these, and a full disk is reported elsewhere.
         let _ = made.recursive(true).mode(0o700).create(dir.join(part));
     }
     for log in [&*own_log].into_iter().chain(wal) {
@@ -38,7 +37,7 @@ pub(super) fn resemble(dir: &Path, wal: Option<&Path>) {
     }
 }
 
-/// Refuses to make a new store where, by the flags, there is one.
+/// Refuses to create a new store if the flags say that one exists.
 pub(super) fn check(dir: &Path, wal: Option<&Path>, state: ClusterState) -> Result<(), Exit> {
     if state == ClusterState::New || !is_new(dir, wal) {
         return Ok(());
@@ -50,17 +49,17 @@ pub(super) fn check(dir: &Path, wal: Option<&Path>, state: ClusterState) -> Resu
     )))
 }
 
-/// Whether a node would make its store in `dir`, with its log in `wal` if that is elsewhere.
+/// Whether a node would create a new store in `dir`. `wal` is the separate WAL directory, if any.
 pub(super) fn is_new(dir: &Path, wal: Option<&Path>) -> bool {
     if store_dir::has_store(dir).unwrap_or(true) || etcd::has_data(dir) {
         return false;
     }
     let places = [dir, &store_dir::of(dir)];
-    // It may lie in the data directory, under any name.
+    // `--wal-dir` may be inside the data directory under any name, and does not indicate data.
     let wal = wal.and_then(|wal| wal.canonicalize().ok());
     let is_part = |path: &Path| path.canonicalize().is_ok_and(|path| Some(path) != wal);
     let has = |part: &str| places.iter().any(|place| is_part(&place.join(part)));
-    // Its making was cut short: nothing was ever in it.
+    // A store whose initialization was interrupted never held data.
     has(INITIALIZING) || !PARTS.iter().any(|part| has(part))
 }
 

@@ -1,5 +1,5 @@
-//! The connections of other members to this one. Core 0 listens and reads for which core a
-//! connection is; that core finds out whether the other side is a member, and serves it.
+//! Incoming peer connections. Core 0 accepts them and reads which core each is addressed to. That
+//! core verifies that the peer is a member and serves the connection.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -43,38 +43,38 @@ use crate::net::rejected;
 use crate::net::silent::Silent;
 use crate::tls::Tls;
 
-/// How long a new connection may take to say who it is.
+/// Timeout for a new connection's hello or TLS preface.
 const HELLO_MAX: Duration = Duration::from_secs(2);
 
-/// How long a member that connects may not be reached itself before that is logged.
+/// Warn if a connected member has been unreachable at its own URLs for this long.
 const UNHEARD_MAX: Duration = Duration::from_secs(5);
 
-/// After an accept that failed for want of descriptors or memory.
+/// Backoff after `accept` fails, typically for lack of descriptors or memory.
 const RETRY: Duration = Duration::from_millis(50);
 
-/// Connections on their way to one core.
+/// Capacity of each core's queue of accepted connections.
 const ACCEPTED_MAX: usize = 256;
 
-/// Connections whose first bytes are awaited; for one more the oldest is closed.
+/// Maximum connections waiting for their first bytes. Beyond that the oldest is closed.
 const SILENT_MAX: usize = 256;
 
-/// A connection on its way to its core.
+/// A connection being handed to its target core.
 #[derive(Debug)]
 pub struct Accepted {
     socket: OwnedFd,
     received: Vec<u8>,
     core: u16,
-    /// None where it comes by TLS, which begins on that core.
+    /// `None` for TLS connections, whose handshake runs on the target core.
     hello: Option<Hello>,
 }
 
-/// The ways of connections to so many cores: both ends, by core.
+/// Creates one handoff channel per core.
 pub fn ways_to(cores: u16) -> (Vec<Sender<Accepted>>, Vec<Receiver<Accepted>>) {
     let way = |_| flume::bounded(ACCEPTED_MAX);
     (0..cores).map(way).unzip()
 }
 
-/// Core 0: takes connections, and gives each to the core that it names.
+/// Core 0: accepts connections and hands each to the core it is addressed to.
 pub async fn listen(
     listener: Listener,
     cores: Rc<[Sender<Accepted>]>,
@@ -101,8 +101,7 @@ pub async fn listen(
                 Ok(None | Some(None)) => {}
                 Ok(Some(Some(accepted))) => {
                     let core = usize::from(accepted.core) % cores.len();
-                    // A core that does not come to it is asked again: members try until they are
-                    // served.
+                    // If the core's queue is full, drop the connection; the peer will redial.
                     let _ = cores[core].try_send(accepted);
                 }
                 Err(error) => tracing::debug!(?peer, %error, "no member connected"),
@@ -111,7 +110,7 @@ pub async fn listen(
     }
 }
 
-/// Finds out whom a connection is for; none where somebody asked for a page, and has it.
+/// Reads the hello to find the target core. Serves an HTTP request directly and returns `None`.
 async fn greet(mut io: CoalescedStream, own: &Core) -> io::Result<Option<Accepted>> {
     let mut bytes = [0; HELLO_BYTES];
     let (first, rest) = bytes.split_at_mut(pages::GET.len());
@@ -138,7 +137,7 @@ async fn greet(mut io: CoalescedStream, own: &Core) -> io::Result<Option<Accepte
     }
 }
 
-/// As [`greet`], where members talk by TLS alone.
+/// Like [`greet`], for a TLS listener.
 async fn greet_secured(
     mut io: CoalescedStream,
     peer: Option<SocketAddr>,
@@ -176,29 +175,29 @@ async fn shake_hands(
     Ok(Box::new(io))
 }
 
-/// Says why a connection is refused, and closes it.
+/// Sends the reason for rejecting a connection, then closes it.
 async fn turn_away(mut io: Stream, why: &Status) -> io::Error {
     for piece in frame::encode(Kind::Refusal, 0, refuse(why)) {
-        // It may be gone.
+        // The peer may already have disconnected.
         let _ = io.write_all(&piece).await;
     }
     let _ = io.shutdown().await;
     io::Error::other(why.message.clone())
 }
 
-/// What the connections of other members to one core have in common.
+/// State shared by a core's incoming peer connections.
 pub struct Served {
     pub core: Rc<Core>,
-    /// This core's own ways to the other members.
+    /// This core's outgoing links.
     pub links: Rc<Links>,
     pub tls: Option<Arc<Tls>>,
     pub metrics: Arc<CoreMetrics>,
-    /// The bound of a client's request.
+    /// Maximum size of a client request.
     pub request_bytes_max: usize,
     pub auth: Arc<Authenticator>,
 }
 
-/// A core: serves the connections that are for it.
+/// Serves the peer connections handed to this core.
 pub async fn serve(served: Served, accepted: Receiver<Accepted>) {
     let served = Rc::new(served);
     while let Ok(Accepted {
@@ -208,7 +207,7 @@ pub async fn serve(served: Served, accepted: Receiver<Accepted>) {
         ..
     }) = accepted.recv_async().await
     {
-        // It may have ended already.
+        // The connection may already be closed.
         let Ok(io) = CoalescedStream::new(socket) else {
             continue;
         };
@@ -233,7 +232,7 @@ pub async fn serve(served: Served, accepted: Receiver<Accepted>) {
 }
 
 impl Served {
-    /// Does the handshake with a member, and hears who it is.
+    /// Performs the TLS handshake and reads the peer's hello.
     async fn meet(&self, mut io: CoalescedStream, received: &[u8]) -> io::Result<(Stream, Hello)> {
         io.unread(received);
         let peer = io.peer_addr().ok();
@@ -261,7 +260,7 @@ async fn serve_one(served: &Served, io: Stream, received: &[u8], hello: Hello) -
     let context = core.context();
     if let Err(mut why) = hello.check(&own, &context.members()) {
         if why.code == hello::LACKS && !context.order.is_whole() {
-            // It has no more to say of the cluster than the other one.
+            // This node has not caught up either, so its rejection must not be fatal to the peer.
             why.code = Code::FailedPrecondition;
         }
         return turn_away(io, &why).await;
@@ -290,7 +289,7 @@ async fn serve_one(served: &Served, io: Stream, received: &[u8], hello: Hello) -
     };
     let mut unheard = Unheard::default();
     let receive = |frame: Frame| match frame.kind {
-        // Without an answer it is said again.
+        // Drop messages from an unverified process. The sender retransmits them.
         Kind::Engine if !links.is_member(hello.from, hello.run) => {
             unheard.note(hello.from, &context.members());
         }
@@ -312,8 +311,8 @@ async fn serve_one(served: &Served, io: Stream, received: &[u8], hello: Hello) -
     }
 }
 
-/// Since when what a member says does not count, because nobody answers at its URLs; and whether
-/// that was logged.
+/// When this connection first dropped a message because the member is unreachable at its URLs, and
+/// whether that has been logged.
 #[derive(Default)]
 struct Unheard(Option<Instant>, bool);
 
@@ -337,7 +336,7 @@ fn urls_of(member: u64, members: &Members) -> String {
         .unwrap_or_default()
 }
 
-/// Two hosts have the same data or the same flags.
+/// The error for a duplicate member: two hosts with the same data or flags.
 fn twice(member: u64, members: &Members) -> Status {
     let why = format!(
         "another process is member {member:x}, at {}: its data was copied, or its name and URLs \
@@ -354,7 +353,7 @@ fn take_in(core: &Rc<Core>, from: u64, payload: Bytes) {
     }
 }
 
-/// The calls of another member's clients that this one answers. Dropped, they end.
+/// Client calls forwarded by a peer. Dropping this cancels them.
 struct Calls {
     api: Rc<Api>,
     outbox: Rc<Outbox>,
@@ -366,7 +365,7 @@ impl Calls {
         let Frame {
             token, mut payload, ..
         } = frame;
-        // Those that are done are found out now and then.
+        // Prune finished calls periodically.
         if self.running.len().is_multiple_of(1024) {
             self.running.retain(|_, call| !call.is_canceled());
         }

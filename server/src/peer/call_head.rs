@@ -1,12 +1,11 @@
-//! What stands before the message of a call that another member is to answer: the method, and who
-//! calls.
+//! The header of a forwarded call: the method and the caller's credentials.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::grpc::{Credentials, Method};
 
-/// One byte for the method and one for the kind of credentials, then what belongs to that kind:
-/// texts with two bytes for their length, and of a session the revision before them.
+/// Encodes one byte for the method, one for the credential type, then the credentials. Strings have
+/// a two-byte length prefix; a session puts its revision before them.
 pub fn call_head(method: Method, credentials: &Credentials) -> Bytes {
     let mut head = BytesMut::new();
     head.put_u8(method as u8);
@@ -35,13 +34,13 @@ pub fn call_head(method: Method, credentials: &Credentials) -> Bytes {
 }
 
 fn put_text(head: &mut BytesMut, text: &str) {
-    // Longer ones were not kept.
+    // Longer credentials have already been discarded.
     let len = u16::try_from(text.len()).unwrap_or(0);
     head.put_u16_le(len);
     head.put_slice(&text.as_bytes()[..usize::from(len)]);
 }
 
-/// Takes off what [`call_head`] made; none if it makes no sense.
+/// Consumes a header written by [`call_head`]. `None` if it is malformed.
 pub fn take_call_head(payload: &mut Bytes) -> Option<(Method, Credentials)> {
     let method = *Method::ALL.get(usize::from(payload.try_get_u8().ok()?))?;
     let credentials = match payload.try_get_u8().ok()? {

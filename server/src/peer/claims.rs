@@ -1,8 +1,10 @@
-//! Where members say themselves that they are reached. One that was away may have missed that
-//! others moved, and neither hears them nor is heard until it has found them: so until it has
-//! caught up it tries what they say, too, and takes nobody there but the very process that said so.
-//! They say what their data has, not their flags: a copy of a member's data directory names the
-//! URLs of the original, where another process answers.
+//! Peer URLs that members announce for themselves.
+//!
+//! A member that was offline may have missed URL updates, and can neither send to nor accept
+//! messages from a peer it cannot dial. So until it has caught up it also tries the announced URLs,
+//! accepting only the process that announced them. Members announce the URLs in their data, not
+//! their flags, so a copied data directory points at the original, where a different process
+//! responds.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,21 +17,21 @@ use super::hello::Hello;
 use crate::Core;
 use crate::config::Url;
 
-/// Most bytes of what one says.
+/// Announcements are truncated to this size.
 const BYTES_MAX: usize = 4 << 10;
 
-/// What was said to any core of this process: others may have fewer, and connect to the first ones.
+/// Shared by all cores, because a peer with fewer cores connects only to the first ones.
 pub static CLAIMS: Claims = Claims(Mutex::new(BTreeMap::new()));
 
-/// By member: the process that said it, and its URLs.
+/// Per member: the announcing process's run ID and its URLs.
 #[derive(Debug)]
 pub struct Claims(Mutex<BTreeMap<u64, (u64, Vec<Url>)>>);
 
-/// A URL, an address behind it, and the process that has to answer there, if not any.
+/// A URL, one of its addresses, and the run ID required there (`None` accepts any process).
 pub type Place = (Url, SocketAddr, Option<u64>);
 
 impl Claims {
-    /// Takes in what the member says that has connected with `hello`. Returns whether that is news.
+    /// Records the URLs announced by the sender of `hello`. Returns whether anything changed.
     pub fn take(&self, hello: &Hello, said: &[u8]) -> bool {
         let said = String::from_utf8_lossy(&said[..said.len().min(BYTES_MAX)]);
         let urls = said.lines().filter_map(|url| Url::of_member(url).ok());
@@ -43,9 +45,9 @@ impl Claims {
         all.get(&member).cloned()
     }
 
-    /// The places of `member`: those behind the URLs that are known, and behind them, if this node
-    /// `is_behind`, those that the member says. Names are looked up anew each time: a member may
-    /// come back elsewhere.
+    /// Resolves the addresses to dial for `member`: the `known` URLs, then its announced ones if
+    /// this node `is_behind`. DNS results are not cached, since a member may restart at a new
+    /// address.
     pub async fn places(&self, member: u64, known: &[Url], is_behind: bool) -> Vec<Place> {
         let mut urls: Vec<_> = known.iter().map(|url| (url.clone(), None)).collect();
         if let Some((run, said)) = self.of(member).filter(|_| is_behind) {
@@ -64,7 +66,7 @@ impl Claims {
     }
 }
 
-/// What this member says.
+/// This member's announcement: its peer URLs, one per line.
 pub fn own(core: &Core) -> Bytes {
     let members = core.context().members();
     let own = members.peers.get(&core.about().member);

@@ -1,4 +1,4 @@
-//! One connection between two members once both know each other: frames out of a queue, frames in.
+//! An established peer connection: writes frames from a queue and reads incoming frames.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -17,20 +17,19 @@ use super::frame::{self, Frame};
 use super::stream::Stream;
 use crate::metrics::peer::LinkCounters;
 
-/// Bytes that wait to be sent over one connection. What the engine says beyond that is dropped: the
-/// other side is stuck or far away, and it says it again.
+/// Send queue limit per connection. If a stalled or slow peer exceeds it, engine messages are
+/// dropped and the engine retransmits them.
 const QUEUED_BYTES_MAX: usize = 64 << 20;
 
-/// The frames that wait to be sent.
+/// A connection's send queue.
 pub struct Outbox {
-    /// What goes over the connection, and what does not.
     pub counters: Arc<LinkCounters>,
-    /// They pass the others: what keeps a leader in office must not wait for its log.
+    /// Sent before `frames`, so that heartbeats never wait behind log entries.
     urgent: RefCell<VecDeque<VecDeque<Bytes>>>,
     frames: RefCell<VecDeque<VecDeque<Bytes>>>,
     bytes: Cell<usize>,
     wanted: Notify,
-    /// Since when there is somebody at the other end.
+    /// When the current connection was established; `None` while disconnected.
     connected_at: Cell<Option<Instant>>,
 }
 
@@ -46,25 +45,25 @@ impl Outbox {
         }
     }
 
-    /// Somebody has connected at the other end, or nobody is there any more.
+    /// Records a connect or disconnect.
     pub fn note_connection(&self, is_there: bool) {
         self.connected_at.set(is_there.then(Instant::now));
         self.counters.is_connected.set(i64::from(is_there));
         self.counters.disconnected.add(u64::from(!is_there));
     }
 
-    /// How long somebody is there, without a break.
+    /// Age of the current connection, or zero if there is none.
     pub fn connected_for(&self) -> Duration {
         let at = self.connected_at.get();
         at.map_or(Duration::ZERO, |at| at.elapsed())
     }
 
-    /// Bytes that wait.
+    /// Bytes queued for sending.
     pub fn bytes(&self) -> usize {
         self.bytes.get()
     }
 
-    /// Queues a small frame before all that are not of its kind.
+    /// Queues a small frame ahead of all non-urgent ones, ignoring the queue limit.
     pub fn push_urgent(&self, frame: VecDeque<Bytes>) {
         let bytes = frame.iter().map(Bytes::len).sum::<usize>();
         self.bytes.set(self.bytes.get() + bytes);
@@ -72,7 +71,7 @@ impl Outbox {
         self.wanted.notify();
     }
 
-    /// Queues a frame; false if there is no room for it.
+    /// Queues a frame. Returns false if the queue is full.
     pub fn push(&self, frame: VecDeque<Bytes>) -> bool {
         let bytes = frame.iter().map(Bytes::len).sum::<usize>();
         let all = self.bytes.get() + bytes;
@@ -84,7 +83,7 @@ impl Outbox {
         true
     }
 
-    /// Queues the answer to a call, which nobody would give again.
+    /// Queues a response, ignoring the queue limit because responses are never retransmitted.
     pub fn answer(&self, frame: VecDeque<Bytes>) {
         let bytes = frame.iter().map(Bytes::len).sum::<usize>();
         self.add(frame, self.bytes.get() + bytes);
@@ -96,7 +95,7 @@ impl Outbox {
         self.wanted.notify();
     }
 
-    /// Drops what was not sent: the connection has ended.
+    /// Discards unsent frames after a disconnect.
     pub fn clear(&self) {
         let frames = self.urgent.take().len() + self.frames.take().len();
         self.counters.sent_failures.add(frames as u64);
@@ -109,7 +108,7 @@ impl Outbox {
     }
 }
 
-/// Sends what is queued and hands what comes to `receive`, until the connection ends. Returns why.
+/// Sends queued frames and passes incoming ones to `receive` until the connection fails.
 pub async fn run(
     io: Stream,
     received: BytesMut,

@@ -1,5 +1,5 @@
-//! One core's connections to the other members, made anew for as long as the node runs. Over them
-//! go the engine's messages (elections, logs) and calls of clients that only the leader can answer.
+//! One core's outgoing peer connections, which reconnect indefinitely. They carry engine messages
+//! (elections, logs) and client calls forwarded to the leader.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -38,39 +38,39 @@ use crate::metrics::CoreMetrics;
 use crate::metrics::peer::{LinkCounters, PeerMetrics};
 use crate::tls::{Tls, words};
 
-/// How long an address may take to answer.
+/// TCP connect timeout per address.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 
-/// Between two attempts.
+/// Delay between connection attempts.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Between two measurements of the way to a member and back: as in etcd.
+/// Interval between round-trip time probes, as in etcd.
 const MEASURE_EVERY: Duration = Duration::from_secs(5);
 
-/// Where more waits to be sent, what was not answered is rather late than lost.
+/// With more bytes than this queued, an unacknowledged message is presumed delayed, not lost.
 const HELD_UP_BYTES: usize = 1 << 20;
 
-/// How long the connection to a process that has ended may take to break.
+/// How long to wait for the connection to a dead process to close.
 const BREAK_MAX: Duration = Duration::from_secs(1);
 
-/// How long answers may take once a member is reached elsewhere.
+/// How long a retired link waits for outstanding responses.
 const LAST_ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// How long this process is refused before it believes it: the other side may not know all yet.
+/// How long rejections must persist to be fatal, since the peer's view may be stale.
 const REFUSED_MAX: Duration = Duration::from_secs(5);
 
 /// One core's links to the other members.
 pub struct Links {
-    /// This process.
+    /// This process's run ID.
     run: u64,
     tls: Option<Arc<Tls>>,
     links: RefCell<BTreeMap<u64, Rc<Link>>>,
-    /// Whoever else sends to them; on core 0 only.
+    /// The peer list shared with the backup heartbeat thread. Core 0 only.
     others: Option<Others>,
 }
 
 impl Links {
-    /// `run` is a number that this process has chosen at its start.
+    /// `run` is the random ID that this process chose at startup.
     pub fn new(run: u64, tls: Option<Arc<Tls>>, others: Option<Others>) -> Self {
         Self {
             run,
@@ -80,7 +80,7 @@ impl Links {
         }
     }
 
-    /// What this process says to `member`.
+    /// The hello to send to `member`.
     pub fn hello(&self, core: &Core, member: u64) -> Hello {
         hello::to(core, member, self.run)
     }
@@ -89,8 +89,8 @@ impl Links {
         self.links.borrow().get(&member).cloned()
     }
 
-    /// Whether the process `run` answers where `member` is reached, or was the last that did. What
-    /// others say in its name does not count: a copy of its data would vote a second time.
+    /// Whether `run` is the current or last process reached at `member`'s URLs. Messages from any
+    /// other must be ignored, or a copy of the member's data could vote a second time.
     pub fn is_member(&self, member: u64, run: u64) -> bool {
         let links = self.links.borrow();
         links
@@ -98,15 +98,15 @@ impl Links {
             .is_some_and(|link| link.process.get().or(link.last_process.get()) == Some(run))
     }
 
-    /// The member that has connected with `hello` says where it is reached.
+    /// Records the URLs announced by the sender of `hello`; new ones cut the redial delay short.
     pub fn is_told(&self, hello: &Hello, urls: &[u8]) {
         let is_news = CLAIMS.take(hello, urls);
         let link = self.get(hello.from).filter(|_| is_news);
         link.inspect(|link| link.called.notify());
     }
 
-    /// The process `run` has connected as `member`: whether another one answers where that is
-    /// reached.
+    /// Whether `run`, which connected as `member`, is a duplicate: a different process is still
+    /// connected at that member's URLs.
     pub async fn is_twice(&self, member: u64, run: u64) -> bool {
         let Some(link) = self.get(member) else {
             return false;
@@ -120,7 +120,7 @@ impl Links {
         }
     }
 
-    /// Keeps connections to the other members that the core knows, for as long as the node runs.
+    /// Keeps the links in sync with the membership. Never returns.
     pub async fn keep(self: Rc<Self>, core: Rc<Core>, metrics: Arc<CoreMetrics>) {
         let context = core.context();
         loop {
@@ -131,7 +131,7 @@ impl Links {
         }
     }
 
-    /// Connects to those that are new or are reached elsewhere, and leaves those that are gone.
+    /// Opens links to new or moved members and closes obsolete ones.
     fn meet(&self, core: &Rc<Core>, metrics: &PeerMetrics, members: &Members) {
         let mut links = self.links.borrow_mut();
         links.retain(|member, link| {
@@ -166,7 +166,7 @@ impl Links {
         }
     }
 
-    /// Has a member answer a call of this node's client; none if it was not asked.
+    /// Forwards a client call to `member`. `None` if it was not sent.
     pub async fn call(
         &self,
         member: u64,
@@ -202,28 +202,28 @@ impl Peers<PeerMessage> for Links {
     }
 }
 
-/// The way to one other member.
+/// The outgoing link to one member.
 struct Link {
     core: Rc<Core>,
-    /// As the members have them, and those of them that make sense.
+    /// The URLs as stored in the membership; `urls` holds those that parse.
     peer_urls: Vec<String>,
     urls: Vec<Url>,
     tls: Option<Arc<Tls>>,
     hello: Hello,
     outbox: Outbox,
-    /// Which process answers there; none without a connection.
+    /// Run ID of the connected process; `None` while disconnected.
     process: Cell<Option<u64>>,
     last_process: Cell<Option<u64>>,
-    /// Another one does, or none any more.
+    /// Signalled when `process` changes.
     changed: Signal,
-    /// The member has connected by itself: it can be reached again.
+    /// Cuts the redial delay short when the member connects to this node.
     called: Notify,
-    /// Since when it refuses this process for what it is.
+    /// When the peer began rejecting this process as a duplicate or as outdated.
     refused_since: Cell<Option<Instant>>,
-    /// Calls that wait for their answers.
+    /// Calls awaiting a response, by token.
     calls: RefCell<BTreeMap<u64, oneshot::Sender<Answer>>>,
     last_token: Cell<u64>,
-    /// The last heartbeat: in which term, and when.
+    /// Term and time of the last heartbeat sent.
     last_beat: Cell<Option<(u64, Instant)>>,
     is_over: Cell<bool>,
     over: Signal,
@@ -258,13 +258,13 @@ impl Link {
         }
     }
 
-    /// The other one is no member any more, or is reached elsewhere.
+    /// Retires the link because the member was removed or its URLs changed.
     fn end(&self) {
         self.is_over.set(true);
         self.over.notify();
     }
 
-    /// Sends a frame, if there is a connection with room for it.
+    /// Queues a frame. Returns false if the link is down or its queue is full.
     fn send(&self, kind: Kind, token: u64, payload: Vec<Bytes>) -> bool {
         if self.process.get().is_none() {
             self.outbox.counters.sent_failures.inc();
@@ -273,7 +273,7 @@ impl Link {
         self.outbox.push(frame::encode(kind, token, payload))
     }
 
-    /// Sends a message of the engine before all others, if there is a connection.
+    /// Queues an engine message with priority, or drops it if the link is down.
     fn send_urgent(&self, payload: Vec<Bytes>) {
         match self.process.get() {
             Some(_) => self
@@ -283,7 +283,7 @@ impl Link {
         }
     }
 
-    /// A heartbeat of this term is sent. As in etcd it is late at twice the interval.
+    /// Records a sent heartbeat. As in etcd, it counts as late after twice the interval.
     fn beats(&self, term: u64) {
         let now = Instant::now();
         let late = 2 * Duration::from_millis(u64::from(self.hello.heartbeat_ms));
@@ -294,7 +294,7 @@ impl Link {
         }
     }
 
-    /// Measures the way to the member and back.
+    /// Periodically measures the round-trip time.
     async fn measure(&self) -> Infallible {
         loop {
             let begun = Instant::now();
@@ -306,8 +306,7 @@ impl Link {
         }
     }
 
-    /// Has the member answer a call; none if it was not sent. Dropped, the call is given up there,
-    /// too.
+    /// Forwards a call. `None` if it was not sent. Dropping the future cancels the remote call.
     async fn call(
         &self,
         method: Method,
@@ -323,7 +322,7 @@ impl Link {
         let (sender, receiver) = oneshot::channel();
         self.calls.borrow_mut().insert(token, sender);
         let _asked = Asked { link: self, token };
-        // Without an answer nobody knows whether it was done.
+        // If the connection is lost, the outcome of the call is unknown.
         let lost = |_| Err(Error::LeaderChanged.into());
         Some(receiver.await.unwrap_or_else(lost))
     }
@@ -331,7 +330,7 @@ impl Link {
     async fn run(self: Rc<Self>) {
         let over = pin!(async {
             self.over.until(|| self.is_over.get().then_some(())).await;
-            // What was asked before is still answered: the member may only be reached elsewhere.
+            // Let in-flight calls finish: the member may only have changed its URLs.
             let is_answered = || self.calls.borrow().is_empty().then_some(());
             let answered = pin!(self.over.until(is_answered));
             select(answered, pin!(Sleep::new(LAST_ANSWER_MAX))).await;
@@ -341,19 +340,19 @@ impl Link {
         self.drop_all();
     }
 
-    /// Nothing of what waits will come.
+    /// Discards queued frames and fails all pending calls.
     fn drop_all(&self) {
         self.outbox.clear();
         self.calls.borrow_mut().clear();
     }
 
-    /// Keeps a connection up.
+    /// The reconnect loop.
     async fn keep_up(&self) -> Infallible {
         let mut last = String::new();
         loop {
             let error = match self.connect().await {
                 Ok((io, received, process)) => {
-                    // etcd's words, for which scripts wait.
+                    // Scripts wait for this etcd log message.
                     let text = "established TCP streaming connection with remote peer";
                     tracing::info!("remote-peer-id" = self.name(), "{text}");
                     self.set_process(Some(process));
@@ -410,7 +409,7 @@ impl Link {
         let _ = sender.send(answer);
     }
 
-    /// Some refusals are for good.
+    /// Stops the node if the rejection is permanent.
     fn heed(&self, refusal: &Status) {
         let context = self.core.context();
         match refusal.code {
@@ -433,7 +432,7 @@ impl Link {
         }
     }
 
-    /// Tries one address after the other.
+    /// Tries each address in turn.
     async fn connect(&self) -> io::Result<Connected> {
         let mut error = io::Error::from(io::ErrorKind::AddrNotAvailable);
         let is_behind = !self.core.context().order.is_ready();
@@ -478,10 +477,10 @@ impl Link {
 
 type Answer = Result<Reply, Status>;
 
-/// A connection, what came over it behind the greeting, and which process answers.
+/// A stream, the bytes received after the handshake, and the remote run ID.
 type Connected = (Stream, BytesMut, u64);
 
-/// A call on its way.
+/// Guard that cancels an in-flight call when dropped.
 struct Asked<'a> {
     link: &'a Link,
     token: u64,

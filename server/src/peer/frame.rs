@@ -1,4 +1,4 @@
-//! The frames on a connection between two members: a head of 16 bytes and a payload.
+//! Framing on peer connections: a 16-byte header followed by a payload.
 //!
 //! | offset | bytes | field (little-endian) |
 //! |---|---|---|
@@ -9,12 +9,12 @@
 //!
 //! | kind | payload |
 //! |---|---|
-//! | 1 | a message of the engine (`engine/src/node/message/peer_wire.rs`) |
-//! | 2 | a call: method u8, then the request as gRPC has it |
-//! | 3 | its answer |
-//! | 4 | its refusal: a gRPC code u8 and the text |
-//! | 5 | the caller waits for the answer to a call no more |
-//! | 6 | the URLs at which the sender is reached, by its own data, one a line |
+//! | 1 | an engine message (`engine/src/node/message/peer_wire.rs`) |
+//! | 2 | a call: method and credentials (`call_head.rs`), then the gRPC request message |
+//! | 3 | a call's response |
+//! | 4 | a call's error: gRPC code u8, then the message |
+//! | 5 | empty; cancels a call |
+//! | 6 | the sender's peer URLs according to its own data, one per line |
 
 use std::collections::VecDeque;
 use std::io;
@@ -24,13 +24,13 @@ use engine::limits::{ANSWER_BYTES_MAX, BATCH_BYTES_MAX, REQUEST_BYTES_MAX};
 
 pub const HEAD_BYTES: usize = 16;
 
-/// Most bytes of a payload that is no answer: the largest request, or the largest entry of a log.
+/// Payload limit for all but responses. Covers the largest request and the largest log entry.
 const PAYLOAD_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX;
 
 const _: () = assert!(PAYLOAD_BYTES_MAX > 2 * BATCH_BYTES_MAX);
 
-/// A smaller payload is copied out of the buffer that it came in, which is much larger, and which
-/// it would keep from being used again.
+/// Smaller payloads are copied out of the much larger read buffer, so that they do not prevent its
+/// reuse.
 const COPIED_BYTES_MAX: usize = 32 << 10;
 
 const TOKEN_MAX: u64 = (1 << 56) - 1;
@@ -59,12 +59,12 @@ impl Kind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
     pub kind: Kind,
-    /// Which call it is about; 0 for the engine's.
+    /// Identifies the call; 0 for engine messages.
     pub token: u64,
     pub payload: Bytes,
 }
 
-/// A frame ready to be sent, in pieces that are not copied.
+/// Prepends the header to `payload` without copying it.
 pub fn encode(kind: Kind, token: u64, payload: Vec<Bytes>) -> VecDeque<Bytes> {
     debug_assert!(token <= TOKEN_MAX, "a token has 56 bits");
     let len = payload.iter().map(Bytes::len).sum::<usize>() as u32;
@@ -80,10 +80,10 @@ pub fn encode(kind: Kind, token: u64, payload: Vec<Bytes>) -> VecDeque<Bytes> {
     pieces
 }
 
-/// Takes the next frame out of what was received; none while it is not whole.
+/// Removes the next frame from `received`. `None` if it is incomplete.
 ///
 /// # Errors
-/// The bytes are no frame: the connection is of no use any more.
+/// The frame is malformed, and the connection must be closed.
 pub fn take(received: &mut BytesMut) -> io::Result<Option<Frame>> {
     let bad = |what: &str| Err(io::Error::new(io::ErrorKind::InvalidData, what.to_owned()));
     let Some(mut head) = received.get(..HEAD_BYTES) else {

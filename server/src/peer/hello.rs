@@ -1,18 +1,18 @@
-//! The first bytes on a connection between two members, by which each finds out whether the other
-//! is of its cluster. 64 bytes, numbers little-endian:
+//! The first message on a peer connection, used to check that both sides belong to the same
+//! cluster. 64 bytes, numbers little-endian:
 //!
 //! | offset | bytes | field |
 //! |---|---|---|
 //! | 0 | 8 | `STOAPEER` |
-//! | 8 | 2 | version of the frames that follow, 2 |
-//! | 10 | 2 | the core that it is for |
+//! | 8 | 2 | framing version, 2 |
+//! | 10 | 2 | target core |
 //! | 12 | 2 | number of shards |
-//! | 14 | 2 | the level of its release (see [`engine::level`]) |
-//! | 16 | 8 | cluster |
-//! | 24 | 8 | the member that connects |
-//! | 32 | 8 | the member that is meant |
+//! | 14 | 2 | the sender's release level (see [`engine::level`]) |
+//! | 16 | 8 | cluster ID |
+//! | 24 | 8 | the sender's member ID |
+//! | 32 | 8 | the intended receiver's member ID |
 //! | 40 | 8 | heartbeat interval and election timeout, u32 each, milliseconds |
-//! | 48 | 8 | the process, a number chosen at its start |
+//! | 48 | 8 | run ID, chosen at random when the sending process starts |
 //! | 56 | 4 | zero |
 //! | 60 | 4 | CRC32C of bytes 0..60 |
 
@@ -24,16 +24,16 @@ use super::refusal::MISMATCH;
 use crate::Core;
 use crate::grpc::{Code, Status};
 
-/// The code of a refusal that is for good: whoever asked is a member no more.
+/// Rejection code: the sender was permanently removed from the cluster.
 pub const REMOVED: Code = Code::NotFound;
 
-/// The code of a refusal because the release is too old for the cluster.
+/// Rejection code: the sender's release is too old for the cluster.
 pub const OUTDATED: Code = Code::OutOfRange;
 
-/// The code of a refusal because another process is the same member.
+/// Rejection code: another process is running as the same member.
 pub const TWICE: Code = Code::AlreadyExists;
 
-/// The code of a refusal because the member has other data than its cluster, or none.
+/// Rejection code: the sender has no data, or different data than the cluster.
 pub const LACKS: Code = Code::DataLoss;
 
 pub const HELLO_BYTES: usize = 64;
@@ -54,7 +54,7 @@ pub struct Hello {
     pub run: u64,
 }
 
-/// What a core of the process `run` says to another member.
+/// The hello that `core` of process `run` sends to member `to`.
 pub fn to(core: &Core, to: u64, run: u64) -> Hello {
     let (about, context) = (core.about(), core.context());
     let ms = |ms: u64| u32::try_from(ms).unwrap_or(u32::MAX);
@@ -90,7 +90,7 @@ impl Hello {
     }
 
     /// # Errors
-    /// It is none, or of another version; the text is for the other side's log.
+    /// Wrong magic, checksum or version. The message is meant for the sender's log.
     pub fn decode(bytes: &[u8; HELLO_BYTES]) -> Result<Self, String> {
         let (mut fields, mut crc) = bytes.split_at(HELLO_BYTES - 4);
         if !fields.starts_with(MAGIC) {
@@ -124,15 +124,15 @@ impl Hello {
         })
     }
 
-    /// Compares what a member says with what this one, `own`, would say to it.
+    /// Validates a received hello against `own`, the one this node would send to that peer.
     ///
     /// # Errors
-    /// They are not of one cluster; the text says what differs.
+    /// The peer is not a compatible member of this cluster; the message explains why.
     pub fn check(&self, own: &Self, members: &Members) -> Result<(), Status> {
         let refused = |why| Err(Status::new(Code::FailedPrecondition, why));
         if self.cluster != own.cluster {
             let (there, here) = (self.cluster, own.cluster);
-            // Ids of members are made of their flags alone.
+            // Member IDs depend only on flags, so they can match even when the data differs.
             if members.peers.contains_key(&self.from) {
                 let why = format!(
                     "{MISMATCH}: it is {there:x} there and {here:x} here, where {:x} is a member: \
@@ -178,7 +178,7 @@ impl Hello {
         Ok(())
     }
 
-    /// Whether both keep the same time.
+    /// Whether both use the same heartbeat interval and election timeout.
     pub fn has_timers_of(&self, own: &Self) -> bool {
         (self.heartbeat_ms, self.election_ms) == (own.heartbeat_ms, own.election_ms)
     }

@@ -1,5 +1,5 @@
-//! A new member of a cluster that runs: its id was made when it was added, so it asks the others
-//! who it is. Called once, before any core runs.
+//! Joining an existing cluster. The new member's ID was generated when it was added, so it fetches
+//! the ID from its peers. Runs once, before any core starts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
@@ -16,19 +16,19 @@ use crate::config::{Config, Url, version};
 use crate::fatal::Exit;
 use crate::tls::Tls;
 
-/// How long it is tried to reach any of the others, and how long one may take.
+/// Overall time to keep trying the peers. `ANSWER_MAX` is the timeout of each socket operation.
 const PATIENCE: Duration = Duration::from_secs(10);
 const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// How long those that answer may not know of this member: they hear of it one after the other.
+/// How long to retry while no peer lists this member, since the change takes time to propagate.
 const UNKNOWN_MAX: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_millis(100);
 
-/// More than any cluster's list takes.
+/// Response size limit, larger than any member list.
 const LIST_BYTES_MAX: u64 = 16 << 20;
 
 const HEADERS_MAX: usize = 32;
 
-/// Somebody lists members as etcd does.
+/// The error for a response without Stoa's headers, such as etcd's.
 const NOT_OURS: &str = "it is no member of a cluster of Stoa";
 
 /// A member as `/members` lists it.
@@ -46,7 +46,7 @@ struct Listed {
     is_learner: bool,
 }
 
-/// What one of the others says of the cluster.
+/// One peer's view of the cluster.
 #[derive(Debug)]
 struct Cluster {
     id: u64,
@@ -55,10 +55,10 @@ struct Cluster {
     members: Vec<Listed>,
 }
 
-/// Fills in who this member is, and who the others are.
+/// Sets the IDs, shard count and members in `config` from a peer's member list.
 ///
 /// # Errors
-/// Nobody answers, or the flags do not fit the cluster; the text says what to do.
+/// No peer responds, or the flags do not match the cluster.
 pub fn join(config: &mut Config, tls: Option<&Tls>) -> Result<(), Exit> {
     let begun = Instant::now();
     let (own, cluster) = loop {
@@ -108,7 +108,7 @@ pub fn join(config: &mut Config, tls: Option<&Tls>) -> Result<(), Exit> {
     Ok(())
 }
 
-/// What each of the others says that answers; there is one at least.
+/// Returns the view of every peer that responds, retrying until at least one does.
 fn ask(others: &BTreeMap<u64, Peer>, tls: Option<&Tls>) -> Result<Vec<Cluster>, Exit> {
     let urls: Vec<&String> = others.values().flat_map(|peer| &peer.peer_urls).collect();
     let begun = Instant::now();
@@ -134,8 +134,8 @@ fn ask(others: &BTreeMap<u64, Peer>, tls: Option<&Tls>) -> Result<Vec<Cluster>, 
     }
 }
 
-/// Which of these peer URLs leads to a member of etcd's, if any does. Where somebody is who does
-/// not answer it is asked again.
+/// Returns a peer URL that is served by etcd, if any. URLs that fail other than by refusing the
+/// connection are retried.
 pub fn find_etcd<'a>(urls: impl Iterator<Item = &'a String>, tls: Option<&Tls>) -> Option<&'a str> {
     let begun = Instant::now();
     let mut unsure: Vec<&String> = urls.collect();
@@ -222,7 +222,7 @@ fn read_answer(answer: &[u8]) -> Result<Cluster, String> {
     })
 }
 
-/// This member's id. The flags have to name all members with their URLs, as in etcd.
+/// Finds this member's ID. As in etcd, the flags must list all members with their URLs.
 fn find_own(config: &Config, cluster: &Cluster) -> Result<u64, String> {
     let urls_of = |peer: &Peer| peer.peer_urls.iter().cloned().collect::<BTreeSet<_>>();
     let own = &config.flags.initial_advertise_peer_urls;
@@ -264,7 +264,7 @@ fn find_own(config: &Config, cluster: &Cluster) -> Result<u64, String> {
     }
 }
 
-/// The addresses that URLs stand for.
+/// Resolves `urls`. `None` if one is invalid or none resolves.
 fn resolved(urls: &BTreeSet<String>) -> Option<BTreeSet<SocketAddr>> {
     let parsed = urls.iter().map(|url| Url::of_member(url).ok());
     let all: Option<Vec<Url>> = parsed.collect();

@@ -1,6 +1,6 @@
-//! The links between the members of a cluster. Each core has one to every other member, to the core
-//! of its own number there: `dial` makes it and sends, `accept` receives. What goes over them is
-//! the engine's (elections, logs) and the calls of clients that only the leader can answer.
+//! Peer transport. Each core connects to the core with the same number on every other member:
+//! `dial` connects and sends, `accept` receives. The links carry engine messages (elections, logs)
+//! and client calls forwarded to the leader.
 
 pub mod accept;
 pub mod call_head;

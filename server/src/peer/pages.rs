@@ -1,5 +1,5 @@
-//! What the port for members answers over HTTP, as etcd's does: who the members are, which a new
-//! one asks before it has an id, and the version.
+//! HTTP endpoints on the peer port, as in etcd: `/version`, and `/members`, which a joining member
+//! queries before it has an ID.
 
 use std::io;
 use std::time::Duration;
@@ -15,22 +15,22 @@ use crate::Core;
 use crate::config::version;
 use crate::http::parse::take_head;
 
-/// How a request begins; members begin otherwise.
+/// The prefix that distinguishes an HTTP request from a peer hello.
 pub const GET: [u8; 4] = *b"GET ";
 
-/// Has the cluster's id, as in etcd.
+/// Carries the cluster ID, as in etcd.
 pub const CLUSTER_HEADER: &str = "X-Etcd-Cluster-ID";
 
-/// Has the number of shards, which a new member needs to know.
+/// Carries the shard count, which a joining member needs.
 pub const SHARDS_HEADER: &str = "X-Stoa-Shards";
 
-/// Has the level of the cluster ([`engine::level`]), below which no release can join it.
+/// Carries the cluster's level ([`engine::level`]). Releases below it cannot join.
 pub const LEVEL_HEADER: &str = "X-Stoa-Level";
 
-/// How long the leader may take to say who the members are.
+/// Timeout for confirming the membership with the leader.
 const NEWEST_MAX: Duration = Duration::from_secs(1);
 
-/// Answers one request, and ends the connection.
+/// Serves one request and closes the connection.
 pub async fn answer(mut io: Stream, core: &Core) -> io::Result<()> {
     let mut received = BytesMut::with_capacity(READ_BYTES);
     let path = loop {
@@ -74,15 +74,15 @@ pub async fn answer(mut io: Stream, core: &Core) -> io::Result<()> {
     io.shutdown().await
 }
 
-/// The members with every change that was acknowledged: one that was just added asks any of the
-/// others who it is. Without a leader those that are known here.
+/// The membership including all acknowledged changes, because a newly added member may query any
+/// peer. Falls back to the local view if there is no leader.
 async fn newest(core: &Core) -> Members {
     let newest = async { core.newest_members().await.map_err(io::Error::other) };
     let known = |_| Members::clone(&core.context().members());
     within(NEWEST_MAX, newest).await.unwrap_or_else(known)
 }
 
-/// The members in etcd's form.
+/// The members in etcd's JSON format.
 fn listed(members: &Members) -> Value {
     let member = |(id, peer): (&u64, &engine::group::types::Peer)| {
         let mut member = json!({ "id": id, "peerURLs": peer.peer_urls });

@@ -1,13 +1,13 @@
-//! How one member tells another why it does not do something: a gRPC code and a text.
+//! Errors sent between peers: a gRPC code and a message.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::grpc::{Code, Status};
 
-/// Members of two clusters have met; etcd's words, by which images tell that one was made anew.
+/// etcd's wording, which container images match to detect a recreated cluster.
 pub const MISMATCH: &str = "cluster ID mismatch";
 
-/// Says in the log why there is no connection to a member.
+/// Logs why the connection to a member failed.
 pub fn warn(member: &str, why: &str) {
     let (error, why) = match why.split_once(": ") {
         Some((MISMATCH, more)) => (MISMATCH, more),
@@ -16,7 +16,7 @@ pub fn warn(member: &str, why: &str) {
     tracing::warn!(member, error, why, "no connection to a member");
 }
 
-/// A refusal's payload.
+/// Encodes the payload of a refusal frame.
 pub fn refuse(status: &Status) -> Vec<Bytes> {
     let mut payload = BytesMut::with_capacity(1 + status.message.len());
     payload.put_u8(status.code as u8);
@@ -24,7 +24,7 @@ pub fn refuse(status: &Status) -> Vec<Bytes> {
     vec![payload.freeze()]
 }
 
-/// Reads one.
+/// Decodes the payload of a refusal frame.
 pub fn refusal(payload: &mut Bytes) -> Status {
     let code = match payload.is_empty() {
         true => 0,

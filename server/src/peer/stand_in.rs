@@ -1,7 +1,7 @@
-//! Heartbeats of a leader whose core 0 is busy with one thing for long, such as the deletion of a
-//! million keys. The other members would elect another leader, the deletion would be void, and the
-//! next attempt would end the same way. So a thread of its own watches core 0, and has connections
-//! of its own made when heartbeats are late. No answer to them confirms a read.
+//! Backup heartbeats for a leader whose core 0 is blocked in one long operation, such as deleting a
+//! million keys. Without them the peers would elect a new leader, the operation would be void, and
+//! every retry would fail the same way. A separate thread monitors core 0 and, when heartbeats are
+//! late, sends them over separate connections. Their acknowledgements never confirm a read.
 
 use std::io::{self, Write};
 use std::net::TcpStream;
@@ -18,27 +18,27 @@ use super::stream;
 use crate::config::Url;
 use crate::tls::Tls;
 
-/// Heartbeats that core 0 leaves out before others are sent.
+/// Heartbeats that core 0 must miss before backup heartbeats start.
 const MISSED: u64 = 2;
 
-/// Heartbeats that are sent in its place at most: whoever is busy for longer hangs, and another
-/// member should lead.
+/// Maximum backup heartbeats per stall. After that core 0 is presumed hung, and another member
+/// should take over.
 const SENT_MAX: u64 = 100;
 
-/// How long a member may take to be connected to, and to take what it is sent.
+/// Connect, read and write timeout.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Heartbeat intervals between two looks of a node that is alone.
+/// Polling period of a node without peers, in heartbeat intervals.
 const RARELY: u32 = 10;
 
-/// Where another member is reached, and how this one greets it.
+/// A peer's URLs and the hello to send to it.
 #[derive(Clone, Debug)]
 pub struct Other {
     pub hello: Hello,
     pub urls: Vec<Url>,
 }
 
-/// The other members as core 0 knows them.
+/// The peer list, kept up to date by core 0.
 #[derive(Clone, Debug, Default)]
 pub struct Others(Arc<Mutex<Vec<Other>>>);
 
@@ -52,10 +52,10 @@ impl Others {
     }
 }
 
-/// Watches core 0 for as long as the process runs.
+/// Starts the thread that monitors core 0 for the life of the process.
 ///
 /// # Errors
-/// There is no thread to be had.
+/// The thread cannot be spawned.
 pub fn watch(
     order: Arc<Order>,
     others: Others,
@@ -77,7 +77,7 @@ pub fn watch(
                 for other in others.get().clone() {
                     let (order, tls) = (order.clone(), tls.clone());
                     let sending = move || send_to(&other, tls.as_deref(), &order, interval);
-                    // Without a thread this member may elect another leader, as before.
+                    // If the spawn fails, the worst outcome is a new election.
                     let _ = named().spawn(sending);
                 }
             }
@@ -94,7 +94,7 @@ fn named() -> thread::Builder {
     thread::Builder::new().name("stoa-heartbeat".to_owned())
 }
 
-/// Sends heartbeats until core 0 goes on, or has not for too long.
+/// Sends heartbeats until core 0 resumes or `SENT_MAX` is reached.
 fn send_to(other: &Other, tls: Option<&Tls>, order: &Order, interval: Duration) -> io::Result<()> {
     let pulse = order.pulse();
     let mut io = connect(other, tls)?;

@@ -1,10 +1,10 @@
-//! A connection between members: plain, or by TLS. Before TLS come a few bytes in the clear, so
-//! that the core that the connection is for does the handshake:
+//! A plaintext or TLS peer stream. TLS is preceded by a cleartext preface, so that the target core
+//! can perform the handshake:
 //!
 //! | offset | bytes | field |
 //! |---|---|---|
 //! | 0 | 8 | `STOATLS1` |
-//! | 8 | 2 | the core that it is for, little-endian |
+//! | 8 | 2 | target core, little-endian |
 
 use std::io;
 use std::pin::pin;
@@ -28,15 +28,15 @@ pub const PREFACE_BYTES: usize = 10;
 
 const MAGIC: &[u8; 8] = b"STOATLS1";
 
-/// How long a member may leave unread what it was sent: as in etcd. One that is busy with a million
-/// keys reads nothing for seconds, and what was asked of it would be lost with the connection.
+/// How long a peer may leave sent data unread, as in etcd. A peer working on a million keys reads
+/// nothing for seconds, and closing the connection would lose the calls forwarded to it.
 pub const UNREAD_MAX: Duration = Duration::from_secs(5);
 
-/// How long two members may take to greet each other: with TLS that may ask for names of hosts.
+/// Timeout for the TLS handshake and hello, which may include DNS lookups.
 pub const GREETING_MAX: Duration = Duration::from_secs(10);
 
 /// # Errors
-/// TimedOut after `limit`.
+/// `TimedOut` if `work` takes longer than `limit`.
 pub async fn within<T>(
     limit: Duration,
     work: impl Future<Output = io::Result<T>>,
@@ -54,13 +54,13 @@ pub(super) fn preface(core: u16) -> [u8; PREFACE_BYTES] {
     bytes
 }
 
-/// For which core a connection is that begins so; none if it is not by TLS.
+/// The target core in a TLS preface, or `None` if `bytes` is not a preface.
 pub fn core_of(bytes: &[u8]) -> Option<u16> {
     let core = bytes.strip_prefix(MAGIC)?;
     core.try_into().ok().map(u16::from_le_bytes)
 }
 
-/// Goes on as the URL of a member says that it is reached.
+/// Sends the preface and performs the TLS handshake, if `url` uses TLS.
 pub async fn connected(
     mut io: CoalescedStream,
     url: &Url,

@@ -1,4 +1,4 @@
-//! Signals followed in a child process, and notices read from a socket.
+//! Tests of signal handling, in a child process, and of `sd_notify` messages.
 #![allow(clippy::unwrap_used)]
 
 use super::{SERVING, STOPPING, Signals, send};
@@ -38,8 +38,8 @@ fn child_that_waits_for_signals() {
 }
 
 fn child(behaviour: &str) -> (Child, impl Iterator<Item = String>) {
-    // The test harness has a thread above the test's, which the child's own block comes too late
-    // for. What this thread blocks, the child inherits from the start.
+    // The child's test thread cannot block signals in the harness's main thread. Blocking them here
+    // makes the whole child inherit the mask.
     let _blocked = Signals::block().unwrap();
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args([
@@ -80,7 +80,7 @@ fn further_signals_change_nothing() {
     assert!(lines.any(|line| line == "stopping on interrupt"));
     signal(&child, rustix::process::Signal::INT);
     signal(&child, rustix::process::Signal::TERM);
-    // Its own end comes after them, or it would not be reached.
+    // Let the child exit only after the extra signals, to show that it survived them.
     child.stdin.take().unwrap().write_all(b"\n").unwrap();
     assert_eq!(child.wait().unwrap().code(), Some(0));
 }

@@ -1,5 +1,5 @@
-//! Whether a member that names addresses or hosts in its certificate comes from one of them, as
-//! etcd asks of all that do.
+//! Checks a connecting peer's address against the SANs in its certificate, if it has any, as etcd
+//! does.
 
 use std::net::IpAddr;
 
@@ -12,9 +12,9 @@ use super::{certificate, rules};
 const HOSTS: &str = "/etc/hosts";
 
 /// # Errors
-/// It comes from elsewhere; the text says so.
+/// `from` matches none of the certificate's IP or DNS SANs.
 pub async fn check(certificate: &CertificateDer<'_>, from: IpAddr) -> Result<(), String> {
-    // A listener for both kinds of addresses shows the older ones within the newer.
+    // A dual-stack listener reports IPv4 peers as IPv4-mapped IPv6 addresses.
     let from = from.to_canonical();
     let (has_addresses, hosts) = certificate::names(certificate);
     if !has_addresses && hosts.is_empty()
@@ -24,7 +24,7 @@ pub async fn check(certificate: &CertificateDer<'_>, from: IpAddr) -> Result<(),
     }
     let named = hosts.clone();
     let (sender, receiver) = oneshot::channel();
-    // On a thread of its own: the system's resolver may take long.
+    // The system resolver blocks, so run it on a separate thread.
     let started = start(move || {
         let _ = sender.send(is_one_of(from, &named));
     });
@@ -38,8 +38,7 @@ pub async fn check(certificate: &CertificateDer<'_>, from: IpAddr) -> Result<(),
     }
 }
 
-/// Whether an address is that of one of the hosts: by the name that it has, or by the addresses
-/// that they have.
+/// Whether `address` belongs to one of `hosts`, by reverse or forward lookup.
 fn is_one_of(address: IpAddr, hosts: &[String]) -> bool {
     let found = dns_lookup::lookup_addr(&address).ok();
     let found = found.as_deref().map(|name| name.trim_end_matches('.'));
@@ -49,7 +48,7 @@ fn is_one_of(address: IpAddr, hosts: &[String]) -> bool {
         || hosts.iter().any(|host| has_address(host, address))
 }
 
-/// All names of an address in a file like `/etc/hosts`. The system's resolver tells the first.
+/// All names of `address` in a hosts file. The system resolver returns only the first.
 fn listed_names(listed: &str, address: IpAddr) -> impl Iterator<Item = &str> {
     let lines = listed
         .lines()
@@ -71,7 +70,7 @@ fn has_address(host: &str, address: IpAddr) -> bool {
         .any(|one| one == address)
 }
 
-/// As etcd has it `*.` stands for any number of names.
+/// As in etcd, `*.` matches any number of labels.
 fn is_named(host: &str, name: &str) -> bool {
     match name.strip_prefix('*') {
         Some(end) if end.starts_with('.') => host.ends_with(end),
@@ -89,7 +88,7 @@ mod tests {
             names.iter().map(|name| (*name).to_owned()).collect()
         };
         let own: IpAddr = [127, 0, 0, 1].into();
-        // No name belongs to it: it is for documents (RFC 5737).
+        // A documentation address (RFC 5737), which has no name.
         let strange: IpAddr = [192, 0, 2, 1].into();
         assert!(is_one_of(own, &hosts(&["other.invalid", "localhost"])));
         assert!(!is_one_of(strange, &hosts(&["localhost", "*.invalid"])));

@@ -1,4 +1,4 @@
-//! What stands in certificates and in lists of revoked ones, and certificates of this server's own.
+//! Parses certificates and CRLs, and generates self-signed certificates.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -17,13 +17,13 @@ pub fn now() -> i64 {
     OffsetDateTime::now_utc().unix_timestamp()
 }
 
-/// When a certificate is over, Unix seconds; none if it cannot be read.
+/// The expiry time in Unix seconds. `None` if the certificate cannot be parsed.
 pub fn end(certificate: &CertificateDer<'_>) -> Option<i64> {
     let certificate = read(certificate)?;
     Some(certificate.validity().not_after.timestamp())
 }
 
-/// How many seconds a certificate still holds; none if it cannot be read.
+/// Seconds until expiry. `None` if the certificate cannot be parsed.
 pub fn seconds_left(certificate: &CertificateDer<'_>) -> Option<i64> {
     Some(end(certificate)? - now())
 }
@@ -32,7 +32,7 @@ pub fn serial(certificate: &CertificateDer<'_>) -> Option<Vec<u8>> {
     read(certificate).map(|certificate| certificate.raw_serial().to_vec())
 }
 
-/// Whether it names IP addresses, and the hosts that it names.
+/// Returns whether the certificate has IP SANs, and its DNS SANs.
 pub fn names(certificate: &CertificateDer<'_>) -> (bool, Vec<String>) {
     let mut found = (false, Vec::new());
     let certificate = read(certificate);
@@ -49,7 +49,7 @@ pub fn names(certificate: &CertificateDer<'_>) -> (bool, Vec<String>) {
     found
 }
 
-/// The common name of its owner; as in Go the last, where there are several.
+/// The subject's common name. If there are several, the last one, as in Go.
 pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let certificate = read(certificate)?;
     let name = certificate.subject().iter_common_name().last()?;
@@ -61,8 +61,8 @@ pub(super) fn read<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certif
     read.ok().map(|(_, certificate)| certificate)
 }
 
-/// The serial numbers in a file of revoked certificates: one list in DER, as etcd takes it, or any
-/// number in PEM.
+/// The revoked serial numbers in a CRL file: one DER list, as etcd expects, or any number in PEM.
+/// `None` if the file is malformed.
 pub fn revoked(file: &[u8]) -> Option<BTreeSet<Vec<u8>>> {
     let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(file).collect();
     let lists = match lists.ok()? {
@@ -78,7 +78,7 @@ pub fn revoked(file: &[u8]) -> Option<BTreeSet<Vec<u8>>> {
     Some(all)
 }
 
-/// Makes a certificate that vouches for itself, for these hosts and addresses.
+/// Generates a key and a self-signed certificate for the given host names and addresses.
 pub fn make(cert: &Path, key: &Path, hosts: Vec<String>, years: u32) -> Result<(), String> {
     let made = || -> Result<(String, String), rcgen::Error> {
         let mut params = CertificateParams::new(hosts)?;
@@ -103,7 +103,7 @@ pub fn make(cert: &Path, key: &Path, hosts: Vec<String>, years: u32) -> Result<(
         let written = written.and_then(|()| whole_file::write(dir, &name, text));
         written.map_err(|error| format!("{}: {error}", path.display()))
     };
-    // With the certificate there are both.
+    // Write the key first, so that a certificate never exists without it.
     write(key, &pair)?;
     write(cert, &certificate)
 }
@@ -113,7 +113,7 @@ pub fn make(cert: &Path, key: &Path, hosts: Vec<String>, years: u32) -> Result<(
 mod tests {
     use super::*;
 
-    /// As `openssl ca -gencrl` writes them.
+    /// CRLs in the format of `openssl ca -gencrl`.
     const LISTS: &str = include_str!("revoked.pem");
 
     #[test]

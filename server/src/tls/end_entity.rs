@@ -1,9 +1,8 @@
-//! Certificates of clients and members that say of themselves that they may vouch for others
-//! (`CA:TRUE`), as short recipes for OpenSSL make them. Go's library takes them. webpki refuses
-//! them for that word alone, so it is asked about the same certificate without it, and looks at all
-//! the rest: who signed it, when it holds, what it is for, and what the authorities may sign.
+//! Verification of leaf certificates marked `CA:TRUE`, which common OpenSSL recipes produce. Go
+//! accepts them, but webpki rejects them for that flag alone. So webpki is given a copy with the
+//! flag cleared and checks everything else: signature, validity period, usage and CA constraints.
 //!
-//! `rules` asks here, too, where an authority is over, which rustls does not look at.
+//! `rules` also uses this path when a root has expired, which rustls does not check.
 
 use std::sync::Arc;
 
@@ -16,23 +15,23 @@ use rustls::{CertificateError, OtherError};
 use webpki::{EndEntityCert, Error, KeyUsage, VerifiedPath};
 use x509_parser::oid_registry::OID_X509_EXT_BASIC_CONSTRAINTS;
 
-/// Whether a root vouches for somebody with so many authorities in between.
+/// Whether a root allows a chain with the given number of intermediates.
 pub type Reaches<'a> = &'a dyn Fn(&TrustAnchor<'_>, usize) -> bool;
 
 type PathCheck<'a> = &'a dyn Fn(&VerifiedPath<'_>) -> Result<(), Error>;
 
-/// A certificate without its word, and what its issuer signed.
+/// A certificate with its CA flag cleared, and the original bytes that its issuer signed.
 #[derive(Debug)]
 struct Plain {
     certificate: CertificateDer<'static>,
-    /// The signed part of `certificate`, which nobody has signed like that.
+    /// The modified `tbsCertificate`, which the signature does not match.
     shown: Vec<u8>,
-    /// The same part as it came.
+    /// The original `tbsCertificate`.
     signed: Vec<u8>,
 }
 
 impl Plain {
-    /// None where it says nothing of the kind.
+    /// `None` unless the certificate has the CA flag set.
     fn of(own: &CertificateDer<'_>) -> Option<Self> {
         let (_, read) = x509_parser::parse_x509_certificate(own).ok()?;
         let mut extensions = read.extensions().iter();
@@ -56,7 +55,7 @@ impl Plain {
     }
 }
 
-/// Checks signatures, that of the changed certificate over what was signed.
+/// Verifies signatures, substituting the original bytes for those of the modified certificate.
 #[derive(Debug)]
 struct AsSigned<'a> {
     plain: Option<&'a Plain>,
@@ -86,16 +85,16 @@ impl SignatureVerificationAlgorithm for AsSigned<'_> {
     }
 }
 
-/// Whether a certificate says that it vouches for others.
+/// Whether a certificate has the CA flag set.
 pub fn vouches(own: &CertificateDer<'_>) -> bool {
     Plain::of(own).is_some()
 }
 
-/// Whether one of `roots` vouches for `own`, if need be by way of `others`: `reaches` says whether
-/// there may be so many in between.
+/// Verifies that `own` chains to one of `roots` through the intermediates in `others`. `reaches`
+/// enforces the root's path length limit.
 ///
 /// # Errors
-/// None does, or the certificate is over or for something else.
+/// There is no valid chain, or the certificate is expired or not valid for `usage`.
 pub fn verify(
     (own, others): (&CertificateDer<'_>, &[CertificateDer<'_>]),
     (usage, now): (KeyUsage, UnixTime),
@@ -154,14 +153,14 @@ mod tests {
 
     type Authority = CertifiedIssuer<'static, KeyPair>;
 
-    /// All have the same name.
+    /// A new CA. All have the same subject name.
     fn authority() -> Authority {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
     }
 
-    /// A certificate that may vouch for others, with something else in it.
+    /// A `CA:TRUE` certificate issued by `by` and customized by `change`.
     fn made(by: &Authority, change: fn(&mut CertificateParams)) -> CertificateDer<'static> {
         let mut params = CertificateParams::new(vec!["stoa.test".to_owned()]).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));

@@ -1,5 +1,5 @@
-//! For how many days certificates still hold: those in the files of this node, and those that
-//! clients and other members have shown.
+//! Tracks the days until expiry of this node's certificates and of those presented by clients and
+//! peers.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,24 +10,23 @@ use rustls::pki_types::CertificateDer;
 
 use super::{certificate, files};
 
-/// What a certificate is known by: a `file`, or the common `name` in one that was shown.
+/// Identifies a certificate: by `file`, or by common `name` if a remote side presented it.
 pub type Known = (&'static str, String);
 
-/// How long certificates hold, days. Less than 0 for one that is over.
+/// Days until each certificate expires; negative if it has expired.
 pub type DaysLeft = BTreeMap<Known, i64>;
 
-/// A certificate that holds for less is warned of, days.
+/// Warn when fewer than this many days remain.
 const SHORT: i64 = 7;
 
-/// Names whose certificates are remembered. Of more only those that are over first.
+/// Maximum common names tracked. Those that expire first are kept.
 const NAMES_MAX: usize = 100;
 
 fn days(seconds: i64) -> i64 {
     seconds.div_euclid(24 * 3600)
 }
 
-/// Of the certificate in a file that is over first. None that can be read counts as one that is
-/// over now.
+/// Days left for the earliest-expiring certificate in `file`, or 0 if none can be read.
 pub fn of_file(file: &Path) -> (Known, i64) {
     let found = files::certificates(file).unwrap_or_default();
     let left = found.iter().filter_map(certificate::seconds_left).min();
@@ -35,7 +34,7 @@ pub fn of_file(file: &Path) -> (Known, i64) {
     (known, days(left.unwrap_or(0)))
 }
 
-/// Warns of certificates that hold for a few days, once a day. `told` is of the last look.
+/// Warns once a day about each certificate close to expiry. `told` holds the previous values.
 pub fn warn(now: &DaysLeft, told: &mut DaysLeft) {
     for (known, left) in now {
         if *left < SHORT && told.get(known) != Some(left) {
@@ -49,10 +48,10 @@ pub fn warn(now: &DaysLeft, told: &mut DaysLeft) {
     told.clone_from(now);
 }
 
-/// The certificates that others have shown.
+/// The certificates presented by clients or peers.
 #[derive(Debug, Default)]
 pub struct Shown {
-    /// When they are over, Unix seconds, by common name. The last that was shown counts.
+    /// Expiry in Unix seconds of the latest certificate presented under each common name.
     ends: Mutex<BTreeMap<String, i64>>,
     is_new: AtomicBool,
 }
@@ -75,12 +74,12 @@ impl Shown {
         self.is_new.store(true, Relaxed);
     }
 
-    /// Whether there is something new since this was asked last.
+    /// Whether anything changed since the last call.
     pub fn take_new(&self) -> bool {
         self.is_new.swap(false, Relaxed)
     }
 
-    /// Those that are over cannot be shown any more, and are forgotten.
+    /// Also forgets expired certificates, since they can no longer pass a handshake.
     pub fn days_left(&self) -> DaysLeft {
         let now = certificate::now();
         let mut ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,5 +1,5 @@
-//! Certificates, keys and lists off their files, and what rustls makes of them. Every error names
-//! the file and what is wrong with it.
+//! Loads certificates, keys and CRLs and builds rustls configurations. Errors name the file and the
+//! problem.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use super::rules::{Clients, Rules, Servers, Trust};
 use super::tickets::Tickets;
 use crate::config::tls::{Offer, TlsConfig};
 
-/// What clients may speak: the first of these that they offer, as in etcd.
+/// ALPN protocols in order of preference, as in etcd.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {
@@ -53,7 +53,7 @@ fn key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
 }
 
 /// # Errors
-/// They are not there, or no connection can be made with them.
+/// A file is missing, or the certificate and key are unusable or do not match.
 pub fn check_pair(cert: &Path, key_file: &Path) -> Result<(), String> {
     let provider = ring::default_provider();
     let pair = CertifiedKey::from_der(certificates(cert)?, key(key_file)?, &provider);
@@ -73,16 +73,16 @@ pub fn server(config: &TlsConfig) -> Result<Arc<ServerConfig>, String> {
     let made = builder.with_single_cert(certificates(&config.cert)?, key(&config.key)?);
     let mut made = made.map_err(|error| mismatch(&error, &config.cert, &config.key))?;
     made.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
-    // Of this configuration alone: who was let in by a former one shows its certificate again.
+    // Each configuration has its own ticket key, so a reload forces full handshakes.
     let tickets = ring::Ticketer::new().map_err(|error| error.to_string())?;
     made.ticketer = Arc::new(Tickets(tickets));
-    // Which TLS 1.2 has besides, and nobody looks at the certificate in it.
+    // Disable TLS 1.2 session ID resumption, which would bypass the certificate expiry check.
     made.session_storage = Arc::new(NoServerSessionStorage {});
     Ok(Arc::new(made))
 }
 
-/// What this side does where it connects. As in etcd a certificate that it made itself is shown to
-/// whoever has one of the same kind, so nobody's is looked at.
+/// The configuration for outgoing connections. As in etcd, auto TLS skips server verification,
+/// since the peers' certificates are self-signed too.
 pub fn client(config: &TlsConfig) -> Result<Arc<ClientConfig>, String> {
     let provider = provider(&config.offer)?;
     let trust = trust(config, &provider)?;
@@ -138,7 +138,7 @@ fn clients(config: &TlsConfig, provider: Arc<CryptoProvider>) -> Result<Clients,
 fn trust(config: &TlsConfig, provider: &CryptoProvider) -> Result<Trust, String> {
     let trusted = match &config.trusted_ca {
         Some(path) => certificates(path)?,
-        // As in etcd those that the system trusts.
+        // Fall back to the system roots, as etcd does.
         None => rustls_native_certs::load_native_certs().certs,
     };
     let (mut roots, mut limits) = (RootCertStore::empty(), Vec::new());
@@ -146,7 +146,7 @@ fn trust(config: &TlsConfig, provider: &CryptoProvider) -> Result<Trust, String>
         match (roots.add(certificate.clone()), &config.trusted_ca) {
             (Ok(()), _) => limits.push(Limits::of(certificate)),
             (Err(error), Some(path)) => return Err(format!("{}: {error}", path.display())),
-            // The system may have some that nobody can read.
+            // Skip system roots that cannot be parsed.
             (Err(_), None) => {}
         }
     }
@@ -169,7 +169,7 @@ fn trust(config: &TlsConfig, provider: &CryptoProvider) -> Result<Trust, String>
     })
 }
 
-/// With the suites that are asked for. As in Go those of TLS 1.3 are always there.
+/// A provider limited to the requested suites. As in Go, TLS 1.3 suites are always enabled.
 fn provider(offer: &Offer) -> Result<Arc<CryptoProvider>, String> {
     let mut provider = ring::default_provider();
     if offer.suites.is_empty() {
@@ -201,13 +201,13 @@ fn provider(offer: &Offer) -> Result<Arc<CryptoProvider>, String> {
     Ok(Arc::new(provider))
 }
 
-/// Go has two short names.
+/// Matches a rustls suite name against a Go one, including Go's two short ChaCha20 aliases.
 fn is_named(name: &str, asked: &str) -> bool {
     let is_short = asked.ends_with("_CHACHA20_POLY1305");
     name.replace("TLS13_", "TLS_") == asked || is_short && name == format!("{asked}_SHA256")
 }
 
-/// Those that Go knows and rustls does not have: without forward secrecy, or of broken parts.
+/// Suites that Go supports but rustls does not: no forward secrecy, or CBC or RC4 ciphers.
 fn is_weak(name: &str) -> bool {
     name.starts_with("TLS_")
         && (name.starts_with("TLS_RSA_WITH_") || name.contains("_CBC_") || name.contains("_RC4_"))

@@ -1,6 +1,6 @@
-//! The handshake of a server, whose signatures and keys take some 200 µs of a CPU: that is done on
-//! threads of their own, and the executor only reads and writes for them. Established clients
-//! hardly notice how many come.
+//! Server-side TLS handshake. Its cryptography takes about 200 µs of CPU, so it runs on worker
+//! threads and the executor only does the I/O. A burst of new connections therefore barely affects
+//! established clients.
 
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, OnceLock};
@@ -13,13 +13,13 @@ use tokio_rustls::server::TlsStream;
 
 use crate::workers::Workers;
 
-/// Bytes that are read at once: a client's first message fits, and mostly its second.
+/// Read size. Fits a client's first flight, and usually its second.
 const READ: usize = 4 << 10;
 
-/// Handshakes that wait for a thread; further ones wait for their place, as long as they may take.
+/// Worker queue capacity. Further handshakes wait for a slot until they time out.
 const WAITING_MAX: usize = 1 << 10;
 
-/// What a client has sent, and the connection that it is for.
+/// Bytes received from a client, and the connection to feed them to.
 struct Job {
     connection: ServerConnection,
     came: Vec<u8>,
@@ -28,15 +28,15 @@ struct Job {
 
 struct Step {
     connection: ServerConnection,
-    /// For the client; also where it is refused.
+    /// Bytes to send to the client, even if the handshake failed.
     answer: Vec<u8>,
     taken: io::Result<()>,
 }
 
-/// Does the handshake with who is at the other end of `io`.
+/// Performs the server side of the handshake on `io`.
 ///
 /// # Errors
-/// It speaks no TLS, or none that `config` takes; it has gone.
+/// The client disconnects, does not speak TLS, or is rejected by `config`.
 pub async fn accept<IO>(config: Arc<ServerConfig>, mut io: IO) -> io::Result<TlsStream<IO>>
 where
     IO: AsyncRead + AsyncWrite + Unpin,
@@ -63,7 +63,7 @@ where
         step.taken?;
         connection = step.connection;
     }
-    // There is no other way to a stream of a connection that is made.
+    // This is the only way to wrap an established connection in a `TlsStream`.
     let acceptor = TlsAcceptor::from(config);
     acceptor.accept_with(io, |new| *new = connection).await
 }

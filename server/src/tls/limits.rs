@@ -1,6 +1,6 @@
-//! What a trusted certificate may vouch for. webpki takes every root for an authority without
-//! limits; Go's library, and so etcd, goes by what stands in it. Without that whoever holds a
-//! certificate that is trusted by itself could make others, for any name.
+//! Enforces the constraints in root certificates. webpki treats every root as an unrestricted CA,
+//! whereas Go, and therefore etcd, honours its fields. Without this check, the holder of a directly
+//! trusted leaf certificate could issue certificates for any name.
 
 use rustls::pki_types::CertificateDer;
 use webpki::KeyUsage;
@@ -8,7 +8,7 @@ use x509_parser::prelude::{X509Certificate, X509Version};
 
 use super::certificate;
 
-/// Whose certificate is looked at.
+/// The role of the side whose certificate is being verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     Server,
@@ -26,14 +26,14 @@ impl Role {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// When it begins to hold and when it is over, Unix seconds.
+    /// The validity period, in Unix seconds.
     begin: i64,
     end: i64,
-    /// Whether it may sign others.
+    /// Whether it may issue certificates.
     signs: bool,
     for_servers: bool,
     for_clients: bool,
-    /// How many authorities may stand between it and whoever it vouches for.
+    /// Path length constraint: the maximum number of intermediate CAs.
     between: usize,
 }
 
@@ -65,7 +65,7 @@ impl Limits {
         };
         let is_authority = match &basic {
             Some(basic) => basic.value.ca,
-            // Older versions have no word for it.
+            // Certificates before X.509 v3 have no basic constraints.
             None => certificate.version() != X509Version::V3,
         };
         let between = basic.and_then(|basic| basic.value.path_len_constraint);
@@ -79,7 +79,7 @@ impl Limits {
         }
     }
 
-    /// Whether it holds now for what somebody in this role has to do with it.
+    /// Whether the certificate is valid at `now_s` and its extended key usage allows `role`.
     pub fn holds(&self, role: Role, now_s: i64) -> bool {
         let is_for = match role {
             Role::Server => self.for_servers,
@@ -88,7 +88,7 @@ impl Limits {
         is_for && (self.begin..self.end).contains(&now_s)
     }
 
-    /// Whether it vouches now for somebody in this role, with so many authorities in between.
+    /// Whether it can anchor a chain for `role` with `between` intermediates at `now_s`.
     pub fn vouches(&self, role: Role, now_s: i64, between: usize) -> bool {
         self.signs && self.holds(role, now_s) && between <= self.between
     }

@@ -1,5 +1,5 @@
-//! TLS of the listeners and between members: what the flags say, made into configurations of
-//! rustls. They are made anew when a file changes, and count for the connections that come then.
+//! TLS for client and peer connections. The rustls configurations are built from the flags and
+//! rebuilt when a file changes; a reload applies to new connections.
 
 mod address;
 pub mod certificate;
@@ -27,10 +27,10 @@ use crate::config::tls::{Allowed, TlsConfig};
 use expiry::{DaysLeft, Shown};
 use watched::{LOOK_EVERY, Watched, look_after};
 
-/// Looks at the files between two reports of how long certificates hold.
+/// Number of file polls between certificate expiry reports.
 const LOOKS: u32 = 150;
 
-/// TLS of one kind of listener.
+/// The TLS state of one kind of listener.
 #[derive(Debug)]
 pub struct Tls {
     config: TlsConfig,
@@ -39,13 +39,13 @@ pub struct Tls {
     shown: Shown,
 }
 
-/// What was made of the files.
+/// The rustls configurations built from the files.
 #[derive(Clone, Debug)]
 struct Made {
     server: Arc<ServerConfig>,
-    /// The same, for listeners that serve nothing by HTTP/2.
+    /// Like `server`, but offers only HTTP/1.1.
     pages: Arc<ServerConfig>,
-    /// For members, which also connect.
+    /// For outgoing peer connections.
     client: Option<Arc<ClientConfig>>,
 }
 
@@ -63,10 +63,10 @@ impl Made {
 }
 
 impl Tls {
-    /// Reads the files. Those of an own certificate are made for `hosts` where they are not there.
+    /// Loads the files. With auto TLS, generates a missing certificate for `hosts`.
     ///
     /// # Errors
-    /// One line that names the file and what is wrong with it.
+    /// A one-line message naming the file and the problem.
     pub fn load(
         config: TlsConfig,
         hosts: impl FnOnce() -> Vec<String>,
@@ -84,7 +84,7 @@ impl Tls {
         }))
     }
 
-    /// How long the certificates hold that connections of this kind rest on.
+    /// Days until expiry of the local, CA and remotely presented certificates.
     fn days_left(&self) -> DaysLeft {
         let client = self.config.client.as_ref().map(|(cert, _)| cert);
         let files = [
@@ -97,9 +97,9 @@ impl Tls {
         files.chain(self.shown.days_left()).collect()
     }
 
-    /// Reads the files again whenever one has changed, for as long as the process runs. What is
-    /// wrong with one leaves the former ones in force. Reports for how many days certificates
-    /// still hold, and warns of those that are over soon.
+    /// Starts a thread that reloads changed files, keeping the previous configuration if they are
+    /// invalid. It also passes the days until expiry to `report` and warns about certificates that
+    /// expire soon.
     pub fn keep_fresh(self: &Arc<Self>, report: impl Fn(DaysLeft) + Send + 'static) {
         let tls = self.clone();
         look_after("certificates", move || {
@@ -118,7 +118,7 @@ impl Tls {
         });
     }
 
-    /// Whether there are new ones.
+    /// Reloads the files if they changed. Returns whether the configuration was replaced.
     fn look(&self) -> bool {
         let mut watched = self.watched.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(made) = watched.look(|| Made::of(&self.config)) else {
@@ -133,11 +133,10 @@ impl Tls {
         made.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Does the handshake with who has connected from `peer`. HTTP/2 is offered where there are
-    /// calls.
+    /// Performs the server handshake with `peer`. HTTP/2 is offered only if `has_calls`.
     ///
     /// # Errors
-    /// It has no certificate that is taken, or makes no sense.
+    /// The client's certificate is missing or rejected, or the handshake is malformed.
     pub async fn accept<IO>(
         &self,
         io: IO,
@@ -164,18 +163,18 @@ impl Tls {
         Ok(io)
     }
 
-    /// The user that a client's certificate names, where the flags say that it does. As in etcd one
-    /// without a name is of a user whose name is empty.
+    /// The user named by the client certificate, if certificate authentication is enabled. As in
+    /// etcd, a certificate without a common name yields the empty user name.
     pub fn user_of<IO>(&self, io: &server::TlsStream<IO>) -> Option<Arc<str>> {
         let shown = io.get_ref().1.peer_certificates()?;
         let own = shown.first().filter(|_| self.config.names_users)?;
         Some(certificate::common_name(own).unwrap_or_default().into())
     }
 
-    /// Does the handshake with a member at `host`.
+    /// Performs the client handshake with the member at `host`.
     ///
     /// # Errors
-    /// Its certificate is not taken, or it does not take ours.
+    /// Either side rejects the other's certificate.
     pub async fn connect<IO>(&self, io: IO, host: &str) -> io::Result<client::TlsStream<IO>>
     where
         IO: AsyncRead + AsyncWrite + Unpin,
@@ -185,14 +184,14 @@ impl Tls {
         match connecting.into_fallible().await {
             Ok(io) => Ok(io),
             Err((error, mut io)) => {
-                // What is refused about it, for the other side's log. It may be gone.
+                // Try to deliver the alert so that the peer can log the reason.
                 let _ = io.flush().await;
                 Err(error)
             }
         }
     }
 
-    /// As [`Tls::connect`], on a thread that may wait.
+    /// Like [`Tls::connect`], for a blocking socket.
     pub fn connect_blocking(
         &self,
         io: TcpStream,
@@ -211,8 +210,8 @@ impl Tls {
     }
 }
 
-/// Makes a certificate where there is none yet that can be used, and asks nobody for one: who has
-/// such a certificate is known by nothing else either.
+/// Auto TLS: generates a certificate unless a usable one exists, and disables client verification,
+/// since a self-signed certificate proves no identity.
 fn made_here(
     config: TlsConfig,
     years: u32,
@@ -221,7 +220,7 @@ fn made_here(
     let (cert, key) = (&config.cert, &config.key);
     if let Err(why) = files::check_pair(cert, key) {
         if cert.exists() && key.exists() {
-            // Such as etcd's, whose keys are of a curve that is not spoken here.
+            // For example, etcd's generated keys use a curve that is not supported here.
             for file in [cert, key] {
                 let former = file.with_extension("pem.former");
                 let moved = std::fs::rename(file, &former);

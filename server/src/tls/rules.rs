@@ -1,5 +1,5 @@
-//! Whose certificates are taken: those that a trusted one vouches for, that are not revoked and
-//! that say what they have to.
+//! Certificate verification: a certificate must chain to a trusted one, must not be revoked, and
+//! must match the allowed names.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// As in etcd a revoked one anywhere in the chain will not do.
+    /// Checks the CRL and the allowed names. As in etcd, the CRL applies to the whole chain.
     fn check(
         &self,
         own: &CertificateDer<'_>,
@@ -48,41 +48,41 @@ impl Rules {
             {
                 Ok(())
             }
-            // With the alert that Go's library sends then.
+            // Chosen to produce the same alert as Go.
             _ => Err(CertificateError::NotValidForName),
         }
     }
 }
 
-/// Whether a certificate names a host or an address.
+/// Whether the certificate is valid for `host`, a DNS name or IP address.
 pub fn is_for(certificate: &CertificateDer<'_>, host: &str) -> bool {
     let name = ServerName::try_from(host);
     let parsed = ParsedCertificate::try_from(certificate);
     matches!((name, parsed), (Ok(name), Ok(parsed)) if verify_server_name(&parsed, &name).is_ok())
 }
 
-/// Who is trusted, and the rules.
+/// The trusted certificates and the additional rules.
 #[derive(Debug)]
 pub struct Trust {
     pub trusted: Vec<CertificateDer<'static>>,
-    /// The same, as those who may vouch for others.
+    /// `trusted` as trust anchors.
     pub roots: Arc<RootCertStore>,
-    /// What each of `roots` may vouch for.
+    /// The constraints of each of `roots`, in the same order.
     pub limits: Vec<Limits>,
     pub algorithms: WebPkiSupportedAlgorithms,
     pub rules: Rules,
 }
 
 impl Trust {
-    /// What comes of a certificate that rustls has looked at.
+    /// Adjusts rustls's verdict to match Go's, then applies the rules.
     fn conclude<T>(
         &self,
         verified: Result<T, Error>,
         (own, others): (&CertificateDer<'_>, &[CertificateDer<'_>]),
         (role, now): (Role, UnixTime),
     ) -> Result<(), Error> {
-        // Many have one that vouches for itself, and which may vouch for others: Go takes it where
-        // it is trusted by itself.
+        // Many deployments use a self-signed CA certificate as the leaf. Go accepts it if it is
+        // itself in the trusted set.
         let now_s = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         let is_trusted = || {
             let holds = Limits::of(own).holds(role, now_s);
@@ -101,7 +101,7 @@ impl Trust {
         Ok(self.rules.check(own, others)?)
     }
 
-    /// Asks those who may vouch for such a certificate.
+    /// Verifies the chain against only those roots whose constraints allow it.
     fn verify(
         &self,
         (own, others): (&CertificateDer<'_>, &[CertificateDer<'_>]),
@@ -120,14 +120,14 @@ impl Trust {
     }
 }
 
-/// Certificates of those who connect.
+/// Verifies the certificates of incoming connections.
 #[derive(Debug)]
 pub struct Clients {
     pub inner: Arc<dyn ClientCertVerifier>,
     pub trust: Trust,
 }
 
-/// Certificates of members that this one connects to; any where `inner` is none.
+/// Verifies the certificates of servers. Accepts any certificate if `inner` is `None`.
 #[derive(Debug)]
 pub struct Servers {
     pub inner: Option<Arc<dyn ServerCertVerifier>>,
@@ -147,7 +147,7 @@ impl ServerCertVerifier for Servers {
             let verified = inner.verify_server_cert(own, others, host, ocsp, now);
             let server = (Role::Server, now);
             self.trust.conclude(verified, (own, others), server)?;
-            // One that is trusted by itself has to be for that host, too.
+            // A directly trusted certificate must also match the host.
             verify_server_name(&ParsedCertificate::try_from(own)?, host)?;
         }
         Ok(ServerCertVerified::assertion())

@@ -1,4 +1,4 @@
-//! What is wrong with files is said by name, and files that change count from then on.
+//! Tests of TLS file errors, reloading and session resumption.
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;
@@ -82,7 +82,7 @@ fn suites_have_the_names_that_go_gives_them() {
     };
     let all = suites("");
     let one = "--cipher-suites TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256";
-    // Those of TLS 1.3 are always there.
+    // TLS 1.3 suites are always enabled.
     assert_eq!(suites(one), 4);
     assert_eq!(suites(&format!("{one},TLS_RSA_WITH_AES_128_CBC_SHA")), 4);
     assert_eq!(
@@ -113,7 +113,7 @@ fn files_that_change_are_read_again_and_bad_ones_are_not_taken() {
     assert_ne!(server(), before);
 }
 
-/// A server's clock that stands at a time, seconds since 1970.
+/// A clock fixed at the given Unix time in seconds.
 #[derive(Debug)]
 struct At(u64);
 
@@ -123,7 +123,7 @@ impl TimeProvider for At {
     }
 }
 
-/// Connects, and takes the tickets that come after the handshake.
+/// Completes a handshake and receives the session tickets that follow it.
 fn connect(server: &Arc<ServerConfig>, client: &Arc<ClientConfig>) -> HandshakeKind {
     let host = ServerName::try_from("localhost").unwrap();
     let mut client = ClientConnection::new(client.clone(), host).unwrap();
@@ -165,7 +165,7 @@ fn a_session_is_resumed_until_the_certificate_of_the_client_expires() {
     .unwrap();
     let mut server = (*tls.made().server).clone();
     let now = OffsetDateTime::now_utc();
-    // The server's clock is late, so that it takes a certificate that is over.
+    // Set the server's clock back so that a full handshake accepts an expired certificate.
     let then = now - time::Duration::days(20);
     server.time_provider = Arc::new(At(then.unix_timestamp() as u64));
     let server = Arc::new(server);

@@ -1,6 +1,6 @@
-//! Tickets by which clients resume their TLS sessions. As with Go's library one holds no longer
-//! than the certificate that was shown for it: rustls looks at that in whole handshakes alone, and
-//! gives out a new ticket for each that is used.
+//! TLS session tickets that, as in Go, expire with the client's certificate. rustls checks the
+//! certificate only in full handshakes and issues a new ticket on each resumption, so a session
+//! could otherwise outlive it.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use rustls::server::ProducesTickets;
 
 use super::certificate;
 
-/// How a certificate begins (DER): a sequence, with one or two bytes for its length.
+/// DER prefixes of a certificate: a sequence with a one- or two-byte length.
 const BEGINNINGS: [[u8; 2]; 2] = [[0x30, 0x81], [0x30, 0x82]];
 
 #[derive(Debug)]
@@ -28,7 +28,7 @@ impl ProducesTickets for Tickets {
         self.0.encrypt(session)
     }
 
-    /// None has the client do a whole handshake.
+    /// Returning `None` forces a full handshake.
     fn decrypt(&self, ticket: &[u8]) -> Option<Vec<u8>> {
         let session = self.0.decrypt(ticket)?;
         match seconds_left(&session) {
@@ -38,7 +38,7 @@ impl ProducesTickets for Tickets {
     }
 }
 
-/// How long the client's own certificate still holds: the first that stands in its session.
+/// Seconds until the client's leaf certificate expires. It is the first one in the session.
 fn seconds_left(session: &[u8]) -> Option<i64> {
     let begins = |at: &usize| BEGINNINGS.iter().any(|it| session[*at..].starts_with(it));
     let mut places = (0..session.len()).filter(begins);

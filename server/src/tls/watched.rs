@@ -1,4 +1,4 @@
-//! Files that are read again when they have changed.
+//! Polls files and reloads them when they change.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use runtime::background;
 
-/// Between two looks. A change counts at the second look that finds it: whoever writes a file may
-/// not be done at the first.
+/// Polling interval. A change is loaded only when two consecutive polls agree, since the file may
+/// be half-written at the first.
 pub const LOOK_EVERY: Duration = Duration::from_millis(400);
 
-/// What tells that a file has changed: inode, length, and time of change; none where it is not.
+/// Inode, length and mtime of each file; `None` for a missing file.
 type Stamps = BTreeMap<PathBuf, Option<(u64, u64, i64, i64)>>;
 
-/// Has a thread look after files for as long as the process runs. Where there may be no more
-/// threads, what changes counts from the next start on, and the log says so.
+/// Runs `looking` on a background thread. If the thread cannot be spawned, logs an error; changes
+/// then take effect only after a restart.
 pub fn look_after(what: &str, looking: impl FnOnce() + Send + 'static) {
     if let Err(error) = background::start(looking) {
         tracing::error!(%error, "{what} are not read again when they change: no thread started");
@@ -24,18 +24,18 @@ pub fn look_after(what: &str, looking: impl FnOnce() + Send + 'static) {
 
 #[derive(Debug)]
 pub struct Watched {
-    /// What they are, for the log.
+    /// Describes the files in log messages.
     what: &'static str,
     files: Vec<PathBuf>,
-    /// As they were read last, and as they were at the last look.
+    /// Stamps at the last successful load (`read`) and at the last poll (`seen`).
     read: Stamps,
     seen: Stamps,
-    /// What was wrong at the last look.
+    /// The last load error, kept to avoid logging it repeatedly.
     complaint: String,
 }
 
 impl Watched {
-    /// The files as they are now: they are to be read after that.
+    /// Records the files' current state. Call this before first reading them.
     pub fn new(what: &'static str, files: Vec<PathBuf>) -> Self {
         let now = stamps(&files);
         Self {
@@ -47,8 +47,8 @@ impl Watched {
         }
     }
 
-    /// Reads the files by `load` if they have changed; none if they have not, or will not do. Then
-    /// they are read again at the next look, because their rights may be to come.
+    /// Calls `load` if the files changed. `None` if they did not or the load fails. A failed load
+    /// is retried at every poll, because the file permissions may not have been set yet.
     pub fn look<T>(&mut self, load: impl FnOnce() -> Result<T, String>) -> Option<T> {
         let now = stamps(&self.files);
         let is_written = now == self.seen;

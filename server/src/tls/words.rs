@@ -1,10 +1,10 @@
-//! Why TLS failed, in the words of Go's library: operators look for them in the logs of etcd.
+//! Translates TLS errors to Go's wording, which operators know from etcd's logs and search for.
 
 use std::io;
 
 use rustls::{AlertDescription as Alert, CertificateError, Error};
 
-/// What to log about a connection that failed.
+/// The log message for a connection error.
 pub fn of(error: &io::Error) -> String {
     let inner = error
         .get_ref()

@@ -1,6 +1,5 @@
-//! One gRPC call as it is on the wire, over a connection that the caller has made: for tests that
-//! send what no client would, and look at all that comes back. [`crate::client`] has the usual
-//! calls.
+//! Wire-level gRPC calls over a caller-supplied connection, for tests that send unusual requests or
+//! inspect the whole response. See [`crate::client`] for ordinary calls.
 #![allow(clippy::missing_panics_doc, clippy::unwrap_used)]
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -8,7 +7,7 @@ use h2::client::SendRequest;
 use http::request::Builder;
 use http::{HeaderMap, Request, StatusCode};
 
-/// A message as gRPC sends it: not compressed, behind its length.
+/// Wraps `message` in an uncompressed, length-prefixed gRPC frame.
 pub fn framed(message: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(5 + message.len());
     out.put_u8(0);
@@ -17,8 +16,8 @@ pub fn framed(message: &[u8]) -> Bytes {
     out.freeze()
 }
 
-/// The head of a call of `path` on the server `authority`, such as `localhost:2379`; `headers` may
-/// have another content type than gRPC's.
+/// Builds the request headers for `path` on `authority`, such as `localhost:2379`. `headers` may
+/// override the content type.
 pub fn request(authority: &str, path: &str, headers: &[(&str, &str)]) -> Builder {
     let mut builder = Request::post(format!("http://{authority}{path}")).header("te", "trailers");
     if !headers.iter().any(|(name, _)| *name == "content-type") {
@@ -32,16 +31,16 @@ pub fn request(authority: &str, path: &str, headers: &[(&str, &str)]) -> Builder
 
 #[derive(Debug)]
 pub struct Answer {
-    /// The status of HTTP, 200 also where gRPC failed.
+    /// The HTTP status; 200 even for gRPC errors.
     pub http: StatusCode,
     pub headers: HeaderMap,
-    /// All messages with their lengths.
+    /// All messages, including their length prefixes.
     pub body: Bytes,
     pub trailers: HeaderMap,
 }
 
 impl Answer {
-    /// Code and text of gRPC, percent-encoded; the empty text where there is none.
+    /// Returns `grpc-status` and the percent-encoded `grpc-message`, each empty if absent.
     pub fn status(&self) -> (&str, &str) {
         let of = |name| {
             let value = self.trailers.get(name).or_else(|| self.headers.get(name));
@@ -58,7 +57,7 @@ impl Answer {
     }
 }
 
-/// Waits for all of an answer.
+/// Reads a complete response.
 pub async fn answer(response: h2::client::ResponseFuture) -> Result<Answer, h2::Error> {
     let (head, mut stream) = response.await?.into_parts();
     let mut body = BytesMut::new();
@@ -76,7 +75,7 @@ pub async fn answer(response: h2::client::ResponseFuture) -> Result<Answer, h2::
     })
 }
 
-/// One call with this body, as it is.
+/// Makes one call, sending `body` verbatim.
 pub async fn call(
     client: &SendRequest<Bytes>,
     path: &str,

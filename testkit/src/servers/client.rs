@@ -1,6 +1,6 @@
-//! A small gRPC client over plain HTTP/2: one connection, unary calls and streams, and every
-//! error as (code, text) exactly as the server sent it. All cases use it; etcd's own client
-//! libraries would retry and rewrite errors, which is what must be seen here.
+//! A small gRPC client over one plaintext HTTP/2 connection, with unary and streaming calls. It
+//! returns errors exactly as the server sent them; etcd's client libraries would retry and rewrite
+//! them.
 
 use std::io;
 use std::marker::PhantomData;
@@ -21,10 +21,10 @@ pub use calls::{cancel, create, delete_op, pair, pb, progress, put_op, range_op,
 
 mod calls;
 
-/// How long a unary call, or a wait for one message, may take before it counts as failed.
+/// Timeout for a unary call or for one stream message.
 pub const CALL_LIMIT: Duration = crate::limit::NEVER;
 
-/// A gRPC failure. `code` is gRPC's number; 14 also stands for a broken connection.
+/// A gRPC error. Code 14 (`UNAVAILABLE`) is also used for transport errors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     pub code: u32,
@@ -41,7 +41,7 @@ impl Status {
         }
     }
 
-    /// Whether the connection broke, so that the server may or may not have done the request.
+    /// Whether this is a transport error, so the request may or may not have been applied.
     pub fn is_transport(&self) -> bool {
         self.code == 14 && self.message.starts_with("transport: ")
     }
@@ -60,18 +60,18 @@ impl std::error::Error for Status {}
 pub struct Client {
     send: SendRequest<Bytes>,
     authority: String,
-    /// How long an answer to one request may take.
+    /// Timeout for a unary call.
     limit: Duration,
-    /// Further headers of every request.
+    /// Extra headers for every request.
     metadata: Vec<(&'static str, &'static str)>,
 }
 
 /// Flow-control windows of a [`Client`].
 #[derive(Clone, Copy, Debug)]
 pub struct Windows {
-    /// Bytes one stream may send before we take them.
+    /// Receive window of each stream, in bytes.
     pub stream: u32,
-    /// Bytes the connection may send before we take them.
+    /// Receive window of the connection, in bytes.
     pub connection: u32,
 }
 
@@ -85,7 +85,7 @@ impl Default for Windows {
 }
 
 impl Client {
-    /// Connects with wide windows.
+    /// Connects with large flow-control windows.
     pub async fn connect(addr: SocketAddr) -> io::Result<Client> {
         Client::connect_with(addr, Windows::default()).await
     }
@@ -102,7 +102,7 @@ impl Client {
             .await
             .map_err(io::Error::other)?;
         tokio::spawn(async move {
-            // Every call on it fails by itself when it breaks.
+            // Connection errors surface in the individual calls.
             let _ = connection.await;
         });
         Ok(Client {
@@ -113,12 +113,12 @@ impl Client {
         })
     }
 
-    /// The same connection with another limit for one request instead of [`CALL_LIMIT`].
+    /// Overrides the default request timeout, [`CALL_LIMIT`].
     pub fn with_limit(self, limit: Duration) -> Client {
         Client { limit, ..self }
     }
 
-    /// The same connection with further headers on every request.
+    /// Sets extra headers for every request.
     pub fn with_metadata(self, metadata: &[(&'static str, &'static str)]) -> Client {
         let metadata = metadata.to_vec();
         Client { metadata, ..self }
@@ -136,7 +136,7 @@ impl Client {
             .map_err(Status::transport)
     }
 
-    /// One request, one answer.
+    /// Makes a unary call.
     pub async fn unary<Q, A>(&self, path: &str, request: &Q) -> Result<A, Status>
     where
         Q: Message,
@@ -146,7 +146,7 @@ impl Client {
             let mut stream: Receiver<A> = self.server_stream(path, request).await?;
             let answer = stream.next().await?;
             match answer {
-                // The status comes after the message and decides.
+                // The trailers may still carry an error.
                 Some(answer) => stream.next().await.map(|_| answer),
                 None => Err(Status {
                     code: 13,
@@ -159,7 +159,7 @@ impl Client {
             .unwrap_or_else(|_| Err(Status::transport(format!("{path}: no answer in time"))))
     }
 
-    /// One request, many answers.
+    /// Starts a server-streaming call.
     pub async fn server_stream<Q: Message, A>(
         &self,
         path: &str,
@@ -171,7 +171,7 @@ impl Client {
         Ok(Receiver::new(response))
     }
 
-    /// Many requests, many answers.
+    /// Starts a bidirectional streaming call.
     pub async fn bidi<Q: Message, A>(
         &self,
         path: &str,
@@ -187,7 +187,7 @@ impl Client {
     }
 }
 
-/// The length-prefixed form in which gRPC carries a message.
+/// Encodes `message` as a length-prefixed gRPC frame.
 pub fn frame<Q: Message>(message: &Q) -> Bytes {
     framed(&message.encode_to_vec())
 }
@@ -233,17 +233,17 @@ impl<A> Receiver<A> {
 }
 
 impl<A: Message + Default> Receiver<A> {
-    /// The next message; `None` when the stream ended well.
+    /// Returns the next message, or `None` if the stream ended without error.
     pub async fn next(&mut self) -> Result<Option<A>, Status> {
         if let Some(response) = &mut self.response {
-            // Taken only when it is there: whoever waits may give up and ask again.
+            // Cancel safety: clear the future only after it has completed.
             let response = response.await.map_err(Status::transport);
             self.response = None;
             let (head, body) = response?.into_parts();
             if head.status != 200 {
                 return Err(Status::transport(format!("HTTP status {}", head.status)));
             }
-            // An error before any message comes in the headers alone.
+            // An error before any message arrives as a trailers-only response.
             ended(&head.headers)?;
             self.body = Some(body);
         }
@@ -274,8 +274,7 @@ impl<A: Message + Default> Receiver<A> {
         }
     }
 
-    /// As [`Receiver::next`], but a missing message after `limit` is `Ok(None)` too. For "nothing
-    /// more comes" and for bounded waits.
+    /// Like [`Receiver::next`], but also returns `Ok(None)` if no message arrives within `limit`.
     pub async fn next_within(&mut self, limit: Duration) -> Result<Option<A>, Status> {
         tokio::time::timeout(limit, self.next())
             .await
@@ -301,7 +300,8 @@ fn take_frame(buffer: &mut BytesMut) -> Result<Option<Bytes>, Status> {
     Ok(Some(buffer.split_to(len).freeze()))
 }
 
-/// The status in headers or trailers; none at all is fine (headers before messages).
+/// Checks `grpc-status` in headers or trailers. It may be absent, as in headers that precede
+/// messages.
 fn ended(headers: &HeaderMap) -> Result<(), Status> {
     let Some(code) = headers.get("grpc-status") else {
         return Ok(());
@@ -322,10 +322,10 @@ fn ended(headers: &HeaderMap) -> Result<(), Status> {
     })
 }
 
-/// Runs a case's async body on one thread.
+/// Runs a test's async body on a single-threaded runtime.
 ///
 /// # Panics
-/// When the runtime cannot be made.
+/// If the runtime cannot be created.
 pub fn run<T>(body: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()

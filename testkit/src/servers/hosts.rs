@@ -1,6 +1,5 @@
-//! Several hosts on one machine, with an address each and a network between them that can be cut:
-//! network namespaces, joined by a switch in a further one. Making them needs root: where that is
-//! missing the case is skipped.
+//! Simulates several hosts on a partitionable network: one network namespace each, joined by a
+//! bridge in another namespace. Requires root; the test is skipped otherwise.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -15,26 +14,26 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use crate::process::done;
 use crate::skip;
 
-/// What programs on a host find in `/etc` in the place of this machine's, in a directory for each.
+/// Holds each namespace's overrides for files in `/etc`.
 const SETTINGS: &str = "/etc/netns";
 
-/// Hosts, numbered from 0. They go when this is dropped.
+/// Hosts numbered from 0, removed on drop.
 #[derive(Debug)]
 pub struct Hosts {
-    /// What the names of the namespaces begin with.
+    /// Prefix of the namespace names.
     prefix: String,
     count: usize,
 }
 
 impl Hosts {
-    /// Makes so many hosts, and one more, into which the calling thread moves: it and the threads
-    /// that it starts from now on reach the others and nothing else. `None`, with a note on why,
-    /// where that is not allowed.
+    /// Creates `count` hosts and moves the calling thread into an additional one. That thread and
+    /// those it spawns can then reach only these hosts. Records a skip and returns `None` if
+    /// namespaces cannot be created.
     pub fn new(count: usize) -> io::Result<Option<Arc<Hosts>>> {
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         let prefix = format!("stoa-{}-{number}-", std::process::id());
-        // From now on dropping it removes what there is.
+        // Construct first, so that `Drop` cleans up a partial setup.
         let hosts = Hosts { prefix, count };
         if let Err(error) = hosts.make() {
             skip::skip(&format!("no network namespaces: {error}"));
@@ -76,7 +75,7 @@ impl Hosts {
         format!("{}{host}", self.prefix)
     }
 
-    /// The address of a host, the same in each of these networks: they do not know each other.
+    /// Returns a host's address. Networks are isolated, so all use the same addresses.
     pub fn address(host: usize) -> Ipv4Addr {
         Ipv4Addr::new(10, 77, 0, host as u8 + 1)
     }
@@ -89,10 +88,10 @@ impl Hosts {
         command
     }
 
-    /// Programs that are started on the hosts from now on look names up at this address.
+    /// Sets the DNS server for programs started on the hosts from now on.
     ///
     /// # Errors
-    /// This user may not say so.
+    /// If this user cannot write to `/etc/netns`.
     pub fn resolve_at(&self, server: Ipv4Addr) -> io::Result<()> {
         for host in 0..self.count {
             let dir = Path::new(SETTINGS).join(self.name(host));
@@ -102,13 +101,13 @@ impl Hosts {
         Ok(())
     }
 
-    /// Nothing that `from` sends reaches `to` any more. What `to` sends still arrives.
+    /// Drops all packets from `from` to `to`. The reverse direction is unaffected.
     pub fn cut(&self, from: usize, to: usize) -> io::Result<()> {
         let to = Hosts::address(to).to_string();
         ip(&["-n", &self.name(from), "route", "replace", "blackhole", &to])
     }
 
-    /// All reach each other again.
+    /// Removes all partitions.
     pub fn heal(&self) -> io::Result<()> {
         (0..self.count).try_for_each(|host| {
             let name = self.name(host);

@@ -1,9 +1,7 @@
-//! How long the tests wait for what never comes. Used wherever a case waits for a server, a tool or
-//! an event.
+//! The timeout for every wait on a server, a tool or an event.
 
 use std::time::Duration;
 
-/// After this a test fails, because what it waits for never comes. It is far above what any machine
-/// takes, however busy, so that no verdict rests on how fast one is; a test that passes never waits
-/// for it.
+/// A wait that exceeds this fails the test. It is far longer than even a busy machine needs, so
+/// results do not depend on machine speed. Passing tests never wait this long.
 pub const NEVER: Duration = Duration::from_secs(180);

@@ -1,4 +1,4 @@
-//! Servers as whole-system tests see them: found, started, throttled, talked to and watched.
+//! Finds, starts, throttles, calls and monitors servers for system tests.
 
 pub mod call;
 pub mod client;

@@ -1,13 +1,12 @@
-//! Where the binaries `stoa` and `stoa-loadgen` are. Called by `target`, the cases of the load
-//! generator and the side-by-side bench.
+//! Locates the `stoa` and `stoa-loadgen` binaries.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-/// The `stoa` executable: `STOA_BIN`, else the one in the target directory which the running
-/// executable came from; it is built there when it is missing or may be old.
+/// Returns `STOA_BIN`, or else the `stoa` in the running executable's target directory, building it
+/// if it is missing or may be stale.
 pub fn stoa() -> io::Result<PathBuf> {
     static FOUND: OnceLock<Result<PathBuf, String>> = OnceLock::new();
     FOUND
@@ -39,7 +38,7 @@ fn find(variable: &str, package: &str, name: &str) -> io::Result<PathBuf> {
         .find(|d| d.file_name().is_some_and(|n| n != "deps"))
         .ok_or_else(|| io::Error::other("the running executable has no directory"))?;
     let binary = profile.join(name);
-    // Under `cargo test` always: an old binary would be tested instead of the code at hand.
+    // Always build under `cargo test`, to avoid testing a stale binary.
     if !binary.exists() || std::env::var_os("CARGO").is_some() {
         build(profile, package, name)?;
     }
@@ -56,8 +55,8 @@ fn build(profile: &Path, package: &str, name: &str) -> io::Result<()> {
     if profile.file_name().is_some_and(|n| n == "release") {
         cargo.args(["build", "--release", "-p", package, "--bin", name]);
     } else {
-        // As `cargo test --workspace` has built it already: alone it would have other features, and
-        // with them half of its dependencies would be built once more.
+        // Reuse the `cargo test --workspace` build. Building the package alone would resolve
+        // different features and recompile half its dependencies.
         cargo.args(["test", "--workspace", "--no-run", "--test", "binary"]);
     }
     if let Some(target) = profile.parent() {

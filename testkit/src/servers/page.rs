@@ -1,5 +1,4 @@
-//! Reading a page of a server over plain HTTP/1.0, in which nothing comes in chunks. For the cases
-//! that look at metrics, health and such.
+//! Fetches HTTP endpoints such as metrics and health. Uses HTTP/1.0 to avoid chunked encoding.
 #![allow(clippy::missing_panics_doc, clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -9,7 +8,7 @@ use std::time::Duration;
 
 const LIMIT: Duration = crate::limit::NEVER;
 
-/// Status and body of the page at `path`.
+/// Returns the status and body of `GET path`.
 pub fn page(addr: SocketAddr, path: &str) -> io::Result<(u16, String)> {
     let (head, body) = whole(addr, path)?;
     let status = head.split(' ').nth(1).and_then(|code| code.parse().ok());
@@ -17,7 +16,7 @@ pub fn page(addr: SocketAddr, path: &str) -> io::Result<(u16, String)> {
     Ok((status.ok_or_else(other)?, body))
 }
 
-/// Samples of the metrics page, labels added up under the bare name.
+/// Scrapes `/metrics`, summing each metric over its labels.
 pub fn samples(addr: SocketAddr) -> BTreeMap<String, f64> {
     let (status, text) = page(addr, "/metrics").unwrap();
     assert_eq!(status, 200);
@@ -30,7 +29,7 @@ pub fn samples(addr: SocketAddr) -> BTreeMap<String, f64> {
     samples
 }
 
-/// Head and body of the page at `path`.
+/// Returns the response head and body of `GET path`.
 pub fn whole(addr: SocketAddr, path: &str) -> io::Result<(String, String)> {
     let mut stream = TcpStream::connect(addr)?;
     stream.set_read_timeout(Some(LIMIT))?;

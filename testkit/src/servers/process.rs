@@ -1,5 +1,4 @@
-//! One server process: started with its log captured, waited for by its log, ended by its pid.
-//! Used by `peer` (etcd) and `node` (Stoa), which only differ in the command line.
+//! A Stoa or etcd server process: captures its log, waits for log lines and signals it by pid.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -13,7 +12,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The log line by which etcd and Stoa alike say that clients may come.
+/// The line that both etcd and Stoa log when they accept clients.
 pub const READY: &str = "ready to serve client requests";
 
 /// How long a server may take from its start to [`READY`].
@@ -27,7 +26,7 @@ pub struct Process {
     ended: Option<ExitStatus>,
 }
 
-/// Processor time, resident memory and such of a running process, from `/proc`.
+/// Resource usage of a running process, from `/proc`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Usage {
     /// User plus system time since the start, in nanoseconds (ticks of 10 ms).
@@ -35,21 +34,21 @@ pub struct Usage {
     pub rss_bytes: u64,
 }
 
-/// The ports of servers. They are none that Linux by itself gives to connections, so that a server
-/// which is stopped for a while finds its own free again. And etcd's usual ones are in none of
-/// them, for who replaces those in a text.
+/// Server ports. They lie outside Linux's ephemeral range, so a stopped server's port is still free
+/// at its restart. None contains etcd's default ports as a substring, so tests can replace those in
+/// text.
 const PORTS: Range<u16> = 24_000..32_000;
 
 /// A port on loopback that was free a moment ago. Another process may take it before the server
 /// does: the callers retry their start with new ports.
 pub fn free_port() -> io::Result<u16> {
-    // A server needs several.
+    // A server needs several ports, which must be distinct.
     static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
     loop {
         let chance = RandomState::new().build_hasher().finish();
         let port = PORTS.start + (chance % PORTS.len() as u64) as u16;
         let mut given = GIVEN.lock().unwrap_or_else(PoisonError::into_inner);
-        // Some day all have been given out.
+        // Reset before the range is exhausted.
         if given.len() > PORTS.len() / 2 {
             given.clear();
         }
@@ -97,16 +96,16 @@ impl Process {
             .unwrap_or_default()
     }
 
-    /// Length of the log now: a mark for [`Process::wait_for_line`].
+    /// The current log length, to pass as `from` to [`Process::wait_for_line`].
     pub fn log_len(&self) -> u64 {
         fs::metadata(&self.log).map(|m| m.len()).unwrap_or(0)
     }
 
-    /// Waits until the log holds `needle` behind byte `from`.
+    /// Waits until `needle` appears in the log after byte offset `from`.
     pub fn wait_for_line(&mut self, needle: &str, from: u64, limit: Duration) -> io::Result<()> {
         let end = Instant::now() + limit;
         loop {
-            // Status first: what the process logged before it ended is then in the log we read.
+            // Check for exit first, so that the read sees everything logged before it.
             let ended = self.try_wait()?;
             let mut text = Vec::new();
             let mut file = File::open(&self.log)?;
@@ -136,10 +135,10 @@ impl Process {
         Ok(self.ended)
     }
 
-    /// Waits for the process to end by itself.
+    /// Waits for the process to exit.
     ///
     /// # Errors
-    /// `TimedOut` when it still runs after `limit`.
+    /// `TimedOut` if it is still running after `limit`.
     pub fn wait_exit(&mut self, limit: Duration) -> io::Result<ExitStatus> {
         let end = Instant::now() + limit;
         loop {
@@ -170,7 +169,7 @@ impl Process {
         Err(io::Error::last_os_error())
     }
 
-    /// `kill -9`, then waits for the end, so that ports and locks are free when this returns.
+    /// Sends SIGKILL and reaps the process, so its ports and locks are free on return.
     pub fn kill(&mut self) {
         if self.ended.is_none() {
             let _ = self.child.kill();
@@ -178,10 +177,10 @@ impl Process {
         }
     }
 
-    /// Asks politely (SIGTERM) and waits; kills when `limit` passes.
+    /// Sends SIGTERM and waits; kills the process after `limit`.
     ///
     /// # Errors
-    /// `TimedOut` when it had to be killed.
+    /// `TimedOut` if it had to be killed.
     pub fn stop(&mut self, limit: Duration) -> io::Result<ExitStatus> {
         let _ = self.signal(libc::SIGTERM);
         let result = self.wait_exit(limit);
@@ -215,7 +214,7 @@ impl Drop for Process {
 pub fn usage_of(who: &str) -> io::Result<Usage> {
     let stat = fs::read_to_string(format!("/proc/{who}/stat"))?;
     let bad = || io::Error::other(format!("/proc/{who}/stat has another form: {stat}"));
-    // The second field is the name in parentheses and may hold blanks: count behind its end.
+    // The second field is the parenthesized name, which may contain spaces: index from its end.
     let fields: Vec<&str> = stat
         .rsplit(')')
         .next()
@@ -245,7 +244,7 @@ pub fn peak_of(pid: u32) -> io::Result<u64> {
         .ok_or_else(|| io::Error::other(format!("/proc/{pid}/status has no VmHWM: it has ended")))
 }
 
-/// Lets [`peak_of`] begin anew.
+/// Resets the high-water mark that [`peak_of`] reports.
 pub fn reset_peak(pid: u32) -> io::Result<()> {
     fs::write(format!("/proc/{pid}/clear_refs"), "5")
 }
@@ -256,10 +255,10 @@ fn tail(text: &str) -> String {
     lines[lines.len().saturating_sub(15)..].join("\n")
 }
 
-/// Runs a command to its end.
+/// Runs a command to completion.
 ///
 /// # Errors
-/// It fails; with what it said.
+/// If it cannot start or exits unsuccessfully; the latter includes its stderr.
 pub fn done(command: &mut Command) -> io::Result<()> {
     let output = command.output()?;
     let said = String::from_utf8_lossy(&output.stderr);

@@ -1,5 +1,4 @@
-//! A way to a server that is long and breaks: connections go through this process, which holds back
-//! what is sent for a while, stands still now and then, or ends them.
+//! An in-process TCP proxy that adds latency and can break connections.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -9,13 +8,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// Bytes that are passed on at a time.
+/// Read buffer size.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Before it is looked again whether somebody connects.
+/// Polling interval of the accept loop.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
-/// Dropped, it ends all connections and takes no new ones.
+/// On drop, closes all connections and stops accepting.
 #[derive(Debug)]
 pub struct Proxy {
     addr: SocketAddr,
@@ -25,17 +24,17 @@ pub struct Proxy {
 #[derive(Debug)]
 struct Shared {
     to: SocketAddr,
-    /// How long everything is on its way, one way.
+    /// One-way latency.
     delay: Duration,
     open: Mutex<Vec<TcpStream>>,
     is_over: AtomicBool,
 }
 
-/// Bytes, and when they arrive.
+/// A delivery time and the bytes to deliver.
 type Piece = (Instant, Vec<u8>);
 
 impl Proxy {
-    /// Listens on a port of its own, and passes on to `to`.
+    /// Listens on a free port and forwards to `to`.
     pub fn start(to: SocketAddr, delay: Duration) -> io::Result<Proxy> {
         let listener = TcpListener::bind(("127.0.0.1", 0))?;
         listener.set_nonblocking(true)?;
@@ -50,7 +49,7 @@ impl Proxy {
         std::thread::spawn(move || {
             while !theirs.is_over.load(Ordering::Relaxed) {
                 match listener.accept() {
-                    // The other end may not be there: then this one ends, too.
+                    // If the upstream is down, this closes the accepted connection.
                     Ok((near, _)) => drop(theirs.connect(near)),
                     Err(_) => sleep(LOOK_EVERY),
                 }
@@ -59,12 +58,12 @@ impl Proxy {
         Ok(Proxy { addr, shared })
     }
 
-    /// Where it listens.
+    /// The listening address.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// Ends all connections, in the middle of whatever is on its way.
+    /// Closes all connections, discarding data in flight.
     pub fn cut(&self) {
         let mut open = self.shared.open();
         for stream in open.drain(..) {
@@ -97,7 +96,7 @@ impl Shared {
         Ok(())
     }
 
-    /// One direction of a connection.
+    /// Forwards one direction of a connection.
     fn carry(&self, from: TcpStream, to: TcpStream) {
         let (sender, receiver) = channel();
         let delay = self.delay;

@@ -1,5 +1,5 @@
-//! HTTP/2 frame by frame, for clients that do what no library does: windows of zero, answers that
-//! are never read, messages that are begun and never finished.
+//! A frame-level HTTP/2 client for behavior that libraries do not allow: zero windows, unread
+//! responses and incomplete messages.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::limit::NEVER;
 
-/// The first bytes of a client.
+/// The client connection preface.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 pub mod kind {
@@ -25,14 +25,14 @@ pub mod setting {
     pub const MAX_FRAME_SIZE: u16 = 5;
 }
 
-/// The last frame of a stream's direction.
+/// Flags the sender's last frame on a stream.
 pub const END_STREAM: u8 = 1;
-/// An answer to a PING or to SETTINGS.
+/// Flags the acknowledgement of a PING or SETTINGS frame.
 pub const ACK: u8 = 1;
 /// The last frame of a header list.
 pub const END_HEADERS: u8 = 4;
 
-/// Largest payload of a frame that a server has to take.
+/// Largest frame payload that every server must accept.
 const PAYLOAD_MAX: usize = 16 << 10;
 
 pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
@@ -47,7 +47,7 @@ pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 pub fn block(fields: &[(&str, &str)]) -> Vec<u8> {
     let mut out = Vec::new();
     for (name, value) in fields {
-        // A literal that no table remembers.
+        // A literal header field without indexing.
         out.push(0);
         for text in [name, value] {
             out.push(u8::try_from(text.len()).unwrap_or(0).min(126));
@@ -90,7 +90,7 @@ pub struct Raw {
 }
 
 impl Raw {
-    /// Connects and sends `settings`; more windows are opened with [`Raw::window`].
+    /// Connects and sends `settings`. Use [`Raw::window`] to grant more flow-control credit.
     pub fn connect(addr: SocketAddr, settings: &[(u16, u32)]) -> io::Result<Raw> {
         let mut tcp = TcpStream::connect(addr)?;
         tcp.set_nodelay(true)?;
@@ -105,12 +105,12 @@ impl Raw {
         Ok(Raw { tcp, next: 1 })
     }
 
-    /// How long a frame may stay away before that is an error, instead of half a minute.
+    /// Sets the read timeout.
     pub fn set_silence(&mut self, limit: Duration) -> io::Result<()> {
         self.tcp.set_read_timeout(Some(limit))
     }
 
-    /// How long the server may take nothing before sending is an error.
+    /// Sets the write timeout.
     pub fn set_write_limit(&mut self, limit: Duration) -> io::Result<()> {
         self.tcp.set_write_timeout(Some(limit))
     }
@@ -120,7 +120,7 @@ impl Raw {
         self.tcp.write_all(bytes)
     }
 
-    /// Opens a call and sends `body`, with the end after it if `end`. Gives its stream.
+    /// Opens a call and sends `body`, with `END_STREAM` if `end`. Returns the stream id.
     pub fn call(&mut self, path: &str, body: &[u8], end: bool) -> io::Result<u32> {
         let stream = self.next;
         self.next += 2;
@@ -141,7 +141,7 @@ impl Raw {
         self.send(&update)
     }
 
-    /// Asks for a sign of life.
+    /// Sends a PING frame.
     pub fn ping(&mut self, payload: [u8; 8]) -> io::Result<()> {
         self.send(&frame(kind::PING, 0, 0, &payload))
     }
@@ -161,8 +161,8 @@ impl Raw {
         })
     }
 
-    /// Reads until a PING with this payload is answered; gives the bytes of bodies before it. Asks
-    /// for more as they come, if `takes`.
+    /// Reads until the PING with this payload is acknowledged and returns the DATA bytes received.
+    /// Replenishes the flow-control windows if `takes`.
     pub fn read_to_pong(&mut self, payload: [u8; 8], takes: bool) -> io::Result<usize> {
         let mut bytes = 0;
         loop {
@@ -180,8 +180,8 @@ impl Raw {
         }
     }
 
-    /// Reads one call to its end and gives the bytes of its body and the code with which it was
-    /// reset, if it was. Windows are opened as bytes come.
+    /// Reads until `stream` ends, replenishing the flow-control windows. Returns its body length
+    /// and its reset code, if any.
     pub fn read_to_end(&mut self, stream: u32) -> io::Result<(usize, Option<u32>)> {
         let mut bytes = 0;
         loop {
@@ -206,7 +206,7 @@ impl Raw {
         }
     }
 
-    /// Opens the windows again by what a frame took of them.
+    /// Returns the flow-control credit that `frame` consumed, if `takes`.
     fn took(&mut self, frame: &Frame, takes: bool) -> io::Result<()> {
         let more = frame.payload.len() as u32;
         if takes && more > 0 {

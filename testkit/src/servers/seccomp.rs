@@ -1,13 +1,12 @@
-//! Has the kernel refuse a process io_uring, as the usual profiles of containers do.
+//! Blocks io_uring with a seccomp filter, as default container profiles do.
 
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-/// Has the command's process, and those that it starts, get this error of `io_uring_setup`.
+/// Makes `io_uring_setup` fail with `errno` in the command's process and its descendants.
 pub fn refuse_io_uring(command: &mut Command, errno: i32) {
-    // SAFETY: between fork and exec it makes two system calls and touches no memory of the parent's
-    // but what was copied.
+    // SAFETY: between fork and exec the closure makes two system calls and uses only copied values.
     unsafe {
         command.pre_exec(move || refuse(errno));
     }
@@ -22,7 +21,7 @@ fn refuse(errno: i32) -> io::Result<()> {
             k,
         }
     }
-    // Load the call's number; if it is io_uring_setup answer the error, else allow.
+    // Load the syscall number; return the error for io_uring_setup and allow all others.
     let filter: [libc::sock_filter; 4] = [
         step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, 0),
         step(

@@ -1,5 +1,4 @@
-//! How a test reports that it cannot run here. Called by every case that needs a tool, a privilege
-//! or a file system which this machine may lack.
+//! Skips tests that need a tool, privilege or file system which this machine lacks.
 
 /// Prints `skipped: why` and lets the caller return; with `CI=true` it fails instead, so that a
 /// machine meant to run everything cannot pass by skipping.
@@ -15,8 +14,8 @@ pub fn skip(why: &str) {
     eprintln!("skipped: {why}");
 }
 
-/// Reads a whole number from the environment, else gives `default`. Used for rounds and sizes
-/// that a long run raises.
+/// Reads an integer from the environment, or returns `default`. Long runs use it to raise round
+/// counts and sizes.
 pub fn number(name: &str, default: u64) -> u64 {
     std::env::var(name)
         .ok()

@@ -1,6 +1,5 @@
-//! A server under test, Stoa or etcd alike: its command line, data directory and ports, start,
-//! kill and restart. Every case runs against one of these and does not ask which it is, unless
-//! the two are known to differ.
+//! A Stoa or etcd server under test: its command line, data directory, ports and lifecycle. Tests
+//! treat both alike unless they are known to differ.
 
 mod cluster;
 
@@ -24,45 +23,45 @@ use crate::target_dir::target_dir;
 use crate::throttle::Throttle;
 use crate::{node, peer, seccomp, skip};
 
-/// How often a start looks whether it was given up.
+/// How often a start checks for cancellation.
 const LISTEN_EVERY: Duration = Duration::from_millis(200);
 
 /// Which program, and how it is set up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The real etcd, newest found.
+    /// The newest real etcd found.
     Etcd,
     EtcdAt(PathBuf),
-    /// Stoa with this many shards, on two executors at least unless the flags given say otherwise:
-    /// by itself it has one on a small machine.
+    /// Stoa with this many shards and, unless `--cores` is given, at least two executors (the
+    /// default on a small machine is one).
     Stoa(u16),
-    /// Stoa as it is by itself.
+    /// Stoa with default settings.
     StoaByDefault,
 }
 
-/// How a server is started, where that is not as usual.
+/// Options for starting a server.
 #[derive(Clone, Debug)]
 pub struct Launch {
-    /// The directory in which that of the server is made.
+    /// Parent of the server's temporary directory.
     pub dir: PathBuf,
-    /// Another executable than the one that is found.
+    /// Overrides the executable.
     pub program: Option<PathBuf>,
-    /// Slows its writes to the disk down.
+    /// Limits the server's disk writes.
     pub throttle: Option<Arc<Throttle>>,
-    /// Where the members of a cluster run, one on each.
+    /// Runs each cluster member on its own host.
     pub hosts: Option<Arc<Hosts>>,
-    /// How far the members of a cluster are from each other; as near as can be if not given.
+    /// One-way latency to add between members.
     pub peers_away: Option<Duration>,
-    /// Members talk by TLS: their URLs are `https://`.
+    /// Whether peer URLs use `https://`.
     pub peers_secured: bool,
-    /// The kernel refuses it io_uring with this error.
+    /// Makes io_uring setup fail with this errno.
     pub no_io_uring: Option<i32>,
-    /// How long it may take until it serves.
+    /// Startup timeout.
     pub limit: Duration,
-    /// Once it is set, the wait for readiness ends.
+    /// Setting this flag cancels the wait for readiness.
     pub stop: Option<&'static AtomicBool>,
-    /// It is killed when the thread that started it ends, however that happens, and ctrl-C on the
-    /// terminal is not for it. For programs that are no tests.
+    /// Kills the server when the spawning thread exits for any reason, and shields it from the
+    /// terminal's ctrl-C. For programs other than tests.
     pub is_bound: bool,
 }
 
@@ -83,10 +82,10 @@ impl Default for Launch {
     }
 }
 
-/// A server with its data on disk. The data directory goes when this is dropped.
+/// A server and its data directory, which is removed on drop.
 pub struct Target {
     pub kind: Kind,
-    // Before `home`: a process that is dropped in a failing test still prints its log.
+    // Dropped before `home`, so that a failing test can still print the log.
     process: Option<Process>,
     program: PathBuf,
     home: tempfile::TempDir,
@@ -95,21 +94,20 @@ pub struct Target {
     ip: Ipv4Addr,
     client_port: u16,
     peer_port: u16,
-    /// The way of the other members to this one.
+    /// Proxy in front of this member's peer port.
     proxy: Option<Proxy>,
-    /// The peer URL of another one, for whom it passes itself off.
+    /// Peer URL of the member that this one impersonates.
     advertised: Option<String>,
-    /// Its name, and the members of its cluster as `--initial-cluster` has them; alone if there are
-    /// none.
+    /// Values of `--name` and `--initial-cluster`. Without `members` it is a one-member cluster.
     name: String,
     members: Option<String>,
-    /// The release that it plays, if another than its own.
+    /// The release level to emulate, if any.
     played: Option<u16>,
     ran: bool,
 }
 
-/// Where servers keep their data: `STOA_TEST_DIR`, else the target directory's disk (a temp
-/// directory may be memory, on which nothing about syncs is proved).
+/// Where servers keep their data: `STOA_TEST_DIR`, else inside the target directory. The system
+/// temp directory may be tmpfs, which would not exercise fsync.
 pub fn disk_dir() -> PathBuf {
     let dir = std::env::var_os("STOA_TEST_DIR")
         .map(PathBuf::from)
@@ -122,7 +120,7 @@ pub fn disk_dir() -> PathBuf {
     dir
 }
 
-/// What runs as this kind of server; none, with a note, where it is not on this machine.
+/// Returns the executable for `kind`, or records a skip and returns `None` if it is missing.
 fn program(kind: &Kind) -> io::Result<Option<PathBuf>> {
     match kind {
         Kind::EtcdAt(path) => Ok(Some(path.clone())),
@@ -138,8 +136,8 @@ fn program(kind: &Kind) -> io::Result<Option<PathBuf>> {
 }
 
 impl Target {
-    /// Makes a fresh data directory and starts the server in it. `Ok(None)`, with a note on why,
-    /// when the program is not on this machine.
+    /// Starts the server on a fresh data directory. Records a skip and returns `Ok(None)` if the
+    /// program is not installed.
     pub fn start(kind: Kind, extra: &[&str]) -> io::Result<Option<Target>> {
         let Some(mut target) = Target::prepare(kind, extra)? else {
             return Ok(None);
@@ -153,7 +151,7 @@ impl Target {
         Target::prepare_as(kind, extra, Launch::default())
     }
 
-    /// As [`Target::prepare`], for a start that is not as usual.
+    /// As [`Target::prepare`], with launch options.
     pub fn prepare_as(kind: Kind, extra: &[&str], launch: Launch) -> io::Result<Option<Target>> {
         let Some(program) = launch
             .program
@@ -188,27 +186,27 @@ impl Target {
         }))
     }
 
-    /// The number of its host.
+    /// The index of this server's host.
     fn host(&self) -> usize {
         usize::from(self.ip.octets()[3]) - 1
     }
 
-    /// From the next start on another server runs in its place, with the same flags and directory.
+    /// Switches to another kind of server at the next start, keeping the flags and directory.
     ///
     /// # Errors
-    /// It is not there.
+    /// If that server is not installed.
     pub fn become_kind(&mut self, kind: Kind) -> io::Result<()> {
         self.program = program(&kind)?.ok_or_else(|| io::Error::other("it is not there"))?;
         self.kind = kind;
         Ok(())
     }
 
-    /// Whether its process runs.
+    /// Whether the server was started and has not since been stopped or killed through this handle.
     pub fn is_running(&self) -> bool {
         self.process.is_some()
     }
 
-    /// The command line as it would be started now. For cases that must change it.
+    /// Builds the server's current command line, for tests that need to modify it.
     pub fn command(&self) -> Command {
         let (client, peer) = (self.endpoint(), self.peer_url());
         let mut command = match (&self.launch.throttle, &self.launch.hosts) {
@@ -248,7 +246,7 @@ impl Target {
             }
         }
         command.args(&self.extra);
-        // Settings of the person who runs the tests must not change what is tested.
+        // The user's environment must not affect the test.
         for (name, _) in std::env::vars().filter(|(n, _)| n.starts_with("ETCD")) {
             command.env_remove(name);
         }
@@ -258,16 +256,16 @@ impl Target {
         command
     }
 
-    /// Starts the server on its data directory, the first time with other ports if those were
-    /// taken, and waits until it serves.
+    /// Starts or restarts the server and waits until it is ready. The first start retries with new
+    /// ports if they are in use.
     pub fn restart(&mut self) -> io::Result<()> {
         self.kill();
         let mut last = None;
         for _ in 0..3 {
             match self.start_once() {
                 Ok(()) => return Ok(()),
-                // A server that ran here before has to get its port back at once, although the
-                // connections of its former life linger.
+                // No retry on a restart: the server must be able to rebind its port immediately,
+                // despite lingering connections.
                 Err(e) if !self.ran && e.to_string().contains("in use") => {
                     self.client_port = process::free_port()?;
                     self.peer_port = process::free_port()?;
@@ -280,7 +278,7 @@ impl Target {
     }
 
     fn start_once(&mut self) -> io::Result<()> {
-        // The log is appended to: only what this start writes may count as its readiness.
+        // The log is appended to, so look for readiness only in this start's output.
         let from = std::fs::metadata(self.log_path())
             .map(|m| m.len())
             .unwrap_or(0);
@@ -307,14 +305,14 @@ impl Target {
         }
     }
 
-    /// etcd serves before it has settled the versions of its cluster and of its data, and until
-    /// then some of its answers are others: since 3.6 `Status` tells when both are done.
+    /// Waits until etcd has determined its cluster and storage versions, which `Status` reports
+    /// since 3.6. It serves before that, but some responses differ.
     fn wait_settled(&self) -> io::Result<()> {
         if self.ran || matches!(self.kind, Kind::Stoa(_) | Kind::StoaByDefault) {
             return Ok(());
         }
         let begun = Instant::now();
-        // A thread, as the caller's may drive a runtime already.
+        // Use a new thread: the caller may already be inside a runtime.
         std::thread::scope(|scope| {
             let waits = scope.spawn(|| {
                 run(async {
@@ -335,7 +333,7 @@ impl Target {
     async fn is_settled(&self) -> bool {
         let status = match self.status().await {
             Ok(status) => status,
-            // It does not tell a stranger.
+            // With auth enabled, anonymous clients cannot read the status.
             Err(refused) => return refused.message == "etcdserver: user name is empty",
         };
         let is_old = ["3.4.", "3.5."]
@@ -363,14 +361,14 @@ impl Target {
         stop.is_some_and(|stop| stop.load(Ordering::Relaxed))
     }
 
-    /// Kills with signal 9 and waits for the end.
+    /// Sends SIGKILL and waits for the exit.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             process.kill();
         }
     }
 
-    /// SIGTERM, and waits. Returns how it ended, if it ran.
+    /// Sends SIGTERM and returns the exit status, or `None` if the server was not running.
     pub fn stop(&mut self) -> io::Result<Option<ExitStatus>> {
         match self.process.take() {
             Some(mut process) => process.stop(crate::limit::NEVER).map(Some),
@@ -378,7 +376,7 @@ impl Target {
         }
     }
 
-    /// Starts the stopped server, expecting that it refuses: its exit status and its output.
+    /// Starts the server, expecting it to refuse to run. Returns its exit status and output.
     pub fn refused(&mut self) -> io::Result<(ExitStatus, String)> {
         self.kill();
         let log = self.home().join("refusal.log");
@@ -387,7 +385,7 @@ impl Target {
         Ok((status, process.log_text()))
     }
 
-    /// Waits until the server ends by itself.
+    /// Waits for the server to exit on its own.
     pub fn wait_exit(&mut self, limit: Duration) -> io::Result<Option<ExitStatus>> {
         self.process
             .as_mut()
@@ -395,13 +393,13 @@ impl Target {
             .transpose()
     }
 
-    /// From the next start on it is the release of Stoa that serves etcd 3.`level`. Builds for
-    /// release cannot play another.
+    /// From the next start, emulates the Stoa release that serves etcd 3.`level`. Release builds do
+    /// not support this.
     pub fn play(&mut self, level: u16) {
         self.played = Some(level);
     }
 
-    /// Other flags from the next start on.
+    /// Replaces the extra flags for the next start.
     pub fn set_extra(&mut self, extra: &[&str]) {
         self.extra = extra.iter().map(|s| (*s).to_owned()).collect();
     }
@@ -409,7 +407,7 @@ impl Target {
     /// The running process.
     ///
     /// # Panics
-    /// When the server is stopped: a mistake in the case.
+    /// If the server is stopped.
     pub fn process(&self) -> &Process {
         self.process.as_ref().expect("the case started the server")
     }
@@ -432,7 +430,7 @@ impl Target {
         self.data_dir().join("member/stoa")
     }
 
-    /// A place for other files of the case, on the same disk.
+    /// A scratch directory on the same disk as the data.
     pub fn home(&self) -> &Path {
         self.home.path()
     }
@@ -447,8 +445,7 @@ impl Target {
     }
 }
 
-/// Lets the command's process end with the thread that starts it, and have a process group of its
-/// own.
+/// Puts the command's process in its own process group and kills it when the spawning thread exits.
 fn bind(command: &mut Command) {
     command.process_group(0);
     // SAFETY: between fork and exec it makes one system call and touches no memory of the parent's.

@@ -1,10 +1,9 @@
-//! Cargo's target directory, in which what is fetched, built and written for tests is kept. Called
-//! by `peer` and `target`.
+//! Locates Cargo's target directory, which holds the tests' downloads, builds and data.
 
 use std::path::PathBuf;
 
-/// The target directory that the running program was built in, found by what cargo leaves there.
-/// Two marks, since cargo writes the first one only into a directory that it made itself.
+/// Finds the running program's target directory by Cargo's marker files. Checks two, since Cargo
+/// writes the first only into a directory that it created.
 pub fn target_dir() -> Option<PathBuf> {
     let exe = std::env::current_exe().ok()?;
     let marks = ["CACHEDIR.TAG", ".rustc_info.json"];

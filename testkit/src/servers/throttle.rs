@@ -1,8 +1,7 @@
-//! A slow disk for one command: the kernel lets only so many of its writes a second through to the
-//! device below a directory. Root alone may ask for it. Used by cases and benches that want to
-//! know how a program takes a slow disk.
+//! Simulates a slow disk by limiting a process's write IOPS on the device behind a directory.
+//! Requires root.
 //!
-//! With cgroups of version 1 that is `blkio.throttle.write_iops_device`, with version 2 `io.max`.
+//! Uses `blkio.throttle.write_iops_device` with cgroup v1 and `io.max` with v2.
 
 use std::fs;
 use std::io;
@@ -13,28 +12,28 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-/// How long its processes may take to leave before the group stays behind.
+/// How long to wait for the cgroup to empty before leaking it.
 const LEAVE_LIMIT: Duration = Duration::from_secs(5);
 
-/// A group whose processes write slowly. Dropping it removes it.
+/// A cgroup with a write IOPS limit, removed on drop.
 #[derive(Debug)]
 pub struct Throttle {
     group: PathBuf,
     /// The disk, as `major:minor`.
     device: String,
     version: u8,
-    /// What was mounted for it.
+    /// Keeps the controller mounted, if we mounted it.
     _mounted: Option<Arc<Mounted>>,
 }
 
-/// A controller that was not mounted. It is unmounted when no throttle needs it any more.
+/// A controller that we mounted; unmounted when its last throttle is dropped.
 #[derive(Debug)]
 struct Mounted(PathBuf);
 
 static MOUNTED: Mutex<Weak<Mounted>> = Mutex::new(Weak::new());
 
 impl Throttle {
-    /// At most `writes` a second to the device below `dir`.
+    /// Allows at most `writes` per second to the device behind `dir`.
     pub fn new(dir: &Path, writes: u32) -> Result<Throttle, String> {
         if !rustix::process::geteuid().is_root() {
             return Err("throttling a disk needs root".to_owned());
@@ -64,14 +63,14 @@ impl Throttle {
         Ok(throttle)
     }
 
-    /// Writes to the disk that its processes have asked for since it is there.
+    /// Returns the disk writes that the cgroup has issued since its creation.
     pub fn writes(&self) -> io::Result<u64> {
         let (file, name) = match self.version {
             1 => ("blkio.throttle.io_serviced", "Write "),
             _ => ("io.stat", "wios="),
         };
         let text = fs::read_to_string(self.group.join(file))?;
-        // A disk that nothing was asked of has no line.
+        // A device without I/O has no line.
         let mut told = text
             .lines()
             .filter_map(|line| line.strip_prefix(&self.device));
@@ -82,21 +81,21 @@ impl Throttle {
         Ok(number.unwrap_or(0))
     }
 
-    /// From now on the process writes slowly.
+    /// Moves the process into the cgroup.
     pub fn slow(&self, pid: u32) -> io::Result<()> {
         fs::write(self.group.join("cgroup.procs"), pid.to_string())
     }
 
-    /// It writes as fast as its disk again.
+    /// Moves the process out of the cgroup.
     pub fn release(&self, pid: u32) -> io::Result<()> {
         let root = self.group.parent().unwrap_or(&self.group);
         fs::write(root.join("cgroup.procs"), pid.to_string())
     }
 
-    /// `program` as a command that runs below the throttle.
+    /// Returns a command that runs `program` in the cgroup.
     pub fn command(&self, program: &Path) -> Command {
         let mut command = Command::new("sh");
-        // The shell joins the group and becomes the program.
+        // The shell joins the cgroup and execs the program.
         command.args(["-c", "echo $$ > \"$0\" && exec \"$@\""]);
         command.arg(self.group.join("cgroup.procs")).arg(program);
         command
@@ -114,7 +113,7 @@ impl Drop for Throttle {
 
 impl Drop for Mounted {
     fn drop(&mut self) {
-        // Nobody mounts another one there meanwhile.
+        // Prevents a concurrent mount at the same path.
         let _last = MOUNTED.lock().unwrap_or_else(PoisonError::into_inner);
         // A directory that stays mounted does no harm.
         let _ = Command::new("umount").arg(&self.0).status();
@@ -134,7 +133,7 @@ fn device(dir: &Path) -> io::Result<String> {
     Ok(fs::read_to_string(disk)?.trim().to_owned())
 }
 
-/// The root of the controller, its version, and what was mounted for it.
+/// Returns the controller's root, the cgroup version and a guard if we mounted it.
 fn controller() -> io::Result<(PathBuf, u8, Option<Arc<Mounted>>)> {
     let mut last = MOUNTED.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(mounted) = last.upgrade() {

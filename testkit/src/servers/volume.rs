@@ -1,6 +1,5 @@
-//! Volumes of their own: a small one in memory, for cases about a disk that is full, and one in a
-//! file, whose writes can be slowed down alone. Mounting one needs a privilege: where it is missing
-//! a case is skipped.
+//! Dedicated volumes: a small tmpfs for disk-full tests, and a loop device that can be throttled
+//! separately. Mounting requires privileges; tests are skipped without them.
 
 use std::fs::File;
 use std::io;
@@ -15,7 +14,7 @@ use crate::skip;
 pub struct Volume(tempfile::TempDir);
 
 impl Volume {
-    /// Mounts one of so many MiB; `None`, with a note on why, where that is not allowed.
+    /// Mounts a tmpfs of `mib` MiB. Records a skip and returns `None` if that fails.
     pub fn mount(mib: u64) -> io::Result<Option<Self>> {
         let dir = tempfile::Builder::new().prefix("stoa-volume-").tempdir()?;
         let mounted = Command::new("mount")
@@ -46,8 +45,8 @@ impl Volume {
         Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
     }
 
-    /// Fills it until so many bytes are left, also while others write there: what cannot be had
-    /// now is taken when it can. Returns the file that has it.
+    /// Allocates a ballast file until at most `left` bytes are free, retrying if it races with
+    /// other writers. Returns the file's path.
     pub fn fill(&self, left: u64) -> io::Result<PathBuf> {
         let path = self.path().join("ballast");
         let file = File::create(&path)?;
@@ -70,11 +69,11 @@ impl Drop for Volume {
     }
 }
 
-/// A disk in a file, mounted. Unmounted when this is dropped.
+/// A mounted loop device, unmounted on drop.
 pub struct LoopDisk(tempfile::TempDir);
 
 impl LoopDisk {
-    /// Makes one of so many MiB below `dir`.
+    /// Creates and mounts an ext4 image of `mib` MiB under `dir`.
     pub fn mount(dir: &Path, mib: u64) -> io::Result<Self> {
         let home = tempfile::Builder::new()
             .prefix("stoa-disk-")
@@ -99,7 +98,7 @@ impl LoopDisk {
         self.0.path().join("disk")
     }
 
-    /// Moves the files of a directory here, and leaves a link to them in its place.
+    /// Moves the files of `dir` to this disk and replaces `dir` with a symlink.
     pub fn take(&self, dir: &Path) -> io::Result<()> {
         for file in std::fs::read_dir(dir)? {
             let file = file?;
@@ -116,7 +115,7 @@ impl Drop for LoopDisk {
     }
 }
 
-/// Lazily: a server that was just killed may still hold a file.
+/// Unmounts lazily: a server that was just killed may still hold a file open.
 fn unmount(path: &Path) {
     let _ = Command::new("umount").arg("-l").arg(path).status();
 }

@@ -1,4 +1,4 @@
-//! Changes that read or return much: refused, or few at once.
+//! Writes that read or return a lot of data are rejected or limited in concurrency.
 
 use bytes::Bytes;
 use testkit::client::{Client, create, delete_op, pair, pb, put_op, range_op, run, txn, txn_op};
@@ -7,7 +7,7 @@ use testkit::target::{Kind, Target};
 
 use super::{all, fill, wait_for};
 
-/// A put beside reads.
+/// A transaction of one put followed by `reads`.
 fn put_and_read(reads: Vec<pb::RangeRequest>) -> pb::TxnRequest {
     let reads = reads.into_iter().map(range_op);
     txn(std::iter::once(put_op(pair("other", "1")))
@@ -24,7 +24,7 @@ fn read_of(answer: &pb::TxnResponse) -> Vec<&pb::RangeResponse> {
     ranges.collect()
 }
 
-/// A change is made in one turn, with all that it answers: few that answer with much run at once.
+/// A write builds its whole response in one turn, so only a few large ones may run at once.
 #[test]
 fn changes_that_tell_much_run_few_at_once() {
     const KEYS: usize = 12_000;
@@ -50,7 +50,7 @@ fn changes_that_tell_much_run_few_at_once() {
         let most = wait_for(target.addr(), "stoa_heavy_reads_most", |most| most > 0.0);
         let cores = std::thread::available_parallelism().unwrap().get();
         assert!(most <= cores.max(4) as f64, "{most} at once");
-        // A delete that returns what it deleted, likewise.
+        // The same holds for a delete with `prev_kv`.
         let delete = pb::DeleteRangeRequest {
             key: all().key,
             range_end: all().range_end,
@@ -62,8 +62,8 @@ fn changes_that_tell_much_run_few_at_once() {
     });
 }
 
-/// A change is evaluated in one turn: a few KB of requests for the first key of all those that a
-/// filter leaves over looked at all keys for each, while no other request was answered.
+/// Regression test. A write is evaluated in one turn, so a few KB of filtered `limit: 1` ranges,
+/// each scanning all keys, blocked every other request.
 #[test]
 fn a_change_that_looks_at_all_keys_again_and_again_is_refused_and_changes_nothing() {
     const KEYS: usize = 20_000;
@@ -82,7 +82,7 @@ fn a_change_that_looks_at_all_keys_again_and_again_is_refused_and_changes_nothin
             let text = "etcdserver: too many operations in txn request";
             assert_eq!(refused.message, text);
             assert!(client.get("other", "").await.unwrap().kvs.is_empty());
-            // Transactions inside count with those around them.
+            // Nested transactions count towards the outer one's budget.
             let inside = |_| {
                 txn_op(pb::TxnRequest {
                     success: vec![range_op(none.clone()); 60],
@@ -99,7 +99,7 @@ fn a_change_that_looks_at_all_keys_again_and_again_is_refused_and_changes_nothin
     }
 }
 
-/// Few such run at once, so that many clients together do not stop a core either.
+/// Permits limit their concurrency, so many clients together cannot stall a core either.
 #[test]
 fn a_change_that_looks_at_many_keys_for_one_needs_a_permit() {
     let target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
@@ -118,7 +118,7 @@ fn a_change_that_looks_at_many_keys_for_one_needs_a_permit() {
     });
 }
 
-/// Of what it reads a change keeps what its answer can have, whatever that is sorted by.
+/// A write retains only the keys that can appear in its response, for any sort order.
 #[test]
 fn a_change_that_reads_the_first_of_many_keys_keeps_no_others() {
     const KEYS: usize = 20_000;
@@ -151,8 +151,8 @@ fn a_change_that_reads_the_first_of_many_keys_keeps_no_others() {
     });
 }
 
-/// Each of these reads looks small. The size of all their answers is known when they are read, and
-/// then the change waits for the room.
+/// Each read looks small. The total size is known only after reading, and the write then waits for
+/// a permit.
 #[test]
 fn changes_that_turn_out_to_tell_or_to_load_much_need_a_permit() {
     for shards in [1, 2] {
@@ -177,7 +177,7 @@ fn changes_that_turn_out_to_tell_or_to_load_much_need_a_permit() {
             let defragment = pb::DefragmentRequest::default();
             client.defragment(&defragment).await.unwrap();
         });
-        // All values are on the disk alone.
+        // After the restart the values are only on disk.
         target.restart().unwrap();
         run(async {
             let client = Client::connect(target.addr()).await.unwrap();
@@ -200,7 +200,8 @@ fn changes_that_turn_out_to_tell_or_to_load_much_need_a_permit() {
     }
 }
 
-/// Each shard's part is small, all together are large: each part had the room of the whole answer.
+/// Each shard's part is small but the total is large. Each part used to get the whole response
+/// budget.
 #[test]
 fn a_change_that_tells_a_little_of_each_shard_needs_a_permit_for_all() {
     const READS: usize = 24;
@@ -225,8 +226,8 @@ fn a_change_that_tells_a_little_of_each_shard_needs_a_permit_for_all() {
     });
 }
 
-/// Watchers with `prev_kv` get all former values, though a delete of many keys does not load them
-/// first: that took as much memory as the data.
+/// Watchers with `prev_kv` get every previous value, although a large delete does not preload them.
+/// Preloading used as much memory as the data.
 #[test]
 fn a_delete_of_many_keys_loads_few_former_values_and_watchers_are_told_all() {
     const KEYS: usize = 2000;
@@ -275,8 +276,7 @@ fn a_delete_of_many_keys_loads_few_former_values_and_watchers_are_told_all() {
     });
 }
 
-/// The first keys of every order, as a change sees them behind its own writes, are those that a
-/// read finds afterwards.
+/// For every sort order, a range after a transaction's own writes matches a later read.
 #[test]
 fn a_change_reads_what_it_wrote_in_every_order() {
     for shards in [1, 3] {

@@ -1,6 +1,6 @@
-//! One member's disk is full, or gives back what was not written: that member says so by name, the
-//! others go on, and it is brought back as docs/exit-codes.md says. Only Stoa's: etcd's member ends
-//! when its disk is full, and the files are others.
+//! One member's disk is full or corrupt. That member reports the specific error, the others
+//! continue, and it is recovered as docs/exit-codes.md describes. Stoa only: etcd exits on a full
+//! disk and has different files.
 #![allow(clippy::unwrap_used)]
 
 use std::path::PathBuf;
@@ -16,12 +16,12 @@ use tests::damage::{files, flip_bit, written_end};
 
 use super::{PATIENCE, UNAVAILABLE, WRITERS, answered, connect};
 
-/// The exit code for data that is not what was written.
+/// The exit code for corrupt data.
 const CORRUPTION: i32 = 21;
 
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 
-/// Finds the file to damage, with the first byte that may be hit.
+/// Returns the file to corrupt and the lowest offset to touch.
 type Pick = fn(&Target) -> (PathBuf, u64);
 
 fn largest(target: &Target, suffix: &str) -> PathBuf {
@@ -32,7 +32,7 @@ fn largest(target: &Target, suffix: &str) -> PathBuf {
     largest.unwrap()
 }
 
-/// One after the other, each a file that the member cannot do without.
+/// Essential files, corrupted one at a time.
 const FILES: [(&str, Pick); 3] = [
     ("a log", |target| (largest(target, ".seg"), 8 * 4096 + 44)),
     ("an index", |target| (largest(target, ".index"), 4096)),
@@ -63,7 +63,7 @@ fn a_member_with_damaged_files_is_made_anew_from_the_others() {
             .rfind(|line| line.starts_with("stoa: Corruption"));
         let line = line.unwrap();
         assert!(line.contains(name.to_str().unwrap()), "{what}: {line}");
-        // What to do is said, too.
+        // The message includes the remedy.
         assert!(
             line.contains("--initial-cluster-state existing"),
             "{what}: {line}"
@@ -78,7 +78,7 @@ fn a_member_with_damaged_files_is_made_anew_from_the_others() {
     run(told.check(&targets)).unwrap();
 }
 
-/// A value of a MiB that is like no other.
+/// A unique 1 MiB value.
 fn large(number: usize) -> String {
     format!("{number} {}", "v".repeat(1 << 20))
 }
@@ -103,7 +103,7 @@ fn goes_on_beside_a_full_disk(pick: fn(usize) -> usize) {
     let filling = volume.fill(64 << 10).unwrap();
     let clients = Clients::start(&targets, WRITERS, PATIENCE);
     clients.more(50).unwrap();
-    // More than is ready for the log. An answer may get lost with a leader.
+    // Write more than the log has preallocated. A leader change may lose a response.
     let mut count = 0;
     while !is_full(&targets[0]) {
         let put = async {
@@ -140,7 +140,7 @@ fn a_leader_whose_disk_is_full_has_another_one_lead() {
     goes_on_beside_a_full_disk(|leader| leader);
 }
 
-/// Nobody has room, so whoever leads refuses puts; the way out is that of a single node.
+/// With all disks full the leader rejects puts. Recovery is the same as for a single node.
 #[test]
 fn a_cluster_whose_disks_are_all_full_says_so_and_is_left_from_inside() {
     let targets = Target::prepare_cluster(&Kind::Stoa(2), 3);
@@ -158,7 +158,7 @@ fn a_cluster_whose_disks_are_all_full_says_so_and_is_left_from_inside() {
     run(async {
         let client = connect(&targets[0]).await;
         let mut count = 0;
-        // While they look for one that has room, nobody may lead.
+        // There may be no leader while the members look for one with free space.
         loop {
             let put = client.put_pair(format!("k/{count}"), large(count)).await;
             match put {
@@ -179,7 +179,7 @@ fn a_cluster_whose_disks_are_all_full_says_so_and_is_left_from_inside() {
         };
         let deleted = answered(async || client.delete_range(&all).await).await;
         let revision = deleted.header.unwrap().revision;
-        // An answer may be lost with a leader; then it is done the second time.
+        // If a leader change loses the response, the retry finds the compaction done.
         while let Err(status) = client.compact_at(revision, true).await {
             if status.message.contains("has been compacted") {
                 break;
@@ -190,7 +190,7 @@ fn a_cluster_whose_disks_are_all_full_says_so_and_is_left_from_inside() {
             let own = connect(target).await;
             own.defragment(&pb::DefragmentRequest {}).await.unwrap();
         }
-        // One that is disarmed too soon is up again.
+        // An alarm that is disarmed too early is raised again.
         while client.put_pair("a", "1").await.is_err() {
             for up in alarms().await {
                 let disarm = pb::AlarmRequest {

@@ -1,5 +1,5 @@
-//! A member that lacks more than the logs of the others have gets the data of one of them: after it
-//! was away for long, and after it lost its disk.
+//! A member that is behind the others' retained logs, after a long absence or a lost disk, copies a
+//! checkpoint from one of them.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use tests::damage::{files, flip_bit, written_end};
 
 use super::{connect, put};
 
-/// Bytes of a value, and how many of them are more than a log keeps for members that are behind.
+/// Value size, and a count that exceeds what a log retains for lagging members.
 const VALUE_BYTES: usize = 1 << 20;
 const MANY: usize = 80;
 
@@ -28,7 +28,7 @@ async fn put_more(target: &Target, all: &mut Acknowledged, count: usize) {
     }
 }
 
-/// Has every member that runs write a checkpoint, so that it lets go of its log.
+/// Makes every running member write a checkpoint and release its log.
 async fn checkpoint(targets: &[Target]) {
     for target in targets.iter().filter(|target| target.is_running()) {
         let client = connect(target).await;
@@ -36,7 +36,7 @@ async fn checkpoint(targets: &[Target]) {
     }
 }
 
-/// Writes while a member is away until no log has what it lacks.
+/// Writes until no log retains the entries that an absent member needs.
 async fn write_much(targets: &[Target], all: &mut Acknowledged) {
     let leads = Target::leader(targets).await;
     for count in [5, MANY] {
@@ -45,7 +45,7 @@ async fn write_much(targets: &[Target], all: &mut Acknowledged) {
     }
 }
 
-/// The member has everything, and counts: with it alone beside one other the cluster goes on.
+/// Checks that the member has all data and can form a quorum with one other member.
 async fn is_whole(targets: &mut [Target], at: usize, all: &mut Acknowledged) {
     let whole = all.len() as i64;
     let count = pb::RangeRequest {
@@ -54,7 +54,7 @@ async fn is_whole(targets: &mut [Target], at: usize, all: &mut Acknowledged) {
         count_only: true,
         ..Default::default()
     };
-    // It may start again meanwhile.
+    // The member may restart meanwhile.
     let counted = async |target: &Target| {
         let client = testkit::client::Client::connect(target.addr()).await.ok()?;
         client.range(&count).await.ok().map(|told| told.count)
@@ -71,7 +71,7 @@ async fn is_whole(targets: &mut [Target], at: usize, all: &mut Acknowledged) {
     super::check(targets, all).await.unwrap();
 }
 
-/// Once: with gigabytes the second time would take as long as the first.
+/// Asserts exactly one checkpoint copy; repeating it would be costly with gigabytes.
 fn has_copied(target: &Target) {
     let log = target.process().log_text();
     let copies = log.matches("the checkpoint of another member is in force");
@@ -80,7 +80,7 @@ fn has_copied(target: &Target) {
 
 #[test]
 fn a_member_that_was_away_for_long_is_brought_up_to_date() {
-    // With one log: each keeps so much.
+    // One shard, since the retention limit is per log.
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
         let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
             return;
@@ -100,8 +100,7 @@ fn a_member_that_was_away_for_long_is_brought_up_to_date() {
     }
 }
 
-/// Starts the member again with an empty disk. Only Stoa's: of etcd such a member has to be removed
-/// and added.
+/// Restarts the member with an empty disk. Stoa only: etcd requires removing and re-adding it.
 fn lose_disk(target: &mut Target) {
     target.kill();
     std::fs::remove_dir_all(target.data_dir()).unwrap();
@@ -109,8 +108,7 @@ fn lose_disk(target: &mut Target) {
     target.restart().unwrap();
 }
 
-/// A member that follows loses its disk after more was written than the others keep of their logs.
-/// Returns its place.
+/// Wipes a follower's disk after writing more than the logs retain. Returns its index.
 async fn lose_one_disk(targets: &mut [Target], all: &mut Acknowledged) -> usize {
     let lost = (Target::leader(targets).await + 1) % 3;
     write_much(targets, all).await;
@@ -129,8 +127,8 @@ fn a_member_that_lost_its_disk_copies_the_data_of_another() {
     });
 }
 
-/// What was copied of one checkpoint counts for the next: the copy ends though the others make new
-/// ones all the time.
+/// Data copied from one checkpoint is reused for the next, so the copy finishes even if the others
+/// checkpoint continuously.
 #[test]
 fn a_copy_ends_however_often_the_data_is_written_anew() {
     let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap().unwrap();
@@ -147,7 +145,7 @@ fn a_copy_ends_however_often_the_data_is_written_anew() {
         }
         let mut at = 0;
         while !copied() {
-            // Else there is nothing new to write down.
+            // Without a write there is nothing new to checkpoint.
             let key = format!("w/{at}");
             put(&clients[0], key, vec![b'v'; 1 << 10]).await;
             for client in &clients {
@@ -165,7 +163,7 @@ fn a_copy_ends_however_often_the_data_is_written_anew() {
     });
 }
 
-/// The leader's own copy has a damaged page, which it finds when it sends it.
+/// The leader has a corrupt page and detects it when sending it.
 #[test]
 fn a_member_that_lost_its_disk_copies_nothing_that_is_damaged() {
     let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap().unwrap();

@@ -1,5 +1,5 @@
-//! Three members on hosts of their own, whose network is cut in every shape, and which stand still
-//! for a while, while clients go on at all of them. etcd passes the same.
+//! Three members on separate hosts go through network partitions of every shape and process pauses
+//! while clients use all of them. etcd passes the same tests.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
@@ -11,10 +11,10 @@ use tests::clients::Clients;
 
 use super::WRITERS;
 
-/// A client turns away from a member that is cut off.
+/// Timeout after which a client abandons a partitioned member.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// What happens to a cluster, of which the first host given has the leader.
+/// Injects a fault. The first of the three hosts is the leader's.
 type Fault = fn(&Hosts, &[Target], [usize; 3]);
 
 fn cut_both(hosts: &Hosts, one: usize, other: usize) {

@@ -1,5 +1,5 @@
-//! Members of a new cluster that no flag lists: they meet at another etcd, or are records of the
-//! DNS. etcd passes the same.
+//! Bootstraps a cluster through an etcd discovery service or DNS records instead of a static member
+//! list. etcd passes the same tests.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::{ask, connect, kinds, put};
 
 const SIZE_KEY: &str = "/_etcd/registry/new/_config/size";
 
-/// Where the DNS server of the tests is, seen from the hosts.
+/// Index of the host that runs the test's DNS server.
 const DNS_HOST: usize = 3;
 
 const PLAIN: &str = "_etcd-server-here._tcp.example.test";
@@ -49,7 +49,7 @@ fn members_meet_at_another_etcd() {
         assert_eq!(run(names(&targets[0])), ["m1", "m2", "m3"]);
         let (status, text) = targets[3].refused().unwrap();
         assert!(!status.success(), "{text}");
-        // It is asked once.
+        // The discovery service is needed only at the first start.
         registry.stop().unwrap();
         targets[1].stop().unwrap();
         targets[1].restart().unwrap();
@@ -57,7 +57,7 @@ fn members_meet_at_another_etcd() {
     }
 }
 
-/// Answers for the members' hosts, `m0.example.test` and so on, and says where members listen.
+/// Serves address records for `m0.example.test` and so on, and SRV records for the members.
 fn serve_dns(socket: &UdpSocket, ports: &[u16]) {
     let mut question = [0; 512];
     while let Ok((len, from)) = socket.recv_from(&mut question) {

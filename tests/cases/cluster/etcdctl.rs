@@ -1,5 +1,5 @@
-//! What operators type at a cluster, with the real etcdctl: it prints and exits as with etcd, but
-//! for ids, addresses and what is measured.
+//! Runs the real etcdctl against clusters. Output and exit codes must match etcd's, except for ids,
+//! addresses and measurements.
 #![allow(clippy::unwrap_used)]
 
 use std::path::PathBuf;
@@ -12,20 +12,19 @@ use tests::snapshots::{LEVEL, command, said, tools};
 
 use super::members::start;
 
-/// However busy the machine is, nobody else is to lead meanwhile.
+/// A long timeout prevents spurious elections on a busy machine.
 const PATIENT: [&str; 2] = ["--election-timeout", "5000"];
 
-/// What etcd says for some seconds after a member was started, and in the middle of a change.
+/// Transient errors that etcd returns shortly after a member starts or during a change.
 const LATER: [&str; 4] = [
-    // A member that votes for the next leader hears a moment later whether it won.
+    // A voter learns the election result slightly after the winner.
     "etcdserver: no leader",
     "etcdserver: unhealthy cluster",
     "etcdserver: request timed out",
     "etcdserver: leader changed",
 ];
 
-/// What is measured, or counts what each server does in its own way, by its names in JSON and in
-/// tables.
+/// JSON fields and table columns that are measurements or implementation-specific counters.
 const MEASURED: [&str; 19] = [
     "DB SIZE",
     "IN USE",
@@ -48,13 +47,13 @@ const MEASURED: [&str; 19] = [
     "version",
 ];
 
-/// A cluster, the first member of which leads, and all that was typed at it.
+/// A cluster led by its first member, and a transcript of the commands run against it.
 struct Story {
     etcdctl: PathBuf,
     targets: Vec<Target>,
     /// Commands, and what they printed.
     told: Vec<(String, String)>,
-    /// Each member's id, by its place.
+    /// Member ids, in the order of `targets`.
     ids: Vec<u64>,
 }
 
@@ -75,7 +74,7 @@ impl Story {
         Some(story)
     }
 
-    /// By the peer URLs, which members have before they run.
+    /// Looks up ids by peer URL, which also works for members that have not started.
     fn learn_ids(&mut self) {
         let list = [
             "--endpoints",
@@ -100,12 +99,12 @@ impl Story {
         all.join(",")
     }
 
-    /// The id of a member as it is typed.
+    /// A member's id in etcdctl's hex format.
     fn id(&self, at: usize) -> String {
         format!("{:x}", self.ids[at])
     }
 
-    /// Types a command for these members, until the cluster is up to it.
+    /// Runs a command against these members, retrying on transient errors.
     fn type_at(&mut self, at: &[usize], typed: &str) -> Output {
         let endpoints = self.endpoints(at);
         let words = typed.split_whitespace();
@@ -124,7 +123,7 @@ impl Story {
                 std::thread::sleep(std::time::Duration::from_millis(100));
                 continue;
             }
-            // What the client library logs is not for users.
+            // Ignore the client library's log lines.
             let errors = errors.lines().filter(|line| !line.starts_with('{'));
             let errors: Vec<&str> = errors.collect();
             let told = format!("{:?}\n{}\n{text}", out.status.code(), errors.join("\n"));
@@ -133,10 +132,10 @@ impl Story {
         }
     }
 
-    /// All that was told, with names for what differs from run to run.
+    /// Returns the transcript, with placeholders for values that vary between runs.
     fn end(self) -> Vec<(String, Vec<String>)> {
         let mut names = Vec::new();
-        // The last first: its name may begin as that of another.
+        // In reverse order: an earlier member's name may be a prefix of a later one's.
         let members = self.targets.iter().zip(&self.ids).enumerate();
         for (at, (target, id)) in members.rev() {
             let name = target.named_url();
@@ -145,7 +144,7 @@ impl Story {
             let by_name = target.peer_url().replace("127.0.0.1", "localhost");
             names.push((by_name, format!("peer-by-name-{at}")));
             names.push((target.peer_url(), format!("peer-{at}")));
-            // Numbers, for JSON.
+            // Numeric placeholders keep JSON valid.
             names.push((format!("{id:x}"), format!("900{at}")));
             names.push((id.to_string(), format!("900{at}")));
             names.push((name.to_owned(), format!("name-{at}")));
@@ -160,7 +159,7 @@ impl Story {
     }
 }
 
-/// The lines of an answer without what is measured, in an order that does not depend on ids.
+/// Masks measurements in the output and sorts its lines, so that the order does not depend on ids.
 fn masked(text: &str) -> Vec<String> {
     let mut columns: Vec<&str> = Vec::new();
     let mut lines = Vec::new();
@@ -185,7 +184,7 @@ fn masked(text: &str) -> Vec<String> {
     lines
 }
 
-/// A line for people. Members stand in the order of their ids.
+/// Normalizes a plain-text line. Member lists come in id order, which varies.
 fn plain(line: &str) -> String {
     let cut = ["took", " to cluster ", " from cluster ", " in cluster "];
     let cut = cut.iter().filter_map(|word| line.find(word)).min();
@@ -219,7 +218,7 @@ fn mask(json: &mut Value) {
     }
 }
 
-/// Runs a story with etcd and with Stoa at once, and holds them against each other.
+/// Runs a scenario against etcd and Stoa concurrently and compares the transcripts.
 fn is_told_alike(story: fn(&mut Story)) {
     let tell = |kind: Kind| {
         let mut begun = Story::begin(&kind)?;
@@ -264,7 +263,7 @@ fn members_come_and_go_by_etcdctl() {
         story.type_at(&[3], "get k");
         let promote = format!("member promote {id}");
         while !story.type_at(&[2], &promote).status.success() {
-            // It has not caught up yet, however often that is said.
+            // The learner has not caught up yet; drop the retries from the transcript.
             story.told.pop();
         }
         story.type_at(&[1], &promote);

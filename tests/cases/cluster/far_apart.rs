@@ -1,5 +1,4 @@
-//! Members that are far from each other, on connections that break again and again. etcd passes the
-//! same.
+//! Members on high-latency links that break repeatedly. etcd passes the same test.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
@@ -10,7 +9,7 @@ use tests::clients::Clients;
 
 use super::{PATIENCE, WRITERS};
 
-/// From one member to another. A fifth of a heartbeat's interval.
+/// One-way latency: a fifth of the heartbeat interval.
 const WAY: Duration = Duration::from_millis(20);
 
 fn goes_on(kind: &Kind) {

@@ -1,5 +1,5 @@
-//! Members that are lost two at a time, started in every order, and unlike each other, while
-//! clients go on. etcd passes what is not about cores.
+//! Double failures, every start order and mixed core counts, under client load. etcd passes the
+//! tests that do not involve cores.
 #![allow(clippy::unwrap_used)]
 
 use testkit::client::run;
@@ -15,7 +15,7 @@ fn five_members_go_on_without_two() {
             return;
         };
         let clients = Clients::start(&targets, WRITERS, PATIENCE);
-        // First with the leader among them, then two that follow.
+        // First the leader and a follower, then two followers.
         for first in [0, 1] {
             clients.more(50).unwrap();
             let leads = run(Target::leader(&targets));
@@ -56,7 +56,7 @@ fn members_start_in_every_order_after_all_were_killed() {
     }
 }
 
-/// Each core talks to the one of its number on other members, which may not have so many.
+/// Each core connects to the same-numbered core on other members, which may have fewer.
 #[test]
 fn members_with_different_numbers_of_cores_go_on() {
     let targets = Target::prepare_cluster(&Kind::Stoa(4), 3);

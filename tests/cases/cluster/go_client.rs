@@ -10,7 +10,7 @@ use testkit::target::Target;
 use super::kinds;
 use crate::clients::{go_story, has};
 
-/// What etcd's requests are refused with while leaders go.
+/// Errors that etcd's client sees during fail-overs.
 const REFUSALS: [&str; 10] = [
     "connection error",
     "context deadline exceeded",
@@ -21,7 +21,7 @@ const REFUSALS: [&str; 10] = [
     "etcdserver: request timed out, possibly due to connection lost",
     "etcdserver: request timed out, possibly due to previous leader failure",
     "etcdserver: server stopped",
-    // The lock's session has five seconds, which is little on a busy machine.
+    // The lock session's 5 s TTL may expire on a busy machine.
     "etcdserver: requested lease not found",
 ];
 

@@ -1,4 +1,4 @@
-//! A leader that hands over: nobody who asks anything of the cluster meanwhile learns of it.
+//! Leadership transfer is transparent to clients.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use testkit::target::{Kind, Target};
 
 use super::{connect, put};
 
-/// How often the leader moves.
+/// Number of leadership transfers.
 const MOVES: usize = 20;
 
 /// A delete that finds nothing.
@@ -21,7 +21,7 @@ fn missing(n: usize) -> pb::DeleteRangeRequest {
     }
 }
 
-/// Asks for changes, and for what changes nothing, until `is_over`; counts the rounds.
+/// Sends writes, no-op writes and reads until `is_over`, counting the rounds.
 async fn ask(
     client: &Client,
     name: usize,
@@ -42,10 +42,10 @@ async fn ask(
     Ok(())
 }
 
-/// Not etcd's case: it drops what is proposed while the leader moves.
+/// Stoa only: etcd drops proposals during a leadership transfer.
 #[test]
 fn a_leader_that_hands_over_fails_no_request() {
-    // On a busy machine a leader may be lost by an election, which is another matter.
+    // A long timeout prevents spurious elections on a busy machine.
     let patient = ["--election-timeout", "5000"];
     let targets = Target::cluster(&Kind::Stoa(2), 3, &patient);
     let targets = targets.unwrap().unwrap();
@@ -78,10 +78,10 @@ fn a_leader_that_hands_over_fails_no_request() {
     assert!(targets.iter().any(says_why));
 }
 
-/// One that ended a moment ago may have as much as those that are there.
+/// A member that has just died may be as up to date as the live ones.
 #[test]
 fn a_leader_that_stops_hands_over_to_one_that_is_there() {
-    // Whoever waits for one that is gone waits for so long.
+    // A transfer to a dead member would wait this long.
     let patient = ["--election-timeout", "5000"];
     let targets = Target::cluster(&Kind::Stoa(2), 5, &patient);
     let mut targets = targets.unwrap().unwrap();
@@ -100,7 +100,7 @@ fn a_leader_that_stops_hands_over_to_one_that_is_there() {
             let status = targets[at].status().await.unwrap();
             others.insert(status.header.unwrap().member_id, at);
         }
-        // Of those that have the same the last one is asked.
+        // Among equally up-to-date members, the leader picks the highest id.
         let last = others.pop_last().unwrap().1;
         until("etcd_network_active_peers", 4.0).await;
         targets[last].process().signal(libc::SIGKILL).unwrap();
@@ -112,7 +112,7 @@ fn a_leader_that_stops_hands_over_to_one_that_is_there() {
     assert!(!log.contains("nobody took over"), "{log}");
 }
 
-/// Members that do not lead leave it to the one that does.
+/// Followers leave auto-compaction to the leader.
 #[test]
 fn whoever_leads_compacts_by_itself() {
     let flags = [
@@ -125,7 +125,7 @@ fn whoever_leads_compacts_by_itself() {
         };
         run(async {
             let client = connect(&targets[0]).await;
-            // By the first leader, by the next, and by the next again.
+            // Check three successive leaders.
             for round in 0..3 {
                 if round > 0 {
                     Target::move_leader(&targets).await.unwrap();

@@ -1,5 +1,5 @@
-//! A member whose two others are dead: what it refuses, in which words, and what it still does. As
-//! real etcd, in each answer.
+//! A member whose two peers are dead must accept and reject the same requests as etcd, with the
+//! same errors.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ use tests::history::all_keys;
 
 use super::{connect, kinds, put};
 
-/// Answers by the question: code and text, or that it was done.
+/// The gRPC code and message for each request; code 0 is success.
 type Story = BTreeMap<&'static str, (u32, String)>;
 
 const NO_LEADER: &str = "etcdserver: no leader";
@@ -38,7 +38,7 @@ async fn alone(client: &Client) {
     }
 }
 
-/// What clients are told that do not ask for a leader: most of it after some seconds.
+/// Collects the responses to requests without `hasleader` metadata. Most take several seconds.
 async fn without_metadata(client: &Client, lease: i64) -> Story {
     let read = pb::RangeRequest {
         key: "k".into(),
@@ -106,7 +106,7 @@ fn pages(addr: SocketAddr) -> Vec<(u16, String)> {
     paths.map(|path| page(addr, path).unwrap()).to_vec()
 }
 
-/// Both others are killed while streams are open, and come back at the end.
+/// Kills both other members while streams are open, and restarts them at the end.
 async fn lose_the_others(targets: &mut [Target]) -> (Story, Vec<(u16, String)>) {
     let left = (Target::leader(targets).await + 1) % 3;
     let plain = connect(&targets[left]).await;
@@ -137,13 +137,13 @@ async fn lose_the_others(targets: &mut [Target]) -> (Story, Vec<(u16, String)>) 
     assert_eq!(told(status), refusal);
     let (_requests, mut answers) = wants_leader.watch().await.unwrap();
     assert_eq!(told(answers.next_within(NEVER).await), refusal);
-    // Those that were open end later.
+    // Streams that were already open fail later.
     assert_eq!(told(led_events.next_within(NEVER).await), refusal);
     assert_eq!(told(renewed.next_within(NEVER).await), refusal);
     let story = without_metadata(&plain, lease).await;
     let pages = pages(targets[left].addr());
 
-    // Whoever did not ask for a leader has its stream still.
+    // A stream without `hasleader` survives.
     others.iter().for_each(|at| targets[*at].restart().unwrap());
     while plain.put_pair("k", "new").await.is_err() {}
     let is_new = |event: &pb::Event| event.kv.as_ref().is_some_and(|kv| kv.value == "new");
@@ -172,7 +172,7 @@ fn a_member_without_a_leader_says_so_in_etcds_words() {
     assert!(stories.windows(2).all(is_same), "{stories:#?}");
 }
 
-/// The leader neither answers nor goes away, and the others are too few to elect one.
+/// The leader hangs without disconnecting, and the others lack a quorum.
 #[test]
 fn a_leader_that_hangs_is_not_waited_for_for_ever() {
     for kind in kinds() {
@@ -186,7 +186,7 @@ fn a_leader_that_hangs_is_not_waited_for_for_ever() {
             targets[(leads + 2) % 3].kill();
             targets[leads].process().signal(libc::SIGSTOP).unwrap();
             let (code, text) = told(client.put_pair("k", "w").await);
-            // The second is told where it was known already that there is no leader.
+            // The second error occurs if the member already knew that there is no leader.
             let timed_out = code == 14 && text.starts_with("etcdserver: request timed out");
             let found_none = code == 4 && text == "context deadline exceeded";
             assert!(timed_out || found_none, "{kind:?}: {code} {text}");
@@ -194,7 +194,7 @@ fn a_leader_that_hangs_is_not_waited_for_for_ever() {
     }
 }
 
-/// A leader does not know at once that it has no majority any more.
+/// A leader does not notice immediately that it has lost its quorum.
 #[test]
 fn what_a_leader_cannot_commit_is_answered_all_the_same() {
     for kind in kinds() {
@@ -222,7 +222,7 @@ fn what_a_leader_cannot_commit_is_answered_all_the_same() {
             );
             for (code, text) in [told(granted), told(compacted), told(raised), told(put)] {
                 let timed_out = code == 14 && text.starts_with("etcdserver: request timed out");
-                // On a busy machine it may know already.
+                // On a busy machine it may have noticed already.
                 let found_none = code == 4 && text == "context deadline exceeded";
                 assert!(timed_out || found_none, "{kind:?}: {code} {text}");
             }
@@ -230,7 +230,7 @@ fn what_a_leader_cannot_commit_is_answered_all_the_same() {
     }
 }
 
-/// Whoever watches over it is to see that there is none.
+/// Monitoring must be able to see that there is no leader.
 #[test]
 fn monitoring_is_served_before_there_is_a_leader() {
     for kind in kinds() {

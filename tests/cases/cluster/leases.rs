@@ -1,5 +1,5 @@
-//! Leases while leaders go: each has its whole time again from the next leader on, is renewed and
-//! revoked through any member, and ends some time. etcd passes the same.
+//! Leases across fail-overs: a new leader resets the TTL, any member can renew or revoke, and
+//! leases still expire. etcd passes the same tests.
 #![allow(clippy::unwrap_used)]
 
 use std::time::{Duration, Instant};
@@ -10,14 +10,14 @@ use tests::history::all_keys;
 
 use super::{UNAVAILABLE, answered, connect};
 
-/// Between two questions.
+/// Polling interval.
 const PAUSE: Duration = Duration::from_millis(50);
 
 fn kinds() -> [Kind; 2] {
     [Kind::Etcd, Kind::Stoa(3)]
 }
 
-/// Grants a lease and hangs keys on it.
+/// Grants a lease and attaches `keys` to it.
 async fn grant(client: &Client, ttl: i64, keys: &[&str]) -> i64 {
     let grant = pb::LeaseGrantRequest { id: 0, ttl };
     let lease = answered(async || client.lease_grant(&grant).await).await.id;
@@ -31,7 +31,7 @@ async fn grant(client: &Client, ttl: i64, keys: &[&str]) -> i64 {
     lease
 }
 
-/// The seconds that a member says are left, once it knows a leader.
+/// Returns the remaining TTL in seconds, retrying until the member has a leader.
 async fn left(client: &Client, lease: i64) -> i64 {
     let question = pb::LeaseTimeToLiveRequest {
         id: lease,
@@ -51,7 +51,7 @@ async fn until(client: &Client, lease: i64, is_so: impl Fn(i64) -> bool) {
     }
 }
 
-/// Renews a lease through this member, with a new stream where one has ended.
+/// Renews a lease through this member, retrying on a new stream.
 async fn renew(client: &Client, lease: i64) -> i64 {
     let once = async || {
         let (mut requests, mut answers) = client.keep_alive().await.ok()?;
@@ -68,7 +68,7 @@ async fn renew(client: &Client, lease: i64) -> i64 {
     }
 }
 
-/// Kills the leader. Gives its place and those of the two others.
+/// Kills the leader. Returns its index, followed by those of the other two.
 async fn lose_leader(targets: &mut [Target]) -> [usize; 3] {
     let gone = Target::leader(targets).await;
     targets[gone].kill();
@@ -88,7 +88,8 @@ fn a_lease_has_its_whole_time_again_after_a_fail_over_and_then_ends() {
             let (mut watch, mut events) = near.watch().await.unwrap();
             watch.send(&create(all_keys(1))).unwrap();
             let lease = grant(&near, TTL, &["a", "b"]).await;
-            // Without the fail-over it would end sooner. A busy machine has time for that.
+            // Use up half the TTL, so that a reset shows, and leave half as slack for a busy
+            // machine.
             until(&near, lease, |left| left <= TTL / 2).await;
             let lost = Instant::now();
             lose_leader(&mut targets).await;
@@ -126,7 +127,7 @@ fn leases_are_renewed_told_of_and_revoked_through_followers_after_fail_overs() {
                 };
                 let near = connect(&targets[follows]).await;
                 until(&near, lease, |left| left < TTL - 1).await;
-                // By itself it never rises.
+                // The remaining TTL never rises without a renewal.
                 let before = left(&near, lease).await;
                 while left(&near, lease).await <= before {
                     assert_eq!(renew(&near, lease).await, TTL, "{kind:?}");
@@ -150,7 +151,7 @@ fn leases_are_renewed_told_of_and_revoked_through_followers_after_fail_overs() {
             let [gone, next, _] = lose_leader(&mut targets).await;
             let near = connect(&targets[next]).await;
             let revoke = pb::LeaseRevokeRequest { id: lease };
-            // An answer may be lost with the leader; then it is gone the second time.
+            // If a leader change loses the response, the retry finds the lease gone.
             while let Err(status) = near.lease_revoke(&revoke).await {
                 if status.message.contains("lease not found") {
                     break;
@@ -170,7 +171,7 @@ fn leases_are_renewed_told_of_and_revoked_through_followers_after_fail_overs() {
     }
 }
 
-/// The second might meet a new lease with the id of the first.
+/// Otherwise the second revoke could hit a new lease that reuses the id.
 #[test]
 fn of_two_who_revoke_a_lease_one_is_told_that_there_is_none() {
     for kind in kinds() {
@@ -194,7 +195,7 @@ fn of_two_who_revoke_a_lease_one_is_told_that_there_is_none() {
     }
 }
 
-/// Whether there was such a lease; none where the answer was lost with a leader.
+/// Returns whether the lease existed, or `None` if a leader change lost the response.
 async fn answered_or_refused(client: &Client, revoke: &pb::LeaseRevokeRequest) -> Option<bool> {
     match client.lease_revoke(revoke).await {
         Ok(_) => Some(true),

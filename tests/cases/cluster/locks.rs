@@ -1,5 +1,5 @@
-//! Locks, elections, leases and watches that etcdctl holds while leaders go: whoever has something
-//! keeps it, and whoever waits gets it next. etcd passes the same.
+//! Locks, elections, leases and watches held by etcdctl survive fail-overs: holders keep them and
+//! waiters acquire them next. etcd passes the same tests.
 #![allow(clippy::unwrap_used)]
 
 use proto::v3lockpb as lo;
@@ -11,10 +11,10 @@ use tests::snapshots::{LEVEL, command, said, tools};
 
 use super::{answered, connect};
 
-/// How long a session lasts without renewals: more than any fail-over on a busy machine.
+/// Session TTL, longer than any fail-over on a busy machine.
 const TTL: &str = "--ttl=60";
 
-/// Starts etcdctl with all endpoints, and waits until it says something.
+/// Runs etcdctl against all endpoints.
 struct Ctl {
     path: std::path::PathBuf,
     endpoints: String,
@@ -42,7 +42,7 @@ impl Ctl {
         said(command(&self.path, &args)).unwrap()
     }
 
-    /// Waits until so many keys are below a prefix.
+    /// Waits until `prefix` has exactly `count` keys.
     fn until_there(&self, prefix: &str, count: usize) {
         while self
             .ok(&["get", "--prefix", "--keys-only", prefix])
@@ -60,7 +60,7 @@ fn printed(process: &Process) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Kills the leader, has the others elect one, and brings it back.
+/// Kills the leader, waits for a new one and restarts the old one.
 fn fail_over(targets: &mut [Target]) {
     let leads = run(Target::leader(targets));
     targets[leads].kill();
@@ -140,14 +140,14 @@ fn etcdctl_keeps_what_it_holds_through_fail_overs() {
     }
 }
 
-/// Waits for the lock that the server keeps for clients without a library.
+/// Acquires a lock through the server-side Lock service.
 async fn lock(client: Client, lease: i64) -> Result<lo::LockResponse, Status> {
     let name = "l".into();
     let lock = lo::LockRequest { name, lease };
     client.unary("/v3lockpb.Lock/Lock", &lock).await
 }
 
-/// Waits until so many stand in its queue.
+/// Waits until the lock's queue has `count` entries.
 async fn until_in_queue(client: &Client, count: i64) {
     let queue = pb::RangeRequest {
         key: "l/".into(),
@@ -158,12 +158,12 @@ async fn until_in_queue(client: &Client, count: i64) {
     while answered(async || client.range(&queue).await).await.count != count {}
 }
 
-/// Whoever waits keeps its place when another member leads, and whoever goes away then is not in
-/// the others' way.
+/// Waiters keep their queue position across a leadership transfer, and one that leaves afterwards
+/// does not block the others.
 #[test]
 fn a_lock_of_the_servers_own_outlives_a_hand_over() {
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
-        // On a busy machine a leader may be lost by an election, which is another matter.
+        // A long timeout prevents spurious elections on a busy machine.
         let patient = ["--election-timeout", "5000"];
         let Some(targets) = Target::cluster(&kind, 3, &patient).unwrap() else {
             return;

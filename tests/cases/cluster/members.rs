@@ -1,5 +1,5 @@
-//! Members come and go while clients go on: clusters grow, shrink and replace members, learners
-//! learn, a cluster that has lost its majority is begun anew. etcd passes the same.
+//! Membership changes under client load: adding, removing and replacing members, learners, and
+//! recovery from quorum loss. etcd passes the same tests.
 #![allow(clippy::unwrap_used)]
 
 use std::path::{Path, PathBuf};
@@ -15,10 +15,10 @@ use tests::snapshots::{LEVEL, restore_command, said, save_command, tools};
 
 use super::{PATIENCE, WRITERS, ask, connect, kinds, put};
 
-/// What etcd says for five seconds after a member was started, and in the middle of a change.
+/// Transient errors that etcd returns for five seconds after a member starts, or during a change.
 const LATER: [&str; 3] = ["unhealthy cluster", "request timed out", "leader changed"];
 
-/// Asks until the cluster is up to it.
+/// Calls a Cluster method, retrying on transient errors.
 pub(super) async fn change<A: prost::Message + Default>(
     client: &Client,
     call: &str,
@@ -52,7 +52,7 @@ pub(super) async fn add(
     Ok(added.id)
 }
 
-/// Adds the member at `at` to the cluster of those that run, and starts it.
+/// Adds the member at `at` to the running cluster and starts it.
 fn admit(targets: &mut [Target], at: usize) {
     run(async {
         let there = targets.iter().find(|target| target.is_running()).unwrap();
@@ -70,8 +70,8 @@ pub(super) fn start(targets: &mut [Target], at: usize) {
     targets[at].restart().unwrap();
 }
 
-/// Has the member at `at` reached elsewhere, as `change_url` says: another one is told so, and then
-/// it starts there.
+/// Changes the peer URL of the member at `at` with `change_url`, sends MemberUpdate to another
+/// member, then restarts it.
 pub(super) fn relocate(targets: &mut [Target], at: usize, change_url: impl FnOnce(&mut Target)) {
     run(async {
         let id = id(&targets[at]).await;
@@ -93,7 +93,7 @@ async fn id(target: &Target) -> u64 {
     status.unwrap().header.unwrap().member_id
 }
 
-/// Removes a member, asked of the first one, and sees it end.
+/// Removes a member through the first one and waits for it to exit.
 fn remove(targets: &mut [Target], at: usize) {
     run(async {
         let id = id(&targets[at]).await;
@@ -106,7 +106,7 @@ fn remove(targets: &mut [Target], at: usize) {
     let ended = targets[at].wait_exit(NEVER).unwrap().unwrap();
     if targets[at].is_stoa() {
         assert_eq!(ended.code(), Some(24));
-        // It does not come back with what it had.
+        // It refuses to restart on its old data.
         let (status, output) = targets[at].refused().unwrap();
         assert_eq!(status.code(), Some(24), "{output}");
     }
@@ -140,7 +140,7 @@ fn shrink(targets: &mut Vec<Target>, size: usize) {
     let clients = Clients::start(&targets[..1], WRITERS, PATIENCE);
     while targets.len() > size {
         clients.more(50).unwrap();
-        // The leader goes first, unless that is the one that stays.
+        // Remove the leader first, unless it is the member that stays.
         let leads = run(Target::leader(targets));
         let gone = if leads == 0 { targets.len() - 1 } else { leads };
         remove(targets, gone);
@@ -149,12 +149,12 @@ fn shrink(targets: &mut Vec<Target>, size: usize) {
     clients.more(50).unwrap();
     let told = clients.end().unwrap();
     run(told.check(targets)).unwrap();
-    // It starts by itself, too.
+    // The first member can also restart.
     targets[0].restart().unwrap();
     run(told.check(targets)).unwrap();
 }
 
-/// Members that were connected a moment ago may be gone the next one, as in etcd.
+/// As in etcd, a member that has only just connected does not count as healthy.
 #[test]
 fn members_are_added_when_the_others_have_been_there_for_five_seconds() {
     for kind in kinds() {
@@ -181,7 +181,7 @@ fn a_cluster_grows_and_shrinks_while_clients_go_on() {
             continue;
         };
         for _ in 0..number("STOA_CLUSTER_ROUNDS", 1) {
-            // etcd lets five seconds pass before each further member.
+            // etcd needs five seconds per added member.
             let most = if kind == Kind::Etcd { 3 } else { 5 };
             grow(&mut targets, 3);
             grow(&mut targets, most);
@@ -191,7 +191,8 @@ fn a_cluster_grows_and_shrinks_while_clients_go_on() {
     }
 }
 
-/// It has as many shards as the first one, which is not what a new cluster of several has.
+/// The new member inherits the first one's shard count, which differs from the default for a new
+/// multi-member cluster.
 #[test]
 fn a_member_starts_again_with_the_flags_that_it_came_with() {
     let flags = ["--cores", "1"];
@@ -204,8 +205,7 @@ fn a_member_starts_again_with_the_flags_that_it_came_with() {
     run(async { put(&connect(&targets[1]).await, "k", "w").await });
 }
 
-/// Two of three are lost, one after the other, and others come in their place. The third is
-/// replaced while it runs.
+/// Replaces two members after they die, one at a time, and the third while it is running.
 #[test]
 fn every_member_can_be_replaced() {
     let mut targets = Target::cluster(&Kind::StoaByDefault, 3, &[])
@@ -213,7 +213,7 @@ fn every_member_can_be_replaced() {
         .unwrap();
     for _ in 0..number("STOA_CLUSTER_ROUNDS", 1) {
         for is_lost in [true, true, false] {
-            // The oldest goes, the next one answers.
+            // Remove the oldest member through the next one.
             let gone = run(id(&targets[0]));
             let clients = Clients::start(&targets[1..], WRITERS, PATIENCE);
             clients.more(50).unwrap();
@@ -237,7 +237,7 @@ fn every_member_can_be_replaced() {
     }
 }
 
-/// What is said of changes that cannot be.
+/// Collects the errors for invalid membership changes.
 async fn refusals(targets: &[Target]) -> Vec<(u32, String)> {
     let client = connect(&targets[0]).await;
     let own = id(&targets[0]).await;
@@ -267,7 +267,7 @@ async fn refusals(targets: &[Target]) -> Vec<(u32, String)> {
     all
 }
 
-/// A learner: what it answers, and that it votes only when it has caught up.
+/// Collects a learner's errors, and checks that it can be promoted only after catching up.
 fn learns(targets: &mut [Target]) -> Vec<(u32, String)> {
     let mut all = Vec::new();
     let learner = run(async {
@@ -299,7 +299,7 @@ fn learns(targets: &mut [Target]) -> Vec<(u32, String)> {
         while near.range(&old).await.unwrap().kvs.is_empty() {}
         let promote = pb::MemberPromoteRequest { id: learner };
         let path = "/etcdserverpb.Cluster/MemberPromote";
-        // Until it is in sync.
+        // Retry until the learner is in sync.
         while client
             .unary::<_, pb::MemberPromoteResponse>(path, &promote)
             .await
@@ -348,7 +348,7 @@ fn a_cluster_that_lost_its_majority_goes_on_with_one_member() {
         let clients = Clients::start(&targets, WRITERS, PATIENCE);
         clients.more(100).unwrap();
         let told = clients.end().unwrap();
-        // All have it on their disks: any may go on.
+        // After this check every member has all the data, so any can seed the new cluster.
         run(told.check(&targets)).unwrap();
         targets.iter_mut().for_each(Target::kill);
         targets[0].set_extra(&["--force-new-cluster"]);
@@ -361,7 +361,7 @@ fn a_cluster_that_lost_its_majority_goes_on_with_one_member() {
             put(&connect(&targets[0]).await, "k", "v").await;
         });
         if targets[0].is_stoa() {
-            // The others would begin a second history.
+            // The old members must refuse to start, or they would fork the history.
             let (status, output) = targets[1].refused().unwrap();
             assert_eq!(status.code(), Some(24), "{output}");
         }
@@ -386,7 +386,7 @@ fn a_member_that_was_away_finds_the_others_where_they_went() {
         }
         clients.more(20).unwrap();
         if targets[2].is_stoa() {
-            // Not each of them has a core of the others that connects to it.
+            // Some of these cores get no inbound connection from the other members.
             targets[2].set_extra(&["--cores", "5"]);
         }
         targets[2].restart().unwrap();
@@ -395,7 +395,7 @@ fn a_member_that_was_away_finds_the_others_where_they_went() {
     }
 }
 
-/// Writes to a server, and saves a snapshot of it: what is in that, and where it is.
+/// Writes to a server and saves a snapshot. Returns the client history and the snapshot's path.
 fn saved(target: &Target, etcdctl: &Path) -> (Told, PathBuf) {
     let clients = Clients::start(std::slice::from_ref(target), WRITERS, PATIENCE);
     clients.more(100).unwrap();
@@ -405,7 +405,7 @@ fn saved(target: &Target, etcdctl: &Path) -> (Told, PathBuf) {
     (told, file)
 }
 
-/// What was restored is in no log: a new member has to copy it.
+/// Restored data is not in any log, so a new member has to copy it.
 #[test]
 fn a_restored_cluster_grows_and_its_new_members_have_all() {
     let Some([etcdctl, etcdutl, _]) = tools(LEVEL) else {
@@ -431,7 +431,7 @@ fn a_restored_cluster_grows_and_its_new_members_have_all() {
         targets[0].restart().unwrap();
         admit(&mut targets, 1);
         run(told.check(&targets)).unwrap();
-        // Without the first one it has to go on with what it has itself.
+        // Without the first member, the new one must serve from its own copy.
         targets.swap_remove(0).kill();
         targets[0].kill();
         targets[0].set_extra(&["--force-new-cluster"]);
@@ -462,7 +462,7 @@ fn one_file_restores_all_members_of_a_new_cluster() {
     }
 }
 
-/// As scripts do that take a host out of service.
+/// Host decommissioning scripts do this.
 #[test]
 fn a_member_that_has_just_stopped_is_removed_at_once() {
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
@@ -473,7 +473,7 @@ fn a_member_that_has_just_stopped_is_removed_at_once() {
         let goes = (leads + 1) % 3;
         let id = run(id(&targets[goes]));
         targets[goes].stop().unwrap();
-        // The leader has to have seen the connection end.
+        // Wait until the leader has noticed the disconnect.
         let leader = targets[leads].addr();
         while samples(leader)["etcd_network_active_peers"] > 1.0 {}
         run(async {

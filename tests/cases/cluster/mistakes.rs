@@ -1,5 +1,5 @@
-//! What operators do by mistake: a copied data directory, two members with one name, a member that
-//! is restored a second time. Stoa refuses by name, and the cluster goes on with one history.
+//! Operator mistakes: a copied data directory, a duplicate name, a member restored twice. Stoa
+//! refuses with a specific error and the cluster keeps a single history.
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;
@@ -15,11 +15,10 @@ use tests::snapshots::{LEVEL, restore_command, said, save_command, tools};
 
 use super::{PATIENCE, WRITERS, connect, put};
 
-/// The exit code for data that is another member's.
+/// The exit code for data that belongs to another member.
 const IDENTITY: i32 = 14;
 
-/// Starts a second process that is the member `of`, at an address of its own, while clients go on.
-/// It has to end by itself.
+/// Starts a duplicate of member `of` at another address, under client load, and expects it to exit.
 fn has_to_end(targets: &[Target], of: usize, prepare: impl FnOnce(&Path)) {
     let clients = Clients::start(targets, WRITERS, PATIENCE);
     clients.more(100).unwrap();
@@ -57,7 +56,7 @@ fn a_second_member_of_the_same_name_has_no_vote() {
     has_to_end(&targets, 2, |_| {});
 }
 
-/// One member was never started, another has lost its data, and the third, which has it, is away.
+/// One member never started, another lost its data, and the only one with data is down.
 #[test]
 fn members_without_data_do_not_begin_the_cluster_anew() {
     let mut targets = Target::prepare_cluster(&Kind::StoaByDefault, 3)
@@ -117,14 +116,14 @@ fn a_member_that_is_restored_again_is_refused() {
         output.contains("--initial-cluster-state existing"),
         "{output}"
     );
-    // It has the beginning of what the others have, and copies the rest.
+    // It has a prefix of the cluster's history and copies the rest.
     targets[2].set_extra(&["--initial-cluster-state", "existing"]);
     targets[2].restart().unwrap();
     clients.more(100).unwrap();
     let told = clients.end().unwrap();
     run(told.check(&targets)).unwrap();
 
-    // Out of another file it is of another cluster.
+    // Restored from a different snapshot, it belongs to a different cluster.
     run(async { put(&connect(&first).await, "k", "w").await });
     let later = first.home().join("later.db");
     said(save_command(&first, &etcdctl, &later)).unwrap();
@@ -139,7 +138,7 @@ fn a_member_that_is_restored_again_is_refused() {
     stranger.kill();
     run(told.check(&targets[..2])).unwrap();
 
-    // Two that lost what was restored do not begin a cluster of their own.
+    // Two members that lost the restored data must not form their own cluster.
     targets[1].kill();
     for target in &mut targets[1..] {
         std::fs::remove_dir_all(target.data_dir()).unwrap();

@@ -1,5 +1,4 @@
-//! What operators and their scripts do with a cluster, one thing right after the other. etcd passes
-//! the same.
+//! Back-to-back cluster operations, as operators and scripts run them. etcd passes the same tests.
 #![allow(clippy::unwrap_used)]
 
 use std::io::{BufRead, BufReader};
@@ -13,10 +12,10 @@ use testkit::target::{Kind, Target};
 use super::members::{add, change, start};
 use super::{ask, connect, put};
 
-/// Slow enough that a member which learns of something by the next heartbeat is late for it.
+/// Slow heartbeats expose a member that learns of a change only from the next heartbeat.
 const SLOW: [&str; 4] = ["--heartbeat-interval", "500", "--election-timeout", "5000"];
 
-/// Without etcd, which with such timers says of removals that they timed out, and does them.
+/// Stoa only: with these timers etcd reports that a removal timed out, yet applies it.
 #[test]
 fn a_member_that_lost_its_data_is_replaced_where_it_was() {
     let targets = Target::cluster(&Kind::Stoa(2), 3, &SLOW);
@@ -69,7 +68,7 @@ fn the_leader_is_told_of_other_urls_through_any_member() {
                     .unary::<_, pb::MemberUpdateResponse>(path, &update)
                     .await;
                 if let Err(refused) = told {
-                    // On a busy machine another one may lead meanwhile.
+                    // On a busy machine the leader may have changed.
                     assert_ne!(Target::leader(&targets).await, leads, "{refused}");
                     return;
                 }

@@ -1,4 +1,4 @@
-//! What the metrics pages of all members say of leaders and of each other: the same as etcd's.
+//! Leader and peer metrics match etcd's on every member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use testkit::target::{Kind, Target};
 
 use super::{connect, kinds, put};
 
-/// What is between members, each with labels.
+/// The labelled per-peer metrics.
 const NAMES: [&str; 7] = [
     "etcd_network_known_peers",
     "etcd_network_active_peers",
@@ -20,10 +20,10 @@ const NAMES: [&str; 7] = [
     "etcd_network_peer_round_trip_time_seconds_count",
 ];
 
-/// Entries of each shard's log that are there to be sent.
+/// Entries that each shard's log retains for sending.
 const KEPT: &str = "stoa_log_kept_entries";
 
-/// The samples of one page.
+/// The samples of one scrape.
 struct Samples(Vec<(String, BTreeMap<String, String>, f64)>);
 
 impl Samples {
@@ -42,7 +42,7 @@ impl Samples {
         Self(lines.map(sample).collect())
     }
 
-    /// The sum of the samples with this name, and with this text in a label if one is given.
+    /// Sums the samples of `name`, optionally only those with the given label value.
     fn sum(&self, name: &str, label: Option<(&str, &str)>) -> f64 {
         let has = |labels: &BTreeMap<String, String>| {
             label.is_none_or(|(label, text)| labels.get(label).is_some_and(|is| is == text))
@@ -54,7 +54,7 @@ impl Samples {
         found.map(|(.., value)| value).sum()
     }
 
-    /// Those of [`NAMES`] that are there, with the names of their labels.
+    /// The metrics of [`NAMES`] that are present, with their label names.
     fn names(&self) -> BTreeSet<(String, Vec<String>)> {
         let of_peers = self
             .0
@@ -67,12 +67,12 @@ impl Samples {
     }
 }
 
-/// Looks until the page says what it should: etcd measures now and then.
+/// Scrapes until `is_so` holds; etcd updates some metrics only periodically.
 async fn until(target: &Target, what: &str, is_so: impl Fn(&Samples) -> bool) -> Samples {
     until_one(what, async || target, is_so).await
 }
 
-/// As [`until`], of whoever leads: on a busy machine that may change at any time.
+/// As [`until`], on the current leader, which may change at any time on a busy machine.
 async fn until_leader(targets: &[Target], what: &str, is_so: impl Fn(&Samples) -> bool) -> Samples {
     let leader = async || &targets[Target::leader(targets).await];
     until_one(what, leader, is_so).await
@@ -98,7 +98,7 @@ async fn until_one<'a>(
     }
 }
 
-/// Which member says that it leads.
+/// The index of the member whose metrics report it as leader.
 fn leads(targets: &[Target]) -> Option<usize> {
     let says_so = |target| Samples::of(target).sum("etcd_server_is_leader", None) == 1.0;
     targets.iter().position(says_so)
@@ -114,13 +114,13 @@ async fn ids(targets: &[Target]) -> Vec<String> {
     ids
 }
 
-/// All members run.
+/// Checks the metrics of a cluster with all members running.
 async fn check_all(targets: &[Target], ids: &[String]) {
     for (at, target) in targets.iter().enumerate() {
         let others = (0..targets.len()).filter(|other| *other != at);
         let is_connected = |samples: &Samples, other: usize, leads: usize| {
             let of = |name, label| samples.sum(name, Some((label, ids[other].as_str())));
-            // Those that follow have nothing to say to each other.
+            // Followers do not send to each other.
             let is_busy = [at, other].contains(&leads);
             of("etcd_network_active_peers", "Remote") == 1.0
                 && of("etcd_network_peer_round_trip_time_seconds_count", "To") > 0.0
@@ -144,7 +144,7 @@ async fn check_all(targets: &[Target], ids: &[String]) {
     }
 }
 
-/// Has another member lead, which all see. Returns its place.
+/// Transfers leadership, waits until all members have seen it and returns the new leader's index.
 async fn move_leader(targets: &[Target]) -> usize {
     let name = "etcd_server_leader_changes_seen_total";
     let seen = |target: &Target| Samples::of(target).sum(name, None);
@@ -170,7 +170,7 @@ fn all_members_count_what_is_between_them() {
             }
             check_all(&targets, &ids).await;
             let leads = Target::leader(&targets).await;
-            // What is committed and applied is so on all members.
+            // All members reach the leader's committed and applied counts.
             for name in ["committed", "applied"] {
                 let name = format!("etcd_server_proposals_{name}_total");
                 let most = Samples::of(&targets[leads]).sum(&name, None);
@@ -180,7 +180,7 @@ fn all_members_count_what_is_between_them() {
                 }
             }
             let leads = move_leader(&targets).await;
-            // One that is gone is missed by both others, and the leader goes on sending to it.
+            // Both survivors report the dead peer, and the leader keeps sending to it.
             let gone = (leads + 1) % 3;
             targets[gone].kill();
             for at in [leads, (leads + 2) % 3] {
@@ -205,11 +205,11 @@ fn all_members_count_what_is_between_them() {
     assert!(names.windows(2).all(|two| two[0] == two[1]), "{names:#?}");
 }
 
-/// Stoa's own: how much a member lacks of each log, and how much it may. A leader tells that of
-/// those that it has heard, so one that leads since the member is gone says nothing: then it comes
-/// back, and goes again.
+/// Checks Stoa's own metrics for per-log lag and retention. A leader reports lag only for members
+/// it has heard from, so if leadership changed after the member died, this restarts and kills it
+/// again.
 async fn lags(targets: &mut [Target], ids: &[String], gone: usize) {
-    // None unless it was heard of every shard's log.
+    // `None` unless there is a sample for every shard.
     let lag = |samples: &Samples, of: usize| {
         let shards = samples.0.iter().filter(|(name, ..)| name == KEPT).count();
         let is_to = |(name, labels, _): &&(String, BTreeMap<String, String>, f64)| {

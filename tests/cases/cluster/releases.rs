@@ -1,5 +1,5 @@
-//! Members of two releases in one cluster: this one, and the next as it is played. What only the
-//! next one can read is written once all members have it, and no more once the cluster goes back.
+//! Mixed-version clusters of this release and an emulated next one. The newer format is written
+//! only after all members have upgraded, and no longer after a downgrade.
 #![allow(clippy::unwrap_used)]
 
 use std::path::{Path, PathBuf};
@@ -31,7 +31,7 @@ fn downgrade(etcdctl: &Path, target: &Target, args: &[&str]) -> Command {
     command
 }
 
-/// Waits until a page of a member says so.
+/// Polls a member's HTTP endpoint until the body contains `part`.
 fn until(target: &Target, path: &str, part: &str) {
     let begun = std::time::Instant::now();
     loop {
@@ -60,7 +60,7 @@ fn is_at(targets: &[Target], level: u16) {
     }
 }
 
-/// Waits until every member says that the cluster is back at the release before.
+/// Waits until every member reports that the downgrade has finished.
 async fn is_back(targets: &[Target]) {
     let begun = std::time::Instant::now();
     for target in targets {
@@ -84,7 +84,7 @@ fn restart_as(target: &mut Target, level: u16) {
     target.restart().unwrap();
 }
 
-/// A command that is refused, with what it says.
+/// Runs a command that must fail and returns its output.
 fn refused(mut command: Command) -> String {
     let out = command.output().unwrap();
     assert!(!out.status.success(), "{command:?}");
@@ -98,7 +98,7 @@ fn a_cluster_goes_to_the_next_release_and_back_under_load() {
     let mut targets = targets.unwrap();
     let clients = Clients::start(&targets, WRITERS, PATIENCE);
     for at in 0..3 {
-        // As long as one is of this release, the cluster is, too.
+        // The cluster stays at the old level until the last member upgrades.
         is_at(&targets, OWN);
         clients.more(50).unwrap();
         restart_as(&mut targets[at], NEXT);
@@ -106,7 +106,7 @@ fn a_cluster_goes_to_the_next_release_and_back_under_load() {
     is_at(&targets, NEXT);
     clients.more(50).unwrap();
 
-    // From then on nobody of this release can take part.
+    // The old release can no longer join.
     targets[0].stop().unwrap();
     targets[0].play(OWN);
     let (status, output) = targets[0].refused().unwrap();
@@ -124,7 +124,7 @@ fn a_cluster_goes_to_the_next_release_and_back_under_load() {
     assert_eq!(told, "Downgrade validate success, cluster version 3.8\n");
     let told = said(ask(&["enable", "3.7"])).unwrap();
     assert!(told.starts_with("Downgrade enable success"), "{told}");
-    // Called off, it goes on as it was.
+    // Cancelling the downgrade restores the level.
     let told = said(ask(&["cancel"])).unwrap();
     assert!(told.starts_with("Downgrade cancel success"), "{told}");
     is_at(&targets, NEXT);
@@ -132,14 +132,14 @@ fn a_cluster_goes_to_the_next_release_and_back_under_load() {
 
     for at in 0..3 {
         clients.more(50).unwrap();
-        // Its data can be read by the release before.
+        // The previous release can now read the data.
         is_at(&targets, OWN);
         restart_as(&mut targets[at], OWN);
     }
     clients.more(50).unwrap();
     let told = clients.end().unwrap();
     run(told.check(&targets)).unwrap();
-    // Members that came again before it was over would stay at the release before, as in etcd.
+    // As in etcd, upgrading before the downgrade has finished would leave the old level in force.
     run(is_back(&targets));
     for target in &mut targets {
         restart_as(target, NEXT);
@@ -147,7 +147,7 @@ fn a_cluster_goes_to_the_next_release_and_back_under_load() {
     is_at(&targets, NEXT);
 }
 
-/// What a member reads of itself at its start may be older than what its log says.
+/// At startup a member may read a recorded level for itself that is older than the one in its log.
 #[test]
 fn members_that_are_killed_say_anew_which_release_they_are() {
     let Some(etcdctl) = etcdctl() else { return };
@@ -163,7 +163,7 @@ fn members_that_are_killed_say_anew_which_release_they_are() {
     kill_as(&mut targets, NEXT);
     is_at(&targets, NEXT);
     for target in &targets {
-        // A checkpoint says it, too.
+        // Record the level in a checkpoint too.
         said(command(
             &etcdctl,
             &["--endpoints", &target.endpoint(), "defrag"],

@@ -1,4 +1,4 @@
-//! Members that talk by TLS and show each other certificates, as etcd's do.
+//! Mutual TLS between members, as in etcd.
 #![allow(clippy::unwrap_used)]
 
 use std::io::{BufRead, BufReader};
@@ -33,7 +33,7 @@ fn words(flags: &[String]) -> Vec<&str> {
     flags.iter().map(String::as_str).collect()
 }
 
-/// Starts a cluster, has its leader die under load, and looks whether all is there.
+/// Starts a cluster, kills its leader under load and checks that nothing is lost.
 fn goes_on(kind: &Kind, flags: &[&str]) -> Option<Vec<Target>> {
     let mut targets = Target::cluster_as(kind, 3, flags, &secured()).unwrap()?;
     let clients = Clients::start(&targets, WRITERS, PATIENCE);
@@ -66,8 +66,7 @@ fn members_talk_by_tls_and_take_nobody_in_whom_they_do_not_trust() {
         run(async { add(&connect(&targets[0]).await, &targets[3], false).await }).unwrap();
         start(&mut targets, 3);
         run(async { put(&connect(&targets[3]).await, "k", "v").await });
-        // With another name in its certificate, or one that nobody vouches for, a member finds no
-        // majority.
+        // A member whose certificate has the wrong name or no trusted CA cannot reach a quorum.
         if kind == Kind::Etcd {
             continue;
         }
@@ -96,12 +95,12 @@ fn members_talk_by_tls_and_take_nobody_in_whom_they_do_not_trust() {
 #[test]
 fn members_make_their_certificates_where_that_is_asked_for() {
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
-        // As in etcd they cannot ask each other for more than that.
+        // As in etcd, members cannot verify each other's auto-generated certificates.
         goes_on(&kind, &["--peer-auto-tls", "--peer-client-cert-auth"]);
     }
 }
 
-/// Each needs its certificate before it listens by TLS itself.
+/// Every member needs its certificate before its own listener switches to TLS.
 #[test]
 fn members_change_to_tls_one_after_the_other() {
     let authority = Authority::new();
@@ -122,8 +121,8 @@ fn members_change_to_tls_one_after_the_other() {
     }
 }
 
-/// One certificate for servers and another for clients, both as short recipes for openssl make
-/// them: they say that they may vouch for others.
+/// Separate server and client certificates, both marked as CAs, as short openssl recipes produce
+/// them.
 #[test]
 fn members_connect_with_a_certificate_of_their_own_for_that() {
     let authority = Authority::new();

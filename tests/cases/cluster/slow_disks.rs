@@ -1,5 +1,5 @@
-//! The disk of one member all but stands still, or fails: the others hold nobody up, whether it led
-//! or not. Only Stoa's: etcd's leader goes on leading, and all writes wait for its disk.
+//! A leader's or follower's stalled or failed disk does not block clients. Stoa only: an etcd
+//! leader keeps leading and all writes wait for its disk.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
@@ -13,12 +13,13 @@ use tests::clients::Clients;
 
 use super::WRITERS;
 
-/// Writes to the disk a second. At this rate nothing here would end.
+/// Write IOPS limit. A test that waited for this disk would not finish.
 const RATE: u32 = 1;
 
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// `what` is to come of it, beside that clients go on.
+/// Throttles one member's disk and checks that clients progress. `what` waits for the expected
+/// reaction.
 fn goes_on_beside(pick: fn(usize) -> usize, what: fn(&[Target], usize)) {
     let throttle = match Throttle::new(&disk_dir(), RATE) {
         Ok(throttle) => throttle,
@@ -49,7 +50,7 @@ fn a_leader_whose_disk_stands_still_hands_over() {
 
 #[test]
 fn a_follower_whose_disk_stands_still_holds_nobody_up() {
-    // For who looks for the reason, in the words that etcd has for it.
+    // The cause is logged in etcd's wording.
     let says_so = |targets: &[Target], slow: usize| {
         while !targets[slow]
             .process()
@@ -62,8 +63,7 @@ fn a_follower_whose_disk_stands_still_holds_nobody_up() {
     goes_on_beside(|leader| (leader + 1) % 3, says_so);
 }
 
-/// Every write behind the first bytes of a file fails from now on. There is room for the server's
-/// output.
+/// Makes every write past the first MiB of a file fail, which leaves space for the server's output.
 fn fail_disk(target: &Target) {
     let few = Rlimit {
         current: Some(1 << 20),

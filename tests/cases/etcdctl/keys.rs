@@ -192,7 +192,7 @@ pub fn leases(ctl: &Ctl) {
         left.contains("granted with TTL(600s), remaining("),
         "{left}"
     );
-    // etcd names them in no order.
+    // etcd lists the keys in arbitrary order.
     let keys = ["attached keys([also held])", "attached keys([held also])"];
     assert!(keys.iter().any(|k| left.contains(k)), "{left}");
     assert!(ctl.ok(&["lease", "list"]).contains(&id));
@@ -210,7 +210,7 @@ pub fn leases(ctl: &Ctl) {
     );
     let expired = ctl.ok(&["lease", "timetolive", &id]);
     assert_eq!(expired, format!("lease {id} already expired\n"));
-    // A lease that ends by itself deletes its keys, and a watcher gets the events.
+    // An expired lease deletes its keys, and a watcher gets the events.
     let short = grant(ctl, "2");
     ctl.ok(&["put", "brief", "1", "--lease", &short]);
     let mut watch = ctl.start(&["watch", "brief", "--rev", "1"], "brief");

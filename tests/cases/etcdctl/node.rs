@@ -48,7 +48,7 @@ pub fn locks(ctl: &Ctl) {
     let mut first = ctl.start(&["lock", "l"], "first");
     first.wait_for_line("l/", 0, LIMIT).unwrap();
     let mut second = ctl.start(&["lock", "l"], "second");
-    // Both wait in line by create revision; the second has its key and not the lock.
+    // Waiters queue by create revision; the second has its key but not the lock.
     while ctl.json(&["get", "l/", "--prefix"])["count"] != 2 {}
     assert_eq!(second.log_text(), "");
     first.stop(LIMIT).unwrap();
@@ -119,9 +119,9 @@ pub fn snapshot_is_whole(ctl: &Ctl) {
     ctl.ok(&["put", "k", "1"]);
     let file = ctl.target.home().join("copy.db");
     let file = file.to_str().unwrap();
-    // etcdctl itself holds the sum at the end against the bytes.
+    // etcdctl verifies the trailing checksum.
     ctl.ok(&["snapshot", "save", file]);
-    // etcdctl has it no more since 3.6.
+    // etcdctl 3.6 removed `snapshot status`.
     let tool = match ctl.ok(&["snapshot", "--help"]).contains("status") {
         true => Some(ctl.tool.path.clone()),
         false => peer::etcdutls().into_iter().next().map(|tool| tool.path),

@@ -1,4 +1,4 @@
-//! A full disk of a real file system: ext4 in a file, mounted for the case.
+//! A full disk on a real file system: a loop-mounted ext4 image.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -35,7 +35,7 @@ impl SmallDisk {
         made.then_some(SmallDisk { dir })
     }
 
-    /// Takes all that is left but `spare_mib`.
+    /// Allocates all free space except `spare_mib`.
     fn fill(&self, spare_mib: u64) {
         let ballast = std::fs::File::create(self.dir.join("ballast")).unwrap();
         let fd = std::os::fd::AsRawFd::as_raw_fd(&ballast);
@@ -88,7 +88,8 @@ fn a_full_disk_refuses_writes_and_loses_nothing() {
         assert_eq!(refused.code, 8);
         check_large(&client, &written, &large).await;
         disk.make_room();
-        // The same process takes writes again, when it has looked and the alarm is disarmed.
+        // The same process accepts writes again once it has rechecked the disk and the alarm is
+        // disarmed.
         let end = Instant::now() + testkit::limit::NEVER;
         loop {
             let alarms = client.alarm(&pb::AlarmRequest::default()).await.unwrap();

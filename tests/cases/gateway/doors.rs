@@ -1,5 +1,4 @@
-//! How requests come in: under which Host and from which origin, in one piece or in chunks, one
-//! after the other or all at once.
+//! HTTP handling in the gateway: Host and Origin checks, chunked bodies and pipelining.
 
 use std::net::SocketAddr;
 
@@ -11,7 +10,7 @@ use super::{both, both_with, lines};
 
 const ASK: &str = r#"{"key":"Zm9v"}"#;
 
-/// What a client or a browser acts on.
+/// Response headers that clients and browsers act on.
 const HEADERS: [&str; 6] = [
     "access-control-allow-headers",
     "access-control-allow-methods",
@@ -127,7 +126,7 @@ fn a_host_that_is_not_listed_is_misdirected() {
                 if head.status == 421 {
                     assert!(body.contains("--host-whitelist"), "{body}");
                 } else if path == "/health" {
-                    // 3.5.1 gives it no type of its own.
+                    // etcd 3.5.1 sets no explicit content type here.
                     told.1[3] = None;
                 }
                 answers.push((host, path, told));
@@ -141,12 +140,12 @@ fn a_host_that_is_not_listed_is_misdirected() {
     }
 }
 
-/// A page of another site may choose what its body holds, not what a request's Host is.
+/// Request smuggling: a cross-site page controls a request's body but not its Host header.
 #[test]
 fn what_is_left_of_a_refused_body_is_no_request() {
     let stories = both_with(&["--host-whitelist=a.example"], |addr, is_stoa| {
         let inner = request("POST", "/v3/kv/put", "a.example", "", ASK);
-        // Servers pass over empty lines before a request.
+        // Servers skip empty lines before a request.
         let body = format!("{}{inner}", "\r\n".repeat(50_000));
         for path in ["/v3/watch", "/v3/lease/keepalive", "/v3/kv/range"] {
             let mut http = Http::connect(addr);
@@ -154,8 +153,8 @@ fn what_is_left_of_a_refused_body_is_no_request() {
             let head = http.head();
             assert_eq!(head.status, 421, "{path}");
             http.body(&head);
-            // etcd reads the body to its end and waits for another request, as Stoa does where it
-            // has all of the body before it looks at it.
+            // etcd drains the body and keeps the connection open. So does Stoa for requests whose
+            // body it buffers first.
             if is_stoa && path != "/v3/kv/range" {
                 let more = http.rest();
                 assert!(!more.contains("HTTP/1.1 200"), "{path}: {more}");
@@ -239,7 +238,7 @@ fn a_body_may_come_in_chunks_and_requests_without_waiting() {
             let body = if head.status == 400 { Vec::new() } else { body };
             answers.push((sent.clone(), told(&head), body));
         }
-        // Not well formed.
+        // Malformed requests.
         let limit = "Grpc-Timeout: abc\r\n";
         for (wire, status) in [
             (request("POST", "/v3/kv/range", "l", limit, ASK), 400),
@@ -283,7 +282,7 @@ fn a_body_that_is_none_is_refused_in_the_manner_of_the_call() {
 /// Some clients read the answer only after they have sent everything.
 #[test]
 fn a_client_that_says_too_much_is_told_so() {
-    // Twice the largest message is taken, since JSON is longer.
+    // The body limit is twice the message limit, since JSON is larger.
     const BYTES: usize = (4 << 20) + 1;
     let target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
     let mut http = Http::connect(target.addr());
@@ -292,7 +291,7 @@ fn a_client_that_says_too_much_is_told_so() {
     assert!(answer.contains("larger than max"), "{answer}");
 }
 
-/// etcd answers when the body has ended, Stoa at once; the answers are the same.
+/// etcd responds after the body ends and Stoa immediately; the responses are the same.
 #[test]
 fn a_body_may_go_on_while_it_is_answered() {
     let stories = both(|addr, is_stoa| {
@@ -324,7 +323,7 @@ fn a_body_may_go_on_while_it_is_answered() {
         while told.len() < 3 {
             chunk(&mut watch, &mut told);
         }
-        // The client has ended its request, and gets events all the same.
+        // Events continue after the client has finished its request.
         http.post("/v3/kv/put", r#"{"key":"dw=="}"#);
         chunk(&mut watch, &mut told);
         assert_eq!(told[2]["result"]["canceled"], json!(true), "{told:?}");

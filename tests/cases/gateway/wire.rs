@@ -1,4 +1,4 @@
-//! A plain HTTP/1.1 client with websockets, over blocking sockets: what comes is seen as it is.
+//! A minimal blocking HTTP/1.1 and WebSocket client that exposes responses unaltered.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -8,10 +8,10 @@ use serde_json::Value;
 
 const LIMIT: Duration = testkit::limit::NEVER;
 
-/// A connection.
+/// A connection, and its last request for failure messages.
 pub struct Http(BufReader<TcpStream>, String);
 
-/// The head of an answer.
+/// A response's status and headers.
 #[derive(Debug)]
 pub struct Head {
     pub status: u16,
@@ -59,7 +59,7 @@ impl Http {
         }
     }
 
-    /// A line without its end.
+    /// Reads a line and strips its terminator.
     fn line(&mut self) -> String {
         let mut line = String::new();
         let read = self.0.read_line(&mut line);
@@ -67,7 +67,7 @@ impl Http {
         line.trim_end().to_owned()
     }
 
-    /// The next chunk of a body that comes in chunks; none at its end.
+    /// Reads the next chunk of a chunked body, or `None` at its end.
     pub fn chunk(&mut self) -> Option<String> {
         let len = usize::from_str_radix(&self.line(), 16).unwrap();
         let mut chunk = vec![0; len];
@@ -86,7 +86,7 @@ impl Http {
         String::from_utf8(body).unwrap()
     }
 
-    /// What comes until the server closes; a connection that it resets has nothing more.
+    /// Reads until the server closes or resets the connection.
     pub fn rest(&mut self) -> String {
         let mut rest = Vec::new();
         let _ = self.0.read_to_end(&mut rest);
@@ -117,7 +117,7 @@ impl Http {
         self.0.get_mut().write_all(&wire).unwrap();
     }
 
-    /// The next frame: its kind and content; none at the connection's end.
+    /// Reads the next frame's opcode and payload, or `None` if the connection has closed.
     pub fn next_frame(&mut self) -> Option<(u8, Vec<u8>)> {
         let mut head = [0; 2];
         self.0.read_exact(&mut head).ok()?;

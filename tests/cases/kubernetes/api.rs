@@ -7,13 +7,13 @@ use testkit::client::{Client, Receiver, Sender, Status, create, pb};
 
 use super::LIMIT;
 
-/// The key over which the compactors of several apiservers agree.
+/// The key through which the apiservers' compactors coordinate.
 pub const COMPACT_KEY: &str = "compact_rev_key";
 
-/// Objects of a page of a list that a client asked for without a limit of its own.
+/// Page size of a list for which the client set no limit.
 pub const PAGE: i64 = 500;
 
-/// The first etcd whose requested progress can be trusted.
+/// The first etcd version with reliable requested progress notifications.
 const PROGRESS_SINCE: [u64; 3] = [3, 5, 13];
 
 /// The client of one resource type.
@@ -26,14 +26,14 @@ fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-/// The end of all keys that begin with `prefix`.
+/// The range end for `prefix`.
 pub fn prefix_end(prefix: &str) -> Bytes {
     let mut end = prefix.as_bytes().to_vec();
     *end.last_mut().unwrap() += 1;
     end.into()
 }
 
-/// "The key was last changed at `revision`": 0 where it must not be there.
+/// Compares the key's mod revision with `revision`; 0 requires that the key is absent.
 fn unchanged_since(key: &str, revision: i64) -> pb::Compare {
     pb::Compare {
         result: pb::compare::CompareResult::Equal as i32,
@@ -66,15 +66,15 @@ fn read(key: &str) -> pb::RequestOp {
     }))
 }
 
-/// What a conditional write came to.
+/// The result of a conditional write.
 pub enum Outcome {
     /// Done, at this revision.
     Done(i64),
-    /// The object is another one by now, or gone.
+    /// The object has since changed, or was deleted (`None`).
     Conflict(Option<pb::KeyValue>),
 }
 
-/// Reads the answer to a transaction that gets the object where it fails.
+/// Interprets the response to a transaction whose failure branch reads the object.
 pub fn outcome(answer: pb::TxnResponse) -> Outcome {
     if answer.succeeded {
         return Outcome::Done(answer.header.unwrap().revision);
@@ -127,8 +127,8 @@ impl Api {
         self.client.txn(&request).await
     }
 
-    /// `PUT` and `PATCH`, of the object as it was at `revision` (0: none), which get the present
-    /// one where that has passed.
+    /// `PUT` and `PATCH`, conditional on the mod revision (0: absent). Returns the current object
+    /// on conflict.
     pub async fn update(
         &self,
         key: &str,
@@ -144,7 +144,7 @@ impl Api {
         self.client.txn(&request).await
     }
 
-    /// `DELETE` with the precondition that the object is the one of `revision`.
+    /// `DELETE`, conditional on the mod revision.
     pub async fn delete(&self, key: &str, revision: i64) -> Result<pb::TxnResponse, Status> {
         let delete = pb::DeleteRangeRequest {
             key: bytes(key),
@@ -158,7 +158,7 @@ impl Api {
         self.client.txn(&request).await
     }
 
-    /// One page of a list, behind `after` if there was a page before.
+    /// One page of a list, continuing after the key `after` if given.
     pub async fn page(
         &self,
         prefix: &str,
@@ -181,7 +181,7 @@ impl Api {
         self.client.range(&request).await
     }
 
-    /// A whole list, of pages of one revision; gives that revision too.
+    /// Lists all pages at one revision, and returns that revision too.
     pub async fn list(
         &self,
         prefix: &str,
@@ -233,7 +233,7 @@ impl Api {
         Ok((all, end.expect("the last part has a header")))
     }
 
-    /// How many objects there are, asked every minute.
+    /// Counts the objects, as the apiserver does every minute.
     pub async fn count(&self, prefix: &str) -> Result<pb::RangeResponse, Status> {
         let request = pb::RangeRequest {
             key: bytes(prefix),
@@ -255,8 +255,8 @@ impl Api {
         self.client.range(&request).await
     }
 
-    /// The revision that a read which begins now must have: from the header of a read of the
-    /// resource's bare prefix, which is no object.
+    /// Returns the revision that a consistent read must reach, from the header of a get of the bare
+    /// resource prefix, which matches no object.
     pub async fn fresh(&self, prefix: &str) -> Result<i64, Status> {
         let answer = self.get(prefix, 0).await?;
         assert_eq!((answer.kvs.len(), answer.count), (0, 0));
@@ -279,8 +279,8 @@ impl Api {
         self.client.lease_grant(&request).await
     }
 
-    /// One turn of a compactor: only who finds the key at `version` may compact, at `revision`,
-    /// the present of five minutes ago.
+    /// One compactor round. Only the compactor that finds the key at `version` may compact, to
+    /// `revision`, which in Kubernetes is five minutes old.
     pub async fn agree_on_compaction(
         &self,
         version: i64,
@@ -308,7 +308,8 @@ impl Api {
         self.client.compact(&request).await
     }
 
-    /// A watch of a resource type behind `revision`. Only caches ask for timed progress.
+    /// Watches a resource type from after `revision`. Only caches request periodic progress
+    /// notifications.
     pub async fn watch(
         &self,
         prefix: &str,
@@ -328,8 +329,8 @@ impl Api {
         Ok((requests, responses))
     }
 
-    /// Whether consistent reads may be served from a cache, by the version that every endpoint
-    /// returns: not of etcd before 3.5.13, nor where it cannot be read.
+    /// Whether the server's version allows consistent reads from a cache: false before 3.5.13 or if
+    /// the version cannot be parsed.
     pub async fn has_progress(&self) -> Result<bool, Status> {
         let status = self.client.status(&pb::StatusRequest::default()).await?;
         let parts = status.version.split('.').map(str::parse::<u64>);

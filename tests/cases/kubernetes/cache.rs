@@ -1,5 +1,4 @@
-//! A watch cache as the apiserver has one for each resource type, and its checks of all that it
-//! gets.
+//! A model of the apiserver's per-resource watch cache that validates everything it receives.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +9,7 @@ use testkit::client::{Receiver, Sender, Status, pb, progress};
 use super::LIMIT;
 use super::api::{Api, PAGE};
 
-/// How often progress is asked for while a read waits for the cache.
+/// Interval of progress requests while a read waits for the cache.
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 
 /// gRPC's "unimplemented".
@@ -23,9 +22,9 @@ pub struct WatchCache {
     objects: BTreeMap<Bytes, (i64, Bytes)>,
     /// Everything up to here is in `objects`.
     pub revision: i64,
-    /// The keys of each revision, with their values where it was a write.
+    /// The keys changed at each revision, with the new value or `None` for a delete.
     pub told: BTreeMap<i64, Vec<(Bytes, Option<Bytes>)>>,
-    /// Notices of progress.
+    /// Progress notifications received.
     pub notices: usize,
     /// Times it had to list again, as its revision had been compacted.
     pub relists: usize,
@@ -38,7 +37,7 @@ pub struct Feed {
 }
 
 impl WatchCache {
-    /// Begins with a list: as a stream where the server has `RangeStream`, else in pages.
+    /// Initializes the cache from a list: by `RangeStream` if supported, else paginated.
     pub async fn list(api: &Api, prefix: &str) -> Result<WatchCache, Status> {
         let listed = match api.list_stream(prefix).await {
             Err(status) if status.code == UNIMPLEMENTED => api.list(prefix, PAGE, 0).await,
@@ -61,12 +60,11 @@ impl WatchCache {
         })
     }
 
-    /// What the keys of its objects begin with.
     pub fn prefix(&self) -> &str {
         &self.prefix
     }
 
-    /// Goes on behind what it has.
+    /// Watches from after the cache's revision.
     pub async fn watch(&self, api: &Api) -> Result<Feed, Status> {
         let (requests, responses) = api.watch(&self.prefix, self.revision, true).await?;
         Ok(Feed {
@@ -75,8 +73,8 @@ impl WatchCache {
         })
     }
 
-    /// Takes in the next response, if one comes within `limit`. False where the revision to go on
-    /// from was compacted, which is answered by listing again.
+    /// Applies the next response, if one arrives within `limit`. Returns false if the cache's
+    /// revision was compacted and it must relist.
     pub async fn take(&mut self, feed: &mut Feed, limit: Duration) -> Result<bool, Status> {
         let Some(response) = feed.responses.next_within(limit).await? else {
             return Ok(true);
@@ -107,7 +105,7 @@ impl WatchCache {
         Ok(true)
     }
 
-    /// Takes in one event of a response that came after revision `before`.
+    /// Applies one event. `before` is the cache's revision before this response.
     fn apply(&mut self, event: pb::Event, before: i64) {
         let kv = event.kv.unwrap();
         let at = kv.mod_revision;
@@ -133,8 +131,8 @@ impl WatchCache {
         }
     }
 
-    /// Waits, asking for progress, until a read that began now may be answered from here; then
-    /// holds what is here against a list at that revision.
+    /// Requests progress until the cache can serve a read that starts now, then compares it with a
+    /// list. Returns false if it must relist.
     pub async fn consistent_read(&mut self, api: &Api, feed: &mut Feed) -> Result<bool, Status> {
         let wanted = api.fresh(&self.prefix).await?;
         let began = std::time::Instant::now();
@@ -150,7 +148,7 @@ impl WatchCache {
         Ok(true)
     }
 
-    /// Holds what is here against a list at its revision.
+    /// Compares the cache with a list at its revision.
     pub async fn compare(&self, api: &Api) -> Result<(), Status> {
         let (kvs, _) = match api.list(&self.prefix, PAGE, self.revision).await {
             Err(status) if status.code == 11 => return Ok(()),

@@ -1,6 +1,6 @@
-//! A small Kubernetes cluster: controllers that fight over pods, kubelets that renew their leases,
-//! events, two apiservers' compactors and watch caches, all at once. What the caches got is
-//! compared with what was acknowledged; with restarts, all go on where they were.
+//! Simulates a small Kubernetes cluster: controllers contending for pods, kubelets renewing leases,
+//! events, and two apiservers' compactors and watch caches. The caches are checked against the
+//! acknowledged writes, also across server restarts.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -24,17 +24,17 @@ const EVENTS: &str = "/registry/events/";
 
 const CONTROLLERS: u64 = 6;
 const KUBELETS: u64 = 10;
-/// Objects before the work begins: more than two pages.
+/// Preloaded objects: more than two pages.
 const OBJECTS: usize = 1100;
-/// Revisions that a compaction leaves, so that no cache has to begin anew but after a restart.
+/// Revisions that compaction retains, so that caches need to relist only after a restart.
 const KEPT: i64 = 400;
 
-/// What all know of each other.
+/// State shared by all workers.
 #[derive(Default)]
 struct World {
     /// Acknowledged writes of each revision.
     acknowledged: RefCell<BTreeMap<i64, (Bytes, Option<Bytes>)>>,
-    /// The work is done when all have found this.
+    /// Signals the workers to stop.
     over: Cell<bool>,
     /// The server is stopped, or about to be.
     down: Cell<bool>,
@@ -61,7 +61,7 @@ impl World {
         found.map_or(0, |(at, _)| *at)
     }
 
-    /// A connection, waited for while the server is down.
+    /// Connects, retrying while the server is down.
     async fn connect(&self) -> Api {
         let began = Instant::now();
         loop {
@@ -75,7 +75,7 @@ impl World {
         }
     }
 
-    /// Passes a failure over that is of a restart.
+    /// Panics unless a restart explains the error.
     fn excuse(&self, error: Status) {
         let code = error.code;
         assert!(code == 14 && self.down.get(), "with the server up: {error}");
@@ -114,7 +114,7 @@ async fn reconcile(
         return Ok(());
     };
     let deletes = random.one_in(4);
-    // As the apiserver: a conflict is tried again with the object that the answer has.
+    // Like the apiserver, retry a conflict with the object from the response.
     for _ in 0..5 {
         let seen = object.mod_revision;
         let answer = match deletes {
@@ -152,7 +152,7 @@ async fn kubelet(world: Shared, number: u64) {
                 seen = at;
             }
             Ok(Outcome::Conflict(found)) => {
-                // The renewal before had no answer, and had come through.
+                // The previous renewal was applied but its response was lost.
                 let found = found.expect("nobody deletes it");
                 assert_eq!(found.value, format!("renewed {}", turn - 1));
                 assert!(found.mod_revision > seen);
@@ -203,7 +203,7 @@ async fn compactor(world: Shared) {
     let mut api = world.connect().await;
     let mut version = 0;
     while !world.over.get() {
-        // Five minutes, in a hurry.
+        // Stands in for the five-minute interval.
         tokio::time::sleep(Duration::from_millis(40)).await;
         match compact_once(&world, &api, version).await {
             Ok(next) => version = next,
@@ -227,7 +227,7 @@ async fn compact_once(world: &World, api: &Api, version: i64) -> Result<i64, Sta
             world.note(at, key, Some(&to.to_string()));
             match api.compact(to).await {
                 Ok(_) => world.compactions.set(world.compactions.get() + 1),
-                // The other one was quicker with a later one.
+                // The other compactor already compacted further.
                 Err(status) if status.code == 11 => {}
                 Err(status) => return Err(status),
             }
@@ -237,7 +237,7 @@ async fn compact_once(world: &World, api: &Api, version: i64) -> Result<i64, Sta
     }
 }
 
-/// Counts, every minute in a hurry: as many as a list of that moment has.
+/// Periodically checks that a count matches a list at the same revision.
 async fn counter(world: Shared) {
     let mut api = world.connect().await;
     while !world.over.get() {
@@ -263,7 +263,7 @@ async fn count_once(api: &Api, prefix: &str) -> Result<(), Status> {
     Ok(())
 }
 
-/// The watch cache of one apiserver for one resource type; it ends when it has all.
+/// Runs one watch cache for one resource type until it has seen every write.
 async fn cache(world: Shared, prefix: &'static str, end: Rc<Cell<i64>>) -> WatchCache {
     let mut api = world.connect().await;
     let has_progress = api.has_progress().await.unwrap();
@@ -284,7 +284,7 @@ async fn cache(world: Shared, prefix: &'static str, end: Rc<Cell<i64>>) -> Watch
     }
 }
 
-/// True when everything has come, false where it has to list again.
+/// Returns true once the cache has seen every write, or false if it must relist.
 async fn follow(
     world: &World,
     cache: &mut WatchCache,
@@ -306,7 +306,7 @@ async fn follow(
         }
         words += 1;
         if is_over && (!has_progress || cache.revision >= end.get()) {
-            // Without progress: the last write to each type comes as an event.
+            // Without progress notifications, wait for the event of this type's last write.
             if cache.revision >= world.last(cache.prefix()) {
                 cache.compare(api).await?;
                 return Ok(true);
@@ -328,8 +328,8 @@ async fn fill(target: &Target) {
     }
 }
 
-/// Works until this many writes are acknowledged; the server is killed and started again so many
-/// times on the way. Returns what each cache got.
+/// Runs until `writes` writes are acknowledged, killing and restarting the server `restarts` times.
+/// Returns the caches.
 async fn work(world: &Shared, target: &mut Target, writes: usize, restarts: usize) -> Vec<Held> {
     let end = Rc::new(Cell::new(0));
     let mut workers = tokio::task::JoinSet::new();
@@ -352,7 +352,7 @@ async fn work(world: &Shared, target: &mut Target, writes: usize, restarts: usiz
     for round in 0..=restarts {
         let goal = writes * (round + 1) / (restarts + 1);
         while world.acknowledged.borrow().len() < goal {
-            // No worker ends before all do, unless something is wrong.
+            // A worker that exits early has failed.
             let ended = workers
                 .try_join_next()
                 .map(|ended| ended.map(|()| "a worker"));
@@ -365,7 +365,7 @@ async fn work(world: &Shared, target: &mut Target, writes: usize, restarts: usiz
             target.kill();
             target.restart().unwrap();
             world.addr.set(Some(target.addr()));
-            // Who has not noticed yet meets the new one with an old connection.
+            // Some workers may still hold a connection to the old process.
             let api = world.connect().await;
             api.health().await.unwrap();
         }
@@ -386,8 +386,8 @@ async fn work(world: &Shared, target: &mut Target, writes: usize, restarts: usiz
 /// A resource type and the cache of it.
 type Held = (&'static str, WatchCache);
 
-/// What each cache got is what was acknowledged; where there were restarts, also what was asked for
-/// and had no answer.
+/// Each cache must have seen exactly the acknowledged writes, plus, after restarts, writes whose
+/// response was lost.
 fn check(world: &World, held: &[Held], restarts: usize) {
     let acknowledged = world.acknowledged.borrow();
     for (prefix, cache) in held {

@@ -1,4 +1,4 @@
-//! One of each request in a row: to every etcd that is here and to Stoa, every answer compared.
+//! Sends one of each request to every installed etcd and to Stoa, and compares the responses.
 
 use std::fmt::Debug;
 
@@ -13,7 +13,7 @@ use super::api::{Api, COMPACT_KEY};
 
 const PODS: &str = "/registry/pods/";
 
-/// What was asked and what was answered, without what differs between any two clusters.
+/// A transcript of requests and responses, without cluster-specific fields.
 struct Said {
     lines: Vec<String>,
     lease: String,
@@ -113,7 +113,7 @@ async fn lists(api: &Api, said: &mut Said) {
     said.note("count of none", &api.count("/registry/secrets/").await);
 }
 
-/// Two compactors, and who comes too late for the history.
+/// Two compactors, and requests for compacted revisions.
 async fn compaction(api: &Api, said: &mut Said) {
     let first = api.agree_on_compaction(0, 0).await;
     said.note("the first turn", &first);
@@ -142,7 +142,7 @@ async fn compaction(api: &Api, said: &mut Said) {
     said.told("is ended", &mut responses).await;
 }
 
-/// A watch behind a list, and notices of progress.
+/// A watch that follows a list, and progress notifications.
 async fn watches(api: &Api, said: &mut Said) {
     let from = api.fresh(PODS).await.unwrap();
     let pod = "/registry/pods/ns2/watched";
@@ -155,7 +155,7 @@ async fn watches(api: &Api, said: &mut Said) {
     said.told("an update", &mut responses).await;
     let deleted = api.delete(pod, revision(&updated)).await;
     said.told("a delete", &mut responses).await;
-    // Nothing that this watch is for; a consistent read has to wait for it.
+    // A write outside the watched range, which a consistent read must still wait for.
     let lease = "/registry/leases/kube-node-lease/n1";
     let last = revision(&api.create(lease, "1", 0).await);
     assert_eq!(last, revision(&deleted) + 1);
@@ -168,7 +168,7 @@ async fn watches(api: &Api, said: &mut Said) {
         .await;
 }
 
-/// Events share a lease that is never renewed; they end together.
+/// Events share a lease that is never renewed, and expire together.
 async fn events(api: &Api, said: &mut Said) {
     let lease = api.lease(2).await.unwrap().id;
     said.lease = lease.to_string();
@@ -234,8 +234,8 @@ fn every_answer_is_that_of_etcd() {
     }
 }
 
-/// What etcd 3.5 does not have, or does not have yet: lists as streams, a version that lets the
-/// apiserver read from its caches, and the probes of kubeadm.
+/// Features missing from etcd 3.5 or its early releases: streamed lists, a version that enables
+/// reads from the apiserver's caches, and kubeadm's probes.
 #[test]
 fn what_the_apiserver_asks_of_a_new_etcd_is_there() {
     let target = Target::start(Kind::Stoa(3), &[]).unwrap().unwrap();

@@ -1,4 +1,4 @@
-//! Headless Chromium: measures a page by a script, and takes pictures of it.
+//! Drives headless Chromium to check a page's layout and take screenshots.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -6,22 +6,20 @@ use std::process::{Command, Stdio};
 use testkit::skip;
 use testkit::target::disk_dir;
 
-/// Whether the reader's system is bright or dark.
+/// The preferred color scheme.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scheme {
-    /// Dark text on bright ground.
     Light,
-    /// Bright text on dark ground.
     Dark,
 }
 
 /// The names under which Chromium and its relatives are installed.
 const NAMES: [&str; 4] = ["chromium", "chromium-browser", "google-chrome", "chrome"];
 
-/// Height of pictures in pixels, and of the window that is measured.
+/// Height of screenshots and of the measured window, in pixels.
 const HEIGHT: u32 = 6000;
 
-/// A browser on this machine. Pictures are kept in `loadgen_report` below the tests' directory.
+/// An installed browser. Screenshots go to `loadgen_report` in the test directory.
 pub struct Browser {
     program: PathBuf,
     kept: PathBuf,
@@ -31,7 +29,7 @@ pub struct Browser {
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'";
 
 impl Browser {
-    /// None, with a note on why, where there is none.
+    /// Records a skip and returns `None` if no browser is installed.
     pub fn find() -> Option<Browser> {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let directories: Vec<_> = std::env::split_paths(&path).collect();
@@ -82,9 +80,9 @@ impl Browser {
         path
     }
 
-    /// What is wrong with the look of `html` in a window of `width` pixels.
+    /// Returns the layout problems of `html` at `width` pixels.
     ///
-    /// The page lies in a frame of that width: a window of Chromium cannot be as narrow as a phone.
+    /// Uses an iframe, because a Chromium window cannot be as narrow as a phone.
     pub fn measure(&self, name: &str, html: &str, width: u32) -> Vec<String> {
         assert!(
             html.contains(POLICY),
@@ -135,7 +133,7 @@ impl Browser {
         self.write(&format!("{name}.html"), &page)
     }
 
-    /// Keeps a picture of the whole page.
+    /// Saves a screenshot of the whole page.
     pub fn picture(&self, name: &str, html: &str, width: u32, scheme: Scheme) {
         let home = tempfile::tempdir().unwrap();
         let name = format!("{name}-{width}-{scheme:?}").to_lowercase();

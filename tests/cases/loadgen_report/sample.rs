@@ -7,7 +7,7 @@ use loadgen::machine::Machine;
 use loadgen::report::{Part, Plot, Report, Run, Table, Tone, number};
 use serde_json::json;
 
-/// Numbers that look random and are the same each time, from 0 to 1.
+/// Deterministic pseudo-random numbers from 0 to 1.
 fn noise(n: u64) -> f64 {
     let mixed = (n + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let mixed = (mixed ^ (mixed >> 29)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -235,7 +235,7 @@ pub fn report() -> Report {
     }
 }
 
-/// A report of all that might break one.
+/// A report full of edge cases: long names, markup and extreme values.
 pub fn extreme() -> Report {
     let long = "/mnt/a-directory-with-a-name-as-long-as-nobody-would-give-one/but/some/program/may"
         .repeat(2);

@@ -1,5 +1,4 @@
-//! What happens at once stays apart: a transaction that is refused, files that are exchanged, a
-//! process that sleeps.
+//! Isolation bugs: rejected transactions, concurrent file replacement and paused processes.
 
 use std::process::Command;
 
@@ -20,10 +19,9 @@ fn range_op(key: &str, revision: i64) -> pb::RequestOp {
     client::range_op(request)
 }
 
-/// etcd 18667. A transaction that wrote and also read a revision which had been compacted failed on
-/// the member that had to answer; the others had left the read out, as no client of theirs had sent
-/// it, and wrote. Here such a transaction is refused as a whole: no revision is spent and no key is
-/// there, before a restart and after it.
+/// etcd 18667. A transaction that wrote and also read a compacted revision failed on the responding
+/// member, while the others skipped the read and applied the write. Stoa rejects it as a whole: it
+/// uses no revision and leaves no key, before or after a restart.
 #[test]
 fn issue_18667_a_transaction_that_reads_what_is_compacted_writes_nothing() {
     let mut target = start(3, &[]);
@@ -103,10 +101,10 @@ async fn snapshot(client: &Client) -> Vec<u8> {
     file
 }
 
-/// etcd 20271. A defragmentation put its new file in place while a snapshot from the leader was
-/// being put in the same place; what was left had pages of neither, and the member ended with
-/// "Page expected to be: 5". Here defragmentations of two clients, compactions, snapshots that are
-/// read and writes run at once: every snapshot is whole, and a crash finds everything.
+/// etcd 20271. A defragmentation and a snapshot from the leader replaced the database file
+/// concurrently, corrupting it ("Page expected to be: 5"). This runs two defragmenting clients,
+/// compactions, snapshots and writes concurrently: every snapshot is intact and a crash loses
+/// nothing.
 #[test]
 fn issue_20271_what_exchanges_files_does_not_meet() {
     let mut target = start(2, &[]);
@@ -162,10 +160,9 @@ fn issue_20271_what_exchanges_files_does_not_meet() {
     });
 }
 
-/// etcd 20418. A member slept (its machine was paused), and when it woke it answered reads by a
-/// proof of leadership from before its sleep, with data that others had changed meanwhile. Here the
-/// process is stopped again and again while clients ask: a read that is sent after a write was
-/// acknowledged has that write, whichever side slept in between.
+/// etcd 20418. A member that resumed after a pause served stale reads, relying on a leadership
+/// confirmation from before it. This pauses the process repeatedly under load: a read sent after a
+/// write was acknowledged must include that write.
 #[test]
 fn issue_20418_a_process_that_slept_answers_nothing_stale() {
     let target = start(2, &[]);
@@ -176,7 +173,7 @@ fn issue_20418_a_process_that_slept_answers_nothing_stale() {
         for round in 1..=30 {
             let told = put(&client, "k", &round.to_string()).await;
             target.process().signal(libc::SIGSTOP).unwrap();
-            // All of these are on their way while the process is stopped.
+            // These requests are in flight while the process is stopped.
             let reads = futures::future::join_all(readers.iter().map(|r| r.get("k", "")));
             let write = client.put_pair("other", round.to_string());
             let wake = async {

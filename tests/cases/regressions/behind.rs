@@ -7,7 +7,7 @@ use testkit::target::Target;
 
 use super::{Stream, compact, connect, put, revision, start, watch_of};
 
-/// A client whose streams stand still as long as it reads nothing.
+/// A client with a small stream window, so that its streams stall when unread.
 async fn narrow(target: &Target) -> Client {
     let windows = Windows {
         stream: 65_535,
@@ -19,10 +19,9 @@ async fn narrow(target: &Target) -> Client {
 const STARVED: usize = 40;
 const WRITES: i64 = 400;
 
-/// etcd 17529. Many watchers with previous values on one stream that was read too slowly: behind a
-/// compaction some were moved on to the present without their events and without a word, and
-/// Kubernetes' caches kept objects that were long gone. Here a watcher that did not get everything
-/// is ended with the compaction's revision; one that is not ended has no gap.
+/// etcd 17529. With many `prev_kv` watchers on a slowly read stream, a compaction made some skip
+/// events silently, and Kubernetes caches kept deleted objects. In Stoa a watcher either sees no
+/// gap or is cancelled with the compaction revision.
 #[test]
 fn issue_17529_starved_watchers_are_told_everything_or_ended() {
     let target = start(3, &[]);
@@ -68,11 +67,10 @@ fn issue_17529_starved_watchers_are_told_everything_or_ended() {
 
 const BEHIND: i64 = 20_000;
 
-/// etcd 22264. One watcher half a million revisions behind: each round read all that it had missed
-/// under the lock that writes need, to send it a thousand revisions of that, and for minutes writes
-/// were held up nine tenths of the time. Here its rounds stay small, and between each two of them a
-/// write is acknowledged and sent to a watcher that is up to date; the same while the one behind
-/// reads nothing at all.
+/// etcd 22264. For a watcher half a million revisions behind, each round read its whole backlog
+/// under the write lock to send a thousand revisions, blocking writes 90% of the time for minutes.
+/// In Stoa the rounds stay small, and between any two a write completes and reaches an up-to-date
+/// watcher, even while the lagging one reads nothing.
 #[test]
 fn issue_22264_a_watcher_far_behind_holds_up_neither_writes_nor_watchers() {
     let target = start(2, &[]);
@@ -106,7 +104,7 @@ fn issue_22264_a_watcher_far_behind_holds_up_neither_writes_nor_watchers() {
         };
         let mut far = Stream::open(&narrow(&target).await).await;
         let behind = far.create(watch_of("k", 2)).await;
-        // It stops reading in the middle of its events.
+        // The lagging watcher stops reading mid-backlog.
         for n in 0..200 {
             told(n).await;
         }
@@ -122,18 +120,17 @@ fn issue_22264_a_watcher_far_behind_holds_up_neither_writes_nor_watchers() {
     });
 }
 
-/// Values of a mebibyte, and the memory that the server may use to send them to watchers that read
-/// little: for each stream a round of 16 MiB from each shard and what is queued, and what was freed
-/// and not given back yet. All that they miss would be 2,000.
+/// The number of 1 MiB values, and the memory allowed for sending them to slow watchers: per
+/// stream, a 16 MiB round from each shard plus the queue, and freed memory not yet returned to the
+/// OS. The full backlog would be 2,000 MiB.
 const LARGE: i64 = 400;
 const GROWTH_MB: u64 = 600;
 
-/// etcd 16839. Watchers that came back after a while were read all that they had missed at once,
-/// each for itself; with large values that was gigabytes, and the server ran out of memory. Here
-/// what is read for a watcher that lies behind is bounded, however large its values are.
+/// etcd 16839. Each reconnecting watcher's whole backlog was read at once; with large values that
+/// took gigabytes and exhausted memory. Stoa bounds the bytes read for a lagging watcher.
 #[test]
 fn issue_16839_watchers_behind_large_values_take_little_memory() {
-    // What is kept of data that was read is another matter.
+    // Cap the page cache, which is not under test.
     let mut target = start(2, &["--page-cache-bytes", "67108864"]);
     run(async {
         let client = connect(&target).await;
@@ -141,7 +138,7 @@ fn issue_16839_watchers_behind_large_values_take_little_memory() {
             put(&client, &format!("k{}", n % 9), &"v".repeat(1 << 20)).await;
         }
     });
-    // What the writes took is not counted.
+    // Restart to exclude the memory used by the writes.
     target.restart().unwrap();
     let pid = target.process().pid();
     let before = target.process().usage().unwrap().rss_bytes;

@@ -1,4 +1,4 @@
-//! Watches at the edge of what is compacted.
+//! Watches at the compaction boundary.
 
 use bytes::Bytes;
 use testkit::client::{Client, Windows, run};
@@ -33,9 +33,9 @@ async fn told_from(client: &Client, start: i64, last: i64) -> Vec<String> {
         .collect()
 }
 
-/// etcd 18089. Compacting at a revision that deleted keys swept the records of the deletes too,
-/// though a watch may begin there: it missed them without a word. Here the deletes at the
-/// compaction are sent, right after it, with the pages rewritten, and after a crash.
+/// etcd 18089. Compacting at a revision also removed that revision's tombstones, so a watch
+/// starting there silently missed the deletes. Stoa sends them right after the compaction, after a
+/// defragmentation and after a crash.
 #[test]
 fn issue_18089_deletes_at_the_compaction_are_told() {
     let mut target = start(3, &[]);
@@ -66,10 +66,9 @@ fn issue_18089_deletes_at_the_compaction_are_told() {
     run(check(&target));
 }
 
-/// etcd 19179. A watch opened at the revision of a compaction that was under way lost the delete
-/// there: whether it was sent depended on which of the two came first. Here both are sent at once,
-/// again and again, and the watch that begins at the compaction always gets its delete; the one
-/// that begins before it gets everything or is ended.
+/// etcd 19179. A watch that raced with a compaction at its start revision could lose the delete at
+/// that revision. This repeats the race: a watch starting at the compaction always gets the delete,
+/// and an earlier one gets everything or is cancelled.
 #[test]
 fn issue_19179_a_watch_that_meets_the_compaction_gets_its_delete() {
     let target = start(3, &[]);
@@ -111,7 +110,7 @@ fn issue_19179_a_watch_that_meets_the_compaction_gets_its_delete() {
     });
 }
 
-/// A sample of the metrics page, where the server has it.
+/// Reads one sample from `/metrics`.
 fn sample(target: &Target, name: &str) -> f64 {
     let (_, text) = page(target.addr(), "/metrics").unwrap();
     let line = text.lines().find(|line| line.starts_with(name));
@@ -122,9 +121,9 @@ fn sample(target: &Target, name: &str) -> f64 {
 const WATCHERS: usize = 1000;
 const EVENTS: i64 = 100;
 
-/// etcd 22294. With 512 or more watchers behind, one whose revision had been compacted was taken
-/// out of a copy of their list only: it was sent its end again ten times a second and counted as
-/// slow until its client left. Here each gets its end once, and none is left.
+/// etcd 22294. With 512 or more lagging watchers, a compacted one was removed only from a copy of
+/// the list, so it was cancelled again ten times a second and counted as slow until its client
+/// left. Stoa cancels each once and leaks none.
 #[test]
 fn issue_22294_a_watcher_behind_the_compaction_is_ended_once() {
     let target = start(2, &[]);
@@ -146,7 +145,7 @@ fn issue_22294_a_watcher_behind_the_compaction_is_ended_once() {
         for _ in 0..WATCHERS {
             stream.ask(watch_of("k", 2));
         }
-        // The client does not read, so most cannot have got everything when this comes.
+        // The client is not reading, so most watchers still lag at the compaction.
         stream.next().await;
         compact(&client, last, true).await;
         let is_over = |told: &super::Told| told.history.last() == last || !told.ended.is_empty();
@@ -165,7 +164,7 @@ fn issue_22294_a_watcher_behind_the_compaction_is_ended_once() {
                 told.history.dense(2, told.history.last()).unwrap();
             }
         }
-        // Those that are left get the next writes; for the others nothing more comes.
+        // Surviving watchers get the next writes; cancelled ones get nothing more.
         let fence = stream.create(watch_of("fence", 0)).await;
         for n in 0..5 {
             put(&client, "k", "v").await;

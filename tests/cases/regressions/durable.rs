@@ -1,5 +1,5 @@
-//! What is acknowledged stays, is there once, and the revision never falls: kill -9 under load, in
-//! a defragmentation, behind a compaction.
+//! Acknowledged writes persist exactly once and the revision never decreases, after kill -9 under
+//! load, during a defragmentation or after a compaction.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -11,18 +11,18 @@ use testkit::target::Target;
 
 use super::{COMPACTED, compact, connect, defragment, delete, put, revision, start};
 
-/// Clients that count, each in a key of its own.
+/// Clients, each incrementing its own key.
 const COUNTERS: usize = 8;
 const ROUNDS: u64 = 4;
 
-/// What each counter was acknowledged to be.
+/// The last acknowledged value of each counter.
 type Acknowledged = Rc<RefCell<[u64; COUNTERS]>>;
 
 fn counter(n: usize) -> String {
     format!("counter/{n}")
 }
 
-/// Counts up by one, on the condition that the number is the one before.
+/// Increments counter `n` if its value is `from`.
 fn count_up(n: usize, from: u64) -> pb::TxnRequest {
     let key = bytes::Bytes::from(counter(n));
     let target = if from == 0 {
@@ -75,7 +75,7 @@ async fn load(target: &mut Target, told: &Acknowledged, defragmenting: bool, ran
     if defragmenting {
         tasks.spawn_local(defragment_always(connect(target).await));
     }
-    // The moment of the crash, not something waited for.
+    // This sleep picks the crash time; it does not wait for a condition.
     tokio::time::sleep(Duration::from_millis(200 + random.below(500))).await;
     // On a busy host the load may not have begun, which would prove nothing.
     let begins = async {
@@ -92,8 +92,8 @@ async fn load(target: &mut Target, told: &Acknowledged, defragmenting: bool, ran
     }
 }
 
-/// Every counter stands at what was acknowledged, or one higher for the request without an answer,
-/// and as many revisions as that have been given out: nothing is lost, nothing applied twice.
+/// Each counter equals its acknowledged value, or one more for an unacknowledged request, and the
+/// revision matches their sum: nothing was lost or applied twice.
 async fn check(target: &Target, told: &Acknowledged) {
     let client = connect(target).await;
     let all = client.get("counter/", "counter0").await.unwrap();
@@ -130,26 +130,25 @@ fn counted_once(shards: u16, defragmenting: bool) {
     }
 }
 
-/// etcd 13766. 3.5.0 to 3.5.2 saved how far the log had been applied apart from what it had
-/// changed. A crash between the two left entries out or applied them again: members held different
-/// data at different revisions, and that was not noticed. Here a counter that is raised on a
-/// condition has the value of its last acknowledgement, at one revision for each step.
+/// etcd 13766. 3.5.0 to 3.5.2 saved the applied index separately from the data. A crash in between
+/// skipped or repeated entries, and members diverged unnoticed. In Stoa a conditionally incremented
+/// counter keeps its acknowledged value, with one revision per step.
 #[test]
 fn issue_13766_a_crash_under_load_neither_loses_nor_repeats() {
     counted_once(3, false);
 }
 
-/// etcd 14685. A defragmentation committed the data without the place in the log that it stood
-/// for; a crash in it let the last entries be applied twice, and the revision ran ahead of that
-/// of the other members. Here nothing is there twice, wherever in it the crash falls.
+/// etcd 14685. Defragmentation committed the data without its applied index, so a crash during it
+/// applied the last entries twice and the revision ran ahead of the other members'. Stoa repeats
+/// nothing, wherever the crash occurs.
 #[test]
 fn issue_14685_a_crash_in_a_defragmentation_repeats_nothing() {
     counted_once(2, true);
 }
 
-/// etcd 14370. A cluster of one member answered a write before its log had it: a crash lost what
-/// had been acknowledged to the client. Here the server is killed in the moment in which the answer
-/// arrives. (Where the power goes as well, `sim.rs` crashes at every operation of the disk.)
+/// etcd 14370. A single-member cluster acknowledged a write before logging it, so a crash lost it.
+/// This kills the server as soon as the response arrives. (`sim.rs` covers power loss at every disk
+/// operation.)
 #[test]
 fn issue_14370_the_only_member_answers_when_the_write_is_durable() {
     let mut target = start(2, &[]);
@@ -172,10 +171,9 @@ fn issue_14370_the_only_member_answers_when_the_write_is_durable() {
     }
 }
 
-/// etcd 17780. Where the newest revision is a delete, compacting at it removes the last record
-/// there is; a crash before the compaction was noted as done made the revision fall back to that
-/// of the newest record left, and revisions were given out twice. Here the next write gets the
-/// next revision, however the crash falls, and the compaction stays.
+/// etcd 17780. Compacting at a delete that was the newest revision removed the newest record. After
+/// a crash before the compaction was marked done, the revision fell back and revisions were reused.
+/// In Stoa the next write gets the next revision and the compaction persists.
 #[test]
 fn issue_17780_a_crash_behind_a_compaction_does_not_lower_the_revision() {
     for shards in [1, 3] {

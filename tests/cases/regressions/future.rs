@@ -1,4 +1,4 @@
-//! Watches that begin at a revision which is still to come.
+//! Watches that start at a future revision.
 
 use testkit::client::{Client, pb, progress, run};
 use testkit::target::Target;
@@ -21,10 +21,9 @@ fn with_notices(request: pb::WatchCreateRequest) -> pb::WatchCreateRequest {
     }
 }
 
-/// etcd 20221, its first half. A watch from a future revision got a notice of progress below it;
-/// its client took that for the place to go on from, and after a reconnect got what it had not
-/// asked for. Here it gets nothing before its revision: no notice of the timer, none that was asked
-/// for.
+/// etcd 20221, part one. A watch from a future revision got a progress notification below it, so
+/// its client resumed from there after a reconnect and got unwanted events. Stoa sends neither
+/// periodic nor requested notifications before the start revision.
 #[test]
 fn issue_20221_no_progress_is_told_below_a_future_start() {
     let target = start_with_notices();
@@ -33,7 +32,7 @@ fn issue_20221_no_progress_is_told_below_a_future_start() {
         let start = revision(&client).await + 4;
         let mut ahead = Stream::open(&client).await;
         let future = ahead.create(with_notices(watch_of("k", start))).await;
-        // Its notices say that the timer has gone round.
+        // This watcher's notifications show that the timer has fired.
         let mut clock = Stream::open(&client).await;
         let ticking = clock.create(with_notices(watch_of("none", 0))).await;
         for n in 0..3 {
@@ -48,7 +47,7 @@ fn issue_20221_no_progress_is_told_below_a_future_start() {
         let first = ahead.next().await;
         assert_eq!((first.watch_id, first.events.len()), (future, 1));
         assert_eq!(first.events[0].kv.as_ref().unwrap().value, "now");
-        // From here on it is a watcher as any other.
+        // From here on it behaves like any other watcher.
         ahead.requests.send(&progress()).unwrap();
         let notice = ahead.next().await;
         assert!(notice.events.is_empty(), "{notice:?}");
@@ -56,7 +55,7 @@ fn issue_20221_no_progress_is_told_below_a_future_start() {
     });
 }
 
-/// Watchers with starts from `last` on, and what each of them gets while writes go on.
+/// Creates watchers at future revisions and checks where each one's events start.
 async fn begins_where_asked(client: &Client, defragmenting: bool) {
     let last = revision(client).await;
     let mut stream = Stream::open(client).await;
@@ -83,9 +82,9 @@ async fn begins_where_asked(client: &Client, defragmenting: bool) {
     }
 }
 
-/// etcd 20221, its second half. The same watch got events from before its revision, where the store
-/// was restored or its stream had been slow. Here every watch begins where it was asked to begin,
-/// with many on one stream, across a defragmentation, and when asked again after a crash.
+/// etcd 20221, part two. Such a watch got events from before its start revision after a store
+/// restore or on a slow stream. In Stoa every watch starts where requested: with many on one
+/// stream, across a defragmentation, and when recreated after a crash.
 #[test]
 fn issue_20221_no_event_is_told_below_a_future_start() {
     let mut target = start_with_notices();

@@ -1,4 +1,4 @@
-//! Watchers get everything once, in order, and notices of progress are true.
+//! Watchers get every event once and in order, and progress notifications are accurate.
 
 use testkit::client::{progress, run};
 use testkit::random::Random;
@@ -6,10 +6,9 @@ use tests::history::{all_keys, replay};
 
 use super::{LIMIT, Stream, connect, put, put_op, start, txn, watch_of};
 
-/// etcd 15220. A notice of progress that a client had asked for went past events which waited in
-/// another queue: the client believed that it had seen everything up to a revision and then got
-/// events from before it; Kubernetes' caches answered without those. Here no watcher of the stream
-/// gets an event at or below a notice, while writes go on and notices are asked for all the time.
+/// etcd 15220. A requested progress notification overtook events in another queue, so Kubernetes
+/// caches served reads without them. In Stoa no watcher on a stream gets an event at or below an
+/// earlier notification, under concurrent writes and constant progress requests.
 #[test]
 fn issue_15220_no_notice_of_progress_overtakes_an_event() {
     let target = start(3, &[]);
@@ -51,10 +50,9 @@ fn issue_15220_no_notice_of_progress_overtakes_an_event() {
     });
 }
 
-/// etcd 17247. A change that let reads share a buffer of what was being written put the records of
-/// a transaction there in the order of their keys, so that one which wrote its keys in another
-/// order was read twice: watchers that caught up got an event twice. Here transactions write their
-/// keys in any order, and watchers that begin at every moment get the same events.
+/// etcd 17247. A shared read buffer held a transaction's records in key order, so one that wrote in
+/// another order was read twice and catching-up watchers got duplicates. Here transactions write
+/// keys in random order, and watchers starting at any revision get the same events.
 #[test]
 fn issue_17247_a_transaction_in_any_order_of_keys_is_told_once() {
     let target = start(3, &[]);
@@ -74,7 +72,7 @@ fn issue_17247_a_transaction_in_any_order_of_keys_is_told_once() {
                 .iter()
                 .map(|n| put_op(&format!("k{n}"), &round.to_string()))
                 .collect();
-            // Not waited for: some catch up with what is being written.
+            // Do not wait, so that some watchers catch up during the write.
             let start = 2 + random.below(last.unsigned_abs()) as i64;
             stream.ask(all_keys(start));
             from.push(start);
@@ -107,10 +105,9 @@ fn issue_17247_a_transaction_in_any_order_of_keys_is_told_once() {
     });
 }
 
-/// etcd 20655. Watchers that were made quickly after each other while writes went on lost events
-/// between the moment in which they were taken in and that in which they counted as caught up.
-/// Here hundreds are made without waiting, from just behind, at and just ahead of the present, and
-/// none misses anything.
+/// etcd 20655. Watchers created in quick succession under writes lost events between registration
+/// and being marked as synced. This creates hundreds without waiting, starting just before, at and
+/// just after the current revision; none may miss an event.
 #[test]
 fn issue_20655_watchers_made_quickly_miss_nothing() {
     let target = start(3, &[]);
@@ -127,7 +124,7 @@ fn issue_20655_watchers_made_quickly_miss_nothing() {
             }
             last = put(&client, &format!("k{}", n % 7), "v").await;
         }
-        // Beyond every start.
+        // Reach the highest start revision.
         last = put(&client, "k", "v").await;
         let behind = |stream: &Stream| {
             stream.told.len() < from.len()

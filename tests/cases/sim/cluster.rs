@@ -2,7 +2,7 @@
 
 use tests::sim::cluster::{ClusterPlan, ClusterSummary, run, summarize};
 
-/// The seeds to run: a few, or those that are asked for.
+/// The seeds from `STOA_CLUSTER_SEEDS`, or a small default range.
 fn seeds() -> std::ops::Range<u64> {
     let asked = std::env::var("STOA_CLUSTER_SEEDS").ok();
     let asked = asked.as_deref().and_then(|text| text.split_once(".."));
@@ -12,7 +12,7 @@ fn seeds() -> std::ops::Range<u64> {
 
 #[allow(clippy::print_stdout)]
 fn must_hold(plan: &ClusterPlan) -> ClusterSummary {
-    // For what ends in a panic.
+    // Identifies the plan if the run panics.
     println!("{plan:?}");
     match run(plan) {
         Ok(summary) => summary,
@@ -36,26 +36,25 @@ fn a_cluster_loses_and_invents_nothing_whatever_fails() {
     assert!(sum(|run| run.answers) > 100 * count, "too few answers");
 }
 
-/// Seeds that showed what has been mended since.
+/// Seeds that exposed bugs which are now fixed.
 const MENDED: [u64; 12] = [
-    // One that had lost its data began the cluster anew with one that never had any.
+    // A member that had lost its data bootstrapped a new cluster with one that never had any.
     3249, // A member that had been alone waited for itself to lead.
     6070, // A new member was forgotten before it could vote.
     3388, // A log was not read on until what it held was settled by what followed.
     1100659,
-    // A leader took a member that had copied a checkpoint for one that needed it.
+    // A leader treated a member that had copied a checkpoint as still needing it.
     2000421,
-    // A copy was made of files of two checkpoints, as their member made one of its own.
-    10002483,
-    // A read on a leader that was none any more kept its core from everything else.
+    // A copy mixed files of two checkpoints, as their member wrote one of its own.
+    10002483, // A read on a deposed leader starved its core.
     40004191,
-    // A removed member took itself for alone, and did not ask whether it was removed.
+    // A removed member considered itself alone and did not check whether it was removed.
     50001004,
     // A learner got nothing from a leader that lacked its entry when it was elected.
     60009206, 60009311,
-    // A new member whose disk failed before it took part neither did so nor ended.
+    // A new member whose disk failed before it joined neither joined nor exited.
     70000647,
-    // A member went on asking one for its checkpoint that had left the cluster.
+    // A member kept requesting a checkpoint from one that had left the cluster.
     110006271,
 ];
 

@@ -1,4 +1,4 @@
-//! Simulated nodes whose disk is full: for a while, and at their start.
+//! Simulated nodes whose disk is full temporarily or at startup.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -13,8 +13,8 @@ use tests::sim::world::World;
 
 use super::{step_until, two_cores};
 
-/// A disk that fills up and gets room again: everything acknowledged is there, all requests
-/// meanwhile have ended, and the node takes puts again by itself.
+/// The disk fills up and is freed again: no acknowledged write is lost, no request hangs, and the
+/// node accepts puts again without a restart.
 #[test]
 fn a_disk_that_is_full_for_a_while_loses_nothing_and_holds_nobody_up() {
     let mut refused = 0;
@@ -51,7 +51,7 @@ fn full_for_a_while(seed: u64) -> usize {
                     }
                 }
                 if n % 20 == 7 {
-                    // Space for it may be missing, too; but it ends.
+                    // These may fail for lack of space, but must not hang.
                     let _ = core.defragment().await;
                     let at = core.revision();
                     let _ = core.compact(at, true).await;
@@ -80,7 +80,7 @@ fn full_for_a_while(seed: u64) -> usize {
     let after = spawn({
         let (core, keys) = (cores[0].clone(), told.borrow().0.clone());
         async move {
-            // Another shard may still find out that there was no room.
+            // Another shard may still be about to report the full disk.
             let mut put = Err(Error::NoSpace);
             while put == Err(Error::NoSpace) {
                 for (member, kind) in core.alarms().await.unwrap() {
@@ -113,8 +113,8 @@ fn sized_put(key: &str, bytes: usize) -> PutRequest {
     }
 }
 
-/// Each start begins a segment of each log, in what is kept back if need be. None may take the room
-/// of another's for files of later segments.
+/// Each start opens a segment per log, using the reserve if needed. No log may preallocate later
+/// segments in space that another log needs.
 #[test]
 fn any_number_of_starts_find_room_on_a_full_disk() {
     for seed in 0..60 {
@@ -129,7 +129,7 @@ fn start_full(seed: u64) {
         checkpoint_bytes: 64 << 10,
         seal_bytes: 8 << 10,
         staged_bytes_max: 32 << 10,
-        // A segment for each log, and for both shards a page beside what may be staged.
+        // One segment per log, and for each shard a page plus the staging limit.
         reserve_bytes: 384 << 10,
         ..two_cores()
     };

@@ -1,4 +1,5 @@
-//! The log store of a group over a lane on the memory disk: what no run of one voter shows.
+//! Tests a group's log store on the in-memory disk, for behavior that single-voter runs do not
+//! reach.
 
 use std::pin::pin;
 
@@ -130,7 +131,7 @@ fn entries_of_an_earlier_opening_keep_no_later_ones_in_memory() {
         lane.flush().await.unwrap();
         store.applied(13);
         assert!(store.cached_bytes() <= 4 << 20, "{}", store.cached_bytes());
-        // All are still there, and what they take is counted to the end.
+        // All entries are still readable, and the cache accounting returns to zero.
         assert_eq!(indexes(&store, 0..14).await, (0..14).collect::<Vec<_>>());
         store.purge(LogId { term: 1, index: 5 }).unwrap();
         assert_eq!(indexes(&store, 0..14).await, (6..14).collect::<Vec<_>>());

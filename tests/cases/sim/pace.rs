@@ -1,4 +1,4 @@
-//! Who writes faster than the node does waits for it, or is refused whole.
+//! Backpressure: a request that outpaces the node waits or is rejected atomically.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -14,8 +14,8 @@ use tests::sim::world::World;
 
 use super::{step_until, two_cores};
 
-/// Clients that write faster than pages are written wait for them and are not refused; before, the
-/// first refusal was the last thing that a shard answered to a change.
+/// Clients that outpace page writes wait instead of being rejected. A shard used to stop responding
+/// to writes after its first rejection.
 #[test]
 fn who_writes_faster_than_pages_are_written_waits() {
     let shape = Shape {
@@ -26,8 +26,8 @@ fn who_writes_faster_than_pages_are_written_waits() {
     assert_eq!(refused_of_many_puts(shape, 4096), []);
 }
 
-/// Many shards write to one log of which a single frame may be queued, and whose segments are too
-/// short for more than a few: before, the first refusal of the log was taken for a failed disk.
+/// Many shards share a log that queues one frame and whose segments hold only a few. A full queue
+/// used to be treated as a disk failure.
 #[test]
 fn who_writes_faster_than_the_log_waits() {
     let shape = Shape {
@@ -40,15 +40,15 @@ fn who_writes_faster_than_the_log_waits() {
     assert_eq!(refused_of_many_puts(shape, 512), []);
 }
 
-/// What was refused of 64 clients' puts, 20 each.
+/// Returns the errors from 64 clients that send 20 puts each.
 fn refused_of_many_puts(shape: Shape, value_bytes: usize) -> Vec<Error> {
     let mut world = World::new(1);
     put_many(&mut world, shape, value_bytes)
 }
 
-/// There may be more in the log than may be staged at once: by another number of shards, on a
-/// smaller machine, or where pages were written as fast as the log. Before, a shard that was held
-/// back while it read its log never went on, and the node never served again.
+/// The log may exceed the staging limit: after a change in shard count, on a smaller machine, or if
+/// page writes kept up with the log. A shard throttled during replay used to stall forever, so the
+/// node never became ready.
 #[test]
 fn a_log_with_more_than_may_be_staged_is_read_to_its_end() {
     let mut world = World::new(1);
@@ -70,7 +70,7 @@ fn a_log_with_more_than_may_be_staged_is_read_to_its_end() {
     assert_eq!(booted.take(), Some(1 + 64 * 20));
 }
 
-/// As [`refused_of_many_puts`], in a world that goes on.
+/// As [`refused_of_many_puts`], in the caller's world.
 fn put_many(world: &mut World, shape: Shape, value_bytes: usize) -> Vec<Error> {
     let cores = world.boot(shape).unwrap();
     let answers = Rc::new(RefCell::new(Vec::new()));
@@ -94,8 +94,8 @@ fn put_many(world: &mut World, shape: Shape, value_bytes: usize) -> Vec<Error> {
     answers.take().into_iter().filter_map(Result::err).collect()
 }
 
-/// Cores that may ask very little at once refuse much, but never half of an operation over several
-/// shards: before, its revision was taken and its parts were lost, and nothing settled any more.
+/// A tiny per-core load limit rejects many requests, but never part of a multi-shard operation.
+/// That used to take a revision and lose its parts, after which nothing settled.
 #[test]
 fn what_is_refused_is_refused_whole_and_the_rest_goes_on() {
     let mut world = World::new(1);
@@ -143,8 +143,8 @@ fn what_is_refused_is_refused_whole_and_the_rest_goes_on() {
     assert_eq!(refused + taken, answers.len(), "{answers:?}");
 }
 
-/// Where a shard holds changes back, transactions over several shards wait for pages. They held up
-/// all that came behind them, also deletes and revokes, which make room.
+/// Under shard backpressure, multi-shard transactions wait for page writes. They used to block
+/// everything queued behind them, including the deletes and revokes that free space.
 #[test]
 fn deletes_and_revokes_pass_transactions_that_wait_for_pages() {
     let mut world = World::new(1);

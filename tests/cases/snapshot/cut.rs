@@ -1,4 +1,4 @@
-//! A restore that is killed, at many points: the server refuses what it left, or finds all of it.
+//! Kills a restore at many points. The server must reject the result or find it complete.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use tests::snapshots::restore_command;
 const KEYS: u32 = 300;
 const ROUNDS: u32 = 24;
 
-/// A snapshot of some megabytes, taken without any tool, and the revision in it.
+/// Saves a snapshot of a few megabytes through the API. Returns its path and revision.
 fn snapshot(home: &Target) -> (PathBuf, i64) {
     let file = home.home().join("snapshot.db");
     let revision = run(async {
@@ -39,8 +39,8 @@ fn snapshot(home: &Target) -> (PathBuf, i64) {
     (file, revision)
 }
 
-/// Starts a restore into the data directory of a fresh target and kills it after `time`, unless it
-/// is through by then. Returns whether it was.
+/// Starts a restore into a fresh target and kills it after `time`. Returns whether it had already
+/// finished.
 fn cut(target: &Target, program: &Path, file: &Path, time: Duration) -> bool {
     let mut command = restore_command(target, program, file, &["--shards", "2"]);
     command.stdout(Stdio::null()).stderr(Stdio::null());
@@ -50,7 +50,7 @@ fn cut(target: &Target, program: &Path, file: &Path, time: Duration) -> bool {
     child.wait().unwrap().success()
 }
 
-/// Whether there is anything in the data directory: not before the restore has begun.
+/// Whether the restore has created anything in the data directory.
 fn has_begun(target: &Target) -> bool {
     fs::read_dir(target.data_dir()).is_ok_and(|mut entries| entries.next().is_some())
 }

@@ -1,9 +1,9 @@
-//! Reads all of a store that clients can see.
+//! Captures a store's client-visible state.
 
 use testkit::client::{Client, pb};
 use testkit::target::Target;
 
-/// A pair with its value's length and checksum, so that a failure can be read.
+/// A key-value pair with the value reduced to length and checksum, for readable failures.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Pair {
     pub key: bytes::Bytes,
@@ -26,7 +26,7 @@ fn pairs(kvs: Vec<pb::KeyValue>) -> Vec<Pair> {
     kvs.into_iter().map(Pair::from).collect()
 }
 
-/// Compares part by part.
+/// Asserts equality field by field, for readable failures.
 #[track_caller]
 pub fn same(found: &Sight, seen: &Sight) {
     assert_eq!(found.revision, seen.revision);
@@ -44,14 +44,14 @@ pub fn same(found: &Sight, seen: &Sight) {
     assert_eq!(found.hashes, seen.hashes);
 }
 
-/// All of a store that a client can see; equal if the stores are.
+/// A store's client-visible state.
 #[derive(Debug, PartialEq)]
 pub struct Sight {
     pub revision: i64,
     pub kvs: Vec<Pair>,
-    /// As they were at some revisions; an error where they are compacted.
+    /// The keys at selected past revisions; an error where compacted.
     pub past: Vec<Result<Vec<Pair>, String>>,
-    /// Each lease with its granted seconds and its keys.
+    /// Each lease's id, granted TTL and keys.
     pub leases: Vec<(i64, i64, Vec<bytes::Bytes>)>,
     pub hashes: Vec<(u32, i64)>,
 }

@@ -1,5 +1,4 @@
-//! A server that is started in the data directory of etcd itself, as by who puts one program in the
-//! place of the other.
+//! In-place migration: Stoa starts on etcd's own data directory, as after swapping the binary.
 
 use std::fs;
 use std::path::Path;
@@ -15,7 +14,7 @@ use super::sight::{same, sight};
 use super::writes::write;
 use super::{check_it_lives, start};
 
-/// A stopped server whose data directory is a copy of this one's.
+/// A stopped server whose data directory is a copy of `of`'s.
 fn heir(of: &Target, kind: Kind, extra: &[&str]) -> Target {
     let heir = Target::prepare(kind, extra).unwrap().unwrap();
     let mut copy = Command::new("cp");
@@ -33,7 +32,7 @@ fn a_server_goes_on_with_the_data_of_every_etcd() {
             sight(&old, &[100, 160, 300], &[0]).await
         });
         old.stop().unwrap();
-        // Nothing but what etcd writes by itself is behind that then.
+        // After another restart, only etcd's internal entries follow the writes.
         old.restart().unwrap();
         old.stop().unwrap();
         let mut new = heir(&old, Kind::Stoa(2), &[]);
@@ -42,7 +41,7 @@ fn a_server_goes_on_with_the_data_of_every_etcd() {
             same(&sight(&new, &[100, 160, 300], &[0]).await, &seen);
             check_it_lives(&new, seen.revision).await;
         });
-        // It does so once, and etcd's files are kept.
+        // The migration runs only once and keeps etcd's files.
         new.kill();
         new.restart().unwrap();
         run(check_it_lives(&new, seen.revision + 1));
@@ -55,7 +54,7 @@ fn what_etcd_has_in_its_log_alone_is_not_lost() {
     let Some(mut old) = Target::start(Kind::Etcd, &[]).unwrap() else {
         return;
     };
-    // etcd writes its database ten times a second: at some time it is killed before it does.
+    // etcd commits its database every 100 ms. Retry until it is killed with writes only in its WAL.
     loop {
         let revision = run(async {
             let client = Client::connect(old.addr()).await.unwrap();
@@ -88,7 +87,7 @@ fn what_etcd_has_in_its_log_alone_is_not_lost() {
     run(async { same(&sight(&new, &[], &[]).await, &seen) });
 }
 
-/// `restores`: the program that makes their data of what an etcd of `kind` has saved.
+/// `restores` is the program that restores each member from a snapshot of an etcd of `kind`.
 fn members_that_were_restored_begin_a_cluster(kind: Kind, etcdctl: &Path, restores: &Path) {
     let old = start(kind);
     let seen = run(async {
@@ -104,7 +103,7 @@ fn members_that_were_restored_begin_a_cluster(kind: Kind, etcdctl: &Path, restor
         for target in &new {
             said(restore_command(target, restores, &file, &token)).unwrap();
         }
-        // The last one comes when the others have begun.
+        // The last member starts after the others have formed the cluster.
         let (first, late) = new.split_at_mut(count.div_ceil(2));
         Target::restart_all(first).unwrap();
         late.iter_mut().for_each(|target| target.restart().unwrap());
@@ -124,7 +123,7 @@ fn members_that_etcdutl_restored_begin_a_cluster() {
     }
 }
 
-/// As operators restore: the data is moved away, and `etcdutl` wants the directory to be empty.
+/// Operators move the old data away before a restore, and `etcdutl` requires an empty directory.
 #[test]
 fn a_snapshot_is_restored_where_the_old_data_was_moved_away() {
     let Some([etcdctl, etcdutl, _]) = tools(LEVEL) else {
@@ -149,7 +148,7 @@ fn a_snapshot_is_restored_where_the_old_data_was_moved_away() {
     });
 }
 
-/// There the snapshot does not say who votes, and the database has the former members.
+/// After a 3.4 restore, the snapshot lists no voters and the database still has the old members.
 #[test]
 fn members_that_an_old_etcdctl_restored_begin_a_cluster() {
     let old = |tools: Vec<peer::Tool>| tools.into_iter().find(|it| it.version.starts_with("3.4"));
@@ -174,7 +173,7 @@ fn members_of_a_cluster_go_on(kind: &Kind) {
     let revision = run(async {
         let client = Client::connect(members[0].addr()).await.unwrap();
         write(&client).await;
-        // 3.4 keeps another hash of the password on each.
+        // etcd 3.4 stores a different password hash on each member.
         let user = pb::AuthUserAddRequest {
             name: "u".to_owned(),
             password: "p".to_owned(),
@@ -191,7 +190,7 @@ fn members_of_a_cluster_go_on(kind: &Kind) {
             .unwrap()
             .revision
     });
-    // A follower hears later that it may apply what it has.
+    // Wait for the followers, which learn the commit index later.
     let seen: Vec<_> = members
         .iter()
         .map(|member| run(sight(member, &[300], &[0])))
@@ -200,7 +199,7 @@ fn members_of_a_cluster_go_on(kind: &Kind) {
     for (at, member) in members.iter_mut().enumerate() {
         member.stop().unwrap();
         member.become_kind(Kind::Stoa(2)).unwrap();
-        // As kubeadm has it for all but the first.
+        // kubeadm uses `existing` for all but the first member.
         let state = ["new", "existing", "existing"][at];
         member.set_extra(&["--initial-cluster-state", state]);
     }
@@ -217,7 +216,7 @@ fn members_of_a_cluster_go_on(kind: &Kind) {
     run(check_it_lives(&alone[0], revision));
 }
 
-/// Without a majority that had the same, one goes on alone; whoever lacks something copies it.
+/// Only members with identical data form the cluster; one that lacks writes has to copy them.
 #[test]
 fn members_that_stopped_with_other_data_do_not_meet() {
     let Some(mut members) = Target::cluster(&Kind::Etcd, 3, &[]).unwrap() else {
@@ -236,7 +235,7 @@ fn members_that_stopped_with_other_data_do_not_meet() {
         member.become_kind(Kind::Stoa(2)).unwrap();
     }
     members[1].set_extra(&["--initial-cluster-state", "existing"]);
-    // It waits for another one that had the same.
+    // The stale member waits for a peer with the same data.
     let mut alone = members.pop().unwrap();
     let mut waits = alone.command().spawn().unwrap();
     while !alone.data_dir().join("member.etcd").exists() {
@@ -260,7 +259,7 @@ fn members_that_stopped_with_other_data_do_not_meet() {
     run(check_it_lives(&alone, revision + 1));
 }
 
-/// As who replaces the program on one host after the other.
+/// Simulates a rolling replacement of the binary.
 #[test]
 fn a_member_does_not_leave_a_cluster_of_etcd_that_runs() {
     let Some(mut members) = Target::cluster(&Kind::Etcd, 3, &[]).unwrap() else {
@@ -271,7 +270,7 @@ fn a_member_does_not_leave_a_cluster_of_etcd_that_runs() {
     let (status, text) = members[0].refused().unwrap();
     assert_eq!(status.code(), Some(13), "{text}");
     assert!(text.contains("stop all of them"), "{text}");
-    // Nothing has changed for etcd.
+    // The directory is still usable by etcd.
     members[0].become_kind(Kind::Etcd).unwrap();
     members[0].restart().unwrap();
     run(async {
@@ -280,7 +279,7 @@ fn a_member_does_not_leave_a_cluster_of_etcd_that_runs() {
     });
 }
 
-/// What there may be when the process or the machine ends in the middle.
+/// Covers the states that a crash or power loss during migration can leave.
 #[test]
 fn a_take_over_that_was_cut_short_begins_again() {
     let Some(mut old) = Target::start(Kind::Etcd, &[]).unwrap() else {
@@ -307,7 +306,7 @@ fn a_take_over_that_was_cut_short_begins_again() {
         cut.restart().unwrap();
     };
     let put_back = |dir: &Path| {
-        // What is made of etcd's files is made beside them.
+        // The converted files are first created next to etcd's.
         for part in fs::read_dir(dir.join("member/stoa")).unwrap() {
             let part = part.unwrap();
             fs::rename(part.path(), dir.join(part.file_name())).unwrap();
@@ -325,7 +324,7 @@ fn a_take_over_that_was_cut_short_begins_again() {
     });
 }
 
-/// Its name may be the one that Stoa's own log has in a data directory.
+/// etcd's `--wal-dir` may have the same name as Stoa's own log directory.
 #[test]
 fn a_log_directory_of_its_own_is_taken_along() {
     let Some(mut member) = Target::prepare(Kind::Etcd, &[]).unwrap() else {
@@ -352,7 +351,7 @@ fn a_log_directory_of_its_own_is_taken_along() {
         assert_eq!(status.code(), Some(13), "{text}");
         assert!(text.contains("--wal-dir"), "{text}");
     }
-    // Nor does a new store begin in the log of another one.
+    // A new store also refuses another store's log directory.
     let mut other = Target::prepare(Kind::Stoa(2), &wal_dir).unwrap().unwrap();
     let (status, text) = other.refused().unwrap();
     assert_eq!(status.code(), Some(10), "{text}");
@@ -362,7 +361,7 @@ fn a_log_directory_of_its_own_is_taken_along() {
     member.restart().unwrap();
 }
 
-/// It would begin an empty store there.
+/// Otherwise etcd would create an empty store there.
 #[test]
 fn etcd_does_not_start_on_data_that_is_not_its_own() {
     let mut own = start(Kind::Stoa(1));
@@ -372,14 +371,14 @@ fn etcd_does_not_start_on_data_that_is_not_its_own() {
         let mut other = heir(&own, Kind::EtcdAt(etcd.path), &[]);
         let (status, text) = other.refused().unwrap();
         assert!(!status.success(), "{text}");
-        // It has made a database before it found that out.
+        // etcd created a database file before it failed.
         other.become_kind(Kind::Stoa(1)).unwrap();
         other.restart().unwrap();
         run(check_it_lives(&other, 2));
     }
 }
 
-/// Scripts that restore a member put etcd's directory in the place of what there is, or over it.
+/// Restore scripts either replace the member directory with etcd's or copy etcd's over it.
 #[test]
 fn what_etcd_wrote_after_it_was_put_back_counts() {
     let Some(mut member) = Target::start(Kind::Etcd, &[]).unwrap() else {
@@ -404,7 +403,7 @@ fn what_etcd_wrote_after_it_was_put_back_counts() {
     member.restart().unwrap();
     run(check_it_lives(&member, 4));
     member.stop().unwrap();
-    // Over it: whoever starts the server has to say which of the two is meant.
+    // Copied over it: the operator has to choose between the two stores.
     let store = member.store_dir();
     fs::rename(&store, copied.store_dir()).unwrap();
     let (status, text) = copied.refused().unwrap();

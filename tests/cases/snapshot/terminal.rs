@@ -14,7 +14,7 @@ fn open() -> (File, OwnedFd) {
         ws_xpixel: 0,
         ws_ypixel: 0,
     };
-    // SAFETY: both places are written to, name and settings may be null, and `size` is whole.
+    // SAFETY: both out-pointers are valid, name and termios may be null, and `size` is initialized.
     let made = unsafe {
         libc::openpty(
             &raw mut ours,
@@ -25,11 +25,11 @@ fn open() -> (File, OwnedFd) {
         )
     };
     assert_eq!(made, 0, "{}", std::io::Error::last_os_error());
-    // SAFETY: the call above made both, and nothing else owns them.
+    // SAFETY: `openpty` opened both descriptors, and nothing else owns them.
     unsafe { (File::from_raw_fd(ours), OwnedFd::from_raw_fd(theirs)) }
 }
 
-/// Runs a program whose standard error is a terminal; how it ended, and what that showed.
+/// Runs a program with stderr on a terminal. Returns its exit status and the terminal's output.
 pub fn shown(mut command: Command) -> (ExitStatus, String) {
     let (mut screen, theirs) = open();
     let mut child = command
@@ -37,7 +37,7 @@ pub fn shown(mut command: Command) -> (ExitStatus, String) {
         .stderr(Stdio::from(theirs))
         .spawn()
         .unwrap();
-    // Our copy of the program's end goes, so that the screen ends with the program.
+    // Close our copy of the child's end, so that the read finishes when the child exits.
     drop(command);
     let mut bytes = Vec::new();
     // A terminal whose other end is closed returns an error.

@@ -2,10 +2,10 @@
 
 use testkit::client::{Client, pb, put_op, txn};
 
-/// The first part of every history: values of all sizes, deletes, keys that come again, leases,
-/// transactions over several keys, a compaction in the middle.
+/// Writes the common history: values of many sizes, deletes, recreated keys, leases, multi-key
+/// transactions and a compaction.
 pub async fn write(client: &Client) {
-    // Not negative: etcd itself forgets such leases when it starts again.
+    // Avoid negative ids: etcd itself loses such leases on restart.
     for (id, ttl) in [(77, 5000), (78, 9000)] {
         client
             .lease_grant(&pb::LeaseGrantRequest { id, ttl })

@@ -1,4 +1,4 @@
-//! A call of each method, by who has no right to it.
+//! One request per method, to send without permission.
 
 use bytes::Bytes;
 use prost::Message;
@@ -8,7 +8,7 @@ use testkit::client::{Client, create, pb, put_op, txn};
 
 use super::{delete, put, read};
 
-/// A call of each method that somebody might be let do who must not.
+/// The path and an encoded request of each method that needs an authorization check.
 pub fn every_call() -> Vec<(&'static str, Vec<u8>)> {
     let lease = 7;
     let perm = Permission {
@@ -137,7 +137,7 @@ pub fn every_call() -> Vec<(&'static str, Vec<u8>)> {
             lock::UnlockRequest { key: "b".into() }.encode_to_vec(),
         ),
     ];
-    // These do nothing that lasts when nothing is said.
+    // With an empty request these have no lasting effect.
     let empty = [
         "Lease/LeaseLeases",
         "Cluster/MemberList",
@@ -171,7 +171,7 @@ pub fn every_call() -> Vec<(&'static str, Vec<u8>)> {
     all
 }
 
-/// What the calls say first that may go on for ever.
+/// Returns the first response of each long-running call.
 pub async fn lasting(client: &Client) -> Vec<String> {
     let name: Bytes = "election".into();
     let campaign = election::CampaignRequest {

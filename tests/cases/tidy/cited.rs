@@ -1,5 +1,4 @@
-//! What documents and comments cite has to be there: files of the repository and rules of the
-//! design. Used by `tidy.rs`.
+//! Checks that the files and design rules cited in documents and comments exist.
 
 use crate::rules::Finding;
 use crate::scan;
@@ -12,7 +11,7 @@ const ROOTS: [&str; 9] = [
 /// Folders of etcd's own sources, which comments cite, too.
 const ETCD: [&str; 2] = ["server/etcdserver", "server/storage"];
 
-/// What the file `name` cites and is not among `files` or the rules in `design`.
+/// Returns the citations in file `name` that match neither `files` nor a rule in `design`.
 pub fn missing(name: &str, text: &str, files: &[&str], design: &str) -> Vec<Finding> {
     let is_rust = name.ends_with(".rs");
     let comments: Vec<String> = match is_rust {
@@ -85,7 +84,7 @@ fn before(file: &str, cited: &str) -> bool {
     file[..file.len() - cited.len()].ends_with('/')
 }
 
-/// Numbers of the rules that a line names together with the page that has them.
+/// The rule numbers cited on a line that mentions the design document.
 fn rules(line: &str) -> Vec<u32> {
     if !line.contains("docs/design.md") {
         return Vec::new();

@@ -1,18 +1,17 @@
-//! Which files import which, by their `use` lines, and whether any do so in a circle. Used by
-//! `tidy.rs`.
+//! Builds the file import graph from `use` lines and detects cycles.
 
 use crate::scan::{self, Line};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Names that lead on to others, at most; more would be a circle of `pub use`.
+/// Maximum length of a re-export chain; guards against `pub use` cycles.
 const REEXPORTS_MAX: usize = 8;
 
-/// A module of the crates, as `engine::wal::writer`.
+/// A module path, such as `engine::wal::writer`.
 type Path = Vec<String>;
 
-/// The files that are left when those are taken away, again and again, that import none of the
-/// others or that none of them imports: each with those of them that it imports. Empty if there is
-/// no circle. A module and what lies in its own folder may use each other.
+/// Returns the import graph that remains after repeatedly removing files without incoming or
+/// without outgoing edges; empty if there is no cycle. A module and its submodules may use each
+/// other.
 pub fn circles(files: &[(String, String)]) -> BTreeMap<String, BTreeSet<String>> {
     let modules: BTreeMap<Path, (&str, Vec<Path>)> = files
         .iter()
@@ -49,7 +48,7 @@ pub fn circles(files: &[(String, String)]) -> BTreeMap<String, BTreeSet<String>>
         .collect()
 }
 
-/// The module that a file of a library is; none for a program's own files.
+/// The module path of a source file; `None` outside a crate's `src`.
 fn module_of(file: &str) -> Option<Path> {
     let (name, inner) = file.strip_suffix(".rs")?.split_once("/src/")?;
     let inner = inner.strip_suffix("/mod").unwrap_or(inner);
@@ -63,7 +62,7 @@ fn module_of(file: &str) -> Option<Path> {
     Some(path)
 }
 
-/// The paths of all `use` lines, each to one name; `*` for all of a module.
+/// Flattens all `use` lines into one path per name, with `*` for a glob.
 fn uses(lines: &[Line]) -> Vec<Path> {
     let code: Vec<&str> = lines.iter().map(|line| line.code.as_str()).collect();
     let code = code.join("\n");
@@ -108,7 +107,7 @@ fn add_tree(root: &[String], tree: &str, found: &mut Vec<Path>) {
 
 type Modules<'a> = BTreeMap<Path, (&'a str, Vec<Path>)>;
 
-/// The path from the root of its crate; none if it leads to another one.
+/// Resolves `path` from the crate root; `None` if it refers to another crate.
 fn absolute(modules: &Modules<'_>, module: &Path, path: &Path) -> Option<Path> {
     let mut base = module.clone();
     let mut rest = &path[..];
@@ -136,8 +135,7 @@ fn absolute(modules: &Modules<'_>, module: &Path, path: &Path) -> Option<Path> {
     Some(base)
 }
 
-/// The module that defines what `path` leads to, through `pub use` where it does, and the rest of
-/// the path.
+/// Follows `pub use` to the module that defines `path`. Returns it with the rest of the path.
 fn defined_in(modules: &Modules<'_>, path: Path, steps: usize) -> Option<(Path, Path)> {
     let len = (1..=path.len())
         .rev()

@@ -1,13 +1,13 @@
-//! The rules of style, each a function from a file to what is wrong with it. Used by `tidy.rs`.
+//! The style rules, each a function from a file to its violations.
 
 use crate::scan::{self, Line};
 use std::fmt;
 
-/// Most lines of a file that is no test.
+/// Maximum lines in a non-test file.
 pub const FILE_LINES_MAX: usize = 500;
-/// Most lines of a function that is no test, from `fn` to its closing brace.
+/// Maximum lines in a non-test function, from `fn` to its closing brace.
 pub const FUNCTION_LINES_MAX: usize = 70;
-/// Most columns of a line.
+/// Maximum line width.
 pub const COLUMNS_MAX: usize = 100;
 
 /// Engine's modules by rank. A module uses only those of lower rank; those of rank 0 use each
@@ -30,7 +30,7 @@ const RANKS: [(&str, u8); 15] = [
     ("node", 4),
 ];
 
-/// Words of engine's code that would tie it to a machine or make a run differ from the next.
+/// Names banned in the engine because they are machine-dependent or nondeterministic.
 const AMBIENT: [&str; 9] = [
     "std::fs",
     "std::thread",
@@ -43,14 +43,13 @@ const AMBIENT: [&str; 9] = [
     "flume",
 ];
 
-/// Something wrong, and where.
+/// A violation and its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     /// File, relative to the root.
     pub path: String,
     /// Line, from 1.
     pub line: usize,
-    /// What is wrong.
     pub what: String,
 }
 
@@ -65,7 +64,7 @@ pub fn is_test(path: &str) -> bool {
     path.starts_with("tests/") || path.contains("/tests/") || path.ends_with("/tests.rs")
 }
 
-/// All that is wrong with one Rust file.
+/// Returns all violations in one Rust file.
 pub fn check(path: &str, source: &str) -> Vec<Finding> {
     let lines = scan::lines(source);
     let mut found: Vec<(usize, String)> = Vec::new();
@@ -136,7 +135,7 @@ fn leftovers(lines: &[Line], found: &mut Vec<(usize, String)>) {
     }
 }
 
-/// Every `unsafe` has its reason on the line or in the comment right above its statement.
+/// Every `unsafe` needs a safety comment on its line or directly above its statement.
 fn unsafe_without_reason(lines: &[Line], found: &mut Vec<(usize, String)>) {
     const REACH: usize = 4;
     for (i, line) in lines.iter().enumerate() {
@@ -146,7 +145,7 @@ fn unsafe_without_reason(lines: &[Line], found: &mut Vec<(usize, String)>) {
         }
         let has_reason =
             |line: &Line| line.comment.contains("SAFETY:") || line.comment.contains("# Safety");
-        // Up to a few lines of the same statement, then the comment as far as it goes.
+        // Search upwards through a few lines of the same statement, then through the comment.
         let mut above = i;
         let mut code_lines = 0;
         let explained = loop {
@@ -231,7 +230,7 @@ fn upward_imports(inner: &str, lines: &[Line], found: &mut Vec<(usize, String)>)
         ));
         return;
     };
-    // One text, so that imports over several lines are seen; the line is counted back.
+    // Join the lines to catch multi-line imports; the line number is recovered from the offset.
     let code = lines
         .iter()
         .map(|line| line.code.as_str())
@@ -299,9 +298,9 @@ fn heads(group: &str) -> Vec<String> {
     heads
 }
 
-/// Paths of one machine in any text file: what is written must hold everywhere.
+/// Finds machine-specific absolute paths in any text file.
 pub fn machine_paths(path: &str, text: &str) -> Vec<Finding> {
-    // Put together here, so that this file does not find itself.
+    // Built at runtime, so that this file does not match.
     let roots = ["work", "root", "home", "Users"].map(|root| format!("/{root}/"));
     let mut found = Vec::new();
     for (i, line) in text.lines().enumerate() {

@@ -1,5 +1,5 @@
-//! Rust source taken apart just far enough to check style: code and comments of each line without
-//! the content of literals, and where functions begin and end. Used by `tidy.rs`.
+//! A minimal Rust scanner for the style checks. Splits each line into code and comment, blanks out
+//! literals and finds function boundaries.
 
 /// One line of a source file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub struct Function {
     pub last: usize,
 }
 
-/// What the reader is inside of.
+/// The scanner's state.
 enum Inside {
     Code,
     LineComment,
@@ -30,7 +30,7 @@ enum Inside {
     RawText(usize),
 }
 
-/// Takes a file apart.
+/// Scans a file into lines.
 pub fn lines(source: &str) -> Vec<Line> {
     let chars: Vec<char> = source.chars().collect();
     let mut lines = vec![Line::default()];
@@ -76,7 +76,7 @@ pub fn lines(source: &str) -> Vec<Line> {
     lines
 }
 
-/// One step in code: how many characters it took.
+/// Scans one step of code and returns the characters consumed.
 fn in_code(rest: &[char], before: &[char], line: &mut Line, inside: &mut Inside) -> usize {
     match rest {
         ['/', '/', ..] => {
@@ -104,7 +104,7 @@ fn in_code(rest: &[char], before: &[char], line: &mut Line, inside: &mut Inside)
             line.code.push('r');
             1
         }
-        // A char literal; what has no closing quote where one belongs is a lifetime.
+        // A char literal. Without a closing quote in position it is a lifetime.
         ['\'', '\\', ..] => {
             let close = rest.iter().skip(3).position(|c| *c == '\'');
             line.code.push_str("''");
@@ -163,7 +163,7 @@ pub fn functions(lines: &[Line]) -> Vec<Function> {
     found
 }
 
-/// The line of the brace that closes the body begun after this place; none if a `;` comes first.
+/// The line that closes the next body after this position; `None` if a `;` comes first.
 fn end_of_body(lines: &[Line], line: usize, column: usize) -> Option<usize> {
     let mut braces = 0_usize;
     let mut brackets = 0_i32;

@@ -1,4 +1,4 @@
-//! For how long certificates still hold, as operators find it before they are over.
+//! Certificate expiry, and the advance warnings that operators get.
 
 use std::time::Instant;
 
@@ -49,7 +49,7 @@ fn certificates_that_end_soon_are_on_the_page_and_in_the_log() {
             && warned("server.pem")
             && warned("\"ann\"");
         if is_told {
-            // The names of users are not for everybody.
+            // Metrics must not expose user names.
             assert!(!text.contains("\"ann\"") && !warned("ca.pem"), "{text}");
             return;
         }
@@ -57,7 +57,7 @@ fn certificates_that_end_soon_are_on_the_page_and_in_the_log() {
     }
 }
 
-/// An authority whose own certificate is over vouches for nobody, whatever it signed.
+/// An expired CA validates nothing that it signed.
 #[test]
 fn nobody_is_let_in_by_an_authority_that_is_over() {
     let Some(etcdctl) = etcdctl() else { return };

@@ -1,4 +1,4 @@
-//! Stoa in the place of the etcd that kubeadm set up, by the commands and the manifest in
+//! Replaces a kubeadm-installed etcd with Stoa, using the commands and the manifest in
 //! `docs/security.md`.
 
 use std::path::Path;
@@ -14,7 +14,7 @@ use super::etcdctl;
 
 const DOC: &str = include_str!("../../../docs/security.md");
 
-/// What the documented text has in places that are taken on this host.
+/// Maps the documented paths, addresses and ports to ones usable on this host.
 struct Places(Vec<(&'static str, String)>);
 
 impl Places {
@@ -42,7 +42,7 @@ impl Places {
     }
 }
 
-/// The flags in the manifest; where the data lies is the test's.
+/// The manifest's flags, except for the data directory.
 fn flags(places: &Places, target: &Target) -> Vec<String> {
     let flags = DOC
         .lines()
@@ -61,7 +61,7 @@ fn flags(places: &Places, target: &Target) -> Vec<String> {
     flags.collect()
 }
 
-/// A documented command that begins so, with `programs` in the place of those that it names.
+/// Builds the documented command that begins with `start`, looking up its executable in `programs`.
 fn documented(places: &Places, start: &str, programs: &[(&str, &Path)]) -> Command {
     let text = DOC.replace("\\\n", " ");
     let line = text.lines().find(|line| line.trim().starts_with(start));

@@ -1,4 +1,4 @@
-//! Whom the port for members lets in, by its flags, on etcd and on Stoa.
+//! Which certificates the peer port accepts under each flag, on etcd and Stoa.
 
 use std::process::{Command, Output};
 
@@ -6,10 +6,10 @@ use testkit::target::{Kind, Launch, Target};
 use tests::authority::Authority;
 use tests::snapshots::text;
 
-/// What comes of it when who shows this certificate asks at the port for members.
+/// Requests `/version` on the peer port with the certificate `name`.
 fn ask(target: &Target, authority: &Authority, name: &str) -> Output {
     let mut curl = Command::new("curl");
-    // As etcd's members connect.
+    // etcd's members connect without ALPN.
     curl.args(["-sS", "--no-alpn", "--cacert"]);
     curl.arg(authority.file("ca.pem"));
     curl.arg("--cert")

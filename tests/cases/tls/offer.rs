@@ -1,4 +1,4 @@
-//! Which versions of TLS and which cipher suites a server speaks, by its flags.
+//! The flags that select TLS versions and cipher suites.
 
 use std::process::Command;
 

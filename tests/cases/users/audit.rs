@@ -1,4 +1,4 @@
-//! Who changed what, as the log of the member says that was asked.
+//! The member that receives an administrative call logs who changed what.
 
 use std::time::Instant;
 
@@ -9,8 +9,7 @@ use testkit::limit::NEVER;
 
 use super::*;
 
-/// Calls that change something, and what the log says of them. The member that is asked follows,
-/// and so refuses to have another one lead.
+/// Mutating calls and their expected log text. They go to a follower, which rejects MoveLeader.
 fn calls() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let alarm = |action| pb::AlarmRequest {
         action,
@@ -76,7 +75,7 @@ fn calls() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     ]
 }
 
-/// Waits for a line of the log that says all of this, and comes from a client of this host.
+/// Waits for a log line with all these fields and a loopback `remote-addr`.
 fn wait_for(target: &Target, said: &[(&str, &str)]) {
     let begun = Instant::now();
     loop {
@@ -107,7 +106,7 @@ fn the_log_says_who_changed_what_and_from_where() {
         secure(&connect(&targets[follows]).await).await;
         let target = &targets[follows];
         for name in ["ann", "root"] {
-            // Another member made the token.
+            // Use a token issued by another member.
             let token = log_in(&targets[(follows + 1) % 3], name).await.unwrap();
             let tcp = tokio::net::TcpStream::connect(target.addr()).await.unwrap();
             let (client, connection) = h2::client::handshake(tcp).await.unwrap();

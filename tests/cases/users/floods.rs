@@ -1,5 +1,4 @@
-//! Passwords take long to compare: those who guess hold up the member that they ask, and nobody
-//! else.
+//! Password checks are expensive. Guessing slows down only the member under attack.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -8,7 +7,7 @@ use testkit::target::{Kind, Target};
 use tests::users::{ask, connect, log_in, secure};
 use tokio::task::JoinSet;
 
-/// More than wait for their turn on a member.
+/// More than a member's login queue holds.
 const GUESSES: usize = 300;
 
 async fn guess(client: Client) -> Result<pb::AuthenticateResponse, Status> {

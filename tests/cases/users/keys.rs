@@ -1,4 +1,4 @@
-//! The key that signs tokens, when it changes while the server runs.
+//! Rotating the token signing key at runtime.
 
 use std::time::Instant;
 
@@ -7,7 +7,7 @@ use tests::authority::Authority;
 
 use super::*;
 
-/// etcd reads it at its start alone.
+/// Stoa only: etcd reads the key only at startup.
 #[test]
 fn tokens_are_signed_with_the_key_that_is_there() {
     let files = Authority::new();
@@ -20,7 +20,7 @@ fn tokens_are_signed_with_the_key_that_is_there() {
         secure(&connect(&target).await).await;
         let first = with_token(&target, log_in(&target, "ann").await.unwrap()).await;
         first.get("a", "").await.unwrap();
-        // One that will not do leaves the former in force.
+        // An invalid key leaves the previous one in use.
         std::fs::write(&key, "").unwrap();
         let begun = Instant::now();
         while !target.process().log_text().contains("is empty") {

@@ -1,4 +1,4 @@
-//! The damage is what its description names.
+//! Checks that each kind of damage hits the documented bytes.
 #![allow(clippy::unwrap_used)]
 
 use super::*;

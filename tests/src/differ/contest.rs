@@ -1,4 +1,5 @@
-//! Asks several servers the same steps and compares what they say. The first one is the measure.
+//! Sends the same steps to several servers and compares their responses. The first server is the
+//! reference.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,14 +17,14 @@ use super::queues::Queues;
 use super::session::Session;
 use super::step::{Call, Step, WATCH};
 
-/// Responses to watches that may be under way before they are read: etcd keeps 128 for a stream and
-/// then merges, so that the responses are no longer determined.
+/// Maximum unread watch responses. etcd buffers 128 per stream and then merges them, which makes
+/// the responses nondeterministic.
 const UNTOLD_MAX: usize = 64;
 
 /// Differences after which a run ends.
 const DIFFERENCES_MAX: usize = 5;
 
-/// What earlier answers showed: lets revisions be chosen near the interesting ones.
+/// State learned from responses, used to pick revisions near the boundaries.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Known {
     pub revision: i64,
@@ -34,43 +35,42 @@ pub struct Known {
 #[derive(Clone, Debug)]
 pub struct Watched {
     pub create: pb::WatchCreateRequest,
-    /// The compact revision at that time.
+    /// The compact revision when the watch was created.
     pub compacted: i64,
-    /// How its events are put into responses depends on chance: it is from the past, and a watch
-    /// from the future beside it hides when it has caught up.
+    /// Event batching is nondeterministic: the watch starts in the past, and a future watch on its
+    /// stream hides when it has caught up.
     pub loose: bool,
 }
 
 /// Several servers that are sent the same steps.
 pub struct Contest {
-    /// The first of each is asked.
+    /// Each entrant's servers; requests go to the first.
     targets: Vec<Vec<Target>>,
-    /// One for each of them; answers are compared with those of the first.
+    /// One per entrant; responses are compared with the first's.
     pub sessions: Vec<Session>,
     pub known: Known,
-    /// Differences that a row of the table explains, by its name.
+    /// Counts of known differences, by table row.
     pub explained: BTreeMap<&'static str, usize>,
-    /// Differences that nothing explains.
+    /// Unexplained differences.
     pub differences: Vec<String>,
-    /// Whether an answer is missing: what follows is not comparable.
+    /// A response was lost, so later steps cannot be compared.
     pub lost: bool,
     pub refused: usize,
-    /// How often the first server gave the answers that a run must meet to prove much: refusals by
-    /// their text, and other rare answers.
+    /// Coverage counts from the first server: errors by message, and other rare responses.
     pub seen: BTreeMap<String, usize>,
     pub watched: BTreeMap<(usize, i64), Watched>,
-    /// Who waits for a lock or an election, and who follows one.
+    /// Pending locks and campaigns, and election observers.
     pub(super) queues: Queues,
-    /// Streams that had a watch which a compaction ended.
+    /// Streams on which a compaction cancelled a watch.
     pub(super) stalled: BTreeSet<usize>,
     pub(super) untold: usize,
     pub(super) number: usize,
-    /// The first server's answers to the present step, for golden scripts.
+    /// The first server's responses to the current step, for golden scripts.
     pub said: Vec<String>,
 }
 
 impl Contest {
-    /// Starts the servers. `Ok(None)`, with a note on why, when one is not on this machine.
+    /// Starts the servers. Records a skip and returns `Ok(None)` if one is not installed.
     pub async fn start(entrants: &[Entrant]) -> io::Result<Option<Contest>> {
         let setting = Setting {
             opened: Instant::now(),
@@ -107,12 +107,12 @@ impl Contest {
         }))
     }
 
-    /// Whether there is no use in going on.
+    /// Whether the run should stop: a response was lost or there are too many differences.
     pub fn is_over(&self) -> bool {
         self.lost || self.differences.len() >= DIFFERENCES_MAX
     }
 
-    /// One step, asked of everybody and compared.
+    /// Runs one step on all servers and compares the responses.
     pub async fn step(&mut self, step: &Step) -> Outcome {
         self.number += 1;
         self.said.clear();
@@ -136,8 +136,8 @@ impl Contest {
         outcome
     }
 
-    /// Waits until what a compaction took is really gone: where nothing is alive, etcd hashes also
-    /// what is only about to go. Asking for the same again is refused, but not before that.
+    /// Waits for a compaction's sweep to finish: with no live keys, etcd also hashes data that is
+    /// about to be swept. A repeated physical compaction fails, but only after the sweep.
     async fn await_sweep(&mut self, revision: i64) {
         let again = Call::Compact(pb::CompactionRequest {
             revision,
@@ -157,7 +157,7 @@ impl Contest {
                 let call = filled.as_ref().unwrap_or(call);
                 if let Call::Compact(_) = call {
                     if self.queues.is_waited() {
-                        // A wait looks on from a revision that may go.
+                        // A waiter watches from a revision that this could compact.
                         return self.skip();
                     }
                     self.unobserve();
@@ -208,7 +208,7 @@ impl Contest {
         Outcome::word("skipped")
     }
 
-    /// Compares answers, of which there is one for each session. Gives the first.
+    /// Compares one response per session and returns the first.
     pub(super) fn compare(&mut self, step: &Step, answers: Vec<Outcome>) -> Outcome {
         let first = answers[0].clone();
         for (at, answer) in answers.iter().enumerate().skip(1) {
@@ -239,7 +239,8 @@ impl Contest {
         first
     }
 
-    /// The version of the one etcd among the first and this, and whether it is the first.
+    /// If exactly one of sessions 0 and `at` is an etcd, returns its version and whether it is
+    /// session 0.
     pub(super) fn etcd_beside(&self, at: usize) -> (Option<&str>, bool) {
         let etcd = |at: usize| self.sessions[at].party.etcd.as_deref();
         match (etcd(0), etcd(at)) {
@@ -266,7 +267,7 @@ impl Contest {
             .zip(theirs.bytes())
             .take_while(|(a, b)| a == b)
             .count();
-        // Long answers are shown from a little before the place where they part.
+        // Show long responses from just before the first difference.
         let shown = |text: &str| {
             let from = if text.len() > 2000 {
                 place.saturating_sub(200)
@@ -301,7 +302,7 @@ impl Contest {
             let answers = join_all(self.sessions.iter().map(|s| s.call_as_root(call))).await;
             self.compare(&step, answers);
             self.untold += self.watched.len();
-            // That takes a revision itself.
+            // Settling uses a revision too, so do not overshoot.
             if self.untold > UNTOLD_MAX && self.known.revision < revision {
                 self.settle().await;
             }
@@ -311,7 +312,7 @@ impl Contest {
         Outcome::word("padded")
     }
 
-    /// Nothing is under way then, so that nobody is left without an answer.
+    /// Transfers leadership only while no request is pending, so that no response is lost.
     async fn move_leaders(&mut self) -> Outcome {
         if self.queues.is_waited() {
             return self.skip();

@@ -1,8 +1,7 @@
-//! Golden scripts: steps with the answers that they must get, so that what was once found needs no
-//! etcd to be found again.
+//! Golden scripts: steps with their expected responses, so that regression tests need no etcd.
 //!
-//! A line that begins in its first column is a step, in the form of `step`; the lines below it,
-//! indented by two blanks, are the expected answer. `#` begins a comment.
+//! An unindented line is a step in the format of `step`. The lines below it, indented by two
+//! spaces, are the expected response. `#` starts a comment.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,11 +18,11 @@ pub fn dir() -> PathBuf {
 pub struct Entry {
     pub comments: Vec<String>,
     pub step: Step,
-    /// The answers that it must get, a line each.
+    /// The expected responses, one per line.
     pub said: Vec<String>,
 }
 
-/// Reads a script, golden or without answers.
+/// Parses a script, with or without expected responses.
 pub fn parse(text: &str) -> Result<Vec<Entry>, String> {
     let mut entries: Vec<Entry> = Vec::new();
     let mut comments = Vec::new();
@@ -58,11 +57,11 @@ pub fn text(entries: &[Entry]) -> String {
     out
 }
 
-/// Plays a script to servers. Returns it with the answers of the first one, and the differences
-/// between them.
+/// Runs a script. Returns it with the first server's responses, and the differences between the
+/// servers, or `Ok(None)` if a server is not installed.
 ///
 /// # Errors
-/// When a server does not start. `Ok(None)` when one is not on this machine.
+/// If a server fails to start.
 pub async fn play(
     entrants: &[Entrant],
     entries: &[Entry],

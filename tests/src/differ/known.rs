@@ -1,5 +1,5 @@
-//! Where real etcds older than 3.7 are known to answer otherwise: one table, each row with the
-//! release that changed it, and how a run meets it.
+//! Known differences in etcd releases before 3.7. Each table row gives the release that changed the
+//! behavior and how a run handles it.
 
 use prost::Message;
 use testkit::client::pb;
@@ -12,38 +12,38 @@ mod order;
 
 /// One known difference between 3.7, which Stoa follows, and older releases.
 pub struct Row {
-    /// What 3.7 answers.
+    /// The behavior of 3.7.
     pub what: &'static str,
-    /// What older ones answer, and which change of etcd made the difference.
+    /// The older behavior, and the etcd change responsible.
     pub why: &'static str,
-    /// The first release that answers as 3.7; none when only chance decides.
+    /// The first release that behaves like 3.7; `None` if the difference does not depend on the
+    /// release.
     pub since: Option<[u64; 3]>,
-    /// How it is met.
     pub met: Met,
 }
 
-/// How a run meets a known difference.
+/// How a run handles a known difference.
 pub enum Met {
-    /// It is asked, and this recognises the older answer.
+    /// The request is sent, and this function recognizes the older response.
     Asked(fn(&Case<'_>) -> bool),
-    /// It cannot be asked, as then the servers would not hold the same any more; this golden
-    /// script has the answer of 3.7.
+    /// The request is not sent, since the stores would diverge. This golden script has the expected
+    /// response.
     Golden(&'static str),
-    /// Taken out of all answers before they are compared.
+    /// Normalized away before responses are compared.
     Settled,
 }
 
-/// Two answers that are not the same.
+/// Two responses that differ.
 pub enum Case<'a> {
-    /// To a step.
+    /// Responses to a step.
     Answer {
         step: &'a Step,
-        /// Stoa's.
+        /// Stoa's response.
         ours: &'a Outcome,
-        /// etcd's.
+        /// etcd's response.
         theirs: &'a Outcome,
     },
-    /// To a watch.
+    /// Responses on a watch.
     Told {
         watched: &'a super::contest::Watched,
         ours: &'a [pb::WatchResponse],
@@ -166,7 +166,7 @@ pub const TABLE: &[Row] = &[
     },
 ];
 
-/// The row that explains why this etcd, or another Stoa, answered otherwise.
+/// Finds the row that explains a difference from this etcd version, or from another Stoa if `None`.
 pub fn explain(version: Option<&str>, case: &Case<'_>) -> Option<&'static Row> {
     let version = peers::version(version.unwrap_or("999"));
     TABLE.iter().find(|row| match (&row.met, row.since) {
@@ -175,7 +175,7 @@ pub fn explain(version: Option<&str>, case: &Case<'_>) -> Option<&'static Row> {
     })
 }
 
-/// Brings all events into one response, for watches of which chance decides what a response has.
+/// Merges all events into one response, for watches with nondeterministic batching.
 pub fn flatten(told: &mut Vec<pb::WatchResponse>) {
     let mut all = pb::WatchResponse::default();
     for one in told.drain(..) {
@@ -221,7 +221,7 @@ fn is_tombstone_lost(case: &Case<'_>) -> bool {
     without(ours) == without(theirs)
 }
 
-/// Bytes below which there is no reason to cut a watch's responses otherwise than etcd does.
+/// Below this many bytes, watch responses must be split exactly as etcd splits them.
 const CUT_MIN: usize = 1 << 20;
 
 fn is_long(told: &[pb::WatchResponse]) -> bool {
@@ -276,7 +276,6 @@ fn is_lock_lost(case: &Case<'_>) -> bool {
         && matches!(theirs, Outcome::Message(..))
 }
 
-/// The transaction that was asked.
 fn txn_of(step: &Step) -> Option<&pb::TxnRequest> {
     match step {
         Step::Call(Call::Txn(txn)) => Some(txn),

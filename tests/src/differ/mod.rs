@@ -1,10 +1,10 @@
-//! The differential test: several servers get the same seeded random requests and have to answer
-//! alike, field by field. Called by the case `same_answers` and the command `differ`.
+//! The differential test: several servers get the same seeded random requests and must respond
+//! identically, field by field. Used by the `same_answers` test and the `differ` command.
 //!
-//! A run goes `script` (makes the steps) -> `contest` (asks everybody in step) -> `session` (one
-//! server's side) -> `known` (what an old etcd answers otherwise, and why). A failing run goes
-//! through `shrink` and is printed in the form of `step`; what was found and mended stays as a
-//! `golden` script, which needs no etcd.
+//! `script` generates the steps, `contest` sends them to all servers in lockstep, `session` talks
+//! to one server, and `known` lists the differences of older etcds. `shrink` minimizes a failing
+//! run and prints it in the format of `step`. Fixed bugs are kept as `golden` scripts, which need
+//! no etcd.
 
 pub mod contest;
 pub mod golden;

@@ -1,5 +1,5 @@
-//! A server's answer to one step, in the one form that all right answers share: without the parts
-//! that differ between any two clusters or that chance decides.
+//! A server's response to one step, normalized by removing cluster-specific and nondeterministic
+//! parts.
 
 use std::fmt;
 use std::time::Instant;
@@ -13,11 +13,11 @@ use super::{text, ties};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// A message, encoded, and the RPC that it comes from.
+    /// The RPC path and the encoded response.
     Message(&'static str, Bytes),
-    /// The status of a refusal.
+    /// A gRPC error.
     Refused(Status),
-    /// What is no message, such as that nothing came.
+    /// Any other result, such as the absence of a response.
     Word(String),
 }
 
@@ -34,7 +34,7 @@ impl Outcome {
         Outcome::Word(text.into())
     }
 
-    /// Whether there was none: what the server did, or will do yet, is unknown.
+    /// Whether the response was lost, so that the request's effect is unknown.
     pub fn is_missing(&self) -> bool {
         matches!(self, Outcome::Refused(status) if status.is_transport())
     }
@@ -46,7 +46,7 @@ impl Outcome {
         }
     }
 
-    /// The message, if it is one of this type.
+    /// Decodes the message if it came from the RPC `path`.
     pub fn message<A: Message + Default>(&self, path: &str) -> Option<A> {
         match self {
             Outcome::Message(from, bytes) if *from == path => A::decode(bytes.clone()).ok(),
@@ -79,18 +79,18 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// What must be known to take chance out of an answer.
+/// Context for normalizing a response.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
     /// When this server started.
     pub opened: Instant,
-    /// Whether the order among equals of a sort is left out (see `ties`).
+    /// Whether to normalize the order of ties in a sort (see `ties`).
     pub settles_ties: bool,
-    /// Whether what old etcds say more or less of is left out.
+    /// Whether to drop the fields that differ in old etcds.
     pub old_peer: bool,
 }
 
-/// Takes out of an answer what no two servers share.
+/// Removes the server-specific parts of a response.
 pub trait Tidy<A> {
     fn tidy(&self, _answer: &mut A, _setting: Setting) {}
 }
@@ -152,7 +152,8 @@ impl Tidy<pb::TxnResponse> for pb::TxnRequest {
     }
 }
 
-/// Whole seconds pass at other moments on every server, but no more of them than since it started.
+/// Normalizes a remaining TTL. It ticks at different moments on each server, but cannot have
+/// dropped by more than the server's uptime.
 fn settle_ttl(ttl: &mut i64, granted: i64, setting: Setting) {
     let passed_max = setting.opened.elapsed().as_secs() as i64 + 1;
     if *ttl > 0 && (0..=passed_max).contains(&(granted - *ttl)) {
@@ -174,7 +175,7 @@ impl Tidy<pb::LeaseLeasesResponse> for pb::LeaseLeasesRequest {
 }
 
 impl Tidy<pb::StatusResponse> for pb::StatusRequest {
-    /// What is left has to be equal: the revision, the errors, and that it is no learner.
+    /// Keeps only the header, the errors and the learner flag.
     fn tidy(&self, answer: &mut pb::StatusResponse, _: Setting) {
         *answer = pb::StatusResponse {
             header: answer.header,
@@ -186,7 +187,7 @@ impl Tidy<pb::StatusResponse> for pb::StatusRequest {
 }
 
 impl Tidy<pb::HashResponse> for pb::HashRequest {
-    /// The hash is one over all of a member's own tables: names and members differ.
+    /// The hash covers all of a member's tables, including names and members, which differ.
     fn tidy(&self, answer: &mut pb::HashResponse, _: Setting) {
         answer.hash = 0;
     }
@@ -195,7 +196,7 @@ impl Tidy<pb::HashResponse> for pb::HashRequest {
 impl Tidy<pb::HashKvResponse> for pb::HashKvRequest {
     fn tidy(&self, answer: &mut pb::HashKvResponse, setting: Setting) {
         if setting.old_peer {
-            // A field of 3.6.
+            // Added in 3.6.
             answer.hash_revision = 0;
         }
     }

@@ -1,4 +1,4 @@
-//! Who takes part in a run.
+//! The servers that take part in a run.
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,22 +8,21 @@ use testkit::target::{Kind, Target};
 
 use super::session::Party;
 
-/// Users log in often.
+/// A low bcrypt cost, since users log in often.
 const CHEAP: &[&str] = &["--bcrypt-cost", "4"];
 
 #[derive(Clone, Debug)]
 pub enum Entrant {
     Etcd(Tool),
     Stoa(u16),
-    /// One of three Stoas with so many shards, which begins as a follower.
+    /// A member, initially a follower, of a three-node Stoa cluster with this many shards.
     Follower(u16),
-    /// Stoa on one shard with other settings than those that are asked about: the contest has to
-    /// find the difference.
+    /// Single-shard Stoa with deliberately different flags, which the comparison must detect.
     Other(&'static [&'static str]),
 }
 
 impl Entrant {
-    /// The etcd whose version begins so, if it is on this machine.
+    /// The installed etcd with this version prefix, if any.
     pub fn etcd(version: &str) -> Option<Entrant> {
         let all = peer::etcds().into_iter();
         all.map(|mut tool| {
@@ -42,16 +41,16 @@ impl Entrant {
         matches!(self, Entrant::Etcd(_))
     }
 
-    /// Whether it is an etcd that answers otherwise than 3.7 here and there (see `known`).
+    /// Whether this is an etcd before 3.7 (see `known`).
     pub(super) fn is_old(&self) -> bool {
         matches!(self, Entrant::Etcd(tool) if version(&tool.version) < [3, 7, 0])
     }
 
-    /// The servers, of which the first is asked.
+    /// Starts the servers. Requests go to the first.
     pub(super) async fn start(&self) -> io::Result<Option<Vec<Target>>> {
         let (kind, flags) = match self {
             Entrant::Follower(shards) => {
-                // On a busy machine a leader that is lost takes answers with it.
+                // On a busy machine a spurious election would lose responses.
                 let patient = [&["--election-timeout", "5000"], CHEAP].concat();
                 let targets = Target::cluster(&Kind::Stoa(*shards), 3, &patient)?;
                 let Some(mut targets) = targets else {

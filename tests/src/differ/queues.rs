@@ -1,5 +1,5 @@
-//! Elections and locks in a contest: a request may wait for others to go, so its answer belongs
-//! to the step that lets it go on.
+//! Elections and locks in a contest. A request may block, so its response is compared at the step
+//! that unblocks it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,21 +14,21 @@ use super::outcome::Outcome;
 use super::session::{LIMIT, Session};
 use super::step::{Call, Step};
 
-/// Between two looks at whether a candidate has entered.
+/// Polling interval while waiting for a candidate's key.
 const LOOK_EVERY: Duration = Duration::from_millis(3);
 
-/// Who waits, and who follows.
+/// Blocked requests and observed elections.
 #[derive(Default)]
 pub(super) struct Queues {
     waits: BTreeMap<usize, Wait>,
-    /// Followed elections, with the leader's key and revision that were reported last.
+    /// Observed elections, with the last reported leader key and revision.
     followed: BTreeMap<Bytes, Option<(Bytes, i64)>>,
 }
 
 struct Wait {
     step: Step,
     name: Bytes,
-    /// Revision at which it entered.
+    /// Create revision of the candidate's key.
     entered: i64,
 }
 
@@ -60,7 +60,8 @@ impl Contest {
         all.into_iter().next()
     }
 
-    /// A call that names a place as "the revision that it has", with that revision.
+    /// Replaces a leader key's placeholder revision, -1, with its create revision. Returns `None`
+    /// if the call has no placeholder.
     pub(super) async fn place(&self, call: &Call) -> Option<Call> {
         let mut call = call.clone();
         let leader = match &mut call {
@@ -80,8 +81,8 @@ impl Contest {
         Some(call)
     }
 
-    /// A campaign or a lock: waits for the answer if it can come now, and else until the
-    /// candidate stands in the queue everywhere.
+    /// Runs a campaign or lock. Waits for the response if it can succeed now, or else until the
+    /// candidate is queued on every server.
     pub(super) async fn queue(&mut self, step: &Step) -> Outcome {
         let (call, name, lease) = match step {
             Step::Call(call @ Call::Campaign(q)) => (call, &q.name, q.lease),
@@ -91,7 +92,7 @@ impl Contest {
         let mine = place(name, lease);
         let all = self.sessions[0].look(&queue(name)).await;
         if all.iter().skip(1).any(|kv| kv.key == mine) {
-            // Nothing shows when such a second request has come to wait.
+            // There is no way to detect when a duplicate request has started to wait.
             return self.skip();
         }
         let number = self.number;
@@ -118,7 +119,7 @@ impl Contest {
         Outcome::word("waits")
     }
 
-    /// Takes the answers of those whose wait is over, and what followers of elections received.
+    /// Compares the responses of unblocked requests and of election observers.
     pub(super) async fn follow_queues(&mut self) {
         let numbers: Vec<usize> = self.queues.waits.keys().copied().collect();
         for number in numbers {
@@ -172,7 +173,7 @@ impl Contest {
     }
 }
 
-/// Waits until a candidate stands in the queue, or was answered.
+/// Waits until the candidate is queued or its call has returned.
 async fn entered(session: &Session, number: usize, key: &Bytes) {
     let end = tokio::time::Instant::now() + LIMIT;
     while !session.has_ended(number) && tokio::time::Instant::now() < end {

@@ -15,29 +15,29 @@ mod queues;
 pub mod users;
 mod watch;
 
-/// Steps between two changes of the leaders, on average.
+/// Average steps between leadership transfers.
 const LEAD_EVERY: u64 = 150;
 
 pub struct Script {
     pub(super) random: Random,
-    /// Leave out what no etcd at all can be asked (see `known`).
+    /// Omit requests that cannot be sent to any etcd (see `known`).
     pub any_etcd: bool,
-    /// Leave out what no old etcd can be asked.
+    /// Omit requests that cannot be sent to an old etcd.
     pub old_peer: bool,
-    /// Steps until all servers are started again; 0: never.
+    /// Average steps between restarts; 0 for none.
     restart_every: u64,
-    /// There are clusters, whose leaders change now and then.
+    /// Some entrants are clusters, so generate leadership transfers.
     pub has_clusters: bool,
-    /// Those who ask are users.
+    /// Enable auth and send requests as users.
     pub has_users: bool,
-    /// What comes next, last first.
+    /// Stack of steps to emit next.
     then: Vec<Step>,
-    /// The script is in a stretch of elections and locks for so many more steps.
+    /// Steps left in the current phase of elections and locks.
     stretch: u64,
 }
 
 impl Script {
-    /// A script from a seed, which leaves out nothing.
+    /// Creates a seeded script that omits no requests.
     pub fn new(seed: u64, restart_every: u64) -> Script {
         Script {
             random: Random(seed),
@@ -60,7 +60,7 @@ impl Script {
                 kill: self.random.one_in(3),
             };
         }
-        // Leaders are moved by nobody in particular.
+        // Leadership transfers are sent without credentials.
         if self.has_clusters && !self.has_users && self.random.one_in(LEAD_EVERY) {
             return Step::Lead;
         }
@@ -92,7 +92,7 @@ impl Script {
         }
     }
 
-    /// What ends a run: the history, as far as it is there, and hashes of it.
+    /// The final steps of a run: reads and hashes of the uncompacted history.
     pub fn last_steps(&mut self, known: Known) -> Vec<Step> {
         let all = known.compacted.max(1)..=known.revision;
         let every = ((known.revision - known.compacted) / 100 + 1) as usize;
@@ -134,7 +134,7 @@ impl Script {
         let end = self.any_end(key);
         let is_inverted = !matches!(&end[..], [] | [0]) && end <= *key;
         match self.has_users && is_inverted {
-            // Whether etcd permits a range that ends before it begins goes by the form of its tree.
+            // Whether etcd permits an inverted range depends on the shape of its permission tree.
             true => Bytes::new(),
             false => end,
         }
@@ -163,7 +163,7 @@ impl Script {
     pub(super) fn lease(&mut self) -> i64 {
         let all = [0, 1, 7, 70, 71, 72, 1 << 40, i64::MAX, -5];
         let kept = if self.old_peer && self.restart_every > 0 {
-            // Old releases forget the other ones when they start again.
+            // Old releases lose the last two ids on restart.
             all.len() - 2
         } else {
             all.len()
@@ -207,7 +207,7 @@ impl Script {
     }
 
     fn grant(&mut self) -> pb::LeaseGrantRequest {
-        // Times far above the script's length, or refused: no lease ends by itself.
+        // Each TTL either far exceeds the run or is rejected, so no lease expires.
         let most = 9_000_000_000;
         let times = [50_000, 60_000, 700_000, most - 1, most, most + 1, i64::MAX];
         let ttl = self.random.pick(&times);

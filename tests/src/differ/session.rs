@@ -1,4 +1,4 @@
-//! One server's side of a run: its connection and streams, and the steps it is asked.
+//! One server's side of a run: its connection, its streams and the execution of steps.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,14 +17,13 @@ use super::script::users::password;
 use super::step::{Call, OBSERVE, plain};
 use super::watches::{SETTLED, WATCH_STREAMS};
 
-/// How long an answer, or the news of a change, may take. Long, because several servers share the
-/// machine with whatever else runs there.
+/// Timeout for a response or event; long because several servers share a possibly busy machine.
 pub(super) const LIMIT: Duration = testkit::limit::NEVER;
 
-/// The user of the run itself, where there are users.
+/// The user that the harness itself uses when auth is enabled.
 pub const ROOT: &str = "root";
 
-/// Responses that may wait on a stream until the script asks for them.
+/// Responses buffered per stream until the script reads them.
 const RESPONSES: usize = 1 << 16;
 
 #[derive(Clone, Debug)]
@@ -41,7 +40,7 @@ pub(super) struct Stream {
     pub(super) responses: mpsc::Receiver<Result<pb::WatchResponse, Status>>,
     /// The newest revision that the settling watch has received.
     pub(super) settled: i64,
-    /// Progress notices that came and were not asked for by the script.
+    /// Progress notifications received and not yet consumed.
     pub(super) notices: Vec<Bytes>,
 }
 
@@ -49,7 +48,7 @@ pub(super) struct Stream {
 pub struct Session {
     pub party: Party,
     pub(super) client: Client,
-    /// Who asks what the script has, and how; the run itself where it is nobody else.
+    /// The user and client that send the script's requests; `None` uses the harness's client.
     speaker: Option<(String, Client)>,
     pub(super) setting: Setting,
     pub(super) streams: Vec<Stream>,
@@ -57,18 +56,18 @@ pub struct Session {
         Sender<pb::LeaseKeepAliveRequest>,
         Receiver<pb::LeaseKeepAliveResponse>,
     ),
-    /// Watches that live, by stream and id.
+    /// Active watches, by stream and id.
     pub watches: BTreeMap<(usize, i64), pb::WatchCreateRequest>,
-    /// What each watch received since the last comparison, without what differs between clusters;
-    /// also those that have ended since.
+    /// Normalized responses of each watch since the last comparison, including watches that have
+    /// ended.
     pub told: BTreeMap<(usize, i64), Vec<pb::WatchResponse>>,
-    /// Last revision that each watch received, and whether more of it follows.
+    /// Last revision that each watch received, and whether more fragments of it follow.
     pub(super) last: BTreeMap<(usize, i64), (i64, bool)>,
-    /// Broken promises seen on the way.
+    /// Violations of etcd's guarantees seen so far.
     pub faults: Vec<String>,
-    /// Campaigns and locks that wait.
+    /// Blocked campaigns and locks, by step number.
     pub(super) waiting: BTreeMap<usize, JoinHandle<Outcome>>,
-    /// Elections that are followed.
+    /// Observe streams, by election name.
     pub(super) observers: BTreeMap<Bytes, mpsc::Receiver<Result<el::LeaderResponse, Status>>>,
 }
 
@@ -88,7 +87,7 @@ fn read_all<A: Message + Default + Send + 'static>(
     responses
 }
 
-/// The connection of a user, by its password.
+/// Authenticates `user` and returns a client that sends its token.
 async fn log_in(client: &Client, user: &str) -> Result<Client, Status> {
     let request = pb::AuthenticateRequest {
         name: user.to_owned(),
@@ -96,7 +95,7 @@ async fn log_in(client: &Client, user: &str) -> Result<Client, Status> {
     };
     let path = "/etcdserverpb.Auth/Authenticate";
     let answer: pb::AuthenticateResponse = client.unary(path, &request).await?;
-    // There are few enough of them.
+    // Few enough tokens to leak.
     let token = answer.token.leak();
     Ok(client.clone().with_metadata(&[("token", token)]))
 }
@@ -105,7 +104,7 @@ impl Session {
     /// Connects and opens the streams.
     pub async fn open(party: Party, setting: Setting) -> io::Result<Session> {
         let client = Client::connect(party.addr).await?.with_limit(LIMIT);
-        // Refused where there are no users.
+        // The login fails if auth is disabled.
         let client = log_in(&client, ROOT).await.unwrap_or(client);
         let mut streams = Vec::new();
         for _ in 0..WATCH_STREAMS {
@@ -139,8 +138,8 @@ impl Session {
         Ok(session)
     }
 
-    /// The same after the server started again: all streams and what ran on them are gone. Leases
-    /// began anew, at most as long ago as before.
+    /// Reconnects after a restart, dropping all streams. Keeps `opened`, which still bounds how
+    /// long ago the lease TTLs were reset.
     pub async fn reopen(&mut self) -> io::Result<()> {
         let opened = self.setting.opened;
         let faults = std::mem::take(&mut self.faults);
@@ -160,12 +159,12 @@ impl Session {
             .await
     }
 
-    /// As [`Session::call`], for the run itself.
+    /// As [`Session::call`], with the harness's own credentials.
     pub async fn call_as_root(&self, call: &Call) -> Outcome {
         call.ask(&self.client, self.setting).await
     }
 
-    /// Another user asks from now on; one without a name shows no token.
+    /// Sends later requests as `user`; an empty name sends no token.
     pub async fn speak_as(&mut self, user: &str) -> Outcome {
         let nobody = self.client.clone().with_metadata(&[]);
         let (client, outcome) = match user {
@@ -194,7 +193,7 @@ impl Session {
         };
         match &mut result {
             Ok(answer) => plain(&mut answer.header),
-            // A refusal ends the stream.
+            // An error closes the stream, so reopen it.
             Err(_) => {
                 let speaker = self.speaker.as_ref().map(|(_, client)| client);
                 if let Ok(renew) = speaker.unwrap_or(&self.client).keep_alive().await {
@@ -205,10 +204,10 @@ impl Session {
         Outcome::of("/etcdserverpb.Lease/LeaseKeepAlive", result)
     }
 
-    /// Starts a call whose answer may be long in coming.
+    /// Starts a call that may block.
     pub(super) fn begin(&mut self, number: usize, call: &Call) {
         let (client, setting, call) = (self.client.clone(), self.setting, call.clone());
-        // A wait has no end of its own.
+        // The call may block for any number of steps.
         let client = client.with_limit(LIMIT * 1000);
         let ask = async move { call.ask(&client, setting).await };
         self.waiting.insert(number, tokio::spawn(ask));
@@ -220,7 +219,7 @@ impl Session {
             .is_none_or(JoinHandle::is_finished)
     }
 
-    /// The answer of a call that was begun, which must be due.
+    /// Awaits a started call, which must be unblocked by now.
     pub(super) async fn end(&mut self, number: usize) -> Outcome {
         let Some(handle) = self.waiting.remove(&number) else {
             return Outcome::word("was not begun");
@@ -247,7 +246,7 @@ impl Session {
         }
     }
 
-    /// The next message to the followers of an election, which must be due.
+    /// Awaits the next Observe message, which must be due.
     pub(super) async fn observed(&mut self, name: &Bytes) -> Outcome {
         let Some(responses) = self.observers.get_mut(name) else {
             return Outcome::word("is not observed");
@@ -255,7 +254,7 @@ impl Session {
         match tokio::time::timeout(LIMIT, responses.recv()).await {
             Ok(Some(mut response)) => {
                 if let Ok(answer) = &mut response {
-                    // Which revision it has depends on when the server looked.
+                    // The header revision depends on timing.
                     answer.header = None;
                 }
                 Outcome::of(OBSERVE, response)
@@ -264,7 +263,7 @@ impl Session {
         }
     }
 
-    /// Keys and their revisions, for what the run itself must know.
+    /// Reads keys for the harness's own bookkeeping. Returns none on error.
     pub(super) async fn look(&self, request: &pb::RangeRequest) -> Vec<pb::KeyValue> {
         let answer = self.client.range(request).await;
         answer.map(|a| a.kvs).unwrap_or_default()

@@ -1,5 +1,5 @@
-//! A run from a seed, and the making of a failing one short: parts of its steps are left out, each
-//! time with fresh servers, for as long as it goes on failing.
+//! Runs a seeded script, and shrinks a failing one by removing steps and replaying on fresh servers
+//! while it still fails.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,28 +10,28 @@ use super::peers::Entrant;
 use super::script::Script;
 use super::step::{Call, Step};
 
-/// Most watches that live at a time: each one makes every comparison dearer.
+/// Maximum active watches; each one slows down every comparison.
 const WATCHES_MAX: usize = 24;
 
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Who takes part; answers are compared with those of the first.
+    /// The servers; responses are compared with the first's.
     pub entrants: Vec<Entrant>,
     pub seed: u64,
     pub steps: usize,
     /// Steps between restarts, on average; 0: none.
     pub restart_every: u64,
-    /// Whether those who ask are users, with different roles.
+    /// Whether to enable auth and send requests as users with different roles.
     pub has_users: bool,
 }
 
 #[derive(Debug)]
 pub struct Report {
-    /// The steps, as they were taken.
+    /// The executed steps.
     pub steps: Vec<Step>,
     /// The revision before each step.
     pub revisions: Vec<i64>,
-    /// What nothing explains.
+    /// Unexplained differences.
     pub differences: Vec<String>,
     /// How often each row of the table explained a difference.
     pub explained: BTreeMap<&'static str, usize>,
@@ -111,8 +111,8 @@ pub async fn replay(entrants: &[Entrant], steps: &[Step]) -> io::Result<Option<R
     Ok(Some(report(contest, taken)))
 }
 
-/// Leaves out steps for as long as the rest still fails, in at most `tries` runs and about `limit`
-/// of time. Gives the last run that failed.
+/// Removes steps while the rest still fails, within `tries` runs and about `limit`. Returns the
+/// last failing run.
 pub async fn shrink(entrants: &[Entrant], failed: Report, tries: usize, limit: Duration) -> Report {
     let end = Instant::now() + limit;
     let mut best = failed;
@@ -129,12 +129,12 @@ pub async fn shrink(entrants: &[Entrant], failed: Report, tries: usize, limit: D
             };
             tries_left -= 1;
             match replay(entrants, &rest).await {
-                // It ends at the difference, so what came behind is gone, too.
+                // A replay stops at the difference, which drops the later steps too.
                 Ok(Some(report)) if !report.differences.is_empty() => {
                     best = report;
                     smaller = true;
                 }
-                // A server that did not start proves nothing either.
+                // A failed server start also counts as not reproduced.
                 _ => from = to,
             }
         }
@@ -146,8 +146,8 @@ pub async fn shrink(entrants: &[Entrant], failed: Report, tries: usize, limit: D
     best
 }
 
-/// The steps without those from `from` to `to`. Revisions that later steps name stay right, as
-/// others are put in their place. None when there is nothing to leave out.
+/// Removes the steps `from..to`, padding so that later steps see the same revisions. Returns `None`
+/// if the range is only padding.
 fn without(report: &Report, from: usize, to: usize) -> Option<Vec<Step>> {
     let is_pad = |step: &Step| matches!(step, Step::Pad(_));
     if report.steps[from..to].iter().all(is_pad) {
@@ -166,7 +166,7 @@ fn without(report: &Report, from: usize, to: usize) -> Option<Vec<Step>> {
     Some(rest)
 }
 
-/// How a report reads: what differs, and the steps that show it.
+/// Formats a report: the differences and the script that reproduces them.
 pub fn text(report: &Report) -> String {
     let mut out = String::new();
     for difference in report.differences.iter().take(3) {
@@ -174,7 +174,7 @@ pub fn text(report: &Report) -> String {
     }
     out.push_str("the script (cargo run -p tests -- differ --script FILE):\n");
     for step in &report.steps {
-        // Reads change nothing, but may be what differs: only the last one counts.
+        // Reads have no effect, so print only a final one, which may be the step that differs.
         let is_read = matches!(step, Step::Call(Call::Range(_)));
         if !is_read || report.steps.last() == Some(step) {
             out.push_str(&format!("{step}\n"));

@@ -1,4 +1,4 @@
-//! One step of a script, and its text: a word, for streams a number, then the request.
+//! A script step and its text format: a keyword, a stream number if needed, then the request.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use super::text;
 
 macro_rules! calls {
     ($($name:ident, $word:literal, $request:path, $path:literal => $answer:path;)*) => {
-        /// A request with one answer, asked of every server.
+        /// A unary request.
         #[derive(Clone, Debug, PartialEq)]
         #[allow(missing_docs)]
         pub enum Call { $($name($request),)* }
@@ -47,7 +47,7 @@ macro_rules! calls {
     };
 }
 
-/// The revision is all in a header that two clusters share.
+/// Zeroes all header fields except the revision, the only one that two clusters share.
 pub fn plain(header: &mut Option<pb::ResponseHeader>) {
     if let Some(header) = header {
         (header.cluster_id, header.member_id, header.raft_term) = (0, 0, 0);
@@ -124,31 +124,31 @@ pub const OBSERVE: &str = "/v3electionpb.Election/Observe";
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// A request with one answer. Campaigns and locks may have to wait for theirs.
+    /// A unary request. Campaigns and locks may block.
     Call(Call),
-    /// One renewal on the session's stream.
+    /// Renews this lease on the session's keep-alive stream.
     KeepAlive(i64),
-    /// A watch on the session's stream of this number.
+    /// Creates a watch on the stream with this index.
     Watch(usize, pb::WatchCreateRequest),
     Cancel(usize, i64),
-    /// Asks a stream for a progress notice.
+    /// Requests a progress notification on a stream.
     Progress(usize),
     /// Waits until all watchers have received everything, and compares what they got.
     Settle,
-    /// Puts a key of the run's own until this revision, in the place of steps that were left out.
+    /// Puts a harness key until the store reaches this revision; replaces removed steps.
     Pad(i64),
-    /// Follows the leader of an election from now on.
+    /// Starts observing an election.
     Observe(el::LeaderRequest),
-    /// No longer follows any election.
+    /// Stops observing all elections.
     Unobserve,
-    /// Of each cluster another member leads from now on.
+    /// Transfers leadership in every cluster.
     Lead,
-    /// All servers stop and start again; killed or asked to.
+    /// Restarts the servers.
     Restart {
-        /// With signal 9.
+        /// Use SIGKILL instead of SIGTERM.
         kill: bool,
     },
-    /// This user asks from now on, with a new token; without a name nobody in particular.
+    /// Sends later requests as this user, with a new token; anonymously if the name is empty.
     As(String),
 }
 

@@ -1,5 +1,5 @@
-//! Messages as text: protobuf's text form on one line, with long runs of one letter cut short. What
-//! a script of the differential test is written in.
+//! The message format of differential test scripts: one-line protobuf text, with long runs of one
+//! letter abbreviated.
 
 use std::sync::OnceLock;
 

@@ -1,11 +1,11 @@
-//! Takes chance out of sorted answers: etcd sorts with Go's unstable sort, so the order among
-//! equals is another with every release of Go, and so is the choice where a limit cuts through
-//! them. Used where answers of etcd and Stoa are compared; Stoa's own are compared as they are.
+//! Normalizes ties in sorted responses. etcd uses Go's unstable sort, so the order of ties, and
+//! which of them a limit keeps, varies with the Go release. Used only when comparing with etcd;
+//! Stoa servers are compared exactly.
 
 use pb::range_request::SortTarget;
 use testkit::client::pb;
 
-/// Brings a range's answer into the one form that all right answers share.
+/// Puts a range response into canonical form.
 pub fn settle(request: &pb::RangeRequest, response: &mut pb::RangeResponse) {
     let target = request.sort_target();
     if target == SortTarget::Key {
@@ -13,7 +13,7 @@ pub fn settle(request: &pb::RangeRequest, response: &mut pb::RangeResponse) {
     }
     let kvs = &mut response.kvs;
     if target == SortTarget::Value && request.keys_only {
-        // What they were sorted by is not there to see.
+        // The sort key is not in the response.
         if response.more {
             kvs.fill(pb::KeyValue::default());
         }
@@ -40,7 +40,7 @@ pub fn settle(request: &pb::RangeRequest, response: &mut pb::RangeResponse) {
             }
         }
     }
-    // Equals stand together: only among themselves do they move.
+    // Ties are adjacent; reorder only within each run.
     let mut begin = 0;
     while begin < kvs.len() {
         let first = rank(&kvs[begin]);
@@ -61,7 +61,7 @@ pub fn drop_leases(request: &pb::RangeRequest, response: &mut pb::RangeResponse)
     }
 }
 
-/// Does this to every range inside a transaction.
+/// Applies `tidy` to every range in a transaction, recursively.
 pub fn each_range(
     request: &pb::TxnRequest,
     response: &mut pb::TxnResponse,

@@ -1,5 +1,5 @@
-//! Watches in a contest: created everywhere, read up to one point and compared, response by
-//! response.
+//! Watches in a contest: created on every server, drained to a common revision and compared
+//! response by response.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ impl Contest {
     ) -> Outcome {
         let past = (1..=self.known.revision).contains(&create.start_revision);
         if past {
-            // Then its first responses are the past, in the order of revisions.
+            // Settle first, so that the watch's first responses are the history in revision order.
             self.settle().await;
         }
         let loose = past && !self.tells_progress(stream);
@@ -47,7 +47,8 @@ impl Contest {
         outcome
     }
 
-    /// Whether a recent server sends progress on this stream: no watch on it is from the future.
+    /// Whether a recent server sends progress on this stream, that is, no watch on it starts in the
+    /// future.
     fn tells_progress(&self, stream: usize) -> bool {
         let revision = self.known.revision;
         let mut all = self.watched.iter().filter(|(at, _)| at.0 == stream);
@@ -64,7 +65,7 @@ impl Contest {
         self.compare(step, answers)
     }
 
-    /// See the row of the table.
+    /// Tolerates etcd's missing progress notification (see `known::STALLED`).
     fn leave_out_stalled(&mut self, answers: &mut [Outcome]) {
         let is_etcd = |at: usize| self.sessions[at].party.etcd.is_some();
         let Some(ours) = (0..answers.len()).find(|at| !is_etcd(*at)) else {
@@ -145,7 +146,7 @@ impl Contest {
         self.watched.retain(|at, _| lives.contains_key(at));
     }
 
-    /// Two servers sent a watch different responses.
+    /// Records that two servers sent different responses on a watch.
     fn part(
         &mut self,
         at: (usize, i64),
@@ -179,7 +180,7 @@ impl Contest {
         });
     }
 
-    /// Notes what a response to a watch shows.
+    /// Updates the coverage counts for a watch response.
     pub(super) fn saw_watch(&mut self, response: &pb::WatchResponse) {
         if !response.cancel_reason.is_empty() {
             self.saw(&response.cancel_reason);

@@ -1,10 +1,8 @@
-//! The watches of a session: how they are read up to a point at which several servers can be
-//! compared.
+//! Drains a session's watches to a point at which servers can be compared.
 //!
-//! Every stream has a watch on one key of the run's own. The event of a put of that key comes
-//! behind all earlier events of the stream's other watches, so that reading up to it reads all.
-//! That holds for watches that are up with the present; one from the past is waited for when it is
-//! created.
+//! Every stream has a watch on a marker key. The event for a put of that key follows all earlier
+//! events on the stream, so reading up to it drains the stream. This holds only for synced watches,
+//! so a historical watch is awaited when it is created.
 
 use std::time::Duration;
 
@@ -17,27 +15,27 @@ use super::outcome::Outcome;
 use super::session::{LIMIT, Session};
 use super::step::{WATCH, plain};
 
-/// Number of watch streams that a script uses. Watches from the future live on the last one: beside
-/// such a watch no server sends progress.
+/// Number of watch streams. Watches with a future start use the last one, since they suppress
+/// progress notifications on their stream.
 pub const WATCH_STREAMS: usize = 4;
 
-/// Stands for a request for progress that is not answered.
+/// The outcome of a progress request that gets no response.
 pub(super) const NO_NOTICE: &str = "no notice";
 
-/// The run's own key.
+/// The marker key.
 pub const SETTLED: &[u8] = b"\xfe/settled";
 
-/// The id of the run's own watch on each stream.
+/// The id of each stream's marker watch.
 const SETTLING: i64 = 1_000_000;
 
-/// The id of a watch that is there for a moment (see `Session::answered`).
+/// The id of a temporary barrier watch (see `Session::answered`).
 const PASSING: i64 = SETTLING + 1;
 
-/// Between two looks at whether a watch from the past is up with the present.
+/// Polling interval while a historical watch catches up.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 impl Session {
-    /// Opens the run's own watch on every stream.
+    /// Creates the marker watch on every stream.
     pub(super) async fn watch_settling(&mut self) -> Result<(), Status> {
         for stream in 0..self.streams.len() {
             let create = pb::WatchCreateRequest {
@@ -55,7 +53,7 @@ impl Session {
         Ok(())
     }
 
-    /// Creates a watch: the answer to that.
+    /// Creates a watch and returns the server's response.
     pub async fn watch(&mut self, stream: usize, create: &pb::WatchCreateRequest) -> Outcome {
         let request = client::create(create.clone());
         if let Err(status) = self.streams[stream].requests.send(&request) {
@@ -77,14 +75,14 @@ impl Session {
         }
     }
 
-    /// Cancels a watch: the answer to that, or that there is none.
+    /// Cancels a watch and returns the server's response, if one is expected.
     pub async fn cancel(&mut self, stream: usize, id: i64) -> Outcome {
         let known = self.watches.contains_key(&(stream, id));
         if let Err(status) = self.streams[stream].requests.send(&client::cancel(id)) {
             return Outcome::Refused(status);
         }
         if !known {
-            // An unknown id is met with silence: whatever comes is found when things settle.
+            // An unknown id gets no response; an unexpected one shows up at the next settle.
             return Outcome::word("no such watch");
         }
         loop {
@@ -99,7 +97,7 @@ impl Session {
         }
     }
 
-    /// Asks for a progress notice: all that come, or that none does.
+    /// Requests progress and reports the notifications that arrive, if any.
     pub async fn progress(&mut self, stream: usize) -> Outcome {
         if let Err(status) = self.answered(stream).await {
             return Outcome::Refused(status);
@@ -119,8 +117,8 @@ impl Session {
         }
     }
 
-    /// Returns once everything asked on a stream was answered: what is asked on one is done in
-    /// order, and for a watch there always is an answer.
+    /// Waits until all earlier requests on a stream are processed. Requests run in order and a
+    /// create always gets a response, so it serves as a barrier.
     async fn answered(&mut self, stream: usize) -> Result<(), Status> {
         let create = pb::WatchCreateRequest {
             key: Bytes::from_static(SETTLED),
@@ -139,7 +137,7 @@ impl Session {
         Ok(())
     }
 
-    /// Reads on every stream what came up to `revision`, at which [`SETTLED`] was put.
+    /// Drains every stream up to `revision`, at which [`SETTLED`] was put.
     pub async fn settle(&mut self, revision: i64) {
         for stream in 0..self.streams.len() {
             while self.streams[stream].settled < revision {
@@ -155,7 +153,7 @@ impl Session {
         }
     }
 
-    /// Waits until a watch from the past is up with the present, or was ended.
+    /// Waits until a historical watch has caught up or, if `ends`, was cancelled.
     pub async fn caught_up(&mut self, at: (usize, i64), ends: bool) {
         let result = match &self.party.etcd {
             _ if ends => self.ended(at).await,
@@ -168,8 +166,8 @@ impl Session {
         }
     }
 
-    /// Waits until no watch on these streams is behind: one of Stoa's falls behind when its stream
-    /// holds 8 MiB that were not read.
+    /// Waits until no watch on these streams lags. A Stoa watch falls behind once its stream has 8
+    /// MiB unread.
     pub async fn all_up(&mut self, streams: &[usize]) {
         if self.party.etcd.is_some() {
             return;
@@ -190,7 +188,8 @@ impl Session {
         Ok(())
     }
 
-    /// Stoa reports progress once all watches of the stream are up.
+    /// Waits for a progress notification, which Stoa sends once all the stream's watches have
+    /// caught up.
     async fn notified(&mut self, stream: usize) -> Result<(), String> {
         let end = tokio::time::Instant::now() + LIMIT;
         while tokio::time::Instant::now() < end {
@@ -200,7 +199,8 @@ impl Session {
             while let Ok(next) = tokio::time::timeout_at(soon, self.next(stream)).await {
                 self.note(stream, next.map_err(|e| e.to_string())?);
                 if self.streams[stream].notices.pop().is_some() {
-                    // More than one may have been asked for: none is left over for the next wait.
+                    // Discard the responses to repeated requests, so that the next wait does not
+                    // see them.
                     self.answered(stream).await.map_err(|e| e.to_string())?;
                     self.streams[stream].notices.clear();
                     return Ok(());
@@ -210,7 +210,7 @@ impl Session {
         Err("no progress".into())
     }
 
-    /// etcd counts the watches that are behind; old releases report progress too early.
+    /// Polls etcd's slow-watcher metric, since old releases report progress too early.
     async fn etcd_caught_up(&mut self) -> Result<(), String> {
         let end = tokio::time::Instant::now() + LIMIT;
         while tokio::time::Instant::now() < end {
@@ -237,7 +237,7 @@ impl Session {
         }
     }
 
-    /// Revisions come in order, and none in two responses but in fragments.
+    /// Checks that revisions are ordered and that only fragments split one across responses.
     fn check_order(&mut self, at: (usize, i64), response: &pb::WatchResponse) {
         let revisions = || {
             let kvs = response.events.iter().filter_map(|e| e.kv.as_ref());
@@ -254,7 +254,7 @@ impl Session {
         }
     }
 
-    /// Takes in a response that no request waits for.
+    /// Records an unsolicited response.
     fn note(&mut self, stream: usize, mut response: pb::WatchResponse) {
         let id = response.watch_id;
         if id == SETTLING {
@@ -269,7 +269,7 @@ impl Session {
             return;
         }
         if !response.events.is_empty() {
-            // Whether other watches get the run's own key before its own watch does is chance.
+            // Other watches may see the marker key before or after the marker watch does.
             let is_own = |e: &pb::Event| e.kv.as_ref().is_some_and(|kv| kv.key == SETTLED);
             response.events.retain(|e| !is_own(e));
             if response.events.is_empty() && !response.fragment && !response.canceled {
@@ -277,7 +277,7 @@ impl Session {
             }
         }
         let lives = self.watches.contains_key(&(stream, id));
-        // etcd answers the cancel of a watch that a compaction ended with a second end.
+        // etcd sends a second cancellation when a watch that was already compacted is cancelled.
         if !lives && response.canceled && response.events.is_empty() {
             return;
         }

@@ -1,4 +1,4 @@
-//! Every promise has a made-up history that breaks it.
+//! Violates each guarantee with a synthetic history.
 #![allow(clippy::unwrap_used)]
 
 use super::*;

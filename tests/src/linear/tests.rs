@@ -1,11 +1,11 @@
-//! Each kind of wrong answer is found.
+//! Each kind of violation is detected.
 #![allow(clippy::unwrap_used)]
 
 use std::time::{Duration, Instant};
 
 use super::*;
 
-/// A store in which `a` is written at 2, 3 and 4.
+/// A store in which `k` is written at revisions 2, 3 and 4.
 fn history() -> History {
     let put = |value: &'static str| vec![(Bytes::from("k"), Some(Bytes::from(value)))];
     let mut history = History::default();
@@ -47,7 +47,7 @@ fn what_one_store_can_answer_passes() {
     };
     let answers = [
         asked(0, Some(9), put("a", Some(2))),
-        // Nobody knows when this was done, or whether.
+        // Unacknowledged puts may or may not have taken effect.
         asked(1, None, put("b", None)),
         asked(1, None, put("never", None)),
         asked(2, Some(3), read("a", 2, 2)),

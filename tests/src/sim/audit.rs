@@ -1,6 +1,6 @@
-//! Checks that a node without writers has everything that is in the model: the settled revision,
-//! the state at many revisions, the history from old revisions on, the leases. Called by `world`
-//! after each recovery and at the end of each life that ends in peace.
+//! Checks a quiescent node against the model: the settled revision, the state at many revisions,
+//! the watch history and the leases. `world` calls it after each recovery and at the end of each
+//! life without a crash.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -18,13 +18,13 @@ use crate::sim::model::Watched;
 use crate::sim::node::SimCore;
 use crate::sim::tasks;
 
-/// Virtual time after which something that should happen counts as never.
+/// Timeout, in virtual time.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Compares the node with the model. The observer must be running.
 pub async fn audit(cores: Rc<Vec<SimCore>>, book: Book, mut random: Random) -> Result<(), String> {
     let core = cores[random.below(cores.len() as u64) as usize].clone();
-    // Expired leases may still delete keys: what counts is a revision that all is shown through.
+    // Lease expiry may still delete keys, so use a revision that the observer has fully seen.
     let settled = observed(&core, &book).await?;
     book.with(|model| model.close(settled))?;
     states(&core, &book, settled, &mut random).await?;
@@ -35,8 +35,8 @@ pub async fn audit(cores: Rc<Vec<SimCore>>, book: Book, mut random: Random) -> R
     Ok(())
 }
 
-/// Waits until the observer was shown everything there is, and until this node has what clients of
-/// other nodes were told meanwhile.
+/// Waits until the observer has seen every settled revision and this node has all that other nodes
+/// acknowledged meanwhile. Returns the settled revision.
 async fn observed(core: &SimCore, book: &Book) -> Result<i64, String> {
     let waited = tasks::timeout(PATIENCE, async {
         loop {
@@ -51,7 +51,7 @@ async fn observed(core: &SimCore, book: &Book) -> Result<i64, String> {
     let settled = waited.await.or_else(|_| {
         let through = book.with(|model| model.shown_through());
         match core.revision() {
-            // It lacks what was told, and the model says so.
+            // The node lacks acknowledged writes; the model reports that.
             settled if through >= settled => Ok(settled),
             settled => Err(format!(
                 "a watcher was shown through {through} and no further; {settled} is settled"
@@ -82,7 +82,7 @@ async fn states(
     refuses_compacted(core, book).await
 }
 
-/// A compaction that was answered stays.
+/// Checks that an acknowledged compaction persists.
 async fn refuses_compacted(core: &SimCore, book: &Book) -> Result<(), String> {
     let (compacted, _) = book.with(|model| model.compaction());
     if compacted < 2 {
@@ -149,8 +149,8 @@ async fn history(
     book.with(|model| model.check_watched(&watched))
 }
 
-/// Whether the leases were compared: not where one ended while they were read, for then the model
-/// does not know yet which keys went with it.
+/// Compares the leases. Returns false if one expired during the read, since the model does not know
+/// yet which keys it deleted.
 async fn leases(core: &SimCore, book: &Book) -> Result<bool, String> {
     let settled = observed(core, book).await?;
     book.with(|model| model.close(settled))?;
@@ -163,7 +163,7 @@ async fn leases(core: &SimCore, book: &Book) -> Result<bool, String> {
             found.insert(id, lease.keys);
         }
     }
-    // Keys go from a lease before the revision of their deletion has settled.
+    // Keys are detached from a lease before their deletion has settled.
     if core.context().order.last() != settled {
         return Ok(false);
     }

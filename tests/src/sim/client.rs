@@ -1,5 +1,5 @@
-//! Clients of one life: each sends its workload's requests one after the other and records the
-//! answers in the model; watchers record what they got. `world` starts them on the cores.
+//! The clients of one life. Each sends its workload's requests sequentially and records the
+//! responses in the model; watchers record their events. `world` starts them on the cores.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -18,7 +18,7 @@ use crate::sim::node::SimCore;
 use crate::sim::tasks;
 use crate::sim::workload::{Request, Workload};
 
-/// The model, shared by all that write it.
+/// A shared handle to the model and the first failure.
 #[derive(Clone, Default)]
 pub struct Book {
     model: Rc<RefCell<Model>>,
@@ -35,7 +35,7 @@ impl Book {
         }
     }
 
-    /// The book of a cluster, whose leader may change while a request is on its way.
+    /// For a cluster, where the leader may change while a request is in flight.
     pub fn of_cluster() -> Self {
         Self {
             is_of_cluster: true,
@@ -47,19 +47,18 @@ impl Book {
         self.is_of_cluster
     }
 
-    /// Works on the model.
     pub fn with<T>(&self, work: impl FnOnce(&mut Model) -> T) -> T {
         work(&mut self.model.borrow_mut())
     }
 
-    /// Notes what went against the model, if it did.
+    /// Records a failed check, unless an earlier failure exists.
     pub fn check(&self, checked: Result<(), String>) {
         if let Err(error) = checked {
             self.failure.borrow_mut().get_or_insert(error);
         }
     }
 
-    /// The first thing that went wrong.
+    /// The first recorded failure.
     pub fn failure(&self) -> Option<String> {
         self.failure.borrow().clone()
     }
@@ -85,7 +84,8 @@ pub async fn ask_all(
     }
 }
 
-/// Sends a request to a core, and records what comes of it. Returns the revision of a change.
+/// Sends a request to core `at` and records the outcome. Returns the revision of a successful
+/// change.
 pub async fn ask(cores: &[SimCore], at: usize, request: Request, book: &Book) -> Option<i64> {
     let core = &cores[at];
     if let Request::Range(range) = request {
@@ -106,7 +106,7 @@ pub async fn ask(cores: &[SimCore], at: usize, request: Request, book: &Book) ->
             book.with(|model| model.refused(number));
             Ok(())
         }
-        // Whether it was done is found out when all is over. Damage is never part of a run.
+        // The outcome is unknown until the final audit. No run injects corruption.
         Err(error) if book.is_of_cluster() && !matches!(error, Error::Damaged(_)) => Ok(()),
         Err(error) => Err(format!("a request failed: {error}")),
     };
@@ -114,7 +114,7 @@ pub async fn ask(cores: &[SimCore], at: usize, request: Request, book: &Book) ->
     answered
 }
 
-/// A request must see what was answered before it began.
+/// A response must reflect everything acknowledged before its request began.
 pub fn not_older(revision: Option<i64>, seen: i64) -> Result<(), String> {
     match revision {
         Some(revision) if revision < seen => Err(format!(
@@ -124,7 +124,7 @@ pub fn not_older(revision: Option<i64>, seen: i64) -> Result<(), String> {
     }
 }
 
-/// Asks for a change; returns the revision of the answer, where it has one.
+/// Sends a change and returns the response's revision, if it has one.
 async fn change(
     cores: &[SimCore],
     at: usize,
@@ -201,13 +201,13 @@ async fn read(core: &SimCore, mut range: RangeRequest, book: &Book) {
     let number = book.with(|model| model.begin(&Request::Range(range.clone())));
     match core.range(&range).await {
         Ok(reply) => {
-            // A node that is behind may answer what is serializable.
+            // A lagging node may serve a stale serializable read.
             if !(range.serializable && book.is_of_cluster()) {
                 book.check(not_older(Some(reply.revision), newest));
             }
             book.with(|model| model.read(number, range, reply));
         }
-        // Another client compacted on the way.
+        // Another client compacted concurrently.
         Err(Error::Compacted) => book.with(|model| model.refused(number)),
         Err(error) if is_of_leadership(&error) && book.is_of_cluster() => {
             book.with(|model| model.refused(number));
@@ -216,7 +216,7 @@ async fn read(core: &SimCore, mut range: RangeRequest, book: &Book) {
     }
 }
 
-/// Compacts at a revision that the observer was shown, so that the model needs nothing below.
+/// Compacts at a revision that the observer has seen, so that the model needs nothing below it.
 async fn compact(core: &SimCore, share: u64, physical: bool, book: &Book) {
     let request = Request::Compact { share, physical };
     let (number, at) = book.with(|model| {
@@ -243,7 +243,7 @@ fn is_of_leadership(error: &Error) -> bool {
     )
 }
 
-/// Watches everything from where the model stands, for ever.
+/// The observer: watches all keys forever, starting after the last revision in the model.
 pub async fn observe(core: SimCore, book: Book) {
     let start = book.with(|model| model.shown_through()) + 1;
     let stream = core.watch_open(0);
@@ -267,7 +267,7 @@ pub async fn observe(core: SimCore, book: Book) {
     }
 }
 
-/// Watches a range from some old revision for a while, then hands what came to the model.
+/// Watches a random range from a random revision for a while, then passes the events to the model.
 pub async fn watch_some(core: SimCore, mut random: Random, book: Book) {
     let stream = core.watch_open(0);
     let (oldest, newest) = book.with(|model| (model.compaction().1.max(1), model.promise()));
@@ -302,7 +302,7 @@ pub async fn watch_some(core: SimCore, mut random: Random, book: Book) {
                 Kind::Events { batch, .. } => take_events(&mut watched, batch.events()),
                 Kind::Progress => watched.through = watched.through.max(response.header_revision),
                 Kind::Created => {}
-                // Another client compacted beyond where it stood.
+                // Another client compacted past this watcher.
                 Kind::Canceled { compact_revision } if compact_revision > 0 => {
                     return book.with(|model| model.watched(watched));
                 }

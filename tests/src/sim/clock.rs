@@ -1,5 +1,5 @@
-//! The engine's outside in the simulator: virtual time, seeded chance, the memory disk. Given to
-//! every core by `node`.
+//! The engine's environment in the simulator: virtual time, seeded randomness and the in-memory
+//! disk.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -33,7 +33,7 @@ pub struct SimClock {
 }
 
 impl SimClock {
-    /// The clock jumps.
+    /// Moves this clock forward by `ahead`.
     pub fn jump(&self, ahead: Duration) {
         let ahead_ns = self.ahead_ns.get() + ahead.as_nanos() as u64;
         self.ahead_ns.set(ahead_ns);
@@ -46,7 +46,7 @@ impl Clock for SimClock {
     }
 }
 
-/// Chance from the seed.
+/// Randomness derived from the seed.
 #[derive(Clone, Copy, Debug)]
 pub struct SimEntropy;
 

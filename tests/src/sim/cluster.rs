@@ -1,7 +1,7 @@
-//! Clusters: nodes with a disk each, a network that delays, loses, repeats and cuts, and faults as
-//! the seed has them. Clients read from any node, and write to the one that leads or through any.
-//! At the end all is healed, and every node has to have the one history that explains all answers.
-//! Members come and go meanwhile.
+//! Simulated clusters: one disk per node, a network that delays, drops, duplicates and partitions,
+//! and seeded faults and membership changes. Clients read from any node and write to the leader or
+//! through any node. Finally all faults are healed, and every node must hold one history that
+//! explains all responses.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -34,36 +34,36 @@ mod members;
 mod releases;
 mod through;
 
-/// Nodes that are not in the cluster at the beginning.
+/// Spare nodes that can join later.
 const SPARES: u64 = 3;
 
-/// Virtual time that clients, nodes and audits have when all is healed.
+/// Timeout, in virtual time, for clients, nodes and audits after healing.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-/// Steps between two looks at who leads: a leader lasts for longer.
+/// Steps between leader checks; shorter than any leader's tenure.
 const LEADERS_EVERY: u64 = 64;
 
 #[derive(Clone, Copy, Debug)]
 pub struct ClusterPlan {
     pub seed: u64,
     pub nodes: u64,
-    /// Things that go wrong.
+    /// Number of faults to inject.
     pub faults: u64,
     pub clients: u64,
     /// Requests of each client.
     pub requests: u64,
-    /// Members come and go; else disks are lost. Where both happen at once, a majority may lose
-    /// its data, and no cluster goes on after that.
+    /// Inject membership changes instead of disk losses. Both together could cost a quorum its
+    /// data, which no cluster survives.
     pub reconfigures: bool,
-    /// Members come as learners, and are promoted later.
+    /// New members join as learners and are promoted later.
     pub learners: bool,
-    /// Processes stand still and disks fail.
+    /// Inject process pauses and disk failures.
     pub hosts_fail: bool,
-    /// Members are now of this release and now of the next.
+    /// Upgrade and downgrade members between this release and the next.
     pub releases: bool,
-    /// Each host has a clock of its own, and they jump ahead.
+    /// Give each host its own clock offset and inject forward jumps.
     pub clocks_jump: bool,
-    /// Changes are asked of any node, which passes them on to the one that leads.
+    /// Send changes to any node, which forwards them to the leader.
     pub asks_any: bool,
 }
 
@@ -85,37 +85,37 @@ impl ClusterPlan {
     }
 }
 
-/// What happened in a run.
+/// Statistics of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClusterSummary {
-    /// A hash over all that happened.
+    /// A hash of the execution, for determinism checks.
     pub trace: u64,
     pub crashes: u64,
     pub cuts: u64,
     /// Disks that were lost.
     pub wiped: u64,
-    /// Processes that stood still, and disks.
+    /// Process pauses and disk stalls.
     pub pauses: u64,
     /// Clocks that jumped.
     pub jumps: u64,
-    /// Members that ended because their disk failed.
+    /// Members that exited because their disk failed.
     pub failed: u64,
-    /// Members that lacked what only another's checkpoint had.
+    /// Members that had to copy another's checkpoint.
     pub replaced: u64,
-    /// Members that came to the cluster, that were promoted, and that left it.
+    /// Members added, promoted and removed.
     pub joined: u64,
     pub promoted: u64,
     pub left: u64,
-    /// How often the cluster went to another release, and members were too old for it.
+    /// Cluster level changes, and members that were too old for the level.
     pub levels: u64,
     pub outdated: u64,
-    /// Terms with a leader that gave out revisions.
+    /// Terms in which a leader assigned revisions.
     pub leaders: u64,
     pub answers: u64,
     pub revision: i64,
 }
 
-/// What many runs went through, in one line.
+/// Sums the statistics of many runs into one line.
 pub fn summarize(runs: &[ClusterSummary]) -> String {
     let sum = |of: fn(&ClusterSummary) -> u64| runs.iter().map(of).sum::<u64>();
     format!(
@@ -140,7 +140,7 @@ pub fn summarize(runs: &[ClusterSummary]) -> String {
     )
 }
 
-/// A change of the members, and those that there are then.
+/// A pending membership change; yields the change and the resulting members.
 type Changing = JoinHandle<(ChangeMembers, Result<Members, Error>)>;
 
 struct Cluster {
@@ -149,25 +149,25 @@ struct Cluster {
     book: Book,
     shape: Shape,
     kept_log_bytes: u64,
-    /// Members come as learners.
+    /// New members join as learners.
     learners: bool,
     lives: Cell<u64>,
     fate: RefCell<Random>,
     clocks: RefCell<Random>,
     summary: RefCell<ClusterSummary>,
     epochs: RefCell<BTreeSet<u64>>,
-    /// A change of the members that was asked for and not answered.
+    /// The membership change in flight, if any.
     changing: RefCell<Option<Changing>>,
-    /// Nothing fails any more.
+    /// Fault injection has ended.
     is_healed: Cell<bool>,
-    /// The level of the cluster at the last look.
+    /// The last observed cluster level.
     level: Cell<u16>,
-    /// The level of the release that its operators want.
+    /// The release level that members are being moved to.
     wanted: Cell<u16>,
 }
 
 impl Drop for Cluster {
-    /// The nodes have their peers, who are in the network, which has the nodes.
+    /// Breaks the reference cycle from nodes through peers and the network back to nodes.
     fn drop(&mut self) {
         for member in &self.net.members {
             let cores = member.cores.take();
@@ -176,10 +176,10 @@ impl Drop for Cluster {
     }
 }
 
-/// Runs a plan to its end.
+/// Runs a plan to completion.
 ///
 /// # Errors
-/// What was wrong, in words.
+/// A description of the first failure.
 pub fn run(plan: &ClusterPlan) -> Result<ClusterSummary, String> {
     let cluster = Cluster::new(plan);
     cluster.run(plan)?;
@@ -307,7 +307,7 @@ impl Cluster {
         self.is_healed.set(true);
     }
 
-    /// Lets things happen for so much virtual time.
+    /// Runs the simulation for `time` of virtual time.
     fn pass(&self, time: Duration) -> Result<(), String> {
         self.drive("time", spawn_in(OUTSIDE, tasks::sleep(time)))
     }
@@ -358,14 +358,14 @@ impl Cluster {
         state.join("\n")
     }
 
-    /// Whether a node gave up or was too old to start, so that something has to be done about it.
+    /// Whether any node stopped or failed to start and needs handling.
     fn has_stopped(&self) -> bool {
         self.net.members.iter().any(|member| {
             member.is_outdated.get() || member.has_failed.get() || member.has_stopped()
         })
     }
 
-    /// Why a node gave up, if one did.
+    /// The error of a stopped node, if any.
     fn stopped(&self) -> Option<String> {
         self.net.members.iter().find_map(|member| {
             let stopped = member.stopped();
@@ -395,7 +395,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// False if the member has started again meanwhile, as it does to copy another's checkpoint.
+    /// Returns false if the member restarted during the audit, as it does to copy a checkpoint.
     fn audit_member(&self, member: &Member, seed: u64) -> Result<bool, String> {
         let (net, id) = (self.net.clone(), member.id);
         let serving = spawn_in(OUTSIDE, async move {
@@ -410,7 +410,7 @@ impl Cluster {
         let random = Stream::Audit(member.id).of(seed);
         let book = self.book.clone();
         let auditing = spawn_in(member.life.get(), async move {
-            // Then it has all that the leader has.
+            // After a linearizable read the node has caught up with the leader.
             let request = RangeRequest::all(KeyRange::One("k00".into()));
             let read = cores[0].range(&request).await;
             read.map_err(|error| format!("it cannot be read: {error}"))?;
@@ -427,7 +427,7 @@ impl Cluster {
     }
 }
 
-/// The state of a node, for who looks into a failure.
+/// Describes a node's state for failure messages.
 fn describe(member: &Member) -> String {
     let cores = member.cores.borrow().clone();
     let Some(cores) = cores else {
@@ -448,7 +448,7 @@ fn describe(member: &Member) -> String {
     )
 }
 
-/// Has everything watched from where the model stands, on another node when one is gone.
+/// Runs the observer, moving it to another node when its node dies.
 async fn observe(net: Rc<Network>, book: Book) {
     loop {
         match net.choose(false) {
@@ -484,7 +484,7 @@ async fn ask_all(net: Rc<Network>, mut work: Workload, book: Book, plan: Cluster
         };
         let at = net.random.borrow_mut().below(cores.len() as u64) as usize;
         let book = book.clone();
-        // The node may crash meanwhile: then nobody knows.
+        // If the node crashes meanwhile, the outcome is unknown.
         let asked = spawn_in(life, async move {
             client::ask(&cores, at, request, &book).await;
         });

@@ -1,4 +1,4 @@
-//! Requests on a plain map, one after the other: what etcd's rules say each does. `model` runs the
+//! A sequential reference implementation of etcd's semantics on a plain map. `model` replays the
 //! history through it and compares.
 
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ pub struct Exec {
 }
 
 impl Exec {
-    /// To run one request on `state`, under `revision`.
+    /// Prepares to run one request on `state` at `revision`.
     pub fn new(state: State, revision: i64) -> Self {
         Self {
             state,
@@ -70,7 +70,7 @@ impl Exec {
         }
     }
 
-    /// The end of a lease: its keys go.
+    /// Deletes the keys attached to `lease`.
     pub fn revoke(&mut self, lease: i64) {
         let of_lease = |kv: &&KeyValue| kv.lease == lease;
         let gone: Vec<Bytes> = self
@@ -85,8 +85,8 @@ impl Exec {
         }
     }
 
-    /// A transaction: all compares, those inside too, look at the state before it. Fails if the
-    /// answers are not those of `reply`.
+    /// Runs a transaction. All compares, including nested ones, see the state before it. Fails if
+    /// the results differ from `reply`.
     pub fn txn(&mut self, request: &TxnRequest, reply: Option<&TxnReply>) -> Result<(), String> {
         let before = self.state.clone();
         self.branch(request, &before, reply)
@@ -202,7 +202,7 @@ pub fn check_range(request: &RangeRequest, got: &RangeReply, state: &State) -> R
     Ok(())
 }
 
-/// The pairs of an answer.
+/// Decodes the key-value pairs of a response.
 fn decode(reply: &RangeReply) -> Result<Vec<KeyValue>, String> {
     let mut pairs = Vec::new();
     for piece in &reply.kvs {
@@ -226,7 +226,7 @@ fn decode(reply: &RangeReply) -> Result<Vec<KeyValue>, String> {
     Ok(pairs)
 }
 
-/// Bytes of the first entry: one of tag, a varint, and as many bytes as its value.
+/// Length of the first entry: a tag byte, a varint length and the payload.
 fn entry_len(bytes: &[u8]) -> Option<usize> {
     let mut len = 0;
     for (at, byte) in bytes.get(1..)?.iter().enumerate().take(5) {

@@ -1,8 +1,8 @@
-//! One thread's tasks and timers: which task runs next is the seed's choice, time is virtual and
-//! goes on by itself. Tasks belong to a life of the node, so that a crash drops exactly those.
+//! A single-threaded executor with seeded scheduling and virtual time. Each task belongs to a life,
+//! one process lifetime of a node, so that a crash drops exactly that life's tasks.
 //!
-//! The executor lives in a thread-local, because the engine spawns and sleeps without a
-//! handle. `tasks` and `clock` reach it there; `world` steps it.
+//! The executor is thread-local because the engine spawns and sleeps without a handle. `tasks` and
+//! `clock` access it there; `world` steps it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,10 +16,10 @@ use testkit::random::{Random, mix};
 
 use crate::sim::stream::Stream;
 
-/// Virtual nanoseconds at the start: far enough from zero that times before it exist.
+/// Initial virtual time; large enough that subtracting from it does not underflow.
 const START_NS: u64 = 1_000_000_000_000;
 
-/// Most nanoseconds that one step takes.
+/// Maximum virtual time per step.
 const STEP_NS: u64 = 4_000;
 
 type Job = Pin<Box<dyn Future<Output = ()>>>;
@@ -61,7 +61,7 @@ pub struct Inner {
     now_ns: Cell<u64>,
     timers: RefCell<BTreeMap<(u64, u64), Waker>>,
     next_timer: Cell<u64>,
-    /// Lives that stand still, and their tasks that would run.
+    /// Paused lives, and their runnable tasks.
     paused: RefCell<BTreeSet<u64>>,
     held: RefCell<Vec<u64>>,
     scheduling: RefCell<Random>,
@@ -77,17 +77,17 @@ thread_local! {
 /// The executor of this thread.
 ///
 /// # Panics
-/// There is none.
+/// If this thread has none.
 pub fn current() -> Rc<Inner> {
     let current = CURRENT.with(|current| current.borrow().clone());
     current.expect("an Executor lives in this thread")
 }
 
-/// The owner of this thread's executor; dropped, all tasks are.
+/// Owns this thread's executor. Dropping it drops all tasks.
 pub struct Executor(Rc<Inner>);
 
 impl Executor {
-    /// Makes this thread's executor, in place of a former one.
+    /// Creates this thread's executor, replacing any previous one.
     pub fn new(seed: u64) -> Self {
         let inner = Rc::new(Inner {
             ready: Ready::default(),
@@ -148,12 +148,12 @@ impl Inner {
         self.steps.get()
     }
 
-    /// Tasks spawned from now on, by no task, belong to this life.
+    /// Sets the life of tasks that are spawned from outside any task.
     pub fn set_life(&self, life: u64) {
         self.life.set(life);
     }
 
-    /// Starts a task; it belongs to the life of the one that spawns it.
+    /// Spawns a task in the current life.
     pub fn spawn(&self, job: impl Future<Output = ()> + 'static) {
         let id = self.next_task.get();
         self.next_task.set(id + 1);
@@ -171,7 +171,7 @@ impl Inner {
         waker.wake();
     }
 
-    /// As [`Inner::spawn`], for a task of this life.
+    /// As [`Inner::spawn`], in the given life.
     pub fn spawn_in(&self, life: u64, job: impl Future<Output = ()> + 'static) {
         let outer = self.life.replace(life);
         self.spawn(job);
@@ -183,12 +183,12 @@ impl Inner {
         self.drop_tasks(|of| of == life);
     }
 
-    /// No task of this life runs until [`Inner::resume`]. Time goes on for it.
+    /// Suspends this life's tasks until [`Inner::resume`]. Time keeps advancing.
     pub fn pause(&self, life: u64) {
         self.paused.borrow_mut().insert(life);
     }
 
-    /// All lives go on.
+    /// Resumes all paused lives.
     pub fn resume(&self) {
         self.paused.borrow_mut().clear();
         let mut ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
@@ -202,15 +202,14 @@ impl Inner {
             ids.map(|(id, _)| *id).collect()
         };
         for id in ids {
-            // Dropping a task may wake others, and frees whatever it holds.
+            // Release the borrow first: dropping a task runs destructors and may wake others.
             let task = self.tasks.borrow_mut().remove(&id);
             drop(task);
         }
     }
 
-    /// One step: a task runs, or a disk completes something, or time passes. `disk` has a disk
-    /// complete something, and says whether there was anything. False if nothing will ever happen
-    /// by itself.
+    /// Runs a task, completes a disk operation or advances time. `disk` completes one operation and
+    /// returns whether there was any. Returns false if no further progress is possible.
     pub fn step(&self, disk: &dyn Fn() -> bool) -> bool {
         self.steps.set(self.steps.get() + 1);
         let (passed, disk_first, jump) = {
@@ -238,7 +237,7 @@ impl Inner {
         self.jump()
     }
 
-    /// Passes the time until the next timer.
+    /// Advances time to the next timer. Returns false if there is none.
     fn jump(&self) -> bool {
         let next = self.timers.borrow().keys().next().copied();
         let Some((at, _)) = next else { return false };
@@ -276,7 +275,7 @@ impl Inner {
     fn run(&self, id: u64) {
         let (mut job, waker, life) = {
             let mut tasks = self.tasks.borrow_mut();
-            // A task that was dropped may have been woken on the way.
+            // A dropped task may still be in the ready queue.
             let Some(task) = tasks.get_mut(&id) else {
                 return;
             };
@@ -312,7 +311,7 @@ impl Inner {
             .set(mix(self.trace.get() ^ mix(what) ^ self.now_ns()));
     }
 
-    /// Enters a timer; returns its name for [`Inner::cancel_timer`].
+    /// Registers a timer and returns its key for [`Inner::cancel_timer`].
     pub fn add_timer(&self, at_ns: u64, waker: Waker) -> (u64, u64) {
         let number = self.next_timer.get();
         self.next_timer.set(number + 1);
@@ -320,7 +319,7 @@ impl Inner {
         (at_ns, number)
     }
 
-    /// Takes a timer out; fine if it is over.
+    /// Removes a timer; a no-op if it has fired.
     pub fn cancel_timer(&self, timer: (u64, u64)) {
         let waker = self.timers.borrow_mut().remove(&timer);
         drop(waker);

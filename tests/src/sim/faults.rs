@@ -1,6 +1,6 @@
-//! The promises of durability that the engine rests on, each with a name, so that one can be
-//! broken: the disk then reports a sync that it did not do. Every class must be missed by the
-//! model's checks; the table in `tests/cases/sim.rs` holds that.
+//! Classifies the syncs that the engine's durability relies on, so that one class can be disabled:
+//! the disk then reports success without syncing. The model's checks must detect each disabled
+//! class; the table in `tests/cases/sim.rs` verifies that.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ pub enum SyncClass {
     Index,
     /// The sync of the checkpoints' directory before the manifest is written.
     IndexDir,
-    /// The sync of a manifest before it gets its name.
+    /// The sync of a manifest before it is renamed.
     Manifest,
     /// The sync of the checkpoints' directory after the manifest was renamed.
     ManifestDir,
@@ -38,7 +38,7 @@ pub enum SyncClass {
     ManifestReread,
     /// The sync of the superblock.
     Superblock,
-    /// The sync of the root after it was marked as one in the making.
+    /// The sync of the root after it is marked as initializing.
     RootMark,
     /// The sync of the root before the superblock is written.
     RootBefore,
@@ -46,7 +46,7 @@ pub enum SyncClass {
     RootAfter,
     /// The syncs of the root when a lane is opened.
     RootAgain,
-    /// Both of these: what either leaves out the other makes durable.
+    /// Both of the previous two, since each covers for the other.
     RootAfterAndAgain,
     /// The sync of the directory that holds the shards' directories of pages.
     PageRoot,
@@ -64,7 +64,7 @@ pub struct Phase {
 }
 
 impl Phase {
-    /// A new life begins, on a disk with a superblock or without.
+    /// Resets the counters for a new life.
     pub fn begin_life(&self, has_superblock: bool) {
         self.root_syncs.set(if has_superblock { 3 } else { 0 });
         self.checkpoint_syncs.set(0);
@@ -72,7 +72,7 @@ impl Phase {
     }
 }
 
-/// The filter that breaks one class. `durable_writes`: how the log is written.
+/// Returns the filter that disables `class`. `durable_writes` is the log's write mode.
 pub fn breaking(class: SyncClass, durable_writes: bool, phase: Rc<Phase>) -> SyncFilter {
     Rc::new(move |path, kind| {
         let found = classify(path, kind, durable_writes, &phase);

@@ -1,19 +1,17 @@
-//! The simulator: the production engine in one thread, from one seed, with virtual time and a disk
-//! that loses, tears and reorders what was not made durable. The cases in `tests/cases/sim.rs` and
-//! the command `sim` call [`run::run`].
+//! The simulator: runs the production engine on one thread from one seed, with virtual time and a
+//! disk that loses, tears and reorders unsynced writes. A *life* is one process lifetime of a node.
+//! `tests/cases/sim.rs` and the `sim` command call [`run::run`].
 //!
-//! | file | job |
-//! |---|---|
-//! | `random` | streams of random numbers, one for each use |
-//! | `executor` | tasks in an order of the seed's choosing, timers on virtual time |
-//! | `tasks`, `clock` | that executor as the engine's outside |
-//! | `node` | one life of a node: its cores, the mail between them |
-//! | `workload`, `client` | the requests of clients, and sending them |
-//! | `model`, `exec` | what must be true of the answers |
-//! | `audit` | asking a recovered node whether it is |
-//! | `faults` | the promises of durability that can be broken, by name |
-//! | `world`, `run` | lives, crashes and audits of one run |
-//! | `cluster` | several nodes, the network between them, and their faults |
+//! - `stream`: independent random streams, one per use.
+//! - `executor`: seeded task scheduling and virtual timers.
+//! - `tasks`, `clock`: the engine's environment on that executor.
+//! - `node`: boots a node's cores and delivers messages between them.
+//! - `workload`, `client`: generate and send requests.
+//! - `model`, `exec`: check the responses.
+//! - `audit`: compares a recovered node with the model.
+//! - `faults`: the classes of syncs that can be disabled.
+//! - `world`, `run`: the lives, crashes and audits of one run.
+//! - `cluster`, `network`: several nodes, their network and their faults.
 
 pub mod audit;
 pub mod client;

@@ -1,6 +1,6 @@
-//! The answers and events that clients got, and the one history that must explain them: every
-//! revision is one request, run as a whole on the state before it. Clients write it while the node
-//! lives; `audit` closes it after each recovery.
+//! Records the responses and events that clients received, and checks that one history explains
+//! them: every revision is one request applied atomically to the previous state. Clients record
+//! while the node runs; `audit` verifies after each recovery.
 
 mod check;
 
@@ -16,17 +16,17 @@ use engine::node::request::{
 use crate::sim::exec::{self, Change, Exec, State};
 use crate::sim::workload::Request;
 
-/// What a client was answered.
+/// A response to a client.
 #[derive(Clone, Debug)]
 pub enum Reply {
     Put(PutReply),
     Delete(DeleteReply),
     Txn(TxnReply),
-    /// To a revoke: the revision.
+    /// The revision of a revoke.
     Revoked(i64),
 }
 
-/// An answer that depends on one revision's state and changed nothing.
+/// A response that depends on one revision's state and changed nothing.
 #[derive(Clone, Debug)]
 enum Look {
     Range(RangeRequest, RangeReply),
@@ -37,11 +37,11 @@ enum Look {
 /// What is known of a lease.
 #[derive(Clone, Copy, Debug, Default)]
 struct Lease {
-    /// The grant was answered.
+    /// The grant was acknowledged.
     granted: bool,
-    /// Something that may have ended it was begun, or its time may be over.
+    /// A revoke was sent, or the lease may have expired.
     may_be_gone: bool,
-    /// The revoke was answered.
+    /// The revoke was acknowledged.
     revoked: bool,
     ttl_s: i64,
 }
@@ -61,7 +61,7 @@ pub struct Watched {
 pub struct Model {
     /// Versions of every key: revision, and the state since; `None` for a delete.
     versions: BTreeMap<Bytes, Vec<(i64, Option<KeyValue>)>>,
-    /// Every revision through this one is explained.
+    /// All revisions through this one are verified.
     verified: i64,
     state: State,
     shown: BTreeMap<i64, Vec<Event>>,
@@ -75,23 +75,23 @@ pub struct Model {
     /// The highest revision in any answer or watch response.
     promise: i64,
     compacted: i64,
-    /// The highest compaction that was asked for.
+    /// The highest requested compaction.
     compacting: i64,
     answers: u64,
 }
 
-/// Which request without an answer did what, where several may have done the same.
+/// A bipartite matching of revisions to the unacknowledged requests that could have produced them.
 #[derive(Default)]
 struct Guesses {
-    /// The requests that fit each revision.
+    /// The candidate requests for each revision.
     fitting: BTreeMap<i64, Vec<u64>>,
-    /// The revision that each request is taken for.
+    /// The revision that each request is matched to.
     taken: BTreeMap<u64, i64>,
 }
 
 impl Guesses {
-    /// Takes a request for `revision`. One that was taken for another revision will do if there is
-    /// a further one for that. `seen` are those that were tried.
+    /// Finds an augmenting path for `revision`: an already matched request can be used if its
+    /// revision has another candidate. `seen` holds the visited requests.
     fn find(&mut self, revision: i64, seen: &mut BTreeSet<u64>) -> bool {
         for request in self.fitting[&revision].clone() {
             if !seen.insert(request) {
@@ -118,7 +118,7 @@ impl Model {
         }
     }
 
-    /// A request goes out; what becomes of it is unknown until it is answered.
+    /// Records a request as pending, with an unknown outcome, and returns its number.
     pub fn begin(&mut self, request: &Request) -> u64 {
         match request {
             Request::Grant { id, ttl_s } => {
@@ -136,7 +136,7 @@ impl Model {
         self.next
     }
 
-    /// It was answered, and nothing of it was done.
+    /// Records that the request completed without effect.
     pub fn refused(&mut self, number: u64) {
         self.pending.remove(&number);
     }
@@ -157,13 +157,13 @@ impl Model {
         }
     }
 
-    /// A delete was answered that found nothing.
+    /// Records a delete that matched no key.
     pub fn deleted_nothing(&mut self, number: u64, revision: i64, range: KeyRange) {
         self.pending.remove(&number);
         self.looked(revision, Look::DeletedNothing(range));
     }
 
-    /// A transaction was answered; it may have changed nothing.
+    /// Records a transaction's response, which may be read-only.
     pub fn ran(&mut self, number: u64, reply: TxnReply) -> Result<(), String> {
         if changes_something(&reply) {
             return self.changed(number, reply.revision, Reply::Txn(reply));
@@ -201,7 +201,7 @@ impl Model {
         }
     }
 
-    /// A lease was revoked, its keys deleted under `revision`, if there were any.
+    /// Records a revoke that deleted the lease's keys, if any, at `revision`.
     pub fn revoked(&mut self, number: u64, id: i64, revision: i64) {
         self.pending.remove(&number);
         self.told(revision);
@@ -210,7 +210,7 @@ impl Model {
         }
     }
 
-    /// Whatever the lease's end, it may come from now on.
+    /// Allows the lease to disappear from now on.
     pub fn lease_may_go(&mut self, id: i64) {
         if let Some(lease) = self.leases.get_mut(&id) {
             lease.may_be_gone = true;
@@ -227,7 +227,7 @@ impl Model {
         self.compacted = self.compacted.max(revision);
     }
 
-    /// The observer, which watches everything, was shown events.
+    /// Records events from the observer, which watches all keys, and checks their order.
     pub fn show(&mut self, events: &[Event]) -> Result<(), String> {
         for event in events {
             let at = event.revision.main;
@@ -248,7 +248,7 @@ impl Model {
         Ok(())
     }
 
-    /// What a watcher saw, to be looked at in the audit.
+    /// Stores a watcher's events for the next audit.
     pub fn watched(&mut self, watched: Watched) {
         self.watched.push(watched);
     }
@@ -263,17 +263,17 @@ impl Model {
         self.promise
     }
 
-    /// Through which revision the observer was shown everything.
+    /// The last revision that the observer has seen.
     pub fn shown_through(&self) -> i64 {
         self.shown_through
     }
 
-    /// The highest compaction answered, and the highest asked for.
+    /// The highest acknowledged and the highest requested compaction.
     pub fn compaction(&self) -> (i64, i64) {
         (self.compacted, self.compacting)
     }
 
-    /// Leases that surely exist, or may.
+    /// Leases that may still exist.
     pub fn leases(&self) -> Vec<i64> {
         let alive = self.leases.iter().filter(|(_, lease)| !lease.revoked);
         alive.map(|(id, _)| *id).collect()
@@ -283,7 +283,7 @@ impl Model {
         self.answers
     }
 
-    /// The state at a revision that is explained.
+    /// The state at a verified revision.
     pub fn state_at(&self, revision: i64) -> State {
         let mut state = State::new();
         for (key, versions) in &self.versions {
@@ -308,9 +308,8 @@ impl Model {
             .collect()
     }
 
-    /// Explains every revision through `settled`, the node's settled revision while nothing is
-    /// asked of it; the observer has been shown all of it. With `crashed`, what was not answered
-    /// by then will never happen.
+    /// Verifies every revision through `settled`, the settled revision of a quiescent node, which
+    /// the observer must have reached. Requests still pending after this must never take effect.
     pub fn close(&mut self, settled: i64) -> Result<(), String> {
         if settled < self.promise {
             let promise = self.promise;
@@ -366,7 +365,7 @@ impl Model {
                 return Ok(());
             }
         }
-        // All that fit leave the same state.
+        // All matching requests produce the same state.
         let mut done = None;
         let mut fitting = Vec::new();
         for (number, request) in &self.pending {
@@ -415,7 +414,7 @@ impl Model {
         Ok(exec)
     }
 
-    /// Whether the events of a revision are these changes.
+    /// Checks that a revision's events equal `changes`.
     fn matches(&self, changes: &[Change], events: &[Event], revision: i64) -> Result<(), String> {
         if changes.len() != events.len() {
             return Err(format!(

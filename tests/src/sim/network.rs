@@ -1,5 +1,5 @@
-//! The members of a simulated cluster and the network between them, which delays, loses, repeats
-//! and cuts.
+//! The members of a simulated cluster and their network, which delays, drops, duplicates and
+//! partitions.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,45 +17,45 @@ use crate::sim::executor;
 use crate::sim::node::SimCore;
 use crate::sim::tasks::{self, spawn_in};
 
-/// The life of what is no node: clients and the network.
+/// The life of tasks outside any node: clients and the network.
 pub const OUTSIDE: u64 = 0;
 
 pub struct Member {
     pub id: u64,
     pub disk: RefCell<MemoryDisk>,
     pub clock: SimClock,
-    /// It lost its disk, and has not caught up since.
+    /// The member lost its disk and has not caught up since.
     pub is_wiped: Cell<bool>,
-    /// It is in the cluster, as far as its operators know.
+    /// Whether the simulated operator considers it a member.
     pub is_member: Cell<bool>,
-    /// It came to a cluster that had begun, or lost its disk since.
+    /// Starts by joining an existing cluster, because it was added later or lost its disk.
     pub joins: Cell<bool>,
-    /// The members that it was told of when it was added.
+    /// The member list returned when it was added.
     pub named: RefCell<Option<Vec<u64>>>,
     /// The level of its release, and whether that was found to be too old.
     pub level: Cell<u16>,
     pub is_outdated: Cell<bool>,
-    /// Its disk answers nothing.
+    /// The disk completes no operations.
     pub disk_hangs: Cell<bool>,
-    /// Its disk fails something, or has; and whether it could not start for that.
+    /// A disk failure is armed or has occurred; and whether it prevented startup.
     pub disk_fails: Cell<bool>,
     pub has_failed: Cell<bool>,
-    /// Its process; 0 for none.
+    /// The current life; 0 if not running.
     pub life: Cell<u64>,
     pub cores: RefCell<Option<Rc<Vec<SimCore>>>>,
-    /// It has caught up since it was started.
+    /// The member has caught up since its last start.
     pub serves: Cell<bool>,
 }
 
 impl Member {
-    /// Whether a core ended by itself; asked at every step.
+    /// Whether any core has stopped. Called at every step.
     pub fn has_stopped(&self) -> bool {
         let cores = self.cores.borrow();
         let mut cores = cores.iter().flat_map(|cores| cores.iter());
         cores.any(|core| core.context().check_running().is_err())
     }
 
-    /// Why its cores ended by themselves: any of them may have met the reason first.
+    /// The errors of all stopped cores; any of them may have hit the cause first.
     pub fn stopped(&self) -> Vec<Error> {
         let cores = self.cores.borrow();
         let cores = cores.iter().flat_map(|cores| cores.iter());
@@ -66,17 +66,17 @@ impl Member {
 pub struct Network {
     pub members: Vec<Member>,
     pub random: RefCell<Random>,
-    /// Pairs (from, to) of which nothing arrives.
+    /// Partitioned links, as (from, to).
     pub cut: RefCell<BTreeSet<(u64, u64)>>,
-    /// `STOA_SIM_MESSAGES` is set: every message is shown.
+    /// Print every message; set by `STOA_SIM_MESSAGES`.
     pub is_traced: bool,
-    /// Of so many messages one is lost.
+    /// One in this many messages is dropped.
     pub loss: Cell<u64>,
-    /// When the last message from one member to another arrives, nanoseconds.
+    /// Arrival time of the last message on each link, in nanoseconds.
     pub last: RefCell<BTreeMap<(u64, u64), u64>>,
 }
 
-/// One core's way to the other members.
+/// One core's transport to the other members.
 pub struct SimPeers {
     pub from: u64,
     pub core: CoreId,
@@ -111,8 +111,8 @@ impl Peers<PeerMessage> for SimPeers {
 }
 
 impl Network {
-    /// How long the next message is on its way. Most keep their order, as on a connection; on a new
-    /// one a message may overtake those of the old one.
+    /// Picks the next message's latency. Most messages stay in order, as on one connection; a few
+    /// may overtake, as after a reconnect.
     pub fn delay(&self, from: u64, to: u64) -> Duration {
         let mut random = self.random.borrow_mut();
         let most = if random.one_in(100) { 60_000 } else { 800 };
@@ -148,7 +148,7 @@ impl Network {
         }));
     }
 
-    /// A former member learns what it is when it connects.
+    /// Stops a removed member, which learns of its removal when it connects.
     fn turn_away(&self, id: u64) {
         let member = self.members.iter().find(|member| member.id == id);
         let cores = member.and_then(|member| member.cores.borrow().clone());
@@ -166,7 +166,7 @@ impl Network {
             .filter(|_| member.serves.get())
     }
 
-    /// A node that serves; the one that leads, if `leads`.
+    /// Picks a random serving node, or a leader if `leads`. Returns its life and cores.
     pub fn choose(&self, leads: bool) -> Option<(u64, Rc<Vec<SimCore>>)> {
         let mut found = Vec::new();
         for member in &self.members {

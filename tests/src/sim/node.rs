@@ -1,5 +1,5 @@
-//! One life of a node: boots the production engine over the memory disk, with the mail between its
-//! cores delivered in an order of the seed's choosing. `world` boots and kills it.
+//! One life of a node: boots the production engine on the in-memory disk and delivers inter-core
+//! messages in a seeded order. `world` boots and kills it.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -25,22 +25,22 @@ use engine::wal::LaneOptions;
 use crate::sim::clock::{SimClock, SimEntropy, SimEnv};
 use crate::sim::tasks::spawn;
 
-/// Disk space that a node keeps back where nothing rests on it: a little, made quickly.
+/// Disk reserve for tests that do not depend on it; small, so that it is quick to create.
 pub const RESERVE_BYTES: u64 = 64 << 10;
 
 pub type SimCore = Rc<Core<SimEnv>>;
 
-/// What differs between simulated nodes.
+/// The configuration of a simulated node.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
-    /// Shards, when the node is made; `None` for one for each core.
+    /// Shard count at creation; `None` for one per core.
     pub shards: Option<u16>,
     pub cores: u16,
-    /// Those of them that own shards and write a log.
+    /// Number of cores that own shards and write a log.
     pub lanes: u16,
-    /// Bytes of a segment of the log.
+    /// Size of a log segment.
     pub segment_bytes: u64,
-    /// Bytes that may be queued for the log before more has to wait.
+    /// Bytes that may be queued for the log before backpressure applies.
     pub queue_bytes: usize,
     /// Whether the log is written with durable writes, or written and synced.
     pub durable_writes: bool,
@@ -48,24 +48,24 @@ pub struct Shape {
     pub checkpoint_bytes: u64,
     /// Value bytes staged on a shard after which they are sealed.
     pub seal_bytes: u64,
-    /// Value bytes staged on a shard from which on changes wait.
+    /// Value bytes staged on a shard at which changes have to wait.
     pub staged_bytes_max: u64,
-    /// Bytes kept back for a full disk.
+    /// Disk space reserved for a full disk.
     pub reserve_bytes: u64,
-    /// Most that a core may ask at once; `None` for its share of the node's.
+    /// Per-core limit on requests in flight; `None` for its share of the node's limit.
     pub load_max: Option<LoadMax>,
-    /// Bytes of pages kept in memory, all shards together.
+    /// Page cache size for all shards together.
     pub page_cache_bytes: u64,
 }
 
-/// The messages from one core to another that are on their way.
+/// Messages in flight from one core to another.
 #[derive(Default)]
 struct Bag {
     messages: RefCell<VecDeque<Message>>,
     mailman: RefCell<Option<Waker>>,
 }
 
-/// All bags of a node: `bags[from][to]`.
+/// All message queues of a node, indexed as `bags[from][to]`.
 type Bags = Rc<Vec<Vec<Bag>>>;
 
 struct SimMail {
@@ -83,13 +83,13 @@ impl Mail<Message> for SimMail {
     }
 }
 
-/// Delivers one bag's messages, one a turn, for ever.
+/// Delivers one queue's messages forever, one per executor step.
 async fn deliver(bags: Bags, from: usize, to: usize, core: SimCore) {
     loop {
         let bag = &bags[from][to];
         let mut rested = false;
         let message = poll_fn(|cx| {
-            // Every message takes a turn of its own, so that other bags come in between.
+            // Yield before each message, so that other queues can interleave.
             let next = if rested {
                 bag.messages.borrow_mut().pop_front()
             } else {
@@ -162,7 +162,7 @@ pub fn options(shape: &Shape) -> NodeOptions {
     }
 }
 
-/// Boots a node that is alone, as the server does on its executors.
+/// Boots a single-member node the way the server does.
 pub async fn boot(disk: MemoryDisk, shape: Shape) -> Result<Vec<SimCore>, BootError> {
     let cores = start(disk, options(&shape), &SimClock::default(), |_| {
         Rc::new(NoPeers)
@@ -172,7 +172,7 @@ pub async fn boot(disk: MemoryDisk, shape: Shape) -> Result<Vec<SimCore>, BootEr
     Ok(cores)
 }
 
-/// Starts the cores of a node. `peers` gives each its way to the other members.
+/// Starts a node's cores. `peers` creates each core's transport to the other members.
 pub async fn start(
     disk: MemoryDisk,
     options: NodeOptions,

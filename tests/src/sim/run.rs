@@ -1,5 +1,5 @@
-//! Whole runs from one seed: lives that end in crashes, one after the other, on one disk. The cases
-//! and the command `sim` call [`run`]; `count` finds how many points of a crash there are.
+//! Complete seeded runs: successive lives on one disk, each ending in a crash. The tests and the
+//! `sim` command call [`run`].
 
 use engine::limits::WAL_QUEUE_BYTES;
 
@@ -11,17 +11,17 @@ use crate::sim::world::{End, Service, World};
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
     pub seed: u64,
-    /// Lives with clients before the last audit.
+    /// Number of lives with client load before the final audit.
     pub lives: u64,
-    /// Crash in the first life at the disk operation of this number; `None` for the seed's choice.
+    /// Crash at this disk operation of the first life; `None` picks crash points from the seed.
     pub crash_at: Option<u64>,
-    /// Kill the process there, and leave the disk its power.
+    /// At `crash_at`, kill only the process instead of cutting the power.
     pub kill: bool,
-    /// Crash while the second life boots, at its disk operation of this number.
+    /// Crash at this disk operation of the second life's boot.
     pub crash_boot_at: Option<u64>,
-    /// A promise of durability to break.
+    /// A class of syncs to disable.
     pub broken: Option<SyncClass>,
-    /// What each life serves.
+    /// The client load of each life.
     pub service: Service,
 }
 
@@ -44,22 +44,22 @@ impl Plan {
     }
 }
 
-/// What happened in a run.
+/// Statistics of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// A hash over all that happened.
+    /// A hash of the execution, for determinism checks.
     pub trace: u64,
     pub steps: u64,
     pub crashes: u64,
     pub boot_crashes: u64,
-    /// Times the process was killed while the disk kept its power.
+    /// Process kills without power loss.
     pub kills: u64,
     pub answers: u64,
     /// The last settled revision.
     pub revision: i64,
-    /// Operations of the disk that a crash could hit.
+    /// Disk operations, each a possible crash point.
     pub operations: u64,
-    /// Those of the first life.
+    /// Disk operations in the first life.
     pub first_life: u64,
 }
 
@@ -76,11 +76,11 @@ impl std::fmt::Display for Failure {
     }
 }
 
-/// Crashes in a row while booting, at most; then a boot is let through.
+/// Maximum consecutive crashes during boot; the next boot is undisturbed.
 const BOOT_CRASHES_MAX: u64 = 4;
 
-/// The node of a seed: most sizes are as small as the engine allows, so that everything that
-/// happens seldom happens often.
+/// Picks the node configuration from the seed. Most sizes are near the engine's minimum, so that
+/// rare paths run often.
 pub fn shape(world: &World) -> Shape {
     let mut shape = world.fate(|fate| Shape {
         shards: [Some(3), Some(1), Some(4), None][fate.below(4) as usize],
@@ -96,11 +96,11 @@ pub fn shape(world: &World) -> Shape {
         load_max: None,
         page_cache_bytes: [0, 24 << 10, 3 << 20][fate.below(3) as usize],
     });
-    // Short segments go with a queue of one frame, so that the log is busy again and again.
+    // Pair short segments with a one-frame queue, to exercise log backpressure.
     if shape.segment_bytes == 4 * 4096 {
         shape.queue_bytes = 1;
     }
-    // Where a few KiB are sealed soon, a few more have those who write wait.
+    // Pair a low seal threshold with a low staging limit, to exercise write backpressure.
     if shape.seal_bytes == 2 << 10 {
         shape.staged_bytes_max = 16 << 10;
     }
@@ -153,7 +153,7 @@ pub fn run(plan: &Plan) -> Result<Summary, Failure> {
         let is_last = life > plan.lives;
         let at = Arming { life, is_last };
         let failed = |what| Failure { life, what };
-        // Some nodes have one log in every other life, and one for each core in those between.
+        // Some seeds alternate between one shared log and one log per core.
         let one_log = plan.seed % 8 == 6 && life % 2 == 0;
         shape.lanes = if one_log { 1 } else { u16::MAX };
         let ended = live(&mut world, shape, plan, at, &mut summary);
@@ -191,7 +191,7 @@ struct Arming {
     is_last: bool,
 }
 
-/// One life: boots, with crashes on the way if the plan or the seed has them, and serves.
+/// Runs one life: boots, possibly crashing during boot, then serves clients.
 fn live(
     world: &mut World,
     shape: Shape,
@@ -237,7 +237,7 @@ fn live(
         return world.audit(&cores);
     }
     if plan.crash_at.is_none() {
-        // Somewhere in what this life will do, or behind it.
+        // Crash at a random point during this life's load, or after it.
         match world.fate(|fate| fate.below(8)) {
             0 => {}
             1 | 2 => world.kill_after(world.fate(|fate| fate.below(4000))),

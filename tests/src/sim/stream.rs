@@ -6,26 +6,26 @@ use testkit::random::{Random, mix};
 /// What a stream is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stream {
-    /// Which task runs next, and when time goes on.
+    /// Task order and the advance of time.
     Scheduling,
-    /// What the engine draws.
+    /// The engine's random numbers.
     Entropy,
-    /// What the disk does.
+    /// Disk behavior.
     Disk,
-    /// What clients ask; one for each client of each life.
+    /// Client requests, per (life, client).
     Workload(u64, u64),
     /// Crashes and restarts.
     Fate,
-    /// What the network does between members.
+    /// Network behavior.
     Network,
-    /// What the clocks of hosts do.
+    /// Host clock offsets and jumps.
     Clocks,
-    /// What an audit looks at.
+    /// An audit's sample points.
     Audit(u64),
 }
 
 impl Stream {
-    /// The stream of a seed.
+    /// Derives this stream's generator from `seed`.
     pub fn of(self, seed: u64) -> Random {
         let (kind, a, b) = match self {
             Stream::Scheduling => (1, 0, 0),

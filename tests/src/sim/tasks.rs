@@ -21,7 +21,7 @@ impl fmt::Display for TaskGone {
     }
 }
 
-/// The time given for something is over.
+/// A timeout expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Elapsed;
 
@@ -78,7 +78,7 @@ impl Drop for Sleep {
     }
 }
 
-/// A future with a limit on its time.
+/// A future with a timeout.
 pub struct Timeout<F> {
     future: Pin<Box<F>>,
     sleep: Sleep,
@@ -95,18 +95,18 @@ impl<F: Future> Future for Timeout<F> {
     }
 }
 
-/// A task's result, and who waits for it.
+/// State shared between a task and its join handle.
 struct Left<T> {
     output: Option<T>,
     over: bool,
     waker: Option<Waker>,
 }
 
-/// Waits for a spawned task; dropping it lets the task go on.
+/// Waits for a spawned task. Dropping it detaches the task.
 pub struct JoinHandle<T>(Rc<RefCell<Left<T>>>);
 
 impl<T> JoinHandle<T> {
-    /// The task's result, if it is over.
+    /// Takes the task's result if it has finished.
     pub fn take(&self) -> Option<T> {
         self.0.borrow_mut().output.take()
     }
@@ -128,7 +128,7 @@ impl<T> Future for JoinHandle<T> {
     }
 }
 
-/// Wakes the waiting task when this one ends, whichever way.
+/// Wakes the join handle when the task finishes or is dropped.
 struct Ending<T>(Rc<RefCell<Left<T>>>);
 
 impl<T> Drop for Ending<T> {
@@ -144,7 +144,7 @@ impl<T> Drop for Ending<T> {
     }
 }
 
-/// Starts a task of the present life.
+/// Spawns a task in the current life.
 pub fn spawn<F>(future: F) -> JoinHandle<F::Output>
 where
     F: Future + 'static,
@@ -155,7 +155,7 @@ where
     handle
 }
 
-/// Starts a task of another life.
+/// Spawns a task in the given life.
 pub fn spawn_in<F>(life: u64, future: F) -> JoinHandle<F::Output>
 where
     F: Future + 'static,
@@ -194,12 +194,12 @@ impl Wake for Woken {
     }
 }
 
-/// Waits for so much virtual time.
+/// Sleeps for `duration` of virtual time.
 pub fn sleep(duration: Duration) -> Sleep {
     Sleep::until(executor::current().now_ns().saturating_add(nanos(duration)))
 }
 
-/// Gives `future` so much virtual time.
+/// Limits `future` to `duration` of virtual time.
 pub fn timeout<F: Future>(duration: Duration, future: F) -> Timeout<F> {
     Timeout {
         future: Box::pin(future),
@@ -207,7 +207,7 @@ pub fn timeout<F: Future>(duration: Duration, future: F) -> Timeout<F> {
     }
 }
 
-/// Runs `future` to its end on an executor of its own.
+/// Runs `future` to completion on a new executor.
 pub fn run<T>(future: impl Future<Output = T>) -> T {
     let executor = Executor::new(0);
     let mut future = pin!(future);

@@ -1,5 +1,5 @@
-//! The requests of clients, drawn from the seed: few keys, so that requests meet; values that name
-//! the request that wrote them; every kind of request the engine knows. `client` sends them.
+//! Generates seeded client requests of every kind the engine supports. Keys are few, so that
+//! requests conflict, and each value identifies the request that wrote it. `client` sends them.
 
 use bytes::Bytes;
 use engine::keys::KeyRange;
@@ -18,7 +18,7 @@ pub enum Request {
     Put(PutRequest),
     Delete(DeleteRequest),
     Txn(TxnRequest),
-    /// Reads keys; with a revision, it is replaced by one that can be read.
+    /// A read. The client maps a nonzero revision to one that is still readable.
     Range(RangeRequest),
     ReadTxn(TxnRequest),
     Grant {
@@ -27,7 +27,7 @@ pub enum Request {
     },
     Revoke(i64),
     KeepAlive(i64),
-    /// Compacts the history at a revision that lies this share, in 1/256, behind the present.
+    /// Compacts, keeping `share`/256 of the current history.
     Compact {
         share: u64,
         physical: bool,
@@ -37,7 +37,7 @@ pub enum Request {
     Defragment,
 }
 
-/// What a workload may draw from.
+/// One client's request generator.
 pub struct Workload {
     random: Random,
     /// Largest length of an ordinary value.
@@ -71,7 +71,7 @@ impl Workload {
         }
     }
 
-    /// Nanoseconds to think before the next request.
+    /// Think time before the next request.
     pub fn pause_ns(&mut self) -> u64 {
         match self.random.below(8) {
             0..5 => 0,
@@ -190,7 +190,7 @@ impl Workload {
         if self.random.one_in(3) {
             request.limit = self.random.between(1, 5) as i64;
         }
-        // Stands for some revision that can still be read.
+        // A placeholder that the client maps to a readable revision.
         request.revision = if self.random.one_in(2) {
             1 + self.random.below(1 << 20) as i64
         } else {

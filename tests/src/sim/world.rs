@@ -1,6 +1,6 @@
-//! One simulated machine: the executor, the disk, the model, and the lives of the node on it. A
-//! life boots, is audited, serves clients, and ends in a crash or in peace. `run` strings lives
-//! together.
+//! One simulated machine: the executor, the disk, the model and the node's lives. In each life the
+//! node boots, is audited and serves clients until they finish or it crashes. `run` chains the
+//! lives.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -22,14 +22,14 @@ use crate::sim::workload::Workload;
 /// Virtual time that one stage of a life may take.
 const STAGE_NS: u64 = 3_600_000_000_000;
 
-/// Why a life is over.
+/// Why a life ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
     /// The armed crash was reached.
     Crashed,
-    /// The process was killed; the disk keeps its power.
+    /// The process was killed, without power loss.
     Killed,
-    /// Something went against the model, or the node failed by itself.
+    /// A model check failed, or the node stopped with an error.
     Failed(String),
 }
 
@@ -55,15 +55,15 @@ pub struct World {
     fate: RefCell<Random>,
     /// The executor's step at which the process is killed.
     kill_at: Cell<u64>,
-    /// The disk's operation at which it is.
+    /// The disk operation at which the process is killed.
     kill_at_operation: Cell<u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub struct Service {
-    /// Clients that ask.
+    /// Number of clients.
     pub clients: u64,
-    /// Requests of each.
+    /// Requests per client.
     pub requests: u64,
     /// Largest length of an ordinary value, bytes.
     pub value_bytes: u64,
@@ -87,7 +87,7 @@ impl World {
         }
     }
 
-    /// Breaks one promise of durability from now on.
+    /// Disables one class of syncs from now on.
     pub fn break_sync(&self, class: SyncClass, durable_writes: bool) {
         let filter = faults::breaking(class, durable_writes, self.phase.clone());
         self.disk.ignore_sync(filter);
@@ -107,7 +107,7 @@ impl World {
         Ok(cores)
     }
 
-    /// Boots a node of whose data the model knows nothing.
+    /// Boots a node without an observer or an audit, for data that the model does not track.
     pub fn boot_unseen(&mut self, shape: Shape) -> Result<Rc<Vec<SimCore>>, End> {
         self.life += 1;
         let files = self.disk.contents();
@@ -148,38 +148,37 @@ impl World {
         self.requests += service.requests;
         let all = spawn(async move {
             for task in tasks {
-                // It ends with this one if the node crashes.
+                // A crash drops this task along with the awaited one.
                 let _ = task.await;
             }
         });
         self.drive("serving", cores, all)
     }
 
-    /// The power goes and comes back; no task of this life lives on.
+    /// Simulates a power loss, dropping all tasks of this life.
     pub fn crash(&self) {
         self.executor.kill(self.life);
         self.disk.crash();
     }
 
-    /// Has the process killed after so many steps; the power stays.
+    /// Schedules a process kill, without power loss, after `steps` executor steps.
     pub fn kill_after(&self, steps: u64) {
         self.kill_at.set(self.executor.steps() + steps);
     }
 
-    /// Has the process killed when this operation of the disk was asked for.
+    /// Schedules a process kill for when this disk operation is submitted.
     pub fn kill_at_operation(&self, operation: u64) {
         self.kill_at_operation.set(operation);
     }
 
-    /// Disarms what was armed and not reached: a boot that is let through meets no crash and no
-    /// kill that was meant for one before.
+    /// Disarms pending crashes and kills, so that they do not hit a later boot.
     pub fn spare(&self) {
         self.kill_at.set(u64::MAX);
         self.kill_at_operation.set(u64::MAX);
         self.disk.crash_at(u64::MAX);
     }
 
-    /// The process is gone: what it asked of the disk is still done, as a kernel does.
+    /// Kills the process. Submitted disk operations still complete, as in a kernel.
     pub fn kill(&self) {
         self.kill_at.set(u64::MAX);
         self.kill_at_operation.set(u64::MAX);
@@ -215,7 +214,8 @@ impl World {
         }
     }
 
-    /// The disk has stopped: answers that are ready may or may not still reach clients.
+    /// Runs a random number of steps after the disk freezes, so that ready responses may or may not
+    /// reach clients.
     fn last_breath(&self) {
         let steps = self.fate(|fate| if fate.one_in(2) { 0 } else { fate.below(300) });
         for _ in 0..steps {
@@ -224,7 +224,7 @@ impl World {
     }
 }
 
-/// Why a core gave up, if one did.
+/// The error of a stopped core, if any.
 fn stopped(cores: &[SimCore]) -> Option<String> {
     let stopped = cores.iter().find_map(|core| core.context().stopped());
     stopped.map(|error| format!("the node stopped: {error}"))

@@ -1,4 +1,4 @@
-//! Which disks get which profile.
+//! Tests of profile selection.
 #![allow(clippy::unwrap_used)]
 
 use crate::{Durable, Profile, Told};

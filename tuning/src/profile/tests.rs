@@ -1,4 +1,4 @@
-//! Profiles read, refused, and written back.
+//! Tests of profile parsing, validation and serialization.
 #![allow(clippy::unwrap_used)]
 
 use super::{DurableWrites, Lanes, Profile};
@@ -110,7 +110,7 @@ fn an_unknown_name_lists_the_known_ones_and_a_missing_file_is_named() {
     assert!(missing.starts_with("./none.toml: "), "{missing}");
 }
 
-/// A few changes of bytes, chosen by `seed`, in a text that stays UTF-8.
+/// Applies a few random byte mutations, keeping the text valid UTF-8.
 fn mutate(text: &str, seed: &mut u64) -> String {
     let mut below = |n: usize| {
         *seed = seed

@@ -1,11 +1,11 @@
-//! The arithmetic of rounds on made-up samples.
+//! Tests aggregation on synthetic samples.
 #![allow(clippy::unwrap_used)]
 
 use hdrhistogram::Histogram;
 
 use super::*;
 
-/// The place of another Stoa.
+/// Side index of the baseline Stoa.
 const BEFORE: usize = 2;
 
 fn sample(throughput: f64, server_us: f64) -> Sample {
@@ -26,7 +26,7 @@ fn workload(name: &str) -> &'static Workload {
     ALL.iter().find(|w| w.name == name).unwrap()
 }
 
-/// Rounds of puts by 64 clients: of each side the throughput and the server's CPU.
+/// Builds `put-64` results from each side's (throughput, server CPU) per round.
 fn put_64(disk: Disk, rounds: &[[(f64, f64); 2]]) -> Results {
     let mut results = Results::default();
     for (number, sides) in rounds.iter().enumerate() {
@@ -53,7 +53,7 @@ fn one_wild_round_moves_the_spread_and_not_the_median() {
 
 #[test]
 fn a_ratio_is_formed_within_a_round() {
-    // A machine that slows down from round to round: the medians by themselves would say 1.
+    // The machine's speed varies between rounds: the ratio of the medians would be 1.
     let rounds = [
         [(400.0, 1.0), (200.0, 1.0)],
         [(200.0, 1.0), (100.0, 1.0)],
@@ -126,6 +126,6 @@ fn a_side_without_samples_reaches_nothing() {
     assert_eq!(measured.rounds.len(), 3);
     assert_eq!(measured.judged().filter(|j| j.is_reached).count(), 0);
     assert_eq!(measured.ratio(Figure::Throughput, ETCD), None);
-    // What was not measured is not shown as nothing.
+    // A missing measurement is not reported as zero.
     assert_eq!(measured.side(0, Figure::Memory), None);
 }

@@ -1,4 +1,4 @@
-//! What etcd refuses, and what becomes of users and roles otherwise.
+//! Tests that changes to users and roles are applied or rejected as in etcd.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Who may do what, on all cores at once.
+//! Tests of permission checks and tokens across cores.
 
 use super::*;
 use crate::auth::{Change, LogIn, Permission, ROOT, User};
@@ -115,7 +115,7 @@ fn a_token_holds_as_long_as_it_is_used() {
     let guard = Guard::new(node.published.clone());
     let other = Guard::new(node.published.clone());
     assert!(guard.session("t", TTL_NS - 1).is_some());
-    // Whichever core it is used on.
+    // Using the token on any core renews it.
     assert!(other.session("t", 2 * TTL_NS - 2).is_some());
     assert!(guard.session("t", 3 * TTL_NS - 3).is_some());
     assert!(guard.session("t", 4 * TTL_NS).is_none());

@@ -1,4 +1,4 @@
-//! Ranges that touch, end nowhere, or are one key.
+//! Tests of adjacent, unbounded and single-key ranges.
 
 use super::*;
 

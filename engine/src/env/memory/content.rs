@@ -1,13 +1,13 @@
-//! The bytes of one file on the memory disk: what a reader sees now, what a crash leaves for
-//! certain, and what it may leave. Called by the memory disk only.
+//! The contents of one file on the memory disk: the visible bytes, the durable bytes, and the
+//! volatile writes that may survive a crash.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// The unit that lands whole or not at all.
+/// The unit of write atomicity.
 pub(super) const SECTOR_BYTES: usize = 512;
 
-/// A sector written and not yet made durable: when, and where its bytes are.
+/// A sector write that is not durable yet. Its bytes start at offset `at` of `data`.
 struct Landing {
     seq: u64,
     data: Rc<[u8]>,
@@ -20,7 +20,7 @@ pub(super) struct Content {
     durable: Vec<u8>,
     volatile: BTreeMap<usize, Vec<Landing>>,
     lengths: Vec<(u64, usize)>,
-    /// A sync failed: what was volatile then can be made durable no more, though syncs succeed.
+    /// Set by a failed sync. Later syncs report success but make nothing durable.
     failed: bool,
 }
 
@@ -29,12 +29,13 @@ impl Content {
         &self.live
     }
 
-    /// What a write of `len` bytes at `offset` adds to the length.
+    /// How much a write of `len` bytes at `offset` would grow the file.
     pub(super) fn growth(&self, offset: u64, len: usize) -> u64 {
         (offset + len as u64).saturating_sub(self.live.len() as u64)
     }
 
-    /// A write that completed as number `seq`; `lands` chooses its sectors.
+    /// Applies the write with sequence number `seq`. `lands` decides whether each sector is
+    /// written.
     pub(super) fn write(
         &mut self,
         seq: u64,
@@ -65,7 +66,7 @@ impl Content {
         }
     }
 
-    /// Makes the sectors of one write durable, with the length they need.
+    /// Makes the sectors of one write durable, extending the durable length if needed.
     pub(super) fn settle(&mut self, offset: u64, len: usize) {
         if self.failed {
             return;
@@ -80,7 +81,7 @@ impl Content {
         }
     }
 
-    /// Makes durable what completed up to `seq`.
+    /// Makes all writes up to `seq` durable.
     pub(super) fn sync(&mut self, seq: u64) {
         if self.failed {
             return;
@@ -100,13 +101,13 @@ impl Content {
         });
     }
 
-    /// From here on what is volatile stays so.
+    /// Records a failed sync: volatile data can no longer become durable.
     pub(super) fn fail(&mut self) {
         self.failed = true;
     }
 
-    /// The power goes: each volatile sector, and the length, is what it was or any of what was
-    /// written since.
+    /// Simulates a power failure. Each volatile sector, and the file length, takes either its
+    /// durable value or any value written since.
     pub(super) fn crash(&mut self, random: &mut Random) {
         let len = match random.below(self.lengths.len() as u64 + 1) as usize {
             0 => self.durable.len(),
@@ -127,7 +128,7 @@ impl Content {
         self.failed = false;
     }
 
-    /// Turns one bit over, in what is seen and in what is durable. False past the end.
+    /// Flips one bit in both the visible and the durable bytes. Returns `false` past the end.
     pub(super) fn flip(&mut self, offset: u64, bit: u8) -> bool {
         let at = offset as usize;
         let mask = 1 << (bit & 7);
@@ -149,7 +150,7 @@ fn put(bytes: &mut Vec<u8>, sector: usize, landing: &Landing) {
         .copy_from_slice(&landing.data[landing.at..landing.at + SECTOR_BYTES]);
 }
 
-/// A small generator (SplitMix64), seeded with the number in it: the same disk for ever.
+/// A SplitMix64 generator, so that a seed always reproduces the same disk behavior.
 #[derive(Default)]
 pub(super) struct Random(pub(super) u64);
 
@@ -159,7 +160,7 @@ impl Random {
         mix(self.0)
     }
 
-    /// A number below `bound`, 0 if that is 0.
+    /// A number in `0..bound`, or 0 if `bound` is 0.
     pub(super) fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound.max(1)
     }
@@ -169,7 +170,7 @@ impl Random {
     }
 }
 
-/// Scatters the bits of `x`.
+/// The SplitMix64 finalizer.
 pub(super) fn mix(mut x: u64) -> u64 {
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

@@ -1,5 +1,4 @@
-//! The memory disk as the engine sees it: [`Disk`] and [`DiskFile`] over operations that complete
-//! later. Called through those traits.
+//! Implements [`Disk`] and [`DiskFile`] for the memory disk, on top of its queue of operations.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -12,7 +11,7 @@ use bytes::Bytes;
 use super::super::{Disk, DiskFile, OpenMode};
 use super::{BLOCK_BYTES, FileRef, MemoryDisk, Op, Reply};
 
-/// Where an operation's outcome is awaited.
+/// A one-shot channel for an operation's result.
 #[derive(Default)]
 pub(super) struct Slot {
     reply: RefCell<Option<io::Result<Reply>>>,
@@ -121,7 +120,7 @@ struct Open {
     content: FileRef,
 }
 
-/// A file of a [`MemoryDisk`]. Dead after a crash.
+/// An open file of a [`MemoryDisk`]. A crash invalidates it.
 #[derive(Clone)]
 pub struct MemoryFile(Rc<Open>);
 

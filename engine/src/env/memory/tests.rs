@@ -1,4 +1,4 @@
-//! What the memory disk keeps in a crash and what it may lose.
+//! Tests of the memory disk's crash semantics.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeSet;
@@ -26,7 +26,7 @@ async fn fill(file: &MemoryFile, offset: u64, byte: u8) -> std::io::Result<()> {
     file.write(offset, buf).await
 }
 
-/// A durable block of ones in `f`.
+/// Creates the file `f` with one durable block of ones.
 async fn prepare(disk: &MemoryDisk) -> MemoryFile {
     let file = disk.open("f", OpenMode::CREATE).await.unwrap();
     fill(&file, 0, 1).await.unwrap();
@@ -42,7 +42,7 @@ fn read(disk: &MemoryDisk, path: &str) -> Option<Vec<u8>> {
         .map(|(_, bytes)| bytes)
 }
 
-/// Every sector's first byte, over many seeds.
+/// The distinct states of `f` after a crash, over many seeds, as the first byte of each sector.
 fn outcomes(make: impl Fn(&MemoryDisk)) -> BTreeSet<Vec<u8>> {
     (0..200)
         .map(|seed| {

@@ -1,5 +1,5 @@
-//! The names on the memory disk: those seen now, those a crash leaves for certain, and the
-//! changes between that may or may not survive it. Called by the memory disk only.
+//! The memory disk's directory tree: the visible entries, the durable entries, and the unsynced
+//! changes that may survive a crash.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use super::content::{Content, Random};
 pub(super) type FileRef = Rc<RefCell<Content>>;
 pub(super) type DirRef = Rc<RefCell<Dir>>;
 
-/// What a name stands for.
+/// The target of a directory entry.
 #[derive(Clone)]
 pub(super) enum Node {
     File(FileRef),
@@ -34,13 +34,13 @@ pub(super) struct Dir {
     durable: BTreeMap<String, Node>,
 }
 
-/// A change of names: `node` leaves one place, takes another, or both at once.
+/// An unsynced remove (`from`), create (`to`) or rename (both) of `node`.
 struct Change {
     seq: u64,
     node: Node,
     from: Option<(DirRef, String)>,
     to: Option<(DirRef, String)>,
-    /// Directories to be synced before it is durable.
+    /// Directories that must be synced before the change is durable.
     waits: Vec<DirRef>,
 }
 
@@ -182,7 +182,7 @@ impl Tree {
         Ok(())
     }
 
-    /// The power goes: each change that is not durable survives or does not.
+    /// Simulates a power failure. Each unsynced change is kept or dropped at random.
     pub(super) fn crash(&mut self, random: &mut Random) {
         for change in self.changes.drain(..) {
             if random.coin() {
@@ -202,7 +202,7 @@ impl Tree {
         }
     }
 
-    /// Calls `visit` with each file that has a name, in order.
+    /// Calls `visit` for each file in the tree, in path order.
     pub(super) fn each(&self, visit: &mut dyn FnMut(&str, &Content)) {
         walk(&self.root.borrow(), "", visit);
     }
@@ -211,7 +211,7 @@ impl Tree {
 impl Change {
     fn settle(&self) {
         if let Some((dir, _)) = &self.from {
-            // An earlier move that did not survive may have left it under another name.
+            // Match by node: if an earlier rename was lost, the node still has its old name.
             dir.borrow_mut()
                 .durable
                 .retain(|_, node| !node.same(&self.node));

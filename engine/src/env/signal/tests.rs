@@ -1,4 +1,4 @@
-//! Every order in which requests can fall between the steps of a worker: none is left undone.
+//! Tests that no wake-up is lost, however requests interleave with a worker's steps.
 
 use std::cell::Cell;
 use std::pin::Pin;
@@ -18,7 +18,7 @@ impl Wake for Woken {
     }
 }
 
-/// One task that is polled when it was woken.
+/// A task that is polled only after it has been woken.
 struct Task {
     future: Pin<Box<dyn Future<Output = ()>>>,
     woken: Arc<Woken>,
@@ -33,7 +33,7 @@ impl Task {
         }
     }
 
-    /// Whether it was polled.
+    /// Polls the task if it has been woken. Returns whether it did.
     fn step(&mut self) -> bool {
         if !self.woken.0.swap(false, Ordering::Relaxed) {
             return false;
@@ -44,7 +44,7 @@ impl Task {
     }
 }
 
-/// Gives up the turn once.
+/// Yields once.
 async fn turn() {
     let mut given = false;
     poll_fn(|cx| {
@@ -64,8 +64,7 @@ struct Bench {
     notify: Notify,
 }
 
-/// Works as the background tasks do: off with what there is, in turns, and a turn for everybody
-/// else before it parks.
+/// Mimics the background tasks: drains the work, yielding for each item and again before waiting.
 async fn work(bench: Rc<Bench>) {
     loop {
         while bench.wanted.get() > 0 {
@@ -78,7 +77,8 @@ async fn work(bench: Rc<Bench>) {
     }
 }
 
-/// Runs the worker with requests before these of its steps; a step in which it sleeps counts.
+/// Runs the worker, submitting a request before each step listed in `requests` (idle steps count).
+/// Returns whether all requests were handled.
 fn all_done(requests: &[u32]) -> bool {
     let bench = Rc::new(Bench::default());
     let mut task = Task::new(work(bench.clone()));

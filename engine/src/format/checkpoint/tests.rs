@@ -1,4 +1,4 @@
-//! The checkpoint's bytes: golden manifest, header and chunk, and damage to the manifest.
+//! Golden bytes and corruption tests for the manifest, index header and chunks.
 #![allow(clippy::unwrap_used)]
 
 use testkit::mutate;
@@ -191,7 +191,7 @@ fn numbers_come_back_and_cut_or_endless_ones_do_not() {
     assert_eq!(varint::take(&mut &[0xff; 12][..]), None);
 }
 
-/// A document whose payload was changed and whose checksums are right.
+/// A document with a mutated payload and valid checksums.
 fn resealed(random: &mut Random, image: &[u8]) -> Vec<u8> {
     let payload = &image[document::HEAD_BYTES..];
     MANIFEST.encode(&random.mutate(payload))
@@ -230,7 +230,7 @@ fn mutated_index_headers_and_chunks_are_refused() {
     chunk.encode(&payload, &mut good);
     good.extend_from_slice(&payload);
     mutate::feed(7, 5_000, &[&good], |bytes| {
-        // As its reader does: nothing is checked before all of it is there.
+        // Like the real reader, check only complete chunks.
         if bytes.len() < CHUNK_HEAD_BYTES {
             return;
         }

@@ -7,7 +7,7 @@ use super::{
     TAG_META, TAG_VALUE, VERSION,
 };
 
-/// Reads a batch, record after record; keys and values are slices of it.
+/// Decodes a batch one record at a time. Keys and values are zero-copy slices of the batch.
 #[derive(Debug)]
 pub struct BatchReader {
     bytes: Bytes,
@@ -17,17 +17,17 @@ pub struct BatchReader {
     level: u16,
 }
 
-/// The level from which on releases can read a batch; 0 for all.
+/// The minimum release level required to read `batch`; 0 if any release can.
 pub fn level_of(batch: &[u8]) -> u16 {
     let level = batch.get(2..4).and_then(|bytes| bytes.try_into().ok());
     level.map_or(0, u16::from_le_bytes)
 }
 
 impl BatchReader {
-    /// Begins reading.
+    /// Parses the batch header.
     ///
     /// # Errors
-    /// The header is cut, or of another version.
+    /// The header is truncated or has an unsupported version.
     pub fn new(bytes: Bytes) -> Result<Self, Broken> {
         let mut reader = Self {
             bytes,
@@ -49,7 +49,7 @@ impl BatchReader {
         Ok(reader)
     }
 
-    /// The level from which on releases can read it; 0 for all.
+    /// The minimum release level required to read the batch; 0 if any release can.
     pub fn level(&self) -> u16 {
         self.level
     }
@@ -59,7 +59,7 @@ impl BatchReader {
         self.epoch
     }
 
-    /// Records not read yet.
+    /// Number of records not read yet.
     pub fn records(&self) -> u32 {
         self.left
     }
@@ -69,10 +69,10 @@ impl BatchReader {
         self.left > 0 && self.bytes.get(self.at) == Some(&TAG_FENCE)
     }
 
-    /// The next record.
+    /// Returns the next record, or `None` at the end of the batch.
     ///
     /// # Errors
-    /// The batch is broken there.
+    /// The record is malformed, or there are bytes after the last record.
     pub fn next_record(&mut self) -> Result<Option<Record>, Broken> {
         if self.left == 0 {
             let whole = self.at == self.bytes.len();

@@ -1,4 +1,4 @@
-//! Round trips, a golden fixture, and broken bytes.
+//! Round trips, a golden fixture and malformed input.
 #![allow(clippy::unwrap_used)]
 
 use bytes::Bytes;
@@ -112,7 +112,7 @@ fn mutated_batches_are_refused_or_read_to_their_end() {
             return;
         };
         read_whole += 1;
-        // What is accepted encodes to the same bytes.
+        // Any accepted input must re-encode to the same bytes.
         let mut writer = BatchWriter::new();
         for record in &records {
             match record {

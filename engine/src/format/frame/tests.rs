@@ -1,4 +1,4 @@
-//! The bytes of a frame, and what makes one invalid.
+//! Tests of frame encoding and validation.
 #![allow(clippy::unwrap_used)]
 
 use testkit::mutate;
@@ -31,7 +31,7 @@ fn sample() -> Vec<u8> {
 
 #[test]
 fn the_bytes_are_these() {
-    // A change here is a change of the format: it needs a new version in the segment header.
+    // Changing these bytes changes the format and requires a new version in the segment header.
     #[rustfmt::skip]
     let golden: [u8; 72] = [
         0x02, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00, 0x00,

@@ -1,4 +1,4 @@
-//! The bytes of a stored pair are those of the Go marshaller, and read back.
+//! Tests that the encoding matches the Go marshaller's and round-trips.
 #![allow(clippy::unwrap_used)]
 
 use testkit::mutate;

@@ -1,4 +1,4 @@
-//! The page's bytes: a golden page, round trips, and every kind of damage found.
+//! A golden page, round trips and corruption detection.
 #![allow(clippy::unwrap_used)]
 
 use testkit::random::Random;
@@ -36,7 +36,7 @@ fn check(image: &[u8]) -> Result<Page, Fault> {
     Page::new(Bytes::copy_from_slice(image), PATH, &place())
 }
 
-/// A header with its own checksum made right again after a change.
+/// Recomputes the header checksum after a modification.
 fn reseal(image: &mut [u8]) {
     let crc = crc32c::crc32c(&image[..60]);
     put(image, 60, crc.to_le_bytes());

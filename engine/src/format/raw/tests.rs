@@ -1,4 +1,4 @@
-//! The checksum is CRC32C and can be continued.
+//! Tests of incremental CRC32C and out-of-bounds fields.
 
 use super::{bytes_at, crc, u32_at};
 

@@ -1,4 +1,4 @@
-//! The bytes of a stamp, and what is read from it.
+//! Tests of stamp encoding and classification.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
@@ -11,7 +11,7 @@ fn stamped(segment: u64, offset: u64) -> Vec<u8> {
 
 #[test]
 fn the_bytes_are_these() {
-    // A change here is a change of the format: it needs a new version in the segment header.
+    // Changing these bytes changes the format and requires a new version in the segment header.
     let mut sectors = vec![0; 2 * SECTOR_BYTES];
     stamp(&mut sectors, 0x0000_0001_0000_0203, 4096);
     assert_eq!(
@@ -35,7 +35,7 @@ fn a_stamp_tells_this_use_of_a_file_from_those_before() {
     assert_eq!(written(&sector, 9, 8192), Written::Now);
     assert_eq!(written(&sector, 10, 8192), Written::Before);
     assert_eq!(written(&[0; SECTOR_BYTES], 9, 8192), Written::Before);
-    // A later use, another place, and nothing anybody wrote.
+    // A stamp from a later segment, one from another offset, and garbage.
     assert_eq!(written(&sector, 8, 8192), Written::Damaged);
     assert_eq!(written(&sector, 9, 8704), Written::Damaged);
     assert_eq!(written(&[0xa5; SECTOR_BYTES], 9, 8192), Written::Damaged);

@@ -1,4 +1,4 @@
-//! The bytes of a segment's first block, and what makes it invalid.
+//! Tests of segment header encoding and validation.
 
 use testkit::random::Random;
 
@@ -26,7 +26,7 @@ fn sample() -> Vec<u8> {
 
 #[test]
 fn the_bytes_are_these() {
-    // A change here is a change of the format: it needs a new version.
+    // Changing these bytes changes the format and requires a new version.
     #[rustfmt::skip]
     let golden: [u8; 80] = [
         0x53, 0x54, 0x4f, 0x41, 0x57, 0x41, 0x4c, 0x00,
@@ -103,7 +103,7 @@ fn mutated_headers_are_the_same_or_none() {
     let mut survived = 0;
     for case in 0..5_000 {
         let mut block = random.scribble(&good);
-        // Both copies are hit more often than chance would do.
+        // Corrupt the second copy too: uniform mutation would rarely hit both.
         let copy = random.scribble(&good[..128]);
         block[2048..2048 + 128].copy_from_slice(&copy);
         match Header::parse(&block[..4096 - case % 4096]) {

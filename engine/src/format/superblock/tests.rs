@@ -1,4 +1,4 @@
-//! The superblock: golden bytes, damage, and its creation cut off at every operation.
+//! Superblock tests: golden bytes, corruption, and a crash at every step of creation.
 #![allow(clippy::unwrap_used)]
 
 use std::rc::Rc;
@@ -78,8 +78,8 @@ fn a_superblock_without_shards_is_refused() {
     ));
 }
 
-/// Creates with a crash at operation `at`, then returns what a restart finds. `None` when all
-/// operations went through before the crash.
+/// Runs `create` with a crash at operation `at` and checks what a restart finds. Returns whether it
+/// finished before the crash.
 fn crash_at(seed: u64, at: u64, ignored: Option<usize>) -> Result<bool, String> {
     let disk = MemoryDisk::new(seed);
     if let Some(ignored) = ignored {
@@ -141,7 +141,7 @@ fn mutated_superblocks_are_refused_or_make_sense() {
     mutate::feed(9, 5_000, &[&image[..used]], |bytes| {
         assert!(Superblock::decode(NAME, bytes).is_err());
     });
-    // Under checksums that are right.
+    // Mutate the payload but keep the checksums valid.
     let payload = &image[document::HEAD_BYTES..used];
     mutate::feed(10, 5_000, &[payload], |bytes| {
         if let Ok(read) = Superblock::decode(NAME, &KIND.encode(bytes)) {

@@ -47,7 +47,7 @@ fn entries_come_back_as_they_went() {
 fn votes_come_back_as_they_went() {
     let (head, mut bytes) = vote_frame(GroupId(1), VOTE_OF_7);
     assert_eq!(read_vote(&head, &bytes), Some((VOTE_OF_7, false)));
-    // As early versions wrote it of who had won.
+    // Early versions set this byte if the candidate had won.
     bytes[8] = 1;
     assert_eq!(read_vote(&head, &bytes), Some((VOTE_OF_7, true)));
     assert_eq!(read_vote(&head, b"short"), None);
@@ -57,7 +57,7 @@ fn votes_come_back_as_they_went() {
 fn cut_members_are_refused() {
     let members = members();
     let bytes = put_members(&members);
-    // There early versions ended.
+    // Records from early versions end at these two offsets.
     let second = bytes.len() - 3 * size_of::<u16>();
     let first = second - (size_of::<u64>() + size_of::<u32>() + 2 * size_of::<u64>());
     for cut in (0..bytes.len()).filter(|cut| ![first, second].contains(cut)) {

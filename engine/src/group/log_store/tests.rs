@@ -1,4 +1,4 @@
-//! What recovery makes of the frames of one group.
+//! Tests of replaying one group's frames during recovery.
 #![allow(clippy::unwrap_used)]
 
 use super::*;

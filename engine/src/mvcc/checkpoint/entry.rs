@@ -31,8 +31,8 @@ fn encode_version(out: &mut Vec<u8>, version: &Version) -> Result<(), Revision> 
         Value::Staged(_) => return Err(version.revision),
     };
     put(out, place * 2 + u64::from(version.lease != 0));
-    // Revisions and counters are never negative, and a create revision is never above its
-    // version's; should that be broken, the wrapped numbers come back as they were.
+    // Revisions and counters are never negative, and a create revision never exceeds its version's
+    // revision. Even if they did, the wrapped numbers would round-trip.
     put(out, version.revision.main as u64);
     put(out, version.revision.sub as u64);
     if let Value::Sealed(slot) = &version.value {
@@ -54,13 +54,13 @@ fn encode_version(out: &mut Vec<u8>, version: &Version) -> Result<(), Revision> 
 
 pub(super) struct Entry<'a> {
     pub(super) key: &'a [u8],
-    /// Versions of this entry, still to be taken with [`take_version`].
+    /// Number of versions that follow, to be read with [`take_version`].
     pub(super) versions: u64,
-    /// The next entry goes on with this key.
+    /// The next entry continues this key.
     pub(super) more: bool,
 }
 
-/// Takes the head of an entry off `bytes`; `None` if there is none.
+/// Consumes an entry header from `bytes`; `None` if it is truncated or malformed.
 pub(super) fn take_entry<'a>(bytes: &mut &'a [u8]) -> Option<Entry<'a>> {
     let key_len = take(bytes)?;
     let key = take_slice(bytes, key_len)?;
@@ -72,7 +72,7 @@ pub(super) fn take_entry<'a>(bytes: &mut &'a [u8]) -> Option<Entry<'a>> {
     })
 }
 
-/// Takes one version off `bytes`; `None` if there is none.
+/// Consumes one version from `bytes`; `None` if it is truncated or malformed.
 pub(super) fn take_version(bytes: &mut &[u8]) -> Option<Version> {
     let kind = take(bytes)?;
     let revision = Revision::new(take(bytes)? as i64, take(bytes)? as i64);

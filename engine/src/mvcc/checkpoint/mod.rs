@@ -1,10 +1,10 @@
-//! Checkpoints on disk: one index file for each shard and one manifest for all of them together
-//! (docs/design.md, rule 10). Called by the shards in bounded steps, and by recovery.
+//! Checkpoints on disk: one index file per shard and one manifest for all of them (docs/design.md,
+//! rule 10). Shards write them in bounded steps, and recovery reads them.
 //!
-//! All files lie in `checkpoint/`: `<generation>-<shard>.index` and `MANIFEST`. What makes a
-//! checkpoint safe is the order, each step only after the one before is durable: pages (`Pages::
-//! seal`), index files ([`IndexWriter::finish`]), their names, the manifest's bytes, its name
-//! ([`commit`]), and only then the removal of what came before.
+//! The files are `<generation>-<shard>.index` and `MANIFEST` in `checkpoint/`. Crash safety depends
+//! on each of these being durable before the next: pages (`Pages::seal`), index files
+//! ([`IndexWriter::finish`]), their directory entries, the manifest's contents, and its directory
+//! entry ([`commit`]). Only then is the previous checkpoint removed.
 
 mod entry;
 mod reader;
@@ -23,7 +23,7 @@ use crate::ids::{Revision, ShardId};
 pub use reader::IndexReader;
 pub use writer::{IndexSummary, IndexWriter};
 
-/// Directory of all checkpoints, below the root of the disk.
+/// The checkpoint directory, relative to the disk's root.
 pub const DIR: &str = "checkpoint";
 
 const NAME: &str = "MANIFEST";
@@ -33,8 +33,8 @@ const INDEX_SUFFIX: &str = ".index";
 /// Why a checkpoint could not be written or read.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum CheckpointError {
-    /// A file is damaged, foreign or refused by the disk. When the disk is full the checkpoint
-    /// failed and the former one stays.
+    /// A corrupt or foreign file, or an I/O error. If the disk is full, the previous checkpoint
+    /// remains current.
     #[error(transparent)]
     Fault(#[from] Fault),
     /// A version whose value is not in a page: it must be sealed before the checkpoint begins.
@@ -42,7 +42,7 @@ pub enum CheckpointError {
     Staged(Revision),
     #[error("keys of a checkpoint are not in order")]
     Order,
-    /// The index names a page file that the pages do not have.
+    /// The index references a page file that does not exist.
     #[error("page file {0} is named and not there")]
     NoFile(u32),
 }
@@ -65,28 +65,28 @@ impl From<CheckpointError> for Error {
     }
 }
 
-/// Puts a checkpoint in force: all its index files must be finished. When this returns it is
-/// durable and the files of former checkpoints are gone, unless the disk is too full for that.
+/// Makes a checkpoint current. All its index files must be finished. On success it is durable, and
+/// older checkpoints' files are removed unless the disk is too full for that.
 ///
-/// After a full disk the former checkpoint is in force, and its `generation` must not be used
-/// again by this process.
+/// If it fails because the disk is full, the previous checkpoint remains current, and this process
+/// must not reuse the failed `generation`.
 pub async fn commit<D: Disk>(disk: &D, manifest: &Manifest) -> Result<(), CheckpointError> {
-    // The names of the index files before the name that makes them count.
+    // The index files' directory entries must be durable before the manifest's.
     disk.sync_dir(DIR)
         .await
         .tried("sync of the directory", DIR)?;
     document::replace(disk, DIR, NAME, TEMP, &manifest.encode()).await?;
     match remove_others(disk, Some(manifest.generation)).await {
-        // Some file systems need room to remove a file. The next checkpoint removes it, too.
+        // Some file systems need free space to remove a file. The next checkpoint retries.
         Err(Fault::NoSpace { .. }) => Ok(()),
         removed => Ok(removed?),
     }
 }
 
-/// The manifest in force, or `None` where there is none.
+/// Reads the current manifest, or returns `None` if there is none.
 ///
-/// When this returns the manifest is durable even if the process that wrote it was killed before
-/// it could make its name so: what it does not name may be removed.
+/// The returned manifest is durable even if its writer was killed before syncing the directory, so
+/// the caller may remove files that it does not reference.
 pub async fn load_manifest<D: Disk>(
     disk: &D,
     identity: Identity,
@@ -109,7 +109,7 @@ pub fn manifest_path() -> String {
     join(DIR, NAME)
 }
 
-/// A file of some checkpoint, if there is any.
+/// The path of the manifest or, failing that, of any index file.
 pub async fn any_file<D: Disk>(disk: &D) -> Result<Option<String>, Fault> {
     let names = if_there(disk.list(DIR).await).tried("list", DIR)?;
     let names = names.unwrap_or_default();
@@ -128,8 +128,8 @@ fn generation(name: &str) -> Option<u64> {
     generation.parse().ok()
 }
 
-/// Removes the index files of all checkpoints but that of the generation `kept`. Only once it is
-/// certain that it is the last checkpoint there was, or that there was none; none may be under way.
+/// Removes all index files except those of generation `kept`. The caller must be certain that this
+/// is the latest checkpoint (for `None`, that there is none) and that none is in progress.
 ///
 /// # Errors
 /// The disk failed.

@@ -1,4 +1,4 @@
-//! Reading one shard's index file back: a chunk a step, everything checked on the way.
+//! Reads and validates one shard's index file, one chunk per step.
 
 use super::entry::{take_entry, take_version};
 use super::{CheckpointError, index_path};
@@ -15,13 +15,13 @@ pub struct IndexReader<D: Disk> {
     file: D::File,
     path: String,
     image: ShardImage,
-    /// Bytes read and not yet taken, which begin at `offset` of the file.
+    /// Read buffer, starting at file position `offset`. The first `taken` bytes are consumed.
     bytes: Vec<u8>,
     taken: usize,
     offset: u64,
     checksum: u32,
     chunks: u32,
-    /// A key whose versions go on in the next entry.
+    /// A key whose versions continue in the next entry.
     open: Option<(Key, Vec<Version>)>,
     last: Option<Key>,
     keys: u64,
@@ -67,8 +67,8 @@ impl<D: Disk> IndexReader<D> {
         Ok(reader)
     }
 
-    /// Reads one chunk and hands out its keys with their versions, in key order; `false` at the
-    /// end of the file. Nothing is to be trusted before the end was reached.
+    /// Reads one chunk and passes each key and its versions to `take`, in key order. Returns
+    /// `false` at the end of the file. The data is not fully validated until then.
     pub async fn step(
         &mut self,
         take: &mut impl FnMut(Key, Vec<Version>),
@@ -89,7 +89,7 @@ impl<D: Disk> IndexReader<D> {
         self.chunks += 1;
         match head.kind {
             ChunkKind::Entries => {
-                // Out of the reader, so that its other fields can be changed meanwhile.
+                // Move the buffer out so that `self` can be borrowed mutably.
                 let bytes = std::mem::take(&mut self.bytes);
                 let payload = &bytes[self.taken + CHUNK_HEAD_BYTES..self.taken + len];
                 let entries = self.entries(payload, head.entries, take);
@@ -126,7 +126,7 @@ impl<D: Disk> IndexReader<D> {
                     if self.last.as_ref().is_some_and(|last| *entry.key <= **last) {
                         return Err("order of the keys");
                     }
-                    // The count is not to be trusted with an allocation of any size.
+                    // The count is untrusted, so cap the allocation.
                     let room = entry.versions.min(bytes.len() as u64) as usize;
                     (Key::from(entry.key), Vec::with_capacity(room))
                 }
@@ -172,7 +172,7 @@ impl<D: Disk> IndexReader<D> {
         Ok(())
     }
 
-    /// Makes `len` bytes behind `taken` available.
+    /// Reads until the buffer holds at least `len` unconsumed bytes.
     async fn fill(&mut self, len: usize) -> Result<(), CheckpointError> {
         while self.bytes.len() - self.taken < len {
             let at = self.offset + self.bytes.len() as u64;
@@ -193,7 +193,7 @@ impl<D: Disk> IndexReader<D> {
         Ok(())
     }
 
-    /// Damage in the chunk that is being taken.
+    /// A corruption error at the current chunk's offset.
     fn bad(&self, what: &str) -> CheckpointError {
         Fault::corrupt(&self.path, self.offset + self.taken as u64, what).into()
     }

@@ -1,5 +1,4 @@
-//! Index files and manifests: round trips, damage, bounds, and a small store that is crashed at
-//! every operation and with every sync left out.
+//! Tests of index files and manifests: round trips, corruption, limits and crash safety.
 #![allow(clippy::unwrap_used)]
 
 mod store;
@@ -184,7 +183,7 @@ fn an_index_is_written_in_large_bounded_writes() {
     let summary = write(&disk, &entries(60_000));
     let writes = summary.bytes.div_ceil(WRITE_BYTES as u64);
     assert!(writes > 2);
-    // Its name, its writes and its sync.
+    // One create, the writes and one sync.
     assert_eq!(disk.operations() - before, writes + 2);
 }
 
@@ -241,7 +240,7 @@ fn any_flipped_bit_or_cut_of_an_index_is_found_with_file_and_offset() {
     only_this_image_reads(&disk, image);
 }
 
-/// Another checksum or length than the manifest's is an error.
+/// Asserts that a checksum or length that differs from the manifest's is an error.
 fn only_this_image_reads(disk: &MemoryDisk, image: ShardImage) {
     let wrong = |change: fn(&mut ShardImage)| {
         let mut other = image;
@@ -271,7 +270,7 @@ fn every_flipped_bit_of_a_small_index_is_found() {
     only_this_image_reads(&disk, image);
 }
 
-/// Writes an index file anew with its chunks chosen and ordered by `arrange`.
+/// Rewrites an index file with its chunks selected and ordered by `arrange`.
 fn rearranged(entries: &Entries, arrange: &dyn Fn(&mut Vec<Vec<u8>>)) -> MemoryDisk {
     let source = disk();
     write(&source, entries);
@@ -287,7 +286,7 @@ fn rearranged(entries: &Entries, arrange: &dyn Fn(&mut Vec<Vec<u8>>)) -> MemoryD
     arrange(&mut chunks);
     let mut out = bytes[..64].to_vec();
     chunks.iter().for_each(|chunk| out.extend_from_slice(chunk));
-    // Of the length that the manifest names, whatever is in it.
+    // Pad to the length in the manifest, so that the length check passes.
     out.resize(bytes.len().max(out.len().next_multiple_of(4096)), 0);
     let target = disk();
     let write = async {
@@ -456,8 +455,8 @@ fn a_million_keys() {
     println!("read: {:?}, {} versions", start.elapsed(), count.borrow());
 }
 
-/// Some file systems need room to change a directory. Whoever takes the former checkpoint to be in
-/// force then removes the files of the new one.
+/// Some file systems need free space to change a directory. If that error were retryable after the
+/// rename, the caller would assume the old checkpoint is current and remove the new one's files.
 #[test]
 fn a_manifest_that_has_its_name_is_in_force_on_a_full_disk() {
     let disk = disk();

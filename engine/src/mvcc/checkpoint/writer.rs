@@ -1,4 +1,4 @@
-//! Writing one shard's index file: entries pushed in bounded steps, written in large writes.
+//! Writes one shard's index file in bounded steps, with buffered I/O.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,10 @@ use crate::limits::{INDEX_CHUNK_BYTES, INDEX_CHUNK_BYTES_MAX, INDEX_ENTRY_VERSIO
 use crate::mvcc::pages::weight;
 use crate::mvcc::version::{Value, Version};
 
-/// Writes an index file. Push a step's entries, call [`IndexWriter::write_out`], and so on; a
-/// writer that is dropped leaves a file that the next start removes.
+/// Writes an index file. Alternate between pushing entries and [`IndexWriter::write_out`]. Dropping
+/// the writer leaves a partial file, which the next startup removes.
 pub struct IndexWriter<D: Disk> {
-    /// Gathers whole chunks.
+    /// Buffers finished chunks.
     file: FileWriter<D>,
     /// Payload of the chunk being filled.
     chunk: Vec<u8>,
@@ -26,17 +26,17 @@ pub struct IndexWriter<D: Disk> {
     live: BTreeMap<u32, u64>,
 }
 
-/// A finished index file: its line in the manifest, and what it holds.
+/// A finished index file's length and checksum, for the manifest, and its footer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IndexSummary {
     pub bytes: u64,
-    /// Checksum of the footer chunk, which chains all others.
+    /// Checksum of the footer chunk, which covers all earlier chunks.
     pub checksum: u32,
     pub footer: Footer,
 }
 
 impl<D: Disk> IndexWriter<D> {
-    /// Begins the index file of a shard. Fails if it is there already: a generation is used once.
+    /// Creates a shard's index file. Fails if it exists, since generations are never reused.
     pub async fn create(disk: &D, head: IndexHead) -> Result<Self, CheckpointError> {
         let path = index_path(head.generation, head.shard);
         let mut file = FileWriter::create(disk, path).await?;
@@ -54,8 +54,8 @@ impl<D: Disk> IndexWriter<D> {
         })
     }
 
-    /// Adds a key with its versions, tombstones too, oldest first. Keys must rise. A key without
-    /// versions is left out. After an error the checkpoint is to be given up.
+    /// Adds a key and its versions, oldest first, including tombstones. Keys must be strictly
+    /// ascending. A key without versions is skipped. After an error, abandon the checkpoint.
     pub fn push(&mut self, key: &[u8], versions: &[Version]) -> Result<(), CheckpointError> {
         if versions.is_empty() {
             return Ok(());
@@ -86,15 +86,15 @@ impl<D: Disk> IndexWriter<D> {
         Ok(())
     }
 
-    /// Writes what is gathered; see [`FileWriter::write_out`].
+    /// Writes buffered chunks; see [`FileWriter::write_out`].
     pub async fn write_out(&mut self) -> Result<(), CheckpointError> {
         Ok(self.file.write_out().await?)
     }
 
-    /// Ends the file and makes it durable; its name becomes durable with [`super::commit`].
+    /// Writes the footer and syncs the file. [`super::commit`] syncs the directory.
     ///
-    /// `files` are the page files there are now ([`crate::mvcc::pages::Pages::files`]); those that
-    /// no entry names are left out.
+    /// `files` lists the current page files ([`crate::mvcc::pages::Pages::files`]). The footer
+    /// omits those that no entry references.
     pub async fn finish(mut self, files: &[FileImage]) -> Result<IndexSummary, CheckpointError> {
         if self.entries > 0 {
             self.close_chunk(ChunkKind::Entries);

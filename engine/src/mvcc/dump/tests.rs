@@ -1,4 +1,4 @@
-//! A dump against a plain rendering of what etcd's bucket holds, over random histories.
+//! Compares dumps with a simple model of etcd's bucket, over random histories.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -106,7 +106,7 @@ fn a_dump_is_what_the_last_compaction_left() {
         let (mut index, bucket) = random(&mut rng, 60);
         let at = rng.random_range(1..=60);
         let compacted = rng.random_range(0..=at);
-        // An earlier compaction is swept, or half swept; the one that counts is not begun.
+        // Sweep an earlier compaction fully or partly. The dump's own compaction has not started.
         index.compact_begin(rng.random_range(0..=compacted));
         index.compact_step(rng.random_range(0..80), &mut Vec::new());
         let mut walk = DumpWalk::new(at, compacted);

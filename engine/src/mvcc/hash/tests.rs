@@ -1,4 +1,4 @@
-//! HashKV against a plain rendering of what etcd computes, over random histories.
+//! Compares HashKV with a simple model of etcd's algorithm, over random histories.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeSet;
@@ -9,8 +9,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 
-/// etcd's bucket and hasher, line by line the slow way: all records ever written, less what the
-/// compactions deleted.
+/// A naive model of etcd's bucket and hasher. Holds all records that compaction has not removed.
 #[derive(Default)]
 struct Etcd {
     records: BTreeMap<Revision, (Vec<u8>, Version)>,
@@ -26,7 +25,7 @@ impl Etcd {
         upto.map(|(key, version)| (&key[..], version)).collect()
     }
 
-    /// `Keep` of the index: what is alive at `rev`.
+    /// etcd's index `Keep`: the revisions that are live at `rev`.
     fn keep(&self, rev: i64) -> BTreeSet<Revision> {
         let newest = self.newest(rev);
         newest
@@ -36,7 +35,7 @@ impl Etcd {
             .collect()
     }
 
-    /// `Compact` of the index: the same with deletes at `rev`.
+    /// etcd's index `Compact`: like `keep`, plus the deletes at `rev`.
     fn keep_compacting(&self, rev: i64) -> BTreeSet<Revision> {
         let newest = self.newest(rev).into_values();
         let kept = newest.filter(|v| !v.is_delete() || v.revision.main == rev);
@@ -181,7 +180,7 @@ impl World {
         self.etcd.compact(rev);
         for shard in &mut self.shards {
             shard.compact_begin(rev);
-            // Not always to the end: what is still there must not count.
+            // Sometimes stop the sweep early: unswept versions must not affect the hash.
             let changes = *[0, 3, usize::MAX].get(self.rng.random_range(0..3)).unwrap();
             shard.compact_step(changes, &mut Vec::new());
         }
@@ -268,7 +267,7 @@ fn a_walk_that_a_compaction_overtakes_says_so() {
     }
 }
 
-/// A store larger than memory: what is loaded for a step is let go of as soon as that made way.
+/// The store may exceed memory, so pages must be releasable as soon as a step makes progress.
 #[test]
 fn a_walk_needs_few_pages_at_a_time() {
     let mut index = Index::new();
@@ -296,7 +295,7 @@ fn a_walk_needs_few_pages_at_a_time() {
         keep_any: true,
     };
     let mut walk = HashWalk::new(ask);
-    // As the shard does: pages of one attempt must not push out those of the one before.
+    // Like the shard, keep pages pinned across attempts so that new ones cannot evict them.
     let mut held: Vec<PageId> = Vec::new();
     let mut most = 0;
     loop {

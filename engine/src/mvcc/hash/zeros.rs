@@ -1,17 +1,17 @@
-//! What zero bytes behind some bytes make of their CRC-32C. With it the CRC of two pieces follows
-//! from those of each, in far less time than that of the `crc32c` crate takes.
+//! Shifts a CRC-32C by a number of zero bytes. This gives the CRC of a concatenation from the CRCs
+//! of its pieces, much faster than the `crc32c` crate's combine function.
 
-/// For each bit of a CRC, what becomes of it: the CRC's is the sum of those.
+/// A 32x32 matrix over GF(2). Element `i` is the image of CRC bit `i`.
 type Effect = [u32; 32];
 
-/// The polynomial, the highest power in the lowest bit.
+/// The CRC-32C polynomial, bit-reversed.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
-/// Of one zero byte, of two, of four and so on.
+/// Element `n` is the matrix for 2^n zero bytes.
 static POWERS: [Effect; 32] = powers();
 
 const fn powers() -> [Effect; 32] {
-    // Of one zero bit.
+    // Start with the matrix for one zero bit.
     let mut effect = [POLYNOMIAL; 32];
     let mut bit = 1;
     while bit < 32 {
@@ -47,7 +47,7 @@ pub const fn times(effect: &Effect, mut crc: u32) -> u32 {
     sum
 }
 
-/// The CRC with so many zero bytes more.
+/// Shifts `crc` by `bytes` zero bytes.
 pub fn append(mut crc: u32, mut bytes: u32) -> u32 {
     while bytes != 0 {
         crc = times(&POWERS[bytes.trailing_zeros() as usize], crc);

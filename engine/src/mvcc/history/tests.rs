@@ -1,4 +1,4 @@
-//! The queue of changes is found in by revision, whatever its length.
+//! Tests of seeking by revision in histories of any length.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::VecDeque;
@@ -18,7 +18,7 @@ fn it_is_a_queue_that_can_be_searched_at_every_length() {
     let mut history = History::default();
     let mut model = VecDeque::new();
     let mut next = 0;
-    // Rises and falls across several chunk borders, from both ends.
+    // Grow and shrink across several chunk boundaries, at both ends.
     for (push, front, back) in [(3000, 1000, 10), (10, 1500, 0), (2048, 0, 2500), (1, 49, 0)] {
         for _ in 0..push {
             history.push(change(next));

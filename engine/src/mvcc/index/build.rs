@@ -1,5 +1,5 @@
-//! Building an index from a checkpoint: entries come in key order, the tree is built in one pass
-//! and the history sorted once.
+//! Bulk-loads an index from a checkpoint. Entries arrive in key order, so the tree is built in one
+//! pass, and the history is sorted once.
 
 use super::Index;
 use super::tree::Tree;
@@ -9,7 +9,7 @@ use crate::mvcc::history::{Change, History};
 use crate::mvcc::key_lifetimes::{KeyLifetimes, turns};
 use crate::mvcc::{Key, PageSlot, Value, Version};
 
-/// Takes entries in key order and makes an index of them.
+/// Builds an index from entries in key order.
 #[derive(Debug)]
 pub struct Builder {
     index: Index,
@@ -35,11 +35,11 @@ impl Builder {
         }
     }
 
-    /// Adds a key with its versions, oldest first. What compaction has made unreachable, because
-    /// its sweep had not come to an end, is dropped at once.
+    /// Adds a key and its versions, oldest first. Drops any compacted versions that an unfinished
+    /// sweep left in the checkpoint.
     ///
     /// # Errors
-    /// `Storage` where keys or revisions do not rise: the input is damaged.
+    /// `Storage` if keys or revisions are not ascending, which means the input is corrupt.
     pub fn push(&mut self, key: Key, versions: Vec<Version>) -> Result<(), Error> {
         let last = self.ids.last().map(|&id| self.index.slab.key(id));
         if last.is_some_and(|last| last >= &*key) {
@@ -73,10 +73,10 @@ impl Builder {
         Ok(())
     }
 
-    /// The index, and the places of versions that were dropped on the way.
+    /// Returns the index and the page slots of the dropped versions.
     ///
     /// # Errors
-    /// `Storage` where two changes have one revision: the input is damaged.
+    /// `Storage` if two changes have the same revision, which means the input is corrupt.
     pub fn finish(mut self) -> Result<(Index, Vec<PageSlot>), Error> {
         self.changes.sort_unstable();
         let mut history = History::default();
@@ -93,7 +93,7 @@ impl Builder {
         self.index.lifetimes = KeyLifetimes::of(self.born, self.died);
         self.index.staging.changes.make_contiguous().sort_unstable();
         self.index.tree = Tree::build(&self.index.slab, &self.ids);
-        // Everything was compacted on the way in; this notes it.
+        // `push` already compacted every entry. This only marks the sweep as done.
         while !self.index.compact_step(usize::MAX, &mut self.dropped) {}
         Ok((self.index, self.dropped))
     }
@@ -119,7 +119,7 @@ impl Builder {
                 staging.changes.push_back(change);
             }
         }
-        // Below the compacted revision nothing is counted any more.
+        // Counts are never requested below the compaction revision.
         for (revision, is_birth) in turns(slab[id].versions()) {
             if revision.main > *compacted {
                 let list = if is_birth {

@@ -1,5 +1,4 @@
-//! Checking what must always hold between the parts of an index. Called by tests and the
-//! simulator, at any moment between two calls.
+//! Invariant checks for tests and the simulator. They must pass between any two index operations.
 
 use super::Index;
 use crate::ids::Revision;
@@ -8,10 +7,10 @@ use crate::mvcc::history::Change;
 use crate::mvcc::key_lifetimes::turns;
 
 impl Index {
-    /// Walks the whole index and returns the first inconsistency as the error.
+    /// Checks the invariants of the whole index.
     ///
     /// # Errors
-    /// The first broken invariant, in words.
+    /// A description of the first violation.
     pub fn check(&self) -> Result<(), String> {
         self.tree.check(&self.slab)?;
         let counts = self.tree.counts();
@@ -70,7 +69,7 @@ impl Index {
         }
     }
 
-    /// Compares the births and deaths that are noted with those that the versions show.
+    /// Checks the recorded key creations and deletions against the versions.
     fn check_lives(&self) -> Result<(), String> {
         let (mut born, mut died) = (Vec::new(), Vec::new());
         self.seek_entries(None, usize::MAX, |_, entry| {

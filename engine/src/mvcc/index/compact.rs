@@ -1,36 +1,36 @@
-//! Dropping versions that a compaction made unreachable, in bounded steps between other work.
-//! Driven by the shard's background task.
+//! Sweeps the versions that a compaction made unreachable. The shard's background task drives it in
+//! bounded steps.
 //!
-//! At revision C every key keeps its newest version up to C, but not a delete below C; a delete
-//! at C itself stays for watches that begin at C. These are etcd's rules
+//! After compacting at C, every key keeps its newest version up to C, unless that is a delete below
+//! C. A delete at C itself stays for watches that start at C. These are etcd's rules
 //! (`server/storage/mvcc/key_index.go`).
 //!
-//! The work follows the history, not the keys: a version can only go because a later change up to
-//! C replaced it (or is a delete), and that change is in the history. Passed changes leave the
-//! history, so each write is visited about once, however many keys there are.
+//! The sweep walks the history instead of the keys: a version is dropped only if it is a delete or
+//! a change up to C superseded it, and either change is in the history. Swept changes leave the
+//! history, so each write is visited about once, regardless of the number of keys.
 
 use super::Index;
 use crate::mvcc::history::Change;
 use crate::mvcc::{PageSlot, Value, Version};
 
-/// How far the sweep behind the newest compaction is.
+/// Progress of the latest compaction's sweep.
 #[derive(Debug, Default)]
 pub(super) struct Sweep {
-    /// Changes at the compaction revision itself that are done; they stay in the history.
+    /// Number of swept changes at the compaction revision itself. They stay in the history.
     at_revision: usize,
     done: bool,
 }
 
 impl Index {
-    /// The newest compaction revision, 0 before the first (etcd reports -1 then). Reads below it
-    /// are to be refused, whether or not the sweep has come to an end.
+    /// The latest compaction revision, or 0 if there is none (etcd reports -1). Reads below it must
+    /// be rejected even if the sweep is unfinished.
     pub fn compacted(&self) -> i64 {
         self.compacted
     }
 
-    /// Compacts at `rev`: from here on nothing below it may be read. The versions are dropped by
-    /// [`Index::compact_step`]; a sweep that is under way goes on with the new revision. A `rev`
-    /// that is not above the former changes nothing.
+    /// Sets the compaction revision, below which nothing may be read. [`Index::compact_step`] drops
+    /// the versions; a sweep in progress continues with the new revision. Does nothing unless `rev`
+    /// is above the current compaction revision.
     pub fn compact_begin(&mut self, rev: i64) {
         if rev > self.compacted {
             self.compacted = rev;
@@ -38,8 +38,8 @@ impl Index {
         }
     }
 
-    /// Looks at up to `changes` changes and appends the places of dropped versions to `dropped`.
-    /// Returns whether the sweep has come to an end.
+    /// Sweeps up to `changes` changes and appends the page slots of dropped versions to `dropped`.
+    /// Returns whether the sweep is finished.
     pub fn compact_step(&mut self, changes: usize, dropped: &mut Vec<PageSlot>) -> bool {
         for _ in 0..changes {
             if self.sweep.done {
@@ -81,7 +81,7 @@ impl Index {
         }
     }
 
-    /// Takes a version that left its entry off the books; returns its place in a page.
+    /// Updates the counters for a removed version. Returns its page slot if it was sealed.
     pub(super) fn forget(&mut self, version: Version) -> Option<PageSlot> {
         self.versions -= 1;
         match version.value {

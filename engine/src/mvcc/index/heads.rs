@@ -1,8 +1,7 @@
-//! Searching sorted keys with few cache misses: a node keeps the eight bytes that follow what all
-//! its keys begin with, so that nearly every comparison stays inside the node. Used by both kinds
-//! of tree node.
+//! Cache-friendly key search for leaf and inner nodes. For each key, a node stores its "head": the
+//! eight bytes after the node's common prefix. Most comparisons need only the heads.
 
-/// Most keys in one node.
+/// Maximum number of keys in a node.
 pub(super) const CAP: usize = 64;
 
 #[derive(Debug)]
@@ -26,7 +25,7 @@ impl Heads {
         self.len
     }
 
-    /// Takes the heads of `len` sorted keys anew.
+    /// Recomputes the prefix and heads from `len` sorted keys.
     pub fn rebuild<'a>(&mut self, len: usize, key: impl Fn(usize) -> &'a [u8]) {
         self.len = len;
         if len == 0 {
@@ -37,7 +36,7 @@ impl Heads {
         self.refill(key);
     }
 
-    /// Notes that `key(place)` was put among the keys at `place`; `key` gives the keys with it.
+    /// Adds the head of a key inserted at `place`. `key` must already reflect the insertion.
     pub fn insert<'a>(&mut self, place: usize, key: impl Fn(usize) -> &'a [u8]) {
         assert!(self.len < CAP);
         let new = key(place);
@@ -60,7 +59,7 @@ impl Heads {
         self.len -= 1;
     }
 
-    /// Where `wanted` is (`Ok`) or would be put (`Err`).
+    /// The position of `wanted` (`Ok`) or its insertion point (`Err`).
     pub fn search<'a>(
         &self,
         wanted: &[u8],
@@ -80,8 +79,8 @@ impl Heads {
         self.search_shared(wanted, key)
     }
 
-    /// Where `wanted` is, if it is there: [`Self::search`] without looking at the shared prefix,
-    /// which saves a cache miss. A key with another prefix only fails to equal what it finds.
+    /// Exact-match lookup. Unlike [`Self::search`], it skips the shared prefix, which saves a cache
+    /// miss. A key with a different prefix still fails the final full comparison.
     pub fn find<'a>(&self, wanted: &[u8], key: impl Fn(usize) -> &'a [u8]) -> Option<usize> {
         if wanted.len() < self.shared {
             return None;
@@ -96,8 +95,8 @@ impl Heads {
     ) -> Result<usize, usize> {
         let wanted_head = head(wanted, self.shared);
         let heads = &self.heads[..self.len];
-        // All heads are looked at: the loads do not wait for each other, as those of a binary
-        // search would, and a node is mostly not in the cache.
+        // Scan linearly: the node is usually not in the CPU cache, and these loads are independent,
+        // unlike those of a binary search.
         let mut low = heads
             .iter()
             .map(|&h| usize::from(h < wanted_head))
@@ -107,7 +106,7 @@ impl Heads {
                 .iter()
                 .take_while(|&&h| h == wanted_head)
                 .count();
-        // Equal heads: the keys themselves decide. Also for one, since a head is padded.
+        // Compare full keys among equal heads, even if there is only one, since heads are padded.
         while low < high {
             let middle = low + (high - low) / 2;
             match key(middle).cmp(wanted) {
@@ -125,7 +124,7 @@ impl Heads {
         }
     }
 
-    /// Returns the first inconsistency as the error, given the keys.
+    /// Checks the heads against the keys and returns the first inconsistency.
     pub fn check<'a>(&self, key: impl Fn(usize) -> &'a [u8]) -> Result<(), String> {
         for place in 0..self.len {
             if key(place).get(..self.shared) != key(0).get(..self.shared) {
@@ -142,7 +141,7 @@ impl Heads {
     }
 }
 
-/// The eight bytes after the first `skip`, padded with zeros: orders keys as far as it goes.
+/// The eight bytes after the first `skip`, zero-padded. Unequal heads sort like their keys.
 fn head(key: &[u8], skip: usize) -> u64 {
     let rest = key.get(skip..).unwrap_or(&[]);
     if let Some(full) = rest.first_chunk::<8>() {

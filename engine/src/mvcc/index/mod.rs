@@ -1,8 +1,8 @@
-//! Which keys there are, which versions each has, and where their values lie: the index of one
-//! shard, in memory. The shard's evaluation, reads and background work all go through it.
+//! A shard's in-memory index of keys, their versions and the locations of their values. Evaluation,
+//! reads and background work all use it.
 //!
-//! A key has an entry in a slab; a B+tree orders the entries' numbers and counts the living keys
-//! of every subtree; the history lists changes by revision. Everything is synchronous and
+//! Each key has an entry in a slab. A B+tree orders the entry ids by key and counts the live keys
+//! in every subtree. The history lists changes by revision. All operations are synchronous and
 //! deterministic.
 
 mod build;
@@ -28,7 +28,7 @@ pub use self::build::Builder;
 pub use self::range::Counter;
 pub use self::staging::Unsealed;
 
-/// Bytes of a version in a checkpoint: revisions, version, lease and place.
+/// Estimated size of a version in a checkpoint: revisions, version, lease and page slot.
 const VERSION_BYTES: u64 = 56;
 
 #[derive(Debug)]
@@ -40,26 +40,26 @@ pub struct Index {
     staging: Staging,
     pub(super) compacted: i64,
     sweep: Sweep,
-    /// Versions in all entries.
+    /// Total number of versions.
     versions: u64,
     key_bytes: u64,
-    /// No staged version is newer.
+    /// Upper bound on the revisions in the index.
     newest: Revision,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IndexStats {
-    /// Keys, with those that are deleted and not yet compacted.
+    /// Number of keys, including deleted ones that are not yet compacted.
     pub keys: u64,
     pub live_keys: u64,
-    /// Versions, deletes included.
+    /// Number of versions, including deletes.
     pub versions: u64,
     /// Bytes of values in memory, not yet in a page.
     pub staged_bytes: u64,
     pub changes: u64,
-    /// Roughly the bytes of memory held, without staged values.
+    /// Approximate memory usage, excluding staged values.
     pub memory_bytes: u64,
-    /// Roughly the bytes that keys and versions take in a checkpoint.
+    /// Approximate size of the keys and versions in a checkpoint.
     pub stored_bytes: u64,
 }
 
@@ -85,10 +85,10 @@ impl Index {
         }
     }
 
-    /// Adds the newest version of `key`; revisions rise from call to call.
+    /// Adds a new version of `key`.
     ///
     /// # Panics
-    /// If `version.revision` is not above every one before: the caller is at fault.
+    /// If `version.revision` is not greater than every revision in the index.
     pub fn stage(&mut self, key: &[u8], version: Version) {
         assert!(self.newest < version.revision, "revisions must rise");
         self.newest = version.revision;
@@ -127,13 +127,12 @@ impl Index {
         }
     }
 
-    /// The newest version of `key`, also where it is a delete.
+    /// The newest version of `key`, even if it is a delete.
     pub fn newest(&self, key: &[u8]) -> Option<&Version> {
         self.entry(key)?.versions().last()
     }
 
-    /// The version of `key` that is alive at revision `rev`; `None` where the key is absent or
-    /// deleted then.
+    /// The version of `key` visible at `rev`; `None` if the key was absent or deleted then.
     pub fn at(&self, key: &[u8], rev: i64) -> Option<&Version> {
         self.entry(key)?.at(rev)
     }
@@ -143,8 +142,8 @@ impl Index {
         self.entry(key)?.version_of(revision)
     }
 
-    /// The version of `key` that was alive before revision `rev_main`; `None` where there was
-    /// none or compaction has passed that revision (etcd's rule for `prev_kv` of watch events).
+    /// The version of `key` visible just before `rev_main`. `None` if there was none or that
+    /// revision is compacted (etcd's rule for `prev_kv` in watch events).
     pub fn previous(&self, key: &[u8], rev_main: i64) -> Option<&Version> {
         let before = rev_main.checked_sub(1)?;
         if before < self.compacted {
@@ -153,12 +152,11 @@ impl Index {
         self.at(key, before)
     }
 
-    /// Gives the version of `key` written at `revision` a new place: a staged one that was sealed,
-    /// or one whose page was rewritten. Returns the former place; `None` where the version is
-    /// gone, and then the new place is garbage.
+    /// Updates the location of the value of `key` at `revision`, after sealing or a page rewrite.
+    /// Returns the old location, or `None` if the version is gone, which makes the new one garbage.
     ///
     /// # Panics
-    /// If a version in a page is to be staged again: the caller is at fault.
+    /// If the version is sealed and `place` is staged.
     pub fn reseat(&mut self, key: &[u8], revision: Revision, place: Value) -> Option<Value> {
         let id = self.tree.find(&self.slab, key)?;
         let version = self.slab[id].version_of_mut(revision)?;
@@ -167,7 +165,7 @@ impl Index {
         }
         let was_staged = matches!(version.value, Value::Staged(_));
         if let Value::Staged(bytes) = &place {
-            // Back into memory would need a place in the list of staged versions.
+            // Restaging would require reinserting the version into the staging list.
             assert!(was_staged, "a version in a page cannot be staged again");
             self.staging.bytes += bytes.len() as u64;
         }
@@ -179,8 +177,8 @@ impl Index {
         Some(former)
     }
 
-    /// Forgets every version above revision `rev`: an epoch ended and only the settled
-    /// prefix is left. `rev` is not below the compaction revision. Returns the keys that had any.
+    /// Drops every version above `rev`, to roll back to the settled prefix when an epoch ends.
+    /// `rev` must not be below the compaction revision. Returns the affected keys.
     pub fn drop_above(&mut self, rev: i64) -> Vec<Key> {
         debug_assert!(rev >= self.compacted, "what is compacted was settled");
         let mut keys = Vec::new();
@@ -210,7 +208,7 @@ impl Index {
         keys
     }
 
-    /// What the index holds. Cheap enough to ask once a second.
+    /// Size statistics. Cheap enough to call once a second.
     pub fn stats(&self) -> IndexStats {
         let counts = self.tree.counts();
         IndexStats {
@@ -226,7 +224,7 @@ impl Index {
 
     fn memory_bytes(&self) -> u64 {
         let keys = self.slab.len() as u64;
-        // A key is one allocation with two counters and the allocator's word.
+        // Each key is one allocation with two reference counts and a word of allocator overhead.
         let key_heap = self.key_bytes + keys * 24;
         let more_versions = self.versions.saturating_sub(keys) * size_of::<Version>() as u64;
         let lists = self.history.memory_bytes()
@@ -242,14 +240,14 @@ impl Index {
         Some(&self.slab[id])
     }
 
-    /// The entry whose newest version is `change`, if it still is.
+    /// The entry of `change`, if that is still its newest version.
     fn entry_of(&mut self, change: Change) -> Option<&mut slab::Entry> {
         let entry = &mut self.slab[change.id];
         let newest = entry.versions().last()?;
         (newest.revision == change.revision()).then_some(entry)
     }
 
-    /// Takes an entry without versions out of tree and slab; its tree bit must be as before.
+    /// Removes an entry that has no versions. Its live bit in the tree must not have been updated.
     pub(super) fn remove_entry(&mut self, id: u32) {
         self.key_bytes -= self.slab.key(id).len() as u64;
         self.tree.remove(&self.slab, id);

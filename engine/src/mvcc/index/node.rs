@@ -1,5 +1,5 @@
-//! The nodes of the tree: leaves hold entry numbers in key order, inner nodes hold children with
-//! how many keys, and how many living ones, each has below it. Used by `tree` and `build`.
+//! B+tree nodes. Leaves hold entry ids in key order. Inner nodes hold children, with the number of
+//! keys and of live keys under each.
 
 use std::ops::ControlFlow;
 
@@ -7,16 +7,16 @@ use super::super::Key;
 use super::heads::{CAP, Heads};
 use super::slab::Slab;
 
-/// A node smaller than this looks for a neighbour to be joined with.
+/// A node smaller than this is merged with a sibling if possible.
 const SMALL: usize = CAP / 4;
 
-/// Two neighbours are joined where the result has at most this many.
+/// Maximum size of a merged node.
 const JOINED: usize = CAP * 3 / 4;
 
-/// Entries that a walk brings into the cache together.
+/// Number of entries that a walk prefetches at a time.
 const WARMED: usize = 16;
 
-/// Keys below a node, and those whose newest version is no delete.
+/// The number of keys in a subtree, and how many are live (newest version is not a delete).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::mvcc) struct Counts {
     pub keys: u64,
@@ -50,7 +50,7 @@ pub(super) enum Node {
 pub(super) struct Leaf {
     pub heads: Heads,
     pub ids: [u32; CAP],
-    /// Bit i: entry i is alive.
+    /// Bit i is set if entry i is live.
     pub live: u64,
 }
 
@@ -58,16 +58,16 @@ pub(super) struct Leaf {
 #[derive(Debug)]
 pub(super) struct Inner {
     pub heads: Heads,
-    /// Separator i: no key of child i reaches it, no key of child i+1 lies below it.
+    /// Invariant: `keys of child i < seps[i] <= keys of child i + 1`.
     pub seps: Vec<Key>,
     pub kids: Vec<Node>,
-    /// Keys below each child.
+    /// Number of keys under each child.
     pub keys: Vec<u32>,
-    /// Living keys below each child.
+    /// Number of live keys under each child.
     pub live: Vec<u32>,
 }
 
-/// The right half of a node that was split, and the separator below it.
+/// The separator and the new right sibling, if a node was split.
 pub(super) type Split = Option<(Key, Node)>;
 
 impl Leaf {
@@ -79,7 +79,7 @@ impl Leaf {
         }
     }
 
-    /// Of sorted entries, at most [`CAP`].
+    /// Builds a leaf from at most [`CAP`] entries in key order.
     pub fn of(slab: &Slab, ids: &[u32]) -> Self {
         assert!(ids.len() <= CAP);
         let mut leaf = Self::new();
@@ -95,7 +95,7 @@ impl Leaf {
         &self.ids[..self.heads.len()]
     }
 
-    /// Where `key` is or belongs.
+    /// The position of `key` (`Ok`) or its insertion point (`Err`).
     pub fn search(&self, slab: &Slab, key: &[u8]) -> Result<usize, usize> {
         self.heads.search(key, |i| slab.key(self.ids[i]))
     }
@@ -107,7 +107,7 @@ impl Leaf {
             return None;
         }
         let mut right = if place == CAP {
-            // Ascending inserts split at the end, so that the nodes they leave stay full.
+            // Split at the end, so that ascending inserts leave full nodes.
             Self::new()
         } else {
             let right = Self::of(slab, &self.ids[CAP / 2..]);
@@ -145,7 +145,7 @@ impl Leaf {
 }
 
 impl Inner {
-    /// Of children and the separators between them, at most [`CAP`] children.
+    /// Builds a node from at most [`CAP`] children and the separators between them.
     pub fn of(seps: Vec<Key>, kids: Vec<Node>) -> Self {
         assert_eq!(seps.len() + 1, kids.len());
         assert!(kids.len() <= CAP);
@@ -160,7 +160,7 @@ impl Inner {
         inner
     }
 
-    /// The child where `key` is or belongs.
+    /// The index of the child whose range covers `key`.
     pub fn child(&self, key: &[u8]) -> usize {
         match self.heads.search(key, |i| &self.seps[i]) {
             Ok(place) => place + 1,
@@ -168,7 +168,7 @@ impl Inner {
         }
     }
 
-    /// The sum over the children before `place`.
+    /// The total counts of the children before `place`.
     pub fn before(&self, place: usize) -> Counts {
         let sum = |counts: &[u32]| counts.iter().map(|&n| u64::from(n)).sum();
         Counts {
@@ -195,7 +195,7 @@ impl Inner {
             self.heads.insert(place, |i| &seps[i]);
             return None;
         }
-        // As in leaves, children that are added at the end leave full nodes behind.
+        // As with leaves, an append splits at the end and leaves a full node.
         let at = if place + 2 == self.kids.len() {
             CAP
         } else {
@@ -211,8 +211,7 @@ impl Inner {
         Some((sep, Node::Inner(Box::new(right))))
     }
 
-    /// Joins child `place` with a neighbour where it has become small, or drops it where it is
-    /// empty.
+    /// Merges child `place` with a sibling if it is underfull, or removes it if it is empty.
     fn tend(&mut self, slab: &Slab, place: usize) {
         let len = self.kids[place].len();
         if len >= SMALL || self.kids.len() == 1 {
@@ -266,7 +265,7 @@ impl Node {
         }
     }
 
-    /// Adds an entry whose key is not there.
+    /// Inserts an entry. Its key must not be in the tree.
     pub fn insert(&mut self, slab: &Slab, id: u32) -> Split {
         match self {
             Self::Leaf(leaf) => leaf.insert(slab, id),
@@ -284,7 +283,7 @@ impl Node {
         }
     }
 
-    /// Takes an entry out, whose key is still in the slab.
+    /// Removes an entry. Its key must still be in the slab.
     pub fn remove(&mut self, slab: &Slab, id: u32) {
         match self {
             Self::Leaf(leaf) => {
@@ -300,7 +299,7 @@ impl Node {
         }
     }
 
-    /// Notes that an entry came to life or died; returns whether that was news.
+    /// Updates an entry's live bit from the slab. Returns whether it changed.
     pub fn set_live(&mut self, slab: &Slab, id: u32) -> bool {
         match self {
             Self::Leaf(leaf) => {
@@ -327,8 +326,7 @@ impl Node {
         }
     }
 
-    /// Calls `f` with each entry in key order, from the first key that `from` admits: a key, and
-    /// whether it is itself inside.
+    /// Calls `f` with each entry in key order. `from` is the lower bound, as (key, inclusive).
     pub fn walk<F>(&self, slab: &Slab, from: Option<(&[u8], bool)>, f: &mut F) -> ControlFlow<()>
     where
         F: FnMut(u32) -> ControlFlow<()>,

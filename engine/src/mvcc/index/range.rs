@@ -1,4 +1,4 @@
-//! Counting and walking: ranges at a revision, all keys from a point, and changes by revision.
+//! Counts and scans: key ranges at a revision, all keys from a start key, and changes by revision.
 
 use std::ops::ControlFlow;
 
@@ -11,14 +11,14 @@ use crate::keys::KeyRange;
 use crate::mvcc::{Key, Version};
 
 impl Index {
-    /// How many keys of `range` are alive at revision `rev`.
+    /// The number of keys in `range` that are live at `rev`.
     ///
-    /// All at once, however long that is: see [`Counter`] for steps.
+    /// The work is unbounded. Use [`Counter`] to count in steps.
     pub fn count(&self, range: &KeyRange, rev: i64) -> u64 {
         self.count_within(range, rev, usize::MAX).unwrap_or(0)
     }
 
-    /// [`Index::count`] where looking at `budget` keys or changes is enough for it.
+    /// Like [`Index::count`], but returns `None` after examining `budget` keys or changes.
     pub fn count_within(&self, range: &KeyRange, rev: i64, budget: usize) -> Option<u64> {
         self.count_now(range, rev).or_else(|| {
             let counted = Counter::new(range.clone(), rev.max(self.compacted)).step(self, budget);
@@ -26,7 +26,7 @@ impl Index {
         })
     }
 
-    /// Most keys or changes that [`Index::count`] looks at, in two descents.
+    /// Upper bound on the keys or changes that [`Index::count`] examines. Costs two tree descents.
     pub fn count_looks_at(&self, range: &KeyRange, rev: i64) -> u64 {
         let changed = self.lifetimes.len_above(rev.max(self.compacted)) as u64;
         changed.min(self.count_at_most(range))
@@ -36,7 +36,7 @@ impl Index {
         self.newest
     }
 
-    /// The count, if two descents of the tree are enough for it.
+    /// The count, if it takes no more than two tree descents.
     pub(super) fn count_now(&self, range: &KeyRange, rev: i64) -> Option<u64> {
         if let KeyRange::One(key) = range {
             return Some(u64::from(self.at(key, rev).is_some()));
@@ -44,7 +44,8 @@ impl Index {
         (self.lifetimes.len_above(rev) == 0).then(|| self.counts_in(range).live)
     }
 
-    /// Upper bound of what [`Index::scan_from`] finds in `range` at any revision, in two descents.
+    /// Upper bound on the keys that [`Index::scan_from`] finds in `range` at any revision. Costs
+    /// two tree descents.
     pub fn count_at_most(&self, range: &KeyRange) -> u64 {
         match range {
             KeyRange::One(_) => 1,
@@ -52,8 +53,8 @@ impl Index {
         }
     }
 
-    /// [`Index::scan_from`] the range's start, but ends after it has looked at `most` keys, alive
-    /// or not. Returns how many it looked at, one more if there are others.
+    /// Like [`Index::scan_from`] from the range's start, but examines at most `most` keys, live or
+    /// not. Returns the number examined, or `most + 1` if the limit cut the scan short.
     pub fn scan_upto<'a, F>(&'a self, range: &KeyRange, rev: i64, most: u64, mut f: F) -> u64
     where
         F: FnMut(&'a Key, &'a Version) -> ControlFlow<()>,
@@ -70,9 +71,8 @@ impl Index {
         looked
     }
 
-    /// Calls `f` with each key of `range` that is alive at revision `rev`, in key order, until it
-    /// breaks. Begins at the key `from`, which is not below the range's start, so that a scan can
-    /// go on where an earlier one broke off.
+    /// Calls `f` with each key in `range` that is live at `rev`, in key order, until it breaks.
+    /// Starts at `from`, which must not be below the range's start, so that a scan can be resumed.
     pub fn scan_from<'a, F>(&'a self, range: &KeyRange, from: &[u8], rev: i64, mut f: F)
     where
         F: FnMut(&'a Key, &'a Version) -> ControlFlow<()>,
@@ -83,8 +83,8 @@ impl Index {
         });
     }
 
-    /// Calls `f` with each entry of `range` from the key `from` upward, alive or not, and its
-    /// number, until it breaks: for steps that are bounded by what they look at.
+    /// Calls `f` with each entry in `range` and its id, starting at `from`, until it breaks.
+    /// Includes deleted keys, so that the caller can bound the work done.
     pub(in crate::mvcc) fn entries_from<'a, F>(&'a self, range: &KeyRange, from: &[u8], mut f: F)
     where
         F: FnMut(u32, &'a Entry) -> ControlFlow<()>,
@@ -108,10 +108,11 @@ impl Index {
         });
     }
 
-    /// Calls `f` with the changes from revision `from` through `to_main`, in revision order, at
-    /// most `limit` of them. Returns where to go on, or `None` where the end was reached.
+    /// Calls `f` with at most `limit` changes from `from` through `to_main`, in revision order.
+    /// Returns the revision to resume at, or `None` at the end.
     ///
-    /// Complete from the compaction revision upward; below it only what the sweep has not reached.
+    /// The changes are complete from the compaction revision upward. Below it, only unswept ones
+    /// remain.
     pub fn changes<'a, F>(
         &'a self,
         from: Revision,
@@ -139,8 +140,8 @@ impl Index {
         None
     }
 
-    /// [`Index::changes`] of the keys of `range`, and perhaps of others: of a single key only its
-    /// own versions are looked at.
+    /// Like [`Index::changes`], but visits only that key's versions if `range` is a single key.
+    /// Other ranges are not filtered.
     pub fn changes_in<'a, F>(
         &'a self,
         range: &KeyRange,
@@ -169,9 +170,8 @@ impl Index {
         None
     }
 
-    /// One bounded step of writing the index out as of revision `upto`: calls `f` with up to
-    /// `keys` keys above `after` and their versions up to `upto`. Returns the key to go on after,
-    /// or `None` when all are done.
+    /// One step of exporting the index as of `upto`: calls `f` with at most `keys` keys above
+    /// `after` and their versions up to `upto`. Returns the next `after`, or `None` at the end.
     pub fn dump_step(
         &self,
         after: Option<&Key>,
@@ -187,14 +187,14 @@ impl Index {
         })
     }
 
-    /// The key and version of a change, if the version is still there.
+    /// The key and version of a change, unless the version has been dropped.
     pub(in crate::mvcc) fn change(&self, change: Change) -> Option<(&Key, &Version)> {
         let entry = &self.slab[change.id];
         Some((entry.key(), entry.version_of(change.revision())?))
     }
 
-    /// Calls `f` with up to `count` entries above the key `after` (from the first key for `None`)
-    /// and their numbers. Returns the key to go on after, or `None` when all are done.
+    /// Calls `f` with up to `count` entries above `after` (`None` starts at the first key) and
+    /// their ids. Returns the next `after`, or `None` at the end.
     pub(in crate::mvcc) fn seek_entries<'a>(
         &'a self,
         after: Option<&[u8]>,
@@ -230,12 +230,12 @@ impl Index {
     }
 }
 
-/// Counts the keys of a range that are alive at a revision.
+/// Counts, in bounded steps, the keys of a range that are live at a revision.
 ///
-/// Two descents of the tree give the newest count, which the births and deaths above the revision
-/// correct; where those are more than the keys of the range, the keys are walked. The index may
-/// change between steps: what was alive at the revision stays so, and what is newer than the first
-/// step does not count.
+/// Two tree descents give the current count, which is then corrected for the creations and
+/// deletions above the revision. If those outnumber the keys in the range, it scans the keys
+/// instead. The index may change between steps: the state at the revision is immutable, and changes
+/// made after the first step are ignored.
 #[derive(Debug)]
 pub struct Counter {
     range: KeyRange,
@@ -246,12 +246,12 @@ pub struct Counter {
 #[derive(Debug)]
 enum Phase {
     Fresh,
-    /// The keys are walked, from this one on if not from the first.
+    /// Scanning the keys. Resumes at `at`, or at the range's start if `None`.
     Walk {
         found: u64,
         at: Option<Key>,
     },
-    /// The births up to `through` are looked at, or the deaths.
+    /// Undoing the creations up to `through`, then (`dying`) the deletions.
     KeyLifetimes {
         found: u64,
         through: i64,
@@ -269,10 +269,10 @@ impl Counter {
         }
     }
 
-    /// Looks at up to `budget` keys or changes more. The count, where that was enough.
+    /// Examines up to `budget` more keys or changes. Returns the count once it is complete.
     ///
     /// # Errors
-    /// `Compacted` where a compaction above the revision has begun.
+    /// `Compacted` if a compaction above the revision has started.
     pub fn step(&mut self, index: &Index, budget: usize) -> Result<Option<u64>, Error> {
         if self.rev < index.compacted() {
             return Err(Error::Compacted);
@@ -318,7 +318,7 @@ impl Counter {
         at.is_none().then_some(*found)
     }
 
-    /// A key that was born and died more than once counts each time: what is left is right.
+    /// Undoes creations and deletions. Repeated ones of the same key cancel out.
     fn correct(&mut self, index: &Index, budget: usize) -> Option<u64> {
         let Phase::KeyLifetimes {
             found,
@@ -341,7 +341,7 @@ impl Counter {
                 }
                 left -= 1;
                 let within = self.range.contains(index.slab[change.id].key());
-                // The births come first, so that it may be below zero until the deaths are counted.
+                // Creations are subtracted first, so the count may temporarily wrap below zero.
                 *found = match *dying {
                     true => found.wrapping_add(u64::from(within)),
                     false => found.wrapping_sub(u64::from(within)),

@@ -1,7 +1,7 @@
-//! The entries of the index, one a key, under numbers that stay the same while the key is there.
-//! The tree orders the numbers, the history points at them.
+//! Storage for the index's entries, one per key. An entry's id is stable while its key is in the
+//! index; the tree and the history refer to entries by id.
 //!
-//! Entries lie in chunks, so that growing never copies them.
+//! Entries are allocated in chunks, so that growth never copies them.
 
 use super::super::{Key, Version};
 use crate::ids::Revision;
@@ -15,15 +15,15 @@ pub(in crate::mvcc) struct Entry {
     versions: Versions,
 }
 
-/// Nearly every key has one version once compaction has passed, so one is held in place.
+/// Nearly every key has a single version after compaction, so that case is stored inline.
 #[derive(Debug)]
 enum Versions {
     One(Version),
     Many(Vec<Version>),
 }
 
-/// Where the version of `revision` is. Mostly it is one of the newest, whose memory lies together:
-/// a search by halves would touch a line of memory for each half.
+/// The position of `revision` in `versions`. It is usually among the newest, so those are scanned
+/// first: they are contiguous, whereas a binary search touches a cache line per step.
 fn place_of(versions: &[Version], revision: Revision) -> Option<usize> {
     const NEAR: usize = 8;
     let near = versions.len().saturating_sub(NEAR);
@@ -46,7 +46,7 @@ impl Entry {
         &self.key
     }
 
-    /// All versions, oldest first; empty only in a slot that is free.
+    /// All versions, oldest first. Empty only in a free slot.
     pub fn versions(&self) -> &[Version] {
         match &self.versions {
             Versions::One(version) => std::slice::from_ref(version),
@@ -62,7 +62,7 @@ impl Entry {
         }
     }
 
-    /// The version that is alive at `rev`.
+    /// The version visible at `rev`, unless it is a delete.
     pub fn at(&self, rev: i64) -> Option<&Version> {
         self.versions_upto(rev)
             .last()
@@ -83,7 +83,7 @@ impl Entry {
         versions.get_mut(place)
     }
 
-    /// Whether the newest version is no delete.
+    /// Whether the newest version is a put.
     pub fn is_alive(&self) -> bool {
         self.versions()
             .last()
@@ -111,9 +111,9 @@ impl Entry {
         popped
     }
 
-    /// Drops what compaction at `rev` drops, giving each dropped version to `dropped`: all but
-    /// the newest up to `rev`, and that too if it is a delete below `rev`. A delete at `rev`
-    /// itself stays, because a watch may begin there.
+    /// Compacts the entry at `rev` and passes each removed version to `dropped`. Of the versions up
+    /// to `rev`, only the newest stays, unless it is a delete below `rev`. A delete at `rev` itself
+    /// stays, because a watch may start there.
     pub fn compact(&mut self, rev: i64, dropped: &mut dyn FnMut(Version)) {
         let past = self.versions_upto(rev);
         let Some(newest) = past.last() else { return };
@@ -148,12 +148,12 @@ impl Entry {
     }
 }
 
-/// The entries and the free numbers among them.
+/// The entries and a free list of ids.
 #[derive(Debug)]
 pub(in crate::mvcc) struct Slab {
     chunks: Vec<Vec<Entry>>,
     free: Vec<u32>,
-    /// What a free slot holds in place of a key.
+    /// Placeholder key for free slots.
     no_key: Key,
 }
 
@@ -166,7 +166,7 @@ impl Slab {
         }
     }
 
-    /// Adds the entry of a new key; `versions` is not empty.
+    /// Adds an entry and returns its id. `versions` must not be empty.
     pub fn add(&mut self, key: Key, versions: Vec<Version>) -> u32 {
         assert!(!versions.is_empty(), "an entry without versions");
         let mut entry = Entry {
@@ -187,7 +187,7 @@ impl Slab {
         u32::try_from(place + chunk.len() - 1).expect("fewer than 2^32 keys on a shard")
     }
 
-    /// Frees a number. It may be given to another key at once.
+    /// Frees an id. It may be reused immediately.
     pub fn remove(&mut self, id: u32) {
         let no_key = self.no_key.clone();
         self[id] = Entry {
@@ -201,8 +201,8 @@ impl Slab {
         &self[id].key
     }
 
-    /// Touches entries that are about to be visited. They lie anywhere in memory; touched in one
-    /// tight loop their cache misses overlap, visited one by one they add up.
+    /// Prefetches entries. They are scattered in memory, and touching them in one tight loop lets
+    /// their cache misses overlap.
     pub fn warm(&self, ids: &[u32]) {
         let touch = |touched: u8, &id: &u32| {
             let entry = &self[id];
@@ -211,7 +211,6 @@ impl Slab {
         std::hint::black_box(ids.iter().fold(0, touch));
     }
 
-    /// Numbers in use.
     pub fn len(&self) -> usize {
         let slots = self
             .chunks
@@ -220,7 +219,7 @@ impl Slab {
         slots - self.free.len()
     }
 
-    /// Bytes of memory held, without what keys and lists of versions hold on the heap.
+    /// Memory usage, excluding the heap allocations of keys and version lists.
     pub fn memory_bytes(&self) -> usize {
         self.chunks.len() * CHUNK * size_of::<Entry>() + self.free.capacity() * 4
     }

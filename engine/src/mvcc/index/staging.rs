@@ -1,5 +1,5 @@
-//! The versions whose values are in memory and not yet in a page, in revision order. The shard
-//! takes them from here to seal them and puts their places back with [`Index::reseat_unsealed`].
+//! The list of staged versions, in revision order. The shard reads it to seal them, then records
+//! their page slots with [`Index::reseat_unsealed`].
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -8,18 +8,17 @@ use super::Index;
 use crate::mvcc::history::Change;
 use crate::mvcc::{Key, PageSlot, Value, Version};
 
-/// What is not yet sealed. Compaction and reseating leave stale changes behind, which are dropped
-/// when they come to the front.
+/// The versions not yet sealed. Compaction and sealing leave stale changes in the list, which are
+/// dropped when they reach the front.
 #[derive(Debug, Default)]
 pub(super) struct Staging {
-    /// Rising by revision.
+    /// Sorted by revision.
     pub changes: VecDeque<Change>,
-    /// Value bytes of the staged versions that are there.
+    /// Total size of the values that are still staged.
     pub bytes: u64,
 }
 
 impl Staging {
-    /// Forgets changes above `rev`.
     pub fn drop_above(&mut self, rev: i64) {
         while self.changes.back().is_some_and(|change| change.main > rev) {
             self.changes.pop_back();
@@ -27,15 +26,15 @@ impl Staging {
     }
 }
 
-/// A staged version, by which the index finds it again without its key.
+/// A handle to a staged version, which avoids a lookup by key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unsealed(Change);
 
 impl Index {
-    /// Calls `take` with versions that are not in a page, up to revision `upto` and behind `after`
-    /// where that is given, in revision order, until it breaks.
+    /// Calls `take` with each staged version after `after` (if given) and up to revision `upto`, in
+    /// revision order, until it breaks.
     ///
-    /// They stay staged until [`Index::reseat_unsealed`] gives each its place.
+    /// Each stays staged until it is passed to [`Index::reseat_unsealed`].
     pub fn unsealed<'a, F>(&'a self, after: Option<Unsealed>, upto: i64, mut take: F)
     where
         F: FnMut(Unsealed, &'a Key, &'a Version) -> ControlFlow<()>,
@@ -56,8 +55,8 @@ impl Index {
         }
     }
 
-    /// Gives a version that [`Index::unsealed`] named its place in a page. False where it is
-    /// gone, and then the place is garbage.
+    /// Marks a version from [`Index::unsealed`] as sealed in `slot`. Returns `false` if it is gone
+    /// or no longer staged, which makes `slot` garbage.
     pub fn reseat_unsealed(&mut self, Unsealed(change): Unsealed, slot: PageSlot) -> bool {
         let Some(version) = self.slab[change.id].version_of_mut(change.revision()) else {
             return false;

@@ -1,4 +1,4 @@
-//! The index against a plain map of versions, over random changes, sweeps and reloads.
+//! Compares the index with a simple model, over random changes, sweeps and reloads.
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
 mod model;
@@ -14,7 +14,7 @@ use super::*;
 use crate::keys::KeyRange;
 use crate::mvcc::{PageId, PageSlot, Unsealed};
 
-/// The first `most` versions up to `upto` that are not in a page, asked for in two parts.
+/// The first `most` staged versions up to `upto`, fetched in two calls to exercise resuming.
 fn unsealed(index: &Index, upto: i64, most: usize) -> Vec<(Unsealed, Key, Version)> {
     let mut found: Vec<(Unsealed, Key, Version)> = Vec::new();
     for part in [most / 2, most] {
@@ -156,7 +156,7 @@ fn an_ended_principalship_leaves_no_trace() {
     assert_eq!(index.newest(b"d"), None);
     assert!(index.newest(b"a").unwrap().is_delete());
     assert_eq!(unsealed(&index, i64::MAX, usize::MAX).len(), 3);
-    // The next leader gives the revision out anew.
+    // The next leader reuses the revision.
     put(&mut index, 6, "e");
     assert_eq!(revisions(&index, 5), [5, 6]);
 }

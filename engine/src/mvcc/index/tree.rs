@@ -1,6 +1,5 @@
-//! The ordered set of entries: a B+tree of entry numbers with counts of keys and of living keys in
-//! every subtree, so that ranks and counts cost one descent. Keys are read through the slab.
-//! Used by the index alone.
+//! A B+tree of entry ids, ordered by the keys in the slab. Every subtree has counts of its keys and
+//! live keys, so a rank query costs one descent.
 
 use std::ops::ControlFlow;
 
@@ -8,7 +7,7 @@ use super::heads::CAP;
 use super::node::{Counts, Inner, Leaf, Node};
 use super::slab::Slab;
 
-/// Entries or children in a node that is built from sorted input: some room is left.
+/// Fill of a bulk-loaded node. Leaves some space for inserts.
 const BUILT: usize = CAP * 7 / 8;
 
 #[derive(Debug)]
@@ -23,9 +22,9 @@ impl Tree {
         }
     }
 
-    /// Of entries in key order, in linear time.
+    /// Bulk-loads a tree in linear time from entries in key order.
     pub fn build(slab: &Slab, ids: &[u32]) -> Self {
-        // Every node of a level with the least key below it.
+        // The nodes of the current level, each with its smallest key.
         let mut level = Vec::new();
         for group in even_groups(ids) {
             let least = slab[group[0]].key().clone();
@@ -85,7 +84,7 @@ impl Tree {
         self.root.counts()
     }
 
-    /// The keys below `key`.
+    /// Counts the keys less than `key`.
     pub fn rank(&self, slab: &Slab, key: &[u8]) -> Counts {
         let mut below = Counts::default();
         let mut node = &self.root;
@@ -113,8 +112,7 @@ impl Tree {
         }
     }
 
-    /// Calls `f` with each entry in key order, from the first key that `from` admits: a key, and
-    /// whether it is itself inside.
+    /// Calls `f` with each entry in key order. `from` is the lower bound, as (key, inclusive).
     pub fn walk<F>(&self, slab: &Slab, from: Option<(&[u8], bool)>, f: &mut F) -> ControlFlow<()>
     where
         F: FnMut(u32) -> ControlFlow<()>,
@@ -131,7 +129,7 @@ impl Tree {
     }
 }
 
-/// Nearly equal groups, so that no node of a built tree is small.
+/// Splits `ids` into nearly equal groups, so that no bulk-loaded node is underfull.
 fn even_groups(ids: &[u32]) -> impl Iterator<Item = &[u32]> {
     let groups = ids.len().div_ceil(BUILT);
     let mut rest = ids;
@@ -147,7 +145,7 @@ fn node_bytes(node: &Node) -> usize {
         Node::Leaf(_) => size_of::<Leaf>(),
         Node::Inner(inner) => {
             let own = size_of::<Inner>() + CAP * (16 + size_of::<Node>() + 4 + 4);
-            // Children are of one kind: leaves are counted without being touched.
+            // All children are of the same kind, so leaves can be counted without visiting them.
             match inner.kids.first() {
                 Some(Node::Leaf(_)) => own + inner.kids.len() * size_of::<Leaf>(),
                 _ => own + inner.kids.iter().map(node_bytes).sum::<usize>(),

@@ -1,4 +1,4 @@
-//! The cache's bound, what it keeps and what it lets go.
+//! Tests of the page cache's limits and eviction.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
@@ -118,7 +118,7 @@ fn pages_that_nobody_reads_take_little_and_those_that_are_read_take_all() {
 #[test]
 fn what_is_written_and_read_at_once_leaves_no_trail() {
     let mut cache = PageCache::new(4 * BLOCK_BYTES, 4 * BLOCK_BYTES);
-    // One that is never read stands at the front of those written.
+    // A page that is never read stays at the front of the write queue.
     for block in 0..10_000 {
         cache.insert(id(block), page(block));
         if block % 100 > 0 {

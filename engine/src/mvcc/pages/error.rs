@@ -1,4 +1,4 @@
-//! How the pages fail. Callers of `Pages` act on [`PageError::class`].
+//! Errors of `Pages`. Callers handle them according to [`PageError::class`].
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -11,10 +11,10 @@ use crate::format::fault::Fault;
 /// Why pages could not be read or written.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum PageError {
-    /// A file is damaged, foreign or refused by the disk.
+    /// A corrupt or foreign file, or an I/O error.
     #[error(transparent)]
     Fault(#[from] Fault),
-    /// The page's file was rewritten and removed since the place was looked up: look it up anew.
+    /// The page's file was rewritten and removed after the index lookup. Repeat the lookup.
     #[error("page file {file} was removed")]
     Gone { file: u32 },
 }
@@ -32,15 +32,15 @@ impl PageError {
     }
 }
 
-/// Most damaged places that one core logs; there is no end of them on a broken disk.
+/// Maximum number of corrupt locations that a core logs, so a failing disk cannot flood the log.
 const LOGGED_MAX: usize = 256;
 
 thread_local! {
-    /// What was logged already: clients ask for the same key again.
+    /// Messages already logged, since clients retry the same key.
     static LOGGED: RefCell<BTreeSet<String>> = const { RefCell::new(BTreeSet::new()) };
 }
 
-/// Logs a damaged page once: its readers are refused, all else goes on.
+/// Logs each corrupt page once. Only reads of that page fail; the node keeps serving.
 fn log_once(fault: &Fault) {
     let Fault::Corrupt { .. } = fault else { return };
     let what = fault.to_string();
@@ -61,8 +61,8 @@ impl From<PageError> for Error {
                 log_once(&fault);
                 fault.into()
             }
-            // Cannot happen to a caller that takes a place from the index and loads its page in the
-            // same turn; others have to look the place up again.
+            // Happens only if the caller yields between the index lookup and the load. A retry
+            // repeats the lookup.
             PageError::Gone { .. } => Self::TooManyRequests,
         }
     }

@@ -1,5 +1,4 @@
-//! The page files of a shard: which there are, how much of each is live, which are held open, and
-//! how those that were rewritten are removed.
+//! Tracks a shard's page files: their live bytes, open handles, and removal after a rewrite.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,18 +17,18 @@ use crate::limits::{BLOCK_BYTES, PAGE_CACHE_UNREAD_BYTES};
 use crate::mvcc::page_cache::PageCache;
 use crate::mvcc::version::PageSlot;
 
-/// Directory of all pages, below the root of the disk; a directory for each shard is in it.
+/// The pages directory, relative to the disk's root. It has one subdirectory per shard.
 pub const DIR: &str = "pages";
 
 const SUFFIX: &str = ".pages";
 
 impl<D: Disk> Pages<D> {
-    /// The pages that a durable checkpoint names: `files` is its footer's list, `next_file` its
-    /// manifest's number. Every other page file is garbage of a former run and is removed; so
-    /// the manifest must be durable (see `checkpoint::load_manifest`).
+    /// Opens the pages of a checkpoint, with `files` from its footer and `next_file` from its
+    /// manifest. Removes all other page files as leftovers, so the manifest must be durable (see
+    /// `checkpoint::load_manifest`).
     ///
-    /// The directory must exist durably (see `superblock::create`). Fails if a file that is named
-    /// is missing or shorter than in the checkpoint.
+    /// The directory must exist durably (see `superblock::create`). Fails if a listed file is
+    /// missing or shorter than recorded.
     pub async fn open(
         disk: D,
         options: PageOptions,
@@ -63,7 +62,7 @@ impl<D: Disk> Pages<D> {
         })
     }
 
-    /// Notes that nothing names `slot` any more: its version was compacted, dropped or reseated.
+    /// Counts `slot` as garbage, after its version was compacted, dropped or moved.
     pub fn dead(&self, slot: &PageSlot) {
         if let Some(file) = self.inner.files.borrow_mut().get_mut(&slot.page.file) {
             let live = &mut file.image.live;
@@ -72,8 +71,8 @@ impl<D: Disk> Pages<D> {
         }
     }
 
-    /// Removes retired files that the checkpoint `durable`, which must be durable, and all later
-    /// ones do not name. Returns how many. No more than one call at a time.
+    /// Removes the files retired before checkpoint generation `durable` started, and returns their
+    /// number. That checkpoint must be durable. Calls must not overlap.
     pub async fn remove_retired(&self, durable: u64) -> Result<usize, PageError> {
         let mut removed = 0;
         loop {
@@ -96,22 +95,21 @@ impl<D: Disk> Pages<D> {
         }
     }
 
-    /// All page files for a checkpoint, ascending; the `live` of its footer it counts itself.
-    /// Everything in them is durable.
+    /// All page files in ascending order, for a checkpoint, which recomputes `live` for its footer.
+    /// All listed blocks are durable.
     pub fn files(&self) -> Vec<FileImage> {
         let files = self.inner.files.borrow();
         files.values().map(|file| file.image).collect()
     }
 
-    /// The number that the next new page file gets, for the manifest.
+    /// The number of the next page file to create, for the manifest.
     pub fn next_file(&self) -> u32 {
         self.inner.next_file.get()
     }
 }
 
 impl<D: Disk> Inner<D> {
-    /// Keeps a handle for later reads, and lets go of the one that was kept longest if there are
-    /// too many. The writer has one of its own.
+    /// Caches a read handle, closing the oldest if over the limit. The writer has its own handle.
     pub(super) fn keep_handle(
         &self,
         files: &mut BTreeMap<u32, PageFile<D::File>>,
@@ -134,7 +132,7 @@ impl<D: Disk> Inner<D> {
         }
     }
 
-    /// Goes on behind the sealed blocks of the last file, if it has room.
+    /// Resumes appending after the sealed blocks of the last file, unless it is full.
     async fn go_on(&self) -> Result<(), PageError> {
         let last = self
             .files
@@ -156,7 +154,7 @@ impl<D: Disk> Inner<D> {
     }
 }
 
-/// Where a page file of a shard lies, below the root of the disk.
+/// The path of a page file, relative to the disk's root.
 pub(crate) fn path(shard: ShardId, number: u32) -> String {
     join(&join(DIR, &shard.to_string()), &name(number))
 }
@@ -217,7 +215,7 @@ async fn remove_unknown<D: Disk, F>(
     Ok(())
 }
 
-/// Removes a file; one that is gone already is fine.
+/// Removes a file if it exists.
 async fn remove<D: Disk>(disk: &D, path: &str) -> Result<(), Fault> {
     if_there(disk.remove(path).await)
         .tried("remove", path)

@@ -1,4 +1,5 @@
-//! Reading pages: one read for however many ask, checked once, kept until the asker's turn.
+//! Loads pages. Concurrent requests for a page share one read and one validation, and the page
+//! stays pinned until its requester has used it.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -17,10 +18,11 @@ use crate::mvcc::version::PageId;
 
 type Read = Shared<LocalBoxFuture<'static, Result<Page, PageError>>>;
 
-/// A read under way. Weak: a read whose askers are all gone ends with them.
+/// A read in progress. The reference is weak, so the read is cancelled when all waiters are
+/// dropped.
 pub(super) type Loading = WeakShared<LocalBoxFuture<'static, Result<Page, PageError>>>;
 
-/// Pages that stay in memory while this lives: hold it until the read that missed them ran again.
+/// Keeps pages cached until dropped. Hold it until the read that missed them has been retried.
 pub struct Pinned {
     cache: Rc<RefCell<PageCache>>,
     pages: Vec<PageId>,
@@ -36,15 +38,15 @@ impl Drop for Pinned {
 }
 
 impl<D: Disk> Pages<D> {
-    /// Brings a page into memory.
+    /// Loads and pins a page.
     ///
-    /// Fails with [`PageError::Gone`] if its file was rewritten meanwhile, with a fault that
-    /// names file and offset if it is damaged.
+    /// Fails with [`PageError::Gone`] if its file has been rewritten, or with a fault that gives
+    /// the file and offset if it is corrupt.
     pub async fn load(&self, page: PageId) -> Result<Pinned, PageError> {
         self.load_all(&[page]).await
     }
 
-    /// Brings pages into memory, [`PAGE_READS_MAX`] reads at a time. The caller bounds the list.
+    /// Loads and pins pages, [`PAGE_READS_MAX`] reads at a time. The caller must bound the list.
     pub async fn load_all(&self, pages: &[PageId]) -> Result<Pinned, PageError> {
         if let Some(error) = &*self.inner.mismatch.borrow() {
             return Err(error.clone());
@@ -65,7 +67,7 @@ impl<D: Disk> Pages<D> {
         Ok(pinned)
     }
 
-    /// A page, from memory or from the disk; does not keep it.
+    /// Returns a page from the cache or the disk, without adding it to the cache.
     pub(super) async fn page(&self, id: PageId) -> Result<Page, PageError> {
         if let Some(page) = self.inner.cache.borrow_mut().get(id) {
             return Ok(page.clone());
@@ -99,7 +101,7 @@ impl<D: Disk> Inner<D> {
         let (path, place) = (self.path(id.file), self.place(id));
         let file = self.handle(id).await?;
         self.reads.set(self.reads.get().wrapping_add(1));
-        // Nearly every page has this size at most, so one read does.
+        // Nearly all pages fit in this size, so one read usually suffices.
         let read = file.read(place.offset(), PAGE_BYTES).await;
         let mut image = read.tried("read", &path)?;
         let len = PageHead::read(&image, &path, &place)?.bytes;

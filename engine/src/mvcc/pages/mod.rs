@@ -1,16 +1,16 @@
-//! The sealed values of one shard: immutable pages in append-only files. Called by the shard,
-//! which seals staged versions, reads values by their places and rewrites files full of garbage.
+//! A shard's sealed values: immutable pages in append-only files. The shard seals staged versions,
+//! reads values by page slot, and rewrites files that are mostly garbage.
 //!
-//! A page is named by its file and first block for as long as it lives. Three rules keep what a
-//! durable checkpoint names whole:
+//! A page is identified by its file and first block for its whole life. Three rules protect the
+//! pages that a durable checkpoint references:
 //!
-//! - Blocks are only ever appended; those behind the sealed part of a file, which no checkpoint
-//!   names, may be written again after a restart, never by the process that failed to write them.
-//! - File numbers only rise, and a checkpoint carries the next one.
-//! - A retired file goes only when a checkpoint begun after its retirement is durable.
+//! - Blocks are only appended. Blocks after a file's sealed part, which no checkpoint references,
+//!   may be overwritten after a restart, but never by the process that failed to write them.
+//! - File numbers only increase, and a checkpoint records the next one.
+//! - A retired file is removed only once a checkpoint started after its retirement is durable.
 //!
-//! Garbage is accounted in *weight*: bytes of a record in a page without its key, whose length is
-//! not part of a version's place ([`weight`]).
+//! Garbage is measured in *weight*: a record's size in its page, excluding the key, because a page
+//! slot does not store the key's length ([`weight`]).
 
 mod error;
 mod files;
@@ -44,38 +44,37 @@ pub use load::Pinned;
 pub use rewrite::{FileWork, RecordChunk};
 pub use seal::Source;
 
-/// One version of one key with its value: what is sealed, and what rewriting reads back.
+/// One version of a key with its value, as passed to sealing and read back for rewriting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SealRecord {
     pub key: Key,
     pub revision: Revision,
-    /// Revision of the put that began this life of the key.
+    /// Revision at which the key was most recently created.
     pub create_revision: i64,
-    /// Puts in this life, from 1.
+    /// Number of puts since the key was created, starting at 1.
     pub version: i64,
     /// Lease attached, 0 for none.
     pub lease: i64,
     pub value: Bytes,
 }
 
-/// Whose pages these are, and how much of them is kept in memory.
+/// The owner and limits of one shard's pages.
 #[derive(Clone, Debug)]
 pub struct PageOptions {
-    /// Directory below the root of the disk, one for each shard, as `pages/0`.
+    /// The shard's directory relative to the disk's root, such as `pages/0`.
     pub dir: String,
     pub shard: ShardId,
     pub identity: Identity,
-    /// Bound of the page cache, bytes; [`PAGE_CACHE_BYTES_MIN`] unless there is a reason.
+    /// Size limit of the page cache. Defaults to [`PAGE_CACHE_BYTES_MIN`].
     pub cache_bytes: usize,
-    /// Bytes of a page file before the next one is begun; [`PAGE_FILE_BYTES`] unless the disk is
-    /// small.
+    /// Size at which a new page file is started: [`PAGE_FILE_BYTES`], or less on a small disk.
     pub file_bytes: u64,
-    /// Files held open for reading.
+    /// Maximum number of cached read handles.
     pub handles_max: usize,
 }
 
 impl PageOptions {
-    /// The pages of `shard` below [`DIR`].
+    /// Default options for `shard`, with a directory under [`DIR`].
     pub fn new(shard: ShardId, identity: Identity) -> Self {
         Self {
             dir: join(DIR, &shard.to_string()),
@@ -92,14 +91,14 @@ impl PageOptions {
 pub struct PageStats {
     /// Page files, retired ones included.
     pub files: usize,
-    /// Files that go with the next checkpoint.
+    /// Retired files, which are removed after the next checkpoint.
     pub retired: usize,
-    /// Bytes of sealed pages in them.
+    /// Total size of the sealed pages in all files.
     pub allocated_bytes: u64,
-    /// Weight of the records that are still named, bytes.
+    /// Weight of the records that are still referenced.
     pub live_bytes: u64,
     pub cached_bytes: usize,
-    /// Pages that were asked for and in memory.
+    /// Page cache hits.
     pub hits: u64,
     /// Pages read from the disk.
     pub reads: u64,
@@ -118,15 +117,14 @@ impl<D: Disk> Clone for Pages<D> {
     }
 }
 
-/// What is known of one page file.
 pub(super) struct PageFile<F> {
     /// Its sealed blocks, all durable, and the weight of the records in them.
     pub(super) image: FileImage,
     /// Opened at first use.
     pub(super) handle: Option<F>,
-    /// The newest checkpoint begun when the file was retired.
+    /// If retired, the generation of the newest checkpoint that had been started at the time.
     pub(super) retired: Option<u64>,
-    /// Records in it that are still named cannot be read.
+    /// Some records that are still referenced cannot be read.
     pub(super) damaged: bool,
 }
 
@@ -145,36 +143,36 @@ struct Inner<D: Disk> {
     disk: D,
     options: PageOptions,
     files: RefCell<BTreeMap<u32, PageFile<D::File>>>,
-    /// Files that are held open, the longest first.
+    /// Files with a cached handle, oldest first.
     handles: RefCell<VecDeque<u32>>,
     cache: Rc<RefCell<PageCache>>,
     loading: RefCell<BTreeMap<PageId, Loading>>,
-    /// An index that names what no page holds. The next load returns it, since a peek cannot.
+    /// Set when a slot does not match its page. `peek` cannot fail, so all later loads return it.
     mismatch: RefCell<Option<PageError>>,
     next_file: Cell<u32>,
     reads: Cell<u64>,
-    /// The file that the next seal goes on with.
+    /// The file that the next seal appends to.
     open_file: Cell<Option<u32>>,
     writer: Mutex<Writer<D::File>>,
 }
 
-/// What a record counts for in the accounting of garbage, bytes.
+/// A record's size in bytes for garbage accounting.
 pub fn weight(value_len: u32) -> u64 {
     RECORD_BYTES as u64 + u64::from(value_len)
 }
 
 impl<D: Disk> Pages<D> {
-    /// The value at `slot` if its page is in memory. It keeps the page's buffer alive.
+    /// The value at `slot`, which keeps its page's buffer alive.
     ///
-    /// `None` means: load the page and ask again.
+    /// Returns `None` if the page is not cached: load it and retry.
     pub fn peek(&self, slot: &PageSlot) -> Option<Bytes> {
         let view = self.view();
         let (page, value) = view.find(slot)?;
         Some(page.keep(value))
     }
 
-    /// A look at the pages in memory, for many values without a count on each. Nothing is loaded
-    /// or evicted while it is held: not over an await.
+    /// Borrows the cache, to read many values without reference counting each. Pages cannot be
+    /// loaded or evicted meanwhile, so do not hold the view across an await.
     pub fn view(&self) -> PagesView<'_, D> {
         PagesView {
             cache: self.inner.cache.borrow(),
@@ -215,14 +213,14 @@ impl<D: Disk> Pages<D> {
     }
 }
 
-/// The pages in memory, borrowed.
+/// A borrowed view of the page cache.
 pub struct PagesView<'a, D: Disk> {
     cache: Ref<'a, PageCache>,
     pages: &'a Pages<D>,
 }
 
 impl<D: Disk> PagesView<'_, D> {
-    /// As [`Pages::peek`].
+    /// Like [`Pages::peek`], but borrows the value.
     pub fn peek(&self, slot: &PageSlot) -> Option<&[u8]> {
         self.find(slot).map(|(_, value)| value)
     }

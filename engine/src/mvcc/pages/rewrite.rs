@@ -1,5 +1,5 @@
-//! Which page files are worth rewriting, and reading back what is in them. Called by the shard's
-//! background task, which seals anew what is still named and then retires the file.
+//! Garbage collection of page files: selects a file and reads back its records. The shard's
+//! background task reseals the live records and then retires the file.
 
 use super::error::PageError;
 use super::{PageFile, Pages, SealRecord};
@@ -10,33 +10,33 @@ use crate::ids::Revision;
 use crate::limits::{BLOCK_BYTES, WRITE_BYTES};
 use crate::mvcc::version::{PageId, PageSlot};
 
-/// Small files from which on they are put together without being asked to.
+/// Small files are merged automatically once there are this many.
 const SMALL_FILES: usize = 8;
 
 /// A file worth rewriting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileWork {
     pub file: u32,
-    /// Weight of what is still named in it, bytes; 0 means it can be retired at once.
+    /// Weight of its live records in bytes. If 0, the file can be retired immediately.
     pub live: u64,
-    /// Weight of all its records, bytes.
+    /// Weight of all its records in bytes.
     pub total: u64,
 }
 
 /// A page of records, read back for rewriting.
 #[derive(Clone, Debug)]
 pub struct RecordChunk {
-    /// All records of the page with their places, in revision order, live or not.
+    /// All records of the page, live or not, with their slots, in revision order.
     pub records: Vec<(PageSlot, SealRecord)>,
-    /// Block to go on from; `None` at the end of the file.
+    /// First block of the next page; `None` at the end of the file.
     pub next: Option<u32>,
 }
 
 impl<D: Disk> Pages<D> {
-    /// The file most worth rewriting: the one with the smallest live share, if that is below one
-    /// half, or, with `force`, if there is any garbage in it; else the smallest of many small ones,
-    /// or with `force` of any, whose records then lie together behind those of the open file. Never
-    /// the open or a retired one, and of what is damaged only what nothing names any more.
+    /// Selects the next file to rewrite. Prefers the one with the lowest live fraction, if that is
+    /// below one half (with `force`, if it has any garbage). Otherwise picks the smallest small
+    /// file to merge into the open file, if there are many (with `force`, if there is any). Never
+    /// selects the open file, a retired file, or a damaged file that still has live records.
     pub fn garbage(&self, force: bool) -> Option<FileWork> {
         let files = self.inner.files.borrow();
         let open = self.inner.open_file.get();
@@ -66,8 +66,8 @@ impl<D: Disk> Pages<D> {
         })
     }
 
-    /// Ends the open file if there is garbage in it, so that it may be rewritten. Others go on with
-    /// it: a file for each call would be many.
+    /// Closes the open file if it has garbage, so that it can be rewritten. Closing it
+    /// unconditionally would create a small file per call.
     pub async fn rotate_garbage(&self) {
         let has_garbage = self.inner.open_file.get().is_some_and(|open| {
             let files = self.inner.files.borrow();
@@ -79,8 +79,8 @@ impl<D: Disk> Pages<D> {
         }
     }
 
-    /// Where the next page that can be recognised begins behind the damaged one at `block`;
-    /// `None` if there is none to the end of the file.
+    /// Finds the first block with a valid page header after the corrupt page at `block`. Returns
+    /// `None` if the file has none.
     ///
     /// # Errors
     /// The disk failed.
@@ -108,8 +108,8 @@ impl<D: Disk> Pages<D> {
         Ok(None)
     }
 
-    /// Part of what `file` holds and is still named cannot be read: it stays, until nothing names
-    /// that any more. Returns false if nothing does now.
+    /// Marks `file` as having unreadable live records, so that it is kept until they are no longer
+    /// referenced. Returns `false` if it has no live records.
     pub fn keep_damaged(&self, file: u32) -> bool {
         let mut files = self.inner.files.borrow_mut();
         let Some(file) = files.get_mut(&file) else {
@@ -119,11 +119,11 @@ impl<D: Disk> Pages<D> {
         file.damaged
     }
 
-    /// The records of the page at `block` of a file, for rewriting; begin with block 0. The
-    /// page is not kept in memory.
+    /// Reads the records of the page at `block` for rewriting, without caching it. Start at block
+    /// 0.
     ///
-    /// The caller seals anew those that the index still names here, reseats them, and then
-    /// calls [`Pages::retire`].
+    /// The caller reseals the records that the index still references here, updates the index, and
+    /// then calls [`Pages::retire`].
     pub async fn records(&self, file: u32, block: u32) -> Result<RecordChunk, PageError> {
         let page = PageId { file, block };
         let content = self.page(page).await?;
@@ -138,8 +138,8 @@ impl<D: Disk> Pages<D> {
         Ok(RecordChunk { records, next })
     }
 
-    /// Nothing names `file` any more. `begun` is the generation of the newest checkpoint begun so
-    /// far, which may name it still; one begun from now on does not.
+    /// Marks an unreferenced file for removal. `begun` is the generation of the newest checkpoint
+    /// started so far, which may still reference it. Later checkpoints will not.
     pub fn retire(&self, file: u32, begun: u64) {
         if let Some(file) = self.inner.files.borrow_mut().get_mut(&file) {
             file.image.live = 0;
@@ -148,7 +148,7 @@ impl<D: Disk> Pages<D> {
     }
 }
 
-/// A record with its own key and a value that borrows the page's buffer.
+/// Reads a record, copying the key. The value shares the page's buffer.
 pub(super) fn record_of(page: &Page, slot: u32) -> Option<SealRecord> {
     let record = page.record(slot)?;
     Some(SealRecord {

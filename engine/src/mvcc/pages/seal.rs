@@ -1,5 +1,5 @@
-//! Writing pages: records packed into pages, pages appended to the open file in large direct
-//! writes, and one sync for all.
+//! Sealing: packs records into pages, appends them to the open file in large direct writes, and
+//! syncs once at the end.
 
 use std::collections::VecDeque;
 
@@ -17,15 +17,15 @@ use crate::mvcc::version::{PageId, PageSlot};
 
 const _: () = assert!(PAGE_FILE_BYTES / BLOCK_BYTES as u64 <= u32::MAX as u64 / 2);
 
-/// The one writer of a shard's pages, behind a lock that is held over a whole seal.
+/// A shard's single page writer. Its lock is held for a whole seal.
 pub(super) struct Writer<F> {
     open: Option<OpenFile<F>>,
-    /// A seal failed for good, and no other is tried.
+    /// The fatal error of an earlier seal. All later seals return it.
     poison: Option<PageError>,
-    /// A seal is under way. Found set when the next begins: its caller was dropped, and a write
-    /// of it may still land.
+    /// Set during a seal. If it is still set when the next one starts, the previous seal was
+    /// cancelled and one of its writes may still reach the disk.
     in_doubt: bool,
-    /// Files begun by the seal under way: nothing names them before it is through.
+    /// Files created by the current seal. They are unreferenced until it completes.
     begun: Vec<(u32, F)>,
 }
 
@@ -34,21 +34,21 @@ struct OpenFile<F> {
     number: u32,
     handle: F,
     written: u32,
-    /// Images not yet written; they follow behind `written`.
+    /// Page bytes waiting to be written, starting at block `written`.
     pending: VecDeque<Bytes>,
     pending_bytes: usize,
     /// Something was written since the last sync.
     dirty: bool,
 }
 
-/// Gives the records of a seal, a page at a time, so that they need not be copied first.
+/// Supplies the records to seal one page at a time, so that they need not be copied first.
 pub trait Source {
-    /// Calls `make` with the records of the next page: in rising revisions, at least one, several
-    /// only if they fit [`ROOM_BYTES`]. Does nothing when none is left.
+    /// Calls `make` with the next page's records, or does nothing if none are left. They must be
+    /// non-empty and in ascending revision order. Only a single record may exceed [`ROOM_BYTES`].
     fn page(&mut self, make: &mut dyn FnMut(&[Record<'_>]));
 }
 
-/// Records that were collected before.
+/// A source over a slice of records.
 struct Collected<'a>(&'a [SealRecord]);
 
 impl Source for Collected<'_> {
@@ -62,7 +62,7 @@ impl Source for Collected<'_> {
     }
 }
 
-/// A page whose place is not known, and the lengths of its values.
+/// A page without a location yet, and the lengths of its values.
 struct Drafted {
     draft: PageDraft,
     lens: Vec<u32>,
@@ -80,7 +80,7 @@ impl Drafted {
     }
 }
 
-/// What one seal has put down so far; published when all of it is durable.
+/// The output of a seal so far. Published once all of it is durable.
 #[derive(Default)]
 struct Sealed {
     slots: Vec<PageSlot>,
@@ -88,7 +88,7 @@ struct Sealed {
 }
 
 impl<F> Writer<F> {
-    /// A writer that goes on behind the sealed blocks of a file, or begins the first.
+    /// `open` is the file to append to, if any, as (number, handle, sealed blocks).
     pub(super) fn new(open: Option<(u32, F, u32)>) -> Self {
         Self {
             open: open.map(|(number, handle, blocks)| OpenFile::new(number, handle, blocks)),
@@ -127,24 +127,24 @@ impl<F> OpenFile<F> {
 }
 
 impl<D: Disk> Pages<D> {
-    /// Writes records into pages and returns their places, in the records' order; all durable,
-    /// and in memory. As [`Pages::seal_from`], in one go.
+    /// Like [`Pages::seal_from`], but takes a list of records and does not pause between pages.
     ///
     /// # Errors
-    /// As there.
+    /// See `seal_from`.
     pub async fn seal(&self, records: Vec<SealRecord>) -> Result<Vec<PageSlot>, PageError> {
         self.seal_from(&mut Collected(&records), async || ()).await
     }
 
-    /// Writes what `source` gives into pages and returns the places, in its order; all durable, and
-    /// in memory. `pause` is called after each page, to let others work.
+    /// Writes the records from `source` into pages and returns their slots in the same order. On
+    /// return the pages are durable and have been added to the cache. `pause` is awaited after each
+    /// page so that other tasks can run.
     ///
-    /// Seals run one after the other. The memory it takes is that of the pages until they are
-    /// written, [`WRITE_BYTES`] at a time.
+    /// Seals are serialized. Pages are written [`WRITE_BYTES`] at a time and stay in memory until
+    /// the seal completes.
     ///
     /// # Errors
-    /// Nothing was sealed: when the disk is full the same records may be sealed later, any other
-    /// failure is final for this process.
+    /// Nothing was sealed. After a full disk the records may be sealed again; any other error is
+    /// permanent for this process.
     pub async fn seal_from(
         &self,
         source: &mut impl Source,
@@ -171,7 +171,7 @@ impl<D: Disk> Pages<D> {
         }
     }
 
-    /// Ends the open file: the next seal begins another, and this one may be rewritten.
+    /// Closes the open file so that it can be rewritten. The next seal starts a new one.
     pub async fn rotate(&self) {
         let mut writer = self.inner.writer.lock().await;
         writer.open = None;
@@ -205,7 +205,7 @@ impl<D: Disk> Inner<D> {
         Ok(sealed)
     }
 
-    /// Puts one page of records at the end of the open file, or of the next if it is full.
+    /// Appends a page to the open file, starting a new file if it would not fit.
     async fn add_page(
         &self,
         writer: &mut Writer<D::File>,
@@ -266,7 +266,7 @@ impl<D: Disk> Inner<D> {
         Ok(())
     }
 
-    /// One write of what is pending, up to [`WRITE_BYTES`] of it.
+    /// Issues one write of up to [`WRITE_BYTES`] of pending data.
     async fn write(&self, open: &mut OpenFile<D::File>) -> Result<(), PageError> {
         let len = open.pending_bytes.min(WRITE_BYTES);
         let mut buf = open.handle.alloc(len);
@@ -291,7 +291,7 @@ impl<D: Disk> Inner<D> {
         Ok(())
     }
 
-    /// Makes what a seal has written known, now that it is durable.
+    /// Adds the pages of a durable seal to the file table and the cache.
     fn publish(&self, writer: &mut Writer<D::File>, sealed: Sealed) -> Vec<PageSlot> {
         writer.in_doubt = false;
         let mut files = self.files.borrow_mut();
@@ -319,22 +319,23 @@ impl<D: Disk> Inner<D> {
         sealed.slots
     }
 
-    /// After a seal that failed or was given up, what it wrote must not be written again: the
-    /// open file ends where it was sealed last, and files begun for nothing go.
+    /// Cleans up after a failed or cancelled seal, whose blocks must not be written again. Closes
+    /// the open file at its last sealed block and removes the files that the seal created.
     async fn abandon(&self, writer: &mut Writer<D::File>) {
         writer.open = None;
         self.open_file.set(None);
         while let Some((number, _)) = writer.begun.pop() {
-            // Best effort: one that stays takes space until the next start removes it.
+            // Best effort: the next startup removes any leftover file.
             let _ = self.disk.remove(&self.path(number)).await;
         }
         writer.in_doubt = false;
     }
 }
 
-/// How many of `records` the next page takes: as many as fit, in rising revisions, at least one.
+/// How many of `records` go into the next page: as many as fit while revisions ascend, at least
+/// one.
 ///
-/// Rewriting seals records of several pages at once, and their revisions fall between pages.
+/// A rewrite seals records from several pages at once, and revisions may drop between those pages.
 fn page_end(records: &[SealRecord]) -> usize {
     let mut bytes = 0;
     for (at, record) in records.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Sealing and reading on the memory disk, and what the other files of tests share.
+//! Tests of sealing and reading on the memory disk, and helpers for the other page tests.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
@@ -32,7 +32,7 @@ fn open(disk: &MemoryDisk) -> Pages<MemoryDisk> {
         .unwrap()
 }
 
-/// As after a restart from a checkpoint that `pages` has just written.
+/// Simulates a restart from a checkpoint of the current state of `pages`.
 fn reopen(disk: &MemoryDisk, pages: &Pages<MemoryDisk>) -> Pages<MemoryDisk> {
     try_reopen(disk, pages).unwrap()
 }
@@ -69,7 +69,7 @@ fn seal(disk: &MemoryDisk, pages: &Pages<MemoryDisk>, records: &[SealRecord]) ->
     disk.run(pages.seal(records.to_vec())).unwrap().unwrap()
 }
 
-/// Loads and reads each record and compares it.
+/// Loads each slot and compares it with its record.
 fn expect(
     disk: &MemoryDisk,
     pages: &Pages<MemoryDisk>,
@@ -194,7 +194,7 @@ fn seals_at_once_do_not_mix() {
 fn records_of_several_pages_sealed_at_once_keep_their_order_inside_pages() {
     let disk = disk();
     let pages = open(&disk);
-    // As rewriting brings them: revisions fall between the pages they come from.
+    // As in a rewrite, revisions drop from one source page to the next.
     let mut records: Vec<_> = (10..20).map(|main| record(main, 100)).collect();
     records.extend((2..8).map(|main| record(main, 100)));
     let slots = seal(&disk, &pages, &records);
@@ -216,7 +216,7 @@ fn a_large_page_is_written_in_bounded_writes() {
     let pages = open(&disk);
     let before = disk.operations();
     seal(&disk, &pages, &[record(2, 4 << 20)]);
-    // The file's name, its writes of 1 MiB and the rest, its sync and the directory's.
+    // One create, four 1 MiB writes plus the remainder, a file sync and a directory sync.
     assert_eq!(disk.operations() - before, 1 + 5 + 2);
     let before = disk.operations();
     seal(&disk, &pages, &[record(3, 10)]);

@@ -1,4 +1,4 @@
-//! Joining the runs of several shards into one answer in key order. Entries are moved as bytes.
+//! Merges the runs of several shards in key order, without re-encoding their entries.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -6,8 +6,8 @@ use std::collections::BinaryHeap;
 use super::Run;
 use crate::format::kv_wire::entry_key;
 
-/// Joins runs whose keys are disjoint into one in key order, of at most `limit` entries (0 for
-/// all). A single run goes through without a copy.
+/// Merges runs with disjoint keys into one of at most `limit` entries (0 for no limit). A single
+/// run is returned without copying.
 pub fn merge(mut runs: Vec<Run>, limit: usize) -> Run {
     let limit = if limit == 0 { usize::MAX } else { limit };
     let more = runs.iter().any(|run| run.more);
@@ -46,7 +46,7 @@ pub fn merge(mut runs: Vec<Run>, limit: usize) -> Run {
     joined
 }
 
-/// A place in a run that is not its end. The greatest is the one with the lowest key.
+/// A position in an unexhausted run. Ordered in reverse, so that the heap yields the lowest key.
 struct Cursor<'a> {
     run: &'a Run,
     next: usize,
@@ -59,8 +59,8 @@ impl<'a> Cursor<'a> {
         Some(Self { run, next: 0, key })
     }
 
-    /// Passes the entries below `limit`, the next one in any case, at most `most`: they are moved
-    /// together.
+    /// Advances past the entries below `limit`, at least one and at most `most`. Returns their
+    /// index range, so that they can be copied together.
     fn stretch(&mut self, limit: Option<&[u8]>, most: usize) -> (usize, usize) {
         let from = self.next;
         let end = self.run.len().min(from.saturating_add(most));

@@ -1,5 +1,5 @@
-//! The first entries of a range in an order that is not by key, in bounded steps: numbers are
-//! gathered from the index first, 16 bytes for each key, and only values that are wanted are read.
+//! Reads the first entries of a range in a non-default sort order, in bounded steps. It first
+//! collects sort keys from the index, 16 bytes per key, and then reads only the selected values.
 
 use std::collections::{BinaryHeap, VecDeque};
 use std::ops::ControlFlow;
@@ -11,41 +11,41 @@ use crate::keys::KeyRange;
 use crate::mvcc::merged::Merged;
 use crate::mvcc::{Index, Key, PageId, PageSlot, Value};
 
-/// Limits up to which only the best are kept while the index is gathered.
+/// For limits up to this, the scan keeps only the top candidates in a heap.
 const HEAP_MAX: usize = 8192;
 
-/// Keys found in order whose pages are looked for together.
+/// Number of sorted candidates searched at a time for missing pages.
 const QUEUE: usize = 1024;
 
-/// Pages that one step asks for.
+/// Maximum number of pages that one step requests.
 const PAGES_AHEAD: usize = 64;
 
-/// A key that may be chosen. The lowest is the first in the order asked for.
+/// A key that may be in the result. Candidates sort in the requested order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
     number: i64,
-    /// Its place among the keys: those with one number are in key order.
+    /// Position in key order, which breaks ties.
     place: u32,
     id: u32,
 }
 
-/// Chooses entries by a number that is in the index, or by key from above.
+/// Selects entries sorted by a numeric field of the index, or by descending key.
 #[derive(Debug)]
 pub struct Selector {
     range: KeyRange,
     ask: Ask,
     sort: Sort,
-    /// Keys seen so far, while the index is gathered.
+    /// Number of matching keys scanned so far.
     seen: u32,
-    /// Where to go on, if not at the range's start.
+    /// The key to resume at; `None` for the range's start.
     at: Option<Key>,
     is_gathered: bool,
     admitted: usize,
-    /// The best so far, the worst of them on top; where there is a small limit.
+    /// With a small limit: the best candidates so far, with the worst on top.
     best: BinaryHeap<Candidate>,
-    /// All, where there is none.
+    /// With a large limit or none: all candidates.
     all: Merged<Candidate>,
-    /// The next in order.
+    /// The next candidates to write, in order.
     queue: VecDeque<Candidate>,
     run: Run,
 }
@@ -69,11 +69,11 @@ impl Selector {
         }
     }
 
-    /// Looks at further keys or writes further entries, within `budget`. `fetch` gives a value
-    /// that is in a page in memory; pages it lacks are appended to `missing`.
+    /// Scans more keys or writes more entries, within `budget`. `fetch` looks up a value in the
+    /// cached pages. Uncached pages are appended to `missing`.
     ///
     /// # Errors
-    /// `Compacted` where a compaction above the revision asked for has begun.
+    /// `Compacted` if a compaction above the requested revision has started.
     pub fn step<B: AsRef<[u8]>>(
         &mut self,
         index: &Index,

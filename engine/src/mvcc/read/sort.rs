@@ -1,4 +1,4 @@
-//! Orders of a range other than by key, and the joining of ordered runs in bounded steps.
+//! Sort orders for ranges, and a merge of sorted runs in bounded steps.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
@@ -24,7 +24,7 @@ pub enum SortTarget {
     Value,
 }
 
-/// An order of entries. Those that are alike are in key order, whatever the direction.
+/// A sort order. Ties are broken by ascending key, regardless of the direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sort {
     pub target: SortTarget,
@@ -38,8 +38,8 @@ impl Sort {
         descends: false,
     };
 
-    /// What the version of the key at this place among the keys is ordered by, the lowest first;
-    /// its place where that is the key or the value.
+    /// The numeric sort key of `version`, lowest first. When sorting by key or value it is based on
+    /// `place`, the key's position in key order.
     pub fn number(self, place: i64, version: &Version) -> i64 {
         let number = match self.target {
             SortTarget::Key | SortTarget::Value => place,
@@ -47,7 +47,7 @@ impl Sort {
             SortTarget::Create => version.create_revision,
             SortTarget::Mod => version.revision.main,
         };
-        // The complement has the opposite order, and there is one of every number.
+        // The complement reverses the order and, unlike negation, cannot overflow.
         if self.descends { !number } else { number }
     }
 
@@ -67,7 +67,7 @@ impl Sort {
         }
     }
 
-    /// The places of some entries of a run, in this order.
+    /// Returns the indexes `of` in `run`, sorted in this order.
     pub fn places(self, run: &Run, of: Range<usize>) -> Vec<u32> {
         let ranked = of.filter_map(|place| {
             let fields = KvFields::read_entry(run.entry(place)?)?;
@@ -79,7 +79,7 @@ impl Sort {
     }
 }
 
-/// Where an entry stands in an order.
+/// An entry's sort key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Rank<'a> {
     number: i64,
@@ -102,11 +102,11 @@ impl PartialOrd for Rank<'_> {
     }
 }
 
-/// Entries that are in the order wanted: a run, or some places of one.
+/// A sorted view of all or part of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Ordered<'a> {
     pub run: &'a Run,
-    /// Their places in order; `None` where the run itself is in order.
+    /// Entry indexes in sorted order; `None` if the run itself is sorted.
     pub places: Option<&'a [u32]>,
 }
 
@@ -123,20 +123,20 @@ impl<'a> Ordered<'a> {
     }
 }
 
-/// Joins ordered entries of several runs into one run, in bounded steps.
+/// Merges several sorted runs into one, in bounded steps.
 #[derive(Debug)]
 pub struct Joining<'a> {
     sort: Sort,
     limit: usize,
     is_bare: bool,
     parts: Vec<Ordered<'a>>,
-    /// The next entry of each part that has one: its rank, the part, and its place there.
+    /// The next entry of each unexhausted part, as (rank, part, position).
     next: BinaryHeap<Reverse<(Rank<'a>, usize, usize)>>,
     joined: Run,
 }
 
 impl<'a> Joining<'a> {
-    /// For at most `limit` entries, 0 for all; without values if `is_bare`.
+    /// Merges at most `limit` entries (0 for no limit). Strips the values if `is_bare`.
     pub fn new(parts: Vec<Ordered<'a>>, sort: Sort, limit: usize, is_bare: bool) -> Self {
         let entries: usize = parts.iter().map(|part| part.len()).sum();
         let limit = if limit == 0 { usize::MAX } else { limit };
@@ -158,8 +158,8 @@ impl<'a> Joining<'a> {
         joining
     }
 
-    /// Moves up to `entries` entries, and no more after those with which `bytes` are reached.
-    /// Whether some are left.
+    /// Copies up to `entries` entries, stopping once `bytes` is reached. Returns whether any
+    /// remain.
     pub fn step(&mut self, entries: usize, bytes: usize) -> bool {
         let full = self.joined.bytes.len().saturating_add(bytes);
         for _ in 0..entries {

@@ -1,4 +1,4 @@
-//! Range runs: what they answer, what they leave out, how they go on and merge.
+//! Tests of range reads: contents, filters, resuming and merging.
 #![allow(clippy::unwrap_used)]
 
 use bytes::Bytes;
@@ -183,7 +183,7 @@ fn missing_pages_are_named_and_the_reader_goes_on_where_it_stopped() {
         .unwrap();
     for keys in [1, 7, 1000] {
         let mut reader = Reader::new(all(), ask);
-        // Room for two pages: what was loaded before is gone again.
+        // A two-page cache, so each load evicts the earlier pages.
         let mut cache: Vec<PageId> = Vec::new();
         let mut loads = 0;
         loop {
@@ -249,7 +249,7 @@ fn a_step_is_bounded_by_what_it_looks_at_and_by_bytes() {
         },
         ..Ask::default()
     };
-    // Keys that are filtered, or not born yet, are looked at all the same.
+    // Keys that are filtered out or created later still count toward the budget.
     let unborn = Ask {
         rev: 1,
         ..Ask::default()
@@ -303,7 +303,7 @@ fn a_compaction_above_the_revision_ends_the_read() {
     assert_eq!(end, Err(Error::Compacted));
 }
 
-/// The keys of `index`, dealt to `shards` runs by number.
+/// Distributes `count` keys over `shards` runs.
 fn dealt(count: u32, shards: u32) -> Vec<Run> {
     let ask = Ask {
         rev: 1000,

@@ -1,4 +1,4 @@
-//! Refusals come in etcd's order.
+//! Validation errors have the same precedence as in etcd.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
@@ -24,7 +24,7 @@ fn too_many_operations_are_seen_before_what_is_wrong_with_one() {
     let many = success(vec![bad(), put("a"), put("b")]);
     assert_eq!(txn(&many, 2), Err(Error::TooManyOps));
     assert_eq!(txn(&many, 3), Err(Error::EmptyKey));
-    // A transaction inside has what the longest list outside leaves.
+    // The nested transaction's limit is reduced by the longest outer list.
     let inner = Op::Txn(Box::new(success(vec![put("c"), put("d")])));
     let nested = success(vec![inner, put("a"), bad()]);
     assert_eq!(txn(&nested, 4), Err(Error::TooManyOps));
@@ -97,8 +97,8 @@ fn a_delete_without_an_end_meets_its_key_and_one_up_to_an_end_what_lies_below_th
     }
 }
 
-/// etcd compares the bytes of both ends: no key lies between them where the end is not above the
-/// start, and that of an open delete, a zero byte, is above nothing.
+/// etcd compares range bounds bytewise, so a range with `end <= start` is empty. That includes an
+/// open-ended delete, whose end is a zero byte.
 #[test]
 fn a_delete_whose_end_is_not_above_its_start_meets_no_key() {
     let child = |ops| {

@@ -1,5 +1,5 @@
-//! Users and roles, and log-ins, by the leader's core 0: what it decides goes through group 0's
-//! log, and counts on every node once that is committed (`core/metas.rs`).
+//! User changes, role changes and logins, handled by the leader's core 0. They are replicated
+//! through group 0's log and take effect on every node once committed (`core/metas.rs`).
 
 use crate::auth::{Accounts, Change, LogIn, NAME_BYTES_MAX, Record};
 use crate::env::Env;
@@ -8,10 +8,10 @@ use crate::format::effects::Meta;
 use crate::node::core::Core;
 use crate::node::message::{ChangeAccounts, LogInUser};
 
-/// Most bytes of a change: names and keys are in the memory of every node.
+/// Maximum size of an encoded change. Every node keeps the names and keys in memory.
 const RECORD_BYTES_MAX: usize = 64 << 10;
 
-/// Letters of a token: 52 to the power of 16 cannot be guessed.
+/// Random letters per token. 52^16 values are too many to guess.
 const TOKEN_LETTERS: usize = 16;
 
 const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
@@ -24,7 +24,7 @@ impl<E: Env> Core<E> {
         {
             return Err(Error::RequestTooLarge);
         }
-        // Each change begins with what the one before it left.
+        // Serialize changes so that each is validated against the previous one's result.
         let _only = self.leadership()?.changes_accounts.lock().await;
         self.context.check_stamp(stamp)?;
         let number = {
@@ -59,7 +59,7 @@ impl<E: Env> Core<E> {
             token: token.clone(),
         });
         self.log(Meta::Auth(record.encode())).await?;
-        // Otherwise users or roles have changed before it.
+        // The session is missing if a user or role change was applied before the login.
         let holds = self
             .context
             .guard
@@ -69,7 +69,7 @@ impl<E: Env> Core<E> {
 
     fn letters(&self) -> String {
         let entropy = &self.context.entropy;
-        // So little of a random number that none of the letters is likelier.
+        // Modulo bias is negligible with a 64-bit input.
         let letter = |_| char::from(LETTERS[(entropy.next_u64() % LETTERS.len() as u64) as usize]);
         (0..TOKEN_LETTERS).map(letter).collect()
     }

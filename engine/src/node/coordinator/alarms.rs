@@ -11,23 +11,24 @@ use crate::node::coordinator::state::{ALARM_CORRUPT, ALARM_NO_SPACE, THIS_MEMBER
 use crate::node::core::Core;
 use crate::node::message::{Alarms, SetAlarm};
 
-/// For so long a member whose disk is full keeps the lead once it has it again, nanoseconds.
+/// After a leadership transfer caused by a full disk, this member does not start another for this
+/// long.
 const KEEPS_LEAD_NS: u64 = 60_000_000_000;
 
 impl<E: Env> Core<E> {
-    /// The disk of the leader is full, which is no reason to refuse what others have room for: has
-    /// one of them lead. Returns whether it does, or is just asked.
+    /// Transfers leadership because this node's disk is full and other members may still have
+    /// space. Returns true if the transfer succeeded or is pending.
     async fn yields_to_room(self: &Rc<Self>) -> bool {
         let (space, now) = (&self.space, self.context.clock.now_ns());
         if self.context.is_alone() || self.own_term().is_none() {
             return false;
         }
-        // One that has just won has heard nobody yet.
+        // A newly elected leader has not heard from its followers yet.
         if space.is_yielding.get() || !self.context.order.is_open() {
             return true;
         }
-        // Where the disks of others are full, too, the lead comes back at once. Without a majority
-        // of others nothing would be written at all.
+        // The cooldown stops leadership from bouncing between members whose disks are all full. A
+        // transfer is also useless unless the other members form a quorum.
         if now < space.keeps_lead_until_ns.get() || !self.has_quorum_of_others() {
             return false;
         }
@@ -41,7 +42,7 @@ impl<E: Env> Core<E> {
         yielded
     }
 
-    /// Whether enough other members answer to write without this one.
+    /// Whether the other responsive voters form a quorum without this member.
     fn has_quorum_of_others(self: &Rc<Self>) -> bool {
         let heard = self.elect(|election, now, _| election.heard(now));
         let voters = self.context.newest_members.borrow().last_voters();
@@ -49,12 +50,11 @@ impl<E: Env> Core<E> {
         heard.filter(|member| voters.contains(member)).count() >= quorum(voters.len())
     }
 
-    /// The alarms that are up.
     pub(super) fn raised_alarms(&self) -> Result<Alarms, Error> {
         Ok(self.node_state()?.borrow().alarms.iter().copied().collect())
     }
 
-    /// Raises an alarm, or clears those that match; answers with what changed.
+    /// Raises an alarm or clears all matching alarms. Returns the affected alarms.
     pub(super) async fn set_alarm(self: &Rc<Self>, alarm: SetAlarm) -> Result<Alarms, Error> {
         let SetAlarm { member, kind, on } = alarm;
         let is_own = (member, kind, on) == (THIS_MEMBER, ALARM_NO_SPACE, true);
@@ -64,10 +64,10 @@ impl<E: Env> Core<E> {
         let changing: Vec<(u64, u8)> = {
             let node_state = self.node_state()?.borrow();
             if on && !matches!(kind, ALARM_NO_SPACE | ALARM_CORRUPT) {
-                // There is nothing to raise, and the log has no word for it.
+                // The log cannot encode other alarm kinds, so ignore them.
                 Vec::new()
             } else if on {
-                // A client's 0 is kept as it is, as in etcd.
+                // Member id 0 from a client is stored unchanged, as in etcd.
                 let own = member == THIS_MEMBER;
                 vec![(if own { self.about.member } else { member }, kind)]
             } else {

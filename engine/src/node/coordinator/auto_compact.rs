@@ -1,6 +1,6 @@
-//! Compaction by itself, as `--auto-compaction-mode` and `--auto-compaction-retention` ask for it:
-//! by time or by number of revisions (`server/etcdserver/api/v3compactor`). The decision alone is
-//! a plain value fed with time and revision; core 0 drives it.
+//! Automatic compaction by time or revision count, configured by `--auto-compaction-mode` and
+//! `--auto-compaction-retention` (`server/etcdserver/api/v3compactor`). The policy is a pure state
+//! machine that core 0 drives with the current time and revision.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -13,34 +13,34 @@ use crate::node::options::AutoCompaction;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// How often the revisions are counted.
+/// Check interval in revision mode.
 const REVISION_EVERY: Duration = Duration::from_secs(5 * 60);
 
-/// Looks are at least this far apart, however short the retention is.
+/// Lower bound on the check interval, however short the retention.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 
-/// How often a node that starts looks whether it has its data.
+/// Readiness poll interval during startup.
 const READY_EVERY: Duration = Duration::from_millis(100);
 
-/// Revisions noted per retention (or per hour, where that is longer).
+/// Revision samples per retention period, or per hour if the retention is longer.
 const SAMPLES: u32 = 10;
 
-/// When to compact at what revision.
+/// Decides when to compact and at which revision.
 #[derive(Debug)]
 pub(crate) struct Compactor {
     mode: AutoCompaction,
-    /// Newest revision at each look, oldest first; periodic mode only.
+    /// The current revision at each check, oldest first. Periodic mode only.
     seen: VecDeque<i64>,
-    /// The revision last compacted at by this.
+    /// Revision of the last automatic compaction.
     last: i64,
-    /// When that was, nanoseconds; at first, when this began.
+    /// Time of the last automatic compaction, or of creation before the first.
     since_ns: u64,
-    /// The first full retention is over.
+    /// The first full retention period has elapsed.
     is_running: bool,
 }
 
 impl Compactor {
-    /// Begins at `now_ns`, when the newest revision is `revision`.
+    /// Starts at time `now_ns` with `revision` as the current revision.
     pub fn new(mode: AutoCompaction, revision: i64, now_ns: u64) -> Self {
         Self {
             mode,
@@ -51,7 +51,7 @@ impl Compactor {
         }
     }
 
-    /// Time between two looks; `None` if nothing is ever to be done.
+    /// Time between checks, or `None` if auto-compaction is off.
     pub fn interval(&self) -> Option<Duration> {
         match self.mode {
             AutoCompaction::Off => None,
@@ -62,7 +62,7 @@ impl Compactor {
         }
     }
 
-    /// A look, one interval after the last: the revision to compact at, if it is time.
+    /// Returns the revision to compact at, if a compaction is due. Called once per interval.
     pub fn look(&mut self, revision: i64, now_ns: u64) -> Option<i64> {
         let at = match self.mode {
             AutoCompaction::Off => return None,
@@ -81,7 +81,7 @@ impl Compactor {
         (at > 0 && at != self.last).then_some(at)
     }
 
-    /// Ends the look: notes the newest revision for later ones.
+    /// Samples the current revision. Called at the end of each check.
     pub fn note(&mut self, revision: i64) {
         let AutoCompaction::Periodic(retention) = self.mode else {
             return;
@@ -94,7 +94,8 @@ impl Compactor {
         }
     }
 
-    /// The compaction at `at` is done, or somebody else was faster.
+    /// Records that the store is compacted at `at`, whether by this compactor or an earlier
+    /// request.
     pub fn done(&mut self, at: i64, now_ns: u64) {
         self.last = at;
         self.since_ns = now_ns;
@@ -103,7 +104,7 @@ impl Compactor {
 }
 
 impl<E: Env> Core<E> {
-    /// Core 0's task: compacts by itself. Returns at once if that is off.
+    /// Core 0 task that runs auto-compaction. Returns immediately if it is off.
     pub(crate) async fn compact_when_due(self: Rc<Self>) {
         let now = || self.context.clock.now_ns();
         let order = &self.context.order;
@@ -120,8 +121,8 @@ impl<E: Env> Core<E> {
             if self.context.stopped().is_some() {
                 return;
             }
-            // Every member notes how far the store is, so that the next leader goes on where the
-            // last one ended.
+            // Only the leader compacts, but every member samples revisions so that a new leader can
+            // continue the schedule.
             if order.is_open()
                 && let Some(at) = compactor.look(order.settled(), now())
             {

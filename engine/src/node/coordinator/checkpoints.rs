@@ -1,4 +1,4 @@
-//! The node as a whole, from core 0: checkpoints of all shards together.
+//! Node-wide checkpoints of all shards, coordinated by core 0.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -16,18 +16,19 @@ use crate::node::counts;
 use crate::node::message::{ReleaseCheckpoint, ReleaseLog, Reply, Responder, WriteCheckpoint};
 use crate::wal::{self, Lane};
 
-/// How often it is looked whether a checkpoint is due.
+/// How often to check whether a checkpoint is due.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// So many times as much may be logged while another member copies the last checkpoint. A start
-/// reads all of it into memory.
+/// Multiplier on the log size threshold while another member is copying the last checkpoint.
+/// Bounded because startup reads the whole log into memory.
 const HELD_TIMES: u64 = 16;
 
-/// Segments of a lane whose disk space is not looked at, however little is used of them.
+/// Segments per lane whose disk usage does not count toward the checkpoint threshold, however empty
+/// they are.
 const SEGMENTS_SPARED: u64 = 3;
 
 impl<E: Env> Core<E> {
-    /// Core 0's task: checkpoints when enough was logged.
+    /// Core 0 task that checkpoints once the log has grown enough.
     pub async fn checkpoint_when_due(self: Rc<Self>) {
         loop {
             E::sleep(LOOK_EVERY).await;
@@ -45,7 +46,7 @@ impl<E: Env> Core<E> {
             let times = if is_held { HELD_TIMES } else { 1 };
             let most = self.limits.checkpoint_bytes.saturating_mul(times);
             let is_long = self.context.order.log_bytes() as u64 > most;
-            // The cluster goes back to a release that could not read what was logged before.
+            // The cluster is downgrading to a release that cannot read the existing log.
             let is_newer = self.context.order.level() > self.context.members().level();
             if !is_long && !is_newer && !self.may_free() {
                 continue;
@@ -59,13 +60,13 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Makes a checkpoint; on a full disk in the space that is kept back.
+    /// Writes a checkpoint, using the space reserve if the disk is full.
     ///
     /// # Errors
-    /// The disk is full (the former one stays) or failed (the node stops).
+    /// The disk is full (the previous checkpoint stays current) or has failed (the node stops).
     pub async fn checkpoint_now(&self) -> Result<(), Error> {
         let mut state = self.checkpoints.lock().await;
-        // Before a node has caught up it has not replayed its log.
+        // Log replay is incomplete until the node has caught up.
         if !self.context.order.is_ready() {
             return Err(Error::NoLeader);
         }
@@ -90,8 +91,8 @@ impl<E: Env> Core<E> {
         made
     }
 
-    /// As [`Core::checkpoint_now`], in the space that is free. What was written for nothing is
-    /// removed.
+    /// Makes one attempt for [`Core::checkpoint_now`] in the currently free space. Removes the
+    /// partial files if it runs out.
     async fn try_checkpoint(&self, state: &mut Checkpoints) -> Result<(), Error> {
         let made = self.make_checkpoint(state).await;
         if made == Err(Error::NoSpace) {
@@ -103,7 +104,7 @@ impl<E: Env> Core<E> {
     async fn make_checkpoint(&self, state: &mut Checkpoints) -> Result<(), Error> {
         state.generation += 1;
         let generation = state.generation;
-        // What lies above the settled revision and is of an earlier epoch is void.
+        // Entries from earlier epochs above the settled revision are void.
         let epoch = self.context.order.epoch();
         let settled = self.context.order.settled();
         self.context.order.begin_level();
@@ -148,11 +149,12 @@ impl<E: Env> Core<E> {
         self.release(generation, &mut state.foreign).await
     }
 
-    /// The checkpoint is durable: lets go of what it covers.
+    /// Releases the files and log covered by a checkpoint that is now durable.
     async fn release(&self, generation: u64, foreign: &mut Vec<LaneId>) -> Result<(), Error> {
         self.ask_all(|| ReleaseCheckpoint(generation)).await?;
         if self.context.order.is_spending() {
-            // Before the log may take what has become free: the next checkpoint needs it more.
+            // Refill the reserve before the log can take the freed space: the next checkpoint has
+            // priority.
             self.hold_reserve().await;
         }
         let released = self.ask_cores(|| ReleaseLog).await?;
@@ -166,9 +168,9 @@ impl<E: Env> Core<E> {
         Ok(())
     }
 
-    /// Lets go of this core's log below what its shards need, and answers when the files are gone:
-    /// whether all shards know what they need. Entries of an earlier opening are needed until the
-    /// next checkpoint.
+    /// Releases this core's log below the oldest position its shards need, and responds once the
+    /// files are gone. The response is false if a shard's position is unknown: entries from an
+    /// earlier era are needed until the next checkpoint.
     pub(crate) fn release_log(self: &Rc<Self>, responder: Responder) {
         let all_known = self.release_known();
         let core = self.clone();
@@ -190,7 +192,7 @@ impl<E: Env> Core<E> {
             }
         }
         lane.release(needed);
-        // What is kept for other members is not logged since.
+        // Log retained for other members does not count toward the next checkpoint.
         self.released.set(match self.context.is_alone() {
             true => needed,
             false => lane.next(),
@@ -199,14 +201,14 @@ impl<E: Env> Core<E> {
         true
     }
 
-    /// Tells the order how much was logged since the last checkpoint, or how much disk that holds,
-    /// if that is much more: each start begins a segment, so a node that is started again and again
-    /// would otherwise fill the disk with segments that are almost empty.
+    /// Publishes the bytes logged since the last checkpoint, or the log's disk usage if that is
+    /// much larger. Each start opens a new segment, so a restart loop would otherwise fill the disk
+    /// with nearly empty segments.
     pub(crate) fn note_log(&self) {
         let Some(lane) = &self.lane else { return };
         let kept = match self.context.is_alone() {
             true => 0,
-            // And as much of an earlier start.
+            // Doubled to allow for as much again from an earlier run.
             false => 2 * self.limits.kept_log_bytes,
         };
         let spared = SEGMENTS_SPARED * lane.segment_bytes() + kept;
@@ -217,7 +219,7 @@ impl<E: Env> Core<E> {
             .set_log_bytes(self.context.core, bytes as i64);
     }
 
-    /// Every core's task: keeps the order informed, and stops the node when the log fails.
+    /// Per-core task that periodically publishes the log size and checks disk space.
     pub async fn watch_log(self: Rc<Self>) {
         loop {
             E::sleep(LOOK_EVERY).await;
@@ -237,7 +239,8 @@ pub async fn run_lane<E: Env>(
 ) {
     match lane.run().await {
         Ok(()) | Err(wal::WalError::Stopped) => {}
-        // Only where a write to space that was taken needs more, as on file systems that copy.
+        // Only happens if overwriting preallocated space can fail, as on copy-on-write file
+        // systems.
         Err(error) if error.is_no_space() => context.stop(&Error::NoSpace),
         Err(error) => context.stop(&Error::Storage(error.to_string())),
     }

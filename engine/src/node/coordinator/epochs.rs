@@ -1,7 +1,7 @@
-//! The beginning of an epoch, on every node alike (docs/design.md, rules 6 and 7). Each shard
-//! applies its log up to the fence of a new leader, and waits there. When all have come so far,
-//! nothing of earlier epochs is committed any more: what is not settled by then is void. Then all
-//! go on, and the leader begins to give out revisions.
+//! Epoch transitions, identical on every node (docs/design.md, rules 6 and 7). Each shard applies
+//! its log up to the new leader's fence and waits. Once all shards are there, no entry from an
+//! earlier epoch can still commit, so anything unsettled is void. The shards then resume and the
+//! leader starts assigning revisions.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -15,7 +15,7 @@ use crate::node::core::Core;
 use crate::node::message::{DropVoid, EnterEpoch};
 
 impl<E: Env> Core<E> {
-    /// A shard has applied all of the epochs before `epoch`.
+    /// Records that `shard` has applied all entries from epochs before `epoch`.
     pub(crate) fn reached_epoch(self: &Rc<Self>, shard: ShardId, epoch: u64) {
         let Ok(leadership) = self.leadership() else {
             return;
@@ -43,7 +43,7 @@ impl<E: Env> Core<E> {
                 return leadership.is_entering.set(false);
             };
             if let Err(error) = self.enter_epoch(next).await {
-                // As where it stops already: no later epoch would begin here.
+                // Fatal: this node could never enter a later epoch.
                 return self.context.stop(&error);
             }
         }
@@ -53,7 +53,7 @@ impl<E: Env> Core<E> {
         let order = &self.context.order;
         let settled = order.settled();
         order.restart(settled);
-        // Nobody may go on while another shard still shows what is void.
+        // Every shard must drop its void changes before any shard resumes.
         self.ask_cores(|| DropVoid(settled)).await?;
         order.set_epoch(epoch);
         self.ask_cores(|| EnterEpoch(epoch)).await?;
@@ -63,8 +63,8 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Begins to give out revisions, and makes leases, alarms and the last compaction count
-    /// everywhere.
+    /// Propagates leases, alarms and the last compaction to all cores, then starts assigning
+    /// revisions.
     async fn open(self: &Rc<Self>, term: u64) -> Result<(), Error> {
         let order = &self.context.order;
         let (leases, compacted, no_space, corrupt) = {
@@ -99,8 +99,8 @@ impl<E: Env> Core<E> {
         Ok(())
     }
 
-    /// On core 0, once every core runs: resolves when this node has caught up with the cluster and
-    /// may serve.
+    /// Waits until this node has caught up with the cluster and can serve clients. Call on core 0
+    /// once every core is running.
     ///
     /// # Errors
     /// The node is stopping.
@@ -110,7 +110,8 @@ impl<E: Env> Core<E> {
             if self.context.is_alone() {
                 let is_open = || self.context.order.is_open().then_some(());
                 let open = pin!(self.leadership()?.changed.until(is_open));
-                // It may only have been so when it was stopped: then somebody else leads.
+                // The single-member configuration may be stale after a restart, with another member
+                // now leading.
                 let has_others = || (!self.context.is_alone()).then_some(());
                 let others = pin!(self.context.members_changed.until(has_others));
                 let stopped = pin!(self.context.wait_stopped());
@@ -127,7 +128,8 @@ impl<E: Env> Core<E> {
         self.wait_published().await?;
         self.leadership()?.sooner.notify();
         let order = &self.context.order;
-        // Another may be committed while one is spread; from `set_ready` on each is when it comes.
+        // Loop because another compaction may commit meanwhile. After `set_ready`, each is
+        // propagated as it commits.
         let mut spread = 0;
         loop {
             let compacted = self.node_state()?.borrow().compacted;
@@ -144,7 +146,7 @@ impl<E: Env> Core<E> {
                 tracing::warn!(%error, "{what}");
             }
         } else {
-            // Before clients may fill the disk.
+            // Allocate the reserve before clients can fill the disk.
             let _only = self.checkpoints.lock().await;
             self.hold_reserve().await;
         }

@@ -1,5 +1,5 @@
-//! HashKV over all shards, and the hashes that compactions leave behind: etcd keeps those of its
-//! latest ones, and answers with them as long as it runs.
+//! HashKV across all shards. Like etcd, the node caches the hashes of its latest compactions and
+//! serves them until the process exits.
 
 use std::rc::Rc;
 
@@ -14,7 +14,8 @@ use crate::node::message::{HashKeeps, HashKv, HashOfCompaction, HashShard};
 const HASH_FOLD: usize = 4096;
 
 impl<E: Env> Core<E> {
-    /// etcd's HashKV at `revision`, 0 for the present one; a negative one is before all records.
+    /// Computes etcd's HashKV at `revision`. 0 means the current revision; a negative revision
+    /// precedes all records.
     ///
     /// # Errors
     /// The revision is compacted or in the future.
@@ -23,7 +24,8 @@ impl<E: Env> Core<E> {
         if revision > current {
             return Err(Error::FutureRevision);
         }
-        // Also for 0, where the hash of a compaction at 0 stands for the present one, as in etcd.
+        // Includes 0: as in etcd, the cached hash of a compaction at 0 is returned instead of the
+        // current hash.
         let is_compacted = revision >= 0 && revision <= self.context.order.compacted();
         if is_compacted && let Some(kept) = self.ask_node(HashOfCompaction(revision)).await? {
             return Ok(HashKv {
@@ -31,7 +33,7 @@ impl<E: Env> Core<E> {
                 ..kept
             });
         }
-        // Each version takes a record of a few bytes.
+        // Hashing needs a record of a few bytes per version.
         let data = self.context.order.bytes().1.max(0) as u64;
         let cost = (data / 8).min(HEAVY_BYTES / 2);
         self.heavy(cost, 0, async move |core: Rc<Self>| {
@@ -49,19 +51,20 @@ impl<E: Env> Core<E> {
         .await
     }
 
-    /// The hash that etcd takes while it compacts at `revision`, which was not compacted yet: of
-    /// what is there before the sweep. None where there is so much that reading it all for a hash
-    /// that hardly anybody asks for would be in the way of others.
+    /// Computes the hash that etcd takes while compacting at `revision`. Must run before the sweep.
+    /// Returns `None` for large stores, where a full scan for this rarely requested hash would slow
+    /// other requests.
     pub(crate) async fn hash_before_compaction(&self, revision: i64) -> Option<HashKv> {
         let (_, in_use) = self.context.order.bytes();
         if revision < 0 || in_use > HASHED_COMPACTION_BYTES_MAX {
             return None;
         }
-        // Another compaction may overtake this one, which is then refused.
+        // Fails if another compaction overtakes this one.
         self.hash_at(revision, true).await.ok()
     }
 
-    /// Keeps the hash of a compaction that counts now, and forgets that of the lowest one.
+    /// Caches the hash of a committed compaction, evicting the lowest revision if the cache is
+    /// full.
     pub(crate) fn keep_hash(&self, hash: HashKv) -> Result<(), Error> {
         let mut node_state = self.node_state()?.borrow_mut();
         node_state.hashes.insert(hash.hash_revision, hash);
@@ -71,14 +74,15 @@ impl<E: Env> Core<E> {
         Ok(())
     }
 
-    /// `revision` is left out. `compacting` is for the hash that is taken in a compaction at `at`.
+    /// Leaves the result's `revision` at 0. `compacting` selects the hash taken during a compaction
+    /// at `at`.
     async fn hash_at(&self, at: i64, compacting: bool) -> Result<HashKv, Error> {
         let hash_revision = at;
-        // Below zero there is nothing, and as in etcd that has a hash, too.
+        // A negative revision hashes an empty record set, as in etcd.
         let at = at.max(-1);
         let keeps = self.ask_all(|| HashKeeps { at, compacting }).await?;
         let keep_any = keeps.into_iter().any(|keeps| keeps);
-        // A compaction at 0 drops nothing, and counts.
+        // A compaction at 0 removes nothing but is still reported.
         let mut compacted = self.context.order.compacted().min(0);
         let mut records = Vec::new();
         for share in self.ask_all(|| HashShard { at, keep_any }).await? {

@@ -1,11 +1,15 @@
-//! A member with a new data directory (docs/design.md, rule 12). It may have been in the cluster
-//! before, and have lost entries and votes that the others count on. So it asks them first. Where
-//! the cluster has not begun it takes part at once. Where it has, the member follows, and neither
-//! votes nor counts for a quorum until it has all that was committed when it came. One that is
-//! known to have served is refused, unless `--initial-cluster-state existing` says that its loss is
-//! meant. With that it waits for one who says that the cluster has begun: those that it reaches may
-//! all be as empty as it is, while the one that has the data is away. One that was restored does
-//! not wait: whoever has its cluster's id began with the same data.
+//! Joining with a new data directory (docs/design.md, rule 12). The member may have lost entries
+//! and votes that the cluster relies on, so it queries its peers first:
+//!
+//! - If the cluster has not started, it participates immediately.
+//! - Otherwise it follows, but neither votes nor counts toward a quorum until it has everything
+//!   that was committed when it joined.
+//! - If it is known to have served before, it is rejected unless `--initial-cluster-state existing`
+//!   confirms that the data loss is intended.
+//!
+//! With that flag it waits until a peer reports that the cluster has started: all reachable peers
+//! may be empty too while the one with the data is down. A restored member does not wait, since
+//! every member with its cluster id started from the same data.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -18,11 +22,11 @@ use crate::node::core::Core;
 use crate::node::message::PeerMessage;
 use crate::node::startup::markers;
 
-/// How often the others are asked.
+/// Interval between queries to the peers.
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
 impl<E: Env> Core<E> {
-    /// Core 0, before it takes part in elections: finds out how this member may.
+    /// Determines whether this member may vote. Runs on core 0 before it participates in elections.
     pub(super) async fn join_cluster(self: &Rc<Self>) -> Result<(), Error> {
         let leadership = self.leadership()?;
         if leadership.joining.get() == Joining::Whole {
@@ -49,7 +53,7 @@ impl<E: Env> Core<E> {
             let is_late = self.context.clock.now_ns() - begun_ns > patience;
             let is_known = told.values().any(|told| told.has_begun);
             let is_enough = match waits {
-                // Others may be as empty: together they would begin the cluster anew.
+                // The peers may be empty too, and together they would bootstrap the cluster again.
                 true => is_known,
                 false => {
                     told.len() == others.len() || (told.len() >= quorum && (is_late || is_known))
@@ -88,28 +92,30 @@ impl<E: Env> Core<E> {
         voters.remove(&self.about().member);
         let is_second = voters.len() == 1;
         if is_second && !told.values().any(|told| told.knows_me) {
-            // Nothing can be decided without the first, who has all that there is, and nothing
-            // without this one: it is waited for.
+            // With two voters every quorum includes the other one, which has all the data, and the
+            // cluster cannot make progress until this member votes.
             return self.become_whole().await;
         }
         tracing::info!("the cluster has begun: this member votes when it has caught up");
-        // A vote that it gave before it lost its data may be on its way. By then nobody counts it.
+        // A vote cast before the data loss may still be in flight. Wait until no candidate can
+        // count it.
         E::sleep(2 * Duration::from_millis(self.context.timing.election_ms)).await;
         leadership.joining.set(Joining::Recovers);
         Ok(())
     }
 
-    /// Whether this member lacks what others count on.
+    /// Whether this member is still missing entries that the cluster relies on.
     pub(super) fn recovers(&self) -> bool {
         let joining = self.leadership().map(|it| it.joining.get());
         joining.is_ok_and(|joining| joining == Joining::Recovers)
     }
 
-    /// This member has all that the others count on.
+    /// Marks this member as caught up and eligible to vote.
     pub(super) async fn become_whole(&self) -> Result<(), Error> {
         let leadership = self.leadership()?;
         if leadership.joining.get() != Joining::Whole {
-            // Before it votes: from then on others count on it.
+            // Remove the marker before voting: from then on the cluster relies on this member's
+            // data.
             let unmarked = markers::unmark(&self.disk, markers::JOINING).await;
             unmarked.map_err(|error| Error::Storage(error.to_string()))?;
             leadership.joining.set(Joining::Whole);
@@ -118,8 +124,7 @@ impl<E: Env> Core<E> {
         Ok(())
     }
 
-    /// Whether this member takes a message about elections in: of one that recovers only that
-    /// somebody leads.
+    /// Whether to process an election message. A recovering member accepts only heartbeats.
     pub(super) fn takes_part(&self, message: &raft::Message) -> bool {
         let joining = self.leadership().map(|it| it.joining.get());
         match joining.unwrap_or_default() {
@@ -129,7 +134,7 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Tells another member, whose data directory is new, whether the cluster has begun.
+    /// Replies to a joining member with whether the cluster has started.
     pub(super) fn tell_begun(&self, member: u64) {
         let has_begun = self.group_0().is_some_and(|group| group.was_led());
         let known = self.known_members().peers.remove(&member);
@@ -141,7 +146,7 @@ impl<E: Env> Core<E> {
         self.context.peers.send(member, answer);
     }
 
-    /// Another member has told it.
+    /// Records a peer's reply to `AskBegun`.
     pub(super) fn told_begun(&self, member: u64, has_begun: bool, knows_me: bool) {
         if let Ok(leadership) = self.leadership() {
             let told = Told {

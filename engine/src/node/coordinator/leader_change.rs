@@ -1,21 +1,20 @@
-//! Why leaders come and go, and how long that takes: for the log and the metrics page.
-//! `leadership` notes here what the election takes in and gives out. Times are milliseconds of this
-//! node's clock.
+//! Tracks the cause and duration of leader changes for logs and metrics. `leadership` reports sent
+//! and received election messages here. Times are milliseconds on this node's clock.
 
 use std::cell::Cell;
 
 use raft::Message;
 
-/// What this node knows of the present change of leaders.
+/// This node's view of the current leader change.
 #[derive(Debug, Default)]
 pub(super) struct LeaderChange {
-    /// The last sign of a leader.
+    /// When a leader was last heard from.
     heard_at: Cell<Option<u64>>,
-    /// The leader that asked this node to lead in its place.
+    /// The leader that is transferring leadership to this node.
     asked_by: Cell<Option<u64>>,
-    /// The member that this node asked to lead in its place.
+    /// The target of this node's leadership transfer.
     asked: Cell<Option<u64>>,
-    /// Whether the election acts because of the time, and not of a message.
+    /// The current election step was triggered by a timer rather than a message.
     pub is_due: Cell<bool>,
 }
 
@@ -35,12 +34,12 @@ impl LeaderChange {
         }
     }
 
-    /// The member that was asked did not take over.
+    /// Records that the leadership transfer failed.
     pub fn keeps_lead(&self) {
         self.asked.set(None);
     }
 
-    /// Why this node leads now.
+    /// Describes why this node became leader.
     pub fn why_leads(&self, now: u64) -> String {
         self.asked.set(None);
         match (self.asked_by.get(), self.silence(now)) {
@@ -50,7 +49,7 @@ impl LeaderChange {
         }
     }
 
-    /// Why this node leads no more. `was_open` is whether it had given out revisions.
+    /// Describes why this node stepped down. `was_open` is whether it was assigning revisions.
     pub fn why_rests(&self, now: u64, was_open: bool) -> String {
         self.heard_at.set(Some(now));
         self.asked_by.set(None);
@@ -62,7 +61,7 @@ impl LeaderChange {
         }
     }
 
-    /// For how long no leader was heard; none if there never was one.
+    /// Time since a leader was last heard from, or `None` if none ever was.
     pub fn silence(&self, now: u64) -> Option<u64> {
         self.heard_at.get().map(|at| now.saturating_sub(at))
     }

@@ -1,6 +1,6 @@
-//! Who leads, from core 0: drives the one election for all groups (crate `raft`) with time and
-//! messages, and has the shards do what comes of it. `epochs` does what a new leader needs before
-//! it gives out revisions.
+//! Leader election on core 0. Feeds time and messages to the single election for all groups (crate
+//! `raft`) and dispatches the resulting actions to the shards. `epochs` prepares a new leader to
+//! assign revisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -26,22 +26,23 @@ impl<E: Env> Core<E> {
         self.leadership.as_ref().ok_or(Error::NoLeader)
     }
 
-    /// The term in which this node leads.
+    /// The current term if this node is the leader.
     pub(super) fn own_term(&self) -> Option<u64> {
         let election = self.leadership().ok()?.election.borrow();
         (election.leader() == Some(self.about.member)).then(|| election.term())
     }
 
-    /// Core 0's task: keeps the time of elections.
+    /// Core 0 task that drives the election timer.
     pub(crate) async fn keep_election_time(self: Rc<Self>) {
         let Ok(leadership) = self.leadership() else {
             return;
         };
         if let Err(error) = self.join_cluster().await {
-            // Nobody else tries again. If the node stops already it does so for the first reason.
+            // Nothing retries the join. If the node is already stopping, the original error is
+            // kept.
             return self.context.stop(&error);
         }
-        // Whoever recovers does not stand for election.
+        // A recovering member does not campaign.
         while leadership.joining.get() == Joining::Recovers {
             leadership.sooner.notified().await;
         }
@@ -64,11 +65,11 @@ impl<E: Env> Core<E> {
                 }
             }
         }
-        // Nobody keeps it in office while it closes.
+        // Stop heartbeats so that the node does not retain leadership during shutdown.
         self.context.order.beat(0);
     }
 
-    /// Has the election take something in at the present time, and does what it asks for.
+    /// Runs `step` on the election at the current time and executes the resulting actions.
     pub(super) fn elect<T>(
         self: &Rc<Self>,
         step: impl FnOnce(&mut Election, u64, &mut Vec<Action>) -> T,
@@ -101,14 +102,14 @@ impl<E: Env> Core<E> {
         Some(found)
     }
 
-    /// The time as elections count it.
     pub(super) fn now_ms(&self) -> u64 {
         self.context.clock.now_ns() / 1_000_000
     }
 
     fn act(self: &Rc<Self>, action: Action) {
         match action {
-            // Whoever recovers may have promised this to another leader.
+            // A recovering member may have forgotten a promise to another leader, so it must not
+            // acknowledge.
             Action::Send(_, raft::Message::Heard { .. }) if self.recovers() => {}
             Action::Send(to, message) => {
                 if let Ok(leadership) = self.leadership() {
@@ -126,7 +127,7 @@ impl<E: Env> Core<E> {
             Action::Lead { term, ends } => {
                 self.note_leader(term, self.about.member);
                 if let Ok(leadership) = self.leadership() {
-                    // Rounds are counted anew in each term.
+                    // Round numbers restart in each term.
                     leadership.confirmed.set(0);
                 }
                 let members = self.context.newest_members.borrow().taking_part();
@@ -157,7 +158,7 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Has all cores look who leads now.
+    /// Notifies all cores of a leadership change.
     pub(super) fn tell_leader(&self) {
         for core in self.context.all_cores() {
             self.context.tell_core(core, NoteLeader);
@@ -183,19 +184,19 @@ impl<E: Env> Core<E> {
         leadership.changed.notify();
     }
 
-    /// Makes a promise durable in the logs of all shards, and reports where they end.
+    /// Persists the term and vote in every shard's log, then reports the log ends to the election.
     async fn promise(self: Rc<Self>, term: u64, vote: Option<u64>) {
         let member = vote.unwrap_or(0);
         match self.ask_all(|| SealLog(Vote { term, member })).await {
             Ok(ends) => {
                 self.elect(|election, now, out| election.promised(now, term, ends, out));
             }
-            // A log that cannot be written ends the node.
+            // A log write failure already stops the node.
             Err(error) => tracing::debug!(%error, term, "the node stops before it could vote"),
         }
     }
 
-    /// This node leads no more.
+    /// Steps down as leader.
     fn rest(&self) {
         let was_open = self.context.order.is_open();
         self.context.order.end();
@@ -216,7 +217,7 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// This node leads the group of a shard.
+    /// Records that this node leads the group of `shard` in `term`.
     pub(crate) fn leads_group(self: &Rc<Self>, shard: ShardId, term: u64) {
         let Ok(leadership) = self.leadership() else {
             return;
@@ -233,7 +234,7 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Takes in a message of another member to core 0.
+    /// Handles a peer message addressed to core 0.
     pub(crate) fn receive_for_node(self: &Rc<Self>, from: u64, message: PeerMessage) {
         match message {
             PeerMessage::AskBegun => self.tell_begun(from),
@@ -278,7 +279,8 @@ impl<E: Env> Core<E> {
             PeerMessage::Member(peer) => self.member_published(from, *peer),
             PeerMessage::Members(members) => self.members_told(*members),
             PeerMessage::NeedsCheckpoint => {
-                // Whether one that has lost its data may copy others' is to be found out first.
+                // A member with a new data directory must pass the join check before it copies
+                // data.
                 let joining = self.leadership().map(|it| it.joining.get());
                 if joining.is_ok_and(|joining| joining != Joining::Asks) {
                     self.fetch_checkpoint(from);
@@ -294,19 +296,19 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Has another member lead in this one's place, and resolves when this one follows it, or when
-    /// nobody has followed for the time of an election. `to` is 0 for the member whose logs are the
-    /// most complete. What was asked before is answered first, and what is asked meanwhile waits
-    /// for the next leader.
+    /// Transfers leadership to `to`, or to the member with the most complete logs if `to` is 0.
+    /// Returns once this node follows the new leader, or after an election timeout. In-flight
+    /// requests complete first; new requests wait for the next leader.
     ///
     /// # Errors
-    /// This node does not lead, or the other one did not take over: then this one goes on.
+    /// This node is not the leader, or the target did not take over. In the latter case this node
+    /// remains leader.
     pub async fn hand_over(&self, to: u64) -> Result<(), Error> {
         self.ask_node(HandOver { to }).await
     }
 
-    /// Has another member lead without waiting for anything: this one has to stop. Nobody answers
-    /// what was asked of it.
+    /// Starts a leadership transfer without waiting, because this node must stop. In-flight
+    /// requests get no response.
     pub(crate) fn abdicate(self: &Rc<Self>) {
         let has = self.group_0().map(|group| group.progress());
         if let Some(to) = self.successor(&has.unwrap_or_default())
@@ -317,8 +319,8 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Which of the voters among these is to lead next: of those that are there the one that has
-    /// the most entries.
+    /// Picks the transfer target from `has` (entry count by member): the voter with the most
+    /// entries, preferring reachable voters.
     fn successor(self: &Rc<Self>, has: &BTreeMap<u64, u64>) -> Option<u64> {
         let voters = self.context.newest_members.borrow().last_voters();
         let heard = self.elect(|election, now, _| election.heard(now));
@@ -336,7 +338,7 @@ impl<E: Env> Core<E> {
         let order = &self.context.order;
         let term = self.own_term().ok_or(Error::NoLeader)?;
         let patience = Duration::from_millis(self.context.timing.election_ms);
-        // One that has just won does not give out revisions yet, and must not begin to by this.
+        // Wait for a new leader to open the order, or `order.open()` below could open it too early.
         let changed = &self.leadership()?.changed;
         let has_begun = || (order.is_open() || self.own_term() != Some(term)).then_some(());
         select(pin!(changed.until(has_begun)), pin!(E::sleep(patience))).await;
@@ -355,7 +357,7 @@ impl<E: Env> Core<E> {
             to => to,
         };
         order.end();
-        // As in etcd, who is told that it is over finds the next leader here.
+        // As in etcd, this node must know the new leader by the time the call returns.
         let is_over = || (self.own_term() != Some(term) && order.leader() != 0).then_some(());
         let handing = async {
             self.context.wait_settled(order.last()).await;
@@ -377,7 +379,7 @@ impl<E: Env> Core<E> {
         Err(Error::Timeout)
     }
 
-    /// A checkpoint of this revision took the place of the entries before it.
+    /// Records that a checkpoint at `revision` has replaced the earlier log entries.
     pub(super) fn note_floor(&self, revision: i64) {
         if let Ok(leadership) = self.leadership() {
             let revision = revision.max(0) as u64;
@@ -385,7 +387,7 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Every core's task: sends again what may have been lost between the members.
+    /// Per-core task that retransmits replication messages that may have been lost.
     pub(crate) async fn remind_members(self: Rc<Self>) {
         let context = &self.context;
         while context.stopped().is_none() {

@@ -1,6 +1,5 @@
-//! Leases: grants, renewals, the time that is left, and the revocation of those that have expired.
-//! A revoke deletes keys on several shards: `multi_shard` does it. The deadlines are in
-//! `lease/table.rs`.
+//! Lease grants, renewals, TTL queries and expiry. Revocation deletes keys on several shards and is
+//! in `multi_shard`. Deadlines are kept in `lease/table.rs`.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,15 +14,15 @@ use crate::node::core::Core;
 use crate::node::counts;
 use crate::node::message::{GrantLease, Lease, Request, Responder, RevokeLease, ShowLeases};
 
-/// Expired leases revoked in one round, and how often: etcd revokes 500 every 500 ms.
+/// Revocation rate for expired leases: 500 every 500 ms, as in etcd.
 const EXPIRE_MAX: usize = 500;
 const EXPIRE_EVERY: Duration = Duration::from_millis(500);
 
-/// A core that wakes so late has stood still, nanoseconds. Less than that no lease dies of.
+/// A wake-up this late counts as a stall. Shorter delays are too small to cost a client its lease.
 const STALL_NS: u64 = 250_000_000;
 
 impl<E: Env> Core<E> {
-    /// Logs a new lease and lets all cores know of it.
+    /// Commits a new lease and publishes it to all cores.
     pub(super) async fn grant_lease(&self, grant: GrantLease) -> Result<Lease, Error> {
         let GrantLease { id, ttl_s } = grant;
         if self.context.order.no_space() {
@@ -53,7 +52,7 @@ impl<E: Env> Core<E> {
         Ok(lease(revision, id, ttl_s, ttl_s))
     }
 
-    /// Lets puts on all cores name these leases, and no others if `is_all`.
+    /// Makes `leases` available to puts on all cores. With `is_all`, replaces the known set.
     pub(crate) async fn show_leases(&self, leases: &[i64], is_all: bool) -> Result<(), Error> {
         let leases: Arc<[i64]> = leases.into();
         let show = || ShowLeases {
@@ -79,7 +78,7 @@ impl<E: Env> Core<E> {
                 }
                 Renewal::NotFound => 0,
                 Renewal::NotLeader => return Err(Error::NoLeader),
-                // As in etcd: the answer waits until the expired lease is revoked.
+                // As in etcd, delay the response until the expired lease is revoked.
                 Renewal::Expired => {
                     E::sleep(Duration::from_millis(20)).await;
                     continue;
@@ -108,13 +107,12 @@ impl<E: Env> Core<E> {
             .is_ok_and(|node_state| node_state.borrow().leases.contains(LeaseId(id)))
     }
 
-    /// The ids of all leases.
     pub(super) fn lease_ids(&self) -> Result<Vec<i64>, Error> {
         let ids = self.node_state()?.borrow().leases.list();
         Ok(ids.into_iter().map(|id| id.0).collect())
     }
 
-    /// Core 0's task: revokes leases that have expired.
+    /// Core 0 task that revokes expired leases.
     pub async fn expire_leases(self: Rc<Self>) {
         loop {
             let began_ns = self.context.clock.now_ns();
@@ -123,7 +121,7 @@ impl<E: Env> Core<E> {
                 return;
             }
             self.forgive_stall(began_ns);
-            // Those offered before come first: they would be offered again and again.
+            // Let queued revokes drain first, or the same leases would be queued repeatedly.
             if self.deletes_waiting() >= EXPIRE_MAX {
                 continue;
             }
@@ -140,8 +138,7 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Where this core did nothing for a while it did not take in renewals either: that time does
-    /// not count for the leases.
+    /// Extends lease deadlines after a stall, during which this core could not process renewals.
     fn forgive_stall(&self, slept_since_ns: u64) {
         let now = self.context.clock.now_ns();
         let late_ns = now.saturating_sub(slept_since_ns + EXPIRE_EVERY.as_nanos() as u64);

@@ -1,5 +1,5 @@
-//! Who the members are, as group 0's log has it: all alike on every node. Each member says itself
-//! what it is called and where clients reach it. `reconfigure` has what the leader changes of it.
+//! Cluster membership, replicated to every node through group 0's log. Each member publishes its
+//! own name and client URLs. The leader's membership changes are in `reconfigure`.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -14,11 +14,11 @@ use crate::group::types::{Members, Peer};
 use crate::node::core::Core;
 use crate::node::message::{ChangeMembers, MeetMembers, PeerMessage, ReadMembers};
 
-/// How often a member says again who it is, until the others know.
+/// Retry interval for publishing this member's attributes.
 const PUBLISH_EVERY: Duration = Duration::from_millis(100);
 
 impl<E: Env> Core<E> {
-    /// The members, this one among them.
+    /// Returns the locally known members, including this one.
     ///
     /// # Errors
     /// The node is stopping.
@@ -26,29 +26,30 @@ impl<E: Env> Core<E> {
         self.ask_node(ReadMembers).await.map(|members| *members)
     }
 
-    /// As [`Core::members`], with every change that was acknowledged before this was called.
+    /// Linearizable form of [`Core::members`]: includes every change acknowledged before the call.
     ///
     /// # Errors
-    /// As there; and there is no leader, or it did not answer.
+    /// The node is stopping, there is no leader, or the leader did not respond.
     pub async fn newest_members(&self) -> Result<Members, Error> {
         self.context.leader_revision::<E>().await?;
         self.members().await
     }
 
-    /// Changes who the members are, or what is known of one. Answers with them.
+    /// Changes the membership or a member's attributes and returns the resulting members.
     ///
     /// # Errors
-    /// This node does not lead, the change cannot be, or it would leave a cluster that is not up.
+    /// This node is not the leader, the change is invalid, or it would leave the cluster without a
+    /// healthy quorum.
     pub async fn change_members(&self, change: ChangeMembers) -> Result<Members, Error> {
         self.ask_node(change).await.map(|members| *members)
     }
 
-    /// On core 0.
+    /// Core 0 only.
     pub(super) fn known_members(&self) -> Members {
         let about = self.about();
         let group = self.group_0();
         let members = group.map_or_else(Members::default, |group| group.members());
-        // What is decided on comes.
+        // A decided change always takes effect, so report it as in force.
         let mut members = members.enforced();
         if let Some(own) = members.peers.get_mut(&about.member) {
             own.name.clone_from(&about.peer.name);
@@ -63,7 +64,8 @@ impl<E: Env> Core<E> {
         own.unwrap_or_default()
     }
 
-    /// Resolves when the others know how this member is reached: as in etcd it serves from then on.
+    /// Waits until this member's attributes are published. As in etcd, it serves clients only after
+    /// that.
     pub(super) async fn wait_published(&self) -> Result<(), Error> {
         let leadership = self.leadership()?;
         let look = || (leadership.is_published.get() || self.context.is_alone()).then_some(());
@@ -72,9 +74,9 @@ impl<E: Env> Core<E> {
         self.context.check_running()
     }
 
-    /// Core 0's task: tells the others who this member is, until it is in the log, and again when
-    /// the log says otherwise. A member that is alone has nobody to tell, but the log has to say
-    /// what can read it.
+    /// Core 0 task that publishes this member's attributes, retrying whenever the log does not
+    /// match them. A sole member publishes only to record its level, which determines the releases
+    /// that can read the log.
     pub(crate) async fn publish_member(self: Rc<Self>) {
         let context = &self.context;
         let is_leveled = || {
@@ -84,7 +86,7 @@ impl<E: Env> Core<E> {
         };
         let is_due = || (!context.is_alone() || !is_leveled()).then_some(());
         context.members_changed.until(is_due).await;
-        // From then on the others count on what it has.
+        // Catch up first: once the member has published, the cluster relies on its data.
         while !context.order.is_whole() && context.stopped().is_none() {
             E::sleep(PUBLISH_EVERY).await;
         }
@@ -101,7 +103,7 @@ impl<E: Env> Core<E> {
                     leadership.is_published.set(true);
                     leadership.changed.notify();
                 }
-                // What is applied again after a start may have said so in between, and not last.
+                // During replay an old entry may match and then be superseded, so keep watching.
                 let is_other = || own().filter(|own| !is_known(own)).map(drop);
                 context.members_changed.until(is_other).await;
                 continue;
@@ -109,7 +111,7 @@ impl<E: Env> Core<E> {
             let order = &context.order;
             if order.is_open() {
                 let own = ChangeMembers::Describe(self.about().member, self.own_member());
-                // It is tried again.
+                // The loop retries on failure.
                 let _ = self.do_change_members(own).await;
             } else if order.leader() != 0 {
                 let member = PeerMessage::Member(Box::new(self.own_member()));
@@ -119,8 +121,8 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Core 0's task: a member that hears no leader may not know the one there is. It asks those
-    /// that it knows.
+    /// Core 0 task that asks known peers for the membership while no heartbeats arrive. The current
+    /// leader may be a member this node does not know.
     pub(crate) async fn look_for_members(self: Rc<Self>) {
         let Ok(leadership) = self.leadership() else {
             return;
@@ -139,8 +141,8 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Another member says who it is. What it said last counts, however long a change takes: it may
-    /// have been started again meanwhile as another release.
+    /// Handles attributes published by a peer. The latest report wins even if an earlier one is
+    /// still being committed: the peer may have restarted with another release.
     pub(super) fn member_published(self: &Rc<Self>, member: u64, peer: Peer) {
         let is_known = self.known_members().peers.get(&member) == Some(&peer);
         let Ok(leadership) = self.leadership() else {
@@ -157,7 +159,7 @@ impl<E: Env> Core<E> {
                 leadership.last_reported.borrow().get(&member).cloned()
             };
             while let Some(peer) = said() {
-                // It says so again.
+                // The peer retries on failure.
                 let change = ChangeMembers::Describe(member, peer.clone());
                 let _ = core.do_change_members(change).await;
                 if said().as_ref() == Some(&peer) {
@@ -167,8 +169,8 @@ impl<E: Env> Core<E> {
         });
     }
 
-    /// A change of the members is committed: has all cores know of it. Those that are members no
-    /// more are told by whoever still has a connection to them.
+    /// Propagates a committed membership change to all cores. Any node still connected to a removed
+    /// member notifies it.
     pub(crate) async fn members_committed(self: Rc<Self>, members: Arc<Members>) {
         if let Err(error) = members.check_level(self.context.level) {
             return self.context.stop(&error);
@@ -183,18 +185,18 @@ impl<E: Env> Core<E> {
             return self.context.stop(&Error::Removed);
         }
         if !gone.is_empty() {
-            // Then the connection may go.
+            // Give the notification time to go out before the connection is closed.
             E::sleep(Duration::from_millis(self.context.timing.heartbeat_ms)).await;
         }
         if self.context.members().version <= members.version {
             let members = Arc::new(self.with_coming(&members));
-            // The node is stopping otherwise.
+            // Fails only if the node is stopping.
             let _ = self.ask_cores(|| MeetMembers(members.clone())).await;
         }
     }
 
-    /// Committed members, and those that are being added: that may need them already, and waits
-    /// for ever if the cores forget them again.
+    /// Returns the committed members plus those being added. Committing an addition may need the
+    /// new member, and would hang if the cores dropped it.
     fn with_coming(&self, members: &Members) -> Members {
         let mut all = members.clone();
         let newest = self.context.newest_members.borrow().clone();
@@ -208,13 +210,13 @@ impl<E: Env> Core<E> {
         all
     }
 
-    /// Tells another member who the members are.
+    /// Sends the membership to `member`.
     pub(super) fn tell_members(&self, member: u64, members: &Members) {
         let message = PeerMessage::Members(Box::new(members.clone()));
         self.context.peers.send(member, message);
     }
 
-    /// Another member says who the members are.
+    /// Handles a membership received from a peer.
     pub(super) fn members_told(self: &Rc<Self>, members: Members) {
         let newest = self.context.newest_members.borrow().version;
         if members.removed.contains(&self.about().member) {
@@ -223,7 +225,7 @@ impl<E: Env> Core<E> {
         if members.version > newest {
             self.context.learn_members(&members);
             E::spawn(self.clone().members_committed(Arc::new(members)));
-            // Whom it asks for votes has changed.
+            // An empty step makes the election pick up the new voters.
             self.elect(|_, _, _| ());
         }
     }

@@ -1,5 +1,5 @@
-//! Core 0's work for the whole node: takes what the cores ask of it, logs compactions, and hands
-//! the rest to the file that does it. Changes go through group 0's log before they count.
+//! Node-wide work on core 0. Dispatches requests from the cores to the submodules and handles
+//! compactions. Changes take effect only after they commit in group 0's log.
 
 mod accounts;
 mod alarms;
@@ -44,12 +44,12 @@ impl<E: Env> Core<E> {
         self.context.node_state.as_ref().ok_or(Error::NoLeader)
     }
 
-    /// The group that carries what belongs to the whole store.
+    /// The group that replicates store-wide state.
     fn group_0(&self) -> Option<Group<E>> {
         self.shard(ShardId(0)).and_then(|shard| shard.group())
     }
 
-    /// Does what core 0 is asked for the whole node; the reply goes to `responder`.
+    /// Handles a node-wide request on core 0 and replies to `responder`.
     pub(crate) fn serve_node(self: &Rc<Self>, request: NodeRequest, responder: Responder) {
         match request {
             NodeRequest::BeginHeavy(begin) => self.context.heavy_begin(begin.cost, responder),
@@ -124,7 +124,7 @@ impl<E: Env> Core<E> {
         self.context.respond(responder, reply.map(Reply::erase));
     }
 
-    /// Does `work` in a task of its own, which answers when it is done.
+    /// Spawns `work` and sends its result to `responder`.
     fn answer_later<R: Reply>(
         self: &Rc<Self>,
         responder: Responder,
@@ -143,7 +143,8 @@ impl<E: Env> Core<E> {
             return Err(Error::NoLeader);
         }
         let group_0 = self.shard(ShardId(0)).ok_or(Error::NoLeader)?;
-        // Changes wait for the alarm that there is no room, so that has the room that is kept.
+        // Alarms skip admission and use reserved log space, because writes wait on the NOSPACE
+        // alarm.
         if !matches!(meta, Meta::Alarm { .. }) {
             group_0.admit_log()?;
         }
@@ -171,7 +172,7 @@ impl<E: Env> Core<E> {
         Ok(self.context.order.settled())
     }
 
-    /// Makes a committed compaction count on all cores and shards.
+    /// Applies a committed compaction on all cores and shards.
     pub(crate) async fn spread_compaction(&self, at: i64, physical: bool) -> Result<(), Error> {
         self.context.order.set_compacted(at);
         self.ask_cores(|| NoteCompaction(at)).await?;
@@ -182,7 +183,7 @@ impl<E: Env> Core<E> {
         self.ask_all(|| compact.clone()).await.map(drop)
     }
 
-    /// Revision, leases and alarms as they are in this turn.
+    /// Captures the revision, leases and alarms atomically, without yielding.
     fn node_snapshot(&self) -> Result<NodeSnapshot, Error> {
         let node_state = self.node_state()?.borrow();
         let now = self.context.clock.now_ns();
@@ -214,8 +215,8 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Takes in a compaction that another member decided, when those before it are: its hash tells
-    /// what they left.
+    /// Queues a compaction decided by another member. Compactions run in order because each hash
+    /// depends on the result of the previous ones.
     pub(crate) fn follow_compaction(self: &Rc<Self>, revision: i64) {
         let mut coming = self.compactions.borrow_mut();
         coming.push_back(revision);

@@ -1,6 +1,6 @@
-//! Operations over several shards, granted by core 0 one at a time: pause the owners, evaluate on
-//! all of them, take one revision, give each its part, let go. One revision with several parts;
-//! no two-phase commit (docs/design.md, rule 3).
+//! Multi-shard operations. Core 0 runs them one at a time: it pauses the shards involved, evaluates
+//! on each, takes one revision, sends each shard its part and resumes them. The result is one
+//! revision with several parts, without two-phase commit (docs/design.md, rule 3).
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -30,27 +30,27 @@ use crate::node::txn::evaluate;
 use crate::node::txn::program::{self, Branch, FlatOp, Plan};
 use crate::node::txn::range_reply::Part;
 
-/// How often it is looked whether a lease is revoked that another call revokes already.
+/// Poll interval while waiting for a concurrent revoke of the same lease.
 const REVOKED_EVERY: Duration = Duration::from_millis(20);
 
-/// What an operation does once its owners stand still.
+/// Parameters of a running multi-shard operation.
 struct Work {
     shards: Vec<ShardId>,
     compares: Arc<[Compare]>,
-    /// Bytes that it may take on each of them.
+    /// Memory budget per shard in bytes.
     room: u64,
-    /// The accounts that permitted it; 0 where nobody was asked.
+    /// Version of the accounts that authorized the operation, or 0 if it was not checked.
     stamp: u64,
-    /// In which it began. What was read in another one may be void.
+    /// Epoch in which the operation started. If the epoch changes, the data it read may be void.
     epoch: u64,
 }
 
-/// How an operation ended: the revision that its answer waits for, the answer, and whether it
-/// changed anything. Then its owners were let go by that.
+/// The revision that must settle before responding, the response, and whether the operation changed
+/// anything. If it did, sending the parts has already resumed the shards.
 type Ended = (i64, Answer, bool);
 
 impl<E: Env> Core<E> {
-    /// Core 0's task: runs operations over several shards, one at a time.
+    /// Core 0 task that runs multi-shard operations one at a time.
     pub async fn run_multi_shard_ops(self: Rc<Self>) {
         loop {
             let next = self.next_multi_shard().await;
@@ -58,7 +58,6 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Adds an operation to those that wait for their turn.
     pub(crate) fn queue_multi_shard(&self, op: MultiShardOp, room: u64, responder: Responder) {
         let waiting = Waiting {
             op,
@@ -72,7 +71,8 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Runs one operation to the point where its answer waits for its revision.
+    /// Runs one operation without waiting for its revision to settle. The response is deferred
+    /// until then.
     async fn run_multi_shard(self: &Rc<Self>, waiting: Waiting) {
         let Waiting {
             op,
@@ -107,7 +107,7 @@ impl<E: Env> Core<E> {
             .is_ok_and(|state| state.borrow().revoking.contains(&lease))
     }
 
-    /// Says that there is no such lease once another revoke has ended it.
+    /// Responds with `LeaseNotFound` once a concurrent revoke of the lease completes.
     fn respond_when_revoked(self: &Rc<Self>, lease: i64, responder: Responder) {
         if let Responder::Nobody = responder {
             return;
@@ -120,23 +120,23 @@ impl<E: Env> Core<E> {
             let order = &core.context.order;
             let answer = match order.is_open() && order.epoch() == epoch {
                 true => Error::LeaseNotFound,
-                // It may have outlived the leadership.
+                // Leadership was lost, so the lease may still exist.
                 false => Error::NoLeader,
             };
             core.context.respond(responder, Err(answer));
         });
     }
 
-    /// A revoke is done when the keys' deletion has settled and the lease's end is committed. The
-    /// next operation does not wait for that.
+    /// Completes a revoke in the background: responds once the key deletion has settled and the
+    /// lease removal is committed.
     fn respond_revoked(&self, id: i64, revision: i64, responder: Responder) {
         let context = self.context.clone();
         let Some(group_0) = self.shard(ShardId(0)).cloned() else {
             return context.respond(responder, Err(Error::NoLeader));
         };
         E::spawn(async move {
-            // Proposed only once the deletion has settled (docs/design.md, rule 8): a checkpoint in
-            // between would keep the lease's end and, after a crash, its keys.
+            // Propose only after the deletion has settled (docs/design.md, rule 8). Otherwise a
+            // checkpoint in between, followed by a crash, would leave the keys without their lease.
             if let Err(error) = context.settled(revision).await {
                 return context.respond(responder, Err(error));
             }
@@ -175,13 +175,13 @@ impl<E: Env> Core<E> {
             Err(error) => Err(error),
         };
         if done.as_ref().map_or(true, |(_, _, committed)| !committed) {
-            // Never refused: an owner that missed it would stand still for ever.
+            // Shards never reject a resume: one that missed it would stay paused forever.
             self.ask_each(&work, || ResumeShard).await?;
         }
         done
     }
 
-    /// The owners stand still.
+    /// Runs `op` while its shards are paused.
     async fn run_paused(
         &self,
         work: &Work,
@@ -197,7 +197,7 @@ impl<E: Env> Core<E> {
                 if !self.lease_is_granted(lease) || self.is_revoking(lease) {
                     return Err(Error::LeaseNotFound);
                 }
-                // Others may have been put under it since somebody looked.
+                // More keys may have been attached since the permission check.
                 if let Some(permitted) = keys
                     && permitted != self.lease_keys(lease).await?
                 {
@@ -256,8 +256,8 @@ impl<E: Env> Core<E> {
         Ok((revision, answer.erase(), done))
     }
 
-    /// What the operations would do, on every owner; `Err` with its bytes where that needs a
-    /// permit. The refusal of the first operation that has one wins, as in etcd.
+    /// Plans `ops` on every shard involved. The inner `Err` holds the bytes required if that needs
+    /// a permit. As in etcd, the error of the first failing operation wins.
     async fn plans(
         &self,
         work: &Work,
@@ -295,8 +295,8 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Takes the revision and gives each owner its part: nothing here waits or fails once the
-    /// revision is taken. With nothing to change the owners stay as they are.
+    /// Takes the revision and sends each shard its part. Nothing may await or fail once the
+    /// revision is taken. If nothing changes, the shards stay paused.
     #[allow(clippy::type_complexity)]
     fn commit_parts(
         &self,
@@ -318,7 +318,7 @@ impl<E: Env> Core<E> {
             let found = plans.into_iter().flat_map(|plan| plan.parts).collect();
             return Ok((order.last(), found, changed, false));
         }
-        // Each owner has admitted its share, and takes nothing else until it is let go.
+        // Each shard has admitted its share and accepts no other change until resumed.
         let bytes = plans.iter().map(planned_bytes).sum();
         self.context.admit(bytes, self.limits.quota_bytes)?;
         let revision = if changed.is_empty() { order.last() } else { 0 };
@@ -379,7 +379,7 @@ impl<E: Env> Core<E> {
     }
 }
 
-/// Calls `f` with every range of the transaction while it returns true; whether it always did.
+/// Calls `f` on each range in the transaction until it returns false. Returns true if it never did.
 fn visit(txn: &TxnRequest, f: &mut impl FnMut(&KeyRange) -> bool) -> bool {
     use crate::node::request::Op;
     txn.compare.iter().all(|compare| f(&compare.range))

@@ -1,5 +1,5 @@
-//! What members ask each other: above all for the leader's settled revision, by which reads on any
-//! member go (docs/design.md, rules 5 and 9).
+//! Request/response exchanges between members, mainly to get the leader's settled revision for
+//! linearizable reads (docs/design.md, rules 5 and 9).
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,16 +16,16 @@ use crate::node::coordinator::state::Joining;
 use crate::node::core::Core;
 use crate::node::message::{ForgetMember, PeerMessage};
 
-/// How long a question for the leader's revision waits for its answer before it is sent again.
+/// Retry timeout of a request for the leader's revision.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
 
-/// Between two looks whether group 0 has come so far: nearly always it has.
+/// Poll interval while waiting for group 0 to apply an index. It almost always has already.
 const LOOK_AGAIN: Duration = Duration::from_millis(1);
 
-/// How long it is asked in all: etcd's bound of a request, beside two election timeouts.
+/// Overall timeout, to which two election timeouts are added. Matches etcd's request timeout.
 const ASK_MAX: Duration = Duration::from_secs(5);
 
-/// A question to another member. Dropped, nobody waits for its answer any more.
+/// Guard that unregisters a pending peer request on drop.
 struct Asked<'a>(
     &'a RefCell<BTreeMap<u64, oneshot::Sender<PeerMessage>>>,
     u64,
@@ -38,7 +38,7 @@ impl Drop for Asked<'_> {
 }
 
 impl<E: Env> Core<E> {
-    /// Tells another member the settled revision, if this one leads or is about to.
+    /// Sends the settled revision to `to`, if this node is the leader or is about to be.
     pub(super) async fn tell_revision(self: &Rc<Self>, to: u64, token: u64, recovers: bool) {
         let Ok(leadership) = self.leadership() else {
             return;
@@ -49,7 +49,8 @@ impl<E: Env> Core<E> {
             let look = pin!(leadership.changed.until(look));
             select(look, pin!(E::sleep(ASK_AGAIN))).await;
         }
-        // What is forgotten is forgotten by one leadership: it has to be the same that answers.
+        // `ForgetMember` only affects the current leadership, so the reply must come from the same
+        // epoch.
         let epoch = order.epoch();
         if !order.is_open() || recovers && self.ask_all(|| ForgetMember(to)).await.is_err() {
             return;
@@ -66,7 +67,7 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Asks another member, and waits so long for its answer.
+    /// Sends a request to `member`. Returns `None` if no response arrives within `patience`.
     pub(crate) async fn ask_member(
         &self,
         member: u64,
@@ -87,8 +88,8 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// The settled revision, and how many entries of group 0 are applied, once a quorum has
-    /// confirmed that this node leads; `None` if it does not, or stopped meanwhile.
+    /// Returns the settled revision and group 0's applied index once a quorum has confirmed this
+    /// node's leadership. Returns `None` if it is not the leader or steps down meanwhile.
     async fn confirmed_revision(self: &Rc<Self>) -> Option<(i64, u64)> {
         let leadership = self.leadership().ok()?;
         let order = &self.context.order;
@@ -105,10 +106,10 @@ impl<E: Env> Core<E> {
         leadership.changed.until(look).await
     }
 
-    /// The leader's settled revision, whoever that is.
+    /// Returns the leader's settled revision, whether the leader is local or remote.
     ///
     /// # Errors
-    /// None was found in time.
+    /// No leader responded before the timeout.
     pub(super) async fn find_leader_revision(self: &Rc<Self>) -> Result<i64, Error> {
         let patience = ASK_MAX + 2 * Duration::from_millis(self.context.timing.election_ms);
         let mut late = pin!(E::sleep(patience));
@@ -122,8 +123,8 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// As [`Core::find_leader_revision`], tried once. Waits for what is in the log of group 0 by
-    /// then: changes without a revision.
+    /// One attempt of [`Core::find_leader_revision`]. Also waits until group 0 reaches the leader's
+    /// applied index, so that changes without a revision are visible.
     async fn try_leader_revision(self: &Rc<Self>) -> Option<i64> {
         let leadership = self.leadership().ok()?;
         let leader = self.context.order.leader();
@@ -134,8 +135,8 @@ impl<E: Env> Core<E> {
             leader => leader == self.about.member && !is_open(),
         };
         if is_nobody() {
-            // Something else is the case soon; this looks again whatever becomes of it. Until then
-            // it has to wait: who is to change it may be waiting for its turn on this core.
+            // The caller retries in any case. Wait rather than spin: the task that updates the
+            // leader may need to run on this core.
             let look = pin!(leadership.changed.until(|| (!is_nobody()).then_some(())));
             select(look, pin!(E::sleep(ASK_AGAIN))).await;
             return None;
@@ -143,7 +144,8 @@ impl<E: Env> Core<E> {
         if leader == self.about.member {
             let found = self.confirmed_revision().await;
             if found.is_none() {
-                // It leads no more, and who is to say so waits for its turn on this core.
+                // Leadership was lost. Yield so that the task that records this can run on this
+                // core.
                 E::sleep(LOOK_AGAIN).await;
             }
             return found.map(|found| found.0);
@@ -151,7 +153,7 @@ impl<E: Env> Core<E> {
         let recovers = leadership.joining.get() == Joining::Recovers;
         let question = |token| PeerMessage::ReadRevision { token, recovers };
         let answer = pin!(self.ask_member(leader, ASK_AGAIN, question));
-        // One that leads no more says nothing.
+        // A former leader does not respond, so give up when the leader changes.
         let another = pin!(leadership.changed.until(is_another));
         let Either::Left((
             Some(PeerMessage::Revision {
@@ -166,7 +168,7 @@ impl<E: Env> Core<E> {
             self.context.check_running().ok()?;
             E::sleep(LOOK_AGAIN).await;
         }
-        // Those without a revision count once all before them is settled here.
+        // Metas take effect once the revisions before them are settled locally.
         self.context.wait_settled(revision).await;
         self.context.take_metas();
         Some(revision)

@@ -1,6 +1,5 @@
-//! Operations over several shards that wait for their turn on core 0, first come, first served.
-//! While a shard holds changes back, transactions wait for pages here and let the others pass: what
-//! only deletes makes room.
+//! FIFO queue of multi-shard operations on core 0. While a shard applies backpressure, transactions
+//! wait for page writes to catch up. Deletes and revokes overtake them because they free space.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -8,27 +7,24 @@ use std::time::Duration;
 use crate::node::message::{Responder, RevokeLease};
 use crate::node::request::{DeleteRequest, TxnRequest};
 
-/// The longest wait of a transaction for pages while no other one runs; then it takes its chance.
+/// A transaction runs despite backpressure after waiting this long with no other transaction
+/// running.
 const PAGES_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// An operation over several shards.
 #[derive(Clone, Debug)]
 pub enum MultiShardOp {
-    /// A transaction.
     Txn(Box<TxnRequest>),
-    /// A delete of a range.
+    /// A range delete.
     Delete(DeleteRequest),
-    /// A lease and its keys.
+    /// Revokes a lease and deletes its keys.
     Revoke(RevokeLease),
 }
 
-/// An operation, what it may take, and who waits for it.
+/// A queued operation.
 pub struct Waiting {
-    /// The operation.
     pub op: MultiShardOp,
-    /// Bytes it may take on each shard.
+    /// Memory budget per shard in bytes.
     pub room: u64,
-    /// Who waits.
     pub responder: Responder,
 }
 
@@ -37,7 +33,7 @@ pub struct Queue {
     txns: VecDeque<(Arrival, Waiting)>,
     others: VecDeque<(Arrival, Waiting)>,
     came: u64,
-    /// When a transaction ran last, by the clock.
+    /// When a transaction was last dequeued.
     last_ns: u64,
 }
 
@@ -48,7 +44,7 @@ struct Arrival {
 }
 
 impl Queue {
-    /// Adds an operation that came at `now_ns`.
+    /// Enqueues an operation that arrived at `now_ns`.
     pub fn push(&mut self, waiting: Waiting, now_ns: u64) {
         self.came += 1;
         let place = Arrival {
@@ -63,7 +59,8 @@ impl Queue {
         }
     }
 
-    /// Takes out the one whose turn it is at `now_ns`; `None` if all wait for pages.
+    /// Dequeues the next runnable operation, if any. `is_behind` means a shard is applying
+    /// backpressure.
     pub fn next(&mut self, now_ns: u64, is_behind: bool) -> Option<Waiting> {
         let may_run = |place: &Arrival| {
             let waited = now_ns.saturating_sub(place.since_ns.max(self.last_ns));
@@ -82,17 +79,15 @@ impl Queue {
         next.map(|(_, waiting)| waiting)
     }
 
-    /// Whether nobody waits.
     pub fn is_empty(&self) -> bool {
         self.txns.is_empty() && self.others.is_empty()
     }
 
-    /// How many wait that only delete.
+    /// Number of queued deletes and revokes.
     pub fn deletes(&self) -> usize {
         self.others.len()
     }
 
-    /// Drops all.
     pub fn clear(&mut self) {
         self.txns.clear();
         self.others.clear();

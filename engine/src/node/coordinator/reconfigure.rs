@@ -1,8 +1,8 @@
-//! Members come and go, by the leader's core 0 (docs/design.md, rule 11). A change of who votes is
-//! made in two steps: a majority of the voters before logs it as decided; then it is in force, and
-//! counts as soon as it stands in a log. Before the next change every log has an entry that a
-//! majority of the new voters has. What is refused is refused as in etcd, in its order
-//! (`etcdserver/server.go`, `membership/cluster.go`).
+//! Membership changes, run by the leader's core 0 (docs/design.md, rule 11). A voter change takes
+//! two steps: a quorum of the old voters commits the decision, then a second entry puts it in force
+//! as soon as it is appended. The next change waits until every log has an entry replicated to a
+//! quorum of the new voters. Errors and their precedence follow etcd (`etcdserver/server.go`,
+//! `membership/cluster.go`).
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -20,14 +20,13 @@ use crate::node::core::Core;
 use crate::node::message::{ChangeMembers, MeetMembers, ReadProgress, TakePart, WriteBarrier};
 use crate::node::startup::markers;
 
-/// Members that are connected for less may be gone the next moment, as in etcd.
+/// A member must be connected this long to count as healthy, as in etcd.
 const STEADY: Duration = Duration::from_secs(5);
 
-/// How long a change waits until the one before it has reached every log: etcd's bound of a
-/// request.
+/// How long a change waits for the previous one to reach every log. Matches etcd's request timeout.
 const BEFORE_MAX: Duration = Duration::from_secs(5);
 
-/// Of so many entries of the leader's a learner has to have at least [`READY_PARTS`] to vote.
+/// To be promoted, a learner needs at least [`READY_PARTS`] / `ALL_PARTS` of the leader's entries.
 const ALL_PARTS: u64 = 10;
 const READY_PARTS: u64 = 9;
 
@@ -37,7 +36,7 @@ impl<E: Env> Core<E> {
         change: ChangeMembers,
     ) -> Result<Box<Members>, Error> {
         let leadership = self.leadership()?;
-        // Each change begins with what the one before it left.
+        // Serialize changes so that each starts from the previous one's result.
         let _only = leadership.changes_members.lock().await;
         let is_promotion = matches!(change, ChangeMembers::Promote(_));
         let made = self.make_change(change).await;
@@ -60,12 +59,13 @@ impl<E: Env> Core<E> {
         }
         let own = self.about().member;
         if after.removed.contains(&own) {
-            // Whoever takes over removes it.
+            // The leader does not remove itself; its successor does.
             self.do_hand_over(0).await?;
             return Err(Error::NoLeader);
         }
         if after.peers.len() > before.peers.len() {
-            // Before anybody else can be part of a majority, no core takes this node for alone.
+            // Every core must leave single-member mode before another member can be part of a
+            // quorum.
             let met = Arc::new(after.clone());
             self.leadership()?.adding.replace(after.peers.clone());
             self.ask_cores(|| MeetMembers(met.clone())).await?;
@@ -89,7 +89,7 @@ impl<E: Env> Core<E> {
         Ok(Box::new(self.known_members()))
     }
 
-    /// Writes members into group 0's log, and waits until that is committed.
+    /// Appends the membership to group 0's log and waits for it to commit.
     async fn log_members(&self, members: Members) -> Result<(), Error> {
         let group = self.group_0().ok_or(Error::NoLeader)?;
         let written = Box::pin(group.write(Payload::Members(members)));
@@ -100,7 +100,7 @@ impl<E: Env> Core<E> {
         })
     }
 
-    /// Has the voters count that were decided on last.
+    /// Puts the decided voter set in force.
     fn enforce(self: &Rc<Self>, decided: Members) -> Result<(), Error> {
         let group = self.group_0().ok_or(Error::NoLeader)?;
         let noted = group.note_members(decided.enforced().leveled());
@@ -109,8 +109,8 @@ impl<E: Env> Core<E> {
         Ok(())
     }
 
-    /// Has all groups that this node leads go by the newest members, and finds out when every log
-    /// has an entry that a majority of them has.
+    /// Switches all groups led by this node to the newest membership. A background barrier records
+    /// when every log has an entry replicated to a quorum of the new voters.
     fn take_part(self: &Rc<Self>) {
         let members = self.context.newest_members.borrow().taking_part();
         let version = members.version;
@@ -130,7 +130,7 @@ impl<E: Env> Core<E> {
         });
     }
 
-    /// Every log has an entry that a majority of the voters of this version has.
+    /// Records that every log has an entry replicated to a quorum of the voters of `version`.
     pub(super) fn taken_over(&self, version: u64) {
         if let Ok(leadership) = self.leadership() {
             leadership.taken_over.set(Some(version));
@@ -153,8 +153,9 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// This node has begun to lead, and has applied all that was there: every log has an entry of
-    /// its own that a majority of the voters has. Ends what the leader before it had decided on.
+    /// Completes any membership change that the previous leader decided. Called on a new leader
+    /// once it has applied its logs, so every log has an entry from its term on a quorum of the
+    /// voters.
     pub(super) fn take_over_members(self: &Rc<Self>) -> Result<(), Error> {
         let Some(group) = self.group_0() else {
             return Ok(());
@@ -171,7 +172,7 @@ impl<E: Env> Core<E> {
             return self.enforce(members);
         }
         if self.about().is_reduced {
-            // Only this start knows of it.
+            // The reduced membership exists only in this process's memory so far.
             let noted = group.note_members(members);
             noted.map_err(|error| Error::Storage(error.to_string()))?;
             let core = self.clone();
@@ -186,14 +187,15 @@ impl<E: Env> Core<E> {
         Ok(())
     }
 
-    /// Whether the cluster is up to a change, before it is looked at more closely.
+    /// Checks that the cluster is healthy enough for `change`. Runs before the change itself is
+    /// validated.
     async fn check_ready(
         self: &Rc<Self>,
         before: &Members,
         change: &ChangeMembers,
     ) -> Result<(), Error> {
         if let ChangeMembers::Promote(member) = change {
-            // How much it has says nothing of one that votes already.
+            // Replication progress is irrelevant for a member that already votes.
             if before.last_voters().contains(member) {
                 return Err(Error::NotLearner);
             }
@@ -205,7 +207,7 @@ impl<E: Env> Core<E> {
         let heard = self.elect(|election, now, _| election.heard(now));
         let peers = &self.context.peers;
         let mut heard = heard.unwrap_or_default();
-        // One that has just ended may be removed at once.
+        // Treat a disconnected member as inactive so that it can be removed right after it exits.
         heard.retain(|id| !peers.connected_for(*id).is_zero());
         let steady = heard
             .iter()
@@ -230,9 +232,9 @@ impl<E: Env> Core<E> {
     }
 }
 
-/// Refuses what would leave fewer members than a majority that are started and connected. `heard`
-/// are the voters that answer the leader `own`, `connected` says how many it can rely on, itself
-/// among them.
+/// Rejects a change that would leave less than a quorum started and connected. `heard` lists the
+/// voters responding to the leader `own`; `connected` counts the stably connected ones, including
+/// the leader.
 fn check_health(
     members: &Members,
     own: u64,
@@ -283,14 +285,14 @@ fn check_health(
     }
 }
 
-/// Whether another member than `but` is reached at one of the URLs.
+/// Whether a member other than `but` uses one of `urls` as a peer URL.
 fn is_taken(members: &Members, urls: &[String], but: u64) -> bool {
     let others = members.peers.iter().filter(|(id, _)| **id != but);
     let mut taken = others.flat_map(|(_, peer)| &peer.peer_urls);
     taken.any(|url| urls.contains(url))
 }
 
-/// The members after a change, the voters as one set.
+/// Returns the membership after `change`, with a single voter set.
 fn changed(
     before: &Members,
     change: &ChangeMembers,

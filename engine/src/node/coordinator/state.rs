@@ -1,5 +1,5 @@
-//! What core 0 keeps for the whole node: leases, alarms, who leads, which compactions were decided.
-//! The state alone; the core drives it. Changes come here only once they are committed.
+//! Node-wide state owned by core 0: leases, alarms, leadership and compactions. The core drives it
+//! and applies changes only once they are committed.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -19,81 +19,81 @@ use crate::lease::Table;
 use crate::node::coordinator::leader_change::LeaderChange;
 use crate::node::message::{HashKv, PeerMessage};
 
-/// etcd's number of the NOSPACE alarm.
+/// etcd's enum value for the NOSPACE alarm.
 pub const ALARM_NO_SPACE: u8 = 1;
-/// etcd's number of the CORRUPT alarm.
+/// etcd's enum value for the CORRUPT alarm.
 pub const ALARM_CORRUPT: u8 = 2;
 
-/// Stands for this member where an alarm is raised by the node itself.
+/// Placeholder for the local member id in alarms that the node raises itself.
 pub const THIS_MEMBER: u64 = u64::MAX;
 
-/// What core 0 remembers of checkpoints.
+/// Core 0's checkpoint state.
 #[derive(Clone, Debug, Default)]
 pub struct Checkpoints {
-    /// Number of the last one begun.
+    /// Generation of the last checkpoint started.
     pub generation: u64,
-    /// Number of the one in force, if there is any.
+    /// Generation of the current checkpoint, if any.
     pub in_force: Option<u64>,
-    /// Until when another member needs it and what was logged since, nanoseconds.
+    /// Until this time another member needs the current checkpoint and the log after it.
     pub held_until_ns: u64,
     /// Lanes of a former configuration, to be removed once nothing in them is needed.
     pub foreign: Vec<LaneId>,
 }
 
-/// What core 0 knows of who leads.
+/// Core 0's election and membership state.
 pub struct Leadership {
     pub(super) election: RefCell<Election>,
-    /// Wakes the task that keeps time; when it wakes by itself, in milliseconds.
+    /// Wakes the election timer task before its deadline `wakes_at` (milliseconds).
     pub(super) sooner: Notify,
     pub(super) wakes_at: Cell<u64>,
-    /// Why the leader changes, for the log.
+    /// Cause of the current leader change, for logging.
     pub(super) change: LeaderChange,
-    /// Who leads has changed, or that this node does was confirmed.
+    /// Signaled when the leader changes or a quorum confirms this node's leadership.
     pub(super) changed: Signal,
     pub(super) confirmed: Cell<u64>,
-    /// Shards whose groups this node leads, and in which term.
+    /// A term and the shards whose groups this node leads in it.
     pub(super) led: RefCell<(u64, BTreeSet<ShardId>)>,
-    /// The epoch that each shard has reached, and whether one is being entered.
+    /// The epoch that each shard has reached.
     pub(super) reached: RefCell<Vec<u64>>,
     pub(super) is_entering: Cell<bool>,
-    /// How this member came, and what the others said of the cluster.
+    /// This member's join state and the peers' replies to its join query.
     pub(super) joining: Cell<Joining>,
     pub(super) join_answers: RefCell<BTreeMap<u64, Told>>,
-    /// One change of the members at a time.
+    /// Serializes membership changes.
     pub(super) changes_members: Mutex<()>,
-    /// The members that there will be after the one that is made.
+    /// The members that will result from the addition in progress.
     pub(super) adding: RefCell<BTreeMap<u64, Peer>>,
-    /// One change of users and roles at a time.
+    /// Serializes user and role changes.
     pub(super) changes_accounts: Mutex<()>,
-    /// The number of the last log-in that this node has proposed.
+    /// Sequence number of the last login this node proposed.
     pub(super) last_login: Cell<u64>,
-    /// The version of the members of which a majority has all that is committed of any log; while
-    /// this node leads.
+    /// Membership version in which a quorum has all committed entries of every log. Valid only on
+    /// the leader.
     pub(super) taken_over: Cell<Option<u64>>,
-    /// A leader was heard since the last look.
+    /// A heartbeat has arrived since the last check.
     pub(super) is_led: Cell<bool>,
-    /// How each of the others is reached, as it reported last.
+    /// The attributes each peer last published.
     pub(super) last_reported: RefCell<BTreeMap<u64, Peer>>,
-    /// The others know how this member is reached.
+    /// This member's attributes are in the replicated log.
     pub(super) is_published: Cell<bool>,
-    /// The members that the election goes by.
+    /// The membership last passed to the election.
     pub(super) electing: RefCell<Arc<Members>>,
-    /// Who waits for the answers of other members. The tokens go on from a random one: an answer to
-    /// a question of an earlier life may still be on its way.
+    /// Pending peer requests by token. Tokens start at a random value because responses to a
+    /// previous process may still be in flight.
     pub(super) asked: RefCell<BTreeMap<u64, oneshot::Sender<PeerMessage>>>,
     pub(super) last_token: Cell<u64>,
-    /// Tells the parts of checkpoints that this process sends from those of another.
+    /// Distinguishes checkpoint parts sent by this process from those of another process.
     pub(crate) run: u64,
-    /// The checkpoint of another member is being copied.
+    /// A checkpoint is being fetched from a peer.
     pub(crate) is_fetching: Cell<bool>,
-    /// The last member that had nothing else to send meanwhile.
+    /// The last peer that sent `NeedsCheckpoint` during the fetch.
     pub(crate) next_source: Cell<Option<u64>>,
-    /// How often in a row one did not fit on this disk.
+    /// Consecutive fetches that failed for lack of disk space.
     pub(crate) full_tries: Cell<u32>,
 }
 
 impl Leadership {
-    /// Nobody leads yet. All shards have reached `epoch`.
+    /// Starts with no leader and all shards at `epoch`.
     pub(crate) fn new(
         election: Election,
         shards: u16,
@@ -132,50 +132,48 @@ impl Leadership {
     }
 }
 
-/// How a member came.
+/// A member's join state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Joining {
-    /// It has its data, or takes part in the beginning of the cluster.
+    /// Has its data, or is bootstrapping the cluster.
     #[default]
     Whole,
-    /// It asks the others whether the cluster has begun.
+    /// Asking its peers whether the cluster has started.
     Asks,
-    /// It lacks what was committed before it came.
+    /// Catching up on entries committed before it joined.
     Recovers,
 }
 
-/// What another member says of the cluster.
+/// A peer's reply to the join query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Told {
     pub(super) has_begun: bool,
     pub(super) knows_me: bool,
 }
 
-/// The state. One for each node, on core 0.
+/// Store-wide state. One per node, on core 0.
 pub struct NodeState {
     pub leases: Table,
-    /// Alarms that are up: member and kind.
+    /// Active alarms as `(member, kind)`.
     pub alarms: BTreeSet<(u64, u8)>,
-    /// The last compaction that was decided, -1 for none.
+    /// Revision of the last committed compaction, or -1.
     pub compacted: i64,
-    /// Grants on their way, so that no id is granted twice.
+    /// In-flight grants. Prevents granting an id twice.
     pub granting: BTreeSet<i64>,
-    /// Revokes on their way, so that no lease is revoked twice: the second might meet a new one of
-    /// the same id.
+    /// In-flight revokes. Prevents a second revoke, which could hit a new lease with the same id.
     pub revoking: BTreeSet<i64>,
-    /// Committed changes, each with the revision that has to settle before it counts.
+    /// Committed metas, each with the revision that must settle before it is applied.
     pub coming: VecDeque<(i64, Meta)>,
-    /// Hashes that the latest compactions left behind, by their revision. As in etcd they do not
-    /// outlive the process.
+    /// Hashes of the latest compactions by revision. Not persisted, as in etcd.
     pub hashes: BTreeMap<i64, HashKv>,
     /// Users and roles.
     pub accounts: Arc<Accounts>,
-    /// How many have logged in.
+    /// Number of logins so far.
     pub logins: u64,
 }
 
 impl NodeState {
-    /// Nothing yet. Grants below `ttl_min_s` are raised to it.
+    /// Creates empty state. Lease TTLs below `ttl_min_s` are raised to it.
     pub fn new(ttl_min_s: i64) -> Self {
         Self {
             leases: Table::new(ttl_min_s),
@@ -190,7 +188,7 @@ impl NodeState {
         }
     }
 
-    /// Takes in a committed change. Replaying one twice is harmless.
+    /// Applies a committed meta. Idempotent under replay.
     pub fn commit(&mut self, meta: Meta, now_ns: u64) {
         match meta {
             Meta::Grant { id, ttl_s } => {
@@ -220,7 +218,7 @@ impl NodeState {
             } => {
                 self.alarms.remove(&(member, kind));
             }
-            // What comes of it all cores have to know at once.
+            // Applied by the caller, because all cores must see the result immediately.
             Meta::Auth(_) => {}
         }
     }
@@ -235,7 +233,8 @@ impl NodeState {
         self.alarms.iter().any(|(_, kind)| *kind == ALARM_CORRUPT)
     }
 
-    /// For a checkpoint: alarms, compaction, users and roles, then the lease table.
+    /// Encodes the state for a checkpoint: compaction revision, alarms, users and roles, lease
+    /// table.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         out.extend_from_slice(&self.compacted.to_le_bytes());
@@ -251,10 +250,10 @@ impl NodeState {
         out
     }
 
-    /// Reads what [`NodeState::encode`] wrote.
+    /// Decodes the output of [`NodeState::encode`].
     ///
     /// # Errors
-    /// The bytes are cut or make no sense.
+    /// The input is truncated or malformed.
     pub fn decode(bytes: &[u8], ttl_min_s: i64) -> Result<Self, Error> {
         let broken = |what: String| Error::Storage(format!("node state in the manifest: {what}"));
         let mut at = 0;

@@ -1,6 +1,6 @@
-//! Changes of keys as clients ask for them: checked, weighed, and handed to the shard that has all
-//! their keys, or to core 0 for several. One that turns out to tell much, or to need many pages,
-//! comes back unchanged and runs when the node has room for it, as a large read does (see `heavy`).
+//! Client writes. Validates each request, estimates its cost, and routes it to the shard that owns
+//! all its keys, or to core 0 if it spans shards. A request that turns out to need a large response
+//! or many pages is returned unapplied and retried with a permit, like a large read (see `heavy`).
 
 use std::rc::Rc;
 
@@ -23,19 +23,19 @@ use crate::node::txn::effort::TURN_ROOM;
 use crate::node::txn::program;
 
 impl<E: Env> Core<E> {
-    /// Checks a transaction's form; whether it writes.
+    /// Validates a transaction and returns whether it can write.
     ///
     /// # Errors
-    /// As [`check::txn`].
+    /// See [`check::txn`].
     pub fn check_txn(&self, request: &TxnRequest) -> Result<bool, Error> {
         check::txn(request, self.limits.txn_ops_max)?;
         Ok(!program::is_read_only(request))
     }
 
-    /// Whether a put would be refused before any shard is asked.
+    /// Runs the checks of a put that do not involve a shard.
     ///
     /// # Errors
-    /// As [`Core::put`].
+    /// See [`Core::put`].
     pub async fn check_put(&self, request: &PutRequest) -> Result<(), Error> {
         self.check_quota(check::put_cost(request)).await?;
         check::put(request)?;
@@ -45,7 +45,7 @@ impl<E: Env> Core<E> {
     /// Sets a key.
     ///
     /// # Errors
-    /// etcd's, see [`Error`].
+    /// The same as etcd; see [`Error`].
     pub async fn put(&self, request: &PutRequest) -> Result<PutReply, Error> {
         self.check_put(request).await?;
         let shard = shard_of(&request.key, self.context.shards);
@@ -55,7 +55,7 @@ impl<E: Env> Core<E> {
     /// Deletes keys.
     ///
     /// # Errors
-    /// etcd's, see [`Error`].
+    /// The same as etcd; see [`Error`].
     pub async fn delete(self: &Rc<Self>, request: DeleteRequest) -> Result<DeleteReply, Error> {
         check::delete(&request)?;
         self.check_whole()?;
@@ -68,7 +68,7 @@ impl<E: Env> Core<E> {
     /// Runs a transaction.
     ///
     /// # Errors
-    /// etcd's, see [`Error`].
+    /// The same as etcd; see [`Error`].
     pub async fn txn(self: &Rc<Self>, request: TxnRequest) -> Result<TxnReply, Error> {
         counts::add(&self.context.counts.txns, 1);
         let cost = check::txn_cost(&request);
@@ -77,7 +77,7 @@ impl<E: Env> Core<E> {
             return self.read_txn(request).await;
         }
         self.check_whole()?;
-        // As in etcd: also if the branch that runs would put nothing.
+        // As in etcd, reject even if the branch that would run has no put.
         if cost > 0 && self.context.order.no_space() {
             return Err(Error::NoSpace);
         }
@@ -89,20 +89,20 @@ impl<E: Env> Core<E> {
         Ok(*reply)
     }
 
-    /// What these reads of a change may take, bytes.
+    /// Estimates the memory in bytes needed by the reads within a write request.
     async fn cost_of(&self, reads: Vec<RangeRequest>) -> Result<u64, Error> {
         if reads.is_empty() {
             return Ok(0);
         }
         let cost = self.weigh(reads.into()).await?;
-        // Twice the answer (see `read::cost`). Refused while nothing has changed yet: etcd
-        // makes the change and then cannot tell of it.
+        // The cost is twice the response size (see `read::cost`). Reject an oversized response
+        // before writing; etcd applies the write and then fails to respond.
         check_answer(cost / 2)?;
         Ok(cost)
     }
 
-    /// Makes a change whose answer may take `cost` bytes, with a permit for heavy work where it
-    /// needs one. `bytes` are those that the request keeps in memory meanwhile.
+    /// Runs a write whose response may need `cost` bytes, acquiring a heavy permit if necessary.
+    /// `bytes` returns the memory that the request holds meanwhile.
     async fn change<Q: 'static, R: 'static, F>(
         self: &Rc<Self>,
         mut request: Q,
@@ -124,7 +124,7 @@ impl<E: Env> Core<E> {
             };
             match changed {
                 Changed::Done(reply) => return Ok(reply),
-                // What it told until it was stopped is the least that it tells.
+                // Evaluation stopped early, so `bytes` is only a lower bound.
                 Changed::NeedsPermit(again, bytes) => {
                     (request, cost) = (again, bytes.max(cost).max(TURN_ROOM).saturating_mul(2));
                 }

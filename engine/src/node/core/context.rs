@@ -1,5 +1,5 @@
-//! What all shards of one core share: the order, the mail to the other cores, the answers that
-//! wait for their revision to settle, and the core's watchers. Not generic over the environment.
+//! State shared by the shards of one core: the revision order, cross-core mailboxes, responses
+//! waiting for their revision to settle, and watchers. Not generic over the environment.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -29,56 +29,53 @@ use crate::node::message::{
 use crate::node::order::{Interest, Order};
 use crate::node::watching::Watching;
 
-/// What an answer comes through.
+/// Receives the response to a request.
 pub type Receiver = oneshot::Receiver<Result<Answer, Error>>;
 
-/// What the shards of a core share.
+/// State shared by the shards of a core.
 pub struct CoreContext {
-    /// This core.
     pub core: CoreId,
-    /// Cores of this node.
+    /// Number of cores on this node.
     pub cores: u16,
-    /// Those of them that own shards, the first ones.
+    /// Cores `0..lanes` own shards.
     pub lanes: u16,
-    /// Shards of the cluster.
+    /// Total number of shards.
     pub shards: u16,
-    /// The one order.
+    /// The node-wide revision order.
     pub order: Arc<Order>,
-    /// Time.
     pub clock: Rc<dyn Clock>,
-    /// Chance.
     pub entropy: Rc<dyn Entropy>,
     /// How long a batch waits for more operations before it is proposed.
     pub batch_delay: Duration,
-    /// Heartbeats and elections.
+    /// Heartbeat interval and election timeout.
     pub timing: Timing,
-    /// Bytes of each log kept behind the checkpoint for members that are behind.
+    /// Bytes of each log retained after a checkpoint for lagging members.
     pub kept_log_bytes: u64,
     /// The level of this release ([`crate::level`]).
     pub level: u16,
     pub(super) member: u64,
     pub(super) is_alone: Cell<bool>,
     pub(super) members: RefCell<Arc<Members>>,
-    /// There are other members, or they are reached elsewhere ([`CoreContext::members`]).
+    /// Signaled when [`CoreContext::members`] changes, including peer URLs.
     pub members_changed: Signal,
-    /// The newest members that this node knows of, also if that is not committed; on core 0 only.
+    /// The newest known membership, possibly uncommitted. Core 0 only.
     pub(crate) newest_members: RefCell<Arc<Members>>,
-    /// The way to the others.
+    /// Transport to the other members.
     pub peers: Rc<dyn Peers<PeerMessage>>,
-    /// Who leads has changed ([`Order::leader`], [`Order::is_open`]).
+    /// Signaled when [`Order::leader`] or [`Order::is_open`] changes.
     pub leader_changed: Signal,
     pub(crate) leader_revision: LeaderRevision,
     /// Watchers of this core's connections.
     pub watching: Watching,
     /// Leases, alarms and compaction; on core 0 only.
     pub node_state: Option<RefCell<NodeState>>,
-    /// Who may do what.
+    /// Authentication and permission checks.
     pub guard: Guard,
-    /// What this core counts.
+    /// This core's metrics counters.
     pub counts: Counts,
-    /// Heavy reads of the node; on core 0 only.
+    /// The node's heavy-work permits. Core 0 only.
     pub heavy: Heavy,
-    /// The steps of heavy work on this core.
+    /// Schedules the steps of heavy work on this core.
     pub steps: Steps,
     mail: Rc<dyn Mail<Message>>,
     waiters: RefCell<VecDeque<Waiter>>,
@@ -89,27 +86,27 @@ pub struct CoreContext {
     sizes: RefCell<BTreeMap<ShardId, Sizes>>,
 }
 
-/// Questions of this core for the leader's revision (see `leader_revision`).
+/// This core's pending requests for the leader's revision (see `leader_revision`).
 #[derive(Default)]
 pub(crate) struct LeaderRevision {
     pub(super) is_asked: Cell<bool>,
     pub(super) waiting: RefCell<Vec<oneshot::Sender<Result<i64, Error>>>>,
 }
 
-/// What one shard takes, bytes.
+/// Storage usage of one shard.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sizes {
-    /// On the disk, or will.
+    /// Bytes on disk or about to be written.
     pub used: i64,
-    /// Of that, what lives.
+    /// The part of `used` that is live data.
     pub live: i64,
-    /// What a checkpoint would write.
+    /// Bytes that a checkpoint would write.
     pub unwritten: i64,
-    /// Page files that go with the next checkpoint; not bytes, but files.
+    /// Number of page files that the next checkpoint will delete.
     pub doomed: i64,
 }
 
-/// Who waits for an answer of another core, and the room that the question takes.
+/// A pending cross-core request and its load reservation.
 struct Asked {
     sender: oneshot::Sender<Result<Answer, Error>>,
     held: Option<Held>,
@@ -121,48 +118,43 @@ struct Waiter {
     answer: Answer,
 }
 
-/// What a [`CoreContext`] is made of.
+/// Constructor arguments for [`CoreContext`].
 pub struct ContextParts {
-    /// This core.
     pub core: CoreId,
-    /// Cores of this node.
+    /// Number of cores on this node.
     pub cores: u16,
-    /// Those of them that own shards, the first ones.
+    /// Cores `0..lanes` own shards.
     pub lanes: u16,
-    /// Shards of the cluster.
+    /// Total number of shards.
     pub shards: u16,
-    /// The one order.
+    /// The node-wide revision order.
     pub order: Arc<Order>,
-    /// Mail to the other cores.
+    /// Cross-core mailboxes.
     pub mail: Rc<dyn Mail<Message>>,
-    /// Heartbeats and elections.
+    /// Heartbeat interval and election timeout.
     pub timing: Timing,
-    /// Bytes of each log kept behind the checkpoint for members that are behind.
+    /// Bytes of each log retained after a checkpoint for lagging members.
     pub kept_log_bytes: u64,
     /// The level of this release ([`crate::level`]).
     pub level: u16,
-    /// This one.
+    /// This member's id.
     pub member: u64,
-    /// The members; this one is not among them if it was removed.
+    /// The membership. Excludes this member if it was removed.
     pub members: Arc<Members>,
-    /// The way to the others.
+    /// Transport to the other members.
     pub peers: Rc<dyn Peers<PeerMessage>>,
-    /// Time.
     pub clock: Rc<dyn Clock>,
-    /// Chance.
     pub entropy: Rc<dyn Entropy>,
     /// How long a batch waits for more operations before it is proposed.
     pub batch_delay: Duration,
-    /// Watch settings.
     pub watch: crate::watch::Settings,
     /// Core 0's leases, alarms and compaction.
     pub node_state: Option<NodeState>,
-    /// Most that may be asked at once.
+    /// Limits on in-flight requests.
     pub load_max: LoadMax,
 }
 
 impl CoreContext {
-    /// Sets it up.
     pub fn new(parts: ContextParts) -> Self {
         Self {
             core: parts.core,
@@ -200,21 +192,20 @@ impl CoreContext {
         }
     }
 
-    /// All cores of the node.
     pub fn all_cores(&self) -> impl Iterator<Item = CoreId> + use<> {
         (0..self.cores).map(CoreId)
     }
 
-    /// Sends a message; to this core, too.
+    /// Sends a message to a core, which may be this one.
     pub fn send(&self, to: CoreId, message: Message) {
         counts::add(&self.counts.mail, 1);
         self.mail.send(to, message);
     }
 
-    /// Asks another core; the answer comes through the receiver.
+    /// Sends a request to `core` and returns the receiver for its response.
     ///
     /// # Errors
-    /// Too much is asked already, or the node is stopping.
+    /// Too many requests are in flight, or the node is stopping.
     pub fn ask(&self, core: CoreId, ask: Ask) -> Result<Receiver, Error> {
         self.check_running()?;
         let held = self.load.hold(ask.room())?;
@@ -231,22 +222,22 @@ impl CoreContext {
         Ok(receiver)
     }
 
-    /// Has a shard of another core do something. That is never refused: what is told was let in
-    /// before, and if it were lost, the shard would wait for it.
+    /// Sends a one-way request to a shard on another core. Never rejected: it belongs to work that
+    /// was already admitted, and dropping it would stall the shard.
     pub fn tell(&self, core: CoreId, shard: ShardId, request: ShardRequest) {
         self.send(core, Message::Tell { shard, request });
     }
 
-    /// Has a core do something. That is never refused.
+    /// Sends a one-way request to a core. Never rejected.
     pub(crate) fn tell_core(&self, core: CoreId, request: impl Request<Erased = CoreRequest>) {
         let request = request.erase();
         self.send(core, Message::TellCore(request));
     }
 
-    /// Where the answer to something asked of a shard of this core goes, with its receiver.
+    /// Admits a request for a shard on this core and creates its response channel.
     ///
     /// # Errors
-    /// Too much is asked already, or the node is stopping.
+    /// Too many requests are in flight, or the node is stopping.
     pub fn local(&self, request: &ShardRequest) -> Result<(Responder, Receiver), Error> {
         self.check_running()?;
         let held = self.load.hold(request.room())?;
@@ -254,17 +245,17 @@ impl CoreContext {
         Ok((Responder::Local(sender, held), receiver))
     }
 
-    /// Takes in an answer from another core.
+    /// Delivers a response from another core.
     pub fn answered(&self, token: usize, answer: Result<Answer, Error>) {
         let asked = self.asked.borrow_mut().try_remove(token);
         if let Some(Asked { sender, held }) = asked {
             drop(held);
-            // The task that asked may be gone: its client hung up.
+            // The receiver is gone if the client disconnected.
             let _ = sender.send(answer);
         }
     }
 
-    /// Sends an answer to whoever asked.
+    /// Sends a response to the requester immediately.
     pub fn respond(&self, responder: Responder, answer: Result<Answer, Error>) {
         match responder {
             Responder::Local(sender, held) => {
@@ -278,7 +269,7 @@ impl CoreContext {
         }
     }
 
-    /// Sends the answer once `revision` is settled.
+    /// Sends the response once `revision` is settled.
     pub fn respond_at(&self, revision: i64, responder: Responder, answer: Answer) {
         if let Some(error) = self.stopped.borrow().clone() {
             return self.respond(responder, Err(error));
@@ -289,8 +280,8 @@ impl CoreContext {
         {
             let mut waiters = self.waiters.borrow_mut();
             let mut at = waiters.len();
-            // Revisions of one core rise; only answers of operations over several shards and of
-            // no-ops come out of turn.
+            // Search from the back: only responses to multi-shard operations and no-ops arrive out
+            // of revision order.
             while at > 0 && waiters[at - 1].revision > revision {
                 at -= 1;
             }
@@ -306,27 +297,27 @@ impl CoreContext {
         self.publish();
     }
 
-    /// Answers that wait.
+    /// Number of responses waiting for their revision to settle.
     pub fn waiting(&self) -> usize {
         self.waiters.borrow().len()
     }
 
-    /// Resolves when `revision` is settled.
+    /// Waits until `revision` is settled.
     ///
     /// # Errors
-    /// This node stopped leading first.
+    /// This node lost leadership or stopped first.
     pub async fn settled(&self, revision: i64) -> Result<(), Error> {
         let (sender, receiver) = oneshot::channel();
         self.respond_at(revision, Responder::Local(sender, None), ().erase());
         receiver.await.map_err(|_| Error::Stopped)?.map(|_| ())
     }
 
-    /// Resolves when `revision` is settled, whoever leads, or the node stops.
+    /// Waits until `revision` is settled or the node stops, across leader changes.
     pub async fn wait_settled(&self, revision: i64) {
         while self.settled(revision).await == Err(Error::LeaderChanged) {}
     }
 
-    /// Ends what waits for revisions that may never be: whether the changes are made is not known.
+    /// Fails all waiters on unsettled revisions. The outcome of their writes is unknown.
     pub fn fail_waiting(&self) {
         let settled = self.order.settled();
         let is_open = |waiter: &mut Waiter| waiter.revision > settled;
@@ -336,14 +327,14 @@ impl CoreContext {
         }
     }
 
-    /// Takes in events of another core's shard.
+    /// Handles a batch of watch events from another core.
     pub fn take_event_batch(&self, from: CoreId, epoch: u64, events: Vec<Event>) {
         self.watching.take_events(epoch, events);
         self.watching.count_event_batch(from);
         self.settle();
     }
 
-    /// Releases everything that has settled, here, and tells the cores that wait for it.
+    /// Processes this core's metas, responses and watch events up to the settled revision.
     pub fn settle(&self) {
         loop {
             let settled = self.order.settled();
@@ -357,7 +348,7 @@ impl CoreContext {
         }
     }
 
-    /// Tells other cores after this one moved the settled revision on.
+    /// Wakes waiting cores after this one has advanced the settled revision.
     pub fn tell_others(&self) {
         for core in self.all_cores() {
             if core != self.core && self.order.tell(core.0.into()) {
@@ -381,8 +372,8 @@ impl CoreContext {
         }
     }
 
-    /// Says what this core waits for, so that others wake it. What settled in between is seen by
-    /// the caller's next look, or was told by whoever settled it.
+    /// Publishes the lowest revision this core is waiting for, so that the core that settles it
+    /// sends a wake-up. Rechecks afterwards in case it settled concurrently.
     pub(super) fn publish(&self) {
         let front = self.waiters.borrow().front().map(|waiter| waiter.revision);
         let event = self.watching.next_unsettled();
@@ -397,7 +388,7 @@ impl CoreContext {
         }
     }
 
-    /// What this core wants of events.
+    /// Which watch events this core needs.
     pub fn interest(&self) -> Interest {
         self.order.interest(self.core)
     }
@@ -426,17 +417,17 @@ impl CoreContext {
         }
     }
 
-    /// Has a checkpoint made that may let go of segments of the log.
+    /// Requests a checkpoint so that log segments can be released.
     pub fn ask_checkpoint(&self) {
         drop(self.ask(CoreId(0), Ask::Node(MakeCheckpoint.erase())));
     }
 
-    /// Has another member lead: this one's disk holds up what the others have.
+    /// Requests a leadership transfer because this node's disk lags behind its followers'.
     pub fn hand_over(&self) {
         drop(self.ask(CoreId(0), Ask::Node(HandOver { to: 0 }.erase())));
     }
 
-    /// Notes what one shard takes.
+    /// Records a shard's storage usage and publishes the core's totals.
     pub fn account(&self, shard: ShardId, size: Sizes) {
         let mut sizes = self.sizes.borrow_mut();
         sizes.insert(shard, size);
@@ -452,7 +443,7 @@ impl CoreContext {
             .set_unwritten(self.core, all.unwritten, all.doomed);
     }
 
-    /// Ends everything that waits, with `error`, for good.
+    /// Stops permanently, failing all pending requests with `error`.
     pub fn stop(&self, error: &Error) {
         self.stopped
             .borrow_mut()
@@ -467,12 +458,12 @@ impl CoreContext {
         }
     }
 
-    /// Why the node stops, if it does.
+    /// The stop reason, or `None` while the node is running.
     pub fn stopped(&self) -> Option<Error> {
         self.stopped.borrow().clone()
     }
 
-    /// Resolves when the node stops, with the reason.
+    /// Waits until the node stops and returns the reason.
     pub async fn wait_stopped(&self) -> Error {
         self.on_stop.until(|| self.stopped()).await
     }

@@ -1,4 +1,4 @@
-//! A full disk: the log says so, and the NOSPACE alarm.
+//! Reports a full disk through logging and the NOSPACE alarm.
 
 use crate::ids::CoreId;
 use crate::node::coordinator::state::{ALARM_NO_SPACE, THIS_MEMBER};
@@ -6,8 +6,8 @@ use crate::node::core::context::CoreContext;
 use crate::node::message::{Ask, Request, SetAlarm};
 
 impl CoreContext {
-    /// A part of this core found no room on the disk, or found some again: says so in the log and
-    /// by the alarm, which stays up until it is disarmed.
+    /// Records that a component of this core ran out of disk space (`on`) or recovered, and logs
+    /// the transition. Running out raises NOSPACE, which stays active until disarmed.
     pub fn note_full(&self, on: bool, what: &str) {
         let is_news = self.order.note_full(on);
         if on {
@@ -28,14 +28,14 @@ impl CoreContext {
         }
     }
 
-    /// Has the NOSPACE alarm raised for this member.
+    /// Asks core 0 to raise the NOSPACE alarm for this member.
     pub fn raise_no_space(&self) {
         let alarm = SetAlarm {
             member: THIS_MEMBER,
             kind: ALARM_NO_SPACE,
             on: true,
         };
-        // Nobody waits: the refusal that led here is answered already.
+        // No need to wait: the request that triggered this has already been rejected.
         drop(self.ask(CoreId(0), Ask::Node(alarm.erase())));
     }
 }

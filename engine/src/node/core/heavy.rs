@@ -1,10 +1,10 @@
-//! Reads that take long: how many of them the node runs at once, and how they take turns on a
-//! core, so that whatever is short never waits for more than one step of one of them.
+//! Admission control for long reads. Limits how many run on the node at once and interleaves them
+//! on each core, so that a short request waits for at most one step of heavy work.
 //!
-//! A shard says that a read is heavy before it reads values: from counts of the index, or after one
-//! step. Whoever asked then gets a permit of core 0, which knows what all permits together may
-//! cost, and asks again. The work goes on in a task of its own that holds the permit, so that
-//! callers who go away do not leave more work behind than is permitted.
+//! A shard classifies a read as heavy before reading values, from index counts or after one step.
+//! The caller then acquires a permit from core 0, which enforces the node's budget, and retries.
+//! The work runs in its own task that holds the permit, so canceled callers cannot leave work
+//! running outside the budget.
 
 use std::rc::Rc;
 
@@ -19,7 +19,7 @@ use crate::node::core::context::CoreContext;
 use crate::node::message::{Ask, BeginHeavy, EndHeavy, Message, Reply, Request, Responder};
 
 impl CoreContext {
-    /// On core 0: lets heavy work of `cost` bytes begin, now or when there is room.
+    /// Grants a permit for `cost` bytes, or queues the request until it fits. Core 0 only.
     pub(crate) fn heavy_begin(&self, cost: u64, responder: Responder) {
         let heavy = &self.heavy;
         let mut waiting = heavy.waiting.borrow_mut();
@@ -33,7 +33,7 @@ impl CoreContext {
         }
     }
 
-    /// On core 0: heavy work of `cost` bytes is done.
+    /// Releases a permit of `cost` bytes and admits queued requests. Core 0 only.
     pub(crate) fn heavy_end(&self, cost: u64) {
         let heavy = &self.heavy;
         heavy.running.set(heavy.running.get().saturating_sub(1));
@@ -54,7 +54,7 @@ impl CoreContext {
     }
 }
 
-/// Leave for heavy work. Dropped, it is given back.
+/// A permit for heavy work, released on drop.
 struct Permit {
     context: Rc<CoreContext>,
     cost: u64,
@@ -62,7 +62,7 @@ struct Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        // Not by the way of questions, which may be refused: nobody else gives it back.
+        // Bypass `ask`: it can reject the request, which would leak the permit.
         let message = Message::Ask {
             from: self.context.core,
             token: usize::MAX,
@@ -73,11 +73,11 @@ impl Drop for Permit {
 }
 
 impl<E: Env> Core<E> {
-    /// Runs heavy work of about `cost` bytes, for a request of `request_bytes`, when the node has
-    /// room for it.
+    /// Runs `work` under a permit for `cost` bytes. `request_bytes` is the memory the request holds
+    /// while it waits.
     ///
     /// # Errors
-    /// The work's own; too much waits already; the node is stopping.
+    /// `work` failed, too many requests are waiting, or the node is stopping.
     pub(crate) async fn heavy<T: 'static, F>(
         self: &Rc<Self>,
         cost: u64,

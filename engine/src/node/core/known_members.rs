@@ -1,4 +1,4 @@
-//! The members as a core knows them: whom to connect to, and whether anybody else can lead.
+//! A core's view of the membership: which peers to connect to, and whether another node can lead.
 
 use std::sync::Arc;
 
@@ -11,12 +11,12 @@ impl CoreContext {
         self.is_alone.get()
     }
 
-    /// The members, as far as this core knows.
+    /// This core's view of the membership.
     pub fn members(&self) -> Arc<Members> {
         self.members.borrow().clone()
     }
 
-    /// These are the members now.
+    /// Replaces this core's view of the membership.
     pub(crate) fn meet(&self, members: Arc<Members>) {
         self.is_alone.set(!members.has_others(self.member));
         self.order.raise_level(members.level());
@@ -24,8 +24,8 @@ impl CoreContext {
         self.members_changed.notify();
     }
 
-    /// On core 0: takes in members that stand in the log or that another member told of, unless
-    /// newer ones are known. Their voters count from now on.
+    /// Adopts a membership from the log or from a peer, unless a newer one is known. Its voter set
+    /// takes effect immediately. Core 0 only.
     pub(crate) fn learn_members(&self, members: &Members) {
         let mut newest = self.newest_members.borrow_mut();
         if members.version >= newest.version && **newest != *members {

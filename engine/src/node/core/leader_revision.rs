@@ -1,6 +1,6 @@
-//! What a linearizable read has to see, on any node: the leader's settled revision, once a quorum
-//! has confirmed that it leads (docs/design.md, rules 5 and 9). Questions of one core that come
-//! while one is on its way go together in the next.
+//! Finds the revision for a linearizable read on any node: the leader's settled revision, with
+//! leadership confirmed by a quorum (docs/design.md, rules 5 and 9). Each core has one lookup in
+//! flight; reads that arrive meanwhile are batched into the next.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -17,35 +17,35 @@ use crate::node::core::context::CoreContext;
 use crate::node::counts;
 use crate::node::message::{Answer, Ask, ReadLeaderRevision, Reply, Request, Responder};
 
-/// How long a change may take beside two election timeouts, where this node leads no more.
+/// Timeout for a proposal's outcome after losing leadership. Two election timeouts are added.
 const OUTCOME_MAX: Duration = Duration::from_secs(5);
 
 impl<E: Env> Core<E> {
-    /// Resolves when this node shows every change that was acknowledged anywhere before, also those
-    /// without a revision.
+    /// Waits until every change acknowledged by any member before the call is visible on this node,
+    /// including changes without a revision.
     ///
     /// # Errors
-    /// There is no leader, or it did not answer.
+    /// There is no leader, or it did not respond.
     pub async fn catch_up_with_leader(&self) -> Result<(), Error> {
         self.context.leader_revision::<E>().await.map(drop)
     }
 
-    /// Resolves when this node is known to lead still in `epoch`, and what it gave out until now is
-    /// settled: what it refused for what its data says was refused rightly.
+    /// Confirms that a rejection based on this node's data is valid: waits until its leadership in
+    /// `epoch` is confirmed and all revisions it has assigned are settled.
     ///
     /// # Errors
-    /// It leads no more, and the next leader may say something else.
+    /// This node lost leadership, and the next leader may decide differently.
     pub async fn confirm_refusal(&self, epoch: u64) -> Result<(), Error> {
         let last = self.context.order.last();
         self.context.holds_still::<E>(last, epoch).await
     }
 
-    /// Resolves when this node has what the leader answered at `revision`, and with `has_more` also
-    /// those changes of its that have no revision. As in etcd, a member answers when reads of its
-    /// own show what was asked of it.
+    /// Waits until this node has applied the leader's write at `revision` and, if `has_more`, the
+    /// leader's changes without a revision. As in etcd, a member responds to a write only once its
+    /// own reads reflect it.
     pub async fn follow_answer(&self, revision: i64, has_more: bool) {
         if has_more {
-            // Where no leader is found the answer holds all the same.
+            // The response is valid even if no leader can be reached.
             let _ = self.context.leader_revision::<E>().await;
         }
         self.context.wait_settled(revision).await;
@@ -53,11 +53,11 @@ impl<E: Env> Core<E> {
 }
 
 impl CoreContext {
-    /// Waits until a change without a revision is committed. Once this node leads no more, for as
-    /// long as etcd waits: what becomes of the change is only known when there is a majority again.
+    /// Waits for a change without a revision to commit. After losing leadership the wait is bounded
+    /// by etcd's timeout, because the outcome is unknown until there is a quorum again.
     ///
     /// # Errors
-    /// Nobody knows whether it will be committed.
+    /// Timed out. The change may or may not commit.
     pub(crate) async fn committed<E: Env, T, X>(
         &self,
         mut change: impl Future<Output = Result<T, X>> + Unpin,
@@ -72,15 +72,15 @@ impl CoreContext {
         }
     }
 
-    /// A revision that is settled here and covers every change that was acknowledged anywhere
-    /// before this was called.
+    /// Returns a locally settled revision that covers every change acknowledged by any member
+    /// before the call.
     ///
     /// # Errors
-    /// There is no leader, or it did not answer.
+    /// There is no leader, or it did not respond.
     pub(crate) async fn leader_revision<E: Env>(self: &Rc<Self>) -> Result<i64, Error> {
         self.check_running()?;
         if self.is_alone() {
-            // Nobody else can lead.
+            // A sole member needs no leadership confirmation.
             return match self.order.is_open() {
                 true => Ok(self.order.settled()),
                 false => Err(Error::NoLeader),
@@ -120,8 +120,8 @@ impl CoreContext {
         Ok(revision)
     }
 
-    /// Answers a request that changed nothing: when `revision` is settled, on which it rests, and
-    /// this node is known to lead after it was evaluated.
+    /// Responds to a request that changed nothing, once the `revision` it read is settled and
+    /// leadership has been confirmed after the evaluation.
     pub(crate) fn respond_unchanged<E: Env>(
         self: &Rc<Self>,
         revision: i64,
@@ -138,11 +138,10 @@ impl CoreContext {
         });
     }
 
-    /// Resolves when what was found at `revision` is settled and no other leader can have changed
-    /// it.
+    /// Waits until the state read at `revision` is settled and no other leader can have changed it.
     ///
     /// # Errors
-    /// This node leads no more. Since nothing was done, the next leader may be asked the same.
+    /// This node lost leadership. Nothing was written, so retrying on the next leader is safe.
     async fn holds_still<E: Env>(self: &Rc<Self>, revision: i64, epoch: u64) -> Result<(), Error> {
         self.leader_revision::<E>().await?;
         if !self.order.is_open() || self.order.epoch() != epoch {

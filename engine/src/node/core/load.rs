@@ -1,5 +1,5 @@
-//! What a core has asked and not been answered, in number and bytes: reserved before a request is
-//! sent, given back with its answer, whoever waits for that. Each core has one, in its context.
+//! Per-core limits on the number and size of in-flight requests. Capacity is reserved before a
+//! request is sent and released with its response, even if the caller has gone away.
 
 use std::cell::Cell;
 use std::fmt;
@@ -8,17 +8,17 @@ use std::rc::Rc;
 use crate::error::Error;
 use crate::limits::{CORE_REQUEST_BYTES_MIN, CORE_REQUESTS_MAX, NODE_REQUEST_BYTES};
 
-/// Most that may be asked at once.
+/// Limits on a core's in-flight requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LoadMax {
-    /// Requests.
+    /// Maximum number of requests.
     pub requests: usize,
-    /// Bytes in them. A request that is larger is let in alone.
+    /// Maximum total size. A larger request is admitted if no other bytes are reserved.
     pub bytes: usize,
 }
 
 impl LoadMax {
-    /// The share of one of `cores` cores.
+    /// One core's share of the limits on a node with `cores` cores.
     pub fn of_core(cores: u16) -> Self {
         let share = NODE_REQUEST_BYTES / usize::from(cores.max(1));
         Self {
@@ -28,7 +28,7 @@ impl LoadMax {
     }
 }
 
-/// What is asked at present.
+/// Count and total size of a core's in-flight requests.
 #[derive(Debug)]
 pub struct Load {
     max: LoadMax,
@@ -37,7 +37,6 @@ pub struct Load {
 }
 
 impl Load {
-    /// Nothing yet.
     pub fn new(max: LoadMax) -> Rc<Self> {
         Rc::new(Self {
             max,
@@ -46,12 +45,12 @@ impl Load {
         })
     }
 
-    /// Reserves room for a request of so many bytes until the answer drops what is returned. What
-    /// the node asks of itself needs none (`None`): it is bounded by the work it belongs to, and
-    /// if it were refused, something would be left half done.
+    /// Reserves one request slot and `room` bytes until the returned guard is dropped. Internal
+    /// requests pass `None` and are exempt: the work they belong to bounds them, and rejecting one
+    /// would leave that work half done.
     ///
     /// # Errors
-    /// There is no room.
+    /// A limit would be exceeded.
     pub fn hold(self: &Rc<Self>, room: Option<usize>) -> Result<Option<Held>, Error> {
         let Some(bytes) = room else { return Ok(None) };
         let requests = self.requests.get() + 1;
@@ -67,13 +66,13 @@ impl Load {
         }))
     }
 
-    /// Requests that are held.
+    /// Number of requests holding a reservation.
     pub fn requests(&self) -> usize {
         self.requests.get()
     }
 }
 
-/// Room that a request takes until it is answered.
+/// A request's load reservation, released on drop.
 pub struct Held {
     load: Rc<Load>,
     bytes: usize,

@@ -1,5 +1,5 @@
-//! Changes without a revision (grants, revokes, compactions, alarms, users) as they are committed;
-//! on core 0 only.
+//! Applies committed metas, the changes without a revision (grants, revokes, compactions, alarms,
+//! users). Core 0 only.
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use crate::node::core::context::CoreContext;
 use crate::node::message::Message;
 
 impl CoreContext {
-    /// A change without a revision that was not decided here is committed. It counts when `after`
-    /// is settled.
+    /// Queues a committed meta that this process did not propose. It is applied once `after` is
+    /// settled.
     pub fn follow_meta(&self, after: i64, meta: Meta) {
         if let Some(state) = &self.node_state {
             state.borrow_mut().coming.push_back((after, meta));
@@ -23,7 +23,7 @@ impl CoreContext {
         self.publish();
     }
 
-    /// Takes in those of them that count now.
+    /// Applies the queued metas whose revision has settled.
     pub(crate) fn take_metas(&self) {
         let Some(state) = &self.node_state else {
             return;
@@ -41,7 +41,7 @@ impl CoreContext {
         }
     }
 
-    /// A change without a revision is committed.
+    /// Applies a committed meta and signals `done`.
     pub fn meta_committed(&self, meta: Meta, done: Option<oneshot::Sender<()>>) {
         if let Some(node_state) = &self.node_state {
             let now = self.clock.now_ns();
@@ -55,12 +55,12 @@ impl CoreContext {
         }
     }
 
-    /// Users or roles have changed, or somebody has logged in: all cores of the node go by it.
+    /// Applies a user change, role change or login, and publishes it to all cores.
     fn auth_committed(&self, record: &[u8], state: &mut NodeState) {
         let published = self.order.auth();
         match Record::decode(record) {
             Some(Record::Change(number, change)) => {
-                // It may be replayed.
+                // Skip replayed changes.
                 if number <= state.accounts.number {
                     return;
                 }
@@ -69,7 +69,8 @@ impl CoreContext {
                 if let Err(error) = accounts.apply(&change) {
                     tracing::error!(%error, "a change of users or roles was logged that cannot be");
                 }
-                // First what is void: others take this node's word with the new revision.
+                // Invalidate tokens first: peers trust this node's authentication at the new
+                // revision.
                 change.logs_out().inspect(|user| published.log_out(user));
                 published.publish(state.accounts.clone());
             }
@@ -77,7 +78,7 @@ impl CoreContext {
                 state.logins = state.logins.max(login.number);
                 let accounts = &state.accounts;
                 let holds = accounts.is_enabled && accounts.revision == login.revision;
-                // As in etcd tokens do not outlive the process.
+                // As in etcd, tokens do not survive a restart, so replay does not restore them.
                 if holds && self.order.is_ready() {
                     published.log_in(&login, self.clock.now_ns());
                 }
@@ -88,7 +89,7 @@ impl CoreContext {
     }
 
     /// # Errors
-    /// The accounts that permitted something are not in force any more.
+    /// Users or roles have changed since the request was authorized at `stamp`.
     pub(crate) fn check_stamp(&self, stamp: u64) -> Result<(), Error> {
         match stamp == 0 || stamp == self.order.auth().version() {
             true => Ok(()),

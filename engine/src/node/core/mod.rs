@@ -1,5 +1,5 @@
-//! One core of the node: the shards it owns, what is asked of them from here and from other
-//! cores, and the requests of its connections. The server holds one in an `Rc` on each executor.
+//! One core of the node. It owns some shards, routes local and cross-core requests to them, and
+//! serves its client connections. The server holds one in an `Rc` on each executor.
 
 pub mod changes;
 pub mod context;
@@ -42,7 +42,6 @@ use crate::node::shard::store::Leases;
 use crate::node::upkeep::state::Space;
 use crate::wal::{Lane, Lsn};
 
-/// What a core is made of.
 pub(crate) struct CoreParts<E: Env> {
     pub context: Rc<CoreContext>,
     pub limits: Limits,
@@ -55,7 +54,7 @@ pub(crate) struct CoreParts<E: Env> {
     pub leadership: Option<Leadership>,
 }
 
-/// One core.
+/// Handle to one core, and the entry point for its clients' requests.
 pub struct Core<E: Env> {
     pub(crate) context: Rc<CoreContext>,
     pub(crate) limits: Limits,
@@ -71,7 +70,7 @@ pub struct Core<E: Env> {
     leases: Leases,
     pub(crate) multi_shard: RefCell<Queue>,
     pub(crate) multi_shard_waker: RefCell<Option<std::task::Waker>>,
-    /// Those that another member decided, from the one that is being followed on; on core 0 only.
+    /// Queued compactions decided by another member. The first is in progress. Core 0 only.
     pub(crate) compactions: RefCell<VecDeque<i64>>,
     report: RefCell<Option<Rc<dyn Fn()>>>,
 }
@@ -112,12 +111,12 @@ impl<E: Env> Core<E> {
         (0..self.context.shards).map(ShardId)
     }
 
-    /// This core's log, for its figures; `None` if it owns no shards.
+    /// This core's log, for metrics. `None` if the core owns no shards.
     pub fn lane(&self) -> Option<&Lane<E::Disk>> {
         self.lane.as_ref()
     }
 
-    /// What this core shares with its shards.
+    /// State shared by this core and its shards.
     pub fn context(&self) -> &Rc<CoreContext> {
         &self.context
     }
@@ -135,10 +134,10 @@ impl<E: Env> Core<E> {
         self.shards.get(shard.0 as usize)?.as_ref()
     }
 
-    /// Asks a shard, here or on another core.
+    /// Sends a request to a shard on any core and waits for the reply.
     ///
     /// # Errors
-    /// The shard's own; too much is asked at once; the node is stopping.
+    /// The shard returned an error, too many requests are in flight, or the node is stopping.
     pub async fn ask<R: Request<Erased = ShardRequest>>(
         &self,
         shard: ShardId,
@@ -159,10 +158,10 @@ impl<E: Env> Core<E> {
         R::Reply::restore(receiver.await.map_err(|_| Error::Stopped)??)
     }
 
-    /// Asks all shards at once; their replies in order.
+    /// Sends a request to all shards concurrently. Returns the replies in shard order.
     ///
     /// # Errors
-    /// As [`Core::ask`].
+    /// See [`Core::ask`].
     pub(crate) async fn ask_all<R: Request<Erased = ShardRequest>>(
         &self,
         request: impl Fn() -> R,
@@ -171,7 +170,7 @@ impl<E: Env> Core<E> {
         join_all(all).await.into_iter().collect()
     }
 
-    /// Has a shard do something, without an answer. Never refused.
+    /// Sends a one-way request to a shard. Never rejected.
     pub(crate) fn tell(&self, shard: ShardId, request: impl Request<Erased = ShardRequest>) {
         let request = request.erase();
         match self.shard(shard) {
@@ -180,7 +179,7 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// The node ends: drops what waits here, so that whoever asked learns of it.
+    /// Drops queued and parked requests at shutdown so that their callers get an error.
     pub(crate) fn let_go(&self) {
         self.multi_shard.borrow_mut().clear();
         for shard in self.owned() {
@@ -188,7 +187,7 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Asks every core, this one too.
+    /// Sends a request to every core, including this one, and collects the replies.
     ///
     /// # Errors
     /// The node is stopping.
@@ -203,10 +202,10 @@ impl<E: Env> Core<E> {
         join_all(asked).await.into_iter().collect()
     }
 
-    /// Asks core 0 what concerns the whole node.
+    /// Sends a node-wide request to core 0 and waits for the reply.
     ///
     /// # Errors
-    /// The request's own; too much is asked at once; the node is stopping.
+    /// The request failed, too many requests are in flight, or the node is stopping.
     pub(crate) async fn ask_node<R: Request<Erased = NodeRequest>>(
         &self,
         request: R,
@@ -215,12 +214,12 @@ impl<E: Env> Core<E> {
         R::Reply::restore(receiver.await.map_err(|_| Error::Stopped)??)
     }
 
-    /// Has `report` publish what this core counted, whenever a core asks for that.
+    /// Registers the callback that publishes this core's metrics on request.
     pub fn on_report(&self, report: Rc<dyn Fn()>) {
         *self.report.borrow_mut() = Some(report);
     }
 
-    /// Has every core publish what it counted up to now.
+    /// Makes every core publish its current metrics.
     ///
     /// # Errors
     /// The node is stopping.
@@ -228,7 +227,7 @@ impl<E: Env> Core<E> {
         self.ask_cores(|| PublishCounts).await.map(drop)
     }
 
-    /// Takes in a message from another core (or this one).
+    /// Handles a message from any core, including this one.
     pub fn receive(self: &Rc<Self>, message: Message) {
         match message {
             Message::Ask { from, token, ask } => {
@@ -264,7 +263,7 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Takes in a message of another member, on whatever core it came.
+    /// Handles a peer message, forwarding it to the responsible core if necessary.
     pub fn receive_peer(self: &Rc<Self>, from: u64, message: PeerMessage) {
         let owner = match &message {
             PeerMessage::Log(shard, _) if shard.0 >= self.context.shards => return,
@@ -283,7 +282,6 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Does what every core is asked.
     fn serve(self: &Rc<Self>, request: CoreRequest, responder: Responder) {
         match request {
             CoreRequest::SeeInterest(SeeInterest) => {}
@@ -319,7 +317,7 @@ impl<E: Env> Core<E> {
         self.context.respond(responder, Ok(().erase()));
     }
 
-    /// How many deletes and revokes over several shards wait; on core 0 only.
+    /// Number of queued multi-shard deletes and revokes. Core 0 only.
     pub(crate) fn deletes_waiting(&self) -> usize {
         self.multi_shard.borrow().deletes()
     }
@@ -331,8 +329,8 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Refuses what costs more than the quota has left, and raises the alarm first, so that whoever
-    /// was refused finds it in the list.
+    /// Rejects a write of `cost` bytes that would exceed the quota. Raises NOSPACE first so that
+    /// the rejected client sees it in the alarm list.
     pub(crate) async fn check_quota(&self, cost: u64) -> Result<(), Error> {
         let (quota, order) = (self.limits.quota_bytes, &self.context.order);
         if cost == 0 || quota == 0 || order.bytes().0 as u64 + cost <= quota {
@@ -344,7 +342,7 @@ impl<E: Env> Core<E> {
         Err(Error::NoSpace)
     }
 
-    /// Refuses changes while data is known to be corrupt.
+    /// Rejects writes while the CORRUPT alarm is active.
     pub(crate) fn check_whole(&self) -> Result<(), Error> {
         match self.context.order.corrupt() {
             true => Err(Error::Corrupt),

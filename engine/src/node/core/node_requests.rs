@@ -1,4 +1,4 @@
-//! Requests of a core's clients beside keys: leases, compaction, alarms, watches.
+//! Client requests other than key access: leases, compaction, alarms and watches.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -21,37 +21,38 @@ use crate::watch::{CreateRequest, Hub, Response, StreamId};
 const WATCH_DRAIN_MAX: usize = 128;
 
 impl<E: Env> Core<E> {
-    /// Grants a lease; id 0 to have one picked.
+    /// Grants a lease. If `id` is 0, the server picks one.
     ///
     /// # Errors
-    /// The time to live is too large, the id exists, or space is out.
+    /// The TTL is too large, the id exists, or the store is out of space.
     pub async fn lease_grant(&self, id: i64, ttl_s: i64) -> Result<Lease, Error> {
         self.check_quota(check::LEASE_COST_BYTES).await?;
         self.check_whole()?;
         self.ask_node(GrantLease { id, ttl_s }).await
     }
 
-    /// Revokes a lease and deletes its keys in one revision. Answers with the revision.
+    /// Revokes a lease and deletes its keys in one revision, which it returns.
     ///
     /// # Errors
-    /// There is no such lease, or what permitted it is not in force any more.
+    /// The lease does not exist, or the request's authorization is stale.
     pub async fn lease_revoke(&self, revoke: RevokeLease) -> Result<i64, Error> {
         self.check_whole()?;
         self.ask_node(revoke).await
     }
 
-    /// Renews a lease; the time to live is 0 if there is none.
+    /// Renews a lease. The returned TTL is 0 if the lease does not exist.
     ///
     /// # Errors
-    /// This node does not lead.
+    /// This node is not the leader.
     pub async fn lease_keep_alive(&self, id: i64) -> Result<Lease, Error> {
         self.ask_node(RenewLease(id)).await
     }
 
-    /// Time left of a lease, with its keys if `keys`; the time is -1 if there is none.
+    /// Returns a lease's remaining TTL, or -1 if it does not exist. Includes its keys if `keys` is
+    /// set.
     ///
     /// # Errors
-    /// This node does not lead.
+    /// This node is not the leader.
     pub async fn lease_time_to_live(&self, id: i64, keys: bool) -> Result<Lease, Error> {
         let mut lease = self.ask_node(LeaseTimeLeft(id)).await?;
         if keys && lease.ttl_s >= 0 {
@@ -60,10 +61,10 @@ impl<E: Env> Core<E> {
         Ok(lease)
     }
 
-    /// The keys that hang on a lease, sorted; none if there is no such lease.
+    /// Returns the keys attached to a lease, sorted. Empty if the lease does not exist.
     ///
     /// # Errors
-    /// Too much is asked at once; the node is stopping.
+    /// Too many requests are in flight, or the node is stopping.
     pub async fn lease_keys(&self, id: i64) -> Result<Vec<Bytes>, Error> {
         let keys = self.ask_all(|| LeaseKeys(id)).await?;
         let mut keys: Vec<Bytes> = keys.into_iter().flatten().collect();
@@ -71,47 +72,47 @@ impl<E: Env> Core<E> {
         Ok(keys)
     }
 
-    /// Changes users and roles; resolves when that counts on every core of this node.
+    /// Changes users or roles. Returns once the change is in effect on every core of this node.
     ///
     /// # Errors
-    /// etcd refuses it; this node does not lead; what permitted it is not in force any more.
+    /// The change is invalid by etcd's rules, this node is not the leader, or the request's
+    /// authorization is stale.
     pub async fn change_accounts(&self, request: ChangeAccounts) -> Result<(), Error> {
         self.ask_node(request).await
     }
 
-    /// A user has shown its password, which was looked at by the accounts of this revision. Answers
-    /// with its token.
+    /// Issues a token for `user`, whose password the caller verified at auth revision `revision`.
     ///
     /// # Errors
-    /// Users or roles have changed since; this node does not lead.
+    /// Users or roles have changed since, or this node is not the leader.
     pub async fn log_in(&self, user: String, revision: u64) -> Result<String, Error> {
         self.ask_node(LogInUser { user, revision }).await
     }
 
-    /// The store's revision, and all leases.
+    /// Returns the store's revision and all lease ids.
     ///
     /// # Errors
-    /// This node does not lead.
+    /// This node is not the leader.
     pub async fn leases(&self) -> Result<(i64, Vec<i64>), Error> {
         let ids = self.ask_node(ListLeases).await?;
         Ok((self.revision(), ids))
     }
 
-    /// Compacts the history below `revision`; with `physical` resolves when that is swept.
-    /// Answers with the store's revision.
+    /// Compacts the history below `revision` and returns the store's revision. With `physical`,
+    /// waits for the sweep to finish.
     ///
     /// # Errors
-    /// It is compacted already, or not written yet.
+    /// `revision` is already compacted or in the future.
     pub async fn compact(&self, revision: i64, physical: bool) -> Result<i64, Error> {
         self.check_whole()?;
         self.ask_node(CompactHistory { revision, physical }).await
     }
 
-    /// Raises or clears alarms (member 0: this one to raise, all to clear; kind 0: all); answers
-    /// with those it is about.
+    /// Raises (`on`) or clears alarms and returns those affected. When clearing, a `member` or
+    /// `kind` of 0 matches all.
     ///
     /// # Errors
-    /// This node does not lead.
+    /// This node is not the leader.
     pub async fn alarm_set(
         &self,
         kind: u8,
@@ -121,10 +122,10 @@ impl<E: Env> Core<E> {
         self.ask_node(SetAlarm { member, kind, on }).await
     }
 
-    /// Finishes the rewriting of pages early and gives the space back.
+    /// Rewrites fragmented pages now and releases the freed disk space.
     ///
     /// # Errors
-    /// The disk is full or failed.
+    /// The disk is full or has failed.
     pub async fn defragment(&self) -> Result<(), Error> {
         self.ask_node(DefragmentNode).await
     }
@@ -134,14 +135,14 @@ impl<E: Env> Core<E> {
         E::sleep(duration)
     }
 
-    /// Starts a task on this core that goes on when the call that started it is given up: for work
-    /// that has to be undone then.
+    /// Spawns a task on this core that outlives a canceled caller. Use it for work that needs
+    /// cleanup on cancellation.
     pub fn spawn(&self, task: impl Future<Output = ()> + 'static) {
         E::spawn(task);
     }
 
-    /// Opens a watch stream for connection `owner`, whose watchers have a bound together; the
-    /// server's own are of owner 0.
+    /// Opens a watch stream for connection `owner`. A connection's watchers share one limit. The
+    /// server's internal watchers use owner 0.
     pub fn watch_open(self: &Rc<Self>, owner: u64) -> WatchStream<E> {
         let random = self.context.entropy.next_u64();
         let id = self.context.watching.open_stream(owner, random);
@@ -152,14 +153,14 @@ impl<E: Env> Core<E> {
     }
 }
 
-/// One client's watches. Dropped, it closes.
+/// One client's watches. The stream closes on drop.
 pub struct WatchStream<E: Env> {
     core: Rc<Core<E>>,
     id: StreamId,
 }
 
 impl<E: Env> WatchStream<E> {
-    /// Adds a watcher; what comes of it comes through [`WatchStream::next`].
+    /// Adds a watcher. Its responses arrive through [`WatchStream::next`].
     ///
     /// # Errors
     /// The node is stopping.
@@ -179,7 +180,7 @@ impl<E: Env> WatchStream<E> {
         Ok(())
     }
 
-    /// Refuses a watcher, with etcd's reason, in its turn.
+    /// Rejects a create request with etcd's `reason`, in order with the other responses.
     pub fn refuse(&self, reason: String) {
         let refuse = |hub: &mut Hub| hub.refuse(self.id, reason);
         self.core.context.watching.with(refuse);
@@ -195,7 +196,7 @@ impl<E: Env> WatchStream<E> {
         self.note_held();
     }
 
-    /// Tells the other cores how much the watchers here hold.
+    /// Publishes the memory held by this core's watchers.
     fn note_held(&self) {
         let context = &self.core.context;
         context
@@ -203,7 +204,7 @@ impl<E: Env> WatchStream<E> {
             .set_watched(context.core, context.watching.held_bytes());
     }
 
-    /// Asks for a progress notice.
+    /// Requests a progress notification.
     pub fn progress(&self) {
         self.core
             .context
@@ -211,7 +212,7 @@ impl<E: Env> WatchStream<E> {
             .with(|hub: &mut Hub| hub.progress_request(self.id));
     }
 
-    /// Waits for output.
+    /// Waits for the next batch of responses.
     pub async fn next(&self) -> Vec<Response> {
         let context = &self.core.context;
         let responses = context.watching.next(self.id, WATCH_DRAIN_MAX).await;

@@ -1,5 +1,5 @@
-//! What the heavy work of the node costs at present, and the order in which it makes its steps on a
-//! core. See `heavy.rs` for who gets a permit.
+//! Accounting for the node's heavy work, and per-core scheduling of its steps. `heavy.rs` grants
+//! the permits.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -11,7 +11,7 @@ use crate::limits::{HEAVY_BYTES, HEAVY_MIN};
 use crate::node::message::Responder;
 use crate::node::task::yield_now;
 
-/// What the node's heavy work costs; kept by core 0.
+/// Outstanding and requested heavy-work permits, tracked by core 0.
 #[derive(Debug, Default)]
 pub struct Heavy {
     pub(crate) running: Cell<usize>,
@@ -21,13 +21,13 @@ pub struct Heavy {
 }
 
 impl Heavy {
-    /// Heavy work that runs now, and the most that ever did at once.
+    /// Returns the current and peak number of concurrent heavy requests.
     pub fn running(&self) -> (usize, usize) {
         (self.running.get(), self.most.get())
     }
 
-    /// Whether work of `cost` bytes may begin on a node of `cores` cores. Work that costs more
-    /// than there is runs alone.
+    /// Whether work of `cost` bytes may start on a node with `cores` cores. Work that exceeds the
+    /// whole budget runs alone.
     pub(crate) fn admits(&self, cost: u64, cores: u16) -> bool {
         let running = self.running.get();
         running == 0
@@ -42,18 +42,16 @@ impl Heavy {
     }
 }
 
-/// The order in which heavy work makes its steps on one core: first come, first served, and one
-/// step in each turn of the runtime.
+/// FIFO scheduler for heavy work on one core. Runs one step per executor turn.
 #[derive(Debug, Default)]
 pub struct Steps {
     last: Cell<u64>,
-    /// By number; the first has its turn.
+    /// Keyed by ticket number. The lowest runs next.
     waiting: RefCell<BTreeMap<u64, Option<Waker>>>,
 }
 
 impl Steps {
-    /// Waits until everything else that is ready has run, and every step that was asked for
-    /// before.
+    /// Waits until all earlier steps and all other ready tasks have run.
     pub(crate) async fn next<E: Env>(&self) {
         let number = self.last.get() + 1;
         self.last.set(number);

@@ -23,14 +23,14 @@ use crate::node::shard::read;
 use crate::node::txn::evaluate;
 use crate::node::txn::program;
 
-/// What a read found; `Err` with its cost where it is heavy and was not permitted as such.
+/// A read's result, or `Err` with its cost in bytes if it is heavy and has no permit.
 type Found<T> = Result<T, u64>;
 
 impl<E: Env> Core<E> {
     /// Reads keys.
     ///
     /// # Errors
-    /// etcd's, see [`Error`].
+    /// The same as etcd; see [`Error`].
     pub async fn range(self: &Rc<Self>, request: &RangeRequest) -> Result<RangeReply, Error> {
         check::range(request)?;
         counts::add(&self.context.counts.ranges, 1);
@@ -44,12 +44,12 @@ impl<E: Env> Core<E> {
         Box::pin(self.permitted(request.clone(), bytes, read)).await
     }
 
-    /// Reads a few keys of one shard of this core in this turn. `None` where others have to be
-    /// asked, or where it is refused.
+    /// Synchronous fast path for a small read from one local shard. Returns `None` if the read
+    /// needs the slow path, which also reports any error.
     fn range_at_once(&self, request: &RangeRequest) -> Option<RangeReply> {
         let context = &self.context;
         context.check_running().ok()?;
-        // Nobody else can lead.
+        // A sole member needs no leadership confirmation.
         let leads = context.is_alone() && context.order.is_open();
         if !leads && !request.serializable || request.way() != Way::ByKey {
             return None;
@@ -71,8 +71,8 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Reads, and where that turns out to be heavy reads again with a permit. `bytes` are those
-    /// that the request keeps in memory while it waits for one.
+    /// Runs `read`, retrying with a permit if it turns out to be heavy. `bytes` returns the memory
+    /// that the request holds while waiting for the permit.
     async fn permitted<Q: 'static, R: 'static>(
         self: &Rc<Self>,
         request: Q,
@@ -100,7 +100,7 @@ impl<E: Env> Core<E> {
             let current = self.newest(request.serializable).await?;
             let at = self.read_revision(request, current)?;
             match self.read(request, at, current, is_heavy).await {
-                // A compaction went past `current` while the shards were asked.
+                // A compaction passed `current` during the read. Retry at a newer revision.
                 Err(Error::Compacted) if request.revision <= 0 => {}
                 done => return done,
             }
@@ -122,7 +122,7 @@ impl<E: Env> Core<E> {
         Ok(at)
     }
 
-    /// The revision at which to read what is newest.
+    /// The revision for a read of the latest state.
     async fn newest(&self, is_serializable: bool) -> Result<i64, Error> {
         match is_serializable {
             true => Ok(self.context.order.settled()),
@@ -145,7 +145,7 @@ impl<E: Env> Core<E> {
         Ok(Ok(reply(current, self.join(request, runs).await, count)))
     }
 
-    /// Joins the shards' runs into the answer.
+    /// Merges the shards' runs, applying the sort order and limit.
     async fn join(&self, request: &RangeRequest, mut runs: Vec<Run>) -> Run {
         let steps = &self.context.steps;
         let limit = request.limit();
@@ -199,7 +199,7 @@ impl<E: Env> Core<E> {
         }))
     }
 
-    /// A transaction of reads only: all of them, and the compares, at one settled revision.
+    /// Runs a read-only transaction, with all compares and reads at one settled revision.
     pub(crate) async fn read_txn(self: &Rc<Self>, request: TxnRequest) -> Result<TxnReply, Error> {
         self.permitted(
             request,
@@ -255,12 +255,13 @@ impl<E: Env> Core<E> {
                         bytes += reply.kvs.iter().map(|kvs| kvs.len() as u64).sum::<u64>();
                         responses.push(OpReply::Range(reply));
                     }
-                    // The permit is for all of them together.
+                    // One permit covers all reads in the branch.
                     Err(more) => cost = Some(cost.unwrap_or(0) + more),
                 }
                 check_answer(bytes)?;
                 if !is_heavy && bytes > READ_TURN_BYTES as u64 {
-                    // Many that are not heavy are, and the rest may be like those before.
+                    // The small reads add up to a heavy one. Extrapolate the cost from the average
+                    // so far.
                     let all = (bytes + cost.unwrap_or(0)) / (done as u64 + 1);
                     return Ok(Err(all.saturating_mul(branch.len() as u64)));
                 }
@@ -282,7 +283,7 @@ impl<E: Env> Core<E> {
         at: i64,
         is_heavy: bool,
     ) -> Result<Found<bool>, Error> {
-        // Pairs that are read without their values name no leases.
+        // `keys_only` also omits the lease, so lease compares need full pairs.
         let target = &compare.target;
         let all = RangeRequest {
             keys_only: !matches!(target, CompareTarget::Value(_) | CompareTarget::Lease(_)),
@@ -296,7 +297,6 @@ impl<E: Env> Core<E> {
     }
 }
 
-/// What was found, as the answer.
 fn reply(revision: i64, run: Run, count: i64) -> RangeReply {
     let (len, more) = (run.len(), run.more);
     let kvs = match len {

@@ -1,4 +1,4 @@
-//! What the node says of itself: members, state of group 0, sizes.
+//! Node status: identity, group 0's Raft state and storage sizes.
 
 use crate::env::Env;
 use crate::error::Error;
@@ -7,7 +7,7 @@ use crate::node::coordinator::state::{ALARM_CORRUPT, ALARM_NO_SPACE};
 use crate::node::core::Core;
 use crate::node::message::{ListAlarms, ReadGroupStatus};
 
-/// Who this node is.
+/// This node's identity and join options.
 #[derive(Clone, Debug, Default)]
 pub struct About {
     /// The cluster's id.
@@ -27,27 +27,27 @@ pub struct About {
 pub struct Status {
     /// The settled revision.
     pub revision: i64,
-    /// Bytes taken on disk, or about to be.
+    /// Bytes on disk or about to be written.
     pub db_size: i64,
-    /// Bytes of that in use.
+    /// The part of `db_size` that is live data.
     pub db_size_in_use: i64,
     /// Leader of group 0, 0 for none.
     pub leader: u64,
-    /// How far the logs are: as in etcd it never falls, and is never below the revision. Tools that
-    /// restore a cluster rest on that.
+    /// Combined progress of the logs. As in etcd, it never decreases and is never below the
+    /// revision. Cluster restore tools rely on this.
     pub raft_index: u64,
     /// Term of group 0.
     pub raft_term: u64,
-    /// How much of that is applied.
+    /// Like `raft_index`, but for applied entries.
     pub raft_applied_index: u64,
-    /// Alarms and the like, in etcd's words.
+    /// Active alarms and other errors, formatted as in etcd.
     pub errors: Vec<String>,
-    /// The quota, bytes; 0 for none.
+    /// The quota in bytes, or 0 for unlimited.
     pub quota: u64,
 }
 
 impl Status {
-    /// The quota as clients are told it: -1 for none, as in etcd, whose alerts divide by it.
+    /// The quota as reported to clients. Unlimited is -1 as in etcd, whose alerts divide by it.
     pub fn told_quota(&self) -> i64 {
         match self.quota {
             0 => -1,
@@ -57,14 +57,14 @@ impl Status {
 }
 
 impl<E: Env> Core<E> {
-    /// This node's state.
+    /// Returns this node's status.
     ///
     /// # Errors
     /// The node is stopping.
     pub async fn status(&self) -> Result<Status, Error> {
         let (db_size, db_size_in_use) = self.context.order.bytes();
         let group = self.ask_node(ReadGroupStatus).await?;
-        // The group hears of a new one later than the node, with the first that it is sent.
+        // A leader may have been elected since core 0 replied.
         let leader = match group.leader {
             0 => self.context.order.leader(),
             leader => leader,
@@ -79,7 +79,7 @@ impl<E: Env> Core<E> {
                 ALARM_CORRUPT => "CORRUPT".to_owned(),
                 other => other.to_string(),
             };
-            // As protobuf's text form has it, which leaves out a 0.
+            // Matches protobuf's text format, which omits zero fields.
             let of = if member == 0 {
                 String::new()
             } else {
@@ -88,7 +88,7 @@ impl<E: Env> Core<E> {
             errors.push(format!("{of}alarm:{name}"));
         }
         let revision = self.revision();
-        // Each shard has a log, whose entries may hold several changes: only revisions count all.
+        // Each shard has its own log of batched entries, so only the revision counts all changes.
         let changes = u64::try_from(revision).unwrap_or(0);
         Ok(Status {
             revision,
@@ -103,7 +103,7 @@ impl<E: Env> Core<E> {
         })
     }
 
-    /// The alarms that are up: member and etcd's number of the kind.
+    /// Returns the active alarms as `(member, etcd alarm type)`.
     ///
     /// # Errors
     /// The node is stopping.
@@ -111,7 +111,7 @@ impl<E: Env> Core<E> {
         self.ask_node(ListAlarms).await
     }
 
-    /// Who this node is.
+    /// This node's identity.
     pub fn about(&self) -> &About {
         &self.about
     }

@@ -1,8 +1,7 @@
-//! What the answer to a change may take of the memory, asked of the shards before anything is
-//! changed. A change of a shard is evaluated in one turn and its answer is made there, so one that
-//! may be large runs only when the node has room for it, as a large read does (see `heavy`). This
-//! is a guess, for those that are large at first sight: what an answer does take is counted while
-//! it is made (see `effort`).
+//! Estimates the memory needed for a write's response before anything is changed. A shard evaluates
+//! a write and builds its response without yielding, so a potentially large one needs a permit,
+//! like a large read (see `heavy`). The estimate catches only obviously large responses; actual
+//! usage is measured during evaluation (see `effort`).
 
 use crate::env::{Disk, Env};
 use crate::error::Error;
@@ -15,23 +14,23 @@ use crate::node::shard::read;
 use crate::node::shard::store::Store;
 
 impl<E: Env> Core<E> {
-    /// What these reads may take on all shards, bytes.
+    /// Estimates the memory in bytes that `reads` need across all shards.
     ///
     /// # Errors
-    /// Too much is asked at once; the node is stopping.
+    /// Too many requests are in flight, or the node is stopping.
     pub(crate) async fn weigh(&self, reads: Reads) -> Result<u64, Error> {
         let costs = self.ask_all(|| WeighReads(reads.clone())).await?;
         Ok(costs.into_iter().fold(0, u64::saturating_add))
     }
 }
 
-/// What these reads may take on one shard, bytes.
+/// Estimates the memory in bytes that `reads` need on one shard.
 pub(crate) fn cost_of_all<D: Disk>(store: &Store<D>, reads: &[RangeRequest]) -> u64 {
     let costs = reads.iter().map(|request| read::cost(store, request));
     costs.fold(0, u64::saturating_add)
 }
 
-/// The reads in a transaction whose answers may be large, of both branches.
+/// The potentially large reads in both branches of a transaction.
 pub(crate) fn of_txn(request: &TxnRequest) -> Vec<RangeRequest> {
     let mut reads = Vec::new();
     gather(request, &mut reads);
@@ -49,14 +48,14 @@ fn gather(request: &TxnRequest, reads: &mut Vec<RangeRequest>) {
     }
 }
 
-/// What a delete reads to tell of the former pairs.
+/// The read implied by a delete's `prev_kv`, if it may be large.
 pub(crate) fn of_delete(request: &DeleteRequest) -> Option<RangeRequest> {
     let all = RangeRequest::all(request.range.clone());
     (request.prev_kv && may_be_large(&all)).then_some(all)
 }
 
 fn may_be_large(request: &RangeRequest) -> bool {
-    // Those who ask for the first few, as locks do, need not be weighed before.
+    // Reads with a small limit, such as those of locks, need no estimate.
     let few = 1..=READ_TURN_KEYS / 64;
     let is_one = matches!(request.range, KeyRange::One(_));
     !is_one && !request.count_only && !few.contains(&request.limit())

@@ -1,7 +1,6 @@
-//! How a checkpoint that was copied from another member is put in force. Its files lie beside those
-//! of the former one, under names of their own, and its manifest comes last: without it what is
-//! there is of no use. With it the next start renames all of them, and goes on with that if it is
-//! cut short.
+//! Installs a checkpoint fetched from another member. Its files are written next to the current
+//! checkpoint under temporary names. The manifest is written last and is the commit point: if it
+//! exists, the next start renames all the files, resuming if it was interrupted.
 
 use crate::env::{Disk, if_there};
 use crate::format::checkpoint::{GroupImage, Manifest};
@@ -12,19 +11,19 @@ use crate::format::superblock::Superblock;
 use crate::mvcc::checkpoint::CheckpointError;
 use crate::mvcc::{checkpoint, pages};
 
-/// Ends the names of files that are not in force yet.
+/// Suffix of fetched files that are not installed yet.
 pub(super) const INCOMING: &str = ".incoming";
 
 const MANIFEST: &str = "MANIFEST.incoming";
 const TEMP: &str = "MANIFEST.incoming.new";
 
-/// Directories with files of a checkpoint, below the root of the disk.
+/// Directories that hold checkpoint files, relative to the disk root.
 fn dirs(shards: u16) -> impl Iterator<Item = String> {
     let pages = (0..shards).map(|shard| join(pages::DIR, &shard.to_string()));
     pages.chain([checkpoint::DIR.to_owned()])
 }
 
-/// The files in a directory that are not in force yet, without the ending of their names.
+/// Lists the incoming files in `dir`, with the suffix stripped.
 async fn incoming<D: Disk>(disk: &D, dir: &str) -> Result<Vec<String>, Fault> {
     let names = if_there(disk.list(dir).await).tried("list", dir)?;
     let names = names.unwrap_or_default().into_iter();
@@ -33,15 +32,15 @@ async fn incoming<D: Disk>(disk: &D, dir: &str) -> Result<Vec<String>, Fault> {
     Ok(stems.collect())
 }
 
-/// Removes what was copied.
+/// Removes all fetched files.
 pub(super) async fn clear<D: Disk>(disk: &D, shards: u16) -> Result<(), Fault> {
-    // First what says that the rest is there.
+    // Remove the manifest first: its presence implies that the other files exist.
     document::remove_leftover(disk, checkpoint::DIR, MANIFEST).await?;
     sync(disk, checkpoint::DIR).await?;
     remove_parts(disk, shards, |_| false).await
 }
 
-/// Removes the files of a copy that was not ended, except those whose paths stay.
+/// Removes the files of an incomplete fetch, except paths for which `stays` is true.
 pub(super) async fn remove_parts<D: Disk>(
     disk: &D,
     shards: u16,
@@ -58,8 +57,8 @@ pub(super) async fn remove_parts<D: Disk>(
     Ok(())
 }
 
-/// Whether this member's log goes on from a checkpoint: none of its groups has let go of entries
-/// that the checkpoint does not cover.
+/// Whether this member's log can continue from `manifest`: no group has released entries that the
+/// checkpoint does not cover.
 pub(super) async fn is_newer<D: Disk>(
     disk: &D,
     owner: Identity,
@@ -72,7 +71,8 @@ pub(super) async fn is_newer<D: Disk>(
     Ok(both.all(|(own, other)| len(own) <= len(other)))
 }
 
-/// All files are there, and durable: makes their names so, and then says it.
+/// Commits a fetch: fsyncs the directories, then writes the manifest. All files must already be
+/// durable.
 pub(super) async fn complete<D: Disk>(disk: &D, manifest: &Manifest) -> Result<(), Fault> {
     for dir in dirs(manifest.shards.len() as u16) {
         sync(disk, &dir).await?;
@@ -80,11 +80,11 @@ pub(super) async fn complete<D: Disk>(disk: &D, manifest: &Manifest) -> Result<(
     document::replace(disk, checkpoint::DIR, MANIFEST, TEMP, &manifest.encode()).await
 }
 
-/// Puts a checkpoint in force that was copied whole, and removes what is left of any other. To be
-/// called before anything else is read but the superblock.
+/// Installs a completely fetched checkpoint, or removes an incomplete one. Call before reading
+/// anything but the superblock.
 ///
 /// # Errors
-/// The disk failed, or what lies there is not this member's.
+/// The disk failed, or the files belong to another member.
 pub(crate) async fn adopt<D: Disk>(
     disk: &D,
     superblock: &Superblock,
@@ -97,7 +97,7 @@ pub(crate) async fn adopt<D: Disk>(
     let mut manifest = Manifest::decode(&path, &image)?;
     Identity::new(manifest.cluster, manifest.member).check(&identity, &path)?;
     let former = checkpoint::load_manifest(disk, identity).await?;
-    // The log is the one that was there, and may not end before.
+    // The local log is kept, so its recorded minimum end positions still apply.
     manifest.lanes = former.map(|former| former.lanes).unwrap_or_default();
     for dir in dirs(manifest.shards.len() as u16) {
         for to in incoming(disk, &dir).await? {

@@ -1,4 +1,4 @@
-//! Copies the checkpoint of another member, from core 0.
+//! Fetches another member's checkpoint. Runs on core 0.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,25 +26,24 @@ use crate::mvcc::pages;
 use crate::node::core::Core;
 use crate::node::message::{CheckpointFile, PeerMessage, ReadProgress};
 
-/// How long a part may take before it is asked for again, and how often that is done.
+/// Timeout and number of attempts for fetching one part.
 const PART_MAX: Duration = Duration::from_secs(2);
 const TRIES: usize = 15;
 
-/// How often if another member has a checkpoint for this one: who does not answer may have left the
+/// Attempts when another member also offers a checkpoint. The unresponsive one may have left the
 /// cluster.
 const TRIES_BESIDE_ANOTHER: usize = 3;
 
-/// How often the wait doubles after checkpoints that did not fit: up to a minute.
+/// Maximum backoff doublings after a checkpoint did not fit on the disk (about a minute).
 const FULL_TRIES_MAX: u32 = 5;
 
-/// Parts of a file that are asked for at a time.
+/// Part requests in flight per file.
 const PARTS_AHEAD: usize = 4;
 
-/// Files of pages that are copied at a time: one alone leaves either disk waiting for the other.
+/// Page files fetched concurrently. With only one, the two disks would wait for each other.
 const FILES_AT_ONCE: usize = 2;
 
-/// Why a checkpoint was not copied. It is tried again when the other member says again that it has
-/// nothing else.
+/// Why a fetch failed. The peer's next `NeedsCheckpoint` triggers a retry.
 #[derive(Clone, Debug, ThisError, PartialEq, Eq)]
 enum FetchError {
     #[error("the other member answers no more")]
@@ -66,7 +65,7 @@ enum FetchError {
 }
 
 impl FetchError {
-    /// What this member's own disk refused, if it was that.
+    /// The local disk fault, if that was the cause.
     fn own_fault(&self) -> Option<&Fault> {
         match self {
             Self::Fault(fault) | Self::Own(CheckpointError::Fault(fault)) => {
@@ -78,11 +77,11 @@ impl FetchError {
     }
 }
 
-/// How much of each file of pages is there, bytes by path. Such files only grow while the process
-/// lasts that sends them, so that what was copied of a checkpoint counts for its next one, too.
+/// Bytes fetched of each page file, by path. Page files are append-only for the life of the sending
+/// process, so this progress carries over to its next checkpoint.
 type Copied = RefCell<BTreeMap<String, u64>>;
 
-/// One checkpoint of one process of another member.
+/// Identifies a peer's checkpoint and the process serving it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Version {
     generation: u64,
@@ -94,14 +93,15 @@ struct Source<'a> {
     member: u64,
     version: Version,
     settled: i64,
-    /// Whose files they are, and whose they become.
+    /// The sender's identity in the files, which is replaced with `owner`.
     identity: Identity,
     owner: Identity,
     copied: &'a Copied,
 }
 
 impl<E: Env> Core<E> {
-    /// Another member has nothing to send to this one but its checkpoint.
+    /// Starts fetching the checkpoint of `from`, whose log no longer has the entries this member
+    /// needs.
     pub(crate) fn fetch_checkpoint(self: &Rc<Self>, from: u64) {
         let Ok(leadership) = self.leadership() else {
             return;
@@ -118,7 +118,7 @@ impl<E: Env> Core<E> {
             let mut is_full = false;
             for from in [from].into_iter().chain(others) {
                 let error = match core.copy_or_clear(from).await {
-                    // It copies no other one before that.
+                    // `is_fetching` stays set, so no other fetch starts before the restart.
                     Ok(()) => return core.context.stop(&Error::Replaced),
                     Err(error) => error,
                 };
@@ -127,7 +127,7 @@ impl<E: Env> Core<E> {
                     FetchError::Fault(Fault::Corrupt { .. }) | FetchError::Unreadable
                 );
                 if is_theirs {
-                    // What is damaged there another member may have whole.
+                    // Another member may have an undamaged checkpoint.
                     continue;
                 }
                 match error.own_fault() {
@@ -142,8 +142,8 @@ impl<E: Env> Core<E> {
         });
     }
 
-    /// Waits until a checkpoint may be copied again: longer each time that it did not fit on this
-    /// disk, since the other member has read and sent it for nothing.
+    /// Delays the next fetch. Backs off exponentially while the local disk is full, because each
+    /// attempt wastes the peer's I/O.
     async fn rest_from_copying(&self, is_full: bool) {
         let Ok(leadership) = self.leadership() else {
             return;
@@ -157,7 +157,7 @@ impl<E: Env> Core<E> {
         leadership.is_fetching.set(false);
     }
 
-    /// Copies the checkpoint of a member. Nothing stays of one that is not copied whole.
+    /// Fetches a member's checkpoint, removing the partial files on failure.
     async fn copy_or_clear(&self, from: u64) -> Result<(), FetchError> {
         let from_name = format!("{from:x}");
         tracing::warn!(
@@ -174,7 +174,7 @@ impl<E: Env> Core<E> {
             }
             Err(error) => {
                 tracing::warn!(from = from_name, %error, "no checkpoint was copied");
-                // Its space may be needed.
+                // Free the disk space.
                 if let Err(fault) = adopt::clear(&self.disk, self.context.shards).await {
                     tracing::warn!(%fault, "what was copied of it stays");
                 }
@@ -183,10 +183,10 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Copies the checkpoint of another member, and where that makes a new one meanwhile, what is
-    /// new in it. Returns the revision that it is at.
+    /// Fetches a member's checkpoint and returns its revision. If the member writes a new one
+    /// meanwhile, switches to it and fetches only the difference.
     async fn copy_checkpoint(&self, from: u64) -> Result<i64, FetchError> {
-        // This node's own would let go of more of its log, which has to go on from the copy.
+        // Block local checkpoints: they could release log entries needed to continue from the copy.
         let _only = self.checkpoints.lock().await;
         adopt::clear(&self.disk, self.context.shards).await?;
         let copied = Copied::default();
@@ -201,7 +201,7 @@ impl<E: Env> Core<E> {
             }
             match self.copy(from, version, &image, &copied).await {
                 Err(FetchError::Gone) => gone = Some(version),
-                // It has not made one for long.
+                // The peer's checkpoint is stale. Request a newer one.
                 Err(FetchError::Older) if at_least == 0 => at_least = version.generation + 1,
                 done => return done,
             }
@@ -228,10 +228,10 @@ impl<E: Env> Core<E> {
             return Err(FetchError::Older);
         }
         if !self.lacks(&manifest).await {
-            // The other member has not heard yet what this one has by now.
+            // The peer's view of this member's progress is out of date.
             return Err(FetchError::Known);
         }
-        // Of a former try.
+        // Remove leftovers from an earlier attempt.
         let is_kept = |path: &str| copied.borrow().contains_key(path);
         adopt::remove_parts(&self.disk, shards, is_kept).await?;
         let source = Source {
@@ -249,13 +249,13 @@ impl<E: Env> Core<E> {
         }
         adopt::remove_parts(&self.disk, shards, |path| named.contains(path)).await?;
         manifest.member = self.about.member;
-        // Of the other member's log.
+        // These positions refer to the peer's log.
         manifest.lanes.clear();
         adopt::complete(&self.disk, &manifest).await?;
         Ok(manifest.settled)
     }
 
-    /// Whether a checkpoint has more of any log than this member has applied.
+    /// Whether the checkpoint covers entries of any log that this member has not applied.
     async fn lacks(&self, manifest: &Manifest) -> bool {
         let progress = self.ask_all(|| ReadProgress).await.unwrap_or_default();
         let own = |progress: &BTreeMap<u64, u64>| progress.get(&self.about.member).copied();
@@ -266,13 +266,13 @@ impl<E: Env> Core<E> {
         })
     }
 
-    /// Whether another member than the one that is asked says that it has nothing else to send.
+    /// Whether a member other than `asked` has offered its checkpoint.
     fn has_other_source(&self, asked: u64) -> bool {
         let next = self.leadership().ok().and_then(|it| it.next_source.get());
         next.is_some_and(|next| next != asked)
     }
 
-    /// That of a checkpoint whose number is `generation` or higher.
+    /// Fetches the manifest of a checkpoint of `generation` or later.
     async fn fetch_manifest(
         &self,
         from: u64,
@@ -334,7 +334,7 @@ impl<E: Env> Core<E> {
         Ok(checksum)
     }
 
-    /// Copies what is missing of a file of pages. If that breaks off, what has come stays.
+    /// Fetches the missing tail of a page file. Keeps the progress if interrupted.
     async fn fetch_pages(
         &self,
         source: &Source<'_>,
@@ -388,11 +388,11 @@ impl<E: Env> Core<E> {
                 _ => Err(FetchError::Gone),
             }
         });
-        // While one is written others are read and sent.
+        // Overlap local writes with the peer's reads and sends.
         let mut parts = pin!(parts.buffered(PARTS_AHEAD));
         while let Some(part) = parts.next().await {
             let (offset, part) = part?;
-            // More may have been appended since.
+            // The file may have grown since the checkpoint.
             let len = PART_BYTES.min((end - offset) as usize);
             let part = part.get(..len);
             let early = || {

@@ -1,5 +1,5 @@
-//! The files of another member's checkpoint on their way into this member's directory: each is
-//! checked as it comes and then names its new owner.
+//! Writes fetched checkpoint files to the local directory, verifying them as they arrive and
+//! rewriting them with this member's identity.
 
 use super::adopt::INCOMING;
 use crate::env::Disk;
@@ -13,25 +13,25 @@ use crate::format::raw::u32_at;
 use crate::format::stream::FileWriter;
 use crate::limits::BLOCK_BYTES;
 
-/// What makes another owner's bytes this one's.
+/// Verifies a file's contents and rewrites them for a new owner.
 pub(super) trait Signs {
-    /// Takes what is whole off the beginning of `from` and appends it to `to`.
+    /// Drains the complete records at the front of `from` and appends their rewritten form to `to`.
     ///
     /// # Errors
-    /// It is not what its owner wrote.
+    /// The input is corrupt.
     fn sign(&mut self, from: &mut Vec<u8>, to: &mut Vec<u8>) -> Result<(), Fault>;
 }
 
-/// A file that comes in parts.
+/// A file being received in parts.
 pub(super) struct IncomingFile<D: Disk, S> {
     signer: S,
-    /// Not taken yet.
+    /// Bytes not yet consumed by the signer.
     received: Vec<u8>,
     file: FileWriter<D>,
 }
 
 impl<D: Disk, S: Signs> IncomingFile<D, S> {
-    /// A new file for what goes to `path` later.
+    /// Creates the temporary file that will later be renamed to `path`.
     pub async fn create(disk: &D, path: &str, signer: S) -> Result<Self, Fault> {
         Ok(Self {
             signer,
@@ -40,7 +40,7 @@ impl<D: Disk, S: Signs> IncomingFile<D, S> {
         })
     }
 
-    /// As [`IncomingFile::create`], where `len` bytes of the file were kept before.
+    /// Like [`IncomingFile::create`], but resumes after `len` bytes kept from an earlier attempt.
     pub async fn go_on(disk: &D, path: &str, signer: S, len: u64) -> Result<Self, Fault> {
         if len == 0 {
             return Self::create(disk, path, signer).await;
@@ -58,12 +58,12 @@ impl<D: Disk, S: Signs> IncomingFile<D, S> {
         self.file.write_out().await
     }
 
-    /// Makes durable what has come whole. Returns how much of the file is there, bytes.
+    /// Fsyncs the complete records received so far and returns the file's length in bytes.
     pub async fn keep(self) -> Result<u64, Fault> {
         self.file.finish().await
     }
 
-    /// Makes the file durable. All of it must have come.
+    /// Fsyncs the file, which must be complete.
     pub async fn finish(self) -> Result<S, Fault> {
         if !self.received.is_empty() || !self.file.out.len().is_multiple_of(BLOCK_BYTES) {
             return Err(Fault::corrupt(self.file.path(), 0, "the file breaks off"));
@@ -73,20 +73,20 @@ impl<D: Disk, S: Signs> IncomingFile<D, S> {
     }
 }
 
-/// The index file of a shard. Its chunks are chained from the header on, which names the owner: so
-/// each gets another checksum.
+/// Rewrites a shard's index file. Chunk checksums are chained from the header, which contains the
+/// owner, so all of them change.
 pub(super) struct IndexSigner {
     head: IndexHead,
     owner: Identity,
     path: String,
-    /// Checksums of what came last: as it came, and as it is written.
+    /// Last checksum of the received chain (`came`) and of the rewritten chain (`written`).
     came: Option<u32>,
     written: u32,
     pub footer: Option<Footer>,
 }
 
 impl IndexSigner {
-    /// `head` is that of the file as it comes.
+    /// `head` is the expected header of the received file.
     pub fn new(head: IndexHead, owner: Identity, path: &str) -> Self {
         Self {
             head,
@@ -98,12 +98,12 @@ impl IndexSigner {
         }
     }
 
-    /// The checksums of the whole file: as it came, and as it is written.
+    /// The whole file's checksum as received and as written.
     pub fn checksums(&self) -> (u32, u32) {
         (self.came.unwrap_or(0), self.written)
     }
 
-    /// Signs what stands at the beginning; how long that is, 0 if it has not come whole.
+    /// Rewrites the first record in `from`. Returns the bytes consumed, or 0 if it is incomplete.
     fn sign_next(&mut self, from: &[u8], to: &mut Vec<u8>) -> Result<usize, Fault> {
         let bad = |what: &str| Fault::corrupt(&self.path, 0, what);
         let Some(came) = self.came else {
@@ -170,9 +170,9 @@ impl Signs for IndexSigner {
     }
 }
 
-/// A file of pages.
+/// Rewrites a page file.
 pub(super) struct PageSigner {
-    /// The next page, as it comes.
+    /// Expected identity and position of the next received page.
     pub place: PagePlace,
     pub owner: Identity,
     pub path: String,

@@ -1,15 +1,15 @@
-//! A member that was away for long lacks entries that no log has any more. It gets the checkpoint
-//! of another member in their place, as with Raft's InstallSnapshot:
+//! Checkpoint transfer, the equivalent of Raft's InstallSnapshot, for a member that needs entries
+//! no log retains:
 //!
-//! 1. Whoever has nothing to send any more says so (`PeerMessage::NeedsCheckpoint`).
-//! 2. `fetch` copies that member's checkpoint, file by file, beside this one's. The other one goes
-//!    on, and makes no new checkpoint meanwhile unless its log grows long or its disk needs one
-//!    (`serve`). Of a new one only what is new is copied.
-//!    Every file names its owner: `files` checks each and signs it anew.
-//! 3. The node stops with [`Error::Replaced`](crate::error::Error::Replaced) and is started again.
-//!    The start renames the files (`adopt`) before it reads anything.
+//! 1. The peer that no longer has the entries sends `PeerMessage::NeedsCheckpoint`.
+//! 2. `fetch` copies the peer's checkpoint file by file, next to the local one. The peer keeps
+//!    running and defers new checkpoints unless its log grows too long or it needs disk space
+//!    (`serve`). If it does write one, only the difference is copied. Every file records its owner,
+//!    so `files` verifies and rewrites each.
+//! 3. The node stops with [`Error::Replaced`](crate::error::Error::Replaced) and is restarted.
+//!    Startup renames the files (`adopt`) before reading anything.
 //!
-//! Its own log stays: whatever this member has acknowledged and voted for, it still knows.
+//! The member keeps its own log, so no vote or acknowledged entry is lost.
 
 use std::time::Duration;
 
@@ -18,10 +18,9 @@ pub(crate) mod fetch;
 mod files;
 pub(crate) mod serve;
 
-/// How long after the last part was sent no new checkpoint is made: whoever has copied this one
-/// starts again and then needs the log behind it.
+/// How long new checkpoints are deferred after the last part was sent. The receiver restarts and
+/// then needs the log that follows this checkpoint.
 const HELD: Duration = Duration::from_secs(30);
 
-/// Bytes of a file that are sent at a time. What is written for clients waits behind each that is
-/// on its way to the disk.
+/// Size of one transferred part. Client writes queue behind each part being written to disk.
 const PART_BYTES: usize = 256 << 10;

@@ -1,4 +1,4 @@
-//! A member's own checkpoint for one that lacks it.
+//! Serves this member's checkpoint to a lagging peer.
 
 use std::rc::Rc;
 
@@ -11,7 +11,7 @@ use crate::node::core::Core;
 use crate::node::message::{CheckpointFile, PeerMessage};
 
 impl CheckpointFile {
-    /// Its path below the root of the disk, in a checkpoint of this generation.
+    /// The file's path in checkpoint `generation`, relative to the disk root.
     pub(super) fn path(self, generation: u64) -> String {
         match self {
             Self::Manifest => checkpoint::manifest_path(),
@@ -22,9 +22,9 @@ impl CheckpointFile {
 }
 
 impl<E: Env> Core<E> {
-    /// Core 0: sends another member a part of the checkpoint in force. `generation` is the one that
-    /// it has begun to copy; if that is not in force any more it is sent nothing of it. Who begins,
-    /// with the manifest, is sent one of this generation or a later one.
+    /// Sends a peer one part of the current checkpoint, or an empty reply if `generation` is no
+    /// longer current. For the first part of the manifest, `generation` is only a lower bound. Core
+    /// 0 only.
     pub(crate) fn send_checkpoint(
         self: &Rc<Self>,
         to: u64,
@@ -49,8 +49,8 @@ impl<E: Env> Core<E> {
         });
     }
 
-    /// Makes a new checkpoint for whoever begins to copy one: it has the least to fetch behind it.
-    /// While another member copies the last one, only if `at_least` is later than that.
+    /// Writes a fresh checkpoint at the start of a transfer to minimize the log needed afterwards.
+    /// During another transfer, does so only if the current generation is below `at_least`.
     async fn renew_checkpoint(&self, at_least: u64) {
         let now = self.context.clock.now_ns();
         let will_do = {
@@ -73,7 +73,7 @@ impl<E: Env> Core<E> {
         if begins {
             self.renew_checkpoint(wanted).await;
         }
-        // While a checkpoint is made, files of the former one may go.
+        // Hold the lock: a concurrent checkpoint could delete these files.
         let mut state = self.checkpoints.lock().await;
         let in_force = state.in_force.unwrap_or(0);
         let will_do = wanted == in_force || begins && wanted < in_force;

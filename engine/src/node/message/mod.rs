@@ -1,6 +1,6 @@
-//! What the cores of a node say to each other. Every request has a type of its own and knows the
-//! type of its reply ([`Request`]). Only on the way from core to core are both erased, to the
-//! enumerations below: they are put in and taken out here, and by whoever serves the requests.
+//! Messages between the cores of a node. Each request has its own type and an associated reply type
+//! ([`Request`]). In transit both are erased to the enums below, which only this module and the
+//! request handlers wrap and unwrap.
 
 pub mod peer_wire;
 pub(crate) mod room;
@@ -32,24 +32,23 @@ pub use to_shard::*;
 
 /// A request to a shard, to a core, or to core 0 for the whole node.
 pub trait Request {
-    /// Whom it is for: the enumeration of all that they are asked.
+    /// The recipient's request enum.
     type Erased;
-    /// What they reply.
     type Reply: Reply;
 
-    /// The request without its type.
+    /// Wraps the request in the recipient's enum.
     fn erase(self) -> Self::Erased;
 }
 
-/// What a request is replied with.
+/// A typed reply to a request.
 pub trait Reply: Sized {
-    /// The reply without its type.
+    /// Wraps the reply in an `Answer`.
     fn erase(self) -> Answer;
 
-    /// The reply as it was.
+    /// Unwraps the typed reply.
     ///
     /// # Errors
-    /// It is of another type: our own bug, told without a panic.
+    /// `answer` holds another type. This is an internal bug, reported without panicking.
     fn restore(answer: Answer) -> Result<Self, Error>;
 }
 
@@ -71,7 +70,7 @@ macro_rules! requests {
 
 macro_rules! replies {
     ($($name:ident($reply:ty),)*) => {
-        /// A reply on its way to another core, or until its revision is settled.
+        /// A type-erased reply, in transit to another core or waiting for its revision to settle.
         #[derive(Debug)]
         #[allow(missing_docs)]
         pub enum Answer { $($name($reply),)* }
@@ -92,7 +91,7 @@ macro_rules! replies {
 }
 
 requests! {
-    /// What a shard is asked.
+    /// A request to a shard.
     ShardRequest:
     Put(PutRequest) -> PutReply,
     Delete(DeleteInShard) -> Changed<DeleteRequest, DeleteReply>,
@@ -127,7 +126,7 @@ requests! {
 }
 
 requests! {
-    /// What every core is asked.
+    /// A request that any core handles.
     CoreRequest:
     SeeInterest(SeeInterest) -> (),
     ShowLeases(ShowLeases) -> (),
@@ -142,7 +141,7 @@ requests! {
 }
 
 requests! {
-    /// What core 0 is asked for the whole node.
+    /// A node-wide request, handled by core 0.
     NodeRequest:
     BeginHeavy(BeginHeavy) -> (),
     EndHeavy(EndHeavy) -> (),
@@ -197,26 +196,26 @@ replies! {
     Snapshot(Box<NodeSnapshot>),
 }
 
-/// The reply to a change of keys.
+/// The reply to a write.
 #[derive(Clone, Debug)]
 pub enum Changed<Q, R> {
-    /// It was made.
+    /// The request was executed.
     Done(R),
-    /// Nothing was changed: it needs a permit for heavy work, for this many bytes at least.
+    /// Nothing changed. Retry the request with a heavy permit for at least this many bytes.
     NeedsPermit(Q, u64),
 }
 
-/// The reply to what may turn out to be heavy work.
+/// The reply to a request that may turn out to be heavy.
 #[derive(Clone, Debug)]
 pub enum Permitted<T> {
-    /// It was done.
+    /// The request was executed.
     Done(T),
-    /// It was not: it needs a permit, for about this many bytes.
+    /// Not executed. The request needs a permit for about this many bytes.
     Heavy(u64),
 }
 
 impl<T> Permitted<T> {
-    /// What all shards replied; `Err` with the bytes of a permit for all if one needs it.
+    /// Collects the shards' replies. If any needs a permit, returns `Err` with the total bytes.
     pub fn all(replies: Vec<Self>) -> Result<Vec<T>, u64> {
         let mut heavy = None;
         let mut done = Vec::with_capacity(replies.len());
@@ -230,119 +229,98 @@ impl<T> Permitted<T> {
     }
 }
 
-/// A request and whom it is for.
+/// A request and its recipient.
 #[derive(Clone, Debug)]
 pub enum Ask {
-    /// A shard.
     Shard(ShardId, ShardRequest),
-    /// The core that gets it.
+    /// For the receiving core.
     Core(CoreRequest),
-    /// Core 0, for the node.
+    /// For core 0, on behalf of the node.
     Node(NodeRequest),
 }
 
 /// One message from core to core.
 #[derive(Debug)]
 pub enum Message {
-    /// A request.
+    /// A request that expects a reply.
     Ask {
-        /// Who asks.
         from: CoreId,
-        /// The asker's name for the answer.
+        /// Chosen by the sender and echoed in the reply.
         token: usize,
-        /// The request.
         ask: Ask,
     },
-    /// A shard has to do something, and nobody waits for an answer. Never refused.
+    /// A one-way request to a shard. Never rejected.
     Tell {
-        /// The shard.
         shard: ShardId,
-        /// What to do.
         request: ShardRequest,
     },
-    /// The same for a core.
+    /// A one-way request to a core. Never rejected.
     TellCore(CoreRequest),
     /// The reply to a request.
     Answer {
-        /// The asker's name for it.
+        /// The request's token.
         token: usize,
-        /// The reply.
         answer: Result<Answer, Error>,
     },
     /// Events of one shard, sent before their revisions settle.
     Events {
-        /// The core that sends.
         from: CoreId,
-        /// The epoch in which they were committed.
+        /// The epoch in which the events were committed.
         epoch: u64,
-        /// The events.
         events: Vec<Event>,
     },
-    /// Another member sent this.
+    /// A message from another member.
     Peer {
-        /// The member.
+        /// The sender's member id.
         from: u64,
-        /// The message.
         message: PeerMessage,
     },
-    /// This node leads the group of a shard; for core 0.
-    Leads {
-        /// The shard.
-        shard: ShardId,
-        /// In this term.
-        term: u64,
-    },
-    /// A shard has applied all that there is of earlier epochs; for core 0.
-    Reached {
-        /// The shard.
-        shard: ShardId,
-        /// The epoch that comes next.
-        epoch: u64,
-    },
-    /// A compaction that another member decided is committed; for core 0.
+    /// To core 0: this node leads the group of `shard` in `term`.
+    Leads { shard: ShardId, term: u64 },
+    /// To core 0: `shard` has applied all entries from epochs before `epoch`.
+    Reached { shard: ShardId, epoch: u64 },
+    /// To core 0: a compaction decided by another member has committed.
     Compacted(i64),
-    /// This node has to stop: somebody else should lead now and not when it is missed; for core 0.
+    /// To core 0: this node must stop, so transfer leadership rather than wait for an election
+    /// timeout.
     Abdicate,
-    /// A change of the members is committed; for core 0.
+    /// To core 0: a membership change has committed.
     Members(Arc<Members>),
-    /// Something this core waits for has settled.
+    /// A revision that the receiving core is waiting for has settled.
     Settled,
 }
 
-/// Where an answer goes.
+/// The destination of a response.
 #[derive(Debug)]
 pub enum Responder {
-    /// To a task on this core, which gives back the room that the request took.
+    /// A task on this core. Responding releases the request's load reservation.
     Local(oneshot::Sender<Result<Answer, Error>>, Option<Held>),
-    /// To another core.
+    /// Another core.
     Remote {
-        /// The core.
         core: CoreId,
-        /// Its name for the answer.
+        /// The request's token.
         token: usize,
     },
-    /// Nobody waits.
+    /// The response is discarded.
     Nobody,
 }
 
-/// Something staged whose batch is on its way through Raft.
+/// A staged record whose batch is being replicated.
 #[derive(Debug)]
 pub enum Staged {
     /// A part of a transaction.
     Part {
-        /// Its revision.
         revision: Revision,
-        /// What watchers will be shown.
+        /// Events to deliver to watchers.
         events: Vec<Event>,
     },
     /// A change without a revision.
     Meta {
-        /// The change.
         meta: Meta,
-        /// Told when it is committed.
+        /// Signaled on commit.
         done: Option<oneshot::Sender<()>>,
     },
 }
 
-/// The reads of a transaction, shared by the shards that are asked about them.
+/// The reads of a transaction, shared between shards.
 pub type Reads = Arc<[RangeRequest]>;

@@ -1,25 +1,28 @@
-//! The bytes of what the members of a cluster send each other, inside a frame that has its length
-//! and checksum. Numbers are little-endian. Of a log message the shard (u16) comes before the term.
+//! Wire format of peer messages. The enclosing frame provides the length and checksum. Integers are
+//! little-endian. In log messages (16 to 19) a u16 shard precedes the term.
 //!
-//! | tag | message | behind the tag |
+//! | tag | message | fields after the tag |
 //! |---|---|---|
-//! | 1 to 8 | an election's, as [`raft::Message`] orders them | term, operand, members: u64; ends |
-//! | 16 | fetch | term u64, end of the log: term u64, length u64 |
-//! | 17 | entries | term u64, what they follow: term u64, length u64; committed u64; entries |
-//! | 18 | has | term u64, length u64, committed u64 |
-//! | 19 | apart | term u64, index u64 |
-//! | 32 | read revision | token u64 |
+//! | 1 to 8 | election, in the order of [`raft::Message`] | term, operand, members: u64; ends |
+//! | 16 | fetch | term u64, log end: term u64, length u64 |
+//! | 17 | entries | term u64, preceding position: term u64, length u64; committed u64; entries |
+//! | 18 | has | term u64, length u64, committed u64, counts u8 |
+//! | 19 | apart | term u64, after u64, retry u64 |
+//! | 32 | read revision | token u64, recovers u8 |
 //! | 33 | revision | token u64, revision i64, index u64 |
-//! | 34 | member | the sender alone, as members are in the log (`group/codec.rs`) |
+//! | 34 | member | the sender only, in the log's membership encoding (`group/codec.rs`) |
 //! | 35 | ask begun | |
-//! | 36 | begun | u8: 1 if the cluster has, 2 if the receiver is known |
-//! | 40 | members | all, as in the log |
+//! | 36 | begun | flags u8: 1 if the cluster has started, 2 if the receiver is known |
+//! | 37 | needs checkpoint | |
+//! | 38 | read checkpoint | token, generation, offset: u64; file: kind u8, shard u16, number u32 |
+//! | 39 | checkpoint part | token, generation, run: u64; contents |
+//! | 40 | members | the membership, encoded as in the log |
 //! | 41 | ask members | |
 //!
-//! The ends of all logs come with a vote alone: term u64 and length u64 of each.
+//! Only `Voted` carries the log ends: a u64 term and a u64 length per log.
 //!
-//! An entry is its term u64, a kind u8 as in the log (see `group/codec.rs`), a length u32 and so
-//! many bytes.
+//! An entry is a u64 term, a u8 kind as in the log (see `group/codec.rs`), a u32 length and the
+//! payload.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +36,7 @@ use crate::group::types::{Entry, Members};
 use crate::ids::{GroupId, ShardId};
 use crate::wal::FrameHead;
 
-/// A payload of at least so many bytes is passed on and not copied.
+/// Payloads of at least this size are referenced rather than copied.
 const PIECE_BYTES: usize = 4 << 10;
 
 const FETCH: u8 = 16;
@@ -51,7 +54,7 @@ const CHECKPOINT_PART: u8 = 39;
 const MEMBERS: u8 = 40;
 const ASK_MEMBERS: u8 = 41;
 
-/// Bytes in pieces, to be sent one behind the other.
+/// Buffers to be sent in order.
 #[derive(Debug, Default)]
 struct Pieces {
     done: Vec<Bytes>,
@@ -75,7 +78,7 @@ impl Pieces {
     }
 }
 
-/// The bytes of a message, in pieces.
+/// Encodes a message as a list of buffers.
 pub fn encode(message: &PeerMessage) -> Vec<Bytes> {
     let mut out = Pieces::default();
     match message {
@@ -226,7 +229,7 @@ fn put_log(out: &mut Pieces, shard: ShardId, message: &LogMessage) {
     }
 }
 
-/// Reads a message back; `None` if the bytes make no sense.
+/// Decodes a message. Returns `None` if it is malformed.
 pub fn decode(mut from: Bytes) -> Option<PeerMessage> {
     let from = &mut from;
     let message = match from.try_get_u8().ok()? {

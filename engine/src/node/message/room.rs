@@ -1,4 +1,4 @@
-//! What a request takes of the room that a core has for requests that wait (see `core/load.rs`).
+//! The bytes each request reserves against its core's in-flight limit (see `core/load.rs`).
 
 use crate::keys::KeyRange;
 use crate::node::check;
@@ -7,15 +7,15 @@ use crate::node::request::DeleteRequest;
 
 use super::{Ask, BeginHeavy, CoreRequest, NodeRequest, SetAlarm, ShardRequest};
 
-/// Reads and deletes up to this many bytes count for nothing.
+/// Reads and deletes up to this size reserve no bytes.
 const SHORT_BYTES: usize = 1024;
 
-/// The same of requests that wait for a permit, which are fewer.
+/// The same threshold for requests waiting for a permit. Higher because there are fewer of them.
 const WAITING_SHORT_BYTES: usize = 16 << 10;
 
 impl Ask {
-    /// Bytes that the request keeps in memory, about; `None` where the node asks it of itself in
-    /// the course of work that was let in already, which is never refused.
+    /// Approximate bytes that the request holds in memory. `None` for internal requests that belong
+    /// to already admitted work and are never rejected.
     pub fn room(&self) -> Option<usize> {
         match self {
             Self::Shard(_, request) => request.room(),
@@ -75,13 +75,13 @@ impl NodeRequest {
     }
 }
 
-/// Bytes that a delete keeps in memory, about.
+/// Bytes that a delete reserves.
 pub fn of_delete(request: &DeleteRequest) -> usize {
     alone(&request.range)
 }
 
-/// Bytes of a read or a delete of its own. Where they are few the bound on requests is enough, so
-/// that both are let in while puts that wait take all the room.
+/// Bytes that a standalone read or delete reserves. Small ones are limited only by the request
+/// count, so they are admitted even when waiting puts have used up the byte limit.
 pub fn alone(range: &KeyRange) -> usize {
     match check::range_bytes(range) {
         ..=SHORT_BYTES => 0,

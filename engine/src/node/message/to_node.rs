@@ -1,4 +1,4 @@
-//! The requests that every core serves, those that core 0 serves for the node, and their replies.
+//! Per-core requests, node-wide requests handled by core 0, and their replies.
 
 use std::sync::Arc;
 
@@ -8,100 +8,98 @@ use crate::auth::{Accounts, Change};
 use crate::group::types::{Members, Peer};
 use crate::node::request::{DeleteRequest, TxnRequest};
 
-/// Whether the core has seen which events others want: from its reply on it sends them.
+/// Barrier: after replying, the core has seen the other cores' watch interest and sends them
+/// events.
 #[derive(Clone, Debug)]
 pub struct SeeInterest;
 
-/// These leases exist now: puts may name them.
+/// Makes leases available to puts on the core.
 #[derive(Clone, Debug)]
 pub struct ShowLeases {
-    /// Their ids.
+    /// Lease ids.
     pub leases: Arc<[i64]>,
-    /// There are no others.
+    /// Replace the known set rather than extend it.
     pub is_all: bool,
 }
 
-/// An epoch ended: what lies above this revision is void. Nothing is committed meanwhile.
+/// Drops the void changes above this revision at the end of an epoch. Nothing commits meanwhile.
 #[derive(Clone, Debug)]
 pub struct DropVoid(pub i64);
 
-/// This epoch began: go on with what is committed.
+/// Enters this epoch and resumes applying committed entries.
 #[derive(Clone, Debug)]
 pub struct EnterEpoch(pub u64);
 
-/// Another member leads, or none, or this one has begun to.
+/// The leader has changed or was lost, or this node has started assigning revisions.
 #[derive(Clone, Debug)]
 pub struct NoteLeader;
 
-/// This node leads no more: end what waits for changes.
+/// Fails pending writes because this node has lost leadership.
 #[derive(Clone, Debug)]
 pub struct EndLeadership;
 
-/// These are the members now.
+/// Replaces the core's view of the membership.
 #[derive(Clone, Debug)]
 pub struct MeetMembers(pub Arc<Members>);
 
-/// The settled revision of the leader, who still led when this was asked.
+/// Gets the leader's settled revision, with leadership confirmed after this request was made.
 #[derive(Clone, Debug)]
 pub struct ReadLeaderRevision;
 
-/// A compaction at this revision was decided: cancel watchers below it.
+/// Cancels watchers below this newly compacted revision.
 #[derive(Clone, Debug)]
 pub struct NoteCompaction(pub i64);
 
-/// Publish what the core counted.
+/// Publishes the core's metrics.
 #[derive(Clone, Debug)]
 pub struct PublishCounts;
 
-/// Release the log that the core's shards do not need. The reply says whether they all know what
-/// they need.
+/// Releases the log that the core's shards no longer need. Replies false if a shard's oldest needed
+/// position is unknown.
 #[derive(Clone, Debug)]
 pub struct ReleaseLog;
 
-/// Let heavy work begin; the reply is the permit.
+/// Acquires a permit for heavy work. The reply grants it.
 #[derive(Clone, Debug)]
 pub struct BeginHeavy {
-    /// Bytes that it takes.
+    /// Estimated memory for the work, in bytes.
     pub cost: u64,
-    /// Bytes of the request, which waits as long.
+    /// Memory that the request holds while waiting.
     pub request_bytes: usize,
 }
 
-/// Heavy work of so many bytes is done.
+/// Releases a permit of this many bytes.
 #[derive(Clone, Debug)]
 pub struct EndHeavy(pub u64);
 
 /// A transaction over several shards.
 #[derive(Clone, Debug)]
 pub struct TxnAcrossShards {
-    /// The request.
     pub request: Box<TxnRequest>,
-    /// Bytes that it may take on each.
+    /// Memory budget per shard in bytes.
     pub room: u64,
 }
 
 /// A delete over several shards.
 #[derive(Clone, Debug)]
 pub struct DeleteAcrossShards {
-    /// The request.
     pub request: DeleteRequest,
-    /// Bytes that it may take on each.
+    /// Memory budget per shard in bytes.
     pub room: u64,
 }
 
-/// Revoke a lease and delete its keys; the reply is the revision of that.
+/// Revokes a lease and deletes its keys. Replies with the revision of the deletion.
 #[derive(Clone, Debug)]
 pub struct RevokeLease {
-    /// Which.
     pub id: i64,
-    /// The accounts that permitted it, as of a put; 0 where nobody was asked.
+    /// Version of the accounts that authorized the request, or 0 if it was not checked.
     pub stamp: u64,
-    /// The keys that may go with it, sorted; any if there is no list.
+    /// The sorted keys that the caller is authorized to delete. `None` allows any.
     pub keys: Option<Vec<Bytes>>,
 }
 
 impl RevokeLease {
-    /// For the node itself: users are not asked.
+    /// An internal revoke, exempt from authorization.
     pub fn by_node(id: i64) -> Self {
         Self {
             id,
@@ -111,98 +109,94 @@ impl RevokeLease {
     }
 }
 
-/// Change users and roles.
+/// Changes users or roles.
 #[derive(Clone, Debug)]
 pub struct ChangeAccounts {
-    /// How.
     pub change: Change,
-    /// The accounts that permitted it, as of a put; 0 where nobody was asked.
+    /// Version of the accounts that authorized the request, or 0 if it was not checked.
     pub stamp: u64,
 }
 
-/// A user has shown its password: the reply is its token.
+/// Logs in a user whose password has been verified. Replies with the token.
 #[derive(Clone, Debug)]
 pub struct LogInUser {
-    /// Its name.
     pub user: String,
-    /// The revision of users and roles at which the password was looked at.
+    /// Auth revision at which the password was verified.
     pub revision: u64,
 }
 
-/// Grant a lease.
+/// Grants a lease.
 #[derive(Clone, Debug)]
 pub struct GrantLease {
-    /// Wanted id, 0 to have one picked.
+    /// Requested id, or 0 to let the server pick one.
     pub id: i64,
-    /// Time to live, seconds.
+    /// TTL in seconds.
     pub ttl_s: i64,
 }
 
-/// Renew a lease.
+/// Renews the lease with this id.
 #[derive(Clone, Debug)]
 pub struct RenewLease(pub i64);
 
-/// The time left of a lease.
+/// Gets the remaining TTL of the lease with this id.
 #[derive(Clone, Debug)]
 pub struct LeaseTimeLeft(pub i64);
 
-/// A lease, as the requests about one answer it.
+/// The reply to a lease request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lease {
     /// The store's revision.
     pub revision: i64,
-    /// Its id.
     pub id: i64,
-    /// Time to live granted, renewed to, or left, seconds; 0 (renewal) or -1 (question) if there
-    /// is no such lease.
+    /// Granted, renewed or remaining TTL in seconds. For a missing lease it is 0 (renewal) or -1
+    /// (TTL query).
     pub ttl_s: i64,
-    /// Time to live at the grant, seconds.
+    /// Originally granted TTL in seconds.
     pub granted_s: i64,
-    /// Keys attached, where asked for.
+    /// Attached keys, if requested.
     pub keys: Vec<Bytes>,
 }
 
-/// All leases.
+/// Lists all lease ids.
 #[derive(Clone, Debug)]
 pub struct ListLeases;
 
-/// Compact the history; the reply is the store's revision.
+/// Compacts the history. Replies with the store's revision.
 #[derive(Clone, Debug)]
 pub struct CompactHistory {
-    /// Up to this revision.
+    /// The compaction revision.
     pub revision: i64,
     /// Wait for the sweep.
     pub physical: bool,
 }
 
-/// Raise or clear alarms; the reply has those that it is about.
+/// Raises or clears alarms. Replies with those affected.
 #[derive(Clone, Debug)]
 pub struct SetAlarm {
-    /// Member it is about, 0 for all.
+    /// Member id. When clearing, 0 matches all.
     pub member: u64,
-    /// etcd's number of it, 0 for all.
+    /// etcd's alarm type. When clearing, 0 matches all.
     pub kind: u8,
-    /// Raise it.
+    /// True to raise, false to clear.
     pub on: bool,
 }
 
-/// The alarms that are up.
+/// Lists the active alarms.
 #[derive(Clone, Debug)]
 pub struct ListAlarms;
 
-/// Alarms: member and etcd's number of the kind.
+/// Alarms as `(member, etcd alarm type)`.
 pub type Alarms = Vec<(u64, u8)>;
 
-/// The state of group 0.
+/// Gets group 0's Raft state.
 #[derive(Clone, Debug)]
 pub struct ReadGroupStatus;
 
 /// State of a Raft group.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct GroupStatus {
-    /// Its leader, 0 for none.
+    /// The leader's member id, or 0 if there is none.
     pub leader: u64,
-    /// Term.
     pub term: u64,
     /// Last committed index.
     pub committed: u64,
@@ -210,7 +204,7 @@ pub struct GroupStatus {
     pub applied: u64,
 }
 
-/// The hash that a compaction at this revision left behind, if it did.
+/// Gets the cached hash of the compaction at this revision, if any.
 #[derive(Clone, Debug)]
 pub struct HashOfCompaction(pub i64);
 
@@ -221,64 +215,58 @@ pub struct HashKv {
     pub revision: i64,
     /// etcd's CRC-32C.
     pub hash: u32,
-    /// The compaction revision it was taken at.
+    /// The compaction revision when the hash was computed.
     pub compact_revision: i64,
     /// The revision hashed.
     pub hash_revision: i64,
 }
 
-/// The members, as group 0 knows them.
+/// Gets the membership from group 0.
 #[derive(Clone, Debug)]
 pub struct ReadMembers;
 
-/// A change of the members, for the leader to decide on; the reply has them with it.
+/// A membership change, validated by the leader. The reply is the resulting membership.
 #[derive(Clone, Debug)]
 pub enum ChangeMembers {
-    /// A new one.
+    /// Adds a member.
     Add {
-        /// Its id, which no member has or had.
+        /// An id that no current or former member has.
         member: u64,
-        /// Where the others will reach it.
         peer_urls: Vec<String>,
-        /// It does not vote.
+        /// Add it as a non-voting member.
         is_learner: bool,
     },
-    /// One goes, for good.
+    /// Removes a member permanently.
     Remove(u64),
-    /// A learner votes from now on.
+    /// Promotes a learner to voter.
     Promote(u64),
-    /// One is reached elsewhere.
-    Move {
-        /// Which.
-        member: u64,
-        /// Where the others reach it.
-        peer_urls: Vec<String>,
-    },
-    /// One says itself what it is called, how it is reached and of which level it is.
+    /// Updates a member's peer URLs.
+    Move { member: u64, peer_urls: Vec<String> },
+    /// Records the name, client URLs and level that a member has published.
     Describe(u64, Peer),
-    /// The cluster goes back to a level ([`crate::level`]); 0 to call that off.
+    /// Downgrades the cluster to this level ([`crate::level`]). 0 cancels the downgrade.
     Downgrade(u16),
 }
 
-/// Have another member lead.
+/// Transfers leadership.
 #[derive(Clone, Debug)]
 pub struct HandOver {
-    /// Which, 0 for the one whose logs are the most complete.
+    /// Target member, or 0 for the one with the most complete logs.
     pub to: u64,
 }
 
-/// What belongs to the node at one revision.
+/// Gets a snapshot of the node-wide state at one revision.
 #[derive(Clone, Debug)]
 pub struct ReadNodeState;
 
-/// What core 0 knows at the revision of a dump.
+/// Core 0's state at the revision of a dump.
 #[derive(Clone, Debug, Default)]
 pub struct NodeSnapshot {
     /// The settled revision.
     pub revision: i64,
-    /// Leases and the seconds granted.
+    /// Lease ids with their granted TTLs in seconds.
     pub leases: Vec<(i64, i64)>,
-    /// Alarms that are up.
+    /// Active alarms.
     pub alarms: Alarms,
     /// Users and roles.
     pub accounts: Arc<Accounts>,
@@ -288,10 +276,10 @@ pub struct NodeSnapshot {
     pub member: Peer,
 }
 
-/// Write a checkpoint now.
+/// Writes a checkpoint immediately.
 #[derive(Clone, Debug)]
 pub struct MakeCheckpoint;
 
-/// Finish the rewriting of pages, then write a checkpoint.
+/// Finishes rewriting pages, then writes a checkpoint.
 #[derive(Clone, Debug)]
 pub struct DefragmentNode;

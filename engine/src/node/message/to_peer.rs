@@ -1,4 +1,4 @@
-//! What the members of a cluster say to each other. Any message may be lost.
+//! Messages between cluster members. Any message may be lost.
 
 use bytes::Bytes;
 
@@ -9,89 +9,87 @@ use crate::ids::ShardId;
 /// A file of a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckpointFile {
-    /// What the checkpoint is.
     Manifest,
-    /// The keys of a shard.
+    /// A shard's key index.
     Index(ShardId),
-    /// Values of a shard: the page file of this number.
+    /// A shard's page file, by file number.
     Pages(ShardId, u32),
 }
 
-/// A message from one member to another.
+/// A message from one member to another. Core 0 handles all but `Log`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerMessage {
-    /// About who leads; for core 0.
+    /// Leader election and heartbeats.
     Election(raft::Message),
-    /// About the log of a shard; for the core that owns it.
+    /// Log replication for a shard, handled by the core that owns it.
     Log(ShardId, LogMessage),
-    /// Who the sender is, for the leader to write down; for core 0.
+    /// The sender's attributes, for the leader to append to the log.
     Member(Box<Peer>),
-    /// Who the members are: the receiver does not know of their last change, or is none any more;
-    /// for core 0.
+    /// The membership, sent to a member that missed the last change or was removed.
     Members(Box<Members>),
-    /// Asks who the members are: the sender hears no leader; for core 0.
+    /// Requests the membership because the sender is not hearing from a leader.
     AskMembers,
-    /// Asks the leader for its settled revision, once it is sure that it leads; for core 0.
+    /// Requests the leader's settled revision. The leader confirms its leadership before replying.
     ReadRevision {
-        /// The asker's name for the answer.
+        /// Chosen by the sender and echoed in the reply.
         token: u64,
-        /// The asker has lost its disk. Before the answer no log of the leader counts any more on
-        /// what it acknowledged.
+        /// The sender has lost its data. Before replying, the leader discards the sender's
+        /// acknowledgments in every log.
         recovers: bool,
     },
-    /// The answer; for core 0.
+    /// Reply to `ReadRevision`.
     Revision {
-        /// As asked.
+        /// The request's token.
         token: u64,
-        /// The revision.
+        /// The leader's settled revision.
         revision: i64,
         /// The last applied entry of group 0.
         index: u64,
     },
-    /// Asks whether the cluster has begun; for core 0.
+    /// Asks whether the cluster has started.
     AskBegun,
-    /// The answer; for core 0.
+    /// Reply to `AskBegun`.
     Begun {
-        /// Somebody has led.
+        /// The cluster has had a leader.
         has_begun: bool,
         /// The receiver has served clients before.
         knows_you: bool,
     },
-    /// The receiver lacks entries that the sender has only in its checkpoint; for core 0.
+    /// The receiver needs entries that the sender has only in its checkpoint.
     NeedsCheckpoint,
-    /// Asks for a part of the sender's checkpoint; for core 0.
+    /// Requests a part of the receiver's checkpoint.
     ReadCheckpoint {
-        /// The asker's name for the answer.
+        /// Chosen by the sender and echoed in the reply.
         token: u64,
-        /// Which checkpoint, 0 for the one in force.
+        /// Checkpoint generation. A lower bound for the first part of the manifest, where 0 accepts
+        /// any.
         generation: u64,
-        /// The file.
         file: CheckpointFile,
-        /// Where the part begins, bytes.
+        /// Byte offset of the part in the file.
         offset: u64,
     },
-    /// The answer; for core 0.
+    /// Reply to `ReadCheckpoint`.
     CheckpointPart {
-        /// As asked.
+        /// The request's token.
         token: u64,
-        /// Which checkpoint it is of; 0 if the one that was asked for is not in force any more.
+        /// The checkpoint's generation, or 0 if the requested one is no longer current or readable.
         generation: u64,
-        /// The process that sends it, a number chosen at its start. Files only grow while it lasts:
-        /// a start may put another member's in force, under the same names.
+        /// Id of the sending process, chosen at startup. Files are append-only within one process,
+        /// but a restart may install another member's files under the same names.
         run: u64,
-        /// What there is, up to a bound.
+        /// File contents from the requested offset, up to the part size.
         bytes: Bytes,
     },
 }
 
 impl PeerMessage {
-    /// Says that this member leads in `term`. The answer to it confirms no read.
+    /// A leader heartbeat for `term` whose acknowledgment confirms no reads.
     pub fn heartbeat(term: u64) -> Self {
         Self::Election(raft::Message::Heartbeat { term, round: 0 })
     }
 
-    /// Whether it is small and must not wait for entries of logs. Who is asked to lead should have
-    /// those first.
+    /// Whether this is a small message that must not queue behind log entries. `TakeOver` is
+    /// excluded because its target should receive the entries first.
     pub fn is_urgent(&self) -> bool {
         match self {
             Self::Election(message) => !matches!(message, raft::Message::TakeOver { .. }),
@@ -100,7 +98,7 @@ impl PeerMessage {
         }
     }
 
-    /// The term of a leader that says that it is there.
+    /// The leader's term if this is a heartbeat.
     pub fn heartbeat_term(&self) -> Option<u64> {
         match self {
             Self::Election(raft::Message::Heartbeat { term, .. }) => Some(*term),

@@ -1,4 +1,4 @@
-//! The requests that a shard serves, beside a put, and their replies.
+//! Shard requests other than puts, and their replies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,147 +22,138 @@ use super::Reads;
 /// A delete whose keys are all in the shard.
 #[derive(Clone, Debug)]
 pub struct DeleteInShard {
-    /// The request.
     pub request: DeleteRequest,
-    /// Bytes that it may take.
+    /// Memory budget in bytes.
     pub room: u64,
 }
 
 /// A transaction whose keys are all in the shard.
 #[derive(Clone, Debug)]
 pub struct TxnInShard {
-    /// The request.
     pub request: Box<TxnRequest>,
-    /// Bytes that it may take.
+    /// Memory budget in bytes.
     pub room: u64,
 }
 
 /// A read at a settled revision.
 #[derive(Clone, Debug)]
 pub struct RangeInShard {
-    /// The request.
     pub request: Box<RangeRequest>,
     /// The revision to read at.
     pub at: i64,
-    /// Whether the asker holds a permit for heavy work.
+    /// Whether the caller holds a permit for heavy work.
     pub is_heavy: bool,
 }
 
-/// What a shard found of a range.
+/// One shard's result for a range read.
 #[derive(Debug)]
 pub struct ShardRun {
-    /// The pairs.
+    /// The key-value pairs.
     pub run: Run,
-    /// Keys in the range, however many pairs were asked for.
+    /// Number of keys in the range, regardless of the limit.
     pub count: i64,
 }
 
-/// How many bytes the answers to these reads may take.
+/// Estimates the memory in bytes needed for these reads.
 #[derive(Clone, Debug)]
 pub struct WeighReads(pub Reads);
 
-/// Stop evaluating until [`CommitParts`] or [`ResumeShard`] comes, and say what the compares find.
+/// Evaluates `compares` and pauses the shard until [`CommitParts`] or [`ResumeShard`] arrives.
 #[derive(Clone, Debug)]
 pub struct PauseShard {
     /// The compares of a transaction over several shards.
     pub compares: Arc<[Compare]>,
-    /// Bytes that they may take.
+    /// Memory budget in bytes.
     pub room: u64,
 }
 
-/// What a shard says of each compare.
+/// One shard's result for each compare.
 pub type Verdicts = Vec<Verdict>;
 
-/// What these operations would do, to a shard that stands still.
+/// Plans the effects of operations on a paused shard without applying them.
 #[derive(Clone, Debug)]
 pub struct PlanOps {
-    /// The operations.
     pub ops: Arc<[FlatOp]>,
-    /// Bytes that they may take.
+    /// Memory budget in bytes.
     pub room: u64,
 }
 
-/// What revoking this lease would do, to a shard that stands still.
+/// Plans the effects of revoking this lease on a paused shard.
 #[derive(Clone, Debug)]
 pub struct PlanRevoke(pub i64);
 
-/// A shard's plan, or the number of the operation that is refused, and why.
+/// A shard's plan, or the index and error of the rejected operation.
 pub type ShardPlan = Result<Plan, (usize, Error)>;
 
-/// A shard's parts of an operation over several shards: stage them, and evaluate again.
+/// Stages a shard's parts of a multi-shard operation and resumes evaluation.
 #[derive(Clone, Debug)]
 pub struct CommitParts {
     /// The operation's revision.
     pub revision: i64,
-    /// Parts there are over all shards.
+    /// Total number of parts across all shards.
     pub parts: u32,
     /// This shard's parts, each with its number.
     pub pieces: Vec<(u32, Vec<Change>)>,
-    /// A lease that goes with it.
+    /// The lease that the operation revokes, if any.
     pub revoked: Option<i64>,
 }
 
-/// Take part in the term of this vote from now on, and write the vote down. The reply is where the
-/// log ends, once that is on the disk.
+/// Enters the vote's term and persists the vote. Replies with the log's end once it is durable.
 #[derive(Clone, Debug)]
 pub struct SealLog(pub Vote);
 
-/// Take in what the leader of a term sends.
+/// Starts accepting entries from `leader` in `term`.
 #[derive(Clone, Debug)]
 pub struct FollowLeader {
-    /// The term.
     pub term: u64,
-    /// The leader.
     pub leader: u64,
 }
 
-/// Lead the shard's group in a term that this node has won.
+/// Starts leading the shard's group in a term that this node has won.
 #[derive(Clone, Debug)]
 pub struct LeadLog {
-    /// The term.
     pub term: u64,
-    /// Where the log ends, by voter.
+    /// Each voter's log end.
     pub ends: BTreeMap<u64, Position>,
-    /// Who takes part.
+    /// The group's voters and learners.
     pub members: Arc<raft::Members>,
 }
 
-/// Others take part in the shard's group from now on.
+/// Replaces the voters and learners of the shard's group.
 #[derive(Clone, Debug)]
 pub struct TakePart(pub Arc<raft::Members>);
 
-/// Write an entry, and reply when it is committed: all before it is then on the disks of a majority
-/// of those that take part now.
+/// Appends an entry and replies when it commits. All earlier entries are then durable on a quorum
+/// of the current voters.
 #[derive(Clone, Debug)]
 pub struct WriteBarrier;
 
-/// This member has lost its disk, with all that it acknowledged.
+/// Discards the acknowledgments of a member that has lost its data.
 #[derive(Clone, Debug)]
 pub struct ForgetMember(pub u64);
 
-/// How many entries of the shard's log each member has; where this node does not lead it, how many
-/// it has applied itself.
+/// Gets each member's entry count in the shard's log. A follower reports only its own applied
+/// count.
 #[derive(Clone, Debug)]
 pub struct ReadProgress;
 
-/// Nothing is changed by the operation for which the shard stands still: evaluate again.
+/// Resumes a paused shard after an operation that changed nothing.
 #[derive(Clone, Debug)]
 pub struct ResumeShard;
 
-/// Events of the past.
+/// Reads historical watch events.
 #[derive(Clone, Debug)]
 pub struct History {
-    /// Keys.
     pub range: KeyRange,
     /// First revision.
     pub from: i64,
-    /// Last revision.
+    /// Last revision, inclusive.
     pub through: i64,
     /// Leave out puts.
     pub no_put: bool,
     /// Leave out deletes.
     pub no_delete: bool,
-    /// Fill in the former states.
+    /// Include the previous key-value pairs.
     pub previous: bool,
     /// Stop after this many revisions that have events.
     pub revisions_max: usize,
@@ -170,79 +161,75 @@ pub struct History {
     pub bytes_max: usize,
 }
 
-/// Events of the past, complete through a revision.
+/// Historical watch events.
 #[derive(Clone, Debug)]
 pub struct PastEvents {
-    /// The events.
     pub events: Vec<Event>,
-    /// The revision.
+    /// `events` is complete up to and including this revision.
     pub through: i64,
 }
 
-/// Whether the shard adds to the revisions that a hash keeps, as etcd counts them.
+/// Asks whether the shard contributes to etcd's set of kept revisions for a hash.
 #[derive(Clone, Debug)]
 pub struct HashKeeps {
-    /// The revision.
+    /// The revision to hash at.
     pub at: i64,
-    /// For the hash that is taken in a compaction there.
+    /// The hash is taken during a compaction at `at`.
     pub compacting: bool,
 }
 
-/// The shard's records of a hash.
+/// Gets the shard's records for a hash.
 #[derive(Clone, Debug)]
 pub struct HashShard {
-    /// The revision.
+    /// The revision to hash at.
     pub at: i64,
-    /// Whether any shard keeps anything.
+    /// Whether any shard replied true to `HashKeeps`.
     pub keep_any: bool,
 }
 
 /// A shard's share of a hash.
 #[derive(Clone, Debug)]
 pub struct HashShare {
-    /// Its records.
     pub records: Vec<HashRecord>,
-    /// Its compaction revision.
+    /// The shard's compaction revision.
     pub compacted: i64,
 }
 
-/// Open a dump of this id: sweep nothing from now on. The reply is the compaction revision.
+/// Opens a dump with this id and suspends compaction sweeps. Replies with the compaction revision.
 #[derive(Clone, Debug)]
 pub struct OpenDump(pub u64);
 
-/// Find what a dump holds.
+/// Collects the versions that belong in a dump.
 #[derive(Clone, Debug)]
 pub struct GatherDump {
-    /// The dump.
     pub id: u64,
-    /// The settled revision that it is of.
+    /// The settled revision to dump.
     pub at: i64,
     /// The compaction revision.
     pub compacted: i64,
 }
 
-/// Go back to the first record of a dump.
+/// Rewinds a dump to its first record.
 #[derive(Clone, Debug)]
 pub struct RewindDump(pub u64);
 
-/// The next records of a dump.
+/// Reads the next records of a dump.
 #[derive(Clone, Debug)]
 pub struct ReadDump {
-    /// The dump.
     pub id: u64,
-    /// Whether to send the records themselves, or their lengths alone.
+    /// Return the records rather than only their lengths.
     pub values: bool,
 }
 
-/// A dump is over.
+/// Closes the dump with this id.
 #[derive(Clone, Debug)]
 pub struct CloseDump(pub u64);
 
-/// The keys of a lease.
+/// Lists the keys attached to a lease.
 #[derive(Clone, Debug)]
 pub struct LeaseKeys(pub i64);
 
-/// Forget versions below a revision.
+/// Removes the history below a revision.
 #[derive(Clone, Debug)]
 pub struct CompactShard {
     /// The compaction revision.
@@ -251,32 +238,31 @@ pub struct CompactShard {
     pub wait: bool,
 }
 
-/// Finish rewriting pages.
+/// Finishes rewriting pages.
 #[derive(Clone, Debug)]
 pub struct DefragmentShard;
 
-/// Write the shard's part of a checkpoint.
+/// Writes the shard's part of a checkpoint.
 #[derive(Clone, Debug)]
 pub struct WriteCheckpoint {
-    /// Number of the checkpoint.
     pub generation: u64,
-    /// The settled revision it is of.
+    /// The settled revision to checkpoint.
     pub settled: i64,
 }
 
 /// A shard's part of a checkpoint, for the manifest.
 #[derive(Clone, Debug)]
 pub struct ShardPart {
-    /// Its index file.
+    /// The shard's index file.
     pub shard: ShardImage,
-    /// Its group's position.
+    /// The group's log position.
     pub group: GroupImage,
-    /// Where its lane ended; the shards of a core share it.
+    /// The end of the lane, which the shards of a core share.
     pub end: LogEnd,
-    /// The level that is needed to read what the log has behind it; 0 for any.
+    /// Level required to read the log after the checkpoint, or 0 for any.
     pub level: u16,
 }
 
-/// The checkpoint of this generation is durable: forget what it covers.
+/// Releases the data covered by this checkpoint generation, which is now durable.
 #[derive(Clone, Debug)]
 pub struct ReleaseCheckpoint(pub u64);

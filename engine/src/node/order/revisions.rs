@@ -1,40 +1,43 @@
-//! The only place that gives out revisions, and the settled revision.
+//! The node's only revision allocator, and the settled revision.
 //!
-//! Rule 7 of docs/design.md within one epoch: revision r + 1 is settled when all its parts are
-//! committed and r is settled. Each revision has a slot in a ring that counts its parts down;
-//! whoever commits a part moves the settled revision on as far as it goes. Between two epochs
-//! nobody commits, and what is not settled then is void ([`Revisions::restart`]).
+//! Implements rule 7 of docs/design.md within one epoch: revision r + 1 is settled when all its
+//! parts are committed and r is settled. Each revision has a ring slot that counts its uncommitted
+//! parts, and the core that commits a part advances the settled revision as far as possible.
+//! Nothing commits between epochs, and revisions still unsettled then are void
+//! ([`Revisions::restart`]).
 //!
-//! `engine/tests/revisions.rs` tries every order in which threads can come to these atomics: it
-//! has this file with atomics of its own.
+//! `engine/tests/revisions.rs` includes this file with its own atomics and checks every thread
+//! interleaving.
 
 use super::atomic::{AtomicI64, AtomicU64, Ordering::SeqCst};
 
 const PART_BITS: u32 = 20;
 
-/// Most parts of one transaction over all groups.
+/// Maximum number of parts in one transaction, across all groups.
 pub const PARTS_MAX: u32 = (1 << PART_BITS) - 1;
 
-/// No revision: a core that waits for nothing.
+/// Sentinel for a core that is not waiting for a revision.
 const NOTHING: i64 = i64::MAX;
 
-/// A value alone in its cache lines.
+/// Cache-line padding that prevents false sharing.
 #[derive(Debug)]
 #[repr(align(128))]
 pub struct Padded<T>(pub T);
 
-/// The revisions of a node, and which cores wait for some.
+/// A node's revision counters and the revision each core is waiting for.
 #[derive(Debug)]
 pub struct Revisions {
     next: Padded<AtomicI64>,
     settled: Padded<AtomicI64>,
     waiting: Box<[Padded<AtomicI64>]>,
-    /// A power of two: the revision and how many of its parts are not committed.
+    /// Ring with a power-of-two length. Each slot packs a revision and its number of uncommitted
+    /// parts.
     slots: Box<[AtomicU64]>,
 }
 
 impl Revisions {
-    /// Revision 1 is settled, and `unsettled` can be on their way, a power of two.
+    /// Starts with revision 1 settled. `unsettled` bounds the revisions in flight and must be a
+    /// power of two.
     pub fn new(unsettled: u64, cores: usize) -> Self {
         Self {
             next: Padded(AtomicI64::new(2)),
@@ -46,11 +49,11 @@ impl Revisions {
         }
     }
 
-    /// Goes on after `settled`: revisions above it are given out again. Nobody commits parts
-    /// meanwhile.
+    /// Resets to `settled`, so that later revisions are assigned again. No part may commit
+    /// concurrently.
     pub fn restart(&self, settled: i64) {
         assert!(settled >= 1, "the store begins at revision 1");
-        // What was whole above a hole is void.
+        // Fully committed revisions above a gap are void too.
         if self.last() > settled {
             for slot in &self.slots {
                 slot.store(0, SeqCst);
@@ -60,15 +63,15 @@ impl Revisions {
         self.next.0.store(settled + 1, SeqCst);
     }
 
-    /// Whether a revision can be taken now; too many unsettled ones wait otherwise.
+    /// Whether a revision can be taken. False if too many are unsettled.
     pub fn has_room(&self) -> bool {
         let ahead = self.next.0.load(SeqCst) - self.settled.0.load(SeqCst);
-        // Every core may take one between its check and its `take`.
+        // Leave slack: every core may be between this check and its `take`.
         (ahead as u64) + 2 * (self.waiting.len() as u64) < self.slots.len() as u64
     }
 
-    /// Gives out the next revision, for a transaction of `parts` parts. The caller has asked
-    /// [`Revisions::has_room`] without waiting in between.
+    /// Assigns the next revision to a transaction of `parts` parts. The caller must have checked
+    /// [`Revisions::has_room`] with no await in between.
     pub fn take(&self, parts: u32) -> i64 {
         assert!(
             (1..=PARTS_MAX).contains(&parts),
@@ -80,7 +83,8 @@ impl Revisions {
         revision
     }
 
-    /// The last revision given out or seen: what the heads of all shards together stand at.
+    /// The highest revision assigned or applied, which is the revision of all shards' heads
+    /// combined.
     pub fn last(&self) -> i64 {
         self.next.0.load(SeqCst) - 1
     }
@@ -90,8 +94,8 @@ impl Revisions {
         self.settled.0.load(SeqCst)
     }
 
-    /// One part of `revision`, which this node gave out, is committed. Returns whether the settled
-    /// revision moved.
+    /// Records that one part of a locally assigned `revision` has committed. Returns whether the
+    /// settled revision advanced.
     pub fn part_committed(&self, revision: i64) -> bool {
         let before = self.slot(revision).fetch_sub(1, SeqCst);
         assert_eq!(
@@ -106,13 +110,13 @@ impl Revisions {
         before & u64::from(PARTS_MAX) == 1 && self.advance()
     }
 
-    /// One of `parts` parts of `revision`, which another node gave out or this one before it was
-    /// started, is committed. The caller has asked [`Revisions::is_near`]. Returns whether the
-    /// settled revision moved.
+    /// Records that one of the `parts` parts of `revision` has committed, for a revision assigned
+    /// by another node or before a restart. The caller must have checked [`Revisions::is_near`].
+    /// Returns whether the settled revision advanced.
     pub fn part_followed(&self, revision: i64, parts: u32) -> bool {
         self.next.0.fetch_max(revision + 1, SeqCst);
         let slot = self.slot(revision);
-        // The first part that comes finds an older revision in the slot.
+        // The slot holds an older revision until the first part arrives.
         let mut before = slot.load(SeqCst);
         let left = loop {
             let left = match before >> PART_BITS == revision as u64 {
@@ -129,14 +133,13 @@ impl Revisions {
         left == 0 && self.advance()
     }
 
-    /// Whether the ring has a slot for parts of `revision`: not if too much before it is not
-    /// settled.
+    /// Whether `revision` is close enough to the settled revision to have a ring slot.
     pub fn is_near(&self, revision: i64) -> bool {
         revision - self.settled() < self.slots.len() as i64
     }
 
-    /// Two cores may complete neighbouring revisions at once. Each first counts its own slot down
-    /// and then looks, in one total order (SeqCst), so the later of the two sees both.
+    /// Two cores may complete adjacent revisions concurrently. Each decrements its own slot before
+    /// scanning, and `SeqCst` totally orders those accesses, so the later core sees both.
     fn advance(&self) -> bool {
         let mut moved = false;
         loop {
@@ -156,14 +159,16 @@ impl Revisions {
         &self.slots[(revision as u64 & (self.slots.len() as u64 - 1)) as usize]
     }
 
-    /// `core` waits for `revision` to settle; it must call [`Revisions::tell`] for itself after.
+    /// Registers the revision that `core` is waiting for. The core must then call
+    /// [`Revisions::tell`] for itself to avoid a lost wake-up.
     pub fn wait_for(&self, core: usize, revision: Option<i64>) {
         self.waiting[core]
             .0
             .store(revision.unwrap_or(NOTHING), SeqCst);
     }
 
-    /// Whether `core` waits for something that has settled; if so it counts as told.
+    /// If the revision `core` is waiting for has settled, clears the registration and returns true.
+    /// The caller must then wake the core.
     pub fn tell(&self, core: usize) -> bool {
         let waiting = &self.waiting[core].0;
         let revision = waiting.load(SeqCst);

@@ -1,4 +1,4 @@
-//! Revisions are dense, and settle in order and only when whole.
+//! Revisions have no gaps and settle in order, only once all their parts are committed.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
@@ -100,7 +100,7 @@ fn what_another_node_gave_out_settles_as_what_this_one_did() {
     assert!(!order.part_followed(2, 2));
     assert!(order.part_followed(2, 2));
     assert_eq!((order.settled(), order.last()), (3, 3));
-    // A former revision in the slot counts for nothing.
+    // An older revision left in the slot is ignored.
     let far = 3 + UNSETTLED_MAX as i64;
     assert!(!order.is_near(far) && order.is_near(far - 1));
     assert!(order.part_followed(4, 1));
@@ -111,7 +111,8 @@ fn what_another_node_gave_out_settles_as_what_this_one_did() {
     assert_eq!(order.settled(), 5);
 }
 
-/// A release that cannot read what is logged is refused at its start: it must not be called for.
+/// The reported level must never suggest a release that could not read the log and would fail to
+/// start.
 #[test]
 fn what_is_logged_while_a_checkpoint_is_written_counts_for_the_level() {
     let order = Order::new(2);

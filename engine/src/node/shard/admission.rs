@@ -1,5 +1,5 @@
-//! What refuses a change before it takes a revision: afterwards nothing may. Evaluation and
-//! operations over several shards ask it.
+//! Admission checks for single-shard and multi-shard writes. They run before a revision is taken,
+//! because a write must not fail after that.
 
 use crate::env::Env;
 use crate::error::Error;
@@ -10,18 +10,19 @@ use crate::node::txn::effort::Stop;
 use crate::node::txn::program::{Plan, Planned};
 use crate::wal::Lane;
 
-/// The last of so many parts of a segment is kept for what was admitted, and for checkpoints, where
-/// the log gets no further one.
+/// When the log cannot allocate another segment, the last 1/N of the current one is reserved for
+/// admitted writes and checkpoints.
 const CHANGES_KEPT: u64 = 8;
 
-/// The same for deletes, revokes and compactions: puts wait while less is left.
+/// Likewise, the last 1/N is reserved for deletes, revokes and compactions. Puts wait while less is
+/// left.
 const DELETES_KEPT: u64 = 2;
 
-/// Cost of a put beside key and value, as etcd counts it against the quota, bytes.
+/// Fixed quota cost of a put in addition to its key and value, as in etcd.
 const PUT_COST_BYTES: usize = 256;
 
 impl CoreContext {
-    /// What of the node refuses a change, whatever its shards: `bytes` as in [`Shard::admit`].
+    /// Node-wide admission checks. `bytes` is as in [`Shard::admit`].
     pub(crate) fn admit(&self, bytes: usize, quota_bytes: u64) -> Result<(), Error> {
         let order = &self.order;
         if !order.is_open() {
@@ -48,8 +49,8 @@ impl CoreContext {
         Ok(())
     }
 
-    /// What refuses a change that finds no room on this disk. Others may have room: whoever asks
-    /// waits until one of them leads, or the alarm is up.
+    /// The error for a write on a full disk. Other members may have space, so `NoLeader` makes the
+    /// caller wait for a leadership transfer or the NOSPACE alarm.
     fn no_room(&self) -> Error {
         match self.is_alone() || self.order.no_space() {
             true => Error::NoSpace,
@@ -59,9 +60,8 @@ impl CoreContext {
 }
 
 impl<E: Env> Shard<E> {
-    /// Everything that can refuse a change, before it takes a revision. `bytes` of keys and
-    /// values are to be added; 0 for deletes, which neither the quota nor pages that are not
-    /// written yet refuse.
+    /// Runs all admission checks for a write that adds `bytes` of keys and values. Deletes pass 0
+    /// and are exempt from the quota and backpressure checks.
     pub(crate) fn admit(&self, bytes: usize) -> Result<(), Error> {
         self.admit_log()?;
         if bytes > 0 && self.upkeep.holds_back() {
@@ -70,9 +70,8 @@ impl<E: Env> Shard<E> {
         self.context.admit(bytes, self.quota_bytes)
     }
 
-    /// Everything that can refuse an entry of the log: changes without a revision take no room but
-    /// there, so they wait for nothing else. The last of a log that gets no further segment is kept
-    /// for what was admitted.
+    /// Admission checks for any log entry, and the only ones for metas, which need only log space.
+    /// If the log cannot grow, its tail is reserved for already admitted writes.
     pub(crate) fn admit_log(&self) -> Result<(), Error> {
         if !self.context.order.is_open() {
             return Err(Error::NoLeader);
@@ -83,8 +82,8 @@ impl<E: Env> Shard<E> {
         Ok(())
     }
 
-    /// A share of a change over several shards that this shard would not take, as the refusal that
-    /// comes after all others.
+    /// Admits this shard's share of a multi-shard write. Errors use operation index `usize::MAX`,
+    /// so that all others take precedence.
     pub(crate) fn admit_plan(&self, plan: Plan) -> Result<Plan, Stop> {
         if !plan.changes.is_empty() {
             self.admit_length(&plan)
@@ -95,7 +94,7 @@ impl<E: Env> Shard<E> {
         Ok(plan)
     }
 
-    /// Refuses what a log that gets no further segment has no room for: it would wait for ever.
+    /// Rejects a plan that is too large for a log that cannot grow, where it would wait forever.
     pub(crate) fn admit_length(&self, plan: &Plan) -> Result<(), Error> {
         let logged = |planned: &Planned| change_bytes(&planned.change) as u64;
         let is_starved = self.with_lane(false, Lane::is_starved);
@@ -105,12 +104,12 @@ impl<E: Env> Shard<E> {
         Ok(())
     }
 
-    /// Whether the log gets no further segment and puts would take what is left for deletes.
+    /// Whether the log cannot grow and only the space reserved for deletes is left.
     pub(crate) fn log_is_short(&self) -> bool {
         !self.log_has_left(DELETES_KEPT)
     }
 
-    /// Whether the log gets a further segment, or has more than this part of one left.
+    /// Whether the log can grow or has more than `1 / part` of a segment left.
     fn log_has_left(&self, part: u64) -> bool {
         self.with_lane(true, |lane| {
             !lane.is_starved() || lane.left_bytes() > lane.segment_bytes() / part
@@ -128,7 +127,7 @@ impl<E: Env> Shard<E> {
     }
 }
 
-/// Bytes of keys and values put by a plan; 0 where it only deletes.
+/// Bytes of keys and values that a plan puts; 0 if it only deletes.
 pub(crate) fn planned_bytes(plan: &Plan) -> usize {
     let puts = plan.changes.iter().filter_map(|planned| {
         planned

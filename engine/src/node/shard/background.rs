@@ -1,4 +1,4 @@
-//! What is asked of a shard and takes longer than a turn: long ranges, history, hashes.
+//! Shard requests that run as background tasks: long ranges, watch history and hashes.
 
 use std::rc::Rc;
 
@@ -24,10 +24,10 @@ use crate::node::shard::read;
 use crate::node::shard::store::{Store, pair};
 
 impl<E: Env> Shard<E> {
-    /// Answers what [`Shard::submit`] cannot answer in a turn.
+    /// Handles the requests that [`Shard::submit`] cannot complete synchronously.
     ///
     /// # Errors
-    /// As the question's own.
+    /// Depends on the request.
     pub(crate) async fn slow(self: &Rc<Self>, request: ShardRequest) -> Result<Answer, Error> {
         Ok(match request {
             ShardRequest::Range(read) => {
@@ -61,7 +61,8 @@ impl<E: Env> Shard<E> {
             }
             ShardRequest::SealLog(SealLog(vote)) => {
                 let group = self.group().ok_or(Error::Stopped)?;
-                // Of a term that is over: they must not come into a later one.
+                // Unproposed batches belong to the old term and must not be proposed in a later
+                // one.
                 self.head.borrow_mut().drop_batches();
                 let end = group.vote(vote).await;
                 end.map_err(|error| Error::Storage(error.to_string()))?
@@ -83,13 +84,12 @@ impl<E: Env> Shard<E> {
         })
     }
 
-    /// Events of the past, whole revisions of them, up to the bounds that are wanted and the
-    /// revision with which they are reached.
+    /// Reads historical events in whole revisions, stopping after the revision that reaches a limit
+    /// in `wanted`.
     async fn history(&self, wanted: &History) -> Result<PastEvents, Error> {
         let mut past = Past::default();
         let mut from = Revision::new(wanted.from, 0);
-        // Pages of one step stay in memory until it was read: those of one attempt must not push
-        // out those of the one before.
+        // Pin a step's pages until it completes, so that a retry cannot evict those loaded earlier.
         let mut held = Vec::new();
         loop {
             let mut missing = Vec::new();
@@ -130,7 +130,7 @@ impl<E: Env> Shard<E> {
         }
     }
 
-    /// This shard's records that count for a hash at `at`.
+    /// Collects this shard's records for the hash at revision `at`.
     async fn hash(&self, at: i64, keep_any: bool) -> Result<HashShare, Error> {
         let compacted = self.store.borrow().index.compacted();
         let ask = HashAsk {
@@ -177,15 +177,15 @@ fn wants(wanted: &History, key: &[u8], version: &Version) -> bool {
     !kind && wanted.range.contains(key)
 }
 
-/// Events of the past as they gather.
+/// Accumulates historical events.
 #[derive(Default)]
 struct Past {
     events: Vec<Event>,
-    /// Of keys and values.
+    /// Total size of keys and values.
     bytes: usize,
-    /// With events.
+    /// Number of revisions with events.
     revisions: usize,
-    /// The first revision that is left out, where there was enough.
+    /// The first revision omitted because a limit was reached.
     end: Option<i64>,
 }
 
@@ -201,7 +201,7 @@ impl Past {
         (self.events.len(), self.bytes, self.revisions)
     }
 
-    /// Forgets what came after a mark.
+    /// Rolls back to a `mark`.
     fn back_to(&mut self, (events, bytes, revisions): (usize, usize, usize)) {
         self.events.truncate(events);
         (self.bytes, self.revisions) = (bytes, revisions);
@@ -212,7 +212,7 @@ impl Past {
         self.revisions >= wanted.revisions_max || self.bytes >= wanted.bytes_max
     }
 
-    /// Adds an event, unless there are enough and it begins a revision.
+    /// Adds an event, unless a limit has been reached and it would start a new revision.
     fn add<D: crate::env::Disk>(
         &mut self,
         store: &Store<D>,
@@ -236,7 +236,7 @@ impl Past {
     }
 }
 
-/// One event, and the bytes of its key and values: those that are not in memory count, too.
+/// Builds an event. Also returns the size of its key and values, including values not yet loaded.
 fn past_event<D: crate::env::Disk>(
     store: &Store<D>,
     key: &[u8],

@@ -1,5 +1,5 @@
-//! Holds changes back while a shard has more staged than its pages can take in as fast: they are
-//! parked and not refused. Called where changes are submitted and where pages were written.
+//! Write backpressure. While a shard stages data faster than it can seal it into pages, new writes
+//! are parked rather than rejected. Checked on submission and after page writes.
 
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -14,35 +14,35 @@ use crate::node::message::ShardRequest;
 use crate::node::shard::Shard;
 use crate::node::upkeep::state::Upkeep;
 
-/// Time between two rounds that admit parked changes. In it those of the last round stage theirs,
-/// so that the next one sees what they took.
+/// Delay between rounds of admitting parked writes. It lets one round stage its data before the
+/// next checks the staged size.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
-/// A round admits at most this fraction (one part of so many) of what may be staged.
+/// A round admits at most 1/N of the staging limit.
 const PARTS: u64 = 8;
 
-/// Most changes that a round admits.
+/// Maximum writes admitted per round.
 const LET_IN_MAX: usize = 1024;
 
 impl Upkeep {
-    /// Whether changes have to wait for pages, or for the log.
+    /// Whether writes must wait for sealing or for log space.
     pub(crate) fn holds_back(&self) -> bool {
         self.behind.get()
     }
 }
 
 impl<E: Env> Shard<E> {
-    /// Whether more has to be written to pages before more is staged.
+    /// Whether staged data must be sealed before more is accepted.
     pub(crate) fn has_much_staged(&self) -> bool {
         self.is_much(self.store.borrow().index.stats().staged_bytes)
     }
 
-    /// Nothing gets better by waiting for a full disk.
+    /// False on a full disk, where waiting would not help.
     fn is_much(&self, staged: u64) -> bool {
         staged > self.upkeep.staged_bytes_max.get() && !self.context.order.is_full()
     }
 
-    /// Notes how much is staged. Called whenever that has become more or less.
+    /// Updates the backpressure state. Called whenever the staged size changes.
     pub(crate) fn note_pace(&self, staged: u64) {
         let upkeep = &self.upkeep;
         let log_is_short = self.log_is_short() && !self.context.order.is_full();
@@ -52,13 +52,13 @@ impl<E: Env> Shard<E> {
             if behind && log_is_short {
                 self.context.ask_checkpoint();
             }
-            // What was parked is let in by the background task.
+            // The background task admits the parked writes.
             upkeep.wake();
         }
     }
 
-    /// Evaluates what was parked, first come first served, unless the shard stands still or is
-    /// behind again. Many at once would be too much again: the rest follows soon.
+    /// Evaluates parked writes in FIFO order until the shard pauses or falls behind again. Works in
+    /// bounded rounds so that a burst does not overload it.
     pub(crate) fn admit_parked(self: &Rc<Self>) {
         let mut left = self.upkeep.staged_bytes_max.get() / PARTS;
         let mut changes = 0;
@@ -89,8 +89,8 @@ impl<E: Env> Shard<E> {
 }
 
 impl<E: Env> Core<E> {
-    /// Waits for the next operation over several shards. While any shard holds changes back, that
-    /// is one that only deletes.
+    /// Waits for the next runnable multi-shard operation. Transactions are held back while any
+    /// shard applies backpressure.
     pub(crate) async fn next_multi_shard(&self) -> Waiting {
         loop {
             let next = poll_fn(|cx| {
@@ -110,7 +110,7 @@ impl<E: Env> Core<E> {
     }
 }
 
-/// Bytes that a change adds, about.
+/// Approximate bytes that a write adds.
 fn bytes(request: &ShardRequest) -> u64 {
     match request {
         ShardRequest::Put(request) => check::put_cost(request),

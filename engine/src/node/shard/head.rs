@@ -1,5 +1,5 @@
-//! What a shard has decided and not yet seen committed: batches on their way to Raft, and what
-//! becomes visible when they arrive. Used by the shard alone.
+//! A shard's evaluated but uncommitted changes: batches waiting to be proposed, and the records to
+//! publish when they commit. Used only by the shard.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll, Waker};
@@ -12,7 +12,7 @@ use crate::ids::Revision;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, VALUE_PIECE_BYTES};
 use crate::node::message::Staged;
 
-/// Bytes around a piece of a large value in a batch, or more.
+/// Upper bound on the encoding overhead of one piece of a large value, in bytes.
 const VALUE_PIECE_HEAD: usize = 64;
 
 const _: () = assert!(VALUE_PIECE_BYTES + 2 * VALUE_PIECE_HEAD <= BATCH_BYTES_MAX);
@@ -26,7 +26,7 @@ pub struct Head {
 }
 
 impl Head {
-    /// Adds one part of a transaction, or the parts of a large put, `part` and those after it.
+    /// Adds one part of a transaction. A large put takes consecutive parts starting at `part`.
     pub fn part(
         &mut self,
         revision: i64,
@@ -50,8 +50,8 @@ impl Head {
         self.wake();
     }
 
-    /// The events go with the first part: they are on their way before any part can be the last
-    /// to commit.
+    /// Attaches the events to the first part, so that they are sent before the last part can
+    /// commit.
     fn large(
         &mut self,
         revision: i64,
@@ -76,7 +76,7 @@ impl Head {
         self.wake();
     }
 
-    /// Adds a change without a revision; `done` is told when it is committed.
+    /// Adds a change without a revision. `done` is signaled on commit.
     pub fn meta(&mut self, after: i64, meta: Meta, done: Option<oneshot::Sender<()>>) {
         self.batch(meta.encoded_len()).meta(after, &meta);
         self.staged.push_back(Staged::Meta { meta, done });
@@ -99,7 +99,7 @@ impl Head {
         &mut self.batches[last]
     }
 
-    /// Ready when there is a batch; whether it may still grow, because none follows it yet.
+    /// Ready once a batch exists. Yields true if it is the only one and so can still grow.
     pub fn poll_begun(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         if self.batches.is_empty() {
             self.proposer = Some(cx.waker().clone());
@@ -119,17 +119,17 @@ impl Head {
         }
     }
 
-    /// The oldest thing staged: what the next committed record is.
+    /// Pops the oldest staged record, which corresponds to the next committed one.
     pub fn next_committed(&mut self) -> Option<Staged> {
         self.staged.pop_front()
     }
 
-    /// Drops what was not proposed yet. What is staged of it goes with [`Head::clear`].
+    /// Drops unproposed batches. Their staged records remain until [`Head::clear`].
     pub fn drop_batches(&mut self) {
         self.batches.clear();
     }
 
-    /// Drops all: it will not be committed. Whoever waits for a change learns that.
+    /// Discards all uncommitted changes, canceling their `done` channels.
     pub fn clear(&mut self) {
         self.batches.clear();
         self.staged.clear();
@@ -142,7 +142,7 @@ impl Head {
     }
 }
 
-/// The put of a change that does not fit a batch.
+/// Returns the change's put if it is too large for one batch.
 fn large(change: &Change) -> Option<&Put> {
     let put = change.put.as_ref()?;
     (change_bytes(change) > BATCH_BYTES_MAX).then_some(put)
@@ -160,17 +160,17 @@ fn pieces(value_len: usize) -> u32 {
     value_len.div_ceil(VALUE_PIECE_BYTES) as u32
 }
 
-/// Changes that stay together.
+/// A run of consecutive changes that are encoded together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cut {
-    /// How many.
+    /// Number of changes.
     pub changes: usize,
-    /// Parts of the transaction that they take: one, but for a large put.
+    /// Number of transaction parts: 1, except for a large put.
     pub parts: u32,
 }
 
-/// Which changes stay together, in order: as many as fit a batch, or one that does not. Numbering
-/// the changes later does not change it.
+/// Splits `changes` into runs that each fit a batch, with an oversized change in a run of its own.
+/// Assigning revisions afterwards does not affect the split.
 pub fn cuts<'a>(changes: impl Iterator<Item = &'a Change>) -> Vec<Cut> {
     let mut cuts = Vec::new();
     let (mut cut, mut bytes) = (NONE, 0);

@@ -1,24 +1,23 @@
-//! Puts the pieces of a value that does not fit a batch together again. Used where committed
-//! entries are applied that were not staged here.
+//! Reassembles values that were split across batches. Used when applying committed entries that
+//! were not staged locally.
 
 use bytes::{Bytes, BytesMut};
 
 use crate::format::effects::Change;
 
-/// A large put whose value is coming.
+/// A large put being reassembled.
 #[derive(Debug, Default)]
 pub(crate) struct LargePut(Option<(Change, BytesMut, usize)>);
 
 impl LargePut {
-    /// A put without its value, which has so many bytes, begins. The change is returned when it is
-    /// whole.
+    /// Starts a put whose value is `len` bytes long. Returns the change if it is already complete.
     pub fn begin(&mut self, change: Change, len: u32) -> Option<Change> {
         let len = len as usize;
         self.0 = Some((change, BytesMut::with_capacity(len), len));
         self.take_whole()
     }
 
-    /// The next piece of the value came.
+    /// Appends a piece of the value. Returns the change once it is complete.
     pub fn add(&mut self, piece: &Bytes) -> Option<Change> {
         if let Some((_, value, _)) = &mut self.0 {
             value.extend_from_slice(piece);
@@ -26,7 +25,7 @@ impl LargePut {
         self.take_whole()
     }
 
-    /// The rest will not come.
+    /// Discards the incomplete put.
     pub fn clear(&mut self) {
         self.0 = None;
     }

@@ -1,5 +1,5 @@
-//! One shard: its data, its head and its group. Evaluates what is asked of it, gives revisions,
-//! stages, and hands batches to Raft; sees them come back committed.
+//! One shard: its data, head and Raft group. It evaluates requests, takes revisions, stages the
+//! changes, proposes them in batches and publishes them on commit.
 
 pub(crate) mod admission;
 pub(crate) mod background;
@@ -49,19 +49,16 @@ pub(crate) use crate::node::shard::outcome::Outcome;
 
 /// One shard of this core.
 pub struct Shard<E: Env> {
-    /// Which.
     pub id: ShardId,
-    /// What it shares with the core's other shards.
+    /// State shared with the core's other shards.
     pub context: Rc<CoreContext>,
-    /// Its data.
     pub store: RefCell<Store<E::Disk>>,
-    /// Background work on it.
+    /// Background maintenance state.
     pub upkeep: Upkeep,
-    /// Where its files are.
     pub(crate) disk: E::Disk,
-    /// Whose they are.
+    /// Cluster and member ids written into the shard's files.
     pub(crate) identity: Identity,
-    /// The first frame of the lane that this shard's group needs; `None` for all.
+    /// The oldest lane frame that this shard's group needs. `None` retains all frames.
     pub(crate) needed: Cell<Option<Lsn>>,
     pub(crate) head: RefCell<Head>,
     pub(crate) group: RefCell<Option<Group<E>>>,
@@ -69,24 +66,23 @@ pub struct Shard<E: Env> {
     pub(crate) large: RefCell<LargePut>,
     /// Revision and epoch of the checkpoint that this node started from.
     pub(crate) floor: (i64, u64),
-    /// The present epoch.
     pub(crate) epoch: Cell<u64>,
-    /// The epoch that comes next in the log.
+    /// The latest epoch reached in the log, possibly not entered yet.
     pub(crate) reached: Cell<u64>,
     /// The last term that this node won.
     pub(crate) won: Cell<u64>,
-    /// The term in which changes were staged here, if the present epoch is this node's.
+    /// The term of the current epoch if this node leads it, otherwise 0.
     pub(crate) led: Cell<u64>,
     pub(crate) quota_bytes: u64,
     paused: Cell<bool>,
-    /// What waits until the shard goes on, within what the cores may ask at once.
+    /// Writes waiting on a pause or backpressure. Bounded by the cores' in-flight limits.
     pub(crate) parked: RefCell<VecDeque<(Attempts, ShardRequest, Responder)>>,
-    /// More of it is about to be let in.
+    /// Another round of `admit_parked` is scheduled.
     pub(crate) admits_soon: Cell<bool>,
 }
 
 impl<E: Env> Shard<E> {
-    /// A shard as a checkpoint of revision and epoch `floor` has it.
+    /// Creates a shard from a checkpoint. `floor` is the checkpoint's revision and epoch.
     pub fn new(
         id: ShardId,
         context: Rc<CoreContext>,
@@ -119,12 +115,12 @@ impl<E: Env> Shard<E> {
         }
     }
 
-    /// The group, once it was started.
+    /// The Raft group, or `None` before it is opened.
     pub fn group(&self) -> Option<Group<E>> {
         self.group.borrow().clone()
     }
 
-    /// Where the shard and its group stand, in words.
+    /// Describes the state of the shard and its group for diagnostics.
     pub fn describe(&self) -> String {
         let group = self.group().map(|group| group.describe());
         format!(
@@ -136,12 +132,12 @@ impl<E: Env> Shard<E> {
         )
     }
 
-    /// Does what is asked; the answer goes to `responder`, now or later.
+    /// Handles a request and replies to `responder`, possibly later.
     pub fn submit(self: &Rc<Self>, request: ShardRequest, responder: Responder) {
         self.submit_again(Attempts::default(), request, responder);
     }
 
-    /// Does what is asked, with what earlier attempts left.
+    /// Like `submit`, with the state of earlier attempts in `before`.
     pub(crate) fn submit_again(
         self: &Rc<Self>,
         mut before: Attempts,
@@ -179,7 +175,7 @@ impl<E: Env> Shard<E> {
         }
     }
 
-    /// Does what can be done in a turn.
+    /// Tries to complete a request synchronously.
     fn attempt(
         self: &Rc<Self>,
         request: &ShardRequest,
@@ -376,8 +372,8 @@ impl<E: Env> Shard<E> {
         Ok(Outcome::of(!changed.is_empty(), revision, reply))
     }
 
-    /// Plans, and if anything changes takes a revision and stages. Returns the revision the
-    /// answer shows and waits for, what was found, and which operations changed something.
+    /// Plans `flat` and, if it changes anything, takes a revision and stages it. Returns the
+    /// response's revision, the results, and the indexes of the operations that wrote.
     #[allow(clippy::type_complexity)]
     fn run(
         &self,
@@ -387,7 +383,7 @@ impl<E: Env> Shard<E> {
     ) -> Result<(i64, Vec<(usize, Part)>, Vec<usize>), Stop> {
         let mut store = self.store.borrow_mut();
         let plan = self.evaluation(&store, room).plan(flat);
-        // etcd checks the operations in their order: the refusal of the first one counts.
+        // etcd checks operations in order, so the earliest failure wins.
         let mut plan = match (plan, check(flat)) {
             (Err(Stop::Refused(first, why)), Some((op, _))) if first < op => {
                 return Err(Stop::Refused(first, why));
@@ -438,7 +434,7 @@ impl<E: Env> Shard<E> {
             .part(revision, part, parts, changes, events);
     }
 
-    /// What of events any core's watchers want.
+    /// The level of event detail that watchers on any core need.
     pub(crate) fn wanted_events(&self) -> Option<Wanted> {
         match self.context.order.interest_of_any() {
             Interest::None => None,
@@ -460,13 +456,13 @@ impl<E: Env> Shard<E> {
         self.resume();
     }
 
-    /// Evaluates again, what was parked first.
+    /// Resumes evaluation, starting with the parked writes.
     pub(crate) fn resume(self: &Rc<Self>) {
         self.paused.set(false);
         self.admit_parked();
     }
 
-    /// This node leads no more: refuses what was parked.
+    /// Rejects the parked writes after this node has lost leadership.
     pub(crate) fn refuse_parked(&self) {
         let parked = std::mem::take(&mut *self.parked.borrow_mut());
         for (_, _, responder) in parked {
@@ -487,7 +483,7 @@ impl<E: Env> Shard<E> {
         all
     }
 
-    /// Whether an operation over several shards keeps this one from evaluating others.
+    /// Whether a multi-shard operation has paused this shard.
     pub(crate) fn is_paused(&self) -> bool {
         self.paused.get()
     }

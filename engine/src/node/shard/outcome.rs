@@ -1,10 +1,10 @@
-//! What becomes of an attempt to do what a shard is asked.
+//! Outcomes of one attempt at a shard request.
 
 use crate::error::Error;
 use crate::node::message::{Answer, Changed, Permitted, Reply, ShardPlan, ShardRequest, Verdicts};
 use crate::node::request::{DeleteReply, TxnReply};
 
-/// The answer to a request that needs a permit; with the change, if it is one.
+/// Builds the response to a request that needs a permit. A write is handed back for the retry.
 pub(super) fn needs_permit(request: ShardRequest, bytes: u64) -> Result<Answer, Error> {
     match request {
         ShardRequest::Txn(txn) => {
@@ -21,10 +21,10 @@ pub(super) fn needs_permit(request: ShardRequest, bytes: u64) -> Result<Answer, 
     }
 }
 
-/// The answer to a request of which operation `op` is refused.
+/// Builds the response to a request whose operation `op` was rejected.
 pub(super) fn refusal(request: &ShardRequest, op: usize, error: Error) -> Result<Answer, Error> {
     match request {
-        // Core 0 finds the first of all shards' refusals.
+        // Core 0 needs the index to pick the earliest failure across shards.
         ShardRequest::Plan(_) | ShardRequest::PlanRevoke(_) => {
             Ok(Permitted::<ShardPlan>::Done(Err((op, error))).erase())
         }
@@ -32,26 +32,24 @@ pub(super) fn refusal(request: &ShardRequest, op: usize, error: Error) -> Result
     }
 }
 
-/// What became of an attempt.
+/// When and how to respond after an attempt.
 pub(crate) enum Outcome {
-    /// The answer goes out when this revision is settled.
+    /// Respond once this revision is settled.
     At(i64, Answer),
-    /// Nothing was changed: the answer goes out when this revision is settled and this node is
-    /// known to lead still.
+    /// Nothing changed. Respond once this revision is settled and leadership is confirmed.
     Unchanged(i64, Answer),
-    /// The answer goes out.
+    /// Respond immediately.
     Now(Answer),
-    /// It takes longer than a turn.
+    /// The request must run in a background task.
     Background,
 }
 
 impl Outcome {
-    /// The reply, once `revision` is settled.
     pub fn at(revision: i64, reply: impl Reply) -> Self {
         Self::At(revision, reply.erase())
     }
 
-    /// As [`Outcome::at`], if anything was changed.
+    /// [`Outcome::at`] if `is_changed`, otherwise `Unchanged`.
     pub(super) fn of(is_changed: bool, revision: i64, reply: impl Reply) -> Self {
         match is_changed {
             true => Self::at(revision, reply),

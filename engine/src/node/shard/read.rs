@@ -1,5 +1,6 @@
-//! Reads of one shard at a settled revision, and etcd's checks of the revisions a transaction
-//! names. Small ranges are read in one turn; large ones are heavy (see `heavy`) and read in steps.
+//! Single-shard reads at a settled revision, and etcd's checks of the read revisions in a
+//! transaction. Small ranges are read without yielding; large ones are heavy (see `heavy`) and read
+//! in steps.
 
 use crate::env::{Disk, Env};
 use crate::error::{Class, Error};
@@ -15,19 +16,20 @@ use crate::node::shard::Shard;
 use crate::node::shard::store::Store;
 use crate::node::txn::program::FlatOp;
 
-/// What is read in one turn.
+/// Read budget between yields.
 const TURN: Budget = Budget {
     keys: READ_TURN_KEYS,
     bytes: READ_TURN_BYTES,
 };
 
-/// What an entry takes beside its value, about.
+/// Approximate memory per entry, excluding its value.
 const ENTRY_BYTES: u64 = 96;
 
-/// Reads in this turn if that is short and all pages are there; else `None`.
+/// Reads a small range synchronously or classifies it as heavy. Returns `None` if it needs to load
+/// pages or sort by value.
 ///
 /// # Errors
-/// What it asks for is compacted, or a page is damaged.
+/// Revision `at` is compacted, or a page is damaged.
 pub(crate) fn range<E: Env>(
     shard: &Shard<E>,
     request: &RangeRequest,
@@ -60,8 +62,8 @@ pub(crate) fn range<E: Env>(
     }
 }
 
-/// Reads in steps, loading pages as they are needed. What turns out to be heavy is not read unless
-/// `is_heavy`.
+/// Reads in steps, loading pages on demand. Abandons a read that turns out to be heavy unless
+/// `is_heavy` is set.
 ///
 /// # Errors
 /// A compaction overtook the read, or a page is damaged.
@@ -106,7 +108,7 @@ pub(crate) async fn range_in_steps<E: Env>(
     Ok(Permitted::Done(ShardRun { run, count }))
 }
 
-/// Most keys that reading has to look at, as far as counts tell.
+/// Estimates the maximum number of keys to scan from the index counts.
 fn most<D: Disk>(store: &Store<D>, request: &RangeRequest, count: u64) -> u64 {
     match request.way() {
         Way::Sorted(_) => store.index.count_at_most(&request.range),
@@ -115,8 +117,8 @@ fn most<D: Disk>(store: &Store<D>, request: &RangeRequest, count: u64) -> u64 {
     }
 }
 
-/// About what reading takes of the memory, here and where it is joined with others: of each key
-/// looked at if it is sorted, and twice the answer.
+/// Estimates a read's memory in bytes, including the cross-shard merge: sort state for each scanned
+/// key, plus twice the response size.
 pub(crate) fn cost<D: Disk>(store: &Store<D>, request: &RangeRequest) -> u64 {
     let keys = store.index.count_at_most(&request.range);
     let wanted = match usize::try_from(request.limit) {
@@ -131,13 +133,13 @@ pub(crate) fn cost<D: Disk>(store: &Store<D>, request: &RangeRequest) -> u64 {
     keys * 16 + kept * 2 * (ENTRY_BYTES + value)
 }
 
-/// A range of one shard as it is read.
+/// A range read in progress on one shard.
 enum Reading {
     /// In key order.
     Keys(Reader),
-    /// By numbers, or by key from above.
+    /// Sorted by a numeric field or by descending key.
     Chosen(Selector),
-    /// By value: all are read, and the best kept.
+    /// Sorted by value: reads all entries and keeps the first `limit`.
     Values(Reader, Sort, usize),
 }
 
@@ -182,7 +184,7 @@ impl Reading {
         }
     }
 
-    /// Lets go of entries that are not among the best.
+    /// Drops entries that can no longer be within the limit.
     async fn prune<E: Env>(&mut self, steps: &Steps) {
         if let Self::Values(reader, sort, limit) = self
             && *limit > 0
@@ -211,8 +213,7 @@ impl Reading {
     }
 }
 
-/// The first `limit` entries of a run in an order of their own, 0 for all; without values if
-/// `is_bare`.
+/// Sorts a run and keeps the first `limit` entries (0 for all). Strips values if `is_bare`.
 pub(crate) async fn sorted<E: Env>(
     steps: &Steps,
     run: &Run,
@@ -234,7 +235,7 @@ pub(crate) async fn sorted<E: Env>(
     joined::<E>(steps, ordered.collect(), sort, limit, is_bare).await
 }
 
-/// Joins ordered entries in steps; those of one turn at once.
+/// Merges sorted entries, yielding after each `TURN` budget.
 pub(crate) async fn joined<E: Env>(
     steps: &Steps,
     parts: Vec<Ordered<'_>>,
@@ -249,7 +250,8 @@ pub(crate) async fn joined<E: Env>(
     joining.finish()
 }
 
-/// Loads pages; `None` where one was rewritten meanwhile, so that the index names another.
+/// Loads and pins pages. Returns `None` if one was rewritten meanwhile and the caller must consult
+/// the index again.
 pub(crate) async fn load<D: Disk>(
     pages: &Pages<D>,
     missing: &[PageId],
@@ -261,8 +263,8 @@ pub(crate) async fn load<D: Disk>(
     }
 }
 
-/// etcd's check of the revisions that the reads of a write transaction name, against the state
-/// before it: the first operation that is refused, and why.
+/// Checks the read revisions in a write transaction against the state before it, as etcd does.
+/// Returns the index and error of the first rejected operation.
 pub(crate) fn check_revisions(
     flat: &[FlatOp],
     current: i64,

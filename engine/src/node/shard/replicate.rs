@@ -1,6 +1,6 @@
-//! The way of a shard's changes through its Raft group. Out: a task proposes batches, one at a
-//! time. Back: what was staged here is shown, what another leader staged (or this node before it
-//! was started) is staged and shown at once.
+//! Replicates a shard's changes through its Raft group. One task proposes batches, one at a time.
+//! On commit, locally staged changes are published. Changes from another leader or from before a
+//! restart are staged and published in one step.
 
 use std::future::poll_fn;
 use std::rc::{Rc, Weak};
@@ -22,10 +22,10 @@ use crate::node::message::{
 };
 use crate::node::shard::Shard;
 
-/// Operations in a batch from which on the next one waits for more.
+/// After a batch of at least this many operations, the next waits `batch_delay` for more.
 const GROUP_COMMIT_MIN_OPS: usize = 4;
 
-/// The shard as its group sees it. The shard owns the group.
+/// The group's callbacks into its shard. Weak because the shard owns the group.
 pub(crate) struct GroupOwner<E: Env>(pub(crate) Weak<Shard<E>>);
 
 impl<E: Env> Owner for GroupOwner<E> {
@@ -78,7 +78,7 @@ impl<E: Env> Owner for GroupOwner<E> {
         }
     }
 
-    // Each log begins with the members, and only that of group 0 goes on with them.
+    // Every log starts with the membership, but only group 0's records later changes.
 
     fn members_logged(&self, members: &Members) {
         if let Some(shard) = self.0.upgrade()
@@ -137,13 +137,13 @@ impl<E: Env> Shard<E> {
         self.head.borrow_mut().meta(after, meta, done);
     }
 
-    /// Hands batches to Raft, one at a time: what comes meanwhile gathers in the next.
+    /// Proposes batches one at a time. Writes that arrive meanwhile accumulate in the next.
     pub async fn propose(self: Rc<Self>) {
         let Some(group) = self.group() else { return };
         let mut was_large = false;
         loop {
-            // After a batch of many, the clients it answered are about to ask again: a write that
-            // waits for them is shared. A lone client is never made to wait.
+            // The clients of a large batch are about to write again, so wait and share one log
+            // write among them. A single client is never delayed.
             if was_large
                 && !self.context.batch_delay.is_zero()
                 && poll_fn(|cx| self.head.borrow_mut().poll_begun(cx)).await
@@ -158,7 +158,7 @@ impl<E: Env> Shard<E> {
             let batch = Payload::Batch(batch.finish(self.epoch.get()));
             match group.propose(batch).await {
                 Ok(()) => {}
-                // What was staged is void, and is dropped when the next epoch begins.
+                // The staged changes are void and are dropped when the next epoch starts.
                 Err(GroupError::NotLeading(_)) => counts::add(&self.context.counts.failed, 1),
                 Err(error @ GroupError::Log(..)) => {
                     return GroupOwner(Rc::downgrade(&self))
@@ -168,11 +168,11 @@ impl<E: Env> Shard<E> {
         }
     }
 
-    /// A batch is committed: shows what is in it. Returns whether it did; if not, it will be called
-    /// again after [`Group::apply`](crate::group::Group::apply).
+    /// Applies a committed batch. Returns false to defer it until the next
+    /// [`Group::apply`](crate::group::Group::apply).
     ///
     /// # Errors
-    /// The batch is broken.
+    /// The batch is malformed or needs a newer release.
     fn committed(self: &Rc<Self>, at: LogId, batch: Bytes) -> Result<bool, Error> {
         let group = self.id;
         let broken = |e: Broken| Error::Storage(format!("group {group} entry {at}: {e}"));
@@ -187,7 +187,8 @@ impl<E: Env> Shard<E> {
         }
         self.upkeep.note_level(at, level);
         if level > 0 {
-            // A leader's cores hear one after the other that the cluster goes back.
+            // The leader's cores learn of a downgrade one by one, so a batch may still have the old
+            // level.
             self.context.order.raise_level(level);
         }
         if reader.is_fence() {
@@ -201,7 +202,7 @@ impl<E: Env> Shard<E> {
         self.follow(reader, at).map_err(broken)
     }
 
-    /// All of earlier epochs is applied here. The epoch begins when that is so on every shard.
+    /// Reports that this shard has applied all earlier epochs. `epoch` starts once every shard has.
     fn reach(&self, epoch: u64) {
         if self.reached.replace(epoch) != epoch {
             let shard = self.id;
@@ -210,7 +211,7 @@ impl<E: Env> Shard<E> {
         }
     }
 
-    /// Shows what was staged here.
+    /// Publishes a committed batch that was staged locally.
     fn show(&self, records: u32, log_id: LogId) {
         let mut events = Vec::new();
         let mut revisions = Vec::with_capacity(records as usize);
@@ -235,7 +236,7 @@ impl<E: Env> Shard<E> {
         });
     }
 
-    /// Stages and shows what was decided elsewhere.
+    /// Stages and publishes a committed batch that was not staged locally.
     fn follow(self: &Rc<Self>, mut reader: BatchReader, at: LogId) -> Result<bool, Broken> {
         let mut records = Vec::with_capacity(reader.records() as usize);
         while let Some(record) = reader.next_record()? {
@@ -281,7 +282,7 @@ impl<E: Env> Shard<E> {
                 }
                 Record::Fence { .. } => continue,
             };
-            // The checkpoint has it, or it is void (docs/design.md, rule 10).
+            // Skip records that are in the checkpoint or void (docs/design.md, rule 10).
             if revision > floor && reader.epoch() >= epoch {
                 last = last.max(Some(revision));
                 self.stage_followed(revision, &changes, &mut events);
@@ -295,7 +296,7 @@ impl<E: Env> Shard<E> {
         Ok(true)
     }
 
-    /// Whether a batch can be taken in now. If not, that is tried again later.
+    /// Whether the batch can be applied now. If not, schedules a retry.
     fn has_room(self: &Rc<Self>, records: &[Record]) -> bool {
         if self.has_much_staged() && !self.upkeep.takes_one.take() {
             self.upkeep.entries_wait.set(true);
@@ -325,10 +326,10 @@ impl<E: Env> Shard<E> {
         events.extend(staged);
     }
 
-    /// Counts committed parts, and releases what settles with them.
+    /// Records committed parts and releases the responses and events that settle as a result.
     fn settle<P>(&self, events: Vec<Event>, parts: Vec<P>, count: impl Fn(&P) -> bool) {
-        // Events are on their way before their revision can settle, so whoever sees it settled
-        // finds them in its inbox.
+        // Send the events before their revision can settle, so that a core that sees it settled is
+        // sure to receive them.
         self.context.send_events(self.epoch.get(), events);
         let mut moved = false;
         for part in &parts {
@@ -341,7 +342,7 @@ impl<E: Env> Shard<E> {
         self.note_staged();
     }
 
-    /// What core 0 has all groups do: follow, lead, and go by other members.
+    /// Forwards core 0's leadership and membership commands to the group.
     pub(crate) fn in_group(&self, request: &ShardRequest) {
         let Some(group) = self.group() else { return };
         match request {
@@ -357,9 +358,8 @@ impl<E: Env> Shard<E> {
         }
     }
 
-    /// Applies what waited until less is staged, if that is so now. Where nothing more can be
-    /// written to pages either, the next batch is taken in all the same: what is staged may wait
-    /// for what is behind it, which settles it or makes it void.
+    /// Resumes applying entries once enough has been sealed. If sealing made no progress, applies
+    /// one batch anyway: the staged changes may need later entries to settle or become void.
     pub(crate) fn apply_waiting(&self, has_worked: bool) {
         if (!self.has_much_staged() || !has_worked) && self.upkeep.entries_wait.take() {
             self.upkeep.takes_one.set(true);
@@ -367,14 +367,14 @@ impl<E: Env> Shard<E> {
         }
     }
 
-    /// Applies what is committed and could not be taken in before.
+    /// Retries committed entries that were deferred.
     pub(crate) fn apply(&self) {
         if let Some(group) = self.group() {
             group.apply();
         }
     }
 
-    /// Between two epochs: what is not settled is void.
+    /// Drops the void changes above `settled`. Called between epochs.
     pub(crate) fn drop_void(&self, settled: i64) {
         self.head.borrow_mut().clear();
         self.large.borrow_mut().clear();
@@ -383,10 +383,11 @@ impl<E: Env> Shard<E> {
         self.account();
     }
 
-    /// All shards have reached `epoch`.
+    /// Enters `epoch` once all shards have reached it.
     pub(crate) fn enter(&self, epoch: u64) {
         self.epoch.set(epoch);
-        // Until now what is of an earlier term of this node's was shown, not staged once more.
+        // Update `led` only now: entries from this node's previous term were already staged and had
+        // to be published without staging them again.
         let won = self.won.get();
         self.led.set(match Epoch::of_term(won).0 == epoch {
             true => won,

@@ -1,5 +1,5 @@
-//! What one shard holds: the index of its keys, their pages, and which key hangs on which lease.
-//! Owned by the shard; read by evaluation and by the background work.
+//! One shard's data: key index, value pages and lease attachments. Owned by the shard and read by
+//! evaluation and background work.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ use crate::lease::Attachments;
 use crate::mvcc::pages::Pages;
 use crate::mvcc::{Index, PageId, Value, Version};
 
-/// Leases that may be named: granted and committed. One set for all shards of a core.
+/// Committed leases that puts may use. Shared by all shards of a core.
 pub type Leases = Rc<RefCell<BTreeSet<i64>>>;
 
 /// Values up to this length are copied out of the request when they are staged: a slice of it
@@ -49,7 +49,8 @@ impl<D: Disk> Store<D> {
             .attach(Bytes::copy_from_slice(key), LeaseId(lease));
     }
 
-    /// A version's value; where its page is not in memory, the page is added to `missing`.
+    /// Returns a version's value. If its page is not in memory, adds the page to `missing` and
+    /// returns empty bytes.
     pub fn value(&self, version: &Version, missing: &mut Vec<PageId>) -> Bytes {
         match &version.value {
             Value::Deleted => Bytes::new(),
@@ -62,19 +63,19 @@ impl<D: Disk> Store<D> {
         }
     }
 
-    /// Bytes of a value, on the average of those that are in pages or staged.
+    /// Average size of sealed and staged values.
     pub fn mean_value_bytes(&self) -> u64 {
         let stats = self.index.stats();
         let bytes = self.pages.stats().live_bytes + stats.staged_bytes;
         bytes / stats.versions.max(1)
     }
 
-    /// Whether puts may name the lease.
+    /// Whether puts may use the lease.
     pub fn lease_exists(&self, lease: i64) -> bool {
         self.leases.borrow().contains(&lease)
     }
 
-    /// The lease is revoked: no put may name it any more.
+    /// Makes a revoked lease unavailable to puts.
     pub fn forget_lease(&mut self, lease: i64) {
         self.leases.borrow_mut().remove(&lease);
     }
@@ -84,8 +85,8 @@ impl<D: Disk> Store<D> {
         self.attachments.keys(LeaseId(lease)).cloned().collect()
     }
 
-    /// Puts one change into the head. With `event` set, returns what watchers will be shown;
-    /// the former state is [`Previous::Unknown`] where its page is not in memory.
+    /// Stages one change in the index and, if `event` is set, returns its watch event. The previous
+    /// pair is [`Previous::Unknown`] if its page is not in memory.
     pub fn stage(&mut self, main: i64, change: &Change, event: Option<Wanted>) -> Option<Event> {
         let revision = Revision::new(main, i64::from(change.sub));
         let event = event.map(|wanted| self.event(revision, change, wanted));
@@ -129,8 +130,8 @@ impl<D: Disk> Store<D> {
     }
 
     fn event(&self, revision: Revision, change: &Change, wanted: Wanted) -> Event {
-        // The state before the whole revision, as in etcd: an earlier change of the key by the
-        // same transaction does not count.
+        // As in etcd, use the state before the whole revision, ignoring earlier writes to the key
+        // in the same transaction.
         let newest = self.index.newest(&change.key);
         let before = match newest {
             Some(own) if own.revision.main == revision.main => {
@@ -175,12 +176,12 @@ impl<D: Disk> Store<D> {
     }
 }
 
-/// What of an event is wanted.
+/// The detail that a watch event must include.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wanted {
     /// The new state.
     Event,
-    /// The former state, too.
+    /// The new and the previous state.
     Previous,
 }
 

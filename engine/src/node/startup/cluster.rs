@@ -1,5 +1,5 @@
-//! What a node knows of its cluster when it starts: the members, its last vote, and which release
-//! can read its data.
+//! Cluster state recovered at startup: the membership, the last vote, and the level required to
+//! read the data.
 
 use crate::error::Error;
 use crate::format::checkpoint::Manifest;
@@ -10,19 +10,18 @@ use crate::group::types::{Members, Payload, Peer};
 use crate::level;
 use crate::node::startup::{BootError, NodeOptions};
 
-/// What a node knows of its cluster when it starts.
 #[derive(Clone, Debug)]
 pub(crate) struct Cluster {
     pub members: Members,
-    /// Those as of the checkpoint.
+    /// The membership as of the checkpoint.
     pub committed: Members,
-    /// The last term that it took part in.
+    /// The latest term in the logs.
     pub term: u64,
-    /// Whom it voted for then.
+    /// This node's vote in `term`.
     pub vote: Option<u64>,
-    /// Its data directory is new.
+    /// The data directory is new.
     pub is_joining: bool,
-    /// The level ([`crate::level`]) that is needed to read its data.
+    /// The level ([`crate::level`]) required to read the data.
     pub level: u16,
 }
 
@@ -38,7 +37,7 @@ impl Cluster {
         manifest: Option<&Manifest>,
         options: &NodeOptions,
     ) -> Self {
-        // One for all groups: one node leads them together.
+        // All groups share one term and vote because one node leads them all.
         let last = logs.iter().max_by_key(|log| log.term());
         let term = last.map_or(0, GroupLog::term);
         let vote = last.and_then(|log| log.vote);
@@ -62,10 +61,10 @@ impl Cluster {
         }
     }
 
-    /// Finds out which release can read the members, and what is to be replayed.
+    /// Computes the level required to read the membership and the entries to replay.
     ///
     /// # Errors
-    /// Only a later one than this.
+    /// The data needs a newer release.
     pub(super) fn check_level(
         &mut self,
         logs: &[GroupLog],
@@ -99,8 +98,8 @@ impl NodeOptions {
 
     fn first_members(&self) -> Members {
         let mut peers = self.others.clone();
-        // All members write the same: each says later of which level it is, and where clients reach
-        // it.
+        // Every member must write the same initial entry, so each publishes its level and client
+        // URLs later.
         let own = Peer {
             client_urls: Vec::new(),
             level: match peers.is_empty() {

@@ -1,6 +1,6 @@
-//! Files that say that a data directory is not whole yet: there before anything else of it, gone
-//! after everything else. Without them a directory whose making was cut short looks like one that
-//! lost its superblock, or, worse, like a new one. Called by the boot and by a restore.
+//! Marker files for incomplete data directories, created first and removed last. Without them, an
+//! interrupted setup would look like a directory that lost its superblock or, worse, like a new
+//! one. Used by startup and restore.
 
 use std::io::ErrorKind;
 
@@ -12,17 +12,17 @@ use crate::node::options::WAL_DIR;
 use crate::node::startup::BootError;
 use crate::wal;
 
-/// A node was making its data directory: what there is of it is empty, and it is made again.
+/// The directory is being initialized. It holds no data, so initialization can start over.
 pub const INITIALIZING: &str = "INITIALIZING";
 
-/// A member of several has made its data directory, and does not know yet whether it was in the
-/// cluster before.
+/// The directory is new, and this member of a multi-member cluster does not yet know whether it has
+/// served before.
 pub const JOINING: &str = "JOINING";
 
-/// A snapshot was being restored: what there is of it is of no use.
+/// A snapshot restore has not finished. The contents are unusable.
 pub const RESTORING: &str = "RESTORING";
 
-/// Marks the root of the disk; durable when this returns. Fine if it is marked so already.
+/// Durably creates a marker in the disk root. Idempotent.
 ///
 /// # Errors
 /// The disk is full or failed.
@@ -36,7 +36,7 @@ pub(crate) async fn mark<D: Disk>(disk: &D, name: &str) -> Result<(), Fault> {
     sync_root(disk).await
 }
 
-/// Takes the mark away, after all that it stood for is durable.
+/// Durably removes a marker. Call only once the work it guards is durable.
 ///
 /// # Errors
 /// The disk failed.
@@ -53,10 +53,10 @@ async fn sync_root<D: Disk>(disk: &D) -> Result<(), Fault> {
     synced.map_err(|e| Fault::io("", "sync of the directory", &e))
 }
 
-/// Refuses what a restore that was cut short left.
+/// Rejects a directory left by an interrupted restore.
 ///
 /// # Errors
-/// There is its mark, or the disk failed.
+/// The restore marker exists, or the disk failed.
 pub(crate) async fn check_no_restore<D: Disk>(disk: &D) -> Result<(), BootError> {
     if !is_marked(disk, RESTORING).await? {
         return Ok(());
@@ -68,12 +68,12 @@ pub(crate) async fn check_no_restore<D: Disk>(disk: &D) -> Result<(), BootError>
     Err(BootError::Broken(what))
 }
 
-/// A directory without a superblock is new, or its making was cut short; anything else had one.
+/// Checks that a directory without a superblock is new or only partly initialized.
 ///
 /// # Errors
-/// It had one, or the disk failed.
+/// The directory has lost its superblock, or the disk failed.
 pub(crate) async fn check_is_new<D: Disk>(disk: &D) -> Result<(), BootError> {
-    // Where its making was cut short there are directories, and nothing in them.
+    // An interrupted initialization leaves only empty directories.
     let in_the_making = is_marked(disk, INITIALIZING).await?;
     let found = match wal::any_lane(disk, WAL_DIR).await? {
         Some(lane) => Some(lane),
@@ -93,7 +93,7 @@ pub(crate) async fn check_is_new<D: Disk>(disk: &D) -> Result<(), BootError> {
     Err(BootError::Broken(what))
 }
 
-/// A directory that the making of a node leaves, if there is any and it was through.
+/// Returns a subdirectory left by a completed initialization, if any.
 async fn part<D: Disk>(disk: &D, in_the_making: bool) -> Option<String> {
     for part in [WAL_DIR, checkpoint::DIR, pages::DIR] {
         let listed = disk.list(part).await;

@@ -1,13 +1,12 @@
-//! From a disk to running cores:
+//! The startup sequence:
 //!
-//! 1. [`read_node`] on one core: superblock, manifest, all lanes; [`NodeImage::split`] deals
-//!    them out.
-//! 2. `prepare::prepare` on every core: opens its lane, loads its shards' indexes and opens their
-//!    groups.
-//! 3. `Core::run` on every core, once all of them are prepared. Core 0 takes part in elections from
-//!    then on, and the shards apply what is committed, beginning with what the logs hold since the
-//!    checkpoint.
-//! 4. `Core::catch_up_with_cluster` on core 0 resolves when the node may serve.
+//! 1. [`read_node`] reads the superblock, manifest and all lanes on one core. [`NodeImage::split`]
+//!    distributes them to the cores.
+//! 2. `prepare::prepare` runs on every core. It opens the lane, loads the shards' indexes and opens
+//!    their groups.
+//! 3. `Core::run` runs on every core once all are prepared. Core 0 then takes part in elections,
+//!    and the shards apply committed entries, starting with a replay from the checkpoint.
+//! 4. `Core::catch_up_with_cluster` returns on core 0 when the node can serve clients.
 
 mod cluster;
 pub mod markers;
@@ -46,41 +45,41 @@ use crate::wal::{self, LaneImage, LaneOptions, LaneTail};
 /// Why a node did not start.
 #[derive(Clone, Debug, ThisError, PartialEq, Eq)]
 pub enum BootError {
-    /// The data directory, where it is not the log.
+    /// A failure in the data directory outside the log.
     #[error("{0}")]
     Fault(#[from] Fault),
-    /// The log.
+    /// The log could not be recovered or opened.
     #[error("{0}")]
     Wal(#[from] wal::WalError),
-    /// The pages of a shard.
+    /// A failure in a shard's page files.
     #[error("{0}")]
     Page(#[from] crate::mvcc::pages::PageError),
-    /// A checkpoint.
+    /// A checkpoint could not be read or written.
     #[error("{0}")]
     Checkpoint(#[from] checkpoint::CheckpointError),
-    /// A group.
+    /// A Raft group could not be opened.
     #[error("{0}")]
     Group(#[from] crate::group::GroupError),
     /// Anything else that is broken on disk.
     #[error("{0}")]
     Broken(String),
-    /// The shards are laid out by a hash this build does not know.
+    /// Keys are sharded by a hash that this build does not support.
     #[error("the data directory's keys are laid out by '{found}'; this build knows '{known}'")]
     UnknownHash {
-        /// In the superblock.
+        /// The hash named in the superblock.
         found: String,
-        /// Ours.
+        /// The hash this build uses.
         known: &'static str,
     },
-    /// The data is of a later release.
+    /// The data needs a newer release.
     #[error("{0}")]
     Outdated(Error),
     /// `--shards` differs from what the data directory was made with.
     #[error("the data directory has {found} shards, which cannot change; --shards says {wanted}")]
     ShardCount {
-        /// In the superblock.
+        /// The count in the superblock.
         found: u16,
-        /// Wanted.
+        /// The count from `--shards`.
         wanted: u16,
     },
 }
@@ -91,55 +90,54 @@ impl From<Error> for BootError {
     }
 }
 
-/// What a node is told at start.
+/// Startup configuration of a node.
 #[derive(Clone, Debug)]
 pub struct NodeOptions {
-    /// Cluster and member, for a new data directory.
+    /// Cluster and member ids for a new data directory.
     pub identity: Identity,
-    /// How this node is reached.
+    /// This member's name, URLs and level.
     pub peer: Peer,
-    /// The other members that a new cluster begins with.
+    /// The other initial members of a new cluster.
     pub others: BTreeMap<u64, Peer>,
-    /// Those among all of them that do not vote. One that joins does not before its log says so.
+    /// The initial members that are learners. A joining member does not vote until its log lists it
+    /// as a voter.
     pub learners: BTreeSet<u64>,
-    /// Whether a member with a new data directory may copy the data of the others although it had
-    /// some before.
+    /// Allows a member with a new data directory to resync from its peers even if it has served
+    /// before.
     pub joins_existing: bool,
     /// `--force-new-cluster`: this member is the only one from now on.
     pub is_reduced: bool,
-    /// Shards asked for; `None` for what is there.
+    /// Requested shard count. `None` accepts the data directory's.
     pub shards: Option<u16>,
-    /// Shards of a new data directory where none were asked for.
+    /// Shard count for a new data directory if `shards` is `None`.
     pub new_shards: u16,
-    /// Cores of this node.
+    /// Number of cores on this node.
     pub cores: u16,
-    /// How many of them own shards, each with a log of its own: 1 to `cores`. Where syncs of one
-    /// device hold each other up, one log that carries everybody's writes does more than several.
+    /// Number of cores that own shards and a log, in `1..=cores`. On devices where concurrent
+    /// fsyncs block each other, one shared log is faster than several.
     pub lanes: u16,
-    /// For the superblock.
+    /// Recorded in a new superblock.
     pub created_by: String,
     /// Request limits and quota.
     pub limits: Limits,
     /// Election timing.
     pub timing: Timing,
-    /// Least time to live of a lease, seconds: grants below it are raised to it.
+    /// Minimum lease TTL in seconds. Shorter grants are raised to it.
     pub ttl_min_s: i64,
-    /// How the log is written.
+    /// Write-ahead log options.
     pub lane: LaneOptions,
-    /// Watch settings.
     pub watch: crate::watch::Settings,
-    /// Bytes of pages kept in memory, all shards together.
+    /// Page cache size for all shards combined.
     pub page_cache_bytes: u64,
     /// How long a batch waits for more operations before it is proposed.
     pub batch_delay: Duration,
 }
 
-/// What the disk holds of a node.
+/// A node's state as recovered from disk.
 #[derive(Debug)]
 pub struct NodeImage {
-    /// The superblock.
     pub superblock: Superblock,
-    /// The checkpoint in force.
+    /// The current checkpoint, if any.
     pub manifest: Option<Arc<Manifest>>,
     logs: Vec<GroupLog>,
     cluster: Cluster,
@@ -148,14 +146,12 @@ pub struct NodeImage {
     room: Room,
 }
 
-/// One core's share of it.
+/// One core's share of a `NodeImage`.
 #[derive(Debug)]
 pub struct CoreImage {
-    /// The core.
     pub core: CoreId,
-    /// The superblock.
     pub superblock: Superblock,
-    /// The checkpoint in force.
+    /// The current checkpoint, if any.
     pub manifest: Option<Arc<Manifest>>,
     pub(crate) logs: Vec<(ShardId, GroupLog)>,
     pub(crate) cluster: Cluster,
@@ -165,27 +161,24 @@ pub struct CoreImage {
     pub(crate) room: Room,
 }
 
-/// What a core gets from outside: disk, clock, randomness, and the ways to the other cores and
+/// A core's injected dependencies: disk, clock, randomness, and transports to other cores and
 /// members.
 pub struct CoreEnv<E: Env> {
-    /// Files.
     pub disk: E::Disk,
-    /// The node's order.
+    /// The node-wide revision order.
     pub order: Arc<Order>,
-    /// Mail to the other cores.
+    /// Cross-core mailboxes.
     pub mail: Rc<dyn Mail<Message>>,
-    /// The way to the other members.
+    /// Transport to the other members.
     pub peers: Rc<dyn Peers<PeerMessage>>,
-    /// Time.
     pub clock: Rc<dyn Clock>,
-    /// Chance.
     pub entropy: Rc<dyn Entropy>,
 }
 
-/// Reads the node's state, or makes a new one.
+/// Recovers the node's state from disk, or initializes a new data directory.
 ///
 /// # Errors
-/// What is there is damaged, of a newer format, or cannot be read.
+/// The data is damaged, unreadable or in a newer format.
 pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeImage, BootError> {
     markers::check_no_restore(disk).await?;
     let superblock = match superblock::load(disk).await? {
@@ -204,7 +197,7 @@ pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeI
     check_wal_is_there(disk).await?;
     let images = wal::recover(disk, WAL_DIR, identity).await?;
     if let (Some(manifest), true) = (&manifest, images.is_empty()) {
-        // Every opening begins a segment before it can write a checkpoint.
+        // Every start creates a segment before it can write a checkpoint.
         let what = format!(
             "{WAL_DIR}: the log is empty, and there is checkpoint {} of it; \
              is --wal-dir the one that was given before?",
@@ -225,7 +218,7 @@ pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeI
             log.join(position(last));
         }
     }
-    // What was logged after a checkpoint is released only when each group has stated its vote anew.
+    // Log written after a checkpoint is released only once every group has logged its vote again.
     if manifest.is_none() || logs.iter().any(|log| log.vote.is_none()) {
         begins?;
     }
@@ -237,8 +230,8 @@ pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeI
     let is_restored = manifest.is_some() && cluster.term == 0;
     if options.is_reduced && (is_restored || !cluster.is_joining) {
         cluster.members = cluster.members.reduced_to(superblock.member);
-        // Nobody else has to be asked what the cluster counts on. The mark stays until it is
-        // written down who the members are.
+        // There are no peers left to query. The marker stays until the new membership is in the
+        // log.
         cluster.is_joining = false;
     }
     let mut room = Room::find(disk).await?;
@@ -254,8 +247,8 @@ pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeI
     })
 }
 
-/// The logs of all groups before anything was read into them. Those of a member of several keep
-/// what is before the checkpoint, for others that are behind.
+/// Creates an empty log for each group. In a multi-member cluster the logs retain entries from
+/// before the checkpoint for lagging peers.
 fn empty_logs(shards: u16, manifest: Option<&Manifest>, options: &NodeOptions) -> Vec<GroupLog> {
     let has_others = Cluster::kept(manifest).map_or(!options.others.is_empty(), |members| {
         members.peers.len() > 1
@@ -269,7 +262,7 @@ fn empty_logs(shards: u16, manifest: Option<&Manifest>, options: &NodeOptions) -
     logs
 }
 
-/// The log's directory is made before the superblock: without it the log is gone.
+/// The log directory is created before the superblock, so its absence means the log was lost.
 async fn check_wal_is_there<D: Disk>(disk: &D) -> Result<(), BootError> {
     match disk.list(WAL_DIR).await {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -278,7 +271,7 @@ async fn check_wal_is_there<D: Disk>(disk: &D) -> Result<(), BootError> {
                  is --wal-dir the one that was given before?"
             )))
         }
-        // Any other failure is recovery's to name.
+        // Recovery reports any other error.
         _ => Ok(()),
     }
 }
@@ -318,7 +311,7 @@ async fn create<D: Disk>(disk: &D, options: &NodeOptions) -> Result<Superblock, 
     Ok(superblock)
 }
 
-/// Makes the directories of a node, and the superblock last.
+/// Creates the node's directories, then the superblock.
 pub(crate) async fn put_superblock<D: Disk>(
     disk: &D,
     superblock: &Superblock,
@@ -333,8 +326,8 @@ pub(crate) async fn put_superblock<D: Disk>(
     superblock::create(disk, superblock, &dirs).await
 }
 
-/// Hands every frame to its group, in the order they were written: in one opening of the node a
-/// group writes to one lane only.
+/// Feeds each frame to its group in write order. Sorting by era and LSN suffices because a group
+/// writes to only one lane per era.
 fn gather(images: Vec<LaneImage>, logs: &mut [GroupLog]) -> Result<(), BootError> {
     let mut frames: VecDeque<_> = images
         .into_iter()
@@ -376,9 +369,9 @@ fn gather(images: Vec<LaneImage>, logs: &mut [GroupLog]) -> Result<(), BootError
     Ok(())
 }
 
-/// The log says of entries that they are in a checkpoint once its manifest is durable: one that
-/// does not cover them is not the last there was, and without any the log has to begin with the
-/// first entry.
+/// Checks that the manifest is the latest one. The log marks entries as purged only once their
+/// manifest is durable, so a manifest that does not cover them is stale. Without a manifest, the
+/// log must start at the first entry.
 async fn check_checkpoint<D: Disk>(
     disk: &D,
     manifest: Option<&Manifest>,
@@ -392,7 +385,7 @@ async fn check_checkpoint<D: Disk>(
     let is_empty = || logs.iter().all(|log| log.entries.is_empty());
     let found = match manifest {
         _ if logs.iter().enumerate().any(is_older) => Some("the log".to_owned()),
-        // Pages and indexes are made of what was in the log before.
+        // Pages and indexes derive from log entries, so none can exist without any.
         None if is_empty() => match checkpoint::any_file(disk).await? {
             Some(file) => Some(file),
             None => pages::any_file(disk).await?,
@@ -409,7 +402,7 @@ async fn check_checkpoint<D: Disk>(
 }
 
 impl NodeImage {
-    /// Deals the image out to `cores` cores, of which the first `lanes` own shards.
+    /// Splits the image among `cores` cores, of which the first `lanes` own shards.
     pub fn split(self, cores: u16, lanes: u16) -> Vec<CoreImage> {
         assert!((1..=cores).contains(&lanes), "a log for some of the cores");
         let mut images: Vec<CoreImage> = (0..cores)

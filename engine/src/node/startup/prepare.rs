@@ -1,5 +1,5 @@
-//! One core's start: its lane, its shards' indexes and groups, and the tasks that run from then on.
-//! See [`crate::node::startup`] for the order.
+//! Per-core startup: opens the lane, loads the shards' indexes and groups, and spawns the
+//! background tasks. See [`crate::node::startup`] for the sequence.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -39,13 +39,13 @@ use crate::node::startup::{BootError, CoreEnv, CoreImage, NodeOptions};
 use crate::node::task::yield_now;
 use crate::wal::{Lane, LaneTail};
 
-/// How long a node that stops waits for its log at most.
+/// Timeout for closing the log at shutdown.
 const CLOSE_MAX: Duration = Duration::from_secs(2);
 
 /// Opens this core's lane, if it has one, and its shards with their groups.
 ///
 /// # Errors
-/// What is on the disk is damaged or cannot be read.
+/// The data is damaged or unreadable.
 pub async fn prepare<E: Env>(
     image: CoreImage,
     outside: CoreEnv<E>,
@@ -159,9 +159,9 @@ fn election<E: Env>(
     Election::new(member, members, timing, promised, now, seed)
 }
 
-/// Opens the log. Where what is kept back was given out for the segment that each start begins, or
-/// the next start would lack one, or space is missing from what is kept back, a checkpoint lets go
-/// of the former ones before anybody is served, so that starts in a row do not use up what is left.
+/// Opens the log. Each start creates a segment, so repeated restarts could fill the disk. If this
+/// start used the reserve, or there is no space to refill it and create another segment, schedules
+/// a checkpoint to release old segments before serving clients.
 async fn lane<E: Env>(
     outside: &CoreEnv<E>,
     core: CoreId,
@@ -186,7 +186,7 @@ async fn lane<E: Env>(
     Ok(lane)
 }
 
-/// Where a shard's checkpoint stands.
+/// A shard's position in the checkpoint.
 struct Base {
     settled: i64,
     epoch: u64,
@@ -227,7 +227,7 @@ fn context<E: Env>(
     options: &NodeOptions,
 ) -> Result<CoreContext, Error> {
     if core == CoreId(0) {
-        // Before any core applies what was logged since.
+        // Must happen before any core replays its log.
         outside.order.restart(manifest.map_or(1, |m| m.settled));
         outside.order.set_epoch(manifest.map_or(0, |m| m.epoch));
         outside.order.raise_level(cluster.level);
@@ -344,7 +344,7 @@ fn open_group<E: Env>(
 ) -> Result<(), BootError> {
     shard.upkeep.set_covered(base.applied);
     shard.upkeep.begun.set(base.generation);
-    // Sealing begins before anybody has to wait for it.
+    // Sealing starts well before the backpressure threshold.
     let share = NODE_STAGED_BYTES / usize::from(shard.context.shards.max(1));
     let share = share.max(STAGED_BYTES_MIN) as u64;
     let staged_max = options.limits.staged_bytes_max.min(share);
@@ -369,8 +369,8 @@ fn open_group<E: Env>(
 }
 
 impl<E: Env> Core<E> {
-    /// Starts this core's tasks, once all cores are prepared: what they write may take the room in
-    /// which another log has to begin. They end with the node.
+    /// Spawns this core's tasks, which run until the node stops. Call only once all cores are
+    /// prepared, or their writes could use the space that another lane needs to open.
     pub fn run(self: &Rc<Self>) {
         if let Some(lane) = &self.lane {
             let order = self.context.order.clone();
@@ -397,8 +397,8 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Stops this core: answers everything that waits, and has the log say that it ends here. A
-    /// disk that hangs is not waited for.
+    /// Stops this core: fails all pending requests and marks the end of the log. Gives up after a
+    /// timeout if the disk hangs.
     pub async fn stop(&self) {
         self.context.stop(&Error::Stopped);
         self.let_go();

@@ -1,11 +1,10 @@
-//! Makes a data directory out of the records of a snapshot: pages and index of each shard, a
-//! checkpoint, and a log that goes on behind it. A node opens it like one that it left itself, and
-//! a member that has not all of that copies it. Called by `stoa snapshot restore`, and where the
-//! data of etcd is taken over.
+//! Builds a data directory from snapshot records: each shard's pages and index, a checkpoint, and
+//! an empty log that follows it. A node opens the result like any other data directory, and members
+//! that lack the data fetch the checkpoint. Used by `stoa snapshot restore` and by migration from
+//! etcd.
 //!
-//! The index of what was restored is in memory, as it will be in the node; of values there are no
-//! more than `PENDING_BYTES`. A mark is written first and removed last: with it a node refuses
-//! the directory.
+//! The whole index is held in memory, as in a running node, but at most `PENDING_BYTES` of values
+//! are. A marker file, written first and removed last, keeps a node from opening a partial restore.
 
 use std::sync::Arc;
 
@@ -33,53 +32,51 @@ use crate::node::startup::markers::{self, RESTORING};
 use crate::node::startup::{self, BootError};
 use crate::wal::{Lane, LaneOptions};
 
-/// Bytes of values of all shards together that wait to be sealed.
+/// Maximum value bytes buffered before sealing, across all shards.
 const PENDING_BYTES: usize = 64 << 20;
 
-/// Records of one shard that wait to be sealed at most.
+/// Maximum records buffered per shard before sealing.
 const PENDING_RECORDS: usize = 16_384;
 
-/// Pages kept in memory on each shard: none is read again.
+/// Page cache size per shard. Small because a restore reads no page back.
 const CACHE_BYTES: usize = 1 << 20;
 
-/// Bounds the length of the logs that go on behind what is restored: lengths are added up.
+/// Caps the restored log index so that sums of log lengths cannot overflow.
 const INDEX_MAX: i64 = 1 << 48;
 
-/// The number of the checkpoint that is made.
+/// Generation of the restored checkpoint.
 const GENERATION: u64 = 1;
 
 /// One version of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestoreRecord {
-    /// When it was written.
     pub revision: Revision,
     /// The key; not empty.
     pub key: Bytes,
-    /// What was put; none for a delete.
+    /// `None` for a delete.
     pub put: Option<RestorePut>,
 }
 
-/// What was put.
+/// The value and metadata of a put.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestorePut {
-    /// Revision of the put that began this life of the key.
+    /// Revision at which the key was last created.
     pub create_revision: i64,
-    /// Puts in this life, from 1.
+    /// Number of puts since the key was created, starting at 1.
     pub version: i64,
     /// Lease attached, 0 for none.
     pub lease: i64,
-    /// The value.
     pub value: Bytes,
 }
 
-/// What a store has beside its records.
+/// Store state other than the records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RestoreEnd {
-    /// The revision it is at.
+    /// The store's revision.
     pub revision: i64,
     /// The compaction revision, -1 for none.
     pub compacted: i64,
-    /// Leases and the seconds granted.
+    /// Lease ids with their granted TTLs in seconds.
     pub leases: Vec<(i64, i64)>,
     /// Alarms: member and kind.
     pub alarms: Vec<(u64, u8)>,
@@ -87,7 +84,7 @@ pub struct RestoreEnd {
     pub accounts: Accounts,
 }
 
-/// A data directory in the making.
+/// A restore in progress.
 pub struct Restore<D: Disk> {
     disk: D,
     superblock: Superblock,
@@ -96,7 +93,7 @@ pub struct Restore<D: Disk> {
     members: Members,
 }
 
-/// One shard of it.
+/// One shard being restored.
 struct Part<D: Disk> {
     index: Index,
     pages: Pages<D>,
@@ -105,7 +102,7 @@ struct Part<D: Disk> {
 }
 
 impl<D: Disk> Restore<D> {
-    /// Begins a data directory on an empty disk.
+    /// Starts a restore on an empty disk.
     ///
     /// # Errors
     /// The disk is full or failed.
@@ -137,9 +134,9 @@ impl<D: Disk> Restore<D> {
         })
     }
 
-    /// The members of the new cluster; without them its first start says who they are. If there are
-    /// several, the node asks the others first whether it has begun: then it was restored a second
-    /// time, and lacks what they count on.
+    /// Sets the new cluster's membership, which otherwise comes from the options of the first
+    /// start. With several members, the node first asks its peers whether the cluster has started.
+    /// If so, it was restored a second time and lacks entries they rely on.
     #[must_use]
     pub fn with_members(self, members: Members) -> Self {
         Self { members, ..self }
@@ -150,10 +147,10 @@ impl<D: Disk> Restore<D> {
         self.last
     }
 
-    /// Adds a record; revisions rise.
+    /// Adds a record. Revisions must be strictly increasing.
     ///
     /// # Errors
-    /// The record cannot be, or the disk is full or failed.
+    /// The record is invalid, or the disk is full or failed.
     pub async fn push(&mut self, record: RestoreRecord) -> Result<(), BootError> {
         check(&record, self.last)?;
         self.last = record.revision;
@@ -168,10 +165,10 @@ impl<D: Disk> Restore<D> {
         Ok(())
     }
 
-    /// Ends the directory: from here on a node may open it.
+    /// Completes the directory so that a node can open it.
     ///
     /// # Errors
-    /// The disk is full or failed, or `end` cannot be.
+    /// The disk is full or failed, or `end` is invalid.
     pub async fn finish(mut self, end: &RestoreEnd) -> Result<(), BootError> {
         if end.revision < self.last.main || end.revision < 1 || end.compacted > end.revision {
             let what = format!(
@@ -181,7 +178,7 @@ impl<D: Disk> Restore<D> {
             return Err(BootError::Broken(what));
         }
         let meta = node_state(end)?.encode();
-        // Nobody who was not restored from the same records has a log that reaches there.
+        // Only members restored from the same records have a log that reaches this position.
         let covered = LogPosition {
             term: 0,
             node: 0,
@@ -227,12 +224,12 @@ impl<D: Disk> Restore<D> {
         Ok(markers::unmark(&self.disk, RESTORING).await?)
     }
 
-    /// A checkpoint goes with a log; this one's says of each group what the checkpoint covers, and
-    /// has no entries yet.
+    /// Writes the log that a checkpoint requires. It has no entries, only each group's purge
+    /// position.
     async fn begin_log(&self, covered: &LogPosition) -> Result<LogEnd, BootError> {
         let (disk, identity) = (self.disk.clone(), self.superblock.identity());
         let bytes = usize::from(self.superblock.shards) * (HEAD_BYTES + ALIGN);
-        // As small as may be: a node goes on in segments of its own.
+        // Use a minimal segment, since the node creates its own at startup.
         let options = LaneOptions {
             segment_bytes: (2 * BLOCK_BYTES + 2 * bytes.next_multiple_of(BLOCK_BYTES)) as u64,
             ..LaneOptions::default()
@@ -259,7 +256,7 @@ impl<D: Disk> Restore<D> {
 }
 
 impl<D: Disk> Part<D> {
-    /// Puts what waits into pages and index.
+    /// Writes the pending records to pages and adds them to the index.
     async fn seal(&mut self) -> Result<(), BootError> {
         let mut records = Vec::new();
         let pending = std::mem::take(&mut self.pending);
@@ -333,7 +330,7 @@ fn io(dir: &str, error: &std::io::Error) -> Fault {
     Fault::io(dir, "make the directory", error)
 }
 
-/// Refuses what no store holds.
+/// Rejects records that no valid store could contain.
 fn check(record: &RestoreRecord, last: Revision) -> Result<(), BootError> {
     let Revision { main, sub } = record.revision;
     let bad = |what: &str| Err(BootError::Broken(format!("revision {main}.{sub}: {what}")));

@@ -1,5 +1,5 @@
-//! Sizes that depend on how much room the disk has: a small volume gets small log segments and
-//! page files, and little is prepared. Found once at the start; each core applies it.
+//! Scales sizes to the volume: a small one gets smaller log segments and page files, and less
+//! preallocation. Capacity is measured once at startup and applied by each core.
 
 use std::io::ErrorKind;
 
@@ -11,43 +11,44 @@ use crate::node::options::WAL_DIR;
 use crate::node::startup::NodeOptions;
 use crate::node::upkeep::reserve;
 
-/// The log may prepare one of so many parts of the room there is.
+/// The log may preallocate 1/N of the capacity.
 const LOG_PARTS: u64 = 4;
 
-/// A page file is one of so many parts.
+/// A page file is 1/N of the capacity.
 const FILE_PARTS: u64 = 32;
 
-/// What is staged on all shards together before it is sealed, likewise.
+/// Sealing starts when all shards together have staged 1/N of the capacity.
 const STAGED_PARTS: u64 = 64;
 
-/// Changes wait when so many times as much is staged: all of it is written in what is kept back.
+/// Backpressure starts at this multiple of the sealing threshold. All staged data must fit in the
+/// reserve.
 const STAGED_TIMES: u64 = 4;
 
-/// Least bytes staged on a shard before they are sealed.
+/// Minimum sealing threshold per shard.
 const SEAL_BYTES_MIN: u64 = 256 << 10;
 
-/// Bytes kept back beside what a checkpoint takes and page files that are rewritten.
+/// Reserve in addition to the space for a checkpoint and page file rewrites.
 const RESERVE_BYTES: u64 = 2 << 20;
 
-/// No more is kept back than one of so many parts, and as much for a checkpoint.
+/// The general reserve and the checkpoint reserve are each capped at 1/N of the capacity.
 const RESERVE_PARTS: u64 = 8;
 
-/// Room on the file systems of a node, free or taken by it, bytes.
+/// Capacity available to the node in bytes: free space plus its own files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Room {
     log: u64,
-    /// For pages.
+    /// Capacity for pages.
     data: u64,
-    /// Free for the log.
+    /// Free space on the log's file system.
     log_free: u64,
-    /// Bytes kept back for a full disk.
+    /// Size of the reserve file.
     pub kept: u64,
-    /// They were given out, for the segments that this start begins.
+    /// The reserve was released to create this start's log segments.
     pub is_spent: bool,
 }
 
 impl Room {
-    /// Looks for it.
+    /// Measures the capacity.
     ///
     /// # Errors
     /// The disk failed.
@@ -75,9 +76,8 @@ impl Room {
         })
     }
 
-    /// Gives out what is kept back if there is no segment to be had for each log without. One core
-    /// does so for all: space that one frees is there for another only when nobody has the file
-    /// open any more.
+    /// Releases the reserve if there is otherwise no space for one segment per lane. Runs on a
+    /// single core, because the space is freed only once no core has the file open.
     ///
     /// # Errors
     /// The disk failed.
@@ -90,7 +90,7 @@ impl Room {
         self.fit(&mut options);
         let segment_bytes = options.lane.segment_bytes;
         let needed = segment_bytes.saturating_mul(u64::from(options.lanes));
-        // File systems take a little for themselves.
+        // Allow for file system overhead.
         if self.log_free < needed.saturating_add(needed / 8 + reserve::LEFT_BYTES) {
             reserve::spend(disk).await?;
             (self.kept, self.is_spent) = (0, true);
@@ -98,15 +98,15 @@ impl Room {
         Ok(())
     }
 
-    /// Changes options that ask for more than there is room for.
+    /// Reduces the sizes in `options` to fit the capacity.
     pub fn fit(self, options: &mut NodeOptions) {
         let lanes = u64::from(options.lanes.max(1));
         let lane = &mut options.lane;
         let files = (lane.keep_segments + lane.spare_segments) as u64;
         let budget = self.log / LOG_PARTS / lanes;
         if budget < files.saturating_mul(lane.segment_bytes) {
-            // Powers of two, so that a little more or less room does not change them: segments
-            // of another size would have to be written anew.
+            // Round to a power of two so that small capacity changes keep the segment size.
+            // Segments of another size would have to be rewritten.
             let third = 1 << (budget / 3).max(1).ilog2();
             let least = WAL_SEGMENT_BYTES_MIN.min(lane.segment_bytes);
             lane.segment_bytes = lane.segment_bytes.min(least.max(third));
@@ -126,12 +126,12 @@ impl Room {
         limits.staged_bytes_max = limits
             .staged_bytes_max
             .min(STAGED_TIMES.saturating_mul(staged));
-        // A start takes a segment for each log; a page file that is half garbage is rewritten
-        // beside itself.
+        // A start needs one segment per lane, and rewriting a half-garbage page file needs space
+        // for the copy.
         let kept = segments + limits.page_file_bytes / 2 + RESERVE_BYTES;
         let most = (self.data / RESERVE_PARTS).max(RESERVE_BYTES);
         limits.reserve_bytes = limits.reserve_bytes.min(kept.min(most));
-        // A checkpoint writes all that is staged, and a little more for parts of blocks.
+        // A checkpoint writes all staged data, plus padding for partial blocks.
         let staged = limits.staged_bytes_max.saturating_mul(shards);
         let checkpoint = staged.saturating_add(staged / 4).min(most);
         limits.reserve_checkpoint_bytes = limits.reserve_checkpoint_bytes.min(checkpoint);
@@ -147,7 +147,7 @@ pub(crate) async fn free_bytes<D: Disk>(disk: &D, dir: &str) -> Result<u64, Faul
     free.map_err(|e| Fault::io(dir, "find the free space of", &e))
 }
 
-/// Bytes of the files in the directories in `dir`.
+/// Total size of the files in the subdirectories of `dir`.
 async fn taken<D: Disk>(disk: &D, dir: &str) -> Result<u64, Fault> {
     let list = async |dir: &str| match disk.list(dir).await {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
@@ -156,7 +156,7 @@ async fn taken<D: Disk>(disk: &D, dir: &str) -> Result<u64, Fault> {
     let mut bytes = 0;
     for name in list(dir).await? {
         let dir = join(dir, &name);
-        // What is no directory is recovery's to name.
+        // Recovery reports entries that are not directories.
         let Ok(names) = list(&dir).await else {
             continue;
         };

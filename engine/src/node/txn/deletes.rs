@@ -1,23 +1,23 @@
-//! The keys that a transaction deletes, for the check that none of them is put, too.
+//! The keys that a transaction deletes, used to check that it does not also put them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
 
-/// Deleted intervals as etcd compares them: by the bytes sent, a range end of `\0` included. Those
-/// that overlap are kept as one, so that a key is found in them however many there were.
+/// Deleted intervals, compared by their raw bytes as in etcd, even for a range end of `\0`.
+/// Overlapping intervals are merged so that a lookup is a single search.
 #[derive(Debug, Default)]
 pub struct Deletes {
     keys: BTreeSet<Bytes>,
-    /// Their ends by their starts.
+    /// Maps each start to its exclusive end.
     spans: BTreeMap<Bytes, Bytes>,
 }
 
 impl Deletes {
-    /// Adds an interval; an empty end stands for the one key. An interval whose end is not above
-    /// its start holds nothing, as in etcd's tree: not even its start. Such is every open one,
-    /// whose end was sent as `\0`.
+    /// Adds an interval. An empty `end` means the single key `start`. Otherwise, as in etcd's
+    /// interval tree, `end <= start` matches no key, not even `start`. That includes open-ended
+    /// ranges, whose end is `\0`.
     pub fn add(&mut self, mut start: Bytes, mut end: Bytes) {
         if end.is_empty() {
             self.keys.insert(start);
@@ -26,7 +26,7 @@ impl Deletes {
         if end <= start {
             return;
         }
-        // The last one that begins at or before the end, as long as it reaches the start.
+        // Merge every interval that overlaps or touches this one, from right to left.
         while let Some((before, until)) = self.last_upto(&end)
             && *until >= start
         {
@@ -39,7 +39,6 @@ impl Deletes {
         self.spans.insert(start, end);
     }
 
-    /// Adds what others deleted.
     pub fn add_all(&mut self, others: Self) {
         self.keys.extend(others.keys);
         for (start, end) in others.spans {

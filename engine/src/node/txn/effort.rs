@@ -1,6 +1,5 @@
-//! What the evaluation of a change may take. It happens in one turn of a core, so what it tells,
-//! the pages that it wants loaded and the keys that it looks at are counted as it goes on. Nothing
-//! has changed by then: it can stop anywhere.
+//! Resource limits for evaluating a write. Evaluation does not yield, so it tracks response bytes,
+//! pages to load and keys scanned as it goes. It changes nothing and can be aborted at any point.
 
 use std::collections::BTreeMap;
 
@@ -22,46 +21,45 @@ use crate::node::shard::store::Store;
 pub enum Stop {
     /// These pages have to be loaded first.
     Missing(Vec<PageId>),
-    /// It needs a permit for heavy work, of this many bytes at least.
+    /// The request needs a heavy permit for at least this many bytes.
     Heavy(u64),
-    /// The request fails, at this operation, with this error.
+    /// The request fails with this operation index and error.
     Refused(usize, Error),
 }
 
-/// What a change may take without a permit for heavy work, bytes.
+/// Memory budget in bytes for a write without a heavy permit.
 pub const TURN_ROOM: u64 = READ_TURN_BYTES as u64;
 
-/// Pages are on the disk before they are in memory, and shared: they may take more than what is
-/// told, by this factor.
+/// Loaded pages may exceed the response budget by this factor, because they are shared and backed
+/// by disk.
 const PAGES_FACTOR: u64 = 4;
 
-/// Most bytes of pages that the compares of one attempt have loaded, and what they may load in all
-/// without a permit.
+/// Maximum page bytes that compares load per attempt, and in total without a permit.
 const COMPARED_BYTES: u64 = TURN_ROOM * PAGES_FACTOR;
 
-/// Bytes of pages that the compares of the first attempt have loaded: as many as are read at once.
+/// Page bytes that compares may load on the first attempt: one round of concurrent reads.
 const COMPARED_FIRST_BYTES: u64 = (PAGE_READS_MAX * PAGE_BYTES) as u64;
 
-/// What a pair takes beside its key and value, about.
+/// Approximate memory per pair, excluding its key and value.
 const PAIR_BYTES: usize = 96;
 
-/// What one evaluation took so far.
+/// Resources used so far by one evaluation.
 #[derive(Debug)]
 pub struct Effort {
     room: u64,
     told: u64,
-    /// Pages and their bytes, about.
+    /// Pages to load, with their approximate sizes in bytes.
     missing: BTreeMap<PageId, u64>,
     missing_bytes: u64,
     looked: u64,
     longest: u64,
-    /// Keys that the longest pass of the present operation looked at.
+    /// Keys scanned by the current operation's longest pass.
     passed: u64,
     previous_bytes: usize,
 }
 
 impl Effort {
-    /// Nothing yet. `room` is what the asker has a permit for, or [`TURN_ROOM`], bytes.
+    /// `room` is the budget in bytes: the size of the caller's permit, or [`TURN_ROOM`].
     pub fn new(room: u64) -> Self {
         Self {
             room,
@@ -75,7 +73,8 @@ impl Effort {
         }
     }
 
-    /// A version's value. Where its page is not in memory, the page is noted, and the value empty.
+    /// Returns a version's value. If its page is not in memory, records it as missing and returns
+    /// empty bytes.
     pub fn value<D: Disk>(&mut self, store: &Store<D>, version: &Version) -> Bytes {
         let mut missing = Vec::new();
         let value = store.value(version, &mut missing);
@@ -85,7 +84,7 @@ impl Effort {
         value
     }
 
-    /// Notes the page of a version's value as missing. Whether it was not yet.
+    /// Records `page` as missing. Returns true if it was not already.
     pub fn note(&mut self, page: PageId, version: &Version) -> bool {
         let bytes = page_bytes(version);
         let is_new = self.missing.insert(page, bytes).is_none();
@@ -95,39 +94,39 @@ impl Effort {
         is_new
     }
 
-    /// Takes back what was noted: it is not needed.
+    /// Removes pages that are no longer needed from the missing set.
     pub fn forget(&mut self, pages: &[PageId]) {
         for page in pages {
             self.missing_bytes -= self.missing.remove(page).unwrap_or(0);
         }
     }
 
-    /// Whether the page of one more value may be noted, where `most` bytes are loaded at once. One
-    /// always may.
+    /// Whether adding this version's page keeps the missing set within `most` bytes. The first page
+    /// is always allowed.
     pub fn may_load(&self, version: &Version, most: u64) -> bool {
         self.missing.is_empty() || self.missing_bytes + page_bytes(version) <= most
     }
 
-    /// Counts a pair that is told. Whether there is room for more.
+    /// Charges a response pair to the budget. Returns false once it is exceeded.
     pub fn tell(&mut self, key_bytes: usize, value_bytes: usize) -> bool {
         self.told += (PAIR_BYTES + key_bytes + value_bytes) as u64;
         self.told <= self.room
     }
 
-    /// Bytes that are told.
+    /// Response bytes so far.
     pub fn told(&self) -> u64 {
         self.told
     }
 
-    /// Whether one more former value is loaded for watchers, as the first one always is. Where it
-    /// is not, they find it in the history.
+    /// Whether to load another previous value for watchers. The first is always loaded; watchers
+    /// read skipped ones from history.
     pub fn loads_previous(&mut self, version: &Version) -> bool {
         let is_first = self.previous_bytes == 0;
         self.previous_bytes += page_bytes(version) as usize;
         is_first || self.previous_bytes <= CHANGE_PREVIOUS_BYTES
     }
 
-    /// Keys that may still be looked at.
+    /// Remaining key scan budget.
     pub fn keys_left(&self) -> u64 {
         match self.room > TURN_ROOM {
             true => u64::MAX,
@@ -135,11 +134,11 @@ impl Effort {
         }
     }
 
-    /// An operation or a compare is done, and has looked at so many keys.
+    /// Completes an operation or compare that scanned `keys` keys.
     ///
     /// # Errors
-    /// It needs a permit, or all of them together are too much for one turn. The longest does not
-    /// count: a single one may always look at all keys.
+    /// The request needs a permit, or its operations together scan too many keys. The longest scan
+    /// is exempt, so a single operation may always scan all keys.
     pub fn done(&mut self, keys: u64) -> Result<(), Stop> {
         self.pass(keys)?;
         let keys = std::mem::take(&mut self.passed);
@@ -151,11 +150,11 @@ impl Effort {
         }
     }
 
-    /// An operation has looked at so many keys, and may look at them again, as one that counts them
-    /// and then reads them does: the longest of its passes counts.
+    /// Records one pass over `keys` keys. An operation may make several, such as a count and then a
+    /// read, and only the longest is charged.
     ///
     /// # Errors
-    /// It needs a permit.
+    /// The request needs a permit, or its response is too large.
     pub fn pass(&mut self, keys: u64) -> Result<(), Stop> {
         if keys > self.keys_left() {
             return Err(Stop::Heavy(0));
@@ -169,7 +168,7 @@ impl Effort {
         }
     }
 
-    /// Ends with what was found, if all pages were there.
+    /// Returns `found` if all required pages were in memory.
     ///
     /// # Errors
     /// Pages are missing.
@@ -181,28 +180,29 @@ impl Effort {
     }
 }
 
-/// Bytes of the page of a version's value, about.
+/// Approximate size of the page holding a version's value.
 fn page_bytes(version: &Version) -> u64 {
     version.value_len().max(PAGE_BYTES) as u64
 }
 
-/// What the attempts at one change leave for the next one. Each ends with pages to load.
+/// State carried between evaluation attempts of one write. An attempt is retried after loading its
+/// missing pages.
 #[derive(Default)]
 pub struct Attempts {
-    /// What the operations read: the pages of one attempt must not push out those of the one
-    /// before.
+    /// Pages read by the operations, pinned so that later attempts cannot evict them.
     read: Vec<Pinned>,
-    /// What the compares look at next. They remember what they have seen, and no more is held.
+    /// Pages for the next round of compares. Earlier ones are unpinned because `seen` caches their
+    /// results.
     compared: Option<Pinned>,
     is_comparing: bool,
     /// Bytes that were loaded for compares.
     compared_bytes: u64,
-    /// By the number of the compare.
+    /// Cached results by compare index.
     pub(crate) seen: BTreeMap<usize, Seen>,
 }
 
 impl Attempts {
-    /// Holds the pages that the last attempt wanted.
+    /// Pins the pages that the last attempt was missing.
     pub fn hold(&mut self, pages: Option<Pinned>) {
         match self.is_comparing {
             true => self.compared = pages,
@@ -210,16 +210,16 @@ impl Attempts {
         }
     }
 
-    /// Bytes of pages that the compares may have loaded now: about as many as they have seen, so
-    /// that one that fails early loads little, and one that holds is tried few times.
+    /// Page bytes that compares may load in this attempt. Roughly doubles each time, so an early
+    /// failure loads little and a success takes few attempts.
     pub(crate) fn compared_most(&self) -> u64 {
         (self.compared_bytes + COMPARED_FIRST_BYTES).min(COMPARED_BYTES)
     }
 
-    /// The compares have looked as far as they could.
+    /// Records the end of one round of compares.
     ///
     /// # Errors
-    /// They need a permit to load more.
+    /// Loading more pages needs a permit.
     pub(crate) fn compared(&mut self, effort: &Effort) -> Result<(), Stop> {
         self.is_comparing = !effort.missing.is_empty();
         self.compared_bytes += effort.missing_bytes;
@@ -230,24 +230,25 @@ impl Attempts {
     }
 }
 
-/// What a compare of values has seen of its range. A version never changes, so what was seen counts
-/// for as long as it is the newest one of its key.
+/// Cached results of a value compare over a range. Versions are immutable, so a result stays valid
+/// while its version is the key's newest.
 #[derive(Debug, Default)]
 pub struct Seen {
-    /// All versions up to this key and this revision hold. By falling key and rising revision.
+    /// All versions at or below both the key and the revision satisfy the compare. Sorted by
+    /// descending key and ascending revision.
     holds: Vec<(Key, Revision)>,
-    /// This one does not.
+    /// A version that fails the compare.
     fails: Option<(Key, Revision)>,
 }
 
 impl Seen {
-    /// Whether a version is known to hold.
+    /// Whether `version` is known to satisfy the compare.
     pub fn holds(&self, key: &Key, version: &Version) -> bool {
         let mut seen = self.holds.iter();
         seen.any(|(last, newest)| key <= last && version.revision <= *newest)
     }
 
-    /// Whether one is known that fails.
+    /// Whether a version known to fail is still its key's newest.
     pub fn fails(&self, index: &Index) -> bool {
         let fails = self.fails.as_ref();
         fails.is_some_and(|(key, revision)| {
@@ -256,13 +257,13 @@ impl Seen {
         })
     }
 
-    /// All up to `last` hold, the newest change being `newest`.
+    /// Records that all keys through `last` satisfy the compare as of revision `newest`.
     pub fn note_holds(&mut self, last: &Key, newest: Revision) {
         self.holds.retain(|(key, _)| key > last);
         self.holds.push((last.clone(), newest));
     }
 
-    /// This version fails.
+    /// Records that `version` fails the compare.
     pub fn note_fails(&mut self, key: &Key, version: &Version) {
         self.fails = Some((key.clone(), version.revision));
     }

@@ -1,7 +1,6 @@
-//! Operations against the head of one shard: compares, and what a list of operations would find
-//! and change. Plain functions that change nothing: a page that is not in memory is named, the
-//! caller loads it and asks again. Used by the shard for its own transactions and for its share
-//! of those over several shards.
+//! Evaluates compares and plans operations against one shard's head, without changing anything.
+//! Pages that are not in memory are reported to the caller, which loads them and retries. Used for
+//! single-shard transactions and for each shard's share of multi-shard ones.
 
 mod ranges;
 
@@ -28,18 +27,19 @@ use crate::node::txn::range_reply::{PENDING, Part};
 /// The newest state, staged versions included.
 pub const HEAD: i64 = i64::MAX;
 
-/// What a compare found on one shard.
+/// A compare's result on one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// No key of the range is here.
+    /// The shard has no key in the range.
     Absent,
-    /// All keys here satisfy it.
+    /// All of the shard's keys in the range satisfy the compare.
     Holds,
-    /// One does not.
+    /// At least one key fails the compare.
     Fails,
 }
 
-/// Joins what the shards found; a range without any key counts as one empty pair, as in etcd.
+/// Combines the shards' verdicts. As in etcd, an empty range is compared as one zero-valued pair,
+/// except that a value compare fails.
 pub fn conclude(compare: &Compare, verdicts: impl Iterator<Item = Verdict>) -> bool {
     let mut found = false;
     for verdict in verdicts {
@@ -54,7 +54,7 @@ pub fn conclude(compare: &Compare, verdicts: impl Iterator<Item = Verdict>) -> b
             && satisfies(compare, &KeyValue::default())
 }
 
-/// The verdict on a compare over pairs that were read.
+/// Evaluates a compare over pairs that were already read.
 pub fn conclude_pairs(compare: &Compare, pairs: impl Iterator<Item = KeyValue>) -> bool {
     let verdicts = pairs.map(|kv| match satisfies(compare, &kv) {
         true => Verdict::Holds,
@@ -81,22 +81,21 @@ fn satisfies(compare: &Compare, kv: &KeyValue) -> bool {
     }
 }
 
-/// One shard, being asked.
+/// One evaluation attempt on one shard.
 pub struct Evaluation<'a, D: Disk> {
     store: &'a Store<D>,
     shard: ShardId,
     shards: u16,
     effort: Effort,
-    /// What the transaction itself wrote so far, by key; `None` for deleted.
+    /// The transaction's own writes so far. `None` is a delete.
     own: BTreeMap<Bytes, Option<Put>>,
-    /// Former values are wanted for watchers: the pages of the first ones are loaded before
-    /// anything changes.
+    /// Watchers need previous values, so load their pages, up to a limit, before changing anything.
     previous: bool,
 }
 
 impl<'a, D: Disk> Evaluation<'a, D> {
-    /// Begins, with room for so many bytes. With `previous` set the pages of former values count as
-    /// missing, too.
+    /// Starts an evaluation with a budget of `room` bytes. With `previous`, it also requires the
+    /// pages of previous values.
     pub fn new(
         store: &'a Store<D>,
         shard: ShardId,
@@ -114,10 +113,11 @@ impl<'a, D: Disk> Evaluation<'a, D> {
         }
     }
 
-    /// The verdicts of this shard on all compares. `attempts` is what earlier ones left.
+    /// Returns this shard's verdict on each compare. `attempts` carries state from earlier
+    /// attempts.
     ///
     /// # Errors
-    /// Pages are missing, it needs a permit, or it is too much for one turn.
+    /// Pages are missing, a permit is needed, or too many keys were scanned.
     pub fn compare(
         mut self,
         compares: &[Compare],
@@ -153,8 +153,8 @@ impl<'a, D: Disk> Evaluation<'a, D> {
         Ok(verdict)
     }
 
-    /// The verdict as far as values are in memory. Of the others it notes the pages of the first
-    /// ones, while no more than `most` bytes are to be loaded: one of them may fail.
+    /// Evaluates a value compare on the values in memory. Requests at most `most` bytes of missing
+    /// pages, since an early failure makes the rest unnecessary.
     fn verdict_on_values(
         &mut self,
         compare: &Compare,
@@ -203,12 +203,11 @@ impl<'a, D: Disk> Evaluation<'a, D> {
         Ok(verdict)
     }
 
-    /// What the operations would do here, each by its number. `current` is the revision the
-    /// transaction begins at.
+    /// Plans the results and changes of `ops` on this shard, tagged by operation index.
     ///
     /// # Errors
-    /// Pages are missing, it needs a permit, it is too much for one turn, or an operation is
-    /// refused.
+    /// Pages are missing, a permit is needed, too many keys were scanned, or an operation is
+    /// rejected.
     pub fn plan(mut self, ops: &[FlatOp]) -> Result<Plan, Stop> {
         let mut plan = Plan::default();
         for (number, op) in ops.iter().enumerate() {
@@ -235,7 +234,7 @@ impl<'a, D: Disk> Evaluation<'a, D> {
         self.effort.finish(plan)
     }
 
-    /// A revoked lease takes its keys with it, in key order, as one operation.
+    /// Plans the deletion of a lease's keys, in key order, as one operation.
     pub fn plan_revoke(mut self, lease: i64) -> Result<Plan, Stop> {
         let mut plan = Plan::default();
         for key in self.store.attached_keys(lease) {
@@ -261,9 +260,9 @@ impl<'a, D: Disk> Evaluation<'a, D> {
         }
     }
 
-    /// etcd's check before a transaction runs, against the state before it.
+    /// etcd's precheck of a put, against the state before the transaction.
     fn check_put(&self, number: usize, put: &PutRequest) -> Result<(), Stop> {
-        // The owner alone refuses: of two reasons it finds etcd's first one.
+        // Only the owning shard checks the put, so that errors keep etcd's precedence.
         if !self.owns(&put.key) {
             return Ok(());
         }
@@ -284,7 +283,7 @@ impl<'a, D: Disk> Evaluation<'a, D> {
             .filter(|version| !version.is_delete())
     }
 
-    /// Marks the page of a key's present value as wanted where watchers want former states.
+    /// Requests the page of a key's current value if watchers need previous values.
     fn note_previous(&mut self, key: &[u8]) {
         if self.previous
             && let Some(version) = self.live(key)

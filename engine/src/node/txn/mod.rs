@@ -1,5 +1,5 @@
-//! What a transaction does to the keys of one shard, as plain functions: nothing here waits, takes
-//! a revision or changes anything.
+//! Transaction semantics on one shard, as plain functions. Nothing here awaits, takes a revision or
+//! modifies the store.
 
 pub(crate) mod deletes;
 pub(crate) mod effort;

@@ -1,6 +1,6 @@
-//! A transaction taken apart: its compares in one list, the branch they choose as one list of
-//! operations, and the answer put together again. Knows nothing of shards; used for one shard
-//! and for many alike.
+//! Flattens a transaction into a list of compares and a list of the chosen operations, then
+//! reassembles the nested response. Independent of sharding, and used for both single-shard and
+//! multi-shard transactions.
 
 use crate::format::effects::Change;
 use crate::node::request::{
@@ -9,12 +9,10 @@ use crate::node::request::{
 };
 use crate::node::txn::range_reply::{self, PENDING, Part, settle};
 
-/// One operation of the chosen branch, transactions inside dissolved.
+/// One operation of the chosen branch, with nested transactions flattened.
 #[derive(Clone, Debug)]
 pub enum FlatOp {
-    /// A read.
     Range(RangeRequest),
-    /// A write.
     Put(PutRequest),
     Delete(DeleteRequest),
 }
@@ -22,24 +20,24 @@ pub enum FlatOp {
 /// A change that a shard would make, and the operation it belongs to.
 #[derive(Clone, Debug)]
 pub struct Planned {
-    /// Number of the flat operation.
+    /// Index of the flat operation.
     pub op: usize,
-    /// The change; its `sub` is given later, and a create revision of [`PENDING`] is replaced.
+    /// `number` later assigns its `sub` and replaces a create revision of [`PENDING`].
     pub change: Change,
 }
 
-/// What the operations would do on one shard. Nothing is changed yet.
+/// The planned results and changes of the operations on one shard.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
-    /// What each operation found, by its number.
+    /// Results, tagged by operation index.
     pub parts: Vec<(usize, Part)>,
-    /// What would change, in order of execution and key.
+    /// Ordered by operation, then by key.
     pub changes: Vec<Planned>,
-    /// Bytes that the answers take, about.
+    /// Approximate response size in bytes.
     pub told: u64,
 }
 
-/// The branch that runs, as a tree that keeps the shape of the answer.
+/// The chosen branch, as a tree with the shape of the response.
 #[derive(Clone, Debug)]
 pub struct Branch {
     succeeded: bool,
@@ -52,8 +50,7 @@ enum Step {
     Txn(Branch),
 }
 
-/// All compares of a transaction and of those inside, in the order that [`decide`] wants the
-/// verdicts in.
+/// Collects all compares, including nested ones, in the order [`decide`] expects their verdicts.
 pub fn compares(txn: &TxnRequest) -> Vec<Compare> {
     fn walk(txn: &TxnRequest, out: &mut Vec<Compare>) {
         out.extend(txn.compare.iter().cloned());
@@ -68,7 +65,8 @@ pub fn compares(txn: &TxnRequest) -> Vec<Compare> {
     out
 }
 
-/// Chooses the branches by the verdicts on [`compares`], all seen before anything ran.
+/// Chooses the branches from the verdicts on [`compares`], which are all evaluated before any
+/// operation runs.
 pub fn decide(txn: TxnRequest, verdicts: &[bool]) -> (Branch, Vec<FlatOp>) {
     let mut flat = Vec::new();
     let mut verdicts = verdicts.iter().copied();
@@ -90,7 +88,7 @@ fn walk(
         for op in ops {
             let mut flat = if runs { flat.as_deref_mut() } else { None };
             if let Op::Txn(inner) = op {
-                // A branch that does not run is walked all the same: its verdicts are in the list.
+                // Walk branches that do not run too, to consume their verdicts.
                 let branch = walk(*inner, verdicts, flat);
                 if runs {
                     steps.push(Step::Txn(branch));
@@ -115,8 +113,7 @@ fn flatten(op: Op) -> Option<FlatOp> {
     }
 }
 
-/// Whether the transaction writes nothing whatever its compares say, so that it can be answered
-/// as a read. A transaction inside counts as a write, as in etcd.
+/// Whether both branches contain only reads. As in etcd, a nested transaction counts as a write.
 pub fn is_read_only(txn: &TxnRequest) -> bool {
     txn.success
         .iter()
@@ -124,14 +121,14 @@ pub fn is_read_only(txn: &TxnRequest) -> bool {
         .all(|op| matches!(op, Op::Range(_)))
 }
 
-/// Whether it is read only and every read in it is content with settled state.
+/// Whether every operation is a serializable read.
 pub fn is_serializable(txn: &TxnRequest) -> bool {
     let serializable = |op: &Op| matches!(op, Op::Range(request) if request.serializable);
     txn.success.iter().chain(&txn.failure).all(serializable)
 }
 
-/// Builds the answer. `parts` are those of all shards, in order of the operation; `revision` is
-/// the transaction's own, or the store's where nothing changed.
+/// Builds the response. `parts` holds all shards' results by operation. `revision` is the
+/// transaction's, or the store's if nothing changed.
 pub fn assemble(
     branch: &Branch,
     flat: &[FlatOp],
@@ -144,7 +141,7 @@ pub fn assemble(
     let begin = if changed { revision - 1 } else { revision };
     let mut replies: Vec<Option<OpReply>> = Vec::with_capacity(flat.len());
     for (number, (op, parts)) in flat.iter().zip(parts).enumerate() {
-        // What ran up to and with this operation decides the revision its own header shows.
+        // An operation's header has the new revision only if it or an earlier operation wrote.
         let before = first.is_some_and(|op| *op < number);
         let so_far = first.is_some_and(|op| *op <= number);
         let at = |changed: bool| begin + i64::from(changed);
@@ -179,7 +176,7 @@ fn shape(branch: &Branch, replies: &mut [Option<OpReply>]) -> TxnReply {
     }
 }
 
-/// The answer to a put of one shard.
+/// Builds a put response from its shard's result.
 pub fn put_reply(parts: Vec<Part>, revision: i64, pending: i64) -> PutReply {
     let prev = parts.into_iter().find_map(|part| match part {
         Part::Put { prev } => prev,
@@ -191,7 +188,7 @@ pub fn put_reply(parts: Vec<Part>, revision: i64, pending: i64) -> PutReply {
     }
 }
 
-/// The answer to a delete over several shards.
+/// Builds a delete response from the shards' results.
 pub fn delete_reply(parts: Vec<Part>, revision: i64, pending: i64) -> DeleteReply {
     let mut reply = DeleteReply {
         revision,
@@ -209,8 +206,8 @@ pub fn delete_reply(parts: Vec<Part>, revision: i64, pending: i64) -> DeleteRepl
     reply
 }
 
-/// Numbers the changes of all shards as etcd does: by operation, inside a delete by key.
-/// `plans` are changed in place; the subs and pending create revisions are filled in.
+/// Assigns sub-revisions across all shards in etcd's order: by operation, then by key within a
+/// delete. Also fills in pending create revisions.
 pub fn number(plans: &mut [&mut Plan], revision: i64) {
     let mut all: Vec<(usize, bytes::Bytes, usize, usize)> = Vec::new();
     for (shard, plan) in plans.iter().enumerate() {
@@ -230,7 +227,7 @@ pub fn number(plans: &mut [&mut Plan], revision: i64) {
     }
 }
 
-/// Sorts parts by their operation.
+/// Groups results by operation index.
 pub fn group_parts(ops: usize, parts: Vec<(usize, Part)>) -> Vec<Vec<Part>> {
     let mut grouped: Vec<Vec<Part>> = (0..ops).map(|_| Vec::new()).collect();
     for (op, part) in parts {

@@ -1,5 +1,5 @@
-//! Answers to ranges: sorting, filtering and cutting as etcd does (`server/etcdserver/txn`), and
-//! the wire form.
+//! Builds range responses: filters, sorts and truncates as etcd does (`server/etcdserver/txn`),
+//! then encodes them.
 
 use bytes::Bytes;
 
@@ -7,29 +7,26 @@ use crate::event::KeyValue;
 use crate::format::kv_wire::KvFields;
 use crate::node::request::{Order, RangeReply, RangeRequest, SortTarget};
 
-/// Stands for the revision of the transaction itself until that is known.
+/// Placeholder for the transaction's own revision until it is assigned.
 pub const PENDING: i64 = i64::MAX;
 
-/// What one operation found on one shard.
+/// One operation's result on one shard.
 #[derive(Clone, Debug)]
 pub enum Part {
-    /// Pairs in key order, cut at the limit and one more; all keys counted.
+    /// Pairs in key order, truncated to `limit + 1`.
     Range {
-        /// The pairs.
         kvs: Vec<KeyValue>,
-        /// Keys in the range.
+        /// Number of keys in the range, regardless of the limit.
         count: i64,
     },
-    /// The former state.
     Put {
-        /// The pair, where asked for and present.
+        /// The previous pair, if it existed and was requested.
         prev: Option<KeyValue>,
     },
-    /// The former states.
     Delete {
-        /// By key, where asked for.
+        /// The deleted pairs in key order, if requested.
         prev: Vec<KeyValue>,
-        /// Keys deleted.
+        /// Number of keys deleted.
         deleted: i64,
     },
 }
@@ -45,7 +42,7 @@ pub fn settle(mut kv: KeyValue, revision: i64) -> KeyValue {
     kv
 }
 
-/// Joins what several shards found, in key order.
+/// Merges the shards' pairs in key order and sums their counts.
 pub fn gather(parts: Vec<Part>, pending: i64) -> (Vec<KeyValue>, i64) {
     let mut kvs = Vec::new();
     let mut total = 0;
@@ -69,7 +66,8 @@ pub fn fetch_limit(request: &RangeRequest) -> Option<usize> {
     (request.limit > 0 && !request.reads_all()).then(|| (request.limit as usize).saturating_add(1))
 }
 
-/// Makes the answer of pairs in key order: the fetch limit, filters, sort, cut, wire form.
+/// Builds the response from pairs in key order: applies the fetch limit, filters, sorts, truncates
+/// and encodes.
 pub fn finish(
     request: &RangeRequest,
     mut kvs: Vec<KeyValue>,
@@ -135,7 +133,7 @@ fn sort(request: &RangeRequest, kvs: &mut [KeyValue]) {
     }
 }
 
-/// Pairs as field 2 of `RangeResponse`, repeated.
+/// Encodes pairs as repeated field 2 of `RangeResponse`.
 fn encode(kvs: &[KeyValue], request: &RangeRequest) -> Vec<Bytes> {
     if kvs.is_empty() {
         return Vec::new();

@@ -1,5 +1,5 @@
-//! Checkpoints: each shard writes its index as of one settled revision, core 0 puts the manifest
-//! in force, then every shard forgets what it covers (docs/design.md, rule 10).
+//! A shard's role in a checkpoint. Each shard writes its index at one settled revision, core 0
+//! commits the manifest, and each shard then releases the data it covers (docs/design.md, rule 10).
 
 use std::rc::Rc;
 
@@ -21,7 +21,7 @@ impl<E: Env> Shard<E> {
     /// Writes this shard's index as of `settled`.
     ///
     /// # Errors
-    /// The disk is full (the former checkpoint stays) or failed (the node stops).
+    /// The disk is full (the previous checkpoint stays current) or has failed (the node stops).
     pub(crate) async fn checkpoint(
         self: &Rc<Self>,
         generation: u64,
@@ -101,8 +101,8 @@ impl<E: Env> Shard<E> {
         })
     }
 
-    /// The checkpoint `generation` is durable: purges the log up to it, lets go of the segments
-    /// and page files that nothing names any more.
+    /// Purges the log up to the durable checkpoint `generation` and releases unreferenced segments
+    /// and page files.
     ///
     /// # Errors
     /// The group or the disk failed.
@@ -139,7 +139,7 @@ impl<E: Env> Shard<E> {
         Ok(())
     }
 
-    /// A full disk is survived; anything else stops the node.
+    /// A full disk is recoverable. Any other error stops the node.
     fn page_error(&self, error: &PageError) -> Error {
         if error.class() == Class::Fatal {
             self.fail(error);

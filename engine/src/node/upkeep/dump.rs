@@ -1,9 +1,9 @@
-//! The whole store at one settled revision, for snapshots: what a shard answers, and the merge over
-//! all shards on the core that asks.
+//! Dumps the whole store at one settled revision for snapshots. Each shard produces its records,
+//! and the requesting core merges them.
 //!
-//! While a dump is open no shard sweeps, so that a compaction cannot take away what the dump has
-//! yet to read; compactions are decided and count meanwhile, only their versions go later. The dump
-//! holds of the store what the last compaction before it left.
+//! Shards suspend sweeping while a dump is open, so that compaction cannot remove unread records.
+//! Compactions still commit and take effect; only the removal of versions is deferred. A dump
+//! contains the history left by the last compaction before it.
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
@@ -24,15 +24,15 @@ pub use crate::node::message::NodeSnapshot;
 use crate::node::shard::Shard;
 use crate::node::shard::read;
 
-/// How long to wait before a shard is told again that a dump is over.
+/// Retry interval for closing a dump on a shard.
 const CLOSE_AGAIN: Duration = Duration::from_millis(100);
 
 impl<E: Env> Shard<E> {
-    /// Sweeps nothing until the dump is closed; returns the compaction revision. At once, as the
-    /// closing is: in another order the shard would never sweep again.
+    /// Suspends sweeping until the dump is closed and returns the compaction revision. Opening and
+    /// closing are both synchronous: if they were reordered, the shard would never sweep again.
     ///
     /// # Errors
-    /// Too many are open.
+    /// Too many dumps are open.
     pub(crate) fn open_dump(&self, id: u64) -> Result<i64, Error> {
         let mut dumps = self.upkeep.dumps.borrow_mut();
         if dumps.len() >= DUMPS_MAX {
@@ -42,7 +42,7 @@ impl<E: Env> Shard<E> {
         Ok(self.store.borrow().index.compacted())
     }
 
-    /// The dump is over.
+    /// Closes a dump. Sweeping resumes once none is open.
     pub(crate) fn close_dump(&self, id: u64) {
         self.upkeep.dumps.borrow_mut().remove(&id);
         self.upkeep.wake();
@@ -53,7 +53,7 @@ impl<E: Env> Shard<E> {
         walk.ok_or(Error::Stopped)
     }
 
-    /// Finds what a dump holds.
+    /// Collects the versions that belong in a dump.
     ///
     /// # Errors
     /// There is no such dump.
@@ -95,7 +95,7 @@ impl<E: Env> Shard<E> {
     }
 
     async fn dump_step(&self, walk: &RefCell<DumpWalk>, values: bool) -> Result<DumpBatch, Error> {
-        // Pages of one attempt must not push out those of the one before.
+        // Pin loaded pages so that a retry cannot evict them.
         let mut held = Vec::new();
         loop {
             let mut missing = Vec::new();
@@ -117,7 +117,7 @@ impl<E: Env> Shard<E> {
     }
 }
 
-/// A dump that is under way. Dropped, it is over.
+/// An open dump, closed on drop.
 pub struct Dump<E: Env> {
     core: Rc<Core<E>>,
     id: u64,
@@ -127,11 +127,11 @@ pub struct Dump<E: Env> {
     feeds: Vec<Feed>,
     /// The next record of each shard.
     heap: BinaryHeap<Reverse<(Revision, usize)>>,
-    /// The shard whose record was given out last.
+    /// The shard whose record was returned last.
     given: Option<usize>,
 }
 
-/// What came from one shard and was not given out yet.
+/// Records received from one shard and not yet returned.
 #[derive(Default)]
 struct Feed {
     batch: DumpBatch,
@@ -140,10 +140,10 @@ struct Feed {
 }
 
 impl<E: Env> Dump<E> {
-    /// Begins a dump of the store as it is now.
+    /// Opens a dump at the current settled revision.
     ///
     /// # Errors
-    /// The node does not lead or is stopping.
+    /// Too many dumps or requests are in progress, or the node is stopping.
     pub async fn open(core: &Rc<Core<E>>) -> Result<Self, Error> {
         let mut dump = Self {
             core: core.clone(),
@@ -158,8 +158,8 @@ impl<E: Env> Dump<E> {
         let id = dump.id;
         let opened = core.ask_all(|| OpenDump(id)).await?;
         dump.compacted = opened.into_iter().fold(dump.compacted, i64::max);
-        // Revision and leases in one turn of core 0, and after the shards hold still: a lease goes
-        // from the table only after the deletion of its keys has settled.
+        // Read the revision and leases atomically on core 0, after sweeping is suspended. They are
+        // consistent because a lease is removed only after the deletion of its keys has settled.
         dump.kept = *core.ask_node(ReadNodeState).await?;
         let gather = GatherDump {
             id,
@@ -170,7 +170,7 @@ impl<E: Env> Dump<E> {
         Ok(dump)
     }
 
-    /// What core 0 knows at the dump's revision.
+    /// The node-wide state at the dump's revision.
     pub fn kept(&self) -> &NodeSnapshot {
         &self.kept
     }
@@ -180,7 +180,7 @@ impl<E: Env> Dump<E> {
         self.compacted
     }
 
-    /// Goes to the first record. With `values` records come with their bytes.
+    /// Seeks to the first record. `values` selects whether records include their bytes.
     ///
     /// # Errors
     /// The node is stopping.
@@ -196,8 +196,8 @@ impl<E: Env> Dump<E> {
         Ok(())
     }
 
-    /// The next record of all shards, by revision; `None` behind the last. Its bytes are its
-    /// `mvccpb.KeyValue`.
+    /// Returns the next record across all shards in revision order, or `None` at the end. The bytes
+    /// are an encoded `mvccpb.KeyValue`.
     ///
     /// # Errors
     /// A page cannot be read, or the node is stopping.
@@ -222,7 +222,7 @@ impl<E: Env> Dump<E> {
         Ok(Some((head, bytes)))
     }
 
-    /// Puts the next record of a shard in line, and has more of them sent when they run out.
+    /// Pushes a shard's next record onto the heap, fetching another batch if needed.
     async fn refill(&mut self, place: usize) -> Result<(), Error> {
         let feed = &self.feeds[place];
         let is_first = feed.batch.heads.is_empty();
@@ -251,8 +251,8 @@ impl<E: Env> Drop for Dump<E> {
     }
 }
 
-/// Tells every shard that the dump is over. A shard that is not told would never sweep again, so
-/// one that is asked too much already is told later.
+/// Closes the dump on every shard. Retries on overload, because a shard that misses the close would
+/// never sweep again.
 async fn close<E: Env>(core: Rc<Core<E>>, id: u64) {
     for shard in core.all_shards() {
         while let Err(Error::TooManyRequests) = core.ask(shard, CloseDump(id)).await {

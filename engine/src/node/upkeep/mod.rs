@@ -24,14 +24,14 @@ use crate::node::counts;
 use crate::node::shard::Shard;
 use crate::node::task::yield_now;
 
-/// So much of what is staged on a shard has room kept back for it, at most.
+/// Maximum staged bytes per shard that the disk reserve accounts for.
 const SEALED_SOON_BYTES: u64 = 64 << 20;
 
-/// What a node without keys takes, bytes: superblock, manifest and index files.
+/// Disk usage of an empty node: superblock, manifest and index files.
 const EMPTY_BYTES: i64 = 16 << 10;
 
 impl<E: Env> Shard<E> {
-    /// Looks, after something was staged, whether there is enough to seal.
+    /// Wakes the background task if enough is staged to seal. Called after staging.
     pub(crate) fn note_staged(&self) {
         let staged = self.store.borrow().index.stats().staged_bytes;
         if staged > self.upkeep.seal_bytes.get() {
@@ -40,13 +40,13 @@ impl<E: Env> Shard<E> {
         self.account();
     }
 
-    /// Tells the order how much this shard takes and how much of it lives.
+    /// Publishes this shard's used and live bytes.
     pub(crate) fn account(&self) {
         let store = self.store.borrow();
         let pages = store.pages.stats();
         let index = store.index.stats();
         self.note_pace(index.staged_bytes);
-        // What is staged and indexed will be written, and a shard is never nothing.
+        // Count staged values and the index as pending writes, and never report zero.
         let empty_bytes = (EMPTY_BYTES / i64::from(self.context.shards)).max(1);
         let staged = (index.staged_bytes + index.stored_bytes) as i64 + empty_bytes;
         let sealed_soon = index.staged_bytes.min(SEALED_SOON_BYTES);
@@ -59,7 +59,7 @@ impl<E: Env> Shard<E> {
         self.context.account(self.id, size);
     }
 
-    /// The background task: seals, sweeps, rewrites, as wanted. Returns when the disk fails.
+    /// Background task that seals, sweeps and rewrites on demand. Returns if the disk fails.
     pub async fn maintain(self: Rc<Self>) {
         loop {
             let worked = match self.work().await {
@@ -74,14 +74,14 @@ impl<E: Env> Shard<E> {
         }
     }
 
-    /// The shard's disk is given up: the node must stop.
+    /// Stops the node after a fatal disk error.
     pub(crate) fn fail(&self, error: &PageError) {
         let error = Error::from(error.clone());
         *self.upkeep.failed.borrow_mut() = Some(error.clone());
         self.context.stop(&error);
     }
 
-    /// A step of whatever is wanted. Returns whether there was any that could be done.
+    /// Runs one step of pending work. Returns whether it made progress.
     async fn work(&self) -> Result<bool, PageError> {
         let mut worked = false;
         self.look_for_room().await?;
@@ -110,7 +110,8 @@ impl<E: Env> Shard<E> {
         Ok(worked)
     }
 
-    /// Begins forgetting versions below `revision`. Resolves at once, or when the sweep is over.
+    /// Starts removing the history below `revision`. With `wait`, returns only once the sweep has
+    /// finished.
     ///
     /// # Errors
     /// The node stopped.
@@ -147,10 +148,10 @@ impl<E: Env> Shard<E> {
         self.account();
     }
 
-    /// Finishes the rewriting of pages early. The space goes back with the next checkpoint.
+    /// Rewrites fragmented page files now. The next checkpoint frees the space.
     ///
     /// # Errors
-    /// The disk has no room for it; the node stopped.
+    /// The disk has no space for the rewrite, or the node stopped.
     pub(crate) async fn defragment(&self) -> Result<(), Error> {
         let (sender, receiver) = oneshot::channel();
         self.upkeep.defragment_waiters.borrow_mut().push(sender);
@@ -159,7 +160,7 @@ impl<E: Env> Shard<E> {
         receiver.await.map_err(|_| Error::Stopped)?
     }
 
-    /// Rewrites one file, if one is worth it.
+    /// Rewrites one page file, if any has enough garbage.
     async fn rewrite_step(&self) -> Result<(), PageError> {
         let force = !self.upkeep.defragment_waiters.borrow().is_empty();
         let pages = self.store.borrow().pages.clone();
@@ -181,8 +182,8 @@ impl<E: Env> Shard<E> {
         Ok(())
     }
 
-    /// Rewriting must leave room for the checkpoint that lets go of the old file. What is kept back
-    /// for that is not free, unless it is given out just now.
+    /// A rewrite must leave space for the checkpoint that deletes the old file. The reserve covers
+    /// that, except while it is released.
     async fn check_rewrite_room(&self, live: u64) -> Result<(), PageError> {
         let order = &self.context.order;
         let beside = match order.is_spending() {
@@ -192,8 +193,8 @@ impl<E: Env> Shard<E> {
         self.check_room(live + beside).await
     }
 
-    /// Seals anew what is still named in a file. Returns whether a part of it is damaged: that
-    /// stays where it is, to be reported to whoever reads it.
+    /// Reseals a file's live records. Returns true if a page is damaged; such pages stay in place
+    /// so that readers get an error.
     async fn rewrite_file(&self, pages: &Pages<E::Disk>, file: u32) -> Result<bool, PageError> {
         let mut is_damaged = false;
         let mut block = Some(0);

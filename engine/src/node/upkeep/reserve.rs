@@ -1,5 +1,5 @@
-//! Disk space kept back for the way out of a full disk: a file that nothing is in, given up for a
-//! checkpoint, which lets go of log segments and page files, and then made anew. Core 0 keeps it.
+//! Disk reserve for recovering from a full disk. Core 0 keeps a preallocated file, deletes it to
+//! make space for a checkpoint (which frees log segments and page files), and then recreates it.
 
 use std::cell::Cell;
 use std::io::{self, ErrorKind};
@@ -8,35 +8,34 @@ use crate::env::{Disk, DiskFile, OpenMode};
 use crate::format::fault::Fault;
 use crate::limits::BLOCK_BYTES;
 
-/// The file, below the root of the disk.
+/// Name of the reserve file in the disk root.
 pub const NAME: &str = "RESERVE";
 
-/// Bytes left to whoever else writes a little when the disk has less than is wanted.
+/// Space left free for other small writes when the full reserve does not fit.
 pub(crate) const LEFT_BYTES: u64 = 64 << 10;
 
-/// The space that is kept back.
+/// The reserve file.
 pub(crate) struct Reserve<D: Disk> {
     disk: D,
-    /// Bytes held; `None` before the file was looked for.
+    /// Bytes reserved, or `None` if the file has not been checked.
     held: Cell<Option<u64>>,
 }
 
 impl<D: Disk> Reserve<D> {
-    /// Not looked for yet.
     pub fn new(disk: D) -> Self {
         let held = Cell::new(None);
         Self { disk, held }
     }
 
-    /// Keeps `wanted` bytes back, or what there is of them. Returns how many are.
+    /// Reserves `wanted` bytes, or as many as are available. Returns the reserve's size.
     ///
     /// # Errors
-    /// The disk failed otherwise than by being full.
+    /// Any disk error other than lack of space.
     pub async fn hold(&self, wanted: u64) -> Result<u64, Fault> {
         if let Some(held) = self.held.get().filter(|held| *held >= wanted) {
             return Ok(held);
         }
-        // A little more, so that it is not made longer again and again while data grows.
+        // Overallocate to avoid extending the file repeatedly as the data grows.
         let more = (wanted + wanted / 8).next_multiple_of(BLOCK_BYTES as u64);
         let grown = self.grow(more).await;
         match grown {
@@ -48,7 +47,7 @@ impl<D: Disk> Reserve<D> {
         }
     }
 
-    /// Makes the file as long as there is room for, at most `wanted` bytes; how long it is now.
+    /// Extends the file toward `wanted` bytes as far as free space allows. Returns its new length.
     async fn grow(&self, wanted: u64) -> io::Result<u64> {
         let file = match self.disk.open(NAME, OpenMode::WRITE).await {
             Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -69,7 +68,7 @@ impl<D: Disk> Reserve<D> {
         Ok(to.max(from))
     }
 
-    /// Gives the space back to the disk.
+    /// Deletes the reserve file to free its space.
     ///
     /// # Errors
     /// The disk failed.
@@ -79,7 +78,7 @@ impl<D: Disk> Reserve<D> {
     }
 }
 
-/// Bytes that are kept back already.
+/// Size of the reserve file in bytes, or 0 if there is none.
 ///
 /// # Errors
 /// The disk failed.
@@ -92,7 +91,7 @@ pub(crate) async fn len<D: Disk>(disk: &D) -> Result<u64, Fault> {
     len.map_err(|e| Fault::io(NAME, "find the length of", &e))
 }
 
-/// As [`Reserve::spend`], where nobody keeps it yet: at the start.
+/// Like [`Reserve::spend`], for use at startup before a `Reserve` exists.
 ///
 /// # Errors
 /// The disk failed.

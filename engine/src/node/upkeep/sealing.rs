@@ -1,5 +1,5 @@
-//! Sealing: what one shard has staged goes into pages, a page at a time, between other work. Called
-//! by the background task of `maintain` and by checkpoints.
+//! Seals a shard's staged values into pages, yielding between pages. Called by the `maintain` task
+//! and by checkpoints.
 
 use std::cell::RefCell;
 use std::ops::ControlFlow;
@@ -15,18 +15,18 @@ use crate::node::shard::Shard;
 use crate::node::shard::store::Store;
 use crate::node::task::yield_now;
 
-/// Bytes of records sealed in one go. Each go ends with a sync of the page file, which the log's
-/// writes have to wait behind on many disks.
+/// Record bytes sealed per step. Each step ends with an fsync of the page file, which delays log
+/// writes on many disks.
 const SEAL_STEP_BYTES: usize = 4 << 20;
 
 /// The staged versions of a shard, as records for pages.
 struct Staged<'a, D: Disk> {
     store: &'a RefCell<Store<D>>,
-    /// The highest revision that is taken.
+    /// The highest revision to seal.
     upto: i64,
-    /// Those taken so far, in the order of their records.
+    /// Versions consumed so far, in record order.
     taken: Vec<Unsealed>,
-    /// Bytes that may still be taken.
+    /// Remaining byte budget.
     left: usize,
 }
 
@@ -118,11 +118,10 @@ impl<E: Env> Shard<E> {
         Ok(true)
     }
 
-    /// Refuses to begin what the disk has no room for: pages that were written in vain take space,
-    /// too.
+    /// Checks free space before writing pages, because a failed write would also consume space.
     ///
     /// # Errors
-    /// There are not so many bytes of values to be written to pages.
+    /// There is no space for `bytes` of values.
     pub(crate) async fn check_room(&self, bytes: u64) -> Result<(), PageError> {
         let free = self.disk.free_bytes(pages::DIR).await;
         let free = free.map_err(|e| Fault::io(pages::DIR, "find the free space of", &e))?;
@@ -135,11 +134,11 @@ impl<E: Env> Shard<E> {
         Ok(())
     }
 
-    /// Notes whether the disk has room for pages. Nothing is lost without: what is staged stays in
-    /// memory and in the log.
+    /// Records whether the disk has space for pages. A shortage loses no data: staged values stay
+    /// in memory and in the log.
     pub(crate) fn note_room(&self, has_room: bool) {
-        // What is kept back is given out for a checkpoint: nothing else may have it. Before the log
-        // is replayed there is none.
+        // Ignore shortages while the reserve is released for a checkpoint's exclusive use, except
+        // during replay, when no checkpoint runs.
         let order = &self.context.order;
         if !has_room && order.is_spending() && order.is_ready() {
             return;
@@ -150,7 +149,7 @@ impl<E: Env> Shard<E> {
         }
     }
 
-    /// Finds out whether the disk has room for pages again, if it had none.
+    /// Rechecks the free space for pages after the disk was full.
     pub(crate) async fn look_for_room(&self) -> Result<(), PageError> {
         if !self.upkeep.lack.is_full() || self.context.order.is_spending() {
             return Ok(());
@@ -164,7 +163,7 @@ impl<E: Env> Shard<E> {
         Ok(())
     }
 
-    /// Notes where staged versions lie now.
+    /// Points newly sealed versions at their page slots.
     fn reseat(&self, places: &[Unsealed], slots: &[PageSlot]) {
         let mut store = self.store.borrow_mut();
         for (place, slot) in places.iter().zip(slots) {

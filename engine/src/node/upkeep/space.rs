@@ -1,6 +1,6 @@
-//! What a node does about a full disk. Puts are refused and the NOSPACE alarm is raised; deletes,
-//! revokes and compactions go on, in what the log has left. Checkpoints, which let go of log and
-//! page files, are made in the space that was kept back. Called by the tasks of `node`.
+//! Full-disk handling, called by the tasks in `node`. The node rejects puts and raises NOSPACE.
+//! Deletes, revokes and compactions continue in the remaining log space. Checkpoints, which free
+//! log and page files, use the disk reserve.
 
 use crate::env::Env;
 use crate::error::Error;
@@ -8,14 +8,15 @@ use crate::node::core::Core;
 use crate::node::message::DefragmentShard;
 use crate::node::upkeep::state::Found;
 
-/// Between two checkpoints of a full disk this many times as long as one took.
+/// Delay between checkpoints on a full disk, as a multiple of the last one's duration.
 const REST_TIMES: u64 = 4;
 
-/// Rest after one that failed, nanoseconds.
+/// Delay after a failed checkpoint.
 const REST_FAILED_NS: u64 = 5_000_000_000;
 
 impl<E: Env> Core<E> {
-    /// Every core's look: has what found no room try again, and tells the node of the log's state.
+    /// Periodic per-core check. Retries work that ran out of space and reports whether the log can
+    /// grow.
     pub(crate) fn look_at_space(&self) {
         let (order, space) = (&self.context.order, &self.space);
         if let Some(lane) = &self.lane {
@@ -27,8 +28,8 @@ impl<E: Env> Core<E> {
             }
         }
         for shard in self.owned() {
-            // Also one that holds changes back: what it waits for may have become settled since it
-            // looked, and nobody tells it.
+            // Also wake a shard under backpressure: its staged data may have settled, and nothing
+            // else signals that.
             let upkeep = &shard.upkeep;
             if upkeep.lack.is_noticed() || upkeep.holds_back() {
                 upkeep.wake();
@@ -37,13 +38,13 @@ impl<E: Env> Core<E> {
                 shard.account();
             }
         }
-        // An alarm that was disarmed too soon is up again.
+        // Raise the alarm again if it was disarmed too early.
         if order.is_full() && !order.no_space() {
             self.context.raise_no_space();
         }
     }
 
-    /// Whether a full disk has changed so that a checkpoint might give space back.
+    /// Whether the disk is full and another checkpoint might free space.
     pub(crate) fn may_free(&self) -> bool {
         if !self.context.order.is_full() {
             self.space.tried.set(None);
@@ -59,7 +60,7 @@ impl<E: Env> Core<E> {
         (order.settled(), order.compacted(), order.bytes())
     }
 
-    /// A checkpoint that began at this time ended.
+    /// Records a checkpoint's outcome and sets the delay before the next attempt.
     pub(crate) fn note_tried(&self, began_ns: u64, made: &Result<(), Error>) {
         let now = self.context.clock.now_ns();
         let rest = match made {
@@ -70,18 +71,18 @@ impl<E: Env> Core<E> {
         self.space.tried.set(made.is_ok().then(|| self.found()));
     }
 
-    /// Gives out what is kept back, to whoever holds the lock over checkpoints.
+    /// Releases the disk reserve. The caller must hold the checkpoint lock.
     pub(crate) async fn spend_reserve(&self) -> Result<(), Error> {
         self.context.order.set_spending(true);
         self.context.order.set_missing(self.limits.reserve_whole());
         Ok(self.space.reserve.spend().await?)
     }
 
-    /// Keeps back what a checkpoint needs, as far as there is room. Under the same lock.
+    /// Refills the disk reserve as far as space allows. The caller must hold the checkpoint lock.
     pub(crate) async fn hold_reserve(&self) {
         let order = &self.context.order;
         let unwritten = order.unwritten().0.max(0) as u64;
-        // What is staged may be written in the time between two looks.
+        // Keep a minimum, because staged data may be written between two checks.
         let checkpoint = (unwritten + unwritten / 4).max(self.limits.reserve_checkpoint_bytes);
         let wanted = checkpoint + self.limits.reserve_bytes;
         let missing = match self.space.reserve.hold(wanted).await {
@@ -90,7 +91,7 @@ impl<E: Env> Core<E> {
                 if !self.space.is_faulty.replace(true) {
                     tracing::warn!(%fault, "no space can be kept back for a full disk");
                 }
-                // The disk may have room all the same: nothing is refused for it.
+                // The disk may still have space, so do not reject writes.
                 order.set_spending(false);
                 return order.set_missing(wanted);
             }
@@ -103,11 +104,11 @@ impl<E: Env> Core<E> {
         self.context.note_room(lack, missing == 0, what);
     }
 
-    /// Core 0: finishes the rewriting of pages and gives the space back. On a full disk in the
-    /// space that is kept back, one shard after the other, as long as that frees any.
+    /// Rewrites fragmented pages and frees the space. On a full disk it uses the reserve, one shard
+    /// at a time, and repeats while that frees space. Core 0 only.
     ///
     /// # Errors
-    /// The disk has no room for it, or failed.
+    /// The disk has too little space or has failed.
     pub(crate) async fn do_defragment(&self) -> Result<(), Error> {
         loop {
             let before = self.context.order.bytes().0;

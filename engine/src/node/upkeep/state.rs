@@ -1,4 +1,4 @@
-//! What the background work remembers between its steps: of a shard, and of a core's disk.
+//! State of the background work, per shard and per core's disk.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -26,45 +26,46 @@ pub struct Upkeep {
     pub(crate) logged: RefCell<VecDeque<(LogId, Option<i64>)>>,
     /// The newest entry that a checkpoint may cover.
     pub(crate) covered: Cell<Option<LogId>>,
-    /// The highest level ([`crate::level`]) that a batch was of, and the last of that level.
+    /// The highest level ([`crate::level`]) of any applied batch, and the last entry with that
+    /// level.
     highest: Cell<Option<(u16, LogId)>>,
-    /// What checkpoints cover and is still in the log, for members that are behind, and where the
-    /// log was then.
+    /// For each checkpoint whose entries are retained for lagging members: the log's end at that
+    /// time and the last entry covered.
     covered_before: RefCell<VecDeque<(Lsn, LogId)>>,
-    /// One seal at a time.
+    /// Serializes sealing.
     pub(crate) sealing: Mutex<()>,
-    /// There may be something for the background task.
+    /// Wakes the background task.
     pub(crate) wanted: Notify,
     pub(crate) compact_waiters: RefCell<Vec<oneshot::Sender<()>>>,
     pub(crate) defragment_waiters: RefCell<Vec<oneshot::Sender<Result<(), Error>>>>,
-    /// The newest checkpoint begun.
+    /// Generation of the last checkpoint started.
     pub(crate) begun: Cell<u64>,
-    /// Staged value bytes from which on they are sealed.
+    /// Staged value bytes that trigger sealing.
     pub(crate) seal_bytes: Cell<u64>,
-    /// Staged value bytes from which on changes wait.
+    /// Staged value bytes that trigger backpressure.
     pub(crate) staged_bytes_max: Cell<u64>,
-    /// Dumps under way; while there are any nothing is swept.
+    /// Open dumps. Sweeping is suspended while there are any.
     pub(crate) dumps: Dumps,
     pub(crate) sweep_wanted: Cell<bool>,
     pub(crate) rewrite_wanted: Cell<bool>,
-    /// Changes have to wait; the order was told that.
+    /// Backpressure is active and has been published to the order.
     pub(crate) behind: Cell<bool>,
-    /// Committed entries have to wait, too, until less is staged.
+    /// Committed entries are deferred until less data is staged.
     pub(crate) entries_wait: Cell<bool>,
-    /// The next batch is taken in, however much is staged.
+    /// Apply the next batch regardless of the staged size.
     pub(crate) takes_one: Cell<bool>,
-    /// Of room for pages.
+    /// Shortage of space for pages.
     pub(crate) lack: Lack,
     pub(crate) failed: RefCell<Option<Error>>,
 }
 
 impl Upkeep {
-    /// An entry was applied; `last` is the highest revision in it.
+    /// Records an applied entry and its highest revision `last`.
     pub fn logged(&self, log_id: LogId, last: Option<i64>) {
         self.logged.borrow_mut().push_back((log_id, last));
     }
 
-    /// A batch of this level was applied.
+    /// Records the level of an applied batch.
     pub fn note_level(&self, at: LogId, level: u16) {
         let highest = self.highest.get().map_or(0, |(highest, _)| highest);
         if level > 0 && level >= highest {
@@ -72,7 +73,7 @@ impl Upkeep {
         }
     }
 
-    /// The level that is needed to read what was applied and is not covered; 0 for any.
+    /// The level required to read applied entries that no checkpoint covers, or 0 for any.
     pub fn level_needed(&self) -> u16 {
         let highest = self.highest.get();
         let highest = highest.filter(|(_, last)| self.covered.get() < Some(*last));
@@ -80,14 +81,14 @@ impl Upkeep {
         highest.map_or(0, |(level, _)| level)
     }
 
-    /// Revisions above `settled` in what was logged so far are void.
+    /// Caps the recorded revisions at `settled`, since those above it are void.
     pub fn clamp(&self, settled: i64) {
         for (_, last) in self.logged.borrow_mut().iter_mut() {
             *last = last.map(|last| last.min(settled));
         }
     }
 
-    /// The last entry with nothing above `settled` in it or before it.
+    /// Returns the end of the longest log prefix with no revision above `settled`.
     pub fn covered(&self, settled: i64) -> Option<LogId> {
         let mut logged = self.logged.borrow_mut();
         while let Some((log_id, last)) = logged.front().copied()
@@ -99,8 +100,8 @@ impl Upkeep {
         self.covered.get()
     }
 
-    /// A checkpoint is durable, and the log has come to `now`. Returns up to which entry it may be
-    /// purged: what checkpoints covered when the log was where `is_far` says that it is.
+    /// Records a durable checkpoint at log position `now`. Returns the entry to purge through: the
+    /// last one covered by a checkpoint whose position satisfies `is_far`.
     pub fn to_purge(&self, now: Lsn, is_far: impl Fn(Lsn) -> bool) -> Option<LogId> {
         let mut before = self.covered_before.borrow_mut();
         before.extend(self.covered.get().map(|covered| (now, covered)));
@@ -111,12 +112,12 @@ impl Upkeep {
         purged
     }
 
-    /// Sets where the checkpoint that recovery loaded stands.
+    /// Sets the last entry covered by the checkpoint loaded at startup.
     pub fn set_covered(&self, at: Option<LogId>) {
         self.covered.set(at);
     }
 
-    /// Why the shard's disk is given up, if it is.
+    /// The shard's fatal disk error, if any.
     pub fn failed(&self) -> Option<Error> {
         self.failed.borrow().clone()
     }
@@ -127,31 +128,30 @@ impl Upkeep {
     }
 }
 
-/// What decides whether another checkpoint might give space back: the settled and the compaction
-/// revision, bytes taken and bytes alive.
+/// Settled revision, compaction revision, and used and live bytes. A change means that another
+/// checkpoint might free space.
 pub(crate) type Found = (i64, i64, (i64, i64));
 
-/// What a core knows of the space on its disk.
+/// A core's disk space state.
 pub(crate) struct Space<D: Disk> {
-    /// Kept back, on core 0.
+    /// Used on core 0 only.
     pub(crate) reserve: Reserve<D>,
-    /// Of what should be kept back.
+    /// Shortage of space for the reserve.
     pub(crate) reserve_lack: Lack,
-    /// Nothing could be kept back.
+    /// The last attempt to allocate the reserve hit a disk error.
     pub(crate) is_faulty: Cell<bool>,
-    /// Of room for a segment of the log.
+    /// Shortage of space for a log segment.
     pub(crate) log_lack: Lack,
-    /// What the last checkpoint of a full disk found.
+    /// The state after the last checkpoint on a full disk.
     pub(crate) tried: Cell<Option<Found>>,
     pub(crate) rests_until_ns: Cell<u64>,
-    /// On core 0: another member is asked to lead, because this disk is full.
+    /// A leadership transfer caused by a full disk is in progress. Core 0 only.
     pub(crate) is_yielding: Cell<bool>,
-    /// Until then none is asked again.
+    /// No further such transfer starts before this time.
     pub(crate) keeps_lead_until_ns: Cell<u64>,
 }
 
 impl<D: Disk> Space<D> {
-    /// Nothing is known yet.
     pub fn new(disk: D) -> Self {
         Self {
             reserve: Reserve::new(disk),

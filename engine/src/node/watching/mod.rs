@@ -1,5 +1,5 @@
-//! The watchers of one core: events come in from all shards before they settle and go to the hub
-//! in revision order once they have; tasks that serve watch streams wait here for output.
+//! One core's watchers. Events arrive from all shards before they settle and are delivered to the
+//! hub in revision order afterwards. Watch stream tasks wait here for responses.
 
 pub(crate) mod tasks;
 
@@ -19,20 +19,19 @@ pub struct Watching {
     hub: RefCell<Hub>,
     /// Events not yet settled, by revision, and the epoch in which they were committed.
     inbox: RefCell<BTreeMap<i64, (u64, Vec<Event>)>>,
-    /// Events come from all shards, so deliveries mean something.
+    /// All shards are sending events to this core, so deliveries are complete.
     open: Cell<bool>,
-    /// Watchers about to be created: events must go on coming.
+    /// Number of watchers being created. They keep the event feed open.
     coming: Cell<usize>,
-    /// Batches of events taken in, by sender.
+    /// Event batches received, by sending core.
     event_batches: RefCell<Vec<u64>>,
-    /// A settled revision that is not delivered yet: batches of events up to these numbers come
-    /// first.
+    /// A settled revision whose delivery is waiting for `event_batches` to reach these counts.
     due: RefCell<Option<(i64, Vec<u64>)>>,
     streams: RefCell<HashMap<StreamId, Option<Waker>, FixedState>>,
     catcher: RefCell<Option<Waker>>,
 }
 
-/// A watcher about to be created. Events go on coming while it lives.
+/// Guard that keeps the event feed open while a watcher is being created.
 pub struct Coming<'a>(&'a Watching);
 
 impl Drop for Coming<'_> {
@@ -45,7 +44,7 @@ impl Drop for Coming<'_> {
 type FixedState = std::hash::BuildHasherDefault<std::hash::DefaultHasher>;
 
 impl Watching {
-    /// No watchers yet, on a node of `cores` cores.
+    /// Creates a closed, empty hub for a node with `cores` cores.
     pub fn new(settings: Settings, cores: u16) -> Self {
         Self {
             hub: RefCell::new(Hub::new(settings, 1, 0)),
@@ -59,25 +58,25 @@ impl Watching {
         }
     }
 
-    /// Begins: events after `delivered` come from all shards.
+    /// Starts delivery. All shards must be sending the events after `delivered`.
     pub fn open(&self, delivered: i64, compacted: i64) {
         self.hub.borrow_mut().advance(delivered);
         self.hub.borrow_mut().compacted(compacted);
         self.open.set(true);
     }
 
-    /// Whether it has begun.
+    /// Whether events are being delivered.
     pub fn is_open(&self) -> bool {
         self.open.get()
     }
 
-    /// A watcher is about to be created.
+    /// Keeps the event feed open until the returned guard is dropped.
     pub fn coming(&self) -> Coming<'_> {
         self.coming.set(self.coming.get() + 1);
         Coming(self)
     }
 
-    /// Ends, if there is no watcher: events need not come any more. Returns whether it did.
+    /// Stops delivery if there are no watchers. Returns whether it did.
     pub fn close_if_idle(&self) -> bool {
         let empty = self.coming.get() == 0 && self.hub.borrow().counts().watchers == 0;
         let idle = self.open.get() && empty;
@@ -89,8 +88,8 @@ impl Watching {
         idle
     }
 
-    /// Takes in events that were committed in `epoch`, in order within a shard. Those of an earlier
-    /// epoch at the same revision are void.
+    /// Buffers events committed in `epoch`, which arrive in order per shard. Events for the same
+    /// revision from an earlier epoch are void and are discarded.
     pub fn take_events(&self, epoch: u64, events: Vec<Event>) {
         let mut inbox = self.inbox.borrow_mut();
         for event in events {
@@ -104,17 +103,17 @@ impl Watching {
         }
     }
 
-    /// A batch of another core's events was taken in.
+    /// Counts an event batch received from another core.
     pub fn count_event_batch(&self, from: CoreId) {
         if let Some(count) = self.event_batches.borrow_mut().get_mut(from.0 as usize) {
             *count += 1;
         }
     }
 
-    /// The lowest revision with events that waits to settle; none while what has settled waits
-    /// for batches of events, whose coming delivers it.
+    /// The lowest buffered revision waiting to settle. `None` while delivery is waiting for event
+    /// batches, since their arrival triggers it.
     pub fn next_unsettled(&self) -> Option<i64> {
-        // Before it is open nothing is delivered, so that waking would change nothing.
+        // Nothing is delivered while closed, so a wake-up would be useless.
         if !self.open.get() || self.due.borrow().is_some() {
             return None;
         }
@@ -124,9 +123,8 @@ impl Watching {
             .map(|(revision, _)| *revision)
     }
 
-    /// Delivers everything that has settled. A revision settles in the order that all cores see,
-    /// while another core's events of it may still be in the mail: it is delivered when every
-    /// batch has come that was sent before.
+    /// Delivers all settled events. A revision can settle while another core's events for it are
+    /// still in the mailbox, so delivery waits for every batch sent before it settled.
     pub fn deliver(&self, order: &Order, core: CoreId) {
         while self.open.get() {
             let due = self.due.borrow_mut().take();
@@ -202,21 +200,21 @@ impl Watching {
         }
     }
 
-    /// Opens a stream of connection `owner`.
+    /// Opens a stream for connection `owner`.
     pub fn open_stream(&self, owner: u64, random: u64) -> StreamId {
         let stream = self.hub.borrow_mut().open(owner, random);
         self.streams.borrow_mut().insert(stream, None);
         stream
     }
 
-    /// Closes it with all its watchers.
+    /// Closes a stream and all its watchers.
     pub fn close_stream(&self, stream: StreamId) {
         self.with(|hub| hub.close(stream));
         self.streams.borrow_mut().remove(&stream);
     }
 
-    /// Adds a watcher; the answer comes on the stream. `elsewhere` is what the watchers of the
-    /// other cores hold, bytes.
+    /// Adds a watcher and queues the response on the stream. `elsewhere` is the bytes held by
+    /// watchers on other cores.
     pub fn create(
         &self,
         stream: StreamId,
@@ -235,7 +233,7 @@ impl Watching {
         self.hub.borrow().held_bytes()
     }
 
-    /// Waits until the stream has output, and takes up to `max` responses of little more than
+    /// Waits for output and drains up to `max` responses, totaling at most about
     /// [`WATCH_DRAIN_BYTES`].
     pub async fn next(&self, stream: StreamId, max: usize) -> Vec<Response> {
         poll_fn(|cx| {
@@ -247,14 +245,14 @@ impl Watching {
                 }
                 return Poll::Pending;
             }
-            // Room on the stream may let watchers that were held back go on.
+            // Draining the stream may unblock watchers under backpressure.
             self.wake();
             Poll::Ready(responses)
         })
         .await
     }
 
-    /// Waits until a watcher lies behind, and says what to do for it.
+    /// Waits until a watcher is lagging and returns its next catch-up step.
     pub async fn next_catch_up(&self) -> CatchUp {
         poll_fn(|cx| match self.with(Hub::next_catch_up) {
             CatchUp::Idle => {

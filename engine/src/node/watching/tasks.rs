@@ -1,5 +1,5 @@
-//! The tasks behind a core's watchers: asking all shards for their events, reading history for
-//! watchers that lie behind, timed progress notices.
+//! A core's watch tasks: subscribing to the shards' events, reading history for lagging watchers,
+//! and periodic progress notifications.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,15 +15,15 @@ use crate::node::route::shard_of;
 use crate::node::task::yield_now;
 use crate::watch::{CatchUp, Job};
 
-/// How often timed progress notices are looked after, unless they come that often themselves.
+/// Maximum interval between checks for due progress notifications.
 const PROGRESS_EVERY: Duration = Duration::from_millis(500);
 
-/// How often they are looked after at most.
+/// Minimum interval between those checks.
 const PROGRESS_EVERY_MIN: Duration = Duration::from_millis(50);
 
 impl<E: Env> Core<E> {
-    /// Makes all shards send their events here, with former states if `previous`. When this
-    /// returns, every event after the hub's delivered revision comes, or comes from history.
+    /// Subscribes this core to all shards' events, with previous values if `previous`. On return,
+    /// every event after the hub's delivered revision either arrives here or is read from history.
     pub(crate) async fn want_events(&self, previous: bool) -> Result<(), Error> {
         let wanted = if previous {
             Interest::Previous
@@ -36,15 +36,15 @@ impl<E: Env> Core<E> {
         self.context
             .order
             .set_interest(self.context.core, wanted.max(self.context.interest()));
-        // A core that answers has seen the wish: what it evaluates from now on is sent here.
+        // Barrier: once a core replies, it sends events for everything it evaluates.
         self.ask_cores(|| SeeInterest).await?;
         if !self.context.watching.is_open() {
-            // What was evaluated before has a revision up to here, and may not have been sent.
+            // Changes evaluated before the barrier may have no events. Wait for them to settle.
             while self.context.order.settled() < self.context.order.last() {
                 let seen = self.context.order.last();
                 match self.context.settled(seen).await {
                     Ok(()) => break,
-                    // It is void.
+                    // The revision may be void, so check again.
                     Err(Error::LeaderChanged) => {}
                     Err(error) => return Err(error),
                 }
@@ -60,7 +60,7 @@ impl<E: Env> Core<E> {
         Ok(())
     }
 
-    /// The task that reads history for watchers that lie behind. Deliveries never wait for it.
+    /// Task that reads history for lagging watchers. Live delivery never waits for it.
     pub async fn catch_up(self: Rc<Self>) {
         loop {
             match self.context.watching.next_catch_up().await {
@@ -88,7 +88,7 @@ impl<E: Env> Core<E> {
                 tracing::debug!(%error, "history for a watcher could not be read");
                 self.context.watching.with(|hub| hub.failed(id));
                 if self.context.stopped().is_some() {
-                    // Nothing will change any more.
+                    // Retrying cannot succeed once the node has stopped.
                     std::future::pending::<()>().await;
                 }
             }
@@ -124,7 +124,7 @@ impl<E: Env> Core<E> {
         Ok((events, through))
     }
 
-    /// The task that sends timed progress notices.
+    /// Task that sends periodic progress notifications.
     pub async fn notify_progress(self: Rc<Self>) {
         let grain = self.context.watching.with(|hub| hub.progress_grain_ns());
         let every = Duration::from_nanos(grain).clamp(PROGRESS_EVERY_MIN, PROGRESS_EVERY);

@@ -1,5 +1,4 @@
-//! Where the bytes of a frame are, in memory until they are written, on the disk after; and how
-//! many follow it.
+//! Locates a frame in the write queue or on disk, and measures the log after a given LSN.
 
 use super::{Chunk, State, Work};
 use crate::env::DiskFile;
@@ -8,14 +7,14 @@ use crate::format::sector;
 use crate::format::segment::HEADER_BYTES;
 use crate::wal::{FrameLocation, WalError};
 
-/// Where a frame that is to be read is now.
+/// Where a frame can currently be read from.
 pub(in crate::wal) enum Whereabouts<F> {
     Memory(bytes::Bytes),
     Disk { seed: u32, file: Option<F> },
     InFlight,
 }
 
-/// Where the frame of a payload starts; none if no payload is there.
+/// The file offset of the frame header for a payload location; `None` if the location is invalid.
 pub(in crate::wal) fn head_offset(place: FrameLocation) -> Option<u64> {
     let offset = (place.offset as usize).checked_sub(HEADER_BYTES)?;
     let head = sector::data_before(offset).checked_sub(HEAD_BYTES)?;
@@ -23,12 +22,11 @@ pub(in crate::wal) fn head_offset(place: FrameLocation) -> Option<u64> {
 }
 
 impl<F: DiskFile> Chunk<F> {
-    /// Whether there is room for another frame of `size` bytes.
     pub(super) fn fits(&self, size: usize) -> bool {
         frame::start(self.used) + size <= sector::data_before(self.buf.as_ref().len())
     }
 
-    /// Whether a frame that starts at `offset` of the segment is in it.
+    /// Whether the chunk contains the frame at segment offset `offset`.
     fn holds(&self, offset: u64) -> bool {
         let end = self.offset + sector::offset_of(self.used) as u64;
         (self.offset..end).contains(&offset)

@@ -1,4 +1,4 @@
-//! A lane that lost its end is found, and one that did not is not suspected.
+//! Tests that a truncated lane is detected and an intact one is accepted.
 #![allow(clippy::unwrap_used)]
 
 use super::super::lane::tests::{LANE, ME, during, head, open, small};
@@ -19,8 +19,8 @@ async fn fill(lane: &Lane<MemoryDisk>, count: u64) {
     }
 }
 
-/// A lane with 20 frames in segments of seven and the one that closes it, and its end as a
-/// checkpoint notes it.
+/// Writes 20 frames, seven per segment, and the closing frame. Returns the end that a checkpoint
+/// would record.
 async fn written(disk: &MemoryDisk) -> LogEnd {
     let (lane, _) = open(disk, small(8)).await.unwrap();
     during(&lane, fill(&lane, 20)).await;
@@ -80,7 +80,7 @@ fn a_tail_that_was_durable_is_not_cut_as_torn() {
 fn a_first_segment_that_is_gone_and_was_not_released_is_named() {
     test(async |disk| {
         let end = written(&disk).await;
-        // Nothing but headers behind it: no frame is missed there.
+        // Reopening adds a segment with only a header, which must not count as a loss.
         open(&disk, small(8)).await.unwrap();
         let early = LogEnd { lsn: 6, ..end };
         for ends in [None, Some(&[early][..]), Some(&[end])] {
@@ -94,7 +94,7 @@ fn a_first_segment_that_is_gone_and_was_not_released_is_named() {
         };
         assert_eq!(check_begins("wal", &rest, None), lost(1));
         assert_eq!(check_begins("wal", &rest, Some(&[early])), lost(1));
-        // Its seven frames are in the checkpoint, or the lane is of no use any more.
+        // The checkpoint covers the segment's seven frames, or does not list the lane.
         let later = LogEnd { lsn: 7, ..end };
         for ends in [&[later][..], &[end], &[]] {
             assert_eq!(check_begins("wal", &rest, Some(ends)), Ok(()));
@@ -134,7 +134,7 @@ fn a_lane_that_never_held_a_frame_is_not_missed() {
 fn the_end_holds_when_what_came_before_is_released() {
     test(async |disk| {
         written(&disk).await;
-        // A new opening with nothing in it but its first header.
+        // A new era that has only its first header.
         let (lane, _) = open(&disk, small(8)).await.unwrap();
         assert_eq!((lane.end().segment, lane.end().lsn), (3, 21));
         during(&lane, async {
@@ -144,7 +144,7 @@ fn the_end_holds_when_what_came_before_is_released() {
         .await;
         let end = lane.end();
         assert_eq!((end.segment, end.lsn), (4, 24));
-        // What it had still asked of the disk is done.
+        // Complete the lane's outstanding disk operations.
         while disk.step() {}
         let image = images(&disk).await;
         assert!(image[0].frames[0].lsn > Lsn(1), "nothing was released");

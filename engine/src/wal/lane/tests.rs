@@ -1,5 +1,4 @@
-//! What a lane promises while it runs: order, durability, reading back, recycling, and what it
-//! does when the disk fails or is full.
+//! Tests of a running lane: ordering, durability, reads, recycling, I/O errors and a full disk.
 #![allow(clippy::unwrap_used)]
 
 use std::cell::RefCell;
@@ -39,7 +38,7 @@ pub(in super::super) fn head(index: u64) -> FrameHead {
     }
 }
 
-/// A lane that goes on from whatever is on the disk.
+/// Recovers the lane from the disk and starts a new era.
 pub(in super::super) async fn open(
     disk: &MemoryDisk,
     options: LaneOptions,
@@ -54,7 +53,7 @@ pub(in super::super) async fn open(
     Ok((lane, images))
 }
 
-/// Runs the lane until `future` is through, then stops it and lets it finish.
+/// Runs the lane until `future` completes, then shuts it down cleanly.
 pub(in super::super) async fn during<T>(
     lane: &Lane<MemoryDisk>,
     future: impl Future<Output = T>,
@@ -66,12 +65,12 @@ pub(in super::super) async fn during<T>(
             let _ = running.await;
             output
         }
-        // The lane ended first: what waits for it must learn so.
+        // The lane ended first. Its waiters must still be woken.
         Either::Right((_, future)) => future.await,
     }
 }
 
-/// Runs the lane's writer and keeper until nothing is left to do.
+/// Runs the lane until it is idle.
 fn settle(disk: &MemoryDisk, lane: &Lane<MemoryDisk>) {
     assert!(disk.run(lane.run()).is_none(), "the lane ended");
 }
@@ -147,7 +146,7 @@ fn frames_queued_together_go_out_in_one_write() {
         };
         let (stats, stages) = during(&lane, ended).await;
         assert_eq!((stats.writes, stats.rounds, stats.frames), (1, 1, 50));
-        // Three to a sector.
+        // Three frames per sector.
         let bytes = (50u64.div_ceil(3) * 512).next_multiple_of(4096);
         assert_eq!(stats.bytes, bytes);
         let ends = Stage::RoundEnds { bytes, frames: 50 };
@@ -281,7 +280,7 @@ fn a_full_disk_refuses_before_queueing_and_recovers() {
     assert_eq!(lane.stats().ready, 2);
 }
 
-/// A lane on a disk with so many blocks free, of which it leaves seven to others.
+/// A lane on a disk with `free_blocks` free blocks, seven of which it must leave free.
 fn beside_others(free_blocks: u64) -> (MemoryDisk, Lane<MemoryDisk>) {
     let disk = MemoryDisk::new(6);
     let (lane, _) = disk.run(open(&disk, small(4))).unwrap().unwrap();
@@ -301,7 +300,7 @@ fn files_for_later_leave_free_what_others_need() {
     assert_eq!((lane.stats().ready, lane.stats().starved), (1, true));
 }
 
-/// Frames that wait for a segment would wait for ever if a checkpoint needed them written.
+/// Otherwise a checkpoint that needs these frames written would deadlock.
 #[test]
 fn a_segment_that_frames_wait_for_takes_what_is_free() {
     let (disk, lane) = beside_others(10);
@@ -322,7 +321,7 @@ fn a_checkpoint_gets_a_segment_of_what_is_kept_for_others() {
     settle(&disk, &lane);
     assert_eq!((lane.stats().ready, lane.stats().starved), (0, true));
     for _ in 0..2 {
-        // The second time there is none to be had, and it ends all the same.
+        // The second attempt finds no space, but must still return.
         let (making, running) = (lane.clone(), lane.clone());
         let made = async move {
             let (making, running) = (pin!(making.make_room()), pin!(running.run()));
@@ -379,7 +378,7 @@ fn stop_lets_what_is_queued_become_durable_and_takes_no_more() {
             WalError::Stopped
         );
         assert_eq!(lane.run().await, Ok(()));
-        // The last records that the four before it were durable.
+        // The closing frame records that the four before it are durable.
         assert_eq!(lane.durable(), Lsn(5));
         assert_eq!(
             lane.append(head(5), &[], None).unwrap_err(),

@@ -1,4 +1,4 @@
-//! The table of cases of recovery, by topic, and a long random run of crashes.
+//! Tests for each case in the recovery table, and a long randomized crash test.
 #![allow(clippy::unwrap_used)]
 
 mod damage;
@@ -33,7 +33,7 @@ async fn found(disk: &MemoryDisk) -> Result<LaneImage, WalError> {
         .map(|mut images| images.remove(0))
 }
 
-/// Each frame's index, from its head and from its payload.
+/// Returns each frame's index, after checking that its payload matches.
 fn indexes(image: &LaneImage) -> Vec<u64> {
     let index = |frame: &super::Recovered| {
         assert_eq!(
@@ -69,7 +69,7 @@ async fn era(disk: &MemoryDisk, from: u64, to: u64) -> Lane<MemoryDisk> {
     lane
 }
 
-/// The same, and then the process is killed: nothing closes the log.
+/// Like `era`, but the process is killed, so there is no closing frame.
 fn killed(disk: &MemoryDisk, from: u64, to: u64) -> Lane<MemoryDisk> {
     let (lane, _) = disk.run(open(disk, small(8))).unwrap().unwrap();
     for index in from..=to {

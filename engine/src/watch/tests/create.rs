@@ -1,4 +1,4 @@
-//! Creating and cancelling watchers: ids, refusals, and what is answered.
+//! Tests of creating and cancelling watchers: ids, rejections and responses.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
@@ -77,7 +77,7 @@ fn cancel_is_answered_once_and_an_unknown_id_with_silence() {
     assert_eq!(world.hub.counts().watchers, 0);
 }
 
-/// As in etcd: the id stays taken until the client cancels it, which gets an answer of its own.
+/// As in etcd, the id stays reserved until the client cancels it, which gets its own response.
 #[test]
 fn the_id_of_a_compacted_watcher_is_taken_until_it_is_cancelled() {
     let mut world = world();

@@ -1,4 +1,4 @@
-//! What a response holds: which events, their former state, and how they are split.
+//! Tests of response contents: filters, previous values and fragmentation.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
@@ -88,7 +88,7 @@ fn the_former_state_comes_live_if_known_and_else_from_history() {
     assert_eq!((job.from, job.through), (4, 6));
     let (events, through) = world.read(&job, 2);
     world.hub.caught(job.id, events, through);
-    // A put that creates its key has no former state, so the recent event serves.
+    // A put that creates its key has no previous value, so the recent event is sufficient.
     assert_eq!(
         world.said(stream),
         ["0@6: 4/a=3(was 2) 5/a(was 3)", "0@6: 6/a=4"]
@@ -96,8 +96,8 @@ fn the_former_state_comes_live_if_known_and_else_from_history() {
     assert_eq!(world.hub.counts().slow, 0);
 }
 
-/// What else is watched decides which former states are in memory, but not how history is
-/// delivered.
+/// Other watchers affect which previous values are in memory, but must not affect how history is
+/// split into responses.
 #[test]
 fn a_past_is_told_in_one_piece_where_memory_lacks_a_former_state() {
     let mut world = world();

@@ -1,4 +1,4 @@
-//! Watchers that start in the past: history first, then live, and who shares a read.
+//! Tests of watchers that start at a past revision: catch-up and shared reads.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
@@ -122,7 +122,7 @@ fn one_response_has_all_the_history_there_is() {
     for _ in 0..10 {
         world.put("a", &value);
     }
-    // The recent events are fewer.
+    // The recent buffer holds only some of these events.
     for at in 0..2 {
         let stream = world.hub.open(0, 0);
         world.create(stream, &from(one("a"), 2));

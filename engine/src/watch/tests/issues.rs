@@ -1,4 +1,4 @@
-//! Faults that etcd had, each by its number: they do not happen here.
+//! Regression tests for known etcd bugs, by issue number.
 #![allow(clippy::unwrap_used)]
 
 use super::*;

@@ -1,6 +1,6 @@
-//! Random streams, ranges, starts, compactions, jumps and slow readers; every response is
-//! checked against etcd's promises (ordered, unique, atomic, reliable, resumable, bookmarkable,
-//! former states, filters), computed from the whole history.
+//! A randomized test of streams, ranges, start revisions, compactions, resets and slow readers. It
+//! uses the full history to check every response against etcd's guarantees (ordered, unique,
+//! atomic, reliable, resumable, bookmarkable, previous values, filters).
 
 use std::collections::BTreeMap;
 
@@ -16,13 +16,13 @@ const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 /// A watcher as its client sees it.
 struct Client {
     request: CreateRequest,
-    /// Everything it watches has come up to this revision.
+    /// All matching events up to this revision have been received.
     through: i64,
-    /// A response that is not complete yet.
+    /// The events of an incomplete fragmented response.
     fragments: Vec<Event>,
     started: bool,
     canceled: bool,
-    /// It was ended by a compaction, and a cancel will be answered all the same, once.
+    /// Cancelled by compaction. One explicit cancel still gets a response.
     compacted: bool,
 }
 
@@ -33,7 +33,7 @@ struct Model {
     clients: BTreeMap<(StreamId, i64), Client>,
     jobs: Vec<Job>,
     now_ns: u64,
-    /// What was seen, so that a test of nothing is noticed.
+    /// Counts of the cases exercised, to detect a vacuous test.
     seen: BTreeMap<&'static str, usize>,
 }
 
@@ -265,7 +265,7 @@ impl Model {
         }
         let at = self.random.random_range(0..self.jobs.len());
         let job = self.jobs.swap_remove(at);
-        // A read that began before a compaction may end in it.
+        // A compaction may overtake a read and fail it.
         if job.from < self.world.compact_revision {
             self.world.hub.failed(job.id);
             return;
@@ -359,7 +359,7 @@ impl Model {
         }
     }
 
-    /// What the watcher is to get for the revisions after `after` through `through`.
+    /// The events that the watcher should receive above `after`, up to and including `through`.
     fn wanted(world: &World, request: &CreateRequest, after: i64, through: i64) -> Vec<Event> {
         let after = after.max(request.start_revision - 1).max(0);
         let revisions = (after + 1..=through).map(|revision| &world.history[revision as usize]);
@@ -371,7 +371,7 @@ impl Model {
             .collect()
     }
 
-    /// Exactly its events, in order, whole revisions, nothing twice, nothing left out.
+    /// Checks for exactly the expected events: in order, whole revisions, no duplicates or gaps.
     fn check_events(&mut self, stream: StreamId, id: i64, header: i64) {
         let client = self.clients.get_mut(&(stream, id)).unwrap();
         let got = std::mem::take(&mut client.fragments);
@@ -392,7 +392,7 @@ impl Model {
         );
         client.through = through;
         for (got, wanted) in got.iter().zip(&wanted).filter(|_| prev_kv) {
-            // What was before the compact revision is compacted.
+            // Previous values of events up to the compaction revision may be gone.
             let gone = got.revision.main <= self.world.compact_revision;
             if wanted.prev != Previous::Absent && !(gone && got.prev == Previous::Absent) {
                 assert_eq!(got.prev, wanted.prev);
@@ -402,7 +402,7 @@ impl Model {
         self.saw("events");
     }
 
-    /// All its events through `header` have come, and `header` is not below its start.
+    /// Checks that all events up to `header` were received and that it is not below the start.
     fn check_progress(&mut self, stream: StreamId, id: i64, header: i64) {
         let client = self.clients.get_mut(&(stream, id)).unwrap();
         assert!(client.started && client.fragments.is_empty());
@@ -415,7 +415,7 @@ impl Model {
         client.through = client.through.max(header);
     }
 
-    /// Everything is delivered and read: nobody is behind, and nothing was lost.
+    /// Delivers and reads everything, then checks that no watcher is behind or missed an event.
     fn finish(&mut self) {
         while !self.jobs.is_empty() {
             self.answer_job();

@@ -1,4 +1,4 @@
-//! Ranges against a plain list, and what idle watchers cost.
+//! Compares the range index with a plain list, and tests the cost of idle watchers.
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -21,7 +21,7 @@ fn the_ranges_that_hold_a_key_are_those_a_plain_list_names() {
     for seed in 0..40 {
         let random = &mut SmallRng::seed_from_u64(seed);
         let mut ranges = Ranges::default();
-        // Watcher i has `places[i]` and `list[i]` while it is there.
+        // `places[i]` holds watcher i's range and slot until it is removed.
         let mut places: Vec<Option<(KeyRange, RangeSlot)>> = Vec::new();
         for _ in 0..600 {
             if random.random_range(0..3) > 0 {

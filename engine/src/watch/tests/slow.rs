@@ -1,4 +1,4 @@
-//! Streams that are not read, are announced, or end.
+//! Tests of slow readers, stream readiness, closing and memory limits.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
@@ -98,7 +98,7 @@ fn watchers_have_a_bound_for_a_connection_and_for_the_node() {
     let long = "k".repeat(4000);
     let mut made = Vec::new();
     for owner in 1..=3 {
-        // Two streams of one connection have one bound.
+        // Two streams of one connection share a limit.
         for _ in 0..2 {
             let stream = world.hub.open(owner, 0);
             while world.create(stream, &from(one(&long), 0)) >= 0 {}
@@ -111,11 +111,11 @@ fn watchers_have_a_bound_for_a_connection_and_for_the_node() {
     assert!(refusal(0).contains("too many watchers on this connection"));
     assert!(refusal(5).contains("too many watchers on this member"));
     assert!(world.hub.held_bytes() <= 25_000);
-    // Short keys still find room, and one that goes makes room for another.
+    // Short keys still fit, and a cancel frees budget for another watcher.
     assert_eq!(world.create(made[1].0, &from(one("a"), 0)), 0);
     assert!(world.hub.cancel(made[0].0, 0, 3));
     assert_eq!(world.create(made[1].0, &from(one(&long), 0)), 1);
-    // Ids of watchers that a compaction ended are remembered as far as there is room.
+    // Ids of watchers cancelled by compaction stay reserved only as far as the budget allows.
     let before = world.hub.held_bytes();
     for _ in 0..1000 {
         world.create(made[2].0, &from(one("a"), 1));
@@ -147,7 +147,7 @@ fn what_all_streams_queue_has_a_bound_and_each_goes_on_when_it_is_read() {
         world.put("a", &value);
         world.serve();
     }
-    // Without the bound for all it would be 20 times 10,000.
+    // Without the shared limit, each of the 20 streams would queue 10,000 bytes.
     let queued = world.hub.counts().pending_events;
     assert!((20..50).contains(&queued), "{queued} events are queued");
     for stream in streams {

@@ -1,5 +1,4 @@
-//! A store of the simplest kind around a hub: all history in one list, and the driver's part of
-//! catching up. Used by the tests beside it.
+//! A test harness for the hub: a minimal store with its history in one list, and a catch-up driver.
 
 use std::collections::BTreeMap;
 
@@ -81,7 +80,7 @@ impl World {
         main
     }
 
-    /// Delivers the next revision that was written. Without `prev` its former states are unknown.
+    /// Delivers the next written revision. Unless `prev` is set, its previous values are unknown.
     pub fn deliver_next(&mut self, prev: bool) {
         let mut events = self.history[(self.hub.delivered() + 1) as usize].clone();
         if !prev {
@@ -92,7 +91,7 @@ impl World {
         assert!(self.hub.deliver(events, self.settled()));
     }
 
-    /// Writes one revision and delivers it with all before.
+    /// Writes one revision and delivers all pending ones.
     pub fn put(&mut self, text: &str, value: &str) -> i64 {
         let revision = self.write(&[(text, Some(value))]);
         self.deliver_all();
@@ -120,7 +119,7 @@ impl World {
         self.hub.compacted(revision);
     }
 
-    /// What a driver reads for a job, ending after `revisions` revisions.
+    /// Reads the history for `job`, stopping after `revisions` revisions.
     pub fn read(&self, job: &Job, revisions: i64) -> (Vec<Event>, i64) {
         assert!(
             job.from >= self.compact_revision,
@@ -146,7 +145,7 @@ impl World {
         (events, through)
     }
 
-    /// Makes steps until a read is wanted or nothing is.
+    /// Runs catch-up until it needs a history read or is idle.
     pub fn next_job(&mut self) -> Option<Job> {
         loop {
             match self.hub.next_catch_up() {
@@ -157,7 +156,7 @@ impl World {
         }
     }
 
-    /// Serves everybody that waits.
+    /// Runs catch-up until it is idle.
     pub fn serve(&mut self) {
         while let Some(job) = self.next_job() {
             let (events, through) = self.read(&job, i64::MAX / 2);

@@ -123,7 +123,7 @@ fn what_breaks_the_protocol_is_named_by_its_code() {
             vec![frame(PRIORITY, 0, 1, &[0; 5]), open(1)],
             Ok(vec![]),
         ),
-        // These end one stream alone.
+        // Stream errors: the connection survives.
         (
             "a stream's window of 0",
             vec![open(1), frame(WINDOW_UPDATE, 0, 1, &[0; 4])],
@@ -193,7 +193,7 @@ fn streams_above_the_bound_are_refused_and_may_be_tried_again() {
         },
     );
     let mut client = Side::new(Role::Client, Config::default());
-    // Before the client has read the bound.
+    // The client has not seen the stream limit yet.
     let ids = [0; 3].map(|_| open(&mut client, "/a", true));
     settle(&mut client, &mut server, usize::MAX);
     assert_eq!(client.notes.reset, [(ids[2], Code::REFUSED_STREAM.0)]);

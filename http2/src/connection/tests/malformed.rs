@@ -1,4 +1,4 @@
-//! Requests that RFC 9113 calls malformed: nothing above the protocol sees them.
+//! Requests that are malformed under RFC 9113 must not reach the handler.
 
 use super::*;
 use crate::hpack::{Encoder, Field};
@@ -11,7 +11,7 @@ fn block(fields: &[(&str, &str)]) -> Vec<u8> {
     out
 }
 
-/// A request's fields without some, and with others.
+/// Encodes valid request headers, omitting `without` and appending `with`.
 fn request(without: &str, with: &[(&str, &str)]) -> Vec<u8> {
     let good = [
         (":method", "POST"),

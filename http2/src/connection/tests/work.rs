@@ -1,9 +1,10 @@
-//! What a frame makes the connection do: so much, however many streams there are.
+//! The work per frame is bounded regardless of the number of streams.
 
 use super::*;
 use crate::frame::HEAD_BYTES;
 
-/// A server with streams, of which each has an answer that waits for window if `waiting`.
+/// Creates a server with `count` streams. If `waiting`, each has a response blocked by flow
+/// control.
 fn with_streams(count: u32, waiting: bool) -> Side {
     let mut server = Side::new(Role::Server, Config::default());
     server.hear(PREFACE, 24).unwrap();
@@ -36,7 +37,7 @@ fn settings_cost_the_same_however_many_streams_are_open() {
     for waiting in [false, true] {
         let mut server = with_streams(5000, waiting);
         for n in 0..1000 {
-            // One more and one less; with the first, every stream could send a byte.
+            // Toggle the initial window between 0 and 1. At 1, every stream could send a byte.
             server.hear(&window_setting(n % 2), usize::MAX).unwrap();
         }
         assert_eq!(server.h2.streams.looks.get(), 0, "waiting: {waiting}");
@@ -47,7 +48,7 @@ fn settings_cost_the_same_however_many_streams_are_open() {
 fn only_streams_that_send_are_looked_at() {
     let mut server = with_streams(5000, true);
     for _ in 0..10 {
-        // Window for one connection frame of ten bytes, then none again.
+        // Open the stream windows and close them again before anything is sent.
         server.hear(&window_setting(1), usize::MAX).unwrap();
         server.hear(&window_setting(0), usize::MAX).unwrap();
         server.take();
@@ -63,7 +64,7 @@ fn only_streams_that_send_are_looked_at() {
 #[test]
 fn streams_that_wait_for_the_connections_window_are_not_gone_through() {
     let mut server = with_streams(5000, true);
-    // As much window as the connection has: 65,535 bytes for 45,000. Then what is left of it.
+    // The 45,000 queued bytes fit the 65,535-byte connection window. The next responses exhaust it.
     server.hear(&window_setting(100), usize::MAX).unwrap();
     server.take();
     assert_eq!(server.h2.queued(), 0);
@@ -87,7 +88,7 @@ fn a_stream_that_is_given_window_goes_on_before_the_settings_allow_it() {
     let mut server = with_streams(3, true);
     server.hear(&window_update(3, 4), usize::MAX).unwrap();
     assert_eq!(server.take().len(), HEAD_BYTES + 4);
-    // Below 0: what was sent counts, and is made up for first.
+    // A window that SETTINGS made negative must become positive before the stream sends again.
     server.hear(&window_update(3, 100), usize::MAX).unwrap();
     assert_eq!(server.take().len(), HEAD_BYTES + 5);
     server.hear(&window_setting(5), usize::MAX).unwrap();
@@ -112,7 +113,7 @@ fn settings_must_not_raise_any_streams_window_too_far() {
     server.hear(&window_setting(10), usize::MAX).unwrap();
     let broken = server.hear(&window_setting(11), usize::MAX).unwrap_err();
     assert_eq!(broken.code, Code::FLOW_CONTROL_ERROR);
-    // A stream that has ended, or sent what it was given, does not count.
+    // A stream that has closed or used its extra credit cannot overflow.
     let mut server = with_streams(3, false);
     server
         .hear(&window_update(3, max - 10), usize::MAX)
@@ -133,7 +134,7 @@ fn streams_that_went_leave_nothing_in_the_order_of_sending() {
         let id = n * 2 + 1;
         let open = frame(kind::HEADERS, flag::END_HEADERS, id, HEADERS);
         server.hear(&open, usize::MAX).unwrap();
-        // The first uses up the connection's window and stays, with the others behind it.
+        // The first stream exhausts the connection window and stays at the front of the queue.
         let body = Bytes::from(vec![7; if n == 0 { 100_000 } else { 1000 }]);
         server.h2.data_out(id, body.into(), false).unwrap();
         server.take();
@@ -166,7 +167,7 @@ fn leave_that_is_taken_often_looks_at_no_stream_twice() {
     assert!(looks <= 30_000, "{looks} looks at 5000 streams");
 }
 
-/// Hears `bytes` in turns of `work_max`; gives the number of turns.
+/// Feeds `bytes` with a budget of `work_max` per turn and returns the number of turns.
 fn hear_in_turns(server: &mut Side, bytes: &[u8], work_max: usize) -> usize {
     let (mut turns, mut rest) = (0, bytes);
     while !rest.is_empty() {
@@ -206,7 +207,7 @@ fn a_turn_ends_when_its_work_is_done_and_nothing_is_lost() {
 
 #[test]
 fn header_lists_count_with_what_they_become() {
-    // A field of almost 4 KB in the table, then lists that name it 15 times each.
+    // Index a field of almost 4 KB, then send blocks that reference it 15 times each.
     let mut bytes = PREFACE.to_vec();
     bytes.extend(frame(kind::SETTINGS, 0, 0, &[]));
     let mut first = HEADERS.to_vec();
@@ -243,7 +244,7 @@ fn a_flood_of_cancelled_streams_is_one_burst_over_many_turns() {
         }
     };
     assert_eq!(broken.code, Code::ENHANCE_YOUR_CALM);
-    // Calls that were looked at may be cancelled as often as one likes.
+    // There is no limit on cancelling streams opened in an earlier turn.
     let mut server = with_streams(5000, false);
     for n in 0..5000u32 {
         server.h2.begin_turn();
@@ -333,7 +334,7 @@ fn frames_that_say_nothing_come_to_an_end() {
         let broken = server.hear(frame_of, usize::MAX).unwrap_err();
         assert_eq!(broken.code, Code::ENHANCE_YOUR_CALM);
     }
-    // Between others there may be any number.
+    // No-op frames are unlimited when interleaved with useful ones.
     let mut server = with_streams(1, false);
     for n in 0..max * 3 {
         server.hear(&idle[n % idle.len()], usize::MAX).unwrap();

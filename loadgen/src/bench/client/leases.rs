@@ -1,4 +1,4 @@
-//! Operations on leases, and on what is held by them: locks and elections.
+//! Lease, lock and election operations.
 
 use std::time::{Duration, Instant};
 
@@ -34,7 +34,7 @@ impl Client {
                     .await?
             }
         };
-        // Forgotten if anything fails: then all is begun anew.
+        // Restored only on success, so that the call after a failure starts with a new lease.
         self.lease = None;
         let mut renewals = match self.renewals.take() {
             Some(renewals) => {
@@ -54,13 +54,13 @@ impl Client {
         Ok(())
     }
 
-    /// Puts a key on a lease of its own and lets that end. Gives when it should have ended.
+    /// Puts a key under a new lease and waits for it to expire. Returns the expected expiry time.
     pub(super) async fn let_expire(&mut self, channel: &Channel) -> Result<Instant, Status> {
         let ttl = self.shared.load.lease_ttl;
-        // It may not end before. When exactly it was granted only the server can measure.
+        // A lower bound for the grant time, which only the server knows exactly.
         let asked = Instant::now();
         let granted = channel.grant(&pb::LeaseGrantRequest { ttl, id: 0 }).await?;
-        // A server may give more than was asked for: etcd has a least time of its own.
+        // Use the granted TTL: etcd raises short ones to its minimum.
         let ends = asked + Duration::from_secs(u64::try_from(granted.ttl).unwrap_or_default());
         let lease = granted.id;
         let put = pb::PutRequest {
@@ -85,7 +85,7 @@ impl Client {
     }
 
     async fn session(&mut self, channel: &Channel) -> Result<i64, Status> {
-        // What is held by a session that failed would keep all others waiting until its end.
+        // Revoke a failed session first, or its lock would block all clients until it expires.
         if let Some(id) = self.stale.take() {
             let ended = channel.revoke(&pb::LeaseRevokeRequest { id }).await;
             let again = ended
@@ -136,7 +136,7 @@ impl Client {
         round.await.map(drop).inspect_err(|_| self.forget())
     }
 
-    /// The session failed: another is begun, after this one was ended.
+    /// Marks the session as failed. The next operation revokes it and opens a new one.
     fn forget(&mut self) {
         self.stale = self.lease.take();
     }

@@ -1,4 +1,4 @@
-//! The engine with operations of paper.
+//! Tests of the client pool with fake operations.
 #![allow(clippy::unwrap_used)]
 
 use clap::Parser;
@@ -14,7 +14,7 @@ struct Line {
     options: Options,
 }
 
-/// Operations that are answered when told so, and fail every so often.
+/// Fake operations that block until `answers` is set. Every `fails_every`-th one fails.
 struct Paper {
     answers: Cell<bool>,
     fails_every: u64,
@@ -49,7 +49,6 @@ impl Caller for One {
 
 const LENGTH: Duration = Duration::from_millis(100);
 
-/// Clients of such operations.
 async fn clients(answers: bool, fails_every: u64) -> Rc<Clients<Paper>> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = listener.local_addr().unwrap().to_string();
@@ -65,8 +64,8 @@ async fn clients(answers: bool, fails_every: u64) -> Rc<Clients<Paper>> {
     Clients::new(&paper, &record, vec![slot])
 }
 
-/// Has the clients make what is due in `LENGTH`. The measured time begins with the schedule,
-/// however long the machine takes in between: all that is due counts.
+/// Runs `schedule` for `LENGTH`. The measurement window and the schedule share one start time, so
+/// every operation counts even on a slow machine.
 async fn follow(clients: &Rc<Clients<Paper>>, schedule: &Schedule, most: usize) -> Driven {
     let from = Instant::now();
     clients.record.begin(from, LENGTH, schedule);
@@ -98,7 +97,7 @@ async fn a_rate_is_given_up_when_ever_more_have_no_answer() {
         let driven = follow(&clients, &schedule, 300).await;
         assert!(matches!(driven, Driven::GivenUp(_)), "{driven:?}");
         clients.finish(Duration::from_millis(1)).await;
-        // All have failed: those that were begun had no answer, others were still to be begun.
+        // All operations failed: those in flight timed out and queued ones were cancelled.
         let errors = clients.record.errors.borrow();
         let all = errors.iter().map(|(code, (count, _))| (*code, count));
         let known = |code: &str| matches!(code, "DEADLINE_EXCEEDED" | "CANCELLED");

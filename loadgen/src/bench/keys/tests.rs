@@ -1,4 +1,4 @@
-//! Spaces have the shape that their names promise.
+//! Tests of the key distributions.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ fn each_space_draws_as_its_name_says() {
     );
     let mut zipfian: Vec<usize> = drawn(Space::Zipfian, 1000, 100_000).into_values().collect();
     zipfian.sort_unstable_by(|a, b| b.cmp(a));
-    // Of 1,000 keys the most popular has about an eighth, the second half of that.
+    // With 1,000 keys the hottest gets about 1/8 of the draws and the next about 1/16.
     assert!((10_000..16_000).contains(&zipfian[0]), "{}", zipfian[0]);
     assert!((5_000..8_000).contains(&zipfian[1]), "{}", zipfian[1]);
     for space in [Space::Uniform, Space::Zipfian, Space::Sequential] {

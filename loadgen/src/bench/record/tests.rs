@@ -1,8 +1,8 @@
-//! What counts and what does not.
+//! Tests of which operations a record counts.
 
 use super::*;
 
-/// An operation that was due at `due` ended at `now`: no case looks at the clock.
+/// Records with an explicit completion time, so that tests do not depend on the clock.
 fn took(record: &Record, name: &'static str, due: Instant, now: Instant) {
     record.took_until(name, due, due, now);
 }
@@ -16,7 +16,7 @@ fn what_was_due_in_the_measured_time_counts_and_nothing_else() {
     assert_eq!((record.all().len(), record.errors_total()), (0, 0));
     let from = now - Duration::from_secs(2);
     record.begin(from, Duration::from_secs(1), &Schedule::Closed);
-    // Due in it, ended after it: the latency is what it is.
+    // Due inside the window but completed after it: the full latency counts.
     took(&record, "put", from + Duration::from_millis(500), now);
     took(&record, "put", from + Duration::from_millis(1500), now);
     took(&record, "get", from - Duration::from_millis(1), now);
@@ -70,7 +70,7 @@ fn what_was_due_at_a_rate_is_told_with_it_and_answers_where_they_came() {
     let length = Duration::from_secs(1);
     let schedule = Schedule::Steps(vec![10.0, 20.0, 30.0]);
     let from = Instant::now();
-    // All answers come in the second step.
+    // All responses arrive in the second step.
     let now = from + Duration::from_millis(500);
     record.begin(from, length, &schedule);
     for number in 0..20 {
@@ -88,7 +88,7 @@ fn what_was_due_at_a_rate_is_told_with_it_and_answers_where_they_came() {
         told.iter().map(|s| s.answers).collect::<Vec<_>>(),
         [0, 20, 0]
     );
-    // Thirds of a second: a step holds what its rate makes, to the nearest whole operation.
+    // Each step lasts 1/3 s and holds a third of its rate, in whole operations.
     let due: Vec<u64> = told.iter().map(|s| s.latencies.len()).collect();
     assert_eq!(due, [4, 6, 10]);
     record.end(from + Duration::from_millis(400));

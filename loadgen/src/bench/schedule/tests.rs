@@ -1,10 +1,10 @@
-//! Times and counts of a schedule fit each other.
+//! Checks due times against the expected operation counts.
 
 use super::*;
 
 const LENGTH: Duration = Duration::from_secs(10);
 
-/// Operations that are due up to `at` of a run of this length; none of a closed loop.
+/// Number of operations due by `at` in a run of `length`. Zero for a closed loop.
 fn due(schedule: &Schedule, at: Duration, length: Duration) -> u64 {
     let (t, all) = (at.as_secs_f64(), length.as_secs_f64());
     let due = match schedule {

@@ -1,4 +1,4 @@
-//! A connection whose server has gone.
+//! Tests of reconnecting after the server goes down.
 #![allow(clippy::unwrap_used)]
 
 use clap::Parser;
@@ -19,8 +19,8 @@ async fn slot_of(listener: &TcpListener) -> Rc<Slot> {
     Slot::open(&Rc::new(line.options), 0).await.unwrap()
 }
 
-/// A thousand operations that are due while a server is away must not wait for a thousand attempts
-/// one after the other.
+/// Operations that queue up while the server is down must not each make their own connection
+/// attempt in turn.
 #[tokio::test]
 async fn all_who_wait_for_an_attempt_to_connect_are_told_when_it_fails() {
     let test = async {

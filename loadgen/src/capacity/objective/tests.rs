@@ -1,4 +1,4 @@
-//! Objectives as people write them.
+//! Tests of parsing and evaluating objectives.
 #![allow(clippy::unwrap_used)]
 
 use super::*;

@@ -1,13 +1,14 @@
-//! The search against servers of paper.
+//! Tests of the search against fake servers.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
 
-/// A server that answers in a millisecond up to a rate, less for longer, and in a second above.
+/// A fake server with 1 ms latency up to a rate limit and 1 s above it. Short and long runs have
+/// separate limits.
 struct Made {
     short: f64,
     long: f64,
-    /// Attempts at which this program is late.
+    /// Attempts during which the generator lags.
     late: std::ops::Range<usize>,
     tried: Vec<f64>,
 }
@@ -92,7 +93,7 @@ fn what_was_cut_short_proves_nothing() {
             late: 0..0,
             tried: Vec::new(),
         };
-        // ctrl-C comes while this one is held.
+        // Simulate Ctrl-C during trial `cut_in`.
         let looks = std::cell::Cell::new(0);
         let is_over = || looks.replace(looks.get() + 1) >= 2 * cut_in - 1;
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -115,7 +116,7 @@ fn a_rate_at_which_this_program_was_late_is_tried_again() {
     let (found, tried) = searched_late(1000.0, 1000.0, 1..2);
     assert_eq!(tried[..4], [100.0, 200.0, 200.0, 400.0]);
     assert!(found.rate() > 900.0 && !found.is_own_limit());
-    // Where it is late again it is its own limit that was found, and that is said.
+    // If the retry lags too, the result is flagged as limited by the generator.
     let (found, tried) = searched_late(1e9, 1e9, 2..4);
     assert_eq!(tried[..4], [100.0, 200.0, 400.0, 400.0]);
     assert!(found.rate() < 400.0);

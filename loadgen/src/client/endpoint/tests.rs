@@ -1,4 +1,4 @@
-//! URLs as people write them.
+//! Tests of endpoint parsing.
 #![allow(clippy::unwrap_used)]
 
 use super::*;

@@ -1,4 +1,4 @@
-//! The profile that a disk gets, and that the server can read it.
+//! Tests of profile selection and of the written file's round trip.
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;
@@ -35,7 +35,7 @@ fn the_timeouts_of_the_tail_are_those_of_the_profile() {
 #[test]
 fn a_throttled_disk_is_judged_by_what_gets_done() {
     let mut results = world::disk(Kind::Virtio, 90, 200);
-    // The kernel's word is the host's.
+    // In a VM the host decides what this flag reports.
     results.device.rotational = Some(false);
     let slice: Vec<u64> = (0..15).map(|n| if n == 14 { 98_000 } else { 90 }).collect();
     world::replace(
@@ -52,7 +52,7 @@ fn settings_follow_the_measurement() {
     let advice = advise(&results, None).unwrap();
     assert_eq!(advice.name, "nvme-plp");
     assert_eq!(advice.profile.wal.durable_writes, DurableWrites::Dsync);
-    // Two logs get no more than one, and a write with a sync is twice as fast.
+    // Two logs are no faster than one, and write-then-sync is twice as fast as `O_DSYNC`.
     let two = Case::new(Pattern::DirectDsync).logs(2);
     world::replace(&mut results, two, &[120; 1000]);
     world::replace(&mut results, Case::new(Pattern::WalWriteSync), &[25; 1000]);

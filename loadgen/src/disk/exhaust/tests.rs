@@ -1,8 +1,8 @@
-//! When a rate counts as fallen.
+//! Tests of rate drop detection.
 
 use super::fell_at;
 
-/// Rates of pieces of five seconds.
+/// Turns rates into samples five seconds apart.
 fn rates(rates: &[f64]) -> Vec<(f64, f64)> {
     let at = |(i, rate): (usize, &f64)| (i as f64 * 5.0, *rate);
     rates.iter().enumerate().map(at).collect()

@@ -1,4 +1,4 @@
-//! Files made ready, and that they go.
+//! Tests of file preparation and cleanup.
 #![allow(clippy::unwrap_used)]
 
 use std::io;

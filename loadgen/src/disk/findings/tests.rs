@@ -1,4 +1,4 @@
-//! Disks that lie, and disks that do not.
+//! Tests of the findings for sound and unsafe disks.
 #![allow(clippy::unwrap_used)]
 
 use super::{Gravity, find};
@@ -31,7 +31,7 @@ fn a_platter_that_syncs_within_a_fraction_of_a_turn_is_suspected() {
     let mut results = world::disk(Kind::Scsi, 150, 400);
     results.device.rotational = Some(true);
     assert_eq!(names(&results), [("too-fast", Gravity::Warning)]);
-    // What a hypervisor says of turning means nothing.
+    // A virtual device's `rotational` flag is ignored.
     let mut results = world::disk(Kind::Virtio, 150, 400);
     results.device.rotational = Some(true);
     assert_eq!(names(&results), []);
@@ -84,7 +84,7 @@ fn memory_and_mounts_without_barriers_are_unfit() {
 #[test]
 fn quick_writes_of_which_few_get_done_are_a_throttle() {
     let mut results = world::disk(Kind::Virtio, 60, 200);
-    // Fifteen at once, then a wait until the next slice of time.
+    // Bursts of 15 writes, each ending in a wait for the throttle's next time slice.
     let slice: Vec<u64> = (0..15).map(|n| if n == 14 { 98_000 } else { 90 }).collect();
     world::replace(
         &mut results,

@@ -1,4 +1,4 @@
-//! What is measured in how much time.
+//! Tests of case selection and time budgets.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;

@@ -1,15 +1,13 @@
-//! The records: one block each, in a ring of slots, so that a run may go on for hours.
+//! The record file: a ring of one-block records, so that a run can last for hours.
 //!
-//! | bytes | are |
-//! |---|---|
-//! | 0..8 | magic |
-//! | 8..16 | the run |
-//! | 16..24 | the number, from 1 |
-//! | 24..28 | CRC32C of all other bytes |
-//! | 28..4096 | the number's lowest byte, again and again |
+//! - Bytes 0..8: magic.
+//! - Bytes 8..16: run ID.
+//! - Bytes 16..24: record number, starting at 1.
+//! - Bytes 24..28: CRC32C of all other bytes.
+//! - Bytes 28..4096: the low byte of the record number, repeated.
 //!
-//! A record goes into the slot of its number modulo [`SLOTS`]; only one is under way at a time, so
-//! the record which it replaces is the only older one that a cut may damage.
+//! A record's slot is its number modulo [`SLOTS`]. Only one write is in flight at a time, so the
+//! only older record a power cut may damage is the one being overwritten.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -26,7 +24,7 @@ pub const RECORD_BYTES: usize = 4096;
 pub const SLOTS: u64 = 16_384;
 const MAGIC: [u8; 8] = *b"STOAPCUT";
 
-/// A run of the writer, so that records of an earlier one are not taken for this one's.
+/// Identifies a writer run, to distinguish its records from those of earlier runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RunId(pub u64);
 
@@ -44,15 +42,15 @@ impl FromStr for RunId {
     }
 }
 
-/// What records are kept on: a file, or a disk that is played.
+/// Record storage: a file or a simulated disk.
 pub trait Medium {
-    /// Writes a record; durable with the next sync, or at once.
+    /// Writes a record. It is durable after the next sync at the latest.
     fn write(&mut self, offset: u64, record: &[u8]) -> io::Result<()>;
     fn sync(&mut self) -> io::Result<()>;
     /// Reads a record.
     ///
     /// # Errors
-    /// `UnexpectedEof` where there is none; else when the medium fails.
+    /// `UnexpectedEof` if there is no record at `offset`, or any I/O error.
     fn read(&mut self, offset: u64, record: &mut [u8]) -> io::Result<()>;
 }
 
@@ -74,7 +72,7 @@ pub fn offset(number: u64) -> u64 {
     number % SLOTS * RECORD_BYTES as u64
 }
 
-/// The bytes of a record, in a buffer of `RECORD_BYTES`.
+/// Encodes a record into a buffer of `RECORD_BYTES`.
 pub fn image(run: RunId, number: u64, record: &mut [u8]) {
     record.fill(number as u8);
     record[..8].copy_from_slice(&MAGIC);
@@ -95,14 +93,14 @@ pub fn parse(record: &[u8]) -> Option<(RunId, u64)> {
     is_whole.then_some((RunId(number(8)?), number(16)?))
 }
 
-/// Names a directory of this host: the same after the power was cut.
+/// Returns an ID for `dir` on this host that is stable across reboots.
 ///
 /// # Errors
-/// It is not there.
+/// `dir` does not exist.
 pub(super) fn place(dir: &Path) -> io::Result<String> {
     let named = |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", dir.display()));
     let dir = std::fs::canonicalize(dir).map_err(named)?;
-    // Where there is none, hosts are told apart by their directories alone.
+    // Without a machine ID, only the path distinguishes hosts.
     let host = std::fs::read("/etc/machine-id").unwrap_or_default();
     let sum = crc32c::crc32c(&host);
     let place = crc32c::crc32c(dir.as_os_str().as_encoded_bytes());
@@ -110,11 +108,11 @@ pub(super) fn place(dir: &Path) -> io::Result<String> {
 }
 
 pub trait Promise {
-    /// Every record up to `number` was synced.
+    /// Reports that all records up to and including `number` are synced.
     fn promise(&mut self, number: u64) -> io::Result<()>;
 }
 
-/// A file on the disk, with what makes its writes durable.
+/// The record file and its sync method.
 #[derive(Debug)]
 pub struct Disk {
     file: File,
@@ -138,7 +136,7 @@ impl Medium for Disk {
     }
 }
 
-/// Makes the file of records anew, written in full and synced with its name.
+/// Recreates and prefills the record file, then syncs it and its directory.
 pub(super) fn create(dir: &Path, sync: Sync) -> io::Result<(RunId, Disk)> {
     let path = dir.join(FILE);
     let named = |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", path.display()));
@@ -161,7 +159,7 @@ pub(super) fn create(dir: &Path, sync: Sync) -> io::Result<(RunId, Disk)> {
     Ok((run, Disk { file, sync }))
 }
 
-/// Writes record after record, promises each, and returns the last one's number.
+/// Writes, syncs and promises one record at a time. Returns the last record number.
 pub fn promise_all(
     run: RunId,
     medium: &mut impl Medium,
@@ -181,11 +179,11 @@ pub fn promise_all(
     Ok(number)
 }
 
-/// Promised records that are not there.
+/// Promised records that are missing or corrupt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lost {
     pub numbers: Vec<u64>,
-    /// How many were looked at: older ones were written over by later ones.
+    /// Number of records checked. Older ones have been overwritten in the ring.
     pub checked: u64,
     /// The last record found, promised or not; 0 if there is none.
     pub last: u64,
@@ -210,16 +208,16 @@ impl Lost {
     }
 }
 
-/// The oldest record that must still be there: the one under way at the cut may have damaged the
-/// one before.
+/// The oldest record that must have survived. The write in flight at the power cut may have damaged
+/// its predecessor.
 fn first_checked(promised: u64) -> u64 {
     (promised + 2).saturating_sub(SLOTS).max(1)
 }
 
-/// Looks for every record of `run` up to `promised`.
+/// Verifies the records of `run` up to `promised` that are still in the ring.
 ///
 /// # Errors
-/// When the medium cannot be read; what is missing or damaged is lost and no error.
+/// The medium cannot be read. Missing or corrupt records are reported in the result instead.
 pub fn check(medium: &mut impl Medium, run: RunId, promised: u64) -> io::Result<Lost> {
     let mut lost = Lost {
         numbers: Vec::new(),
@@ -233,7 +231,7 @@ pub fn check(medium: &mut impl Medium, run: RunId, promised: u64) -> io::Result<
             false => lost.numbers.push(number),
         }
     }
-    // One more may have been durable before its promise arrived.
+    // The next record may have become durable before its promise reached the observer.
     if lost.last == promised && is_there(medium, run, promised + 1)? {
         lost.last += 1;
     }

@@ -1,4 +1,4 @@
-//! Played disks whose power is cut: an honest one keeps every promise, a lying one is found out.
+//! Simulated power cuts: a correct disk passes and one that ignores syncs is detected.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -9,12 +9,12 @@ use super::record::*;
 use super::wire::{Observer, Told, ask_latest};
 use super::*;
 
-/// A disk that loses what was not synced, as far as it says the truth.
+/// A simulated disk with a volatile write cache.
 #[derive(Default)]
 struct Played {
     durable: BTreeMap<u64, Vec<u8>>,
     cache: BTreeMap<u64, Vec<u8>>,
-    /// Syncs that it only says it did, from this one on.
+    /// From this sync on, syncs return success without flushing.
     lies_from: Option<u64>,
     syncs: u64,
     /// The sync that fails.
@@ -22,7 +22,7 @@ struct Played {
 }
 
 impl Played {
-    /// The power goes; a write under way leaves half of itself.
+    /// Cuts the power. Only the first sector of the in-flight write `torn` persists.
     fn cut(&mut self, torn: Option<(u64, Vec<u8>)>) {
         self.cache.clear();
         if let Some((at, record)) = torn {
@@ -77,7 +77,7 @@ impl Promise for Heard {
 
 const RUN: RunId = RunId(7);
 
-/// Writes so many records, with one more under way at the cut, and checks.
+/// Writes `records` records, cuts the power during the next write, and verifies.
 fn cut_after(records: u64, mut disk: Played) -> Lost {
     let mut heard = Heard::default();
     promise_all(RUN, &mut disk, Some(records), &mut heard, || false).unwrap();
@@ -118,7 +118,7 @@ fn a_disk_that_lies_about_syncs_is_found_out() {
     assert_eq!(lost.numbers, (501..=1000).collect::<Vec<_>>());
     let words = lost.in_words(RUN, 1000);
     assert!(words.contains("500 of 1000"), "{words}");
-    // Also one that lies about the very last only.
+    // Ignoring only the last sync is detected too.
     let lies_from = Some(1000);
     let lost = cut_after(
         1000,
@@ -150,7 +150,7 @@ fn a_record_of_an_earlier_run_or_slot_is_not_taken_for_the_promised_one() {
     })
     .unwrap();
     assert_eq!(check(&mut disk, RUN, 10).unwrap().numbers.len(), 10);
-    // The same slot, one turn of the ring earlier.
+    // The slot holds a stale record from the previous pass over the ring.
     let lost = check(&mut disk, RunId(6), SLOTS + 5).unwrap();
     assert!(
         lost.numbers.contains(&(SLOTS + 5)),

@@ -1,6 +1,6 @@
-//! The protocol of writer, observer and verifier: lines of text over TCP. The writer sends `run ID
-//! PLACE`, then `promised N` after each sync and waits for `ok`, so that a promise counts only when
-//! it was heard. The verifier asks `latest PLACE`, and is answered `promised ID N`.
+//! The line-based TCP protocol between writer, observer and verifier. The writer sends `run ID
+//! PLACE`, then `promised N` after each sync. It waits for `ok` each time, so a promise counts only
+//! once the observer has it. The verifier sends `latest PLACE` and receives `promised ID N`.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Write};
@@ -33,8 +33,8 @@ impl Lines {
             .write_all(format!("{line}\n").as_bytes())
     }
 
-    /// The next line; `None` when the other side has left. A line cut off by a time-out is kept
-    /// in `line` and goes on with the next call.
+    /// Reads a line into `line`, or returns `None` at EOF. After a timeout the partial line stays
+    /// in `line` and the next call continues it.
     pub(super) fn hear(&mut self, line: &mut String) -> io::Result<Option<()>> {
         let room = LINE_BYTES.saturating_sub(line.len() as u64);
         let mut limited = io::Read::take(&mut self.reader, room);
@@ -51,7 +51,7 @@ impl Lines {
     }
 }
 
-/// The observer, as the writer sees it.
+/// The writer's connection to the observer.
 pub(super) struct Told {
     lines: Lines,
     address: SocketAddr,
@@ -63,7 +63,7 @@ impl Told {
         Ok(Told { lines, address })
     }
 
-    /// A run begins, in a directory that [`super::record::place`] names.
+    /// Announces a new run in the directory identified by [`super::record::place`].
     pub(super) fn begin(&mut self, run: RunId, place: &str) -> io::Result<()> {
         self.exchange(&format!("run {run} {place}"))
     }
@@ -106,8 +106,8 @@ fn connect(address: SocketAddr) -> io::Result<Lines> {
     Lines::new(stream)
 }
 
-/// Asks the observer for the latest run in a directory and what it promised. The disk cannot tell:
-/// one that lost a whole run shows the one before.
+/// Queries the observer for the latest run in `place` and its last promise. The run ID cannot come
+/// from the disk, which shows the previous run if it lost the whole latest one.
 pub(super) fn ask_latest(address: SocketAddr, place: &str) -> io::Result<(RunId, u64)> {
     let mut lines = connect(address)?;
     lines.say(&format!("latest {place}"))?;
@@ -126,7 +126,7 @@ pub(super) fn ask_latest(address: SocketAddr, place: &str) -> io::Result<(RunId,
     })
 }
 
-/// Reads `RUN:NUMBER`.
+/// Parses `RUN:NUMBER`.
 pub(super) fn parse_promised(text: &str) -> io::Result<(RunId, u64)> {
     let parts = text.split_once(':');
     let parsed = parts.and_then(|(run, number)| run.parse().ok().zip(number.parse().ok()));
@@ -137,11 +137,11 @@ pub(super) fn parse_promised(text: &str) -> io::Result<(RunId, u64)> {
 const LOOK: Duration = Duration::from_millis(100);
 const CONNECTIONS_MAX: usize = 64;
 
-/// Listens, and keeps the last promise of each run.
+/// The server that tracks the last promise of each run.
 pub(super) struct Observer {
     listener: TcpListener,
     promises: Mutex<BTreeMap<RunId, u64>>,
-    /// The latest run of each place.
+    /// The latest run, by directory ID.
     latest: Mutex<BTreeMap<String, RunId>>,
     keep: Option<PathBuf>,
 }
@@ -168,7 +168,7 @@ impl Observer {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<RunId, u64>> {
-        // A map of numbers is whole at any time.
+        // A panic cannot leave this map inconsistent, so ignore poisoning.
         self.promises.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -176,7 +176,7 @@ impl Observer {
         self.latest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Serves until `is_over`; every connection has ended then.
+    /// Serves until `is_over` returns true, then joins all connection threads.
     pub(super) fn serve(&self, is_over: impl Fn() -> bool + Sync) -> io::Result<()> {
         thread::scope(|scope| {
             let mut running = Vec::new();
@@ -215,7 +215,7 @@ impl Observer {
                 }
                 Ok(None) => break,
                 Err(error) if is_time_out(&error) => {
-                    // A writer that falls silent may be the cut.
+                    // An idle writer may have lost power, so save its promises now.
                     if std::mem::take(&mut is_new) {
                         self.write_kept()?;
                     }

@@ -1,10 +1,10 @@
-//! What is recorded, and over which time.
+//! Tests of latency recording and of the measured interval.
 
 use std::time::{Duration, Instant};
 
 use super::Recorder;
 
-/// Operations that begin and end so many milliseconds after the zero.
+/// Records operations given as (start, end) in milliseconds after `zero`.
 fn recorded(zero: Instant, operations: &[(u64, u64)]) -> Recorder {
     let mut recorder = Recorder::new(zero);
     let at = |ms| zero + Duration::from_millis(ms);

@@ -1,4 +1,4 @@
-//! Which errors speak against a disk.
+//! Tests of which errors count as disk faults.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! The plots of a report.
+//! Plots for the `disk` report.
 
 use super::name;
 use crate::disk::case::{Case, Pattern};
@@ -8,7 +8,7 @@ use crate::disk::measure::Measurement;
 use crate::disk::plan::GROUPED;
 use crate::report::Plot;
 
-/// A series' name: with the disk's where there are several.
+/// A series label, prefixed with the disk name if there are several disks.
 fn label(disks: &[Judged], disk: &Judged, what: &str) -> String {
     match disks.len() {
         1 => what.to_owned(),
@@ -16,8 +16,7 @@ fn label(disks: &[Judged], disk: &Judged, what: &str) -> String {
     }
 }
 
-/// Latency curves of what a log waits for; with several disks fewer of each, so that they can be
-/// told apart.
+/// Latency curves of durable writes. Shows fewer per disk when comparing disks, to stay readable.
 pub(super) fn percentiles(disks: &[Judged]) -> Plot {
     let one = Case::new;
     let mut cases = vec![
@@ -82,7 +81,7 @@ pub(super) fn rates(disks: &[Judged]) -> Plot {
     }
 }
 
-/// The slowest durable write of each tenth of a second over the run, with stalls marked.
+/// Timeline of the slowest durable write per 100 ms, with stalls marked.
 pub(super) fn over_time(disks: &[Judged]) -> Plot {
     let (mut series, mut marks) = (Vec::new(), Vec::new());
     for disk in disks {
@@ -112,7 +111,7 @@ pub(super) fn over_time(disks: &[Judged]) -> Plot {
     }
 }
 
-/// From where on burst credits or fast cells were used up.
+/// Marks the period after burst credits or the fast cache were exhausted.
 fn ran_dry(long: &Exhaustion) -> Option<(f64, f64, String)> {
     let fell = format!("{} slowed down", long.what);
     Some((long.fell_at?, long.seconds, fell))

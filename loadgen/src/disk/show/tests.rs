@@ -1,4 +1,4 @@
-//! What a report says.
+//! Tests of the `disk` report's content.
 #![allow(clippy::unwrap_used)]
 
 use serde_json::json;
@@ -80,7 +80,7 @@ fn the_json_has_the_documented_keys() {
     for key in ["p99", "p999", "max"] {
         assert!(latency[key].is_number(), "{key}: {latency}");
     }
-    // A pattern with nothing beside it is there once.
+    // The variant with background load is not listed here.
     let quiet = disk["measurements"].as_array().unwrap();
     let etcd = quiet
         .iter()

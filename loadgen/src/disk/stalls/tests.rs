@@ -1,4 +1,4 @@
-//! Stalls: counted, joined, and their rhythm found.
+//! Tests of stall counting, merging and period detection.
 #![allow(clippy::unwrap_used)]
 
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use crate::disk::case::{Case, Pattern};
 use crate::disk::measure::Measurement;
 use crate::disk::recorder::Recorder;
 
-/// Stalls that begin and last so many milliseconds.
+/// Builds a measurement from (start, duration) pairs in milliseconds.
 fn with(case: Case, stalls: &[(u64, u64)]) -> Measurement {
     let zero = Instant::now();
     let mut recorder = Recorder::new(zero);

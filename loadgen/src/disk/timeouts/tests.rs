@@ -1,4 +1,4 @@
-//! Timeouts from tails.
+//! Tests of timeout derivation.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ fn a_fast_disk_keeps_the_defaults() {
 
 #[test]
 fn a_slow_tail_raises_both() {
-    // 2 x 101 ms, rounded up; ten heartbeats.
+    // The heartbeat is 2 x 101 ms rounded up, and the election timeout ten times that.
     let timeouts = from_ms(100, 300);
     assert_eq!((timeouts.heartbeat_ms, timeouts.election_ms), (250, 2500));
 }

@@ -1,4 +1,4 @@
-//! Which class a disk gets, and on which number.
+//! Tests of disk classification and of the reported limiting metric.
 #![allow(clippy::unwrap_used)]
 
 use super::{Class, by_etcd, by_stoa};
@@ -27,8 +27,8 @@ fn a_spinning_disk_is_refused_by_its_tail_and_the_number_is_named() {
 
 #[test]
 fn each_server_has_its_own_needs() {
-    // 400 writes a second with an even tail: enough for a medium etcd, whose bound for a busy
-    // cluster is 500; and for a large cluster of Stoa.
+    // 400 writes/s with a flat tail is medium for etcd, which needs 500 for large, but large for
+    // Stoa.
     let results = world::disk(Kind::Nvme, 2_500, 4_000);
     assert_eq!(by_etcd(&results).unwrap().class, Class::Medium);
     assert_eq!(by_stoa(&results).unwrap().class, Class::Large);
@@ -58,13 +58,13 @@ fn a_disk_is_judged_by_its_worst_time() {
         (judged.class().unwrap(), judged.reason())
     };
     let log = Case::new(Pattern::Etcd);
-    // It slowed down while it was measured.
+    // The disk slowed down during the run.
     let (found, reason) = class(&|results| {
         results.again.push(world::measured(log, &[30_000; 100]));
     });
     assert_eq!(found, Class::Unfit);
     assert!(reason.contains("33.3 1/s"), "{reason}");
-    // Writes took longer than a leader may be silent.
+    // Writes exceeded the election timeout.
     let (found, reason) = class(&|results| {
         let mut times = [60; 1000];
         times[500] = 1_600_000;
@@ -75,7 +75,7 @@ fn a_disk_is_judged_by_its_worst_time() {
     });
     assert_eq!(found, Class::Unfit);
     assert!(reason.contains("longest synced write"), "{reason}");
-    // One may be a pause of the machine, and a few that are slower by chance are no tail.
+    // A single long write may be a machine pause, and a few outliers do not count as the tail.
     let (found, reason) = class(&|results| {
         let mut times = [60; 1000];
         times[500] = 1_600_000;
@@ -86,7 +86,7 @@ fn a_disk_is_judged_by_its_worst_time() {
         results.again.push(world::measured(log, &times));
     });
     assert_eq!(found, Class::Xlarge, "{reason}");
-    // Its credits were used up.
+    // Burst credits ran out.
     for (last_per_second, wanted) in [(30.0, Class::Unfit), (100.0, Class::Medium)] {
         let (found, reason) = class(&|results| {
             results.exhaustion.push(Exhaustion {
@@ -137,7 +137,7 @@ fn a_run_ended_early_praises_no_disk_but_may_condemn_one() {
         judged.reason()
     );
     assert_eq!(early(8_300, 24_000).class(), Some(Class::Unfit));
-    // All numbers are there: what was left out beside them is not needed.
+    // An interrupted run still gets a class if all required metrics were measured.
     let mut results = world::disk(Kind::Nvme, 60, 200);
     results.is_partial = true;
     assert_eq!(Judged::new(results).class(), Some(Class::Xlarge));

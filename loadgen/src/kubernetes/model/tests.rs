@@ -1,4 +1,4 @@
-//! Rates and sizes of the model.
+//! Tests of the model's rates and sizes.
 use super::*;
 
 #[test]
@@ -9,7 +9,7 @@ fn the_largest_supported_cluster_is_as_its_thresholds_say() {
     assert!((model.changes - 20.0).abs() < 1e-9);
     let leases = model.writes()[0].2;
     assert!((485.0..=500.0).contains(&leases), "{leases}");
-    // 10 replaced pods a second, 19 writes each, beside leases and status.
+    // Excluding leases and node status: 10 replacements per second at 19 writes each.
     let rest = model.writes_per_second() - leases - 5000.0 / 300.0;
     assert!((rest - 190.0).abs() < 1e-6, "{rest}");
 }

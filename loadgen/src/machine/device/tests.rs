@@ -1,4 +1,4 @@
-//! Made-up `/sys` trees, and what is read from them.
+//! Tests against fake `/sys` trees.
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
@@ -14,7 +14,7 @@ fn put(root: &Path, path: &str, text: &str) {
     fs::write(path, text).unwrap();
 }
 
-/// A disk in `place`, with `number`, as the kernel lays it out.
+/// Creates the sysfs entries of a disk at `place` with device number `number`.
 fn disk(root: &Path, place: &str, number: &str, queue: &[(&str, &str)]) {
     for (name, value) in queue {
         put(root, &format!("{place}/queue/{name}"), value);

@@ -1,4 +1,4 @@
-//! Tests of how numbers are written.
+//! Tests of number formatting.
 
 use super::{bytes, count, is_numeric, latency, plain, rate, short};
 

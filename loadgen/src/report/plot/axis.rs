@@ -1,4 +1,4 @@
-//! Axes: where a value lies, which values get a line and a label, and the frame that they make.
+//! Plot axes: scaling, tick selection and the surrounding frame.
 
 use std::ops::RangeInclusive;
 
@@ -9,17 +9,17 @@ use super::svg::{LINE, Svg, text_width};
 pub(super) struct Axis {
     log: bool,
     values: (f64, f64),
-    /// Where the ends lie; set by [`Frame::new`].
+    /// Pixel coordinates of the two ends, set by [`Frame::new`].
     place: (f64, f64),
     ticks: Vec<Tick>,
 }
 
-/// A value with a line, and its label.
+/// The value and label of a grid line.
 type Tick = (f64, String);
 
 impl Axis {
-    /// From 0 (or `values.0`, where that is less) to a round number above all, in steps of which
-    /// there are at most `most`.
+    /// A linear axis that covers 0 and `values`, extended to round numbers, with about `most` steps
+    /// or fewer.
     pub(super) fn linear(values: (f64, f64), most: usize) -> Axis {
         let from = values.0.min(0.0);
         let to = if values.1 > from {
@@ -33,28 +33,29 @@ impl Axis {
         Axis::new(false, values, ticks(first..=last, step))
     }
 
-    /// From 0 to `to` in round steps of which there are at most `most`; to the next step where it
-    /// is near, so that a run of 59.9 s has a line at 60 s.
+    /// A linear axis from 0 to `to` with at most `most` round steps. It extends to a nearby tick,
+    /// so that a 59.9 s run gets a line at 60 s.
     pub(super) fn from_zero(to: f64, most: usize) -> Axis {
         let to = if to > 0.0 { to } else { 1.0 };
         let step = round_step(to / most as f64);
         let near = (to / step + 0.1).floor() * step;
         let to = to.max(near);
-        // A little more than the quotient, so that the last step is not lost to rounding.
+        // The epsilon keeps rounding error from dropping the last tick.
         let last = (to / step + 1e-9).floor() as i64;
         Axis::new(false, (0.0, to), ticks(0..=last, step))
     }
 
-    /// A log axis over values above 0, from and to a 1, 2 or 5 with zeros; at most `most` labels.
+    /// A log axis for positive values, with both ends on the 1-2-5 series and at most `most`
+    /// labels.
     pub(super) fn log(values: (f64, f64), most: usize, label: impl Fn(f64) -> String) -> Axis {
         let low = values.0.max(f64::MIN_POSITIVE);
         let high = values.1.max(low);
-        // Downwards and upwards by a hair, so that 0.1 + 0.2 does not cost a step.
+        // Shrink the range slightly so that floating-point error does not add a step.
         let (mut from, mut to) = (step_below(low * 1.0001), step_above(high * 0.9999));
         if to / from < 4.0 {
             (from, to) = (step_below(from * 0.6), step_above(to * 1.2));
         }
-        // All of 1, 2, 5 if they fit, else powers of ten, else every second or third power.
+        // Use the full 1-2-5 series if it fits, else powers of ten, else every nth power.
         let all: Vec<f64> = steps(from, to).collect();
         let mut chosen = all.clone();
         let mut every = 1;
@@ -83,7 +84,7 @@ impl Axis {
         }
     }
 
-    /// Where `value` lies; at an end if it is beyond.
+    /// Maps `value` to a pixel coordinate, clamped to the axis.
     pub(super) fn at(&self, value: f64) -> f64 {
         let (from, to) = self.values;
         let value = value.clamp(from, to);
@@ -101,12 +102,12 @@ fn ticks(steps: RangeInclusive<i64>, step: f64) -> Vec<Tick> {
     values.map(|value| (value, number::short(value))).collect()
 }
 
-/// The next 1, 2 or 5 with zeros that is not below `step`.
+/// Rounds `step` up to the 1-2-5 series.
 fn round_step(step: f64) -> f64 {
     step_above(step.max(1e-12) * 0.999_999)
 }
 
-/// All of 1, 2, 5 with zeros from `from` to `to`.
+/// The 1-2-5 series from `from` to `to`.
 fn steps(from: f64, to: f64) -> impl Iterator<Item = f64> {
     let first = from.log10().floor() as i32;
     let last = to.log10().ceil() as i32;
@@ -126,7 +127,7 @@ fn step_above(value: f64) -> f64 {
     fits.filter(|&v| v >= value).fold(10.0 * base, f64::min)
 }
 
-/// Two axes around the place where a plot's lines go.
+/// The two axes around a plot area.
 #[derive(Clone, Debug)]
 pub(super) struct Frame {
     pub x: Axis,
@@ -134,8 +135,8 @@ pub(super) struct Frame {
 }
 
 impl Frame {
-    /// Gives the axes their places in a drawing of `width` by `height`, with `lanes` lines of text
-    /// above the plot beside the ordinate's name.
+    /// Lays out the axes in a drawing of `size`, reserving `lanes` text rows above the plot in
+    /// addition to the y-axis label.
     pub(super) fn new(mut x: Axis, mut y: Axis, size: (f64, f64), lanes: usize) -> Frame {
         let (width, height) = size;
         let widest = |ticks: &[Tick]| {
@@ -149,7 +150,7 @@ impl Frame {
         Frame { x, y }
     }
 
-    /// Left, top, right and bottom of the place for lines.
+    /// Left, top, right and bottom edges of the plot area.
     pub(super) fn inner(&self) -> (f64, f64, f64, f64) {
         let ((left, right), (bottom, top)) = (self.x.place, self.y.place);
         (left, top, right, bottom)
@@ -167,7 +168,7 @@ impl Frame {
             let x = self.x.at(tick.0);
             svg.line((x, top), (x, bottom), "grid");
             let half = text_width(&tick.1) / 2.0;
-            // A label that would touch the one before is left out; its line stays.
+            // Skip a label that would overlap the previous one, but keep its grid line.
             if x - half >= free {
                 svg.text(x, bottom + LINE, "middle", "tick", &tick.1);
                 free = x + half + 4.0;

@@ -1,12 +1,11 @@
-//! One bar for each name, its value at its end. Each bar has its name beside it, so that nobody has
-//! to match colours with a legend.
+//! Horizontal bar charts. Each bar is labelled with its name and value, so no legend is needed.
 
 use super::svg::{LINE, Svg, fitted, text_width};
 use super::{COLOURS, Form, empty};
 use crate::report::number;
 
 const ROW: f64 = 24.0;
-/// More of them above a group but the first.
+/// Extra pixels between groups.
 const GAP: f64 = 8.0;
 const BAR: f64 = 16.0;
 
@@ -21,7 +20,8 @@ enum Row<'a> {
     },
 }
 
-/// Groups of one bar each of the same name need no headings: their bars are called as they are.
+/// Flattens groups into rows. If every group has just one bar and these share a name, the group
+/// names label the bars and there are no headings.
 fn rows(groups: &Groups) -> Vec<Row<'_>> {
     let single = groups.iter().all(|(_, bars)| {
         let same = |name: &str| groups[0].1.first().is_some_and(|first| first.0 == name);
@@ -97,7 +97,7 @@ pub(super) fn draw(form: Form, title: &str, label: &str, groups: &Groups) -> Str
         let baseline = y + ROW / 2.0 + 4.0;
         match row {
             Row::Heading(text) => {
-                // On its own ground, since the base line of the bars passes behind it.
+                // Mask the axis line where it would cross the heading.
                 svg.rect((left - 1.0, y), (2.0, ROW), "ground", "");
                 svg.text(2.0, baseline, "start", "head", &fitted(text, width - 8.0));
             }

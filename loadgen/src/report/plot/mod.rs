@@ -1,12 +1,12 @@
-//! Plots as SVG that the page's style sheet colours. Called by `html`.
+//! Renders plots for `html` as SVG, coloured by the page's style sheet.
 //!
-//! Own code and no crate, after a look at those there are: `plotters` draws with fixed colours (a
-//! page could not follow a reader's dark mode), without a `viewBox` and without fonts it guesses
-//! the size of text; its log axis knows no percentiles. `charts-rs` and the like bring fonts and a
-//! rasteriser. What is needed here are lines, bars and two kinds of axis.
+//! This is hand-written because it needs only lines, bars and two kinds of axis, and existing
+//! crates fit badly. `plotters` uses fixed colours (no dark mode), emits no `viewBox`, guesses text
+//! sizes without fonts and has no percentile axis. `charts-rs` and similar crates pull in fonts and
+//! a rasteriser.
 //!
-//! Each plot is drawn twice, for a desktop and for a phone, since text that shrinks with its plot
-//! cannot be read on a phone; the page shows the one that fits.
+//! Each plot is rendered at desktop and at phone width, because scaled-down text is unreadable. The
+//! page shows whichever fits.
 
 mod axis;
 mod bars;
@@ -24,26 +24,26 @@ use svg::Svg;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Figure {
     pub title: String,
-    /// The drawing for a desktop: SVG.
+    /// SVG for desktop screens.
     pub wide: String,
-    /// The drawing for a phone: SVG.
+    /// SVG for phone screens.
     pub narrow: String,
     pub legend: Vec<Key>,
     pub marks: Vec<String>,
-    /// How many marked spans there are; not all may be listed.
+    /// Total number of marked intervals. `marks` may be truncated.
     pub marks_total: usize,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Key {
-    /// A short piece of the line: SVG.
+    /// SVG sample of the line style.
     pub swatch: String,
     pub name: String,
-    /// More about it, such as its maximum.
+    /// Extra detail, such as the series' maximum.
     pub note: String,
 }
 
-/// For a desktop, and for a phone.
+/// Desktop or phone layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     Wide,
@@ -58,7 +58,7 @@ impl Form {
         }
     }
 
-    /// Units from top to bottom where the content does not say.
+    /// Default height in SVG units, for plots not sized by their content.
     fn height(self) -> f64 {
         match self {
             Form::Wide => 340.0,
@@ -117,12 +117,12 @@ impl Plot {
 const COLOURS: usize = 8;
 const DASHES: usize = 4;
 
-/// The classes of line `i`: colour and dashes. 24 lines differ in colour, dashes or marker.
+/// CSS classes for the colour and dashes of line `i`. With markers there are 24 distinct styles.
 fn line_class(i: usize) -> String {
     format!("line c{} d{}", i % COLOURS, i % DASHES)
 }
 
-/// A piece of line `i` with its marker, for a legend.
+/// The legend sample for line `i`.
 fn swatch(i: usize) -> String {
     let mut svg = Svg::new(34.0, 12.0, "");
     svg.path("M1,6 L33,6", &line_class(i));
@@ -130,7 +130,7 @@ fn swatch(i: usize) -> String {
     svg.finish()
 }
 
-/// A drawing that says that there is nothing to draw.
+/// The placeholder for a plot without data.
 fn empty(form: Form, title: &str) -> String {
     let mut svg = Svg::new(form.width(), 60.0, title);
     svg.text(

@@ -1,4 +1,4 @@
-//! Latency against the percentile, both on log axes: how long the slowest of so many took.
+//! Plots latency by percentile, with both axes logarithmic.
 
 use std::fmt::Write as _;
 
@@ -9,7 +9,7 @@ use super::svg::{Svg, fitted};
 use super::{Form, Key, empty, line_class, swatch};
 use crate::report::number;
 
-/// The percentiles with a label. One place to the right the requests above it are a tenth.
+/// The labelled percentiles. Each unit to the right shrinks the remaining tail tenfold.
 const LABELS: [(f64, &str); 7] = [
     (0.0, "0"),
     (50.0, "50"),
@@ -37,12 +37,12 @@ pub(super) fn legend(series: &Series) -> Vec<Key> {
     series.iter().enumerate().map(key).collect()
 }
 
-/// Where a percentile lies: powers of ten of 1/(1-p).
+/// The x coordinate of a percentile: `log10(1 / (1 - p))`.
 fn place(percentile: f64) -> f64 {
     -(1.0 - percentile / 100.0).log10()
 }
 
-/// Series without a measurement are left out.
+/// Skips empty series.
 pub(super) fn draw(form: Form, title: &str, series: &Series) -> String {
     let measured = || series.iter().map(|(_, h)| h).filter(|h| !h.is_empty());
     let Some(most) = measured().map(|h| h.len()).max() else {
@@ -50,7 +50,7 @@ pub(super) fn draw(form: Form, title: &str, series: &Series) -> String {
     };
     let low = measured().map(|h| h.min().max(1)).min().unwrap_or(1) as f64;
     let high = measured().map(|h| h.max()).max().unwrap_or(1) as f64;
-    // Only as far to the right as somebody has measurements.
+    // Extend the axis only as far as the largest sample can resolve.
     let end = (most as f64).log10().ceil().clamp(2.0, 5.0);
     let labels: Vec<_> = LABELS
         .iter()
@@ -74,7 +74,7 @@ pub(super) fn draw(form: Form, title: &str, series: &Series) -> String {
 
 fn line(svg: &mut Svg, frame: &Frame, i: usize, name: &str, of: (&Histogram<u64>, f64)) {
     let (histogram, end) = of;
-    // Beyond the share of a single measurement there is nothing but the maximum.
+    // Stop where the tail is a single sample. Beyond that every percentile is the maximum.
     let last = (histogram.len() as f64).log10().min(end);
     let value = |x: f64| histogram.value_at_quantile(1.0 - 10f64.powf(-x));
     let at = |x: f64| (frame.x.at(x), frame.y.at(value(x) as f64));

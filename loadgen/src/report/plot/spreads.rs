@@ -1,5 +1,5 @@
-//! A marker for each name with the span around it, on a log axis: of ratios, twice as much and half
-//! as much lie equally far from 1.
+//! Plots markers with min-max ranges. The axis is logarithmic so that ratios of 2 and 1/2 are
+//! equally far from 1.
 
 use super::axis::{Axis, Frame};
 use super::svg::{LINE, Svg, text_width};
@@ -7,14 +7,14 @@ use super::{COLOURS, Form, Key, empty};
 use crate::report::{Spread, number};
 
 const SPAN: f64 = 15.0;
-/// More of them between two rows.
+/// Extra space between rows.
 const GAP: f64 = 10.0;
 const LABELS: usize = 7;
 const AIM: f64 = 6.0;
 
 type Series = [(String, Vec<Spread>)];
 
-/// The names of the series, where there are several.
+/// Empty unless there are several series.
 pub(super) fn legend(series: &Series) -> Vec<Key> {
     let key = |(i, (name, _)): (usize, &(String, _))| Key {
         swatch: swatch(i),
@@ -25,7 +25,7 @@ pub(super) fn legend(series: &Series) -> Vec<Key> {
     all.map(key).collect()
 }
 
-/// A span with its marker, for the legend; without dashes, which a short span has no room for.
+/// The legend sample. Ranges are drawn solid because they can be too short for dashes.
 fn swatch(i: usize) -> String {
     let mut svg = Svg::new(34.0, 12.0, "");
     svg.line((1.0, 6.0), (33.0, 6.0), &span_class(i));
@@ -42,7 +42,7 @@ fn has_place(spread: &&Spread) -> bool {
     ends.iter().all(|end| end.is_finite() && *end > 0.0)
 }
 
-/// What is not above 0 has no place on the axis and is left out.
+/// Skips non-positive values, which a log axis cannot show.
 pub(super) fn draw(form: Form, title: &str, label: &str, series: &Series) -> String {
     let all = || {
         series
@@ -60,7 +60,7 @@ pub(super) fn draw(form: Form, title: &str, label: &str, series: &Series) -> Str
         return empty(form, title);
     }
     let ends = || all().flat_map(|s| [s.lowest, s.highest].into_iter().chain(s.aim));
-    // 1 is always there: it is what everything is held against.
+    // Always include the baseline of 1.
     let (low, high) = (ends().fold(1.0, f64::min), ends().fold(1.0, f64::max));
     let value = |spread: &Spread| number::short(spread.middle);
     let values = all().map(|spread| text_width(&value(spread)));

@@ -1,4 +1,4 @@
-//! The few shapes of SVG that the plots need, with every text escaped.
+//! A minimal SVG writer. All text is escaped.
 
 use std::fmt::Write as _;
 
@@ -6,7 +6,7 @@ use askama::filters::{Escaper, Html};
 
 use super::COLOURS;
 
-/// Units from one baseline to the next; the style sheet sets text in 12 of them.
+/// Line height in SVG units. The style sheet sets a font size of 12.
 pub(super) const LINE: f64 = 16.0;
 const MARKERS: usize = 6;
 
@@ -15,8 +15,8 @@ pub(super) struct Svg {
 }
 
 impl Svg {
-    /// A drawing of `width` by `height` units that fills the width it is given. A reader who
-    /// cannot see it hears `title`; without one it is passed over.
+    /// Starts a `width` by `height` drawing that scales to its container. `title` is the screen
+    /// reader label; an empty one hides the drawing from screen readers.
     pub(super) fn new(width: f64, height: f64, title: &str) -> Svg {
         let mut svg = Svg {
             out: String::with_capacity(8 << 10),
@@ -37,7 +37,7 @@ impl Svg {
     }
 
     fn escaped(&mut self, text: &str) {
-        // A string takes whatever is written.
+        // Writing to a `String` cannot fail.
         let _ = Html.write_escaped_str(&mut self.out, text);
     }
 
@@ -53,7 +53,7 @@ impl Svg {
         let _ = write!(self.out, "<path class=\"{class}\" d=\"{commands}\"/>");
     }
 
-    /// A box from its upper left corner, with a text that a pointer brings up.
+    /// Draws a rectangle with its top left corner at `at` and the tooltip `says`.
     pub(super) fn rect(&mut self, at: (f64, f64), size: (f64, f64), class: &str, says: &str) {
         let ((x, y), (width, height)) = (at, size);
         let _ = write!(
@@ -65,7 +65,7 @@ impl Svg {
         self.out.push_str("</rect>");
     }
 
-    /// Text whose baseline's `anchor` (`start`, `middle`, `end`) is at a place.
+    /// Draws text with its baseline at `y` and its `anchor` (`start`, `middle`, `end`) at `x`.
     pub(super) fn text(&mut self, x: f64, y: f64, anchor: &str, class: &str, text: &str) {
         let _ = write!(
             self.out,
@@ -75,7 +75,7 @@ impl Svg {
         self.out.push_str("</text>");
     }
 
-    /// The marker of line `i`, with a text that a pointer brings up.
+    /// Draws the marker of line `i` with the tooltip `says`.
     pub(super) fn marker(&mut self, i: usize, x: f64, y: f64, says: &str) {
         let (a, b) = (3.2, 4.2);
         let shape = match i % MARKERS {
@@ -113,7 +113,7 @@ impl Svg {
     }
 }
 
-/// Units that a text of the usual size takes at most in the wide fonts among the usual ones.
+/// Upper estimate of the width of `text` at the default size in common fonts.
 pub(super) fn text_width(text: &str) -> f64 {
     text.chars()
         .map(|c| match c {
@@ -121,14 +121,14 @@ pub(super) fn text_width(text: &str) -> f64 {
             'i' | 'j' | 'l' | '.' | ',' | ':' | ';' | '\'' | '|' | ' ' | '!' => 4.5,
             c if c.is_ascii_uppercase() => 9.2,
             c if c.is_ascii() => 7.7,
-            // Ideographs are as wide as they are high.
+            // Ideographs are full-width.
             c if u32::from(c) >= 0x1100 => 12.5,
             _ => 8.5,
         })
         .sum()
 }
 
-/// `text`, cut so that it takes at most `most` units; a cut is shown by an ellipsis.
+/// Truncates `text` with an ellipsis to fit a width of `most`.
 pub(super) fn fitted(text: &str, most: f64) -> String {
     if text_width(text) <= most {
         return text.to_owned();

@@ -1,4 +1,4 @@
-//! Tests of axes and lines; how plots look is seen by tests/cases/loadgen_report.rs in a browser.
+//! Tests of axes and lines. tests/cases/loadgen_report.rs checks the rendering in a browser.
 #![allow(clippy::unwrap_used)]
 
 use super::Figure;
@@ -9,7 +9,7 @@ fn figure(plot: &Plot) -> Figure {
     plot.figure()
 }
 
-/// The labels of a drawing in their order.
+/// Extracts the text labels in document order.
 fn texts(svg: &str) -> Vec<&str> {
     let parts = svg.split("<text").skip(1);
     let inner = |part: &'_ str| {
@@ -114,7 +114,7 @@ fn a_peak_among_many_points_is_drawn() {
     points[54_321].1 = 1000.0;
     let drawn = timeline(false, points, Vec::new());
     assert!(drawn.wide.len() < 60_000, "{} bytes", drawn.wide.len());
-    // Only one point is as high as the plot's upper edge, where 1000 is.
+    // Exactly one point reaches the top grid line, at 1000.
     let top = drawn.wide.split("class=\"grid\" d=\"M").skip(1);
     let heights = top.filter_map(|line| line.split([',', ' ']).nth(1));
     let highest = heights
@@ -187,7 +187,7 @@ fn the_end_of_a_run_has_a_line_where_a_round_time_is_near() {
     assert!(!texts(&drawn.wide).contains(&"60"));
 }
 
-/// Where markers lie from left to right, by the first number of their path.
+/// Extracts each marker's x coordinate, the first number in its path.
 fn markers(svg: &str) -> Vec<f64> {
     let dots = svg.split("<path class=\"dot").skip(1);
     let first = |dot: &str| {
@@ -225,7 +225,7 @@ fn spreads_lie_on_a_log_axis_with_1_on_it() {
     };
     let drawn = plot(series);
     let places = markers(&drawn.wide);
-    // What is not above 0 has no place; twice as much is as far each time.
+    // Non-positive values are skipped, and each doubling covers the same distance.
     assert_eq!(places.len(), 3);
     let steps = [places[1] - places[0], places[2] - places[1]];
     assert!(

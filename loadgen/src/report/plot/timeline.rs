@@ -1,4 +1,4 @@
-//! Something over time, with spans marked such as stalls.
+//! Time series plots with highlighted intervals, such as stalls.
 
 use std::fmt::Write as _;
 
@@ -9,16 +9,16 @@ use crate::report::number;
 
 const MARKERS: usize = 8;
 const LARGEST: f64 = 1e15;
-/// Marked spans that are listed; the rest is only counted.
+/// Maximum number of marks listed. The rest are only counted.
 const LISTED: usize = 200;
-/// Least width of a marked span: a stall of milliseconds in a run of minutes has to be seen.
+/// Minimum width of a mark, so that a stall of milliseconds is visible in a run of minutes.
 const WIDTH: f64 = 1.6;
 
 type Series = (String, Vec<(f64, f64)>);
-/// From, to (seconds), and what happened.
+/// Start and end in seconds, and a label.
 type Mark = (f64, f64, String);
 
-/// The unit in which times are labelled: its name, its sign behind a number, and its seconds.
+/// A time unit: name, symbol and length in seconds.
 type Unit = (&'static str, &'static str, f64);
 
 /// See [`crate::report::Plot::Timeline`].
@@ -26,7 +26,7 @@ pub(super) struct Timeline<'a> {
     label: &'a str,
     log: bool,
     series: &'a [Series],
-    /// In the order of time, those left out whose times are none.
+    /// Sorted by start. Marks with invalid times are dropped.
     marks: Vec<&'a Mark>,
     unit: Unit,
     /// Seconds from the start to the last point or mark.
@@ -81,7 +81,7 @@ impl Timeline<'_> {
         self.series.iter().enumerate().map(key).collect()
     }
 
-    /// A time in the unit, without its sign.
+    /// Formats a time in the plot's unit, without the symbol.
     fn time(&self, seconds: f64) -> String {
         number::plain(seconds / self.unit.2)
     }
@@ -91,7 +91,7 @@ impl Timeline<'_> {
         all.copied().filter(|&point| self.is_drawable(point))
     }
 
-    /// What lies beyond [`LARGEST`] is taken for a fault of whoever measured, as is no number.
+    /// Treats NaN and values beyond [`LARGEST`] as measurement errors.
     fn is_drawable(&self, (x, y): (f64, f64)) -> bool {
         let has_place = !self.log || y >= 1.0 / LARGEST;
         (0.0..=LARGEST).contains(&x) && y.abs() <= LARGEST && has_place
@@ -133,7 +133,7 @@ impl Timeline<'_> {
         let columns = (right - left).ceil() as usize;
         let at = |x: f64, y: f64| (frame.x.at(x / self.unit.2), frame.y.at(y));
         let mut commands = String::new();
-        // A value that is none makes a gap.
+        // An invalid point leaves a gap in the line.
         for run in points.split(|&point| !self.is_drawable(point)) {
             for (n, (x, y)) in thinned(run, columns).into_iter().enumerate() {
                 let (x, y) = at(x, y);
@@ -145,7 +145,7 @@ impl Timeline<'_> {
         let drawable: Vec<_> = points.iter().filter(|&&p| self.is_drawable(p)).collect();
         let every = drawable.len().div_ceil(MARKERS).max(1);
         let name = fitted(name, 400.0);
-        // Each line's markers at other times, so that they do not lie on each other.
+        // Stagger the markers of adjacent series so that they do not overlap.
         for &&(x, y) in drawable.iter().skip(every / 2 * (i % 2)).step_by(every) {
             let (value, time) = (number::plain(y), self.time(x));
             let says = format!("{name}: {value} at {time} {}", self.unit.1);
@@ -154,10 +154,10 @@ impl Timeline<'_> {
         }
     }
 
-    /// Spans behind the lines, and above the plot what they are where there is room.
+    /// Draws the marks behind the lines, with labels above the plot where they fit.
     fn draw_marks(&self, svg: &mut Svg, frame: &Frame) {
         let (left, top, right, bottom) = frame.inner();
-        // Spans that would lie on each other are one, or many faint ones would add up.
+        // Merge overlapping marks, or their translucent fills would add up.
         let mut drawn: Vec<(f64, f64, String)> = Vec::new();
         let mut free = left;
         for mark in &self.marks {
@@ -183,7 +183,7 @@ impl Timeline<'_> {
         }
     }
 
-    /// Each marked span in a line, but not more than somebody might read.
+    /// Describes up to `LISTED` marks, one per line.
     fn listed(&self) -> Vec<String> {
         let listed = self.marks.iter().take(LISTED).map(|mark| self.words(mark));
         let mut listed: Vec<String> = listed.collect();
@@ -205,8 +205,7 @@ impl Timeline<'_> {
     }
 }
 
-/// Of points in the order of time at most about two for each of `columns`: the lowest and the
-/// highest, so that no peak is lost.
+/// Downsamples time-ordered points to the minimum and maximum of each column, preserving peaks.
 fn thinned(points: &[(f64, f64)], columns: usize) -> Vec<(f64, f64)> {
     let (Some(first), Some(last)) = (points.first(), points.last()) else {
         return Vec::new();

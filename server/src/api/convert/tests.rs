@@ -1,4 +1,4 @@
-//! What messages mean, in the corners.
+//! Edge cases of request conversion.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
@@ -93,7 +93,7 @@ fn a_watch_without_a_key_begins_at_the_lowest() {
     );
 }
 
-/// A transaction with everything in it that can be.
+/// A transaction that contains every kind of operation.
 fn transaction() -> pb::TxnRequest {
     use pb::compare::TargetUnion;
     use pb::request_op::Request;

@@ -1,4 +1,4 @@
-//! Requests and what their answers may take.
+//! Tests of response size estimates.
 #![allow(clippy::unwrap_used)]
 
 use prost::Message;

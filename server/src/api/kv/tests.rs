@@ -1,4 +1,4 @@
-//! Streamed ranges over a made-up store: all parts together are the whole answer.
+//! RangeStream over a fake store: the parts must add up to the full response.
 #![allow(clippy::unwrap_used)]
 
 use std::cell::RefCell;
@@ -120,7 +120,7 @@ fn sorts_and_filters_are_unimplemented_and_counts_are_one_message() {
         let status = crate::testing::run(parts(request, 1, never, none)).unwrap_err();
         assert_eq!((status.code, &*status.message), (Code::Unimplemented, text));
     }
-    // A target without an order asks for none, and keys are in order as they are.
+    // Neither a target without an order nor ascending key order counts as a custom sort.
     let unsorted = RangeRequest {
         target: SortTarget::Create,
         ..span()

@@ -1,4 +1,4 @@
-//! How long a snapshot waits for its reader.
+//! Tests of the snapshot stall timeout.
 #![allow(clippy::unwrap_used)]
 
 use std::future::{pending, ready};

@@ -1,4 +1,4 @@
-//! The keys of the queue.
+//! Tests of the queue key format.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Whose turn it is, as keys come and go.
+//! The order in which waiters wake as keys are created and deleted.
 #![allow(clippy::unwrap_used)]
 
 use engine::event::{KeyValue, Previous};
@@ -60,7 +60,7 @@ fn the_oldest_has_its_turn_and_each_that_goes_lets_one_in() {
         (turn(&mut first), turn(&mut second)),
         (Some(Turn::Waited), None)
     );
-    // It joins before the list knows of its key.
+    // This waiter joins before the cache has seen its key.
     let mut third = join(&mut queue, 6);
     assert_eq!(turn(&mut third), None);
     queue.take(&[put("c", 6), gone("a", 7)]);
@@ -79,7 +79,7 @@ fn who_was_first_when_it_came_did_not_wait() {
     let mut first = join(&mut queue, 5);
     assert_eq!(turn(&mut first), Some(Turn::AtOnce));
     let mut later = join(&mut queue, 8);
-    // In one batch: by revision 8 nobody is before it any more.
+    // One batch, in which the predecessor is gone before revision 8.
     queue.take(&[gone("a", 7), put("b", 8), put("c", 9)]);
     assert_eq!(turn(&mut later), Some(Turn::AtOnce));
 }

@@ -1,4 +1,4 @@
-//! Carrying a watch stream over a real connection, with a made-up hub behind it.
+//! Watch streams over a real connection, backed by a fake hub.
 #![allow(clippy::unwrap_used)]
 
 use std::cell::{Cell, RefCell};
@@ -17,12 +17,12 @@ use crate::grpc::wire::HeaderBase;
 use crate::grpc::{Limits, Metadata, Method, Reply, Service};
 use crate::testing::{self, Server, WATCH, call, framed, settle};
 
-/// A hub that answers as told, and notes what it was asked.
+/// A fake hub that records requests and returns scripted responses.
 #[derive(Default)]
 struct Script {
     asked: RefCell<Vec<String>>,
     output: RefCell<VecDeque<Response>>,
-    /// Gives events without end.
+    /// Produces an endless stream of events.
     flood: Cell<bool>,
     given: Cell<usize>,
     waker: Cell<Option<Waker>>,
@@ -166,7 +166,7 @@ fn requests_go_in_and_responses_come_out_in_order() {
         send.send_data(ask(RequestUnion::CancelRequest(cancel)), false)
             .unwrap();
         settle().await;
-        // Who has said his last goes on listening.
+        // A client that has half-closed still gets responses.
         send.send_data(Bytes::new(), true).unwrap();
         settle().await;
         script.say(8, events(10));

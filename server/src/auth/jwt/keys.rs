@@ -1,4 +1,4 @@
-//! The keys of tokens, off PEM files as openssl writes them.
+//! JWT keys, loaded from PEM files as written by OpenSSL.
 
 use std::fmt;
 use std::path::Path;
@@ -12,7 +12,7 @@ use x509_parser::x509::SubjectPublicKeyInfo;
 
 use crate::config::auth::JwtConfig;
 
-/// How a method signs and checks.
+/// The signing and verification algorithms of a `sign-method`.
 #[derive(Clone, Copy)]
 enum Method {
     Secret(hmac::Algorithm),
@@ -23,7 +23,7 @@ enum Method {
     Curve(
         &'static signature::EcdsaSigningAlgorithm,
         &'static signature::EcdsaVerificationAlgorithm,
-        /// The curve, as it stands in front of a private key (RFC 5958).
+        /// The algorithm identifier that precedes a PKCS #8 private key (RFC 5958).
         &'static [u8],
     ),
     Edwards,
@@ -70,7 +70,7 @@ impl Method {
         })
     }
 
-    /// What signs, of a file as openssl writes it.
+    /// Builds a signer from the contents of a private key or secret file.
     fn signer(self, pem: &[u8]) -> Result<Signer, String> {
         let rejected = |error: ring::error::KeyRejected| error.to_string();
         if let Self::Secret(algorithm) = self {
@@ -114,10 +114,10 @@ impl Method {
     }
 }
 
-/// A private key of the older form (RFC 5915) in the one that names its curve outside.
+/// Wraps a SEC 1 private key (RFC 5915) in PKCS #8.
 fn with_curve(curve: &[u8], key: &[u8]) -> Vec<u8> {
     let sequence = |tag: u8, content: &[u8]| {
-        // Keys of these curves are longer than 127 bytes and shorter than 256 where it matters.
+        // DER needs the long length form above 127 bytes, which keys of these curves can exceed.
         let len = match u8::try_from(content.len()) {
             Ok(len @ ..=127) => vec![len],
             Ok(len) => vec![0x81, len],
@@ -134,7 +134,7 @@ fn read_pem(text: &[u8]) -> Result<(String, Vec<u8>), String> {
     Ok((pem.label, pem.contents))
 }
 
-/// What a file with a public key or a certificate says.
+/// Extracts the key bytes from a PEM public key or certificate.
 fn public_key(text: &[u8]) -> Result<Vec<u8>, String> {
     let (label, der) = read_pem(text)?;
     let bits = |info: &SubjectPublicKeyInfo<'_>| info.subject_public_key.data.to_vec();
@@ -169,7 +169,7 @@ impl Signer {
     }
 }
 
-/// What tokens are signed and checked with.
+/// The keys that sign and verify tokens.
 pub struct Keys {
     method: Method,
     signer: Option<Signer>,
@@ -184,7 +184,7 @@ impl fmt::Debug for Keys {
 
 impl Keys {
     /// # Errors
-    /// One line that names the file and what is wrong with it.
+    /// A one-line message naming the file and the problem.
     pub fn load(config: &JwtConfig) -> Result<Self, String> {
         let method = Method::named(&config.method)?;
         let read = |file: &Path| std::fs::read(file).map_err(|error| error.to_string());
@@ -215,7 +215,7 @@ impl Keys {
         })
     }
 
-    /// None where there is no key to sign with.
+    /// Signs `message`. `None` if there is no signing key.
     pub fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
         let random = SystemRandom::new();
         Some(match self.signer.as_ref()? {
@@ -231,7 +231,7 @@ impl Keys {
         })
     }
 
-    /// Whether the signature is one of `message` with these keys.
+    /// Whether `signature` is valid for `message`.
     pub fn is_signed(&self, message: &[u8], signature: &[u8]) -> bool {
         if let Some(Signer::Secret(key)) = &self.signer {
             return hmac::verify(key, message, signature).is_ok();

@@ -1,4 +1,4 @@
-//! Tokens with the keys that openssl makes, and those that are none.
+//! Tests of JWTs with OpenSSL-generated keys, and of invalid keys and tokens.
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;
@@ -26,7 +26,7 @@ fn config(dir: &Path, method: &str, public: Option<&str>, private: Option<&str>)
     }
 }
 
-/// Without the thread that looks after the files.
+/// Builds a `Jwt` without the key reload thread.
 fn jwt(config: JwtConfig) -> Jwt {
     let keys = Keys::load(&config).expect("they will do");
     Jwt {
@@ -88,7 +88,7 @@ fn every_method_takes_the_keys_that_openssl_makes() {
         assert_eq!((&*caller.user, caller.revision), ("a user", Some(7)));
         assert_eq!(own.caller_at(&token, 1060), None, "{method}: it is over");
         let Some(public) = public else { continue };
-        // Who has the public key alone checks, and makes none.
+        // The public key alone can verify tokens but not issue them.
         let other = jwt(config(dir, method, Some(public), None));
         assert!(other.caller_at(&token, 1000).is_some(), "{method}");
         assert_eq!(other.make_at("a user", 7, 1000), None);

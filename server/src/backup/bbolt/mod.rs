@@ -1,37 +1,37 @@
-//! The file format of bbolt, etcd's storage library: enough of it to write a whole file in one go
-//! and to read any file back. What etcd keeps in it is the affair of `etcd`.
+//! The file format of bbolt, etcd's storage library: enough to write a whole file in one pass and
+//! to read any file. The `etcd` module defines what etcd stores in it.
 //!
-//! A file is pages of one size. Numbers are little-endian.
+//! A file consists of equal-sized pages. Numbers are little-endian.
 //!
-//! | offset | bytes | field of a page |
+//! | offset | bytes | page field |
 //! |---|---|---|
-//! | 0 | 8 | its number |
+//! | 0 | 8 | page number |
 //! | 8 | 2 | kind: 1 branch, 2 leaf, 4 meta, 16 free list |
-//! | 10 | 2 | elements in it |
-//! | 12 | 4 | pages behind it that belong to it |
+//! | 10 | 2 | element count |
+//! | 12 | 4 | number of overflow pages |
 //! | 16 | | elements, then the bytes of keys and values |
 //!
-//! | bytes | field of a leaf's element | | bytes | field of a branch's element |
+//! | bytes | leaf element field | | bytes | branch element field |
 //! |---|---|---|---|---|
-//! | 4 | 1 if the value is a bucket | | 4 | where the key is |
-//! | 4 | where the key is, the value behind it | | 4 | length of the key |
-//! | 4 | length of the key | | 8 | page |
-//! | 4 | length of the value | | | |
+//! | 4 | 1 if the value is a bucket | | 4 | key offset |
+//! | 4 | key offset; the value follows the key | | 4 | key length |
+//! | 4 | key length | | 8 | child page |
+//! | 4 | value length | | | |
 //!
-//! Places count from the element's own start. A bucket's value is the number of its root page and
-//! a sequence, 8 bytes each; where that page is 0 a leaf page stands behind them.
+//! Key offsets are relative to the start of the element. A bucket's value is its root page number
+//! and a sequence, 8 bytes each. If the root page is 0, an inline leaf page follows.
 //!
-//! | offset | bytes | field of pages 0 and 1, behind the page's head |
+//! | offset | bytes | field of meta pages 0 and 1, after the page header |
 //! |---|---|---|
 //! | 0 | 4 | magic `0xED0CDAED` |
 //! | 4 | 4 | version, 2 |
-//! | 8 | 4 | size of a page |
+//! | 8 | 4 | page size |
 //! | 12 | 4 | flags |
-//! | 16 | 16 | the bucket of buckets: root page, sequence |
-//! | 32 | 8 | page of the free list |
-//! | 40 | 8 | pages in the file |
-//! | 48 | 8 | number of the transaction; the newer of both pages counts |
-//! | 56 | 8 | FNV-64a of the 56 bytes before |
+//! | 16 | 16 | root bucket: root page, sequence |
+//! | 32 | 8 | free list page |
+//! | 40 | 8 | number of pages in the file |
+//! | 48 | 8 | transaction ID; the meta page with the higher one is current |
+//! | 56 | 8 | FNV-64a of the preceding 56 bytes |
 
 mod reader;
 mod writer;
@@ -54,14 +54,14 @@ const LEAF: u16 = 2;
 const META: u16 = 4;
 const FREE_LIST: u16 = 16;
 const IS_BUCKET: u32 = 1;
-/// Pages 0 and 1, and the free list.
+/// Trees start after the two meta pages and the free list.
 const FIRST_TREE_PAGE: u64 = 3;
 
 pub type Pair<'a> = (&'a [u8], &'a [u8]);
 
 #[derive(Debug, thiserror::Error)]
 pub enum BoltError {
-    /// The file is no database of bbolt, or not any more.
+    /// The file is corrupt or not a bbolt database.
     #[error("{0}")]
     Damaged(String),
     #[error("{0}")]

@@ -1,6 +1,6 @@
-//! Opens a bbolt file, finds its buckets and walks their pairs in the order of keys, with one page
-//! of each level in memory. Every reference is checked before it is followed, and every length
-//! against the size of the file.
+//! Opens a bbolt file and iterates over its buckets in key order, keeping one page per tree level
+//! in memory. Every reference is validated before it is followed, and every length is checked
+//! against the file size.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -10,10 +10,10 @@ use super::{
     VERSION, damaged, fnv64a, u16_at, u32_at, u64_at,
 };
 
-/// Most bytes that one page with what belongs to it may take: a value of etcd's is far smaller.
+/// Maximum bytes of a page including its overflow pages. etcd's values are far smaller.
 const PAGE_SPAN_MAX: u64 = 1 << 30;
 
-/// Sizes of a page that bbolt uses.
+/// Accepted page sizes, in bytes.
 const PAGE_SIZES: std::ops::RangeInclusive<u64> = 512..=(1 << 20);
 
 pub trait Source {
@@ -46,9 +46,9 @@ pub struct Database<S> {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Bucket {
-    /// Below this page.
+    /// A tree rooted at this page.
     At(u64),
-    /// In the place where its page would be named.
+    /// A leaf page stored in the bucket's own value.
     Inline(Vec<u8>),
 }
 
@@ -100,7 +100,7 @@ impl<S: Source> Database<S> {
         })
     }
 
-    /// Bytes of the pages that are in use or free, without what a file may have behind them.
+    /// Size of all used and free pages, excluding any trailing bytes in the file.
     pub fn bytes(&self) -> u64 {
         self.pages * self.page_bytes
     }
@@ -182,7 +182,7 @@ fn bucket(value: &[u8]) -> Result<Bucket, BoltError> {
     }
 }
 
-/// The meta page at `at`, if there is a sound one.
+/// Reads the meta page at byte offset `at`. `None` if it is invalid.
 fn read_meta(source: &impl Source, len: u64, at: u64) -> Option<Meta> {
     let mut bytes = [0; HEAD_BYTES + META_BYTES];
     if at + bytes.len() as u64 > len {
@@ -204,19 +204,19 @@ fn read_meta(source: &impl Source, len: u64, at: u64) -> Option<Meta> {
     })
 }
 
-/// More levels than any file has: a page that is its own ancestor shows by it.
+/// Deeper than any valid tree; used to detect cycles.
 const DEPTH_MAX: usize = 40;
 
-/// A key, its value, and whether that is a bucket.
+/// A key, its value, and whether the value is a bucket.
 type Element<'a> = (&'a [u8], &'a [u8], bool);
 
 #[derive(Debug)]
 pub struct Cursor<'a, S> {
     database: &'a Database<S>,
-    /// From the root to the leaf, each with the next element to visit.
+    /// The pages from root to leaf, each with the next element to visit.
     stack: Vec<(Page, usize)>,
     last: Option<Vec<u8>>,
-    /// Pages visited; a sound tree has no more than the file.
+    /// Pages visited. For a valid tree this never exceeds the file's page count.
     visited: u64,
 }
 

@@ -1,4 +1,4 @@
-//! What is written is read back, whatever its size; what was changed or cut is refused.
+//! Round-trip tests at various sizes, and rejection of corrupt or truncated files.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
@@ -20,7 +20,7 @@ fn write(trees: [&Pairs; 3]) -> Vec<u8> {
         .collect();
     let mut writer = Writer::new(&sizes);
     let mut file = Vec::new();
-    // In another order than that of the names.
+    // Write the buckets out of name order.
     for place in [1, 0, 2] {
         writer.begin(NAMES[place], KEY_MAX);
         for (key, value) in trees[place] {
@@ -67,7 +67,7 @@ fn pairs(count: u32, value_len: impl Fn(u32) -> usize) -> Pairs {
 #[test]
 fn what_is_written_is_read_back() {
     let fan_out = writer::fan_out(KEY_MAX) as u32;
-    // With a value a page, so that the borders of branch pages are met with few pairs.
+    // One value per page, so few pairs are needed to reach the branch page boundaries.
     let borders = [
         1,
         2,
@@ -136,8 +136,8 @@ fn a_file_that_was_cut_is_refused() {
     assert!(error.contains("it is cut"), "{error}");
 }
 
-/// Damage in values is the hash's to find; here nothing may panic, hang or take memory without
-/// bounds, and keys rise in whatever is read.
+/// Detecting corrupt values is left to the file hash. The reader must not panic, hang or allocate
+/// without bound, and must return keys in ascending order.
 #[test]
 fn a_file_that_was_changed_is_refused_or_read_in_order() {
     let key = pairs(1200, |n| if n == 600 { 9000 } else { n as usize % 50 });
@@ -149,7 +149,7 @@ fn a_file_that_was_changed_is_refused_or_read_in_order() {
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1);
         let mut changed = file.clone();
-        // Heads and elements are where it matters: the first bytes of a page.
+        // Target the start of a page, which holds the header and the elements.
         let page = (state >> 33) as usize % (file.len() / PAGE_BYTES);
         let at = page * PAGE_BYTES + (state >> 20) as usize % 200;
         changed[at] ^= 1 << (state % 8);
@@ -169,7 +169,7 @@ fn a_file_that_was_changed_is_refused_or_read_in_order() {
     assert!(refused > 5000, "{refused} of 20000 were refused");
 }
 
-/// A page that names itself or its parent as a child ends the walk.
+/// A cycle in the tree fails the iteration.
 #[test]
 fn a_page_below_itself_is_refused() {
     let mut file = write([&Vec::new(), &pairs(400, |_| 3000), &Vec::new()]);

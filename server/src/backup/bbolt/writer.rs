@@ -1,17 +1,16 @@
-//! Writes a whole bbolt file from its first byte to its last: trees of pairs that come in the order
-//! of their keys, then the bucket of buckets. Memory holds one leaf and a page of each level. The
-//! position of its end stands at the start of the file, so the sizes of all trees are counted first
-//! ([`TreeSize`]).
+//! Writes a bbolt file sequentially: one tree per bucket, from pairs in key order, then the root
+//! bucket. Only one leaf and one page per level are held in memory. The meta pages at the start
+//! contain the file size, so all tree sizes must be computed first ([`TreeSize`]).
 
 use super::{
     BRANCH, ELEMENT_BYTES, FIRST_TREE_PAGE, FREE_LIST, HEAD_BYTES, IS_BUCKET, LEAF, MAGIC, META,
     META_BYTES, PAGE_BYTES, VERSION, fnv64a,
 };
 
-/// What a file begins with is written twice, as of two transactions; the later counts.
+/// Transaction IDs of the two meta pages. Readers use the higher one.
 const TRANSACTIONS: [u64; 2] = [2, 1];
 
-/// Writes one file. What is to go out next gathers until it is taken.
+/// Writes one file. Output is buffered until the caller takes it.
 #[derive(Debug)]
 pub struct Writer {
     out: Vec<u8>,
@@ -28,7 +27,7 @@ struct Tree {
     fill: Fill,
     leaf: Vec<Element>,
     data: Vec<u8>,
-    /// Children of the page that each level writes next: first key and page.
+    /// Per level, the children of the next branch page: first key and page number.
     levels: Vec<Vec<(Vec<u8>, u64)>>,
 }
 
@@ -39,7 +38,7 @@ struct Element {
     value_len: usize,
 }
 
-/// Pages of a file with these trees, in the order of their names.
+/// Total pages of a file with these trees, given in name order.
 pub fn file_pages(trees: &[(&'static [u8], u64)]) -> u64 {
     let mut root = TreeSize::new(32);
     trees.iter().for_each(|(name, _)| root.add(name.len(), 16));
@@ -47,8 +46,8 @@ pub fn file_pages(trees: &[(&'static [u8], u64)]) -> u64 {
 }
 
 impl Writer {
-    /// Begins the file that will have these trees with so many pages each ([`TreeSize`]), sorted by
-    /// name; they may be written in any order.
+    /// Starts a file. `trees` lists each tree's name and page count ([`TreeSize`]), sorted by name.
+    /// The trees may be written in any order.
     pub fn new(trees: &[(&'static [u8], u64)]) -> Self {
         assert!(trees.is_sorted_by(|a, b| a.0 < b.0), "buckets are sorted");
         let mut writer = Self {
@@ -70,8 +69,8 @@ impl Writer {
         self.pages * PAGE_BYTES as u64
     }
 
-    /// Takes up to `most` bytes of what was written, a multiple of [`PAGE_BYTES`]; `None` where
-    /// that is less than `least`.
+    /// Takes up to `most` bytes of output; `most` must be a multiple of [`PAGE_BYTES`]. `None` if
+    /// the buffer is empty or holds fewer than `least` bytes.
     pub fn take(&mut self, least: usize, most: usize) -> Option<Vec<u8>> {
         assert!(most.is_multiple_of(PAGE_BYTES), "whole pages are taken");
         if self.out.is_empty() || self.out.len() < least {
@@ -118,8 +117,8 @@ impl Writer {
         self.buckets.push((name, root));
     }
 
-    /// Ends the file. After an error it is not to be used: the trees had other sizes than were
-    /// announced.
+    /// Writes the root bucket. Fails if the tree sizes differed from those declared, in which case
+    /// the file is unusable.
     pub fn finish(&mut self) -> Result<(), &'static str> {
         let mut buckets = std::mem::take(&mut self.buckets);
         buckets.sort_unstable();
@@ -182,8 +181,8 @@ impl Writer {
         self.child(tree, 0, key, page);
     }
 
-    /// Takes a child into a level, and writes the level's page once two more are there than it
-    /// holds: one child alone in a page is more than bbolt bears when it merges pages.
+    /// Adds a child to a level. A branch page is written only once two further children are
+    /// pending, because bbolt's page merging cannot handle a branch with a single child.
     fn child(&mut self, tree: &mut Tree, level: usize, key: Vec<u8>, page: u64) {
         if tree.levels.len() == level {
             tree.levels.push(Vec::new());
@@ -245,7 +244,7 @@ impl Writer {
         }
     }
 
-    /// Zeros up to the next page; what is taken is whole pages.
+    /// Zero-fills to the next page boundary. Relies on output being taken in whole pages.
     fn pad(&mut self) {
         let whole = self.out.len().next_multiple_of(PAGE_BYTES);
         self.out.resize(whole, 0);
@@ -261,7 +260,7 @@ pub(super) struct Fill {
 }
 
 impl Fill {
-    /// Adds an element if the page has room; the first always has, in as many pages as it takes.
+    /// Adds an element and returns true if it fits. The first always fits, using overflow pages.
     pub fn add(&mut self, key_len: usize, value_len: usize) -> bool {
         let more = ELEMENT_BYTES + key_len + value_len;
         if self.elements > 0 && HEAD_BYTES + self.bytes + more > PAGE_BYTES {
@@ -281,7 +280,7 @@ impl Fill {
     }
 }
 
-/// Children of a branch page whose keys have at most `key_max` bytes.
+/// Maximum children of a branch page whose keys are at most `key_max` bytes.
 pub(super) fn fan_out(key_max: usize) -> usize {
     let fan_out = (PAGE_BYTES - HEAD_BYTES) / (ELEMENT_BYTES + key_max);
     assert!(fan_out >= 4, "keys of a tree are short");
@@ -319,8 +318,8 @@ impl TreeSize {
         }
         let mut children = self.leaves;
         while children > 1 {
-            // As the writer: a page leaves when two more than it holds are there, so that none is
-            // left with one child.
+            // Mirror the writer, which emits a full page only when two more children are pending,
+            // so that no page has a single child.
             let full = (children - 2) / self.fan_out;
             let rest = children - full * self.fan_out;
             children = full + if rest > self.fan_out { 2 } else { 1 };

@@ -1,9 +1,9 @@
-//! What is read of a log, and what of a damaged one.
+//! Tests of reading intact and damaged etcd WALs.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
 
-/// A file as etcd writes it.
+/// Encodes records as an etcd WAL file.
 fn log(records: &[(i64, Vec<u8>)]) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut crc = 0;
@@ -50,14 +50,14 @@ fn read_bytes(bytes: &[u8], applied: u64) -> Result<EtcdLog, String> {
     read(dir.path(), applied)
 }
 
-/// Field 4, a put, with nothing in it.
+/// Field 4: an empty put.
 const PUT: [u8; 2] = [0x22, 0];
-/// Field 100, a header, likewise.
+/// Field 100: an empty header.
 const HEADER: [u8; 3] = [0xa2, 6, 0];
-/// What 3.4 writes to its old store: a method, a path, a value, and that it is no directory.
+/// A v2 store request as logged by 3.4: method, path, value and a false directory flag.
 const OLD: [u8; 10] = [0x12, 1, b'P', 0x1a, 1, b'/', 0x22, 0, 0x28, 0];
 
-/// Field 10, which asks for alarms.
+/// Field 10: a request to list alarms.
 const ALARM_LIST: [u8; 2] = [0x52, 0];
 
 #[test]
@@ -81,7 +81,7 @@ fn what_changes_the_store_behind_the_database_counts() {
     assert_eq!(unapplied(2, &records[..6]), 0);
     let found = read_bytes(&log(&records), 6).unwrap();
     assert_eq!((found.member, found.cluster), (7, 9));
-    // Another leader had something else from there on.
+    // A later leader overwrote the log from entry 6.
     let instead = [&records[..], &[entry(6, &[])]].concat();
     assert_eq!(unapplied(5, &instead), 0);
 }
@@ -120,7 +120,7 @@ fn the_members_are_those_of_the_last_snapshot_and_of_what_came_behind() {
     records.push(snapshot(4, Some(voting(&[5, 6], &[]))));
     records.push(change(5, 1, 5));
     assert_eq!(found(&records, 5), Some(voting(&[6], &[])));
-    // etcd 3.4 does not say it: what it rests on is the one before, if no entry is missing.
+    // etcd 3.4 snapshots list no voters, so the previous snapshot is used if no entry is missing.
     records.push(snapshot(5, None));
     assert_eq!(found(&records, 5), Some(voting(&[6], &[])));
     records.push(snapshot(9, None));
@@ -135,7 +135,7 @@ fn a_log_that_lacks_something_is_refused() {
     assert!(read_bytes(&log(&gap), 2).is_err());
     assert!(read_bytes(&log(&gap), 6).is_ok());
     assert!(read_bytes(&log(&gap), 7).is_err());
-    // The leader had sent a snapshot, and it was not taken in.
+    // A snapshot was received from the leader but not applied.
     let state = Entry {
         index: 9,
         ..Entry::default()

@@ -1,4 +1,4 @@
-//! The command line read as Go's flag package and etcd read it.
+//! Tests that command-line parsing matches Go's flag package and etcd.
 #![allow(clippy::unwrap_used)]
 
 use super::{Request, Settings, read};
@@ -60,11 +60,11 @@ fn a_flag_beside_its_variable_is_refused_and_an_empty_variable_is_none() {
         error.contains("--name and the environment variable ETCD_NAME"),
         "{error}"
     );
-    // The end of the flags is no word by itself.
+    // A trailing `--` is not a positional argument.
     assert_eq!(settings("--name n --", &[]).values["name"].value, "n");
 }
 
-/// As where a script's variable is not set.
+/// Scripts produce these when a shell variable is unset.
 #[test]
 fn urls_with_nothing_in_them_are_the_default() {
     let given = settings("--listen-peer-urls= --listen-metrics-urls= --name=n", &[]);

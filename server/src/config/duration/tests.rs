@@ -1,4 +1,4 @@
-//! Durations read as Go does.
+//! Tests that duration parsing matches Go's.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Files as people write them for etcd.
+//! Tests with typical etcd config files.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::read;
 use crate::config::{Config, Parsed, parse};
 
-/// The configuration of a process that was given this file.
+/// Parses `text` through `--config-file`.
 fn config(text: &str) -> Result<Config, String> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("etcd.yml");
@@ -57,7 +57,7 @@ fn a_file_says_what_flags_say() {
     assert_eq!(tls.trusted_ca.unwrap().to_str(), Some("/ca.pem"));
     let names = ["a", "b"].map(str::to_owned).to_vec();
     assert_eq!(tls.allowed, crate::config::tls::Allowed::Names(names));
-    // It is etcd's default, and says so.
+    // The advertise URL stays at etcd's default.
     assert_eq!(config.advertise_client_urls.len(), 1);
 }
 

@@ -1,4 +1,4 @@
-//! Ids equal to those a real etcd printed for the same flags.
+//! Tests that IDs match those a real etcd printed for the same flags.
 #![allow(clippy::unwrap_used)]
 
 use super::{InitialCluster, check_self, member_id};
@@ -42,7 +42,7 @@ fn a_cluster_reads_and_prints_back() {
     for bad in ["", "a", "=http://h:1", "a=h:1", "a=http://h:1,b"] {
         assert!(InitialCluster::parse(bad).is_err(), "{bad:?}");
     }
-    // As loops of shell scripts write it, and etcd takes it.
+    // Shell loops produce extra commas, and etcd accepts them.
     let spare = InitialCluster::parse("a=http://h:1,a=http://h:2,,b=http://h:3,").unwrap();
     assert_eq!(spare, cluster);
 }

@@ -1,4 +1,4 @@
-//! Which URLs are taken and which refused.
+//! Tests of URL validation.
 #![allow(clippy::unwrap_used)]
 
 use super::{Url, join, parse_list};

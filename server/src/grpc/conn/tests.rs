@@ -1,4 +1,4 @@
-//! Calls over a real HTTP/2 client: answers, refusals, cancelling.
+//! Responses, errors and cancellation, tested with a real HTTP/2 client.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
@@ -219,7 +219,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     out
 }
 
-/// A field of a header list that no table remembers; lengths as HPACK writes them.
+/// Appends an HPACK literal field without indexing.
 fn literal(block: &mut Vec<u8>, name: &str, value: &str) {
     block.push(0);
     for text in [name, value] {

@@ -1,4 +1,4 @@
-//! Framing, unframing however the bytes are cut, and what replies are made of.
+//! Tests of framing, of decoding across arbitrary chunk boundaries, and of reply layout.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
@@ -109,7 +109,7 @@ fn mutated_frames_never_panic_and_hold_no_more_than_they_sent() {
     }
 }
 
-/// A prefix can say anything: memory is taken for what came.
+/// The length prefix is untrusted, so allocation must follow the bytes received.
 #[test]
 fn a_message_begun_takes_memory_as_it_arrives() {
     let mut decoder = Decoder::new(2 << 20);
@@ -152,13 +152,13 @@ fn messages_come_back() {
         assert_eq!(said as usize, wire.len() - PREFIX_BYTES);
         assert_eq!(inflate(&wire[PREFIX_BYTES..], len).unwrap(), message);
     }
-    // As it is: nothing to compress, and too much.
+    // Empty and oversized messages stay uncompressed.
     for len in [0, DEFLATE_BYTES_MAX + 1] {
         let reply = deflate(Reply::from_pieces([Bytes::from(vec![b'm'; len])]));
         assert_eq!(reply.len(), PREFIX_BYTES + len);
         assert_eq!(reply.message(), vec![b'm'; len]);
     }
-    // Two members are one text.
+    // Concatenated gzip members decode as one message.
     let two = [compressed(b"a"), compressed(b"b")].concat();
     assert_eq!(inflate(&two, 2).unwrap(), "ab");
 }

@@ -1,4 +1,4 @@
-//! Headers in, meaning out.
+//! Tests of request header parsing.
 #![allow(clippy::unwrap_used)]
 
 use super::*;

@@ -1,4 +1,4 @@
-//! Who waits for room, and who is woken.
+//! Tests of blocking and wake-up order.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -43,7 +43,7 @@ fn each_who_finds_room_has_the_next_one_woken() {
     assert_eq!(all.each_ref().map(count), [1, 0, 0]);
     assert!(poll(&meter, 0, &all[0]));
     assert_eq!(all.each_ref().map(count), [1, 1, 0]);
-    // It is gone before it could go on.
+    // This waiter is dropped after being woken.
     meter.forget(1);
     assert_eq!(all.each_ref().map(count), [1, 1, 1]);
     meter.add(1);
@@ -52,7 +52,7 @@ fn each_who_finds_room_has_the_next_one_woken() {
     assert_eq!(count(&all[2]), 2);
 }
 
-/// A waiter that comes by by itself must not be woken in place of another.
+/// A waiter that is no longer waiting must not consume another's wake-up.
 #[test]
 fn who_found_room_unasked_does_not_wait_any_more() {
     let meter = Meter::new(100, None);
@@ -66,7 +66,7 @@ fn who_found_room_unasked_does_not_wait_any_more() {
     assert_eq!(all.each_ref().map(count), [1, 1]);
 }
 
-/// A stream that cannot go on by its own bound leaves the connection's room to others.
+/// A stream blocked by its own limit passes the connection's wake-up on.
 #[test]
 fn a_stream_with_too_much_of_its_own_passes_room_on() {
     let all = Meter::new(100, None);

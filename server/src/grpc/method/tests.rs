@@ -1,4 +1,4 @@
-//! The table against the `.proto` files, and the words for what is not in it.
+//! Checks the method table against the `.proto` files, and the errors for unknown methods.
 #![allow(clippy::unwrap_used)]
 
 use super::*;

@@ -1,4 +1,4 @@
-//! What connections keep together has bounds, and is given back.
+//! The input buffered per core is bounded and is released.
 
 use super::*;
 

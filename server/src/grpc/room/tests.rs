@@ -1,4 +1,4 @@
-//! Answers that came out larger than what was set aside for them.
+//! Responses that exceed their reservation.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
@@ -8,10 +8,10 @@ use bytes::Bytes;
 use crate::grpc::{Cost, Inbound, Limits, Metadata, Method, Outbound, Reply, Service, Status};
 use crate::testing::*;
 
-/// Bytes of each answer here.
+/// Size of each response, in bytes.
 const ANSWER: usize = 1 << 20;
 
-/// Answers after 10 ms with a value that is larger than others.
+/// Responds after 10 ms with an unusually large value.
 struct Large;
 
 impl Service for Large {

@@ -1,4 +1,4 @@
-//! What many clients may make a core hold together.
+//! Tests of the per-core memory budgets under many clients.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::grpc::limits::{
 };
 use crate::testing::*;
 
-/// Bytes of each large answer here.
+/// Size of each large response, in bytes.
 const ANSWER: usize = 3_000_000;
 
 fn server(unread_max: usize) -> Server {
@@ -25,7 +25,7 @@ fn server(unread_max: usize) -> Server {
 
 type Unread = (h2::client::ResponseFuture, h2::SendStream<Bytes>);
 
-/// Asks for large answers and reads none.
+/// Requests `calls` large responses without reading them.
 async fn ask(client: &SendRequest<Bytes>, calls: usize) -> Vec<Unread> {
     let mut kept = Vec::new();
     for _ in 0..calls {
@@ -58,7 +58,7 @@ fn a_burst_of_large_calls_is_begun_only_as_far_as_answers_may_wait() {
             "{unread}"
         );
         assert_eq!(server.node.shared.reserved(), 0);
-        // All of them are answered to a client that reads.
+        // Once the client reads, it gets every response.
         let reading = kept.into_iter().map(|(response, _)| answer(response));
         let reading: Vec<_> = reading.map(tokio::task::spawn_local).collect();
         for read in reading {
@@ -124,7 +124,7 @@ fn clients_that_take_nothing_lose_their_answers_where_others_wait() {
         assert!(unread > MAX / 2, "{unread}");
         let most = MAX + LARGE_BYTES / LARGE_FIRST_ESTIMATE_BYTES * 3 * ANSWER;
         assert!(unread <= most, "{unread} of {most}");
-        // Others are served, large and small, although none of those goes away.
+        // Other clients are served although the stalled ones stay connected.
         for _ in 0..3 {
             let client = server.client().await;
             let size = ANSWER.to_string();
@@ -135,7 +135,7 @@ fn clients_that_take_nothing_lose_their_answers_where_others_wait() {
             assert!(server.node.shared.unread() <= most);
         }
         assert!(server.node.shared.given_up() > 0);
-        // Whoever lost an answer is told why.
+        // An evicted response is reset with ENHANCE_YOUR_CALM.
         tokio::time::sleep(GIVE_UP_AFTER).await;
         let (kept, _client) = idle.swap_remove(0);
         let mut reasons = Vec::new();
@@ -196,7 +196,7 @@ fn who_holds_most_unfinished_messages_loses_them_first() {
         }
         assert!(most > MAX / 2, "{most}");
         assert!(most <= MAX + (1 << 20), "{most}");
-        // One message is taken whole from a client that holds little.
+        // A client that buffers little can still send a complete message.
         let client = server.client().await;
         let whole = framed(&vec![7; 1 << 20]);
         let answer = call(&client, RANGE, &[], whole).await.unwrap();
@@ -231,7 +231,7 @@ fn many_who_hold_little_each_do_not_keep_others_from_being_heard() {
             let held = server.node.shared.partial();
             assert!(held <= MAX, "{held} are held");
         }
-        // Most go on, and who holds more than all of them is refused its own.
+        // Most small holders survive. A connection that buffers more than any of them is rejected.
         let before = server.node.shared.partial();
         assert!(before > MAX / 2, "{before} are held");
         let large = framed(&vec![0; MAX]).slice(..MAX / 2);
@@ -266,7 +266,7 @@ fn who_holds_most_is_found_without_a_look_at_all_others() {
         }
         assert!(server.node.shared.partial() > 7 << 20);
         let looks = server.node.shared.holders.looks.get();
-        // A look passes over nobody but the one that asks.
+        // Each lookup skips at most the requesting connection.
         assert!((1..=calls * 2).contains(&looks), "{looks}");
     });
 }
@@ -296,7 +296,7 @@ fn calls_that_wait_for_room_are_sent_away_where_others_need_it() {
         }
         let held = server.node.shared.partial();
         assert!((7 << 20..=MAX).contains(&held), "{held} are held");
-        // Others bring more than there is room for.
+        // Another client pushes the core over its budget.
         let client = server.client().await;
         let half = framed(&vec![0; 2 << 20]).slice(..1 << 20);
         let mut ready = client.clone().ready().await.unwrap();
@@ -318,7 +318,8 @@ fn a_call_that_is_cancelled_as_it_waits_does_not_keep_others_waiting() {
         let server = server(64 << 20);
         let client = server.client().await;
         let mut kept = Vec::new();
-        // One answer that fills the connection, many calls that wait, of which the last stays.
+        // One response fills the connection. Many calls wait behind it, and all but the last
+        // cancel.
         for n in 0..500 {
             let mut ready = client.clone().ready().await.unwrap();
             let (response, mut send) = ready.send_request(request(PUT, &[]), false).unwrap();

@@ -1,4 +1,4 @@
-//! Against prost: the same message, the same bytes.
+//! The hand-written encoders must produce the same bytes as prost.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -357,7 +357,7 @@ fn mutated_requests_decode_or_fail_and_never_panic() {
         decoded += decode_as_everything(&bytes);
     }
     assert!(decoded > 20_000, "{decoded}");
-    // Nesting without end is refused, not followed.
+    // Excessive nesting must be rejected.
     let mut deep = Vec::new();
     for _ in 0..5000 {
         let mut outer = vec![0x22];

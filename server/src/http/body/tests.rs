@@ -1,11 +1,11 @@
-//! Bodies, whole and byte by byte, and what is no body.
+//! Bodies decoded whole and byte by byte, and malformed bodies.
 #![allow(clippy::unwrap_used)]
 
 use testkit::random::Random;
 
 use super::*;
 
-/// What is taken of `wire` when it comes in pieces of `step` bytes, and what is left.
+/// Decodes `wire` in `step`-byte pieces. Returns the content, whether it ended and the bytes left.
 fn taken(framing: Framing, wire: &[u8], step: usize) -> Result<(String, bool, usize), StatusCode> {
     let (mut body, mut buf, mut out) = (Body::new(framing), BytesMut::new(), BytesMut::new());
     for piece in wire.chunks(step) {

@@ -1,5 +1,5 @@
-//! One call of the gateway: a gRPC call like any other, over a pipe in memory to the very code
-//! that serves gRPC connections. So it has the same checks, bounds, counters and answers.
+//! A gateway call is an ordinary gRPC call over an in-memory pipe to the gRPC server, so it gets
+//! the same checks, limits, metrics and responses.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -28,12 +28,12 @@ const PIPE_BYTES: usize = 64 << 10;
 
 const READ_BYTES: usize = 16 << 10;
 
-/// Headers that mean something to a call and may come under `Grpc-Metadata-`.
+/// gRPC metadata that clients may pass with the `Grpc-Metadata-` prefix.
 const METADATA: [&str; 4] = ["token", "authorization", "hasleader", "client-api-version"];
 
-/// A call, from here; dropped, it is cancelled.
+/// The client side of a call. Dropping it cancels the call.
 pub struct Call {
-    /// The far end of the pipe; none once it has ended.
+    /// The server side of the pipe. `None` once it has finished.
     serve: Option<Pin<Box<dyn Future<Output = ()>>>>,
     near: DuplexStream,
     h2: Connection<()>,
@@ -63,7 +63,7 @@ impl Handler for Heard {
     }
 
     fn headers(&mut self, _: u32, (): &mut (), fields: Fields<'_>, _: bool) -> Result<(), H2Code> {
-        // None is fine: headers before messages.
+        // Initial response headers have no status.
         if let Some(result) = status(fields) {
             self.finish(result);
         }
@@ -122,7 +122,7 @@ impl Call {
         let (near, far) = tokio::io::duplex(PIPE_BYTES);
         let serve = conn::serve(node.clone(), b"", far, peer.into(), drain.clone(), None);
         let serve = async move {
-            // The call learns of a broken pipe by itself.
+            // The client side detects a broken pipe itself.
             let _ = serve.await;
         };
         let mut h2 = Connection::new(Role::Client, Config::default());
@@ -142,12 +142,13 @@ impl Call {
         })
     }
 
-    /// Whether the last message is on its way, so that the next may be sent.
+    /// Whether another message may be sent: the previous one has left the queue and the input is
+    /// open.
     pub fn is_ready(&self) -> bool {
         self.h2.queued() == 0 && !self.is_last
     }
 
-    /// Whether no message comes after those that were sent.
+    /// Whether the request stream has been ended.
     pub fn is_finished(&self) -> bool {
         self.is_last
     }
@@ -160,7 +161,7 @@ impl Call {
         frame.put_u8(0);
         frame.put_u32(len);
         frame.put_slice(message);
-        // Where the stream is closed, the reason is in the answer.
+        // If the stream is closed, the response carries the reason.
         let _ = self.h2.data_out(self.id, frame.freeze().into(), false);
         Ok(())
     }
@@ -171,7 +172,7 @@ impl Call {
         }
     }
 
-    /// Carries the call on; the next message of the answer, or `None` when it has ended well.
+    /// Drives the call. Returns the next response message, or `None` after a successful end.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
         loop {
             if let Some(message) = self.heard.messages.pop_front() {
@@ -189,7 +190,7 @@ impl Call {
                 self.heard.finish(Err(broken("nobody reads it")));
                 continue;
             }
-            // The far end is asked after what was sent: its task is this one.
+            // The server side runs in this task, so poll it after sending.
             if let Some(serve) = &mut self.serve
                 && serve.as_mut().poll(cx).is_ready()
             {

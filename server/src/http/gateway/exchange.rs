@@ -1,5 +1,5 @@
-//! The connection to a client while one request of it is answered: how an answer goes out, whole or
-//! line by line, and how more of the request comes in.
+//! Client I/O for one gateway request: writes the response, whole or line by line, and reads the
+//! rest of the request.
 
 use std::future::{Future, poll_fn};
 use std::io::{self, Write as _};
@@ -28,13 +28,13 @@ use crate::http::wire::{
 use crate::net::drain::Drain;
 use crate::net::share::Share;
 
-/// Bytes of an answer that are translated in one turn of the core.
+/// Bytes of JSON to produce before yielding.
 const STEP_BYTES: usize = 1 << 20;
 
 const AHEAD_BYTES_MAX: usize = 64 << 10;
 
-/// How long a call goes on for a client that has sent so much ahead: whether that is still there
-/// cannot be seen behind it.
+/// How long a call continues once the read-ahead buffer is full, at which point a client disconnect
+/// can no longer be detected.
 const UNSEEN_MAX: Duration = Duration::from_secs(10);
 
 pub const TOO_MUCH: &str = "too many large messages are on their way";
@@ -50,16 +50,16 @@ pub struct Exchange<'a, S, T, IO> {
     pub io: &'a mut IO,
     pub buf: &'a mut BytesMut,
     pub drain: &'a Drain,
-    /// Headers for scripts of other origins.
+    /// CORS headers to add to the response.
     pub cors: Vec<(HeaderName, HeaderValue)>,
-    /// Whether the client uses HTTP/1.1, and so takes answers in chunks.
+    /// Whether the client uses HTTP/1.1 and so accepts chunked responses.
     pub is_1_1: bool,
     pub keep_alive: bool,
-    /// What is kept of messages that have not come whole.
+    /// This connection's share of the core's budget for incomplete messages.
     pub kept: Share<'a>,
-    /// When the client counts as gone; none as long as it can be seen.
+    /// The `UNSEEN_MAX` timer, started when the read-ahead buffer fills.
     pub unseen: Option<Pin<Box<dyn Future<Output = ()> + 'a>>>,
-    /// When a large message has to be there whole; none while there is none.
+    /// Deadline for the large message being received, if any.
     pub due: Option<Pin<Box<dyn Future<Output = ()> + 'a>>>,
 }
 
@@ -70,7 +70,8 @@ pub enum More {
 }
 
 impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T, IO> {
-    /// Sends a line as a chunk, the head before the first, and the end after the last.
+    /// Sends one line as a chunk, adding the response head to the first and the terminator to the
+    /// last.
     pub async fn line(
         &mut self,
         mut line: Vec<u8>,
@@ -81,7 +82,7 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
         // Writing to a Vec cannot fail.
         if !std::mem::replace(has_begun, true) {
             self.manner().begin(&mut wire, StatusCode::OK);
-            // As in etcd: an empty answer has no headers about its content.
+            // As in etcd, an empty response has no content headers.
             let grpc = [GRPC];
             let of_lines = if line.is_empty() { &[][..] } else { &grpc[..] };
             if !line.is_empty() {
@@ -119,8 +120,8 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
             .await
     }
 
-    /// Answers a request whose body of `size` bytes, as far as it is known, is too large: whether
-    /// the connection lives on.
+    /// Rejects an oversized body of at least `size` bytes. Returns whether to keep the connection
+    /// open.
     pub async fn too_large(&mut self, size: usize) -> io::Result<bool> {
         let max = self.node.limits.message_bytes_max;
         let text = format!("grpc: received message larger than max ({size} vs. {max})");
@@ -146,8 +147,7 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
         Ok(self.keep_alive)
     }
 
-    /// Sends an answer. A client that takes nothing of it does not get the time others do, where it
-    /// is in their way.
+    /// Writes response bytes. A stalled client times out early if other calls need the memory.
     pub async fn send(&mut self, wire: &[u8]) -> io::Result<()> {
         let (shared, time) = (&self.node.shared, &self.node.time);
         let _unread = shared.unread_elsewhere(wire.len());
@@ -170,13 +170,15 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
         Ok(())
     }
 
-    /// Whether `bytes` of a message that has not come whole are too much beside those of others.
+    /// Charges `bytes` of an incomplete message to the core's budget. Returns true if it must be
+    /// rejected.
     pub fn keeps_too_much(&mut self, bytes: usize) -> bool {
         let (small, most) = (SMALL_BODY_BYTES, BODIES_BYTES_MAX);
         self.kept.is_too_much(bytes, small, most)
     }
 
-    /// Whether a message of which `bytes` are here takes too long: what is kept of it others lack.
+    /// Whether an incomplete message of `bytes` has timed out. Only large ones do, as they tie up
+    /// the shared budget.
     pub fn is_overdue(&mut self, bytes: usize, cx: &mut Context<'_>) -> bool {
         if bytes <= SMALL_BODY_BYTES {
             self.due = None;
@@ -211,8 +213,8 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
         }
     }
 
-    /// Ready when the client has closed its side, which ends its call as in etcd. What it sends
-    /// meanwhile is the next request.
+    /// Ready when the client has closed its side, which cancels the call, as in etcd. Bytes
+    /// received meanwhile are buffered as the next request.
     pub fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         while self.buf.len() < AHEAD_BYTES_MAX {
             match poll_fill(self.io, self.buf, cx) {
@@ -229,7 +231,7 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
     }
 }
 
-/// The answer of a unary call as JSON. Everything else that is ready has its turn between steps.
+/// Converts a unary response to JSON, yielding to other tasks between steps.
 pub async fn translated(shape: &Shape, answer: Bytes) -> Result<Vec<u8>, Status> {
     let mut writing = shape.writing(answer);
     while writing.step(STEP_BYTES).map_err(status::internal)? {

@@ -1,6 +1,5 @@
-//! The messages of a request whose body may still be coming: each is found when its last byte is
-//! there. etcd takes them so, too, but gives no answer before the body has ended; here answers
-//! come at once.
+//! Splits a streaming request body into JSON messages, each available as soon as it is complete.
+//! etcd does the same but withholds responses until the body ends; Stoa responds immediately.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -11,7 +10,7 @@ use crate::http::body::{Body, Framing};
 #[derive(Debug)]
 pub enum Next {
     Value(Bytes),
-    /// What is no JSON, and why. Nothing comes after it.
+    /// Invalid JSON, with the reason. Ends the input.
     Malformed(String),
     NotYet,
     End,
@@ -23,12 +22,12 @@ pub struct Input {
     text: BytesMut,
     scan: Scan,
     value_max: usize,
-    /// What is left once the body has ended.
+    /// The remaining values once the body has ended.
     rest: Option<Values>,
 }
 
 impl Input {
-    /// The values that begin with `text` and go on in `body`; each may have `value_max` bytes.
+    /// Reads values from `text` and then from `body`, each of at most `value_max` bytes.
     pub fn new(text: Bytes, body: Body, value_max: usize) -> Self {
         Self {
             body,
@@ -39,13 +38,13 @@ impl Input {
         }
     }
 
-    /// Values that are pushed, and of which any number may come.
+    /// Creates an endless input that is fed through `push`.
     pub fn pushed(value_max: usize) -> Self {
         Self::new(Bytes::new(), Body::new(Framing::Chunked), value_max)
     }
 
-    /// Takes a piece of the text. As in etcd, a line ends with it, so that a value may go on in the
-    /// next piece but not within a word.
+    /// Appends `piece` and, as in etcd, a newline. A value may thus span pieces, but a token may
+    /// not.
     pub fn push(&mut self, piece: &[u8]) {
         self.text.put_slice(piece);
         self.text.put_u8(b'\n');
@@ -55,7 +54,7 @@ impl Input {
         self.text.len()
     }
 
-    /// Takes what is there of the body off the front of `buf`; whether anything was.
+    /// Consumes the available body bytes from `buf`. Returns whether there were any.
     pub fn take(&mut self, buf: &mut BytesMut) -> Result<bool, String> {
         let before = buf.len();
         let room = self.value_max.saturating_sub(self.text.len());
@@ -91,7 +90,7 @@ fn found(values: &mut Values) -> Next {
     }
 }
 
-/// Looks for the end of a JSON object or list, each byte once.
+/// Finds the end of a JSON object or array incrementally, visiting each byte once.
 #[derive(Debug, Default)]
 struct Scan {
     at: usize,
@@ -101,8 +100,8 @@ struct Scan {
 }
 
 impl Scan {
-    /// Where the first value of `text` ends, if it does. Messages are objects: what else begins
-    /// there is taken for a value at once, and refused when it is read.
+    /// Returns the end of the first value in `text`, if it is complete. Text that starts with
+    /// anything but an object or array is returned at once, for the parser to reject.
     fn end(&mut self, text: &[u8]) -> Option<usize> {
         while let Some(&byte) = text.get(self.at) {
             self.at += 1;

@@ -1,7 +1,6 @@
-//! Protobuf messages as JSON and back, by their descriptors: 64-bit numbers as strings, bytes in
-//! base64, enumerations by name, fields under their names in the `.proto` files, and none that
-//! have their default. What is read is as protobuf's own mapping in Go has it (`read`); what is
-//! written is written in steps (`write`).
+//! Descriptor-driven conversion between protobuf and JSON: 64-bit integers as strings, bytes as
+//! base64, enums by name, `.proto` field names, and default values omitted. `read` follows Go's
+//! protobuf JSON mapping; `write` works incrementally.
 
 mod read;
 mod write;
@@ -24,7 +23,7 @@ pub struct Shape {
 }
 
 impl Shape {
-    /// The shape of a method, which the `.proto` files have.
+    /// Looks up the request and response descriptors of `method`.
     pub fn of(method: Method) -> Option<Self> {
         static POOL: OnceLock<Option<DescriptorPool>> = OnceLock::new();
         let pool = POOL.get_or_init(|| DescriptorPool::decode(proto::DESCRIPTORS).ok());
@@ -36,7 +35,7 @@ impl Shape {
         })
     }
 
-    /// The encoded request that stands in a text of JSON.
+    /// Converts a JSON request to encoded protobuf.
     pub fn read(&self, json: &[u8]) -> Result<Vec<u8>, String> {
         Ok(read::message(&self.input, json)?.encode_to_vec())
     }
@@ -47,7 +46,7 @@ impl Shape {
         Ok(writing.finish())
     }
 
-    /// As [`Shape::write`], in steps.
+    /// The incremental form of [`Shape::write`].
     pub fn writing(&self, answer: Bytes) -> Writing {
         Writing::new(self.output.clone(), answer)
     }
@@ -64,7 +63,7 @@ impl Values {
         Self { text, at: 0 }
     }
 
-    /// The text of the next of them; none at the end. Nothing comes after an error.
+    /// Returns the text of the next JSON value, or `None` at the end. An error ends the sequence.
     pub fn read_next(&mut self) -> Result<Option<Bytes>, String> {
         let rest = self.text.slice(self.at..);
         let mut values = serde_json::Deserializer::from_slice(&rest).into_iter::<IgnoredAny>();

@@ -1,6 +1,6 @@
-//! The JSON gateway: etcd's RPCs as HTTP/1 requests with JSON, by the rules of grpc-gateway, and
-//! over websockets by those of etcd's proxy for them. `serve` gives it every request below `/v3/`;
-//! each becomes a gRPC call of this node (`call`).
+//! The JSON gateway: etcd's RPCs over HTTP/1, following grpc-gateway, and over websockets,
+//! following etcd's websocket proxy. `serve` passes it every request under `/v3/`, and each becomes
+//! a local gRPC call (`call`).
 
 mod call;
 mod exchange;
@@ -37,12 +37,12 @@ pub use routes::{below, takes_many};
 const MALFORMED: &str = "the chunks of the body are not well formed";
 
 impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T, IO> {
-    /// Answers a request below `/v3/` whose body goes on in `body`; whether the connection lives
-    /// on. TimedOut for a client that does not take the answer.
+    /// Serves a request under `/v3/`, whose remaining body is `body`. Returns whether to keep the
+    /// connection open. Fails with `TimedOut` if the client does not read the response.
     pub async fn answer(&mut self, mut request: Request, body: Body) -> io::Result<bool> {
-        // The rest of a body that is not read to its end could be taken for a request.
+        // Unread body bytes could be mistaken for the next request.
         self.keep_alive &= body.is_ended();
-        // The answer to HEAD has no body, and here only refusals are answered to it.
+        // HEAD always gets an error here, with a body that the client does not expect.
         self.keep_alive &= request.head.method != HttpMethod::HEAD;
         let method = below(&request.head.path).and_then(routes::find);
         let shape = method.and_then(Shape::of);
@@ -104,7 +104,7 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
         }
     }
 
-    /// The first message of the body, which may still be coming; none if the client is gone.
+    /// Waits for the body's first message. Returns `None` if the client disconnects.
     async fn first(&mut self, input: &mut Input) -> io::Result<Option<Said>> {
         let mut timeout = pin!(self.node.time.sleep(REQUEST_TIMEOUT));
         poll_fn(|cx| {
@@ -156,7 +156,7 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
         }
     }
 
-    /// Sends the messages in `input`, one after the other, and returns each answer as a line.
+    /// Forwards the messages in `input` in order and writes each response as one line.
     async fn stream(
         &mut self,
         mut call: Call,
@@ -164,7 +164,7 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
         mut input: Option<Input>,
     ) -> io::Result<bool> {
         let mut has_begun = false;
-        // Without chunks the end of the connection is the end of the answer.
+        // Without chunked encoding, closing the connection marks the end of the response.
         self.keep_alive &= self.is_1_1;
         loop {
             let next = poll_fn(|cx| {
@@ -211,7 +211,7 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
     }
 }
 
-/// The answer to a call whose body is refused with `status`, before it was looked at.
+/// Builds the JSON error for a body that was rejected with `status` before parsing.
 pub fn refusal(status: StatusCode) -> Response {
     let (code, why) = match status {
         StatusCode::SERVICE_UNAVAILABLE => (Code::Unavailable, TOO_MUCH),
@@ -220,8 +220,8 @@ pub fn refusal(status: StatusCode) -> Response {
     Response::json(status, status::error(&Status::new(code, why)))
 }
 
-/// Sends the next message of `input`, if the call takes one; whether that has yet to come. What is
-/// no message ends the input, as in etcd.
+/// Sends the next message of `input` if the call is ready. Returns true if more bytes are needed
+/// first. As in etcd, an invalid message ends the input.
 fn feed(call: &mut Call, shape: &Shape, input: &mut Option<Input>) -> bool {
     let Some(open) = input else { return false };
     if !call.is_ready() {

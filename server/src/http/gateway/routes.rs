@@ -1,4 +1,4 @@
-//! Which path of the gateway is which RPC. Paths are etcd's.
+//! Maps etcd's gateway paths to RPCs.
 
 use crate::grpc::{Kind, Method};
 
@@ -56,8 +56,7 @@ const ROUTES: &[(&str, Method)] = &[
     ("lock/unlock", Method::LockUnlock),
 ];
 
-/// What follows the gateway's prefix, if the path has it: `/v3/`, or `/v3beta/`, which is the
-/// same.
+/// Strips the gateway prefix, `/v3/` or its alias `/v3beta/`. Returns `None` for other paths.
 pub fn below(path: &str) -> Option<&str> {
     path.strip_prefix("/v3/")
         .or_else(|| path.strip_prefix("/v3beta/"))
@@ -68,7 +67,7 @@ pub fn find(below: &str) -> Option<Method> {
     found.map(|(_, method)| *method)
 }
 
-/// Whether a path is that of an RPC that takes many messages.
+/// Whether `path` maps to a bidirectional streaming RPC.
 pub fn takes_many(path: &str) -> bool {
     let method = below(path).and_then(find);
     method.is_some_and(|method| method.kind() == Kind::Bidi)

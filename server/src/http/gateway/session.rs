@@ -1,4 +1,4 @@
-//! One websocket: a call whose messages come and go as those of the websocket.
+//! Bridges one websocket to one gRPC call.
 
 use std::future::poll_fn;
 use std::io;
@@ -26,16 +26,16 @@ struct Session<'a> {
     method: Method,
     shape: &'a Shape,
     reader: Reader,
-    /// What the client's messages hold that was not sent on yet.
+    /// Client input that has not been forwarded yet.
     input: Input,
     has_said: bool,
 }
 
 enum Next {
-    /// A message of the answer; none when that has ended well.
+    /// A response message, or `None` after a successful end.
     Answer(Result<Option<Bytes>, Status>),
     Ping(Bytes),
-    /// A first message that is none of the call's.
+    /// The first message is not a valid request.
     Malformed(Status),
     End(End),
     Gone,
@@ -118,7 +118,8 @@ impl Session<'_> {
         Ok(line.unwrap_or_default())
     }
 
-    /// Answers go out first. The client's next message is taken once the last one is on its way.
+    /// Responses take priority. The next client message is read once the previous one was
+    /// forwarded.
     fn poll<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
         &mut self,
         link: &mut Exchange<'_, S, T, IO>,
@@ -140,7 +141,7 @@ impl Session<'_> {
                 Err(end) => return Poll::Ready(Next::End(end)),
                 Ok(Some(Said::Close)) => return Poll::Ready(Next::End(End::Normal)),
                 Ok(Some(Said::Ping(content))) => return Poll::Ready(Next::Ping(content)),
-                // Further messages to a call that has all it needs are ignored.
+                // Ignore messages after the request stream has ended.
                 Ok(Some(Said::Message(_))) if self.call.is_finished() => continue,
                 Ok(Some(Said::Message(message))) => {
                     link.due = None;
@@ -164,8 +165,8 @@ impl Session<'_> {
         }
     }
 
-    /// Sends on what comes next in the client's messages, if that is there. What is no message of
-    /// the call ends the input, or the call if it comes first.
+    /// Forwards the next complete request, if any. An invalid one ends the input, or fails the call
+    /// if it is the first.
     fn say_next(&mut self) -> Option<Status> {
         let message = match self.input.next() {
             Text::NotYet | Text::End => return None,

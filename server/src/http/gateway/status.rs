@@ -7,8 +7,8 @@ use serde_json::json;
 use super::json::Shape;
 use crate::grpc::{Code, Kind, Status};
 
-/// A request that is no JSON, or not of its message's shape. Where many may come, etcd's gateway
-/// gives the reader's error no code.
+/// The status for invalid JSON or a schema mismatch. etcd's gateway uses Unknown on bidirectional
+/// streams.
 pub fn malformed(kind: Kind, error: String) -> Status {
     let code = match kind {
         Kind::Unary | Kind::ServerStream => Code::InvalidArgument,
@@ -17,7 +17,7 @@ pub fn malformed(kind: Kind, error: String) -> Status {
     Status::new(code, error)
 }
 
-/// An answer that is not of its message's shape: our own bug.
+/// The status for a response that does not match its descriptor, which is a server bug.
 pub fn internal(error: String) -> Status {
     Status::new(Code::Internal, error)
 }

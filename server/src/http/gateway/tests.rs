@@ -1,4 +1,4 @@
-//! What of a request's head reaches the call, and how the gateway learns that a client has gone.
+//! Tests of header forwarding and client disconnect detection.
 #![allow(clippy::unwrap_used)]
 
 use std::future::pending;
@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::grpc::{Code, Inbound, Limits, Metadata, Method, Outbound, Reply, Service, Status};
 use crate::testing::{Server, run};
 
-/// Fails with what it was told.
+/// Fails every call with an error that echoes its metadata.
 #[derive(Debug)]
 struct Parrot;
 
@@ -147,7 +147,7 @@ fn who_has_gone_behind_much_that_was_sent_ahead_takes_the_call_along() {
     });
 }
 
-/// Never says anything.
+/// Never responds.
 #[derive(Debug)]
 struct Silent;
 
@@ -161,7 +161,7 @@ impl Service for Silent {
     }
 }
 
-/// What is kept of it nobody else on the core can have.
+/// An incomplete message ties up the core's shared budget.
 #[test]
 fn a_large_message_that_is_begun_and_never_ends_does_not_stay() {
     run(async {

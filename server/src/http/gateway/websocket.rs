@@ -1,11 +1,11 @@
-//! The server's side of a websocket (RFC 6455), as far as the gateway needs it: messages of
-//! bounded size in, text out, pings answered.
+//! A minimal websocket server (RFC 6455) for the gateway. It receives size-limited messages, sends
+//! text messages and answers pings.
 //!
 //! | offset | bits | content |
 //! |---|---|---|
-//! | 0 | 1, 3, 4 | last frame of the message, extensions (none), kind of frame |
+//! | 0 | 1, 3, 4 | FIN, reserved (must be 0), opcode |
 //! | 1 | 1, 7 | masked, length; 126 and 127: the length follows in 2 or 8 bytes |
-//! | 2.. | 32 | the mask, in frames of clients always |
+//! | 2.. | 32 | masking key, required in client frames |
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -13,7 +13,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http::HeaderMap;
 use sha1::{Digest, Sha1};
 
-/// What the protocol appends to a client's key.
+/// The GUID that the handshake appends to the client's key.
 const KEY_SUFFIX: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 const CONTROL_BYTES_MAX: usize = 125;
@@ -27,7 +27,7 @@ const CLOSE: u8 = 8;
 const PING: u8 = 9;
 const PONG: u8 = 10;
 
-/// Why a websocket ends: the code in its close frame.
+/// The status code of a close frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u16)]
 pub enum End {
@@ -43,8 +43,8 @@ pub enum Said {
     Close,
 }
 
-/// The head of the answer that opens a websocket; none if the request does not ask for one by the
-/// rules. A token in the subprotocol is accepted as `Bearer`.
+/// Builds the handshake response, or returns `None` for an invalid upgrade request. Selects the
+/// `Bearer` subprotocol if the client passed a token that way.
 pub fn accept(headers: &HeaderMap) -> Option<String> {
     let version = headers.get("sec-websocket-version")?;
     let key = headers.get("sec-websocket-key")?;
@@ -62,8 +62,8 @@ pub fn accept(headers: &HeaderMap) -> Option<String> {
     ))
 }
 
-/// The token of a client that cannot set headers, a browser: it stands in the list of
-/// subprotocols behind the word `Bearer`.
+/// Returns the token that follows `Bearer` in the subprotocol list. Browsers pass it there because
+/// they cannot set headers.
 pub fn bearer(headers: &HeaderMap) -> Option<&str> {
     let list = headers.get("sec-websocket-protocol")?.to_str().ok()?;
     let (word, token) = list.split_once(',')?;
@@ -86,7 +86,7 @@ impl Reader {
         }
     }
 
-    /// Bytes that have to be readable at once, so that any frame that is taken comes together.
+    /// Returns the buffer size needed to hold the largest accepted frame.
     pub fn buffer_max(&self) -> usize {
         self.message_max + FRAME_HEAD_BYTES_MAX
     }
@@ -95,8 +95,8 @@ impl Reader {
         self.partial.len()
     }
 
-    /// Takes frames off the front of `buf` until a message is complete, or more bytes are needed.
-    /// Fails with how to end the websocket.
+    /// Consumes frames from `buf` until a message is complete. Returns `None` if more bytes are
+    /// needed. The error is the close code to send.
     pub fn take(&mut self, buf: &mut BytesMut) -> Result<Option<Said>, End> {
         while let Some((first, content)) = self.take_frame(buf)? {
             let (is_final, kind) = (first & 0x80 != 0, first & 0x0f);
@@ -128,7 +128,7 @@ impl Reader {
         Ok(None)
     }
 
-    /// The first byte and the unmasked content of a frame that is complete.
+    /// Removes a complete frame from `buf` and returns its first byte and unmasked payload.
     fn take_frame(&self, buf: &mut BytesMut) -> Result<Option<(u8, BytesMut)>, End> {
         let mut head: &[u8] = buf;
         let Some([first, second]) = head.first_chunk().copied() else {

@@ -1,4 +1,4 @@
-//! Heads: taken, refused, and what is read from them; and mutated ones.
+//! Valid, invalid and randomly mutated request heads.
 #![allow(clippy::unwrap_used)]
 
 use testkit::random::Random;

@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::grpc::Limits;
 use crate::testing::*;
 
-/// Sends all of `wire`, says that it was the last, and returns what came.
+/// Sends `wire`, half-closes the connection and returns the responses.
 async fn exchange(server: &Server, wire: &[u8]) -> String {
     let (mut io, ended) = server.connect();
     io.write_all(wire).await.unwrap();
@@ -19,7 +19,7 @@ async fn exchange(server: &Server, wire: &[u8]) -> String {
     without_dates(&String::from_utf8(out).unwrap())
 }
 
-/// Answers without the line that tells the time, which each has.
+/// Checks that every response has a Date header, and removes it.
 fn without_dates(answers: &str) -> String {
     let heads = answers.matches("HTTP/1.").count();
     let lines = answers.split_inclusive("\r\n");
@@ -59,7 +59,7 @@ fn refusals_close_the_connection() {
         let server = Server::new(Limits::default());
         let wires: [&[u8]; 2] = [
             b"GET / HTTP/1.1\r\nHost: h\r\nno field\r\n\r\n",
-            // The head is taken by then, and what is in front is no HTTP.
+            // The head is already consumed at the error, so the buffer no longer looks like HTTP.
             b"POST / HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n\r\n",
         ];
         for wire in wires {
@@ -147,8 +147,7 @@ fn draining_closes_idle_connections_and_answers_those_begun() {
     });
 }
 
-/// A client of HTTP/1.0 that wants to go on with its connection is told that it may; `ab -k` waits
-/// for that.
+/// The response must confirm HTTP/1.0 keep-alive; `ab -k` depends on it.
 #[test]
 fn a_client_of_http_1_0_is_told_that_its_connection_lives_on() {
     run(async {
@@ -190,8 +189,7 @@ fn no_host_is_refused_and_the_client_told_why() {
     });
 }
 
-/// A body that is too large is passed over to its end, answered in JSON, and the connection goes
-/// on.
+/// An oversized body is read and discarded, the error is JSON, and the connection stays usable.
 #[test]
 fn a_body_that_is_too_large_is_refused_when_it_has_arrived() {
     run(async {
@@ -222,7 +220,7 @@ fn a_body_that_is_too_large_is_refused_when_it_has_arrived() {
             assert!(got.contains(&text), "{got}");
             assert_eq!(got.matches("HTTP/1.1 ").count(), 2, "the next is answered");
         }
-        // Who asks first is told at once.
+        // With `Expect: 100-continue` the rejection is immediate.
         let (mut io, _ended) = server.connect();
         let asks = head.replace("Host: h", "Host: h\r\nExpect: 100-continue");
         io.write_all(asks.as_bytes()).await.unwrap();
@@ -232,11 +230,11 @@ fn a_body_that_is_too_large_is_refused_when_it_has_arrived() {
     });
 }
 
-/// Who goes on with a request that is too large may look at the answer only after it. A stop does
-/// not wait for that.
+/// A client may finish sending an oversized request before it reads the response. Shutdown must not
+/// wait for that.
 #[test]
 fn a_refused_client_that_goes_on_does_not_hold_up_a_stop() {
-    // The first is answered when it has said all, the second at once.
+    // The first size is rejected after the whole body, the second immediately.
     for len in [100_000_000, 1_000_000_000] {
         run(async {
             let server = Server::new(Limits::default());
@@ -281,7 +279,7 @@ fn large_heads_have_a_bound_for_all_connections_of_a_core() {
         }
         let taken = server.node.heads.get();
         assert!(taken > 31 << 20, "{taken}");
-        // No room for one more that is large; a small one is answered.
+        // Another large head is rejected, but a small one is served.
         let (mut io, _ended) = server.connect();
         let _ = io.write_all(begin.as_bytes()).await;
         let mut line = [0; 13];
@@ -289,7 +287,7 @@ fn large_heads_have_a_bound_for_all_connections_of_a_core() {
         assert_eq!(&line, b"HTTP/1.1 431 ");
         let got = exchange(&server, b"GET /health HTTP/1.1\r\nHost: h\r\n\r\n").await;
         assert!(got.starts_with("HTTP/1.1 200 "), "{got}");
-        // Those that were begun go on.
+        // Requests already in progress can complete.
         let (mut io, _ended) = all.pop().unwrap();
         drop(all);
         io.write_all(b"\r\n\r\n").await.unwrap();
@@ -318,7 +316,7 @@ fn large_bodies_have_a_bound_for_all_connections_of_a_core() {
         let mut line = [0; 13];
         io.read_exact(&mut line).await.unwrap();
         assert_eq!(&line, b"HTTP/1.1 503 ");
-        // Who calls in JSON is told in JSON.
+        // A gateway client gets the error as JSON.
         let (mut io, _ended) = server.connect();
         let call = begin.replace("/echo", "/v3/kv/put");
         let _ = io.write_all(call.as_bytes()).await;
@@ -332,7 +330,7 @@ fn large_bodies_have_a_bound_for_all_connections_of_a_core() {
         let small = b"POST /echo HTTP/1.1\r\nHost: h\r\nContent-Length: 3\r\n\r\nabc";
         let got = exchange(&server, small).await;
         assert!(got.starts_with("HTTP/1.1 200 "), "{got}");
-        // Those that were begun go on.
+        // Requests already in progress can complete.
         let (mut io, _ended) = all.pop().unwrap();
         drop(all);
         io.write_all(b"b").await.unwrap();
@@ -343,8 +341,8 @@ fn large_bodies_have_a_bound_for_all_connections_of_a_core() {
     });
 }
 
-/// Those who ask once in a while keep their connections, and would lose a request if one was closed
-/// just then.
+/// Clients that poll occasionally reuse their connections, and would lose a request that raced with
+/// an idle timeout.
 #[test]
 fn a_connection_waits_for_its_next_request_for_as_long_as_the_client_likes() {
     run(async {

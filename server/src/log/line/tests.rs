@@ -1,4 +1,4 @@
-//! Lines as scripts and people read them.
+//! Tests of the JSON and console log formats.
 #![allow(clippy::unwrap_used)]
 
 use std::time::{Duration, UNIX_EPOCH};
@@ -79,7 +79,7 @@ fn dates_are_right_around_leap_days_and_new_years() {
     }
 }
 
-/// Images and alerts look for that level.
+/// Container images and alerts match on the `fatal` level.
 #[test]
 fn the_last_line_of_a_process_is_fatal() {
     let others = vec![("exit_code", Value::Bare("10".to_owned()))];

@@ -1,4 +1,4 @@
-//! What becomes of full log files.
+//! Tests of log rotation.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
@@ -34,7 +34,7 @@ fn a_full_file_gets_a_name_with_its_time_and_the_next_one_begins() {
         .collect();
     assert_eq!(sizes.iter().sum::<u64>(), 7 + (1 << 20), "{former:?}");
     assert!(names(dir.path())[0].starts_with("etcd-20"), "{former:?}");
-    // One that was taken away is there again when it would have been full.
+    // A deleted log file is recreated at the next rotation.
     fs::remove_file(&path).unwrap();
     file.write_all(MEGABYTE).unwrap();
     file.write_all(b"again\n").unwrap();
@@ -49,7 +49,7 @@ fn former_files_are_compressed_and_the_oldest_go() {
         let name = format!("etcd-2026-12-22T12-0{minute}-33.123.log");
         fs::write(dir.path().join(name), MEGABYTE).unwrap();
     }
-    // Of somebody else.
+    // Unrelated files, which must be left alone.
     for other in ["etcd-old.log", "etcd-2026-12-22T12-00-33.123.txt", "x.log"] {
         fs::write(dir.path().join(other), "").unwrap();
     }
@@ -84,7 +84,7 @@ fn files_that_are_full_at_the_same_time_are_all_kept() {
     };
     let mut file = RotatedFile::open(&path, rotation).unwrap();
     for _ in 0..20 {
-        // No line is as long; each takes a file of its own.
+        // Mark the file as full after each line, so that every write rotates.
         file.write_all(b"full\n").unwrap();
         file.bytes = bytes_max(rotation);
     }

@@ -1,4 +1,4 @@
-//! A slow output costs lines, not time.
+//! Tests that a slow output drops lines instead of blocking.
 #![allow(clippy::unwrap_used)]
 
 use super::Writer;

@@ -1,4 +1,4 @@
-//! The kernel's line read with a hostile name, and sane values of the test's own process.
+//! Tests of parsing `/proc/self/stat` with a hostile process name, and of this process's values.
 #![allow(clippy::unwrap_used)]
 
 use super::{Stat, render, start_time_s};

@@ -1,4 +1,4 @@
-//! Taking connections: bounds, failures, leave-taking.
+//! Connection limits, accept failures and draining.
 #![allow(clippy::unwrap_used)]
 
 use std::cell::RefCell;
@@ -95,7 +95,7 @@ fn where_no_place_is_left_a_silent_connection_gives_its_own() {
             assert_eq!(room.taken(), 2);
         }
         assert_eq!(node.counters.connections_refused.get(), 0);
-        // Now that all have spoken, nobody is sent away for one who comes.
+        // With no silent connection left to evict, a new one is refused.
         let late = client(connect()).await;
         assert!(call(&late, RANGE, &[], framed(b"x")).await.is_err());
         assert_eq!(node.counters.connections_refused.get(), 1);

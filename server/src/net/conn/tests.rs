@@ -1,4 +1,4 @@
-//! Telling protocols apart, silent connections, and broken HTTP/2 of every kind.
+//! Protocol detection, silent connections and malformed HTTP/2.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
@@ -24,7 +24,7 @@ fn both_protocols_are_known_however_the_bytes_arrive() {
             io.read_to_string(&mut out).await.unwrap();
             assert!(out.starts_with("HTTP/1.1 200 OK"), "{out}");
         }
-        // A client of HTTP/2 through a pipe that holds little more than the first settings.
+        // An HTTP/2 client on a pipe that barely holds the initial SETTINGS.
         let (near, far) = tokio::io::duplex(100);
         server.run(far);
         let client = client(near).await;
@@ -54,7 +54,7 @@ fn silent_connections_end_in_time_and_the_oldest_give_way() {
         settle().await;
         assert!(server.silent.is_empty());
         assert_eq!(begun.elapsed(), server.node.limits.handshake_timeout);
-        // One that stops within the preface ends as well.
+        // A client that stalls inside the preface also times out.
         let (mut io, ended) = server.connect();
         io.write_all(b"PRI * HT").await.unwrap();
         let error = ended.await.unwrap().unwrap_err();
@@ -62,7 +62,7 @@ fn silent_connections_end_in_time_and_the_oldest_give_way() {
     });
 }
 
-/// What an HTTP/2 client sends for two calls, as bytes to break.
+/// Records the bytes that an HTTP/2 client sends for two calls, as a seed for mutation.
 async fn recorded() -> Vec<u8> {
     let (near, mut far) = tokio::io::duplex(64 << 10);
     let (mut send, connection) = h2::client::handshake(near).await.unwrap();
@@ -113,7 +113,7 @@ fn broken_http2_ends_its_connection_and_nothing_else() {
             let _ = io.read_to_end(&mut sink).await;
             assert!(sink.len() < 64 << 10);
             drop(io);
-            // It may end well or badly; it must end, without a panic.
+            // Any result is fine, provided the connection ends without a panic.
             let _ = ended.await.unwrap();
             if i % 100 == 0 {
                 let answer = call(&other, RANGE, &[], framed(b"alive")).await.unwrap();
@@ -151,7 +151,7 @@ fn floods_of_resets_and_headers_end_the_connection() {
         driver.abort();
         let _ = ended.await.unwrap();
 
-        // Headers without end.
+        // CONTINUATION flood.
         let (mut io, ended) = server.connect();
         io.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")
             .await

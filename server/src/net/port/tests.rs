@@ -1,4 +1,4 @@
-//! A port in use is told from a free one.
+//! Tests of the check for a free port.
 #![allow(clippy::unwrap_used)]
 
 use super::*;

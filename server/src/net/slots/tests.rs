@@ -1,4 +1,4 @@
-//! Places are taken, given back, and never more than there are.
+//! Tests of acquiring and releasing slots, and of the limit.
 #![allow(clippy::unwrap_used)]
 
 use super::*;

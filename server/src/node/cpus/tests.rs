@@ -1,4 +1,4 @@
-//! Where executors are pinned and where not, on hosts made of files.
+//! Tests of executor count and pinning against fake `/sys` trees.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
@@ -42,7 +42,7 @@ fn a_host_that_is_shared_is_left_to_the_scheduler() {
         "root invalid (Cpu list in cpuset.cpus not exclusive)\n",
     );
     assert!(!is_pinned(&[invalid], "0::/a\n"));
-    // The cpuset of everybody is exclusive, too.
+    // The root cpuset is marked exclusive although all processes share it.
     let everybody = ("fs/cgroup/cpuset/cpuset.cpu_exclusive", "1\n");
     assert!(!is_pinned(&[everybody], "4:cpuset:/\n"));
 }
@@ -64,9 +64,9 @@ fn what_is_asked_for_is_done() {
     let of = |asked, cores| decide(asked, cores, &[2, 3], "", host.path()).pinning;
     assert_eq!(of(PinCores::Never, 2), Pinning::Unbound);
     assert_eq!(of(PinCores::Always, 1), Pinning::Cpus(vec![2]));
-    // More cores than CPUs is an error of the executors', which names both numbers.
+    // With more cores than CPUs, executor startup fails and reports both numbers.
     assert_eq!(of(PinCores::Always, 3), Pinning::Cpus(vec![2, 3]));
-    // Several nodes of one machine must not meet on its first CPUs.
+    // Several nodes on one machine must not all pin to its first CPUs.
     assert_eq!(of(PinCores::Auto, 1), Pinning::Unbound);
 }
 
@@ -79,16 +79,16 @@ fn a_cpu_of_a_whole_host_is_left_to_others() {
     };
     assert_eq!(of(PinCores::Auto, &[0, 1, 2, 3], &[online]), 3);
     assert_eq!(of(PinCores::Never, &[0, 1, 2, 3], &[online]), 3);
-    // What it was given, or has for itself, is its own.
+    // Assigned or exclusive CPUs are all used.
     assert_eq!(of(PinCores::Auto, &[1, 2, 3], &[online]), 3);
     assert_eq!(of(PinCores::Always, &[0, 1, 2, 3], &[online]), 4);
     let isolated = (ISOLATED, "0-3\n");
     assert_eq!(of(PinCores::Auto, &[0, 1, 2, 3], &[online, isolated]), 4);
-    // There is always one, also where the kernel says nothing.
+    // There is at least one executor, even if the kernel reports no CPUs.
     let one = ("devices/system/cpu/online", "0\n");
     assert_eq!(of(PinCores::Auto, &[0], &[one]), 1);
     assert_eq!(of(PinCores::Auto, &[0], &[]), 1);
-    // A container with all CPUs, and a quota of the time of so many.
+    // A container that sees all CPUs but has a CPU quota.
     let host = host(&[online]);
     let within = |quota| count_on(PinCores::Auto, &[0, 1, 2, 3], quota, "", host.path());
     assert_eq!([0, 1, 2, 4].map(within), [1, 1, 2, 3]);

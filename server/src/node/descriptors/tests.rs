@@ -1,4 +1,4 @@
-//! What is left for clients under several limits.
+//! Tests of the connection limit under various open file limits.
 #![allow(clippy::unwrap_used)]
 
 use super::*;

@@ -1,4 +1,4 @@
-//! The profile in force: asked for, kept, or found by the probe; and files that will not do.
+//! Tests of profile selection by flag, saved file and probe, and of invalid files.
 #![allow(clippy::unwrap_used)]
 
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use super::{find, summary, together};
 use crate::fatal::Exit;
 use tuning::{Durable, Profile};
 
-/// A data directory as it is when the profile is looked for, and where that is kept.
+/// A data directory ready for `find`, and the path of its saved profile.
 fn data_dir() -> (tempfile::TempDir, PathBuf) {
     let dir = tempfile::tempdir().unwrap();
     let member = dir.path().join("member");
@@ -29,11 +29,11 @@ fn the_first_start_probes_and_later_ones_keep_to_it() {
     let text = std::fs::read_to_string(&kept).unwrap();
     assert!(text.contains(&first.why), "{text}");
 
-    // What people change there counts from then on.
+    // Manual edits apply to later starts.
     let mut changed = first.profile.clone();
     changed.name = "mine".to_owned();
     changed.wal.segment_count = 5;
-    // Earlier builds kept it beside.
+    // Use the location of earlier builds.
     std::fs::remove_file(&kept).unwrap();
     std::fs::write(dir.path().join("TUNING.toml"), changed.to_toml()).unwrap();
     for _ in 0..2 {
@@ -93,7 +93,7 @@ fn a_moment_in_which_others_were_busy_does_not_decide() {
     ] {
         assert_eq!(together(looks), quiet);
     }
-    // A limit on operations is seen in all looks but the first.
+    // An IOPS limit shows in every round but the first.
     let burst = durable(90, 95, 200);
     let limited = durable(90, 6_600, 98_000);
     let seen = together(vec![burst, limited, limited]);

@@ -1,4 +1,4 @@
-//! An empty directory is no member of a cluster that exists.
+//! Tests that `--initial-cluster-state existing` rejects a directory without data.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
@@ -15,13 +15,13 @@ fn a_store_is_made_anew_only_for_a_new_cluster() {
     };
     refused(existing());
     std::fs::create_dir(&dir).unwrap();
-    // Of the server's start, of a file system, and of whoever prepared the volume.
+    // Files left by server startup, the file system and provisioning scripts.
     for name in ["LOCK", ".tuning-probe", "lost+found", "member_id"] {
         std::fs::write(dir.join(name), "").unwrap();
         refused(existing());
         check(&dir, None, ClusterState::New).unwrap();
     }
-    // What is there without a superblock is for the boot to name.
+    // Store files without a superblock pass here; boot reports them.
     std::fs::create_dir(dir.join("wal")).unwrap();
     existing().unwrap();
     std::fs::write(dir.join(INITIALIZING), "").unwrap();

@@ -41,14 +41,14 @@ unary! {
 }
 
 impl Client {
-    /// A watch stream.
+    /// Opens a watch stream.
     pub async fn watch(
         &self,
     ) -> Result<(Sender<pb::WatchRequest>, Receiver<pb::WatchResponse>), Status> {
         self.bidi("/etcdserverpb.Watch/Watch").await
     }
 
-    /// A keep-alive stream.
+    /// Opens a lease keep-alive stream.
     pub async fn keep_alive(
         &self,
     ) -> Result<
@@ -61,7 +61,7 @@ impl Client {
         self.bidi("/etcdserverpb.Lease/LeaseKeepAlive").await
     }
 
-    /// A plain put.
+    /// Puts a key with default options.
     pub async fn put_pair(
         &self,
         key: impl Into<Vec<u8>>,

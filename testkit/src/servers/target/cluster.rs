@@ -11,12 +11,12 @@ use crate::hosts::Hosts;
 use crate::process::{Process, free_port};
 
 impl Target {
-    /// Makes so many fresh data directories and starts a cluster in them.
+    /// Starts a cluster of `count` members on fresh data directories.
     pub fn cluster(kind: &Kind, count: usize, extra: &[&str]) -> io::Result<Option<Vec<Target>>> {
         Target::cluster_as(kind, count, extra, &Launch::default())
     }
 
-    /// As [`Target::cluster`], for a start that is not as usual.
+    /// As [`Target::cluster`], with launch options.
     pub fn cluster_as(
         kind: &Kind,
         count: usize,
@@ -28,7 +28,7 @@ impl Target {
             let Some(mut targets) = Target::prepare_cluster_as(kind, count, extra, launch)? else {
                 return Ok(None);
             };
-            // None serves before most are there.
+            // No member is ready until a quorum is up.
             match Target::restart_all(&mut targets) {
                 Ok(()) => return Ok(Some(targets)),
                 Err(e) if e.to_string().contains("in use") => last = Some(e),
@@ -43,7 +43,7 @@ impl Target {
         Target::prepare_cluster_as(kind, count, &[], &Launch::default())
     }
 
-    /// As [`Target::prepare_cluster`], for a start that is not as usual.
+    /// As [`Target::prepare_cluster`], with launch options.
     pub fn prepare_cluster_as(
         kind: &Kind,
         count: usize,
@@ -68,7 +68,7 @@ impl Target {
         Ok(Some(targets))
     }
 
-    /// A further server for the cluster that `other` is in, to be added to it. Stopped.
+    /// Prepares a stopped server that can be added to `other`'s cluster.
     pub fn newcomer(other: &Target) -> io::Result<Target> {
         let existing = ["--initial-cluster-state", "existing"];
         let prepared = Target::prepare_as(other.kind.clone(), &existing, other.launch.clone())?;
@@ -77,31 +77,31 @@ impl Target {
         Ok(target)
     }
 
-    /// What `--initial-cluster` says from the next start on: [`Target::named_url`] of each member.
+    /// Sets `--initial-cluster` for the next start, from each member's [`Target::named_url`].
     pub fn set_members(&mut self, members: &[String]) {
         self.members = Some(members.join(","));
     }
 
-    /// Its name and peer URL, as `--initial-cluster` has them.
+    /// This member's `name=url` entry for `--initial-cluster`.
     pub fn named_url(&self) -> String {
         format!("{}={}", self.name, self.peer_url())
     }
 
-    /// From the next start on the others reach it at another port.
+    /// Picks a new peer port for the next start.
     ///
     /// # Errors
-    /// There is none free.
+    /// If no port can be bound.
     pub fn move_peers(&mut self) -> io::Result<()> {
         self.peer_port = free_port()?;
         Ok(())
     }
 
-    /// From the next start on the others reach it by TLS.
+    /// Uses an `https://` peer URL from the next start.
     pub fn secure_peers(&mut self) {
         self.launch.peers_secured = true;
     }
 
-    /// Where the other members reach it.
+    /// The advertised peer URL.
     pub fn peer_url(&self) -> String {
         match (&self.advertised, &self.proxy) {
             (Some(url), _) => url.clone(),
@@ -110,7 +110,8 @@ impl Target {
         }
     }
 
-    /// From the next start on it has the flags of `other`, but listens where it did.
+    /// Impersonates `other` from the next start: takes its flags but keeps its own listen
+    /// addresses.
     pub fn pretend_to_be(&mut self, other: &Target) {
         self.name.clone_from(&other.name);
         self.members.clone_from(&other.members);
@@ -129,7 +130,7 @@ impl Target {
         }
     }
 
-    /// Ends all connections of other members to this one.
+    /// Closes all inbound peer connections. Requires `Launch::peers_away`.
     pub fn cut_peers(&self) {
         self.proxy.as_ref().inspect(|proxy| proxy.cut());
     }
@@ -144,8 +145,8 @@ impl Target {
         Target::all_serve(targets, begun)
     }
 
-    /// Starts members one after the other, each when the one before listens to the others, and
-    /// waits until all serve.
+    /// Starts the members in `order`, each once the previous one's peer port is open, and waits
+    /// until all are ready.
     pub fn restart_in(targets: &mut [Target], order: &[usize]) -> io::Result<()> {
         targets.iter_mut().for_each(Target::kill);
         let mut begun = BTreeMap::new();
@@ -163,7 +164,7 @@ impl Target {
         Target::all_serve(targets, begun.into_values().collect())
     }
 
-    /// Starts the process. Gives it and where its log begins.
+    /// Spawns the process and returns it with the log offset where its output starts.
     fn begin(&self) -> io::Result<(Process, u64)> {
         let from = std::fs::metadata(self.log_path()).map_or(0, |m| m.len());
         let process = Process::spawn(&mut self.command(), &self.log_path())?;
@@ -182,7 +183,7 @@ impl Target {
         Ok(())
     }
 
-    /// Waits until a member leads, and tells its place among the targets.
+    /// Waits for a leader and returns its index in `targets`.
     pub async fn leader(targets: &[Target]) -> usize {
         loop {
             for (at, target) in targets.iter().enumerate() {
@@ -194,11 +195,11 @@ impl Target {
         }
     }
 
-    /// Has the member lead that is behind the leader among the targets, and tells its place. On a
-    /// busy machine that takes longer than servers try it.
+    /// Transfers leadership to the next member in `targets` and returns its index. Retries on
+    /// timeouts, which occur on a busy machine.
     ///
     /// # Errors
-    /// What a member says, beside that it took too long.
+    /// Any error other than a timeout.
     pub async fn move_leader(targets: &[Target]) -> Result<usize, Status> {
         loop {
             let leads = Target::leader(targets).await;

@@ -1,6 +1,5 @@
-//! Drives the server at 127.0.0.1:PORT with the crate `etcd-client`, as its users do. Started by
-//! `tests/cases/clients.rs`, against real etcd, too, with the port as its argument. What does not
-//! hold panics.
+//! Exercises the server at 127.0.0.1:PORT through the `etcd-client` crate and panics on any
+//! mismatch. `tests/cases/clients.rs` runs it against Stoa and etcd, with the port as its argument.
 
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use etcd_client::{
 
 type Story = Result<(), Error>;
 
-/// What never comes ends the story.
+/// Timeout for a response.
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[tokio::main]
@@ -48,7 +47,7 @@ async fn next(watch: &mut WatchStream) -> Result<WatchResponse, Error> {
         .expect("the watch goes on"))
 }
 
-/// The next events: what happened, key, value, value before.
+/// Reads `count` events as (type, key, value, previous value).
 async fn events(
     watch: &mut WatchStream,
     count: usize,

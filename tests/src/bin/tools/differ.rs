@@ -1,5 +1,5 @@
-//! The differential test by hand: real etcd and Stoa under the same random steps, for as long as
-//! one likes. A failing run is made short and printed as a script.
+//! Runs the differential test for any number of steps. A failing run is shrunk and printed as a
+//! script.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,13 +12,13 @@ use crate::Failure;
 
 #[derive(clap::Args)]
 pub struct Args {
-    /// An etcd to compare with, by the beginning of its version; may be given again
+    /// Version prefix of an etcd to compare with; may be repeated
     #[arg(long = "peer", value_name = "VERSION")]
     peers: Vec<String>,
-    /// Stoas to compare, each by its number of shards
+    /// Shard counts of the Stoa servers to compare, separated by commas
     #[arg(long, default_value = "1,2,5")]
     shards: String,
-    /// Clusters of three Stoas, each by its number of shards; a follower is asked
+    /// Shard counts of three-member Stoa clusters, each queried through a follower
     #[arg(long, default_value = "")]
     followers: String,
     #[arg(long, default_value_t = 1)]
@@ -28,10 +28,10 @@ pub struct Args {
     /// Steps between restarts of all servers, on average; 0 for none
     #[arg(long, default_value_t = 0)]
     restart_every: u64,
-    /// Has users with different roles ask, and changes their roles
+    /// Sends requests as users with different roles, and changes those roles
     #[arg(long)]
     users: bool,
-    /// Most runs for making a failing one short
+    /// Maximum runs spent on shrinking a failure
     #[arg(long, default_value_t = 60)]
     tries: usize,
     /// Takes the steps from a file

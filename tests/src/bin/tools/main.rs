@@ -16,7 +16,7 @@ use testkit::client::{Client, Status, pb, put_op, txn};
 use testkit::limit::NEVER;
 use testkit::target::Target;
 
-/// Simulated clusters take a tenth less time with it.
+/// Makes simulated clusters about 10% faster.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -27,13 +27,14 @@ type Failure = Box<dyn std::error::Error>;
 enum Tool {
     /// Sends the same random steps to etcd and to Stoa and compares all answers
     Differ(differ::Args),
-    /// Measures memory under many watchers and keys, and how long a start takes then
+    /// Measures memory use and restart time with many watchers and keys
     Scale(scale::Args),
     /// Runs whole nodes in the simulator, with crashes
     Sim(sim::Args),
-    /// Runs whole clusters in the simulator, with crashes, cuts, lost disks and changes of members
+    /// Runs whole clusters in the simulator, with crashes, partitions, lost disks and membership
+    /// changes
     SimCluster(sim_cluster::Args),
-    /// Takes large stores from etcd to Stoa and back by snapshots, with time and memory
+    /// Moves large stores between etcd and Stoa by snapshot, measuring time and memory
     SnapshotBars(snapshot_bars::Args),
 }
 
@@ -53,8 +54,8 @@ fn main() -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Puts the keys from 0 to `keys`, as `put` makes them, in transactions of `keys_a_txn`. Each of so
-/// many connections has so many transactions under way.
+/// Sends `put(n)` for each `n` below `keys`, in transactions of `keys_a_txn`, with `in_flight`
+/// concurrent transactions per connection.
 async fn fill(
     target: &Target,
     (connections, in_flight): (usize, usize),

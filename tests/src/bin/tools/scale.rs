@@ -1,5 +1,5 @@
-//! How a server bears size: memory under many idle watchers and many keys, and how long it takes to
-//! start again. Not part of the test run.
+//! Measures memory use with many idle watchers and many keys, and the restart time. Not part of the
+//! test run.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ pub struct Args {
     /// Measures the newest etcd found instead of Stoa
     #[arg(long)]
     etcd: bool,
-    /// Shards of Stoa, else as many as it has by itself
+    /// Number of Stoa shards [default: Stoa's own]
     #[arg(long)]
     shards: Option<u16>,
     #[arg(long, default_value_t = 100_000)]
@@ -113,7 +113,7 @@ async fn idle_watchers(target: &Target, watchers: usize) -> Result<(), Failure> 
         begin.elapsed(),
         (after - before) * 1e6 / watchers.max(1) as f64
     );
-    // They cost nothing while others write: seen as processor time over a second of writes.
+    // Idle watchers should not slow down unrelated writes: measure CPU time over a second of puts.
     let client = Client::connect(target.addr()).await?;
     let (begin, mut puts) = (Instant::now(), 0);
     let cpu = target.process().usage()?.cpu_ns;

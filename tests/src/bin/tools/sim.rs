@@ -1,4 +1,4 @@
-//! Runs the simulator. Prints what each seed did; a failure prints the plan that shows it again.
+//! Runs the simulator and prints a summary per seed. A failure prints the plan that reproduces it.
 
 use tests::sim::faults::SyncClass;
 use tests::sim::run::{Plan, crash_every_boot, crash_everywhere, run as simulate};
@@ -6,33 +6,33 @@ use tests::sim::run::{Plan, crash_every_boot, crash_everywhere, run as simulate}
 #[derive(clap::Args)]
 pub struct Args {
     seed: u64,
-    /// Seeds to run, one after the other
+    /// Number of consecutive seeds to run
     #[arg(long, default_value_t = 1)]
     rounds: u64,
-    /// Lives with clients before the last audit
+    /// Number of lives (process lifetimes) with client load before the final audit
     #[arg(long)]
     lives: Option<u64>,
     #[arg(long)]
     clients: Option<u64>,
-    /// Requests of each client in a life
+    /// Requests per client and life
     #[arg(long)]
     requests: Option<u64>,
-    /// Crashes at every so-many-th operation of the disk in the first life of each seed
+    /// Crashes at every STRIDE-th disk operation in the first life of each seed
     #[arg(long, value_name = "STRIDE")]
     every: Option<usize>,
-    /// 1: crashes at every operation of the second life's start
+    /// 1: crashes at every disk operation of the second startup
     #[arg(long)]
     every_boot: Option<u64>,
-    /// 1: kills the process at the points of a crash instead, and leaves the disk its power
+    /// 1: kills only the process at crash points, instead of cutting the power
     #[arg(long, default_value_t = 0)]
     kill: u64,
-    /// Crashes in the first life at this operation of the disk
+    /// Crashes at this disk operation of the first life
     #[arg(long, value_name = "OPERATION")]
     crash_at: Option<u64>,
-    /// Crashes at this operation of the second life's start
+    /// Crashes at this disk operation of the second startup
     #[arg(long, value_name = "OPERATION")]
     crash_boot_at: Option<u64>,
-    /// Breaks one promise of durability
+    /// Disables one class of syncs
     #[arg(long, value_name = "CLASS")]
     broken: Option<SyncClass>,
 }
@@ -51,7 +51,7 @@ impl Args {
     }
 }
 
-/// Whether all seeds held.
+/// Returns whether all seeds passed.
 pub fn run(args: &Args) -> bool {
     let mut failures = 0;
     for seed in args.seed..args.seed + args.rounds {

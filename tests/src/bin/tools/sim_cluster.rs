@@ -1,5 +1,4 @@
-//! Runs simulated clusters, on all CPUs. Prints what went wrong with which seed, and what all runs
-//! together went through.
+//! Runs simulated clusters on all CPUs. Prints each failing seed and a summary of all runs.
 
 use std::panic::catch_unwind;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,18 +10,18 @@ use tests::sim::cluster::{ClusterPlan, ClusterSummary, run as simulate, summariz
 pub struct Args {
     /// The first seed
     seed: u64,
-    /// Seeds to run
+    /// Number of seeds to run
     #[arg(long, default_value_t = 1)]
     rounds: u64,
     /// Requests of each client
     #[arg(long)]
     requests: Option<u64>,
-    /// Begin no other seed once one has failed
+    /// Stops starting new seeds after the first failure
     #[arg(long)]
     first: bool,
 }
 
-/// Whether all seeds held.
+/// Returns whether all seeds passed.
 pub fn run(args: &Args) -> bool {
     let next = AtomicU64::new(args.seed);
     let failures = AtomicU64::new(0);

@@ -16,29 +16,28 @@ use tests::snapshots::{LEVEL, restore_command, save_command, tools};
 
 use crate::{Failure, fill};
 
-/// Connections, and transactions under way on each.
+/// Connections, and concurrent transactions on each.
 const WRITERS: (usize, usize) = (8, 16);
-/// How often the memory of a command is looked at.
+/// Sampling interval for a command's memory.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
-/// A hash reads everything.
+/// Timeout for HashKV, which reads the whole store.
 const LIMIT: Duration = Duration::from_secs(600);
-/// Room for all of it; both refuse more than 2 GiB without this flag.
+/// Both servers default to a 2 GiB quota.
 const QUOTA: &str = "--quota-backend-bytes=17179869184";
 
 #[derive(clap::Args)]
 pub struct Args {
-    /// Small keys to carry; 0 leaves them out
+    /// Number of keys in the small-value test; 0 skips it
     #[arg(long, default_value_t = 1_000_000)]
     keys: usize,
-    /// Size of the store with larger values; 0 leaves it out
+    /// Store size of the large-value test, in GiB; 0 skips it
     #[arg(long, default_value_t = 2.5)]
     gib: f64,
-    /// Shards of Stoa
+    /// Number of Stoa shards
     #[arg(long, default_value_t = 2)]
     shards: u16,
 }
 
-/// Programs that are used.
 struct Tools {
     etcdctl: PathBuf,
     etcdutl: PathBuf,
@@ -61,7 +60,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     println!("|---|---|---|---|");
     if args.keys > 0 {
         let small = |n: usize| 100 + n % 300;
-        // A revision for each key, and many keys of one.
+        // One key per revision, then many keys per revision.
         round_trip(&tools, true, args.keys, 1, &small)?;
         round_trip(&tools, false, args.keys, 100, &small)?;
     }
@@ -73,7 +72,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Fills one server, and takes what it has to the other and back.
+/// Fills one server, then moves its data to the other and back.
 fn round_trip(
     tools: &Tools,
     stoa_first: bool,
@@ -122,7 +121,7 @@ impl Tools {
         target.ok_or_else(|| io::Error::other("the server is not here"))
     }
 
-    /// Saves the store of a server and ends it, restores it for the other one and starts that.
+    /// Snapshots and stops `first`, then restores and starts the other kind of server.
     fn carry(
         &self,
         first: Target,
@@ -136,7 +135,7 @@ impl Tools {
         Ok((file, second))
     }
 
-    /// The file is beside the homes of the servers, which go with them.
+    /// Saves outside the server's home directory, which is removed with the server.
     fn save(&self, target: &Target, stoa: bool) -> Result<PathBuf, Failure> {
         let home = target.home().parent().ok_or("a home has a parent")?;
         let file = home.join(format!("{}-{}.db", name(stoa), std::process::id()));
@@ -188,8 +187,8 @@ fn row(what: &str, began: Instant, target: &Target, more: &str) -> Result<(), Fa
     Ok(())
 }
 
-/// Runs a command to its end; the largest resident set that was seen. With `shown` its standard
-/// error is ours, for the bar; etcd's tools say too much there.
+/// Runs a command and returns its highest sampled RSS in bytes. `shown` passes stderr through, for
+/// the progress bar; etcd's tools are too verbose for that.
 fn watched(mut command: Command, shown: bool) -> Result<u64, Failure> {
     if !shown {
         command.stderr(Stdio::null());
@@ -197,7 +196,7 @@ fn watched(mut command: Command, shown: bool) -> Result<u64, Failure> {
     let mut child = command.stdout(Stdio::null()).spawn()?;
     let mut peak = 0;
     loop {
-        // Before the program is there this is the memory of the one that starts it: no matter.
+        // Before exec this reports the parent's memory, which is harmless.
         peak = peak.max(peak_of(child.id()).unwrap_or(0));
         if let Some(status) = child.try_wait()? {
             return match status.success() {
@@ -224,7 +223,7 @@ fn hashed(target: &Target, who: &str) -> Result<(u32, i64), Failure> {
 }
 
 fn put(n: usize, len: usize) -> pb::PutRequest {
-    // Not all alike, so that nothing is saved by leaving out what is.
+    // Vary the bytes, so that repetition cannot be optimized away.
     let value: Vec<u8> = (0..len).map(|at| (n + at * at % 251) as u8).collect();
     pb::PutRequest {
         key: format!("/registry/things/{n:09}").into(),

@@ -1,4 +1,4 @@
-//! Which differences from older etcds the order of a transaction's checks explains.
+//! Differences from older etcds that result from the order of a transaction's checks.
 
 use pb::request_op::Request;
 use testkit::client::pb;
@@ -11,8 +11,8 @@ pub(super) const KEY: &str = "etcdserver: key not found";
 pub(super) const FUTURE: &str = "etcdserver: mvcc: required revision is a future revision";
 pub(super) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
-/// Up to 3.5 etcd looks at all puts before it looks at a read. Later releases take the operations
-/// as they come.
+/// Up to 3.5, etcd validates all puts before any read. Later releases validate the operations in
+/// order.
 pub(super) fn is_reads_last(case: &Case<'_>) -> bool {
     is_order(case, |ours, theirs, before, _| {
         let (read, put) = ([FUTURE, COMPACTED], [LEASE, KEY]);
@@ -20,15 +20,15 @@ pub(super) fn is_reads_last(case: &Case<'_>) -> bool {
     })
 }
 
-/// Up to 3.6 etcd looks for a put's key before its lease.
+/// Up to 3.6, etcd checks a put's key before its lease.
 pub(super) fn is_key_first(case: &Case<'_>) -> bool {
     is_order(case, |ours, theirs, _, same| {
         ours == LEASE && theirs == KEY && same
     })
 }
 
-/// Whether both name a reason that the transaction gives, and `fits` both and whether ours stands
-/// before theirs, or at the same place.
+/// Whether the transaction can cause both errors and `fits` accepts them. `fits` gets both
+/// messages, whether our error's operation comes first, and whether it is the same operation.
 fn is_order(case: &Case<'_>, fits: fn(&str, &str, bool, bool) -> bool) -> bool {
     let Case::Answer { step, ours, theirs } = case else {
         return false;
@@ -49,7 +49,7 @@ fn is_order(case: &Case<'_>, fits: fn(&str, &str, bool, bool) -> bool) -> bool {
     pairs.any(|(our, their)| fits(&ours.message, &theirs.message, our < their, our == their))
 }
 
-/// What may be wrong with each operation, with its place in the order of the newer checks.
+/// Collects each operation's possible errors, with its position in the newer validation order.
 fn note_reasons(txn: &pb::TxnRequest, place: &mut usize, reasons: &mut Vec<(usize, &'static str)>) {
     for op in txn.success.iter().chain(&txn.failure) {
         *place += 1;

@@ -1,4 +1,4 @@
-//! Each row explains what it is about and nothing else.
+//! Each row matches its own difference and no other.
 #![allow(clippy::unwrap_used)]
 
 use testkit::client::{Status, put_op, range_op, txn};

@@ -8,10 +8,10 @@ use super::Script;
 use crate::differ::contest::Known;
 use crate::differ::step::{Call, Step};
 
-/// Bytes that a request may have, by etcd's default.
+/// etcd's default request size limit, in bytes.
 const REQUEST_MAX: usize = 1_572_864;
 
-/// Operations that each list of a transaction may have, by etcd's default.
+/// etcd's default limit on each operation list of a transaction.
 const OPS_MAX: usize = 128;
 
 impl Script {
@@ -102,7 +102,7 @@ impl Script {
     pub(super) fn compact(&mut self, known: Known) -> pb::CompactionRequest {
         let revision = match self.random.below(4) {
             0 => self.revision(known),
-            // Mostly far back, so that there stays a history to ask for.
+            // Mostly compact far back, to keep some history to query.
             1 => known.revision,
             _ => known.compacted + (known.revision - known.compacted) / 3,
         };
@@ -132,7 +132,7 @@ impl Script {
 
     fn ops(&mut self, known: Known, depth: u32, most: u64) -> Vec<pb::RequestOp> {
         let count = self.random.below(most);
-        // Some transactions only read: those take another way through a server.
+        // Read-only transactions take a different path through the server.
         let reads_only = self.random.one_in(5);
         (0..count)
             .map(|_| self.op(known, depth, reads_only))
@@ -151,8 +151,8 @@ impl Script {
         pb::RequestOp { request }
     }
 
-    /// A read in a transaction. Old etcds that start again do what they refused for the revision
-    /// of a read (see `known`).
+    /// A read in a transaction. On restart, old etcds apply transactions that they had rejected for
+    /// a read's revision (see `known`).
     fn inner_range(&mut self, known: Known) -> pb::RangeRequest {
         let mut range = self.range(known);
         if self.old_peer && self.restart_every > 0 {
@@ -210,7 +210,7 @@ impl Script {
                 ..Default::default()
             }),
             2 => {
-                // Nested ones share what is left.
+                // Nested transactions share the remaining operation budget.
                 let (outer, inner) = self.random.pick(&[(64, 64), (64, 65), (1, 127), (1, 128)]);
                 let mut ops = numbered(outer - 1, b"o");
                 ops.push(txn_op(txn(numbered(inner, b"n"))));
@@ -229,8 +229,8 @@ impl Script {
         }
     }
 
-    /// Bytes of a value with which a request is just small enough, just too large, or too large
-    /// for a message. Which byte decides depends on the member's id, so it is kept clear of.
+    /// A value size that just fits, just exceeds the request limit, or exceeds the message limit.
+    /// Avoids the exact boundary, which depends on the member id.
     fn size(&mut self) -> usize {
         self.random.pick(&[
             REQUEST_MAX - 200,
@@ -274,7 +274,7 @@ impl Script {
     }
 }
 
-/// Puts of that many keys.
+/// Puts of `count` numbered keys.
 fn numbered(count: usize, name: &[u8]) -> Vec<pb::RequestOp> {
     let op = |n: usize| put_op(pair([name, format!("{n}").as_bytes()].concat(), "n"));
     (0..count).map(op).collect()
@@ -285,8 +285,7 @@ fn requests(txn: &pb::TxnRequest) -> impl Iterator<Item = &Request> {
     ops.filter_map(|op| op.request.as_ref())
 }
 
-/// Whether a delete without an upper end is in it: the one kind that may stand beside a put of a
-/// key that it deletes.
+/// Whether the transaction has an open-ended delete, the only kind allowed to overlap a put.
 fn has_open_delete(txn: &pb::TxnRequest) -> bool {
     requests(txn).any(|request| match request {
         Request::RequestDeleteRange(delete) => *delete.range_end == [0],
@@ -295,7 +294,7 @@ fn has_open_delete(txn: &pb::TxnRequest) -> bool {
     })
 }
 
-/// No put keeps its key's value or lease any more.
+/// Clears `ignore_value` and `ignore_lease` on every put.
 fn keep_nothing(txn: &mut pb::TxnRequest) {
     let ops = txn.success.iter_mut().chain(&mut txn.failure);
     for request in ops.filter_map(|op| op.request.as_mut()) {

@@ -10,7 +10,7 @@ use crate::differ::step::{Call, Step};
 const NAMES: [&[u8]; 3] = [b"vote", b"vote/1", b"lock"];
 
 impl Script {
-    /// A step in a stretch of elections and locks.
+    /// A random election or lock step.
     pub(super) fn queue_step(&mut self) -> Step {
         let name = Bytes::from_static(self.random.pick(&NAMES[..2]));
         let lease = self.random.pick(&[1, 7, 70, 71]);
@@ -43,7 +43,7 @@ impl Script {
                 key: self.queue_key(),
                 ..Default::default()
             }),
-            // The next in the queue may go on.
+            // Clears the queues, which unblocks the waiters.
             _ => Call::Delete(pb::DeleteRangeRequest {
                 key: Bytes::from_static(b"lock"),
                 range_end: Bytes::from_static(b"w"),
@@ -57,7 +57,7 @@ impl Script {
         [name, format!("/{lease:x}").as_bytes()].concat().into()
     }
 
-    /// A place that its holder has, or had, or never had.
+    /// A leader key that may be current, stale or nonexistent.
     fn leader_key(&mut self) -> Option<el::LeaderKey> {
         if self.random.one_in(12) {
             return None;

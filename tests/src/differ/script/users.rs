@@ -1,4 +1,4 @@
-//! Users with different roles, who ask for the same as everybody, and whose roles change meanwhile.
+//! Auth steps: users with different roles send the usual requests while their roles change.
 
 use bytes::Bytes;
 use proto::authpb;
@@ -12,10 +12,10 @@ const USERS: [&str; 5] = ["ann", "ben", "cleo", "dan", "eve"];
 
 const ROLES: [&str; 5] = ["all", "few", "one", "see", "set"];
 
-/// Steps between two about users, on average.
+/// Average steps between auth steps.
 const USERS_EVERY: u64 = 12;
 
-/// The password of a user: it does not change, so that everybody can log in again.
+/// A user's password. It never changes, so every user can log in again.
 pub fn password(user: &str) -> String {
     format!("of {user}")
 }
@@ -47,7 +47,7 @@ fn permit(role: &str, perm_type: i32, key: Bytes, range_end: Bytes) -> Call {
 }
 
 impl Script {
-    /// Users with a role each, and from then on everybody has to be one.
+    /// Creates the users, with one role each, and enables auth.
     pub fn first_steps(&self) -> Vec<Step> {
         if !self.has_users {
             return Vec::new();
@@ -71,12 +71,12 @@ impl Script {
         }
         calls.push(Call::AuthEnable(pb::AuthEnableRequest {}));
         let calls = calls.into_iter().map(Step::Call);
-        // All connections are made anew, by the root user.
+        // The restart reconnects every session as root.
         let begun = [Step::Restart { kill: false }, Step::As(ROOT.into())];
         calls.chain(begun).collect()
     }
 
-    /// Who speaks from now on, or a change of users and roles; none if it is not time for that.
+    /// Occasionally returns a user switch or a change to users and roles.
     pub(super) fn user_step(&mut self) -> Option<Step> {
         if let Some(step) = self.then.pop() {
             return Some(step);
@@ -89,7 +89,7 @@ impl Script {
         }
         let change = Step::Call(self.account_call());
         if self.random.one_in(4) {
-            // Most may not.
+            // Sent as the current user, who is usually denied.
             return Some(change);
         }
         let next = self.speaker();

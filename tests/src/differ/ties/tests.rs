@@ -1,4 +1,4 @@
-//! Equals may change places and nothing else may.
+//! Only ties may be reordered.
 
 use super::*;
 

@@ -1,6 +1,5 @@
-//! What goes wrong with the hosts of members: a process stands still and goes on later as if
-//! nothing had been, a disk answers nothing for a while, or fails an operation, after which the
-//! member ends and is started again.
+//! Host faults: a process pauses and resumes, a disk stalls, or a disk operation fails, after which
+//! the member exits and is restarted.
 
 use std::time::Duration;
 
@@ -10,8 +9,8 @@ use engine::error::Error;
 use super::Cluster;
 use crate::sim::network::Member;
 
-/// What a disk may fail. Syncs of files are not among it: what a disk has said that it could not
-/// keep, and then shows all the same, no server can know.
+/// Disk operations that may fail. File syncs are excluded: no server can detect data that is still
+/// readable after its fsync failed.
 const FAILURES: [(&str, OpKind); 7] = [
     ("wal/", OpKind::Write),
     ("wal/", OpKind::Open),
@@ -48,7 +47,7 @@ impl Cluster {
         }
     }
 
-    /// Hosts were not started at the same time.
+    /// Gives each host a random clock offset, as if booted at different times.
     pub(super) fn set_clocks(&self) {
         let mut clocks = self.clocks.borrow_mut();
         for member in &self.net.members {
@@ -58,7 +57,7 @@ impl Cluster {
         }
     }
 
-    /// A host's clock jumps ahead, as that of a virtual machine that was moved.
+    /// Jumps a random host's clock forward, as after a VM migration.
     pub(super) fn jump_clock(&self) {
         let mut clocks = self.clocks.borrow_mut();
         let member = clocks.below(self.net.members.len() as u64) as usize;
@@ -75,7 +74,7 @@ impl Cluster {
         }
     }
 
-    /// From now on no host fails.
+    /// Resumes all hosts and clears pending disk failures.
     pub(super) fn repair_hosts(&self) {
         self.resume_hosts();
         for member in &self.net.members {
@@ -83,8 +82,8 @@ impl Cluster {
         }
     }
 
-    /// Takes away those whose disk has failed. They start again with the next ones that do, and at
-    /// once where no others will.
+    /// Shuts down members whose disk failed. They restart with the next general restart, or
+    /// immediately once the cluster is healed.
     pub(super) fn end_failed(&self) {
         for member in &self.net.members {
             let is_of_disk = |error: &Error| matches!(error, Error::Storage(_));

@@ -1,4 +1,4 @@
-//! The lives of the nodes: how they start, and what goes wrong with them.
+//! Starts and crashes nodes, and injects cluster faults.
 
 use std::rc::Rc;
 
@@ -30,7 +30,7 @@ impl Cluster {
         let all = member.named.borrow().clone();
         let all = all.unwrap_or_else(|| self.members().map(|other| other.id).collect());
         let others = all.into_iter().filter(|other| *other != id);
-        // Each says itself how clients reach it.
+        // Each member publishes its own client URLs.
         options.others = others.map(|other| (other, named(other))).collect();
         options.peer = Peer {
             client_urls: vec![id.to_string()],
@@ -70,13 +70,13 @@ impl Cluster {
         }));
     }
 
-    /// The process is gone, and with `power` what its disk had not written.
+    /// Kills the process. With `power`, the disk also loses its unsynced writes.
     pub(super) fn crash(&self, member: &Member, power: bool) {
         self.summary.borrow_mut().crashes += 1;
         self.end(member, power);
     }
 
-    /// As [`Cluster::crash`], where the node has ended by itself.
+    /// As [`Cluster::crash`] but not counted, for a node that stopped by itself.
     pub(super) fn end(&self, member: &Member, power: bool) {
         self.executor.kill(member.life.replace(0));
         member.cores.borrow_mut().take();
@@ -97,7 +97,7 @@ impl Cluster {
         let is_changing = self.changing.borrow().is_some();
         match fate.below(14) {
             10.. if reconfigures && !is_changing => self.change_members(one.id, fate.one_in(2)),
-            // A disk is gone, while the others have theirs and all that was committed.
+            // Wipe a disk, but only while all other members have all committed data.
             10 if !reconfigures && members.iter().all(|it| it.id == one.id || is_whole(it)) => {
                 if one.life.get() != 0 {
                     self.crash(one, true);
@@ -110,7 +110,7 @@ impl Cluster {
             }
             0..3 if one.life.get() != 0 => self.crash(one, fate.one_in(2)),
             3 => {
-                // The power of all goes.
+                // Power loss on every node.
                 let alive = members.iter().filter(|member| member.life.get() != 0);
                 alive.for_each(|member| self.crash(member, true));
                 self.start_all();
@@ -130,7 +130,7 @@ impl Cluster {
         }
     }
 
-    /// Starts those again that have copied the checkpoint of another.
+    /// Restarts the members that have copied another's checkpoint.
     pub(super) fn start_replaced(&self) {
         for member in &self.net.members {
             if member.stopped().contains(&Error::Replaced) {
@@ -151,7 +151,7 @@ pub(super) fn named(id: u64) -> Peer {
     }
 }
 
-/// Whether a member runs and has all that the others count on.
+/// Whether a member is running and has all the data that the others rely on.
 fn is_whole(member: &Member) -> bool {
     let cores = member.cores.borrow();
     let is_whole = |cores: &Rc<Vec<SimCore>>| cores[0].context().order.is_whole();

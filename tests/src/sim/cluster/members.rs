@@ -1,4 +1,4 @@
-//! Members come to a simulated cluster and leave it.
+//! Membership changes in a simulated cluster.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::sim::network::{Member, OUTSIDE};
 use crate::sim::tasks::{JoinHandle, spawn_in};
 
 impl Cluster {
-    /// Has the leader add a spare or promote a learner, or remove `member`.
+    /// Asks the leader to add a spare, promote a learner or remove `member`.
     pub(super) fn change_members(&self, member: u64, adds: bool) {
         let Some((life, cores)) = self.net.choose(true) else {
             return;
@@ -34,13 +34,13 @@ impl Cluster {
             _ => return,
         };
         let asked = change.clone();
-        // The node may crash meanwhile: then nobody knows.
+        // If the node crashes meanwhile, the outcome is unknown.
         let told = spawn_in(life, async move { cores[0].change_members(asked).await });
         let told = async move { (change, told.await.unwrap_or(Err(Error::Stopped))) };
         *self.changing.borrow_mut() = Some(spawn_in(OUTSIDE, told));
     }
 
-    /// Looks what became of the last change that was asked for.
+    /// Handles the result of the pending change, if it has finished.
     pub(super) fn end_change(&self) {
         let ended = self.changing.borrow().as_ref().and_then(JoinHandle::take);
         let Some((change, told)) = ended else { return };
@@ -55,7 +55,7 @@ impl Cluster {
         }
     }
 
-    /// A member was added: it is started.
+    /// Starts a newly added member.
     pub(super) fn welcome(&self, member: &Member, members: &Members) {
         *member.named.borrow_mut() = Some(members.peers.keys().copied().collect());
         self.summary.borrow_mut().joined += 1;
@@ -64,7 +64,8 @@ impl Cluster {
         self.start(member);
     }
 
-    /// When nothing fails any more: starts those that were added though nobody was told so.
+    /// After healing, waits for stable membership. Starts members whose addition was never
+    /// acknowledged.
     pub(super) fn settle_members(&self) -> Result<(), String> {
         let end = self.executor.now_ns() + PATIENCE.as_nanos() as u64;
         loop {
@@ -84,7 +85,7 @@ impl Cluster {
             let lacks = |member: &&Member| {
                 members.peers.contains_key(&member.id) && !member.is_member.get()
             };
-            // One that was removed while it was away is still to learn that.
+            // A member that was removed while down has to be started to find that out.
             let goes = |member: &Member| !members.peers.contains_key(&member.id);
             if let Some(member) = self.net.members.iter().find(lacks) {
                 self.welcome(member, &members);
@@ -96,7 +97,7 @@ impl Cluster {
         }
     }
 
-    /// Takes away those that are members no more.
+    /// Shuts down removed members.
     pub(super) fn end_removed(&self) {
         for member in &self.net.members {
             if member.stopped().contains(&Error::Removed) {

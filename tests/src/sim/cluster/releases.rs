@@ -1,6 +1,6 @@
-//! Members of a simulated cluster that are now of this release and now of the next, as operators
-//! have it who do not look what the cluster is up to. A member that is too old has to say so before
-//! it takes anything in; then it is started as the next release.
+//! Moves members between this release and the next without checking the cluster's state, as a
+//! careless operator would. A member that is too old must report that before accepting any data; it
+//! is then restarted as the next release.
 
 use engine::error::Error;
 use engine::level::FIRST;
@@ -10,8 +10,8 @@ use super::Cluster;
 use crate::sim::tasks::spawn_in;
 
 impl Cluster {
-    /// One after the other is started again as the release that the operators want, which changes.
-    /// Before they go back they ask the cluster to, and do not look what came of it.
+    /// Restarts one member at the target release, which sometimes flips. A downgrade is requested
+    /// first, but its result is ignored.
     pub(super) fn change_releases(&self) {
         let mut fate = self.fate.borrow_mut();
         if fate.one_in(4) {
@@ -38,7 +38,7 @@ impl Cluster {
         }
     }
 
-    /// Starts those as the next release that were too old.
+    /// Restarts outdated members as the next release.
     pub(super) fn renew_outdated(&self) {
         for member in &self.net.members {
             let is_of_level = |error: &Error| matches!(error, Error::Outdated(_));
@@ -52,7 +52,7 @@ impl Cluster {
         }
     }
 
-    /// What the leader says of the cluster.
+    /// Records the cluster level that the leader reports.
     pub(super) fn note_level(&self, level: u16) {
         if self.level.replace(level) != level {
             self.summary.borrow_mut().levels += 1;

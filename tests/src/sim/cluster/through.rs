@@ -1,5 +1,5 @@
-//! Changes that are asked of any node: one that does not lead passes them on, once, as the server
-//! does, and answers when reads of its own show what was done.
+//! Changes sent to any node. Like the server, a follower forwards them once and responds when its
+//! own reads reflect the change.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,13 +13,13 @@ use crate::sim::node::SimCore;
 use crate::sim::tasks::{self, spawn_in};
 use crate::sim::workload::Request;
 
-/// A node that is cut off may show an answer late.
+/// Maximum wait for a change to become visible; a partitioned node may take longer.
 const SHOWN_MAX: Duration = Duration::from_secs(5);
 
-/// Between two looks for a leader that can be reached.
+/// Retry interval while no leader is reachable.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
-/// One node, and the one that leads as far as that knows.
+/// The receiving node and the node that it believes is the leader.
 struct Way {
     asked: u64,
     asked_life: u64,
@@ -29,7 +29,8 @@ struct Way {
     leader_cores: Rc<Vec<SimCore>>,
 }
 
-/// Has some node do it. Where that one or the leader ends on the way, nobody knows what was done.
+/// Sends a request through a random node. If that node or the leader dies meanwhile, the outcome is
+/// unknown.
 pub(super) async fn ask_any(net: &Rc<Network>, request: Request, book: &Book) {
     let way = loop {
         match way(net) {
@@ -71,7 +72,7 @@ pub(super) async fn ask_any(net: &Rc<Network>, request: Request, book: &Book) {
     let _ = tasks::timeout(SHOWN_MAX, shown).await;
 }
 
-/// Whether a member's process is still this one.
+/// Whether member `id` is still running as process `life`.
 fn lives(net: &Network, id: u64, life: u64) -> bool {
     let mut members = net.members.iter();
     members.any(|member| member.id == id && member.life.get() == life)

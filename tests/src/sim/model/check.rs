@@ -1,5 +1,4 @@
-//! What the model checks beyond the history itself: answers that changed nothing, watchers, and
-//! leases.
+//! Model checks beyond the write history: read-only responses, watchers and leases.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +30,7 @@ impl Model {
         }
     }
 
-    /// Every event in its range from its start on, once, in order.
+    /// Checks that the watcher got every event in its range since its start, once and in order.
     pub fn check_watched(&self, watched: &Watched) -> Result<(), String> {
         let want = self.events(&watched.range, watched.start, watched.through);
         let who = || format!("a watcher of {:?} from {}", watched.range, watched.start);
@@ -69,14 +68,14 @@ impl Model {
         match (&event.prev, want) {
             (Previous::Known(got), Some(want)) if **got == want => Ok(()),
             (Previous::Absent, None) => Ok(()),
-            // A put that creates has no former state; nobody looked for one.
+            // A put that creates its key has no previous value, so the engine skips the lookup.
             (Previous::Unknown, None) if event.kv.version == 1 => Ok(()),
             (Previous::Absent, Some(_)) if compacted => Ok(()),
             (got, want) => Err(format!("{:?}: prev {got:?}, not {want:?}", event.revision)),
         }
     }
 
-    /// Compares the node's leases, and the keys that hang on each, with what was answered.
+    /// Compares the node's leases and their attached keys with the recorded responses.
     pub fn check_leases(&mut self, found: &BTreeMap<i64, Vec<Bytes>>) -> Result<(), String> {
         for (id, lease) in &self.leases {
             let is_there = found.contains_key(id);
@@ -112,7 +111,7 @@ impl Model {
             }
         }
         for (id, lease) in &mut self.leases {
-            // What was not answered by now never happened.
+            // Resolve unacknowledged grants and revokes from the node's state.
             lease.granted |= found.contains_key(id);
             lease.revoked |= !found.contains_key(id);
             lease.may_be_gone = lease.revoked;

@@ -1,4 +1,4 @@
-//! The model on made-up histories: right ones pass, and each kind of wrong one is found.
+//! Tests the model on synthetic histories: valid ones pass, and each kind of violation is detected.
 #![allow(clippy::unwrap_used)]
 
 use engine::ids::Revision;
@@ -83,7 +83,7 @@ fn an_unanswered_request_happens_once_or_not_at_all_and_not_later() {
     model.begin(&Request::Put(put("a", "1")));
     model.show(&[created("a", "1", 2, 0)]).unwrap();
     model.close(2).unwrap();
-    // The same again was asked once only.
+    // A put that was sent once must not be applied twice.
     let mut again = created("a", "1", 3, 0);
     (again.kv.create_revision, again.kv.version) = (2, 2);
     model.show(&[again]).unwrap();

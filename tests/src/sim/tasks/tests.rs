@@ -1,4 +1,4 @@
-//! Which tasks a crash ends, and the order of time.
+//! Tests which tasks a crash drops, and the order of timers.
 #![allow(clippy::unwrap_used)]
 
 use super::*;

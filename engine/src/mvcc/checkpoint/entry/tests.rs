@@ -1,4 +1,4 @@
-//! Entries of an index file that are not what was written.
+//! Tests of decoding corrupt index entries.
 #![allow(clippy::unwrap_used)]
 
 use testkit::mutate;
@@ -29,7 +29,7 @@ fn versions() -> Vec<Version> {
     vec![version(10, Value::Sealed(slot)), deleted]
 }
 
-/// As the reader takes them; `None` where it refuses them.
+/// Decodes entries as the reader does and re-encodes them. `None` if decoding fails.
 fn read(mut bytes: &[u8]) -> Option<Vec<u8>> {
     let mut again = Vec::new();
     while !bytes.is_empty() {

@@ -1,5 +1,5 @@
-//! A store of one shard with nothing but pages and checkpoints: it is crashed at every operation,
-//! with every sync left out in turn, and must come back as of its last durable checkpoint.
+//! Crash tests on a one-shard store made only of pages and checkpoints. After a crash at any
+//! operation it must recover its last durable checkpoint, and skipping any sync must break that.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ fn text(error: impl ToString) -> Failure {
 }
 
 fn value(main: i64) -> Vec<u8> {
-    // Some fill a block and more, so that pages of several blocks are torn too.
+    // Some values exceed a block, so that multi-block pages get torn too.
     (0..(main * 991) % 7000)
         .map(|at| (at ^ main) as u8)
         .collect()
@@ -42,7 +42,6 @@ fn key(number: i64) -> Key {
     format!("key-{:03}", number % 40).into_bytes().into()
 }
 
-/// The running store.
 struct Store {
     disk: MemoryDisk,
     pages: Pages<MemoryDisk>,
@@ -128,7 +127,7 @@ impl Store {
         Ok(())
     }
 
-    /// Writes a checkpoint's index file and returns the manifest that would put it in force.
+    /// Writes a checkpoint's index file and returns the uncommitted manifest.
     async fn prepare(&mut self) -> Result<Manifest, Failure> {
         self.generation += 1;
         let mut manifest = Manifest {
@@ -164,7 +163,7 @@ impl Store {
         Ok(())
     }
 
-    /// Rewrites whatever file has garbage.
+    /// Rewrites one page file that has garbage, if there is any.
     async fn rewrite(&mut self) -> Result<(), Failure> {
         self.pages.rotate_garbage().await;
         let Some(work) = self.pages.garbage(true) else {
@@ -194,7 +193,7 @@ impl Store {
         Ok(())
     }
 
-    /// What a reader finds under every key.
+    /// Reads the revision and value of every key.
     async fn contents(&self) -> Result<Model, Failure> {
         let mut found = Model::new();
         for (key, (main, slot)) in &self.index {
@@ -245,15 +244,15 @@ fn version(main: i64, slot: PageSlot) -> Version {
     }
 }
 
-/// What the store holds at a revision: writes are a function of the revision alone.
+/// The expected contents at `revision`. Each write depends only on its revision.
 fn model(revision: i64) -> Model {
     (2..=revision)
         .map(|main| (key(main * 7), (main, value(main))))
         .collect()
 }
 
-/// The workload: returns early when the disk stops. `durable` is the last checkpoint's revision,
-/// `begun` that of the last checkpoint begun.
+/// Runs the workload until it ends or the disk stops. Sets `durable` to the revision of the last
+/// completed checkpoint and `begun` to that of the last one started.
 async fn work(store: &mut Store, durable: &Cell<i64>, begun: &Cell<i64>) -> Result<(), Failure> {
     for round in 0..3 {
         store.write(9 + round).await?;
@@ -267,7 +266,7 @@ async fn work(store: &mut Store, durable: &Cell<i64>, begun: &Cell<i64>) -> Resu
     Ok(())
 }
 
-/// What is left out: the n-th sync (counted over the run), if any.
+/// Makes the disk ignore sync number `sync`, if given. Returns the running count of syncs.
 fn leave_out(disk: &MemoryDisk, sync: Option<usize>) -> Rc<Cell<usize>> {
     let count = Rc::new(Cell::new(0));
     let counted = Rc::clone(&count);
@@ -278,7 +277,7 @@ fn leave_out(disk: &MemoryDisk, sync: Option<usize>) -> Rc<Cell<usize>> {
     count
 }
 
-/// Checks that the disk holds `durable`, or what was begun when it stopped.
+/// Checks that the store recovers to revision `durable` or `begun`.
 fn verify(disk: &MemoryDisk, durable: i64, begun: i64) -> Result<Store, Failure> {
     let store = disk
         .run(Store::open(disk.clone()))
@@ -294,8 +293,8 @@ fn verify(disk: &MemoryDisk, durable: i64, begun: i64) -> Result<Store, Failure>
     Ok(store)
 }
 
-/// One run with a crash at operation `at`, and then one more, with a crash at operation `again`
-/// of it. True if the first run came to its end before.
+/// Runs with a crash at operation `at`, then again with a crash at operation `again` of the second
+/// run. Returns `true` if the first run finished before its crash.
 fn run(seed: u64, at: u64, again: u64, sync: Option<usize>) -> Result<bool, Failure> {
     let disk = MemoryDisk::new(seed);
     leave_out(&disk, sync);
@@ -344,8 +343,8 @@ fn no_sync_can_be_left_out() {
     });
     all.unwrap().unwrap();
     let operations = operations();
-    // All syncs of the first two rounds, every kind of them; but the start's own, the fifth,
-    // which only a killed process makes needed.
+    // The first two rounds cover every kind of sync. Skip the fifth, done at startup, which matters
+    // only after a process kill.
     for sync in (0..count.get() * 2 / 3).filter(|sync| *sync != 4) {
         let fails = |seed: u64| {
             let at = 1 + (seed * 17 + seed / operations) % operations;
@@ -355,8 +354,8 @@ fn no_sync_can_be_left_out() {
     }
 }
 
-/// A process is killed when the name of its manifest is visible and not yet durable; another
-/// starts; the power goes at one of its first operations. `sync` of the start is left out.
+/// Kills the process while its manifest is renamed but not durable, restarts it, and cuts the power
+/// during its first operations. The restart's sync number `sync` is skipped.
 fn killed(seed: u64, sync: Option<usize>) -> Result<(), Failure> {
     let disk = MemoryDisk::new(seed);
     let first = disk.run(async {

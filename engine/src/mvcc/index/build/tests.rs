@@ -1,4 +1,4 @@
-//! Building an index from a checkpoint: damage is refused, leftovers are dropped.
+//! Tests that the builder rejects corrupt input and drops unswept versions.
 #![allow(clippy::unwrap_used)]
 
 use super::*;

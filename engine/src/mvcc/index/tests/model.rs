@@ -1,10 +1,10 @@
-//! A plain map of versions that keeps the promises of the index.
+//! A reference model of the index.
 
 use std::collections::BTreeMap;
 
 use super::*;
 
-/// Everything the index promises, done the slow way.
+/// A naive map from keys to versions, with the semantics of the index.
 #[derive(Clone, Default)]
 pub struct Model {
     pub keys: BTreeMap<Vec<u8>, Vec<Version>>,

@@ -1,4 +1,4 @@
-//! Numbers, not assertions: `cargo test --release -p engine speed -- --ignored --nocapture`.
+//! Timings only. Run with `cargo test --release -p engine speed -- --ignored --nocapture`.
 
 use std::hint::black_box;
 
@@ -8,7 +8,7 @@ use crate::mvcc::read::{Ask, Budget, Reader, Run, merge};
 const KEYS: usize = 1_000_000;
 
 fn name(n: usize) -> String {
-    // 32 bytes, scattered so that neighbours in time are not neighbours in order.
+    // 32 bytes, scattered so that insertion order differs from key order.
     format!(
         "/registry/pods/ns-{:03}/pod-{:06}",
         n * 7919 % 500,
@@ -16,7 +16,7 @@ fn name(n: usize) -> String {
     )
 }
 
-/// Nanoseconds of one of `count` rounds, measured from outside the engine's rules on clocks.
+/// Prints the mean time of `count` rounds. Exempt from the engine's ban on reading the clock.
 #[allow(clippy::disallowed_methods)]
 fn time(what: &str, count: usize, mut round: impl FnMut(usize)) {
     let start = std::time::Instant::now();

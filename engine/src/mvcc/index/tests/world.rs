@@ -17,7 +17,7 @@ pub struct World {
     index: Index,
     model: Model,
     next_slot: u32,
-    /// What a sweep under way has to drop in all.
+    /// All slots that the current sweep is expected to drop.
     to_drop: Vec<PageSlot>,
     dropped: Vec<PageSlot>,
 }
@@ -117,7 +117,7 @@ impl World {
             };
             let place = Value::Sealed(slot);
             self.next_slot += 1;
-            // By its number and by its key: both ways are in use.
+            // Alternate between lookup by handle and by key, since the shard uses both.
             if at % 2 == 0 {
                 assert!(self.index.reseat_unsealed(unsealed, slot));
                 self.index.prune_staged();
@@ -132,7 +132,7 @@ impl World {
             if let Some(same) = same {
                 same.value = place;
             } else if let Value::Sealed(slot) = place {
-                // The sweep under way has still to pass it.
+                // The version is compacted, but the sweep has not reached it yet.
                 self.to_drop.push(slot);
             }
         }
@@ -169,7 +169,7 @@ impl World {
         self.index.drop_above(rev);
     }
 
-    /// Writes out in small steps and builds anew from that.
+    /// Exports the index in small steps and rebuilds it from the output.
     pub fn reload(&mut self) {
         let mut builder = Builder::new(self.model.compacted);
         let mut after = None;
@@ -309,7 +309,7 @@ impl World {
     }
 }
 
-/// Keys with long common beginnings, keys that begin others, and zero bytes.
+/// Generates keys with long common prefixes, keys that are prefixes of others, and zero bytes.
 fn random_key(rng: &mut StdRng) -> Vec<u8> {
     let prefixes: [&[u8]; 5] = [
         b"",

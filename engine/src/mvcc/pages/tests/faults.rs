@@ -1,4 +1,4 @@
-//! Damage, a full disk, failing operations and seals that are given up.
+//! Tests of corruption, a full disk, I/O errors and cancelled seals.
 
 use std::pin::pin;
 use std::task::{Context, Waker};
@@ -161,7 +161,8 @@ fn what_is_sound_around_a_damaged_page_is_found_and_the_damage_stays_known() {
     assert_eq!(behind, Some(blocks[2]));
     let none = disk.run(pages.page_behind(0, blocks[2])).unwrap().unwrap();
     assert_eq!(none, None);
-    // The other two were rewritten: what cannot be is not tried again, until nothing names it.
+    // The two intact pages were rewritten. The file is skipped until the corrupt one is garbage
+    // too.
     pages.dead(&slots[0]);
     pages.dead(&slots[2]);
     assert!(pages.keep_damaged(0));

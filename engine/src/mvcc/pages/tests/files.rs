@@ -1,4 +1,4 @@
-//! Files: their bound, their numbers, what a restart keeps of them, and open handles.
+//! Tests of page file size limits, numbering, restarts and the handle cache.
 
 use super::*;
 use crate::limits::PAGE_FILE_BYTES;
@@ -32,7 +32,7 @@ fn a_restart_goes_on_behind_what_the_checkpoint_names() {
     let first: Vec<_> = (2..50).map(|main| record(main, 500)).collect();
     let first_slots = seal(&disk, &pages, &first);
     let (next, files) = (pages.next_file(), pages.files());
-    // Sealed behind the checkpoint: forgotten by it, so that its blocks are free again.
+    // Sealed after the checkpoint, so these blocks are reused after the restart.
     let lost: Vec<_> = (50..90).map(|main| record(main, 900)).collect();
     seal(&disk, &pages, &lost);
     disk.crash();

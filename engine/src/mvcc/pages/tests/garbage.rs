@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Rewrites a file as a shard does: what is still live is sealed anew.
+/// Rewrites a file as a shard does, by resealing its live records.
 fn rewrite(
     disk: &MemoryDisk,
     pages: &Pages<MemoryDisk>,
@@ -79,7 +79,7 @@ fn garbage_is_rewritten_and_its_file_removed_only_behind_a_later_checkpoint() {
     }
 }
 
-/// Rewrites whatever is worth it, and lets go of the files.
+/// Rewrites and removes every file that a forced collection selects.
 fn rewrite_all(
     disk: &MemoryDisk,
     pages: &Pages<MemoryDisk>,

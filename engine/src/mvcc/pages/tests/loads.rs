@@ -1,11 +1,11 @@
-//! Loads of one page by several readers, and of places without a page.
+//! Tests of concurrent loads and of invalid slots.
 
 use std::task::{Context, Waker};
 
 use super::*;
 use crate::error::Class;
 
-/// A disk that counts reads of files.
+/// Runs `load` against a cold cache and counts the disk operations that it leaves pending.
 fn reads_of(load: impl Fn(&Pages<MemoryDisk>, PageId, &MemoryDisk)) -> u64 {
     let disk = disk();
     let pages = open(&disk);
@@ -26,7 +26,7 @@ fn loads_of_one_page_at_once_share_one_read() {
         reads_of(|pages, page, disk| {
             let mut context = Context::from_waker(Waker::noop());
             let mut loads: Vec<_> = (0..count).map(|_| Box::pin(pages.load(page))).collect();
-            // The file is opened first; then the read is under way for all of them.
+            // The first step opens the file. All loads then wait for the same read.
             for load in &mut loads {
                 assert!(load.as_mut().poll(&mut context).is_pending());
             }
@@ -56,7 +56,7 @@ fn a_load_given_up_does_not_hold_up_the_others() {
     let pinned = disk.run(second).unwrap().unwrap();
     assert_eq!(again.peek(&slot).unwrap(), record(2, 10).value);
     drop(pinned);
-    // Given up by all: the next asker reads anew.
+    // If all waiters cancel, the next load starts a new read.
     let third = reopen(&disk, &pages);
     let mut load = Box::pin(third.load(slot.page));
     assert!(load.as_mut().poll(&mut context).is_pending());

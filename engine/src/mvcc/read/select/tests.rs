@@ -1,4 +1,4 @@
-//! Choosing entries in orders of numbers, against a sort of everything.
+//! Compares the selector with a full sort.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ fn slot(block: u32) -> PageSlot {
     }
 }
 
-/// 300 keys in an order of their own, with few versions that differ.
+/// 300 keys written in scrambled order, with many equal version numbers.
 fn index() -> Index {
     let mut index = Index::new();
     for n in 0..300_u32 {

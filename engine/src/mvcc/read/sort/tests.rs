@@ -1,4 +1,4 @@
-//! Joining runs that are sorted by value or otherwise.
+//! Tests of merging runs sorted by value or by other fields.
 #![allow(clippy::unwrap_used)]
 
 use super::*;

@@ -1,9 +1,9 @@
-//! What is compacted when, in made-up time.
+//! Compaction schedules under a simulated clock.
 
 use super::*;
 
-/// Looks until `minutes` are over, with `per_minute` new revisions, and tells (minute, revision)
-/// of each compaction.
+/// Runs the compactor for `minutes` with `per_minute` new revisions per minute. Returns `(minute,
+/// revision)` for each compaction.
 fn run(mode: AutoCompaction, per_minute: i64, minutes: u64) -> Vec<(u64, i64)> {
     let minute_ns = 60_000_000_000;
     let mut compactor = Compactor::new(mode, 1, 0);

@@ -1,4 +1,4 @@
-//! Who may run while a shard holds changes back.
+//! Dequeue order under backpressure.
 
 use super::{MultiShardOp, Queue, Waiting};
 use crate::node::message::{Responder, RevokeLease};
@@ -18,7 +18,7 @@ fn revoke(id: i64) -> MultiShardOp {
     MultiShardOp::Revoke(RevokeLease::by_node(id))
 }
 
-/// The lease of the revoke whose turn it is, 0 for a transaction.
+/// Dequeues an operation. Returns the lease id for a revoke and 0 for a transaction.
 fn next(queue: &mut Queue, now_ns: u64, is_behind: bool) -> Option<i64> {
     let next = queue.next(now_ns, is_behind)?;
     Some(match next.op {

@@ -1,4 +1,4 @@
-//! Which changes of the members are made, and what of them is refused.
+//! Validation and results of membership changes.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ fn set(ids: &[u64]) -> BTreeSet<u64> {
     ids.iter().copied().collect()
 }
 
-/// Started voters from 1 on, and a learner 9 if `learns`.
+/// Builds started voters `1..=voters`, plus learner 9 if `learns`.
 fn members(voters: u64, learns: bool) -> Members {
     let peer = |id: u64| Peer {
         name: format!("m{id}"),
@@ -73,7 +73,7 @@ fn a_cluster_that_would_lose_its_majority_is_not_changed() {
     let check = |members: &Members, heard: &[u64], change: &ChangeMembers| {
         check_health(members, 1, heard, 1 + heard.len(), change)
     };
-    // Alone it may get a second member, whoever that is.
+    // A single-member cluster may always add a second member.
     assert_eq!(check(&members(1, false), &[], &add(2, false)), Ok(()));
     let sole = check(&members(1, false), &[], &ChangeMembers::Remove(1));
     assert_eq!(sole, Err(Error::NotEnoughStarted));
@@ -81,16 +81,16 @@ fn a_cluster_that_would_lose_its_majority_is_not_changed() {
     assert_eq!(check(&three, &[2, 3], &add(4, false)), Ok(()));
     let lame = check(&three, &[2], &add(4, false));
     assert_eq!(lame, Err(Error::Unhealthy));
-    // One that is away may be removed, and one that is needed may not.
+    // An unreachable member may be removed; one needed for quorum may not.
     assert_eq!(check(&three, &[2], &ChangeMembers::Remove(3)), Ok(()));
     let needed = check(&three, &[2], &ChangeMembers::Remove(2));
     assert_eq!(needed, Err(Error::Unhealthy));
     assert_eq!(check(&three, &[2], &ChangeMembers::Remove(9)), Ok(()));
-    // One that has only just connected may be gone again.
+    // Members that have only just connected do not count as healthy.
     let early = |change: &ChangeMembers| check_health(&three, 1, &[2, 3], 1, change);
     assert_eq!(early(&add(4, false)), Err(Error::Unhealthy));
     assert_eq!(early(&ChangeMembers::Remove(2)), Err(Error::Unhealthy));
-    // One that never started counts as missing.
+    // A member that never started counts as down.
     let mut unstarted = members(2, false);
     unstarted.peers.get_mut(&2).expect("a member").name.clear();
     let third = check(&unstarted, &[2], &add(3, false));
@@ -115,7 +115,7 @@ fn the_level_rises_with_the_last_member_and_sinks_when_asked() {
     }
     assert_eq!(members.level(), 8);
     assert!(matches!(describe(&members, 1, 7), Err(Error::Outdated(_))));
-    // One that has not said yet of which level it is holds the others up.
+    // A member that has not published its level blocks the upgrade.
     let more = changed(&members, &add(4, false), 1).unwrap();
     let more = (1..=3).fold(more, |more, id| describe(&more, id, 9).unwrap());
     assert_eq!(more.level(), 8);
@@ -127,7 +127,7 @@ fn the_level_rises_with_the_last_member_and_sinks_when_asked() {
     assert_eq!((back.level(), back.downgrade), (7, 7));
     let off = downgrade(&back, 0).unwrap();
     assert_eq!((off.level(), off.downgrade), (8, 0));
-    // It is over when all are of the release before; then they may rise again.
+    // The downgrade ends once all members run the older release. They may then upgrade again.
     let back = (1..=3).fold(back, |back, id| describe(&back, id, 7).unwrap());
     assert_eq!((back.level(), back.downgrade), (7, 0));
     let again = (1..=3).fold(back, |back, id| describe(&back, id, 8).unwrap());

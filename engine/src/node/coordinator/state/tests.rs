@@ -1,4 +1,4 @@
-//! The state of core 0 survives its checkpoint, and broken bytes are refused.
+//! Node state round-trips through its checkpoint encoding, and malformed input is rejected.
 #![allow(clippy::unwrap_used)]
 
 use testkit::mutate;
@@ -34,7 +34,7 @@ fn what_is_written_is_read() {
 
 #[test]
 fn an_alarm_of_no_known_kind_is_refused() {
-    // Behind the compaction and the count: members and kinds, ascending.
+    // Sorted `(member, kind)` pairs follow the compaction revision and the alarm count.
     let good = node_state().encode();
     for kind in [0, 3, 257, u64::MAX] {
         let mut bytes = good.clone();

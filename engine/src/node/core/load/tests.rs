@@ -1,4 +1,4 @@
-//! What may be asked at once is bounded in number and bytes, and given back once.
+//! In-flight requests are bounded in count and bytes, and each reservation is released once.
 #![allow(clippy::unwrap_used)]
 
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use crate::node::request::{
     Compare, CompareResult, CompareTarget, DeleteRequest, Op, PutRequest, RangeRequest, TxnRequest,
 };
 
-/// What a request to a shard takes.
+/// Bytes that a shard request reserves.
 fn of(request: impl Request<Erased = ShardRequest>) -> Option<usize> {
     request.erase().room()
 }
@@ -78,7 +78,7 @@ fn all_branches_of_a_transaction_count() {
     assert!(load.hold(of(inside())).is_ok());
 }
 
-/// Deletes that waited for pages with keys of a megabyte each were bounded in number alone.
+/// Regression test: deletes with megabyte keys that waited for pages were bounded only by count.
 #[test]
 fn keys_of_reads_and_deletes_count_and_short_ones_pass_puts_that_wait() {
     let load = Load::new(LoadMax {

@@ -1,4 +1,4 @@
-//! Every message comes back as it was, and no bytes from outside do harm.
+//! Every message round-trips, and malformed input does not panic.
 #![allow(clippy::unwrap_used)]
 
 use testkit::random::Random;

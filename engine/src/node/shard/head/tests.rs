@@ -39,7 +39,7 @@ fn parts_are_cut_where_the_bytes_of_a_batch_end() {
     assert_eq!(cut(&[half, half, half]), [2, 1]);
     assert_eq!(cut(&[half, half + 1, half]), [1, 1, 1]);
     assert_eq!(cut(&[half, half - 1, 0]), [2, 1]);
-    // One that is larger than any batch is alone.
+    // A change larger than a batch gets its own cut.
     assert_eq!(cut(&[10, 2 * BATCH_BYTES_MAX, 10]), [1, 1, 1]);
 }
 

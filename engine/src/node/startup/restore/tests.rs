@@ -1,4 +1,4 @@
-//! What is restored is what a node finds; half of it is refused.
+//! A node reads back a completed restore and rejects a partial one.
 #![allow(clippy::unwrap_used)]
 
 use std::future::poll_fn;
@@ -168,7 +168,7 @@ fn a_restore_that_is_cut_short_anywhere_is_refused_and_never_taken_for_a_new_sto
                     disk.crash();
                     made
                 }
-                // What was asked for is still done.
+                // Unlike a power loss, a kill lets submitted I/O complete.
                 true => {
                     let killed = poll_fn(|_| match disk.operations() < operation {
                         true => Poll::Pending,

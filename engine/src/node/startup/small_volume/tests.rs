@@ -1,4 +1,4 @@
-//! What a node is set up with on volumes of several sizes.
+//! The options chosen for various volume sizes.
 
 use super::*;
 use crate::format::identity::Identity;

@@ -1,4 +1,4 @@
-//! The intervals against a plain list of them.
+//! Compares `Deletes` with a naive list of intervals.
 
 use bytes::Bytes;
 

@@ -1,5 +1,5 @@
-//! The pairs that a change reads: of what is stored no more than the answer can have, and with them
-//! what the transaction itself has written so far.
+//! Range reads within a write. Collects only as many stored pairs as the response can hold and
+//! merges in the transaction's own writes.
 
 use std::cmp::Reverse;
 use std::ops::{Bound, ControlFlow};
@@ -19,7 +19,7 @@ use crate::node::txn::effort::Effort;
 use crate::node::txn::effort::Stop;
 use crate::node::txn::range_reply::Part;
 
-/// Found before those that are not among the best are dropped.
+/// Extra candidates buffered before the top-k selection prunes them.
 const SLACK: usize = 1024;
 
 impl<D: Disk> Evaluation<'_, D> {
@@ -68,9 +68,9 @@ impl<D: Disk> Evaluation<'_, D> {
         Ok(Part::Range { kvs, count })
     }
 
-    /// Of a range that is sorted, as many of the first as the limit and one more, by key, and all
-    /// that the transaction itself wrote there. Of a sort by number the values of others are not
-    /// looked at: this is how client libraries find whose turn it is.
+    /// Returns the first `limit + 1` pairs in sort order, plus the transaction's own writes in the
+    /// range, all ordered by key. A numeric sort loads only the selected values, which matters
+    /// because client libraries use this query to find a lock's holder.
     fn best<R: Ord>(
         &mut self,
         request: &RangeRequest,
@@ -129,9 +129,9 @@ impl<D: Disk> Evaluation<'_, D> {
         Ok(stored as i64 + more)
     }
 
-    /// Pairs of the range at `at`, by key, the transaction's own writes in place where it reads
-    /// the head: the first ones that the filter admits, as many as `wanted` says. Those that are
-    /// told, to the client, need room.
+    /// Returns the pairs in `range` at `at` in key order, including the transaction's own writes
+    /// when reading the head. `wanted` is the limit and filter. If `is_told`, the pairs are charged
+    /// to the response budget.
     pub(super) fn collect(
         &mut self,
         range: &KeyRange,
@@ -158,14 +158,14 @@ impl<D: Disk> Evaluation<'_, D> {
         });
         self.effort.pass(looked)?;
         self.add_own(range, at, &mut found)?;
-        // Which of its own a filter admits is known once it has a revision.
+        // The transaction's own writes cannot be filtered until it has a revision.
         if filter == Filter::default() {
             found.truncate(most);
         }
         Ok(found)
     }
 
-    /// Puts what the transaction itself wrote in its places.
+    /// Merges the transaction's own writes into `found` in key order.
     fn add_own(
         &mut self,
         range: &KeyRange,
@@ -207,13 +207,14 @@ fn read<D: Disk>(
     pair(Bytes::copy_from_slice(key), version, value)
 }
 
-/// Counts a stored pair, also if its value has to be loaded first.
+/// Charges a stored pair to the response budget, even if its value is not loaded yet.
 fn tell(effort: &mut Effort, version: &Version, key: &Key, with_value: bool) -> bool {
     let value_bytes = if with_value { version.value_len() } else { 0 };
     effort.tell(key.len(), value_bytes)
 }
 
-/// A range as a map takes it. One that holds no key is that of the empty key, which nobody writes.
+/// Converts a range to `BTreeMap` bounds. An empty range maps to the empty key, which is never
+/// written.
 fn bounds(range: &KeyRange) -> (Bound<&[u8]>, Bound<&[u8]>) {
     let start = range.start().as_ref();
     let end = match range {

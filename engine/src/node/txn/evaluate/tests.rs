@@ -1,4 +1,4 @@
-//! What one evaluation loads and looks at, on a store whose values are on the disk alone.
+//! Pages loaded and keys scanned by an evaluation with a cold page cache.
 #![allow(clippy::unwrap_used)]
 
 use std::rc::Rc;
@@ -29,13 +29,13 @@ fn all() -> KeyRange {
 
 fn options() -> PageOptions {
     PageOptions {
-        // Nothing stays that is not held.
+        // Only pinned pages stay in memory.
         cache_bytes: 0,
         ..PageOptions::new(ShardId(0), Identity::new(1, 2))
     }
 }
 
-/// A store after a restart: each key has one value of so many bytes, in a page of its own.
+/// A store as after a restart. Each key has one value of `value_bytes` in its own page.
 fn cold(keys: i64, value_bytes: usize) -> (MemoryDisk, Store<MemoryDisk>) {
     let disk = MemoryDisk::new(7);
     disk.set_immediate(true);
@@ -71,7 +71,7 @@ fn cold(keys: i64, value_bytes: usize) -> (MemoryDisk, Store<MemoryDisk>) {
     )
 }
 
-/// A store with nothing but keys.
+/// A store whose values are all empty.
 fn of_keys(keys: u64) -> Store<MemoryDisk> {
     let (_, mut store) = cold(0, 0);
     store.index = Index::new();
@@ -101,7 +101,8 @@ fn value_is(result: CompareResult, value: &'static [u8]) -> Compare {
     }
 }
 
-/// Compares until all pages were there: the verdicts, and how many pages each attempt wanted.
+/// Retries the compares until no page is missing. Returns the verdicts and the number of pages each
+/// attempt requested.
 fn compare(
     disk: &MemoryDisk,
     store: &Store<MemoryDisk>,
@@ -126,7 +127,7 @@ fn compare(
 
 const PAGES: usize = 600;
 
-/// It loaded the values of the whole range at once.
+/// Regression test: the compare used to load the whole range's values at once.
 #[test]
 fn a_compare_of_values_that_fails_at_the_first_key_loads_few_pages() {
     let (disk, store) = cold(PAGES as i64, PAGE_BYTES / 2 + 1);
@@ -153,7 +154,7 @@ fn a_compare_of_values_that_holds_is_tried_few_times_and_holds_few_pages_at_once
     assert!(loads.len() < 9, "{loads:?}");
 }
 
-/// Each fails in another page, and no two of these pages are in memory at once.
+/// Each compare fails on a different page, and no two of those pages are in memory at once.
 #[test]
 fn compares_that_fail_are_decided_once() {
     let (disk, store) = cold(24, 1 << 20);
@@ -167,7 +168,7 @@ fn compares_that_fail_are_decided_once() {
     assert_eq!(loads.iter().sum::<usize>(), 24, "{loads:?}");
 }
 
-/// What was seen counts for the versions that were there, not for what replaced them.
+/// A cached result does not apply to a newer version of the key.
 #[test]
 fn a_value_that_changes_between_two_attempts_is_compared_again() {
     for (value, verdict) in [("x", Verdict::Fails), ("y", Verdict::Holds)] {
@@ -201,7 +202,7 @@ fn missing(stop: Stop) -> Vec<PageId> {
     }
 }
 
-/// They were bounded in number, whatever their length.
+/// Regression test: previous values used to be bounded only by count.
 #[test]
 fn former_values_that_are_loaded_for_watchers_are_bounded_in_bytes() {
     const VALUE_BYTES: usize = 1 << 20;
@@ -230,7 +231,7 @@ fn put_and_read(range: RangeRequest) -> [FlatOp; 2] {
     [FlatOp::Put(put), FlatOp::Range(range)]
 }
 
-/// Its keys counted twice, once for the count and once for the pairs.
+/// Regression test: keys used to be charged twice, for the count and for the read.
 #[test]
 fn one_range_at_a_former_revision_may_look_at_all_keys() {
     const KEYS: u64 = CHANGE_KEYS_MAX + 1000;
@@ -248,7 +249,7 @@ fn one_range_at_a_former_revision_may_look_at_all_keys() {
     assert_eq!((kvs.len(), *count), (1, 1));
 }
 
-/// Whatever the number of keys, a count in the past looks at what changed since.
+/// A historical count scans only the changes since that revision, however many keys exist.
 #[test]
 fn a_page_of_many_keys_at_a_former_revision_needs_no_permit() {
     const KEYS: u64 = 2 * CHANGE_TURN_KEYS;

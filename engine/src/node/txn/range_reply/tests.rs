@@ -1,10 +1,10 @@
-//! The order of an answer: by what was asked, equal ones in key order.
+//! Responses are sorted by the requested target, with ties in key order.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
 use crate::keys::KeyRange;
 
-/// Twenty pairs in key order, with versions and values that are not.
+/// Twenty pairs in key order whose versions and values are out of order.
 fn pairs() -> Vec<KeyValue> {
     let pair = |n: i64| KeyValue {
         key: format!("k{n:02}").into(),

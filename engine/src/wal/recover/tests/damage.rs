@@ -1,4 +1,4 @@
-//! Bits, headers and files that are not what was written: each named.
+//! Tests that recovery reports flipped bits, corrupt headers and damaged files.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use super::*;
 use crate::format::sector;
 use crate::wal::batch::head_offset;
 
-/// Turns over one bit of every `step`th byte of `file` from `from` on, and returns how often that
-/// was reported; else everything must be as it was.
+/// Flips one bit in every `step`th byte of `file` from `from` on, one at a time. Returns how many
+/// flips recovery reported. The others must not change the recovered frames.
 fn flipped(disk: &MemoryDisk, file: &str, from: u64, step: usize, whole: &LaneImage) -> usize {
     let len = disk
         .contents()
@@ -59,8 +59,8 @@ fn a_flipped_bit_in_any_frame_is_damage_and_named() {
     }
 }
 
-/// No later frame records that the last frames were durable. That all of their sectors were written
-/// proves it, whether zeros or an earlier use of the file follow them.
+/// No later frame records that the last frames were durable. The sector stamps prove that they were
+/// fully written, whether zeros or recycled data follow them.
 #[test]
 fn a_flipped_bit_anywhere_near_the_end_is_named_or_does_no_harm() {
     for recycled in [false, true] {
@@ -72,7 +72,7 @@ fn a_flipped_bit_anywhere_near_the_end_is_named_or_does_no_harm() {
             lane.release(Lsn(index));
         }
         assert_eq!(lane.stats().recycled > 2, recycled);
-        // Several frames in one write, the last with room to spare behind it.
+        // Several frames in one write, with padding after the last.
         for index in [50, 51, 52, 53] {
             lane.append(head(index), &[&payload(index)], None).unwrap();
         }
@@ -149,7 +149,7 @@ fn eras_follow_each_other_and_a_hole_between_them_is_damage() {
             (image.tail.era, era_after(std::slice::from_ref(&image))),
             (3, 4)
         );
-        // The last frame of the second era: no frame follows it there, but an era does.
+        // The last frame of the second era. Only the next era's header proves that it was durable.
         let place = image.frames[4].place;
         disk.flip_bit(&path(place.segment), u64::from(place.offset), 0);
         let error = found(&disk).await.unwrap_err();
@@ -248,7 +248,7 @@ fn a_crash_while_prepared_files_are_removed_is_no_lost_end() {
         let disk = MemoryDisk::new(seed);
         disk.run(era(&disk, 1, 12)).expect("everything waits");
         let whole = disk.run(found(&disk)).unwrap().unwrap().frames.len();
-        // What is ready has another size than is wanted now.
+        // The existing spare segments no longer have the configured size.
         let larger = LaneOptions {
             segment_bytes: small(8).segment_bytes * 2,
             ..small(8)

@@ -1,4 +1,4 @@
-//! Many lanes, their removal, and files that are ready, half-filled or released.
+//! Tests of multiple lanes, lane removal, and spare, half-filled and released files.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
@@ -66,7 +66,7 @@ fn files_half_filled_are_removed_and_ready_ones_used() {
         assert_eq!(next.stats().filled, 0, "a ready file was not used");
         let names = disk.list("wal/lane-00003").await.unwrap();
         assert!(names.iter().all(|name| name.ends_with(".seg")), "{names:?}");
-        // Another size of segment: what was ready does not fit.
+        // With a different segment size, the spare files cannot be reused.
         let (other, _) = open(&disk, small(16)).await.unwrap();
         assert_eq!((other.stats().filled, other.stats().ready), (1, 0));
         during(&other, fill(&other, 1, 30)).await;
@@ -92,7 +92,7 @@ fn release_and_reopen_keep_the_rest_and_the_numbers() {
         let first = images[0].frames[0].lsn.0;
         assert!(first > 1 && first <= 15, "{first}");
         assert_eq!(lane.next(), Lsn(42));
-        // Released in the new era: segments of the old one go too.
+        // A release in the new era also frees the old era's segments.
         during(&lane, async {
             lane.release(Lsn(42));
             fill(&lane, 41, 70).await;

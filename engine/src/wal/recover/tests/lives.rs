@@ -1,4 +1,4 @@
-//! A lane lives, crashes and lives again, at random: nothing promised is lost.
+//! Crashes and restarts a lane at random, and checks that no acknowledged frame is lost.
 #![allow(clippy::unwrap_used)]
 
 use std::cell::Cell;
@@ -9,18 +9,18 @@ use testkit::random::Random;
 use super::*;
 use crate::format::checkpoint::LogEnd;
 
-/// What was promised over all crashes of one run.
+/// The expected state, tracked across all crashes of one run.
 struct Promise {
     acknowledged: Rc<Cell<u64>>,
     appended: u64,
     released: u64,
-    /// Frames that closed a life: recovery does not show them.
+    /// LSNs of closing frames, which recovery does not return.
     closed: BTreeSet<u64>,
-    /// As a checkpoint would have noted it.
+    /// The end that a checkpoint would have recorded.
     end: LogEnd,
 }
 
-/// One life of a lane, to its crash. Frame `lsn` has index `lsn`.
+/// Runs one era of the lane until it crashes. Each frame's index equals its LSN.
 fn live(disk: &MemoryDisk, random: &mut Random, promise: &mut Promise, options: LaneOptions) {
     let crash_after = random.below(120);
     disk.crash_at(disk.operations() + 1 + crash_after);
@@ -35,7 +35,7 @@ fn live(disk: &MemoryDisk, random: &mut Random, promise: &mut Promise, options: 
             lane.next().0 > promise.acknowledged.get(),
             "what was promised is gone"
         );
-        // What was not promised and is gone is appended anew under the same numbers.
+        // The LSNs of lost, unacknowledged frames are reused.
         promise.appended = lane.next().0 - 1;
         promise.closed.retain(|lsn| *lsn <= promise.appended);
         promise.acknowledged.set(promise.appended);
@@ -76,7 +76,7 @@ fn live(disk: &MemoryDisk, random: &mut Random, promise: &mut Promise, options: 
     if random.below(6) > 0 {
         disk.crash();
     } else {
-        // The process is killed and the power stays: what it asked for completes.
+        // A process kill without power loss: submitted operations still complete.
         disk.crash_at(u64::MAX);
         while disk.step() {}
         if disk.is_frozen() {

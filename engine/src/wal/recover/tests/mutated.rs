@@ -1,5 +1,5 @@
-//! A lane whose files were scribbled on is refused, or a beginning of it is read: never anything
-//! that was not appended.
+//! Recovery of a randomly corrupted lane must either fail or return a prefix of the appended
+//! frames.
 #![allow(clippy::unwrap_used)]
 
 use testkit::random::Random;
@@ -7,7 +7,7 @@ use testkit::random::Random;
 use super::*;
 use crate::wal::Recovered;
 
-/// Takes a block of one of the lane's files, changes it, looks, and puts it back.
+/// Corrupts one block of a segment, runs recovery, and restores the block.
 async fn scribbled(
     disk: &MemoryDisk,
     random: &mut Random,
@@ -19,7 +19,7 @@ async fn scribbled(
     patch(disk, &path, block, |bytes| {
         before = bytes.to_vec();
         let changed = match random.index(3) {
-            // Where frames begin.
+            // Target the first frame header in the block.
             0 => [&random.scribble(&bytes[..64])[..], &bytes[64..]].concat(),
             1 => random.scribble(bytes),
             _ => {

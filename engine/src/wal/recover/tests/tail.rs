@@ -1,4 +1,4 @@
-//! Where a lane ends: torn writes are cut, and what was cut stays so.
+//! Tests that torn writes are truncated and that truncated frames never reappear.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeSet;
@@ -43,7 +43,7 @@ fn what_was_appended_is_found_with_its_place() {
     });
 }
 
-/// What a sector held before: zeros, or what an earlier use of the file wrote.
+/// Resets a sector to its previous contents: zeros, or stale data if the file was `recycled`.
 fn old(sector: &mut [u8], offset: u64, recycled: bool) {
     sector.fill(0);
     if recycled {
@@ -54,7 +54,7 @@ fn old(sector: &mut [u8], offset: u64, recycled: bool) {
 
 #[test]
 fn a_torn_last_write_is_cut_in_every_way_it_can_tear() {
-    // Three frames in one block of eight sectors: every subset of what a crash may leave.
+    // Three frames in one block of eight sectors. Try every subset that could survive a crash.
     let mut kept = BTreeSet::new();
     for (subset, recycled) in (0..256u32).flat_map(|subset| [(subset, false), (subset, true)]) {
         let disk = MemoryDisk::new(1);
@@ -115,7 +115,7 @@ fn a_torn_write_of_many_blocks_is_cut_whichever_sector_is_missing() {
                 old(&mut block[sector..sector + 512], 0, false);
             })
             .await;
-            // The last sectors hold nothing of the frame.
+            // The last sectors hold only padding.
             let frames = found(&disk).await.unwrap().frames.len();
             let end = (64 + 3 * 4096u64).div_ceil(504);
             assert_eq!(
@@ -150,7 +150,7 @@ fn stale_frames_in_a_recycled_segment_are_not_seen() {
             .rfind(|(name, _)| name.ends_with(".seg"))
             .unwrap();
         assert!(*last > path(image.tail.next_segment), "nothing is ready");
-        // The file that is next, full of frames of its former life, gets a header and no frame.
+        // The next file, full of stale frames, gets a new header but no new frames.
         let (_, images) = open(&disk, small(8)).await.unwrap();
         let image = found(&disk).await.unwrap();
         assert_eq!(image.frames, images[0].frames);
@@ -164,8 +164,8 @@ fn what_a_former_era_had_behind_its_cut_is_not_seen_later() {
     killed(&disk, 1, 4);
     let rest = async {
         let image = found(&disk).await.unwrap();
-        // The third write is lost, the fourth is there: a crash with both in flight. The marks
-        // are those of writes that were in flight together.
+        // Simulate a crash with two writes in flight that loses the third and keeps the fourth.
+        // Patch the fourth's `durable` field to match.
         let third = image.frames[2].place;
         let fourth = u64::from(image.frames[3].place.offset) - 64;
         let start = u64::from(third.offset) - 64;
@@ -179,7 +179,7 @@ fn what_a_former_era_had_behind_its_cut_is_not_seen_later() {
         assert_eq!(found(&disk).await.unwrap().frames.len(), 2);
         era(&disk, 10, 11).await;
         assert_eq!(indexes(&found(&disk).await.unwrap()), [1, 2, 10, 11]);
-        // The lost write turns up after all: it was cut, and stays so.
+        // Even if the lost write reappears, it stays truncated.
         patch(&disk, &path(1), start, |block| block.copy_from_slice(&kept)).await;
         assert_eq!(indexes(&found(&disk).await.unwrap()), [1, 2, 10, 11]);
     };
@@ -194,7 +194,7 @@ fn what_was_read_after_a_kill_is_durable_before_the_lane_goes_on() {
             durable_writes: false,
             ..small(8)
         };
-        // The process is killed between a write and its sync; the power stays.
+        // The process is killed between a write and its sync, without power loss.
         let lane = disk.run(open(&disk, options)).unwrap().unwrap().0;
         lane.append(head(1), &[&payload(1)], None).unwrap();
         disk.ignore_sync(Rc::new(|_, kind| kind == SyncKind::File));

@@ -1,4 +1,4 @@
-//! What one client may make the server hold, and what that does to others.
+//! Per-client memory limits, and isolation between clients.
 
 use std::cell::Cell;
 use std::io;
@@ -23,7 +23,7 @@ fn a_client_that_does_not_read_costs_bounded_memory_and_holds_up_nobody() {
             kept.push((response, send));
         }
         settle().await;
-        // 64 KiB a message: each stream waits at 256 KiB, all together at 4 MiB.
+        // Messages are 64 KiB. Each stream blocks at 256 KiB, the connection at 4 MiB.
         let queued = server.seen.sent.get() * (64 << 10);
         assert!(
             queued <= (4 << 20) + (50 + 2) * (64 << 10) + (64 << 10),
@@ -109,7 +109,7 @@ fn header_lists_that_expand_wait_for_the_next_turn_and_lose_nothing() {
         let (mut io, _ended) = server.connect();
         let mut said = http2::frame::PREFACE.to_vec();
         said.extend(SETTINGS);
-        // A field of 4 KB goes to the table; each call names it 12 times, in a frame of 40 bytes.
+        // Index a 4 KB field. Each call references it 12 times in a frame of 40 bytes.
         let path = b"/etcdserverpb.KV/Compact";
         let mut begin = vec![0x83, 0x86, 0x01, 1, b'a', 0x04, path.len() as u8];
         begin.extend_from_slice(path);
@@ -131,7 +131,7 @@ fn header_lists_that_expand_wait_for_the_next_turn_and_lose_nothing() {
             let _ = tokio::time::timeout(Duration::from_secs(1), io.read_to_end(&mut sink)).await;
             sink
         });
-        // No content type: each is refused, and none was left out.
+        // The calls have no content type, so every one must get an error response.
         let sink = writer.await.unwrap();
         let mut rest = &sink[..];
         let mut answers = 0;
@@ -152,7 +152,7 @@ fn metadata_of_any_size_concerns_its_call_alone() {
         let headers = [("x-long", &*long)];
         let answer = call(&client, RANGE, &headers, framed(b"hello"));
         assert_eq!(answer.await.unwrap().message(), "hello");
-        // Above what a list may have, in one field and in many.
+        // Exceed the header list limit, first with one field and then with many.
         let (longer, many) = ("v".repeat(3 << 20), vec![("x-long", &*long); 20]);
         for headers in [vec![("x-long", &*longer)], many] {
             let answer = call(&client, RANGE, &headers, framed(b"hello"));
@@ -165,7 +165,7 @@ fn metadata_of_any_size_concerns_its_call_alone() {
     });
 }
 
-/// A socket that takes nothing until it is opened, and then everything.
+/// A socket that blocks all writes until its gate opens, then accepts everything.
 struct Gated {
     io: tokio::io::DuplexStream,
     gate: Rc<Gate>,
@@ -218,8 +218,8 @@ impl AsyncWrite for Gated {
     }
 }
 
-/// The server does not read while a lot waits to be sent. Once the socket has taken all of that
-/// at once, it reads on.
+/// The server stops reading while its output is full. It must resume even if the socket then
+/// accepts the whole output at once.
 #[test]
 fn a_socket_that_empties_at_once_is_read_again() {
     run(async {
@@ -233,7 +233,7 @@ fn a_socket_that_empties_at_once_is_read_again() {
         let _ended = server.run(gated);
         let mut said = http2::frame::PREFACE.to_vec();
         said.extend(frame(kind::SETTINGS, 0, 0, &[]));
-        // Each refusal repeats the name of the method that is not there.
+        // Each error response echoes the unknown method's name.
         let name = "x".repeat(10_000);
         let path = format!("/etcdserverpb.KV/{name}");
         let mut block = Vec::new();

@@ -22,7 +22,7 @@ fn ungzipped(frame: &[u8]) -> Vec<u8> {
 
 const GZIP: (&str, &str) = ("grpc-encoding", "gzip");
 
-/// Streams that go on, and some that never take what they are sent.
+/// Covers long-lived streams, and handlers that never read their messages.
 #[test]
 fn messages_that_streams_keep_do_not_have_everybody_else_refused() {
     const MAX: usize = 1 << 20;
@@ -61,12 +61,12 @@ fn compressed_messages_are_taken_and_answered_compressed() {
         assert_eq!(answer.headers["grpc-encoding"], "gzip");
         assert_eq!(ungzipped(&answer.body), text);
         assert!(answer.body.len() < 200);
-        // A client may say that it compresses, and not do it.
+        // A client may declare gzip and still send uncompressed messages.
         let answer = call(&client, RANGE, &[GZIP], framed(b"hello"))
             .await
             .unwrap();
         assert_eq!(ungzipped(&answer.body), b"hello");
-        // And not the other way round.
+        // It may not compress without declaring gzip.
         let answer = call(&client, RANGE, &[], gzipped(b"hello")).await.unwrap();
         let said = "grpc: compressed flag set with identity or empty encoding";
         assert_eq!(answer.status(), ("13", said));
@@ -102,7 +102,7 @@ fn compressed_messages_that_are_too_large_fail_their_call_and_hold_nothing() {
             let text = "grpc: received message after decompression larger than max 2097152";
             assert_eq!(answer.status(), ("8", text));
         }
-        // Calls that never end keep what they were told, and together no more than there may be.
+        // Calls that never finish hold their decompressed requests, up to the connection's limit.
         let large = gzipped(&vec![0; 2 << 20]);
         let mut refused = 0;
         for _ in 0..40 {

@@ -1,4 +1,4 @@
-//! Requests for pages over HTTP/2: what their heads may take.
+//! Header memory limits of non-gRPC requests over HTTP/2.
 
 use std::future::pending;
 use std::rc::Rc;
@@ -17,7 +17,7 @@ fn the_heads_of_pages_are_bounded_one_by_one_and_together() {
         };
         let node = Node::new(Odd::default(), TestTime::new(), limits);
         let (near, io) = tokio::io::duplex(1 << 20);
-        // None is answered.
+        // A handler that never responds.
         let pages = Rc::new(|head, io| -> std::pin::Pin<Box<dyn Future<Output = ()>>> {
             Box::pin(async move {
                 let _held = (head, io);

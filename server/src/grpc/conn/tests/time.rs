@@ -1,4 +1,4 @@
-//! How connections end, and what has to happen in time.
+//! Connection shutdown, timeouts and fairness.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -31,14 +31,14 @@ fn draining_finishes_calls_ends_streams_and_closes() {
         assert_eq!(trailers["grpc-status"], "14");
         assert_eq!(trailers["grpc-message"], "etcdserver: server stopped");
         assert_eq!(begun.elapsed(), Duration::ZERO);
-        // The call that never ends gets the drain time and no more.
+        // The call that never finishes is cut off at the drain timeout.
         ended.await.unwrap().unwrap();
         assert!(begun.elapsed() >= server.node.limits.drain_timeout);
         assert!(txn.await.is_err());
     });
 }
 
-/// A client learns its last answers even if it writes once more before it reads them.
+/// A client gets its last responses even if it writes again before reading them.
 #[test]
 fn a_connection_that_took_leave_stays_until_the_client_closes() {
     run(async {
@@ -49,7 +49,7 @@ fn a_connection_that_took_leave_stays_until_the_client_closes() {
         settle().await;
         server.drain.begin();
         settle().await;
-        // Its last frame so far asks for a sign of life, before it says what it takes no more.
+        // The server's last frame so far is the PING that precedes the final GOAWAY.
         let mut said = [0; 1000];
         let len = io.read(&mut said).await.unwrap();
         let ping = &said[len - 17..len];
@@ -78,7 +78,7 @@ fn a_peer_that_shows_no_life_is_asked_and_then_given_up() {
         let begun = tokio::time::Instant::now();
         tokio::time::sleep(Duration::from_secs(24 * 3600)).await;
         assert!(!ended.is_finished(), "a client that answers pings is kept");
-        // A client that is frozen, its connection open.
+        // A frozen client whose connection stays open.
         let (io, frozen) = server.connect();
         let (_send, connection) = h2::client::handshake(io).await.unwrap();
         let mut connection = Box::pin(connection);
@@ -99,7 +99,7 @@ fn what_is_begun_is_ended_in_time_or_the_connection_is_closed() {
         let limits = &server.node.limits;
         let preface = http2::frame::PREFACE.to_vec();
         let greeting = [&preface[..], &SETTINGS].concat();
-        // Nothing after the preface; half a frame; a header list without its end.
+        // Nothing after the preface; half a frame; a header block without END_HEADERS.
         let header_list = [0, 0, 1, 1, 0, 0, 0, 0, 1, 0x83];
         let cases = [
             (preface, limits.handshake_timeout),
@@ -110,13 +110,13 @@ fn what_is_begun_is_ended_in_time_or_the_connection_is_closed() {
             let (mut io, ended) = server.connect();
             let begun = tokio::time::Instant::now();
             io.write_all(&bytes).await.unwrap();
-            // Signs of life that are no frames do not help.
+            // Incomplete input does not keep the connection alive.
             let error = ended.await.unwrap().unwrap_err();
             assert_eq!(error.kind(), std::io::ErrorKind::TimedOut);
             assert!(begun.elapsed() >= timeout);
             assert!(begun.elapsed() < timeout + Duration::from_secs(1));
         }
-        // One that has said what it takes and asks for nothing stays.
+        // An idle client that has sent its SETTINGS stays connected.
         let (mut io, ended) = server.connect();
         io.write_all(&greeting).await.unwrap();
         tokio::time::sleep(Duration::from_secs(3600)).await;
@@ -132,7 +132,7 @@ fn a_frame_that_comes_slowly_but_in_time_is_taken() {
         io.write_all(http2::frame::PREFACE).await.unwrap();
         io.write_all(&SETTINGS).await.unwrap();
         for _ in 0..10 {
-            // A frame of 17 bytes and of no known kind, each three seconds after the one before.
+            // A 17-byte frame of unknown type, sent one byte every three seconds.
             for byte in [0, 0, 8, 200, 0, 0, 0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8] {
                 io.write_all(&[byte]).await.unwrap();
                 tokio::time::sleep(Duration::from_secs(3)).await;
@@ -142,7 +142,7 @@ fn a_frame_that_comes_slowly_but_in_time_is_taken() {
     });
 }
 
-/// A clock that goes on by what each call costs, and not by itself.
+/// A clock that advances only by the simulated cost of each call.
 #[derive(Clone)]
 struct Costly(TestTime, Rc<Cell<u64>>);
 
@@ -158,7 +158,7 @@ impl Time for Costly {
     }
 }
 
-/// Each call takes a tenth of a millisecond. Put tells how many others were answered before.
+/// Each call costs 0.1 ms and responds with the number of calls served before it.
 struct Work(Rc<Cell<u64>>, Cell<u64>);
 
 impl Service for Work {
@@ -166,10 +166,10 @@ impl Service for Work {
         self.0.set(self.0.get() + 100_000);
         let before = self.1.replace(self.1.get() + 1);
         if method == Method::KvTxn {
-            // One that another core has to go on with.
+            // Simulates a call that continues on another core.
             tokio::task::yield_now().await;
         }
-        // The client takes many small frames for an attack.
+        // Padded because the client treats many tiny frames as an attack.
         Ok(Reply::from_pieces([format!("{before:1000}").into()]))
     }
 
@@ -178,7 +178,7 @@ impl Service for Work {
     }
 }
 
-/// What a call costs cannot be told from its bytes.
+/// A call's size does not predict its CPU cost.
 #[test]
 fn calls_that_cost_much_leave_the_core_to_others_in_between() {
     for path in [RANGE, TXN] {
@@ -211,24 +211,24 @@ fn calls_that_cost_much_leave_the_core_to_others_in_between() {
                     })
                 })
                 .collect();
-            // They have written before the other does.
+            // Let the busy client write first.
             tokio::task::yield_now().await;
             let answer = call(&other, PUT, &[], framed(b"")).await.unwrap();
             let told = String::from_utf8(answer.message().to_vec()).unwrap();
             let before: u32 = told.trim().parse().unwrap();
-            // A few turns of the tasks between the client and the server.
+            // Allow a few turns for the tasks between the client and the server.
             assert!(before < 100, "{before} calls of another were before it");
             for call in many {
                 assert_eq!(call.await.unwrap().status().0, "0");
             }
-            // Its socket was left alone while calls waited, and is read again.
+            // Reading from the busy socket paused while calls were pending, and must resume.
             let more = call(&busy, path, &[], framed(b"")).await.unwrap();
             assert_eq!((more.status().0, begun.elapsed()), ("0", Duration::ZERO));
         });
     }
 }
 
-/// As etcd's clients know it from grpc-go: who pings without need is sent away, and told why.
+/// As with grpc-go, a client that pings too often gets a GOAWAY with `too_many_pings`.
 #[test]
 fn a_client_that_pings_too_often_is_sent_away() {
     run(async {
@@ -253,8 +253,8 @@ fn a_client_that_pings_too_often_is_sent_away() {
     });
 }
 
-/// Clients ping while a long answer comes, to learn how much the way holds: every piece of it
-/// forgives a ping, not the answer as a whole.
+/// Clients ping during a long response to estimate the bandwidth-delay product, so every frame of
+/// the response must clear the ping strikes.
 #[test]
 fn a_client_that_pings_as_a_long_answer_comes_stays() {
     run(async {

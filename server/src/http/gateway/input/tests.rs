@@ -1,10 +1,10 @@
-//! Values that come in pieces.
+//! JSON values split across reads.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
 use crate::http::body::Framing;
 
-/// Everything that is found when the text comes in pieces of `step` bytes.
+/// Feeds `text` in `step`-byte pieces and returns everything found.
 fn all(text: &str, step: usize) -> Vec<String> {
     let mut input = Input::new(Bytes::new(), Body::new(Framing::Length(text.len())), 64);
     let (mut buf, mut found) = (BytesMut::new(), Vec::new());

@@ -1,6 +1,6 @@
-//! A protobuf message out of JSON, in one pass and as Go's `protojson` takes it, which etcd's
-//! gateway uses: unknown fields are passed over, whatever is in them; a field that stands there
-//! twice is refused, under either of its names; numbers may be strings.
+//! Single-pass JSON to protobuf parser that matches Go's `protojson` as etcd's gateway uses it.
+//! Unknown fields are skipped whatever they contain, a duplicate field is rejected under either of
+//! its names, and numbers may be quoted.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -13,10 +13,10 @@ use bytes::Bytes;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Value as Field};
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
-/// Above this a floating-point number does not stand for one certain integer.
+/// 2^53, above which an `f64` no longer identifies a unique integer.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
-/// The message that stands in `json`, which is one object. Objects more than 128 deep are refused.
+/// Parses one JSON object as a message. Rejects nesting deeper than 128 levels.
 pub fn message(shape: &MessageDescriptor, json: &[u8]) -> Result<DynamicMessage, String> {
     let mut reader = serde_json::Deserializer::from_slice(json);
     let read = Message(shape).deserialize(&mut reader);
@@ -52,7 +52,7 @@ impl<'de> Visitor<'de> for Message<'_> {
             if !seen.insert(field.number()) {
                 return Err(A::Error::custom(format!("duplicate field {name:?}")));
             }
-            // Null is a field not set.
+            // `null` leaves the field unset.
             let named = |error| A::Error::custom(format!("{name}: {error}"));
             let value = members.next_value_seed(Member(&field)).map_err(named)?;
             let Some(value) = value else { continue };
@@ -68,7 +68,7 @@ impl<'de> Visitor<'de> for Message<'_> {
     }
 }
 
-/// What a field holds: a list of values or one, or null.
+/// Deserializes a field's value: a list, a single value or null.
 struct Member<'a>(&'a FieldDescriptor);
 
 impl<'de> DeserializeSeed<'de> for Member<'_> {
@@ -121,8 +121,7 @@ impl<'de> Visitor<'de> for List<'_> {
     }
 }
 
-/// One value of a kind; none for an unknown name of an enumeration, which is ignored as an unknown
-/// field is.
+/// Deserializes one value. An unknown enum name yields `None` and is ignored like an unknown field.
 struct Single<'a>(&'a Kind);
 
 impl<'de> DeserializeSeed<'de> for Single<'_> {
@@ -215,7 +214,7 @@ impl<'de> Visitor<'de> for Single<'_> {
     }
 }
 
-/// A number in quotes is one of JSON's, with nothing around it.
+/// Parses a quoted number, which must be a JSON number without surrounding whitespace.
 fn quoted(single: &Single<'_>, text: &str) -> Result<Field, String> {
     let is_number = text.starts_with(|first: char| first == '-' || first.is_ascii_digit());
     let is_bare = text.ends_with(|last: char| last.is_ascii_digit());
@@ -228,8 +227,8 @@ fn quoted(single: &Single<'_>, text: &str) -> Result<Field, String> {
     number.ok_or_else(|| format!("the string {text:?} is no whole number in range"))
 }
 
-/// Base64 as Go's decoder takes it: of the alphabet that the text shows, with line breaks anywhere,
-/// and padded if its length, counted with those, is a multiple of four.
+/// Decodes base64 as Go does. The alphabet is detected from the text, line breaks are ignored, and
+/// the text counts as padded if its length including line breaks is a multiple of four.
 fn bytes(text: &str) -> Result<Bytes, String> {
     const fn engine(alphabet: &Alphabet, padding: DecodePaddingMode) -> GeneralPurpose {
         let config = GeneralPurposeConfig::new()

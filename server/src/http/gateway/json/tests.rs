@@ -1,4 +1,4 @@
-//! Messages to JSON and back, in every form that is read.
+//! Conversion to and from JSON, covering every accepted input form.
 #![allow(clippy::unwrap_used)]
 
 use proto::etcdserverpb as pb;
@@ -95,7 +95,7 @@ fn what_does_not_fit_is_refused_with_its_place() {
     assert!(refused.contains("already set"), "{refused}");
 }
 
-/// What is in a field that nobody knows does not matter, and nor does null.
+/// Unknown fields and nulls are ignored.
 #[test]
 fn unknown_fields_are_passed_over_whatever_is_in_them() {
     let text = r#"{"foo":1e400,"foo":2,"revision":null,"key":"YQ==","bar":[{"a":1e999}],
@@ -178,7 +178,7 @@ fn a_large_answer_is_written_in_steps_of_about_their_bound() {
         steps += 1;
     }
     let text = writing.finish();
-    // Of the value, 100 bytes are 136 in base64, and the entry is some 50 more.
+    // A 100-byte value is 136 bytes in base64, and its entry adds about 50.
     assert!(
         (text.len() / 1300..=text.len() / 1000 + 1).contains(&steps),
         "{steps} steps"

@@ -1,5 +1,5 @@
-//! An encoded answer written as JSON, in steps: it is read field by field as it stands, so that it
-//! is neither decoded as a whole nor does a large one keep its core from everything else.
+//! Incremental protobuf to JSON conversion. It walks the encoded response field by field, so a
+//! large response is never decoded whole and does not block its core.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -10,11 +10,11 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use serde_json::Value;
 
-/// Messages inside messages; etcd's transactions answer with fewer.
+/// Maximum message nesting, more than any etcd transaction response has.
 const DEPTH_MAX: usize = 400;
 
-/// An answer as far as it is written. Fields are taken in the order in which they come, which is
-/// that of their numbers in all that this server encodes.
+/// A conversion in progress. Fields are written in wire order, which is field number order for
+/// everything this server encodes.
 #[derive(Debug)]
 pub struct Writing {
     out: Vec<u8>,
@@ -26,7 +26,7 @@ struct Open {
     descriptor: MessageDescriptor,
     rest: Bytes,
     is_first: bool,
-    /// The field whose list is open.
+    /// The repeated field whose JSON array is open.
     list: Option<u32>,
 }
 
@@ -49,7 +49,7 @@ impl Writing {
         }
     }
 
-    /// Writes about `bytes` more, a whole field at least; whether something is left.
+    /// Writes about `bytes` more, and at least one whole field. Returns whether more remains.
     pub fn step(&mut self, bytes: usize) -> Result<bool, String> {
         let until = self.out.len().saturating_add(bytes);
         while let Some(open) = self.open.last_mut() {
@@ -80,14 +80,13 @@ impl Writing {
     }
 }
 
-/// Writes the next field of `open`. Gives the message that is its value, whose own fields come
-/// next.
+/// Writes the next field of `open`. If it is a nested message, returns it to be written next.
 fn field(open: &mut Open, out: &mut Vec<u8>) -> Result<Option<Open>, DecodeError> {
     let rest = &mut open.rest;
     let (number, wire) = decode_key(rest)?;
     let field = open.descriptor.get_field(number);
     let (Some(field), WireType::Varint | WireType::LengthDelimited) = (field, wire) else {
-        // No message of etcd's has another form of number.
+        // etcd's messages use no other wire types.
         skip_field(wire, number, rest, DecodeContext::default())?;
         return Ok(None);
     };
@@ -118,7 +117,7 @@ fn field(open: &mut Open, out: &mut Vec<u8>) -> Result<Option<Open>, DecodeError
             name(open, &field, out);
             write_base64(out, &bytes);
         }
-        // Numbers packed into one field.
+        // A packed repeated field.
         _ => {
             while bytes.has_remaining() {
                 name(open, &field, out);
@@ -129,7 +128,7 @@ fn field(open: &mut Open, out: &mut Vec<u8>) -> Result<Option<Open>, DecodeError
     Ok(None)
 }
 
-/// The bytes of a field that has a length.
+/// Reads the payload of a length-delimited field.
 fn delimited(rest: &mut Bytes) -> Result<Bytes, DecodeError> {
     let mut bytes = Bytes::new();
     merge(
@@ -165,7 +164,7 @@ fn write_number(out: &mut Vec<u8>, kind: &Kind, bits: u64) {
         Kind::Bool => (bits != 0).to_string(),
         Kind::Int32 => (bits as i32).to_string(),
         Kind::Uint32 => (bits as u32).to_string(),
-        // Numbers of 64 bits are written as strings: not all programs can hold them.
+        // 64-bit integers are strings because not every JSON parser can represent them.
         Kind::Int64 => return write_text(out, &(bits as i64).to_string()),
         Kind::Uint64 => return write_text(out, &bits.to_string()),
         Kind::Enum(names) => match names.get_value(bits as i32) {
@@ -186,7 +185,7 @@ fn write_base64(out: &mut Vec<u8>, bytes: &[u8]) {
     out.push(b'"');
     let at = out.len();
     out.resize(at + bytes.len().div_ceil(3) * 4, 0);
-    // There is just the room that it takes.
+    // Cannot fail: the buffer has exactly the encoded size.
     let written = BASE64_STANDARD.encode_slice(bytes, &mut out[at..]);
     out.truncate(at + written.unwrap_or(0));
     out.push(b'"');

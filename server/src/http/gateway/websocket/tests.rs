@@ -1,4 +1,4 @@
-//! Frames as clients send them, whole and broken.
+//! Valid and malformed client frames.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
@@ -17,7 +17,7 @@ fn masked(first: u8, content: &[u8]) -> Vec<u8> {
 
 fn read(max: usize, wire: &[u8]) -> (Vec<Said>, Option<End>) {
     let (mut reader, mut buf, mut said) = (Reader::new(max), BytesMut::new(), Vec::new());
-    // Byte by byte: a frame may come in any pieces.
+    // Feed byte by byte, since a frame may be split anywhere.
     for byte in wire {
         buf.put_u8(*byte);
         match reader.take(&mut buf) {
