@@ -76,8 +76,8 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     Ok(())
 }
 
-fn show(attack: &Attack, server: &str, suffered: &Suffered) {
-    let Suffered {
+fn show(attack: &Attack, server: &str, suffered: &Impact) {
+    let Impact {
         puts,
         failed,
         p50_ms,
@@ -100,10 +100,10 @@ fn show(attack: &Attack, server: &str, suffered: &Suffered) {
 const PUT_LIMIT: Duration = Duration::from_secs(60);
 
 /// Maximum wait for the server to release memory after an attack.
-const GIVE_BACK: Duration = Duration::from_secs(30);
+const RELEASE_WAIT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, Serialize)]
-struct Suffered {
+struct Impact {
     puts: u64,
     /// Puts that failed or were not answered within a minute.
     failed: u64,
@@ -127,7 +127,7 @@ fn rss_mb(target: &Target) -> u64 {
 }
 
 /// Measures `attack` on a fresh server of this kind for `duration`.
-fn measure(kind: Kind, attack: &Attack, duration: Duration) -> Result<Suffered, Failure> {
+fn measure(kind: Kind, attack: &Attack, duration: Duration) -> Result<Impact, Failure> {
     let mut target = Target::start(kind, &[])?.ok_or("the server is not here")?;
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_all().build()?;
@@ -141,12 +141,12 @@ fn measure(kind: Kind, attack: &Attack, duration: Duration) -> Result<Suffered, 
     let peak_mb = peak_of(pid).unwrap_or(0) / 1_000_000;
     let ended = running.end();
     let lives = target.wait_exit(Duration::ZERO).ok().flatten().is_none();
-    let end = Instant::now() + GIVE_BACK;
+    let end = Instant::now() + RELEASE_WAIT;
     while lives && Instant::now() < end && rss_mb(&target) > before_mb + 10 {
         std::thread::sleep(Duration::from_millis(500));
     }
     let ms = |ns: u64| ns as f64 / 1e6;
-    Ok(Suffered {
+    Ok(Impact {
         puts: latencies.len(),
         failed,
         p50_ms: ms(latencies.value_at_quantile(0.5)),
@@ -226,7 +226,7 @@ async fn puts(target: &Target, duration: Duration) -> (Histogram<u64>, u64) {
 async fn one_put(target: &Target, client: &mut Option<Client>, number: u64) -> Result<(), Status> {
     if client.is_none() {
         let opened = Client::connect(target.addr()).await;
-        *client = Some(opened.map_err(Status::transport)?.with_limit(PUT_LIMIT));
+        *client = Some(opened.map_err(Status::transport)?.with_timeout(PUT_LIMIT));
     }
     let Some(client) = client else { return Ok(()) };
     let key = format!("second/{}", number % 100);

@@ -30,7 +30,7 @@ pub struct Args {
 }
 
 /// The longest gaps between acknowledged writes during one fail-over.
-struct Silence {
+struct Outage {
     /// From the signal until a new leader accepts writes.
     without: Duration,
     /// From then on until the member is back and has caught up.
@@ -92,7 +92,7 @@ fn shown(times: impl Iterator<Item = Duration>) -> String {
 }
 
 /// Returns one cluster's outages and its number of acknowledged writes.
-fn one_cluster(args: &Args, kind: &Kind, end: End) -> Result<(Vec<Silence>, usize), Failure> {
+fn one_cluster(args: &Args, kind: &Kind, end: End) -> Result<(Vec<Outage>, usize), Failure> {
     let launch = Launch {
         is_bound: true,
         ..Launch::default()
@@ -117,7 +117,7 @@ fn one_cluster(args: &Args, kind: &Kind, end: End) -> Result<(Vec<Silence>, usiz
     }
     let told = clients.end()?;
     wait(told.check(&targets))?;
-    let silence = |[ended, led, back]: [Instant; 3]| Silence {
+    let silence = |[ended, led, back]: [Instant; 3]| Outage {
         without: longest(&told.times, ended, led),
         back: longest(&told.times, led, back),
     };

@@ -11,7 +11,7 @@ use tuning::Profile;
 
 use crate::side_by_side::args::stoa;
 use crate::side_by_side::results::{Sample, Spread};
-use crate::side_by_side::run::{Early, Settings, Side, Turn, can_have};
+use crate::side_by_side::run::{Early, Settings, Side, Turn, check_disks};
 use crate::side_by_side::workload::{Disk, Figure, Workload, chosen};
 
 const LOADS: [&str; 3] = ["put-1", "put-64", "put-512"];
@@ -61,7 +61,7 @@ pub fn run(args: &Args) -> Result<String, String> {
     let only = LOADS.map(str::to_owned);
     let stop = Stop::listen().map_err(|e| format!("cannot hear ctrl-C: {e}"))?;
     let (mut samples, mut lives) = (Samples::new(), Vec::new());
-    can_have(&settings, args.disk.iter().copied())?;
+    check_disks(&settings, args.disk.iter().copied())?;
     for disk in args.disk.iter().copied() {
         let loads = chosen(disk, &only);
         for round in 0..settings.rounds {

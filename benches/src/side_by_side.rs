@@ -25,7 +25,7 @@ pub fn run(args: &Args) -> Result<(), String> {
     match &args.write_beside {
         Some(path) => write_beside(path),
         None if args.loop_beside => {
-            beside::loop_until_told();
+            beside::spin_until_eof();
             Ok(())
         }
         None => measure(args),

@@ -20,7 +20,7 @@ use proto::etcdserverpb as pb;
 use rustls::pki_types::ServerName;
 use testkit::peer;
 use testkit::target::Kind;
-use tests::authority::{Authority, Secured};
+use tests::authority::{TestCa, TlsServer};
 use tokio::net::TcpStream;
 use tokio::task::LocalSet;
 use tokio_rustls::TlsConnector;
@@ -129,13 +129,13 @@ impl Args {
 
 /// The columns of the table after the offered rate.
 fn measure(args: &Args, storm: Storm, kind: &Kind) -> Result<[f64; 9], Failure> {
-    let authority = Authority::new();
+    let authority = TestCa::new();
     match storm {
         Storm::RsaHandshakes => authority.make_rsa("server", 1, &["127.0.0.1"]),
         _ => authority.make("server", 1, &["127.0.0.1"]),
     }
     let flags = "--cert-file DIR/server.pem --key-file DIR/server.key";
-    let server = Secured::start(kind, &authority, flags).ok_or("the server is not here")?;
+    let server = TlsServer::start(kind, &authority, flags).ok_or("the server is not here")?;
     let mut options = Options {
         endpoints: vec![server.target.endpoint()],
         dial_timeout: 60_000,
@@ -244,7 +244,7 @@ async fn puts(channel: &Channel, duration: Duration) -> (Histogram<u64>, u64) {
 
 /// Outcomes of the storm's attempts.
 #[derive(Clone, Copy, Default)]
-struct Came {
+struct Attempts {
     /// Includes wrong passwords that were checked and rejected.
     done: u64,
     refused: u64,
@@ -257,7 +257,7 @@ async fn offer(
     secured: Option<TlsConnector>,
     rate: u32,
     is_over: &AtomicBool,
-) -> Result<Came, Status> {
+) -> Result<Attempts, Status> {
     let mut channels = Vec::new();
     if secured.is_none() {
         for _ in 0..CONNECTIONS {
@@ -266,7 +266,7 @@ async fn offer(
     }
     let places = options.places().map_err(Status::unavailable)?;
     let port = places.first().map_or(0, |place| place.port);
-    let came = Rc::new(Cell::new(Came::default()));
+    let came = Rc::new(Cell::new(Attempts::default()));
     let (begun, mut offered) = (Instant::now(), 0);
     while !is_over.load(Ordering::Relaxed) {
         let due = (begun.elapsed().as_secs_f64() * f64::from(rate)) as usize;

@@ -5,7 +5,7 @@ use thiserror::Error;
 
 pub use auth::AuthError;
 
-use crate::limits::ANSWER_BYTES_MAX;
+use crate::limits::RESPONSE_BYTES_MAX;
 
 mod auth;
 
@@ -65,9 +65,9 @@ pub enum Error {
     /// A CORRUPT alarm is active.
     #[error("etcdserver: corrupt cluster")]
     Corrupt,
-    /// The response exceeds [`ANSWER_BYTES_MAX`]. Holds its size in bytes.
-    #[error("grpc: trying to send message larger than max ({0} vs. {max})", max = ANSWER_BYTES_MAX)]
-    AnswerTooLarge(u64),
+    /// The response exceeds [`RESPONSE_BYTES_MAX`]. Holds its size in bytes.
+    #[error("grpc: trying to send message larger than max ({0} vs. {max})", max = RESPONSE_BYTES_MAX)]
+    ResponseTooLarge(u64),
     /// A queue is full.
     #[error("etcdserver: too many requests")]
     TooManyRequests,
@@ -135,10 +135,10 @@ pub enum Error {
 /// Checks that a response of `bytes` bytes is small enough to send.
 ///
 /// # Errors
-/// [`Error::AnswerTooLarge`].
-pub fn check_answer(bytes: u64) -> Result<(), Error> {
-    match bytes > ANSWER_BYTES_MAX {
-        true => Err(Error::AnswerTooLarge(bytes)),
+/// [`Error::ResponseTooLarge`].
+pub fn check_response_size(bytes: u64) -> Result<(), Error> {
+    match bytes > RESPONSE_BYTES_MAX {
+        true => Err(Error::ResponseTooLarge(bytes)),
         false => Ok(()),
     }
 }
@@ -162,7 +162,7 @@ impl Error {
             | Self::DuplicateKey
             | Self::InvalidSortOption
             | Self::RequestTooLarge
-            | Self::AnswerTooLarge(_)
+            | Self::ResponseTooLarge(_)
             | Self::Compacted
             | Self::FutureRevision
             | Self::LeaseTtlTooLarge
@@ -175,9 +175,9 @@ impl Error {
             | Self::InvalidDowngrade
             | Self::DowngradeInProgress
             | Self::TooManyLearners => Class::Caller,
-            Self::Auth(AuthError::Outrun | AuthError::OldRevision | AuthError::InvalidToken) => {
-                Class::Retry
-            }
+            Self::Auth(
+                AuthError::StalePermit | AuthError::OldRevision | AuthError::InvalidToken,
+            ) => Class::Retry,
             Self::Auth(_) => Class::Caller,
             Self::LearnerNotReady | Self::NotEnoughStarted | Self::Unhealthy => Class::Retry,
             Self::NoSpace | Self::Corrupt | Self::TooManyRequests | Self::NoLeader => Class::Retry,

@@ -22,7 +22,7 @@ pub const WAL_QUEUE_BYTES: usize = 64 << 20;
 pub const WAL_FILL_BYTES: usize = 1 << 20;
 
 /// Maximum response size, as in etcd.
-pub const ANSWER_BYTES_MAX: u64 = i32::MAX as u64;
+pub const RESPONSE_BYTES_MAX: u64 = i32::MAX as u64;
 
 /// Maximum size of an encoded batch (one Raft entry). A larger transaction is split into parts.
 pub const BATCH_BYTES_MAX: usize = 4 << 20;

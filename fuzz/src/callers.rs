@@ -12,7 +12,7 @@ use server::grpc::Method;
 use server::grpc::message::inflate;
 use server::http::gateway::json::{Shape, Values};
 use server::http::gateway::websocket::Reader;
-use server::tls::limits::Limits;
+use server::tls::constraints::Limits;
 use server::tls::{certificate as x509, end_entity};
 use webpki::KeyUsage;
 

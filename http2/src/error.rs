@@ -1,4 +1,4 @@
-//! Errors: [`Code`] is the code sent to the peer, [`Broken`] is a connection error.
+//! Errors: [`Code`] is the code sent to the peer, [`ConnectionError`] is a connection error.
 
 use std::fmt;
 
@@ -21,18 +21,18 @@ impl Code {
     pub const ENHANCE_YOUR_CALM: Self = Self(0xb);
 }
 
-pub(crate) type Result<T = (), E = Broken> = std::result::Result<T, E>;
+pub(crate) type Result<T = (), E = ConnectionError> = std::result::Result<T, E>;
 
 /// A fatal connection error: the peer violated the protocol or exceeded a flood limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Broken {
+pub struct ConnectionError {
     /// The code to send in GOAWAY.
     pub code: Code,
     /// A description for the log.
     pub what: &'static str,
 }
 
-impl Broken {
+impl ConnectionError {
     pub(crate) const fn new(code: Code, what: &'static str) -> Self {
         Self { code, what }
     }
@@ -47,10 +47,10 @@ impl Broken {
     }
 }
 
-impl fmt::Display for Broken {
+impl fmt::Display for ConnectionError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "HTTP/2 error {}: {}", self.code.0, self.what)
     }
 }
 
-impl std::error::Error for Broken {}
+impl std::error::Error for ConnectionError {}

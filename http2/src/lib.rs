@@ -21,7 +21,7 @@ mod poll_send;
 
 pub use config::Config;
 pub use connection::{Block, Closed, Connection, Handler, Role};
-pub use error::{Broken, Code};
+pub use error::{Code, ConnectionError};
 pub use hpack::{Field, Fields};
 pub use output::{Output, Pieces};
 pub use poll_send::poll_send;

@@ -114,7 +114,7 @@ fn compare(args: &Args) -> io::Result<ExitCode> {
     for pair in pairs() {
         // Our threads and fio's processes both inherit the priority.
         if args.realtime {
-            priority::set(priority::may_run_first(&pair.case));
+            priority::set(priority::can_use_realtime(&pair.case));
         }
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
         for round in 0..args.rounds {

@@ -29,7 +29,7 @@ pub struct Election {
     pending: Option<Pending>,
     /// Deadline of the current role's timer.
     due: u64,
-    /// See [`Election::waits_longer`].
+    /// See [`Election::extend_after_stall`].
     has_waited: bool,
     /// The revision of this node's checkpoint.
     floor: u64,
@@ -70,7 +70,7 @@ struct Pending {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Then {
-    Stand {
+    Campaign {
         takes_over: bool,
     },
     /// Grant the vote. Holds the candidate and its membership version.
@@ -151,7 +151,7 @@ impl Election {
     }
 
     fn send_voters(&self, message: &Message, out: &mut Vec<Action>) {
-        let voters = self.members.voters_beside(self.me);
+        let voters = self.members.other_voters(self.me);
         out.extend(voters.map(|to| Action::Send(to, message.clone())));
     }
 
@@ -183,7 +183,7 @@ impl Election {
         if matches!(self.role, Role::Leader(_)) {
             return self.beat(now, out);
         }
-        if self.waits_longer(now) {
+        if self.extend_after_stall(now) {
             return;
         }
         // Retry a failed election after a shorter timeout, since there is no leader to disrupt.
@@ -200,7 +200,7 @@ impl Election {
             return;
         }
         if self.is_alone() {
-            return self.stand(false, out);
+            return self.campaign(false, out);
         }
         let term = self.term.max(self.seen) + 1;
         self.role = Role::PreCandidate {
@@ -218,7 +218,7 @@ impl Election {
 
     /// The leader's tick: checks that a quorum still responds and sends heartbeats.
     fn beat(&mut self, now: u64, out: &mut Vec<Action>) {
-        self.forgive(now);
+        self.discount_stall(now);
         self.due = match self.members.beside(self.me).next() {
             None => u64::MAX,
             Some(_) => now + self.timing.heartbeat,
@@ -231,13 +231,13 @@ impl Election {
         let heard = leader.peers.values().filter(|peer| recent(peer.0)).count();
         let is_late = !leader.is_open && !recent(leader.began) && !self.is_alone();
         if !self.is_quorum(heard + 1) || is_late {
-            return self.rest(now, out);
+            return self.step_down(now, out);
         }
         self.send_heartbeat(leader.round, out);
     }
 
     /// Steps down from leader or candidate to follower.
-    fn rest(&mut self, now: u64, out: &mut Vec<Action>) {
+    fn step_down(&mut self, now: u64, out: &mut Vec<Action>) {
         if matches!(self.role, Role::Leader(_)) {
             out.push(Action::Rest);
         }
@@ -248,9 +248,9 @@ impl Election {
         self.wait_for_leader(now);
     }
 
-    fn stand(&mut self, takes_over: bool, out: &mut Vec<Action>) {
+    fn campaign(&mut self, takes_over: bool, out: &mut Vec<Action>) {
         let term = self.term.max(self.seen) + 1;
-        self.promise(term, Some(self.me), Then::Stand { takes_over }, out);
+        self.promise(term, Some(self.me), Then::Campaign { takes_over }, out);
     }
 
     fn promise(&mut self, term: u64, vote: Option<NodeId>, then: Then, out: &mut Vec<Action>) {
@@ -274,7 +274,7 @@ impl Election {
         };
         self.term = term;
         match pending.then {
-            Then::Stand { takes_over } => {
+            Then::Campaign { takes_over } => {
                 let ends = BTreeMap::from([(self.me, ends)]);
                 self.role = Role::Candidate { ends };
                 self.wait_for_leader(now);
@@ -320,7 +320,7 @@ impl Election {
             return;
         }
         let ends = std::mem::take(ends);
-        let peers = self.members.voters_beside(self.me);
+        let peers = self.members.other_voters(self.me);
         let peers = peers.map(|peer| (peer, (now, 0))).collect();
         self.role = Role::Leader(Leader {
             peers,
@@ -364,13 +364,13 @@ impl Election {
             }
             Message::PreVoted { .. } | Message::Voted { .. } | Message::Heard { .. }
                 if !is_voter => {}
-            Message::PreVote { term, reach, .. } => self.asked_before(now, from, term, reach, out),
-            Message::PreVoted { term } => self.pre_voted(from, term, out),
+            Message::PreVote { term, reach, .. } => self.on_pre_vote(now, from, term, reach, out),
+            Message::PreVoted { term } => self.on_pre_vote_granted(from, term, out),
             Message::Vote {
                 term,
                 takes_over,
                 members,
-            } => self.asked(now, from, term, (takes_over, members), out),
+            } => self.on_vote_request(now, from, term, (takes_over, members), out),
             Message::Voted { term, ends } => {
                 // Ignore late votes: the sender may since have lost its disk and joined the quorum
                 // of another leader.
@@ -385,10 +385,10 @@ impl Election {
             Message::Refused { term } => {
                 self.seen = self.seen.max(term);
                 if term > self.term && self.pending.is_none() {
-                    self.rest(now, out);
+                    self.step_down(now, out);
                 }
             }
-            Message::Heartbeat { term, round } => self.led(now, from, term, round, out),
+            Message::Heartbeat { term, round } => self.on_heartbeat(now, from, term, round, out),
             Message::Heard { term, round } => {
                 if let Role::Leader(leader) = &mut self.role
                     && term == self.term
@@ -400,7 +400,7 @@ impl Election {
             }
             Message::TakeOver { term } => {
                 if term == self.term && self.leader() == Some(from) && self.pending.is_none() {
-                    self.stand(true, out);
+                    self.campaign(true, out);
                 }
             }
         }
@@ -419,7 +419,7 @@ impl Election {
         }
     }
 
-    fn asked_before(
+    fn on_pre_vote(
         &mut self,
         now: u64,
         from: NodeId,
@@ -435,7 +435,7 @@ impl Election {
         }
     }
 
-    fn pre_voted(&mut self, from: NodeId, term: u64, out: &mut Vec<Action>) {
+    fn on_pre_vote_granted(&mut self, from: NodeId, term: u64, out: &mut Vec<Action>) {
         let Role::PreCandidate { term: own, grants } = &mut self.role else {
             return;
         };
@@ -444,11 +444,11 @@ impl Election {
         }
         let grants = grants.len();
         if self.is_quorum(grants) && self.pending.is_none() {
-            self.stand(false, out);
+            self.campaign(false, out);
         }
     }
 
-    fn asked(
+    fn on_vote_request(
         &mut self,
         now: u64,
         from: NodeId,
@@ -471,7 +471,14 @@ impl Election {
         }
     }
 
-    fn led(&mut self, now: u64, from: NodeId, term: u64, round: u64, out: &mut Vec<Action>) {
+    fn on_heartbeat(
+        &mut self,
+        now: u64,
+        from: NodeId,
+        term: u64,
+        round: u64,
+        out: &mut Vec<Action>,
+    ) {
         if term < self.term {
             let term = self.term;
             return out.push(Action::Send(from, Message::Refused { term }));

@@ -19,7 +19,7 @@ mod terms;
 pub use election::Election;
 pub use members::Members;
 pub use message::{Action, Message, Timing};
-pub use replica::{Diverged, Had, Offered, Purged, Replica, Window};
+pub use replica::{Ack, Diverged, Offered, Purged, Replica, Window};
 pub use terms::{Position, Terms};
 
 /// The ID of a cluster member.

@@ -37,7 +37,7 @@ impl Members {
     }
 
     /// All voters except `node`.
-    pub fn voters_beside(&self, node: NodeId) -> impl Iterator<Item = NodeId> + use<'_> {
+    pub fn other_voters(&self, node: NodeId) -> impl Iterator<Item = NodeId> + use<'_> {
         let all = self.voters.iter().copied();
         all.filter(move |id| *id != node)
     }

@@ -43,7 +43,7 @@ pub enum Offered {
 
 /// A receiver's acknowledgement of the sender's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Had {
+pub struct Ack {
     /// Number of matching entries that are durable on the receiver.
     pub len: u64,
     /// Number of entries that the receiver knows are committed.
@@ -421,7 +421,7 @@ impl Replica {
     }
 
     /// Handles an acknowledgement from `receiver`. Returns whether the commit count advanced.
-    pub fn acknowledged(&mut self, receiver: NodeId, term: u64, had: Had) -> bool {
+    pub fn acknowledged(&mut self, receiver: NodeId, term: u64, had: Ack) -> bool {
         if term == self.term
             && let Some(from) = self.receivers.get_mut(&receiver)
         {

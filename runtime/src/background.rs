@@ -32,7 +32,7 @@ pub fn start(work: impl FnOnce() + Send + 'static) -> io::Result<()> {
 ///
 /// # Errors
 /// The kernel denies the change. The priority is then unchanged.
-pub fn run_after_others() -> io::Result<()> {
+pub fn lower_priority() -> io::Result<()> {
     const NICE: i32 = 10;
     // SAFETY: the call takes no pointers. ID 0 means the calling thread.
     match unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICE) } {
@@ -59,7 +59,7 @@ mod tests {
     #[test]
     fn a_thread_may_run_after_others() {
         let thread = std::thread::spawn(|| {
-            run_after_others().expect("every process may");
+            lower_priority().expect("every process may");
             // SAFETY: the call takes no pointers and only reads this thread's priority.
             unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) }
         });

@@ -11,17 +11,17 @@ use std::slice;
 pub const ALIGN_BYTES: usize = 4096;
 
 /// Larger buffers are not pooled.
-const KEPT_MAX_BYTES: usize = 1 << 20;
+const POOLED_BUFFER_MAX_BYTES: usize = 1 << 20;
 
 /// Maximum total size of one thread's pool.
-const KEPT_SUM_BYTES: usize = 4 << 20;
+const POOL_MAX_BYTES: usize = 4 << 20;
 
 thread_local! {
-    static KEPT: RefCell<Kept> = const { RefCell::new(Kept { bytes: 0, by_size: Vec::new() }) };
+    static POOL: RefCell<BufferPool> = const { RefCell::new(BufferPool { bytes: 0, by_size: Vec::new() }) };
 }
 
 /// The pool of free buffers, indexed by size in blocks.
-struct Kept {
+struct BufferPool {
     bytes: usize,
     by_size: Vec<Vec<NonNull<u8>>>,
 }
@@ -155,7 +155,7 @@ fn layout(capacity: usize) -> Layout {
 }
 
 fn take(capacity: usize) -> Option<NonNull<u8>> {
-    let taken = KEPT.try_with(|kept| {
+    let taken = POOL.try_with(|kept| {
         let mut kept = kept.borrow_mut();
         let start = kept.by_size.get_mut(capacity / ALIGN_BYTES)?.pop()?;
         kept.bytes -= capacity;
@@ -165,9 +165,9 @@ fn take(capacity: usize) -> Option<NonNull<u8>> {
 }
 
 fn keep(start: NonNull<u8>, capacity: usize) -> bool {
-    let kept = KEPT.try_with(|kept| {
+    let kept = POOL.try_with(|kept| {
         let mut kept = kept.borrow_mut();
-        if capacity > KEPT_MAX_BYTES || kept.bytes + capacity > KEPT_SUM_BYTES {
+        if capacity > POOLED_BUFFER_MAX_BYTES || kept.bytes + capacity > POOL_MAX_BYTES {
             return false;
         }
         let size = capacity / ALIGN_BYTES;
@@ -181,7 +181,7 @@ fn keep(start: NonNull<u8>, capacity: usize) -> bool {
     kept.unwrap_or(false)
 }
 
-impl Drop for Kept {
+impl Drop for BufferPool {
     fn drop(&mut self) {
         for (size, starts) in self.by_size.iter_mut().enumerate() {
             for start in starts.drain(..) {
@@ -212,7 +212,7 @@ mod tests {
     fn a_thread_keeps_no_more_than_its_share() {
         let many: Vec<_> = (0..64).map(|_| DirectBuf::zeroed(1 << 17)).collect();
         drop(many);
-        drop(DirectBuf::zeroed(KEPT_MAX_BYTES + 1));
-        KEPT.with_borrow(|kept| assert_eq!(kept.bytes, KEPT_SUM_BYTES));
+        drop(DirectBuf::zeroed(POOLED_BUFFER_MAX_BYTES + 1));
+        POOL.with_borrow(|kept| assert_eq!(kept.bytes, POOL_MAX_BYTES));
     }
 }

@@ -3,7 +3,7 @@
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Descriptors reserved for internal use, as in etcd. Startup requires at least this many.
-pub const KEPT_MIN: u64 = 150;
+pub const RESERVED_FDS: u64 = 150;
 
 /// Raises the soft limit on open files to the hard limit and returns the result. The low default
 /// only protects programs that use `select`, which Stoa does not.

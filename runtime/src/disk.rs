@@ -24,7 +24,7 @@ use engine::node::options::WAL_DIR;
 use rustix::fs::{Mode, OFlags};
 
 use self::durable::Chooser;
-use super::errno::Patience;
+use super::errno::RetryDelay;
 use super::{errno, local};
 
 use self::file::OPERATION_BYTES;
@@ -37,7 +37,7 @@ mod file;
 /// Maximum size of one write to a file that is synced later: pages, checkpoints, new log segments.
 /// Devices serve requests in arrival order, so this bounds the delay of a latency-critical WAL
 /// write queued behind one.
-const PATIENT_WRITE_BYTES: usize = 256 << 10;
+const BACKGROUND_WRITE_BYTES: usize = 256 << 10;
 
 /// The `statfs` magic number of tmpfs.
 const TMPFS: rustix::fs::FsWord = 0x0102_1994;
@@ -92,7 +92,7 @@ impl DirectDisk {
 
     /// Enables run-time selection of the faster durable write method: `O_DSYNC` or write-then-sync.
     #[must_use]
-    pub fn choosing(mut self) -> Self {
+    pub fn with_adaptive_sync(mut self) -> Self {
         self.chooser = Some(Rc::default());
         self
     }
@@ -100,7 +100,7 @@ impl DirectDisk {
     /// Caps the reported free space at `bytes` on a memory-backed file system such as tmpfs, whose
     /// size does not reflect this process's memory limit.
     #[must_use]
-    pub fn within_memory(mut self, bytes: u64) -> Self {
+    pub fn with_memory_limit(mut self, bytes: u64) -> Self {
         self.memory_bytes_max = bytes;
         self
     }
@@ -145,11 +145,11 @@ async fn blocking<T: Send + 'static>(
     call: impl Fn() -> io::Result<T> + Send + Sync + 'static,
 ) -> io::Result<T> {
     let call = Arc::new(call);
-    let mut patience = Patience::default();
+    let mut patience = RetryDelay::default();
     loop {
         let call = call.clone();
         match local::current().helper().run(move || call()).await {
-            Err(e) if errno::is_passing(&e) => patience.wait(&path, &e).await,
+            Err(e) if errno::is_transient(&e) => patience.wait(&path, &e).await,
             done => return done.map_err(|e| named(&path, &e)),
         }
     }
@@ -207,7 +207,7 @@ impl Disk for DirectDisk {
         let path: Rc<str> = path.into();
         let write_bytes = match mode.durable_writes {
             true => OPERATION_BYTES,
-            false => PATIENT_WRITE_BYTES,
+            false => BACKGROUND_WRITE_BYTES,
         };
         let chooser = self.chooser.clone().filter(|_| mode.durable_writes);
         mode.durable_writes &= chooser.is_none();
@@ -280,7 +280,7 @@ impl Disk for DirectDisk {
         })
     }
 
-    fn shares_room(
+    fn same_filesystem(
         &self,
         one: &str,
         other: &str,

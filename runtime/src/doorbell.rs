@@ -33,19 +33,19 @@ impl Doorbell {
 
     /// Announces that the owner is about to park. To avoid a lost wake-up, the owner must check for
     /// work after this call and before parking.
-    pub(crate) fn fall_asleep(&self) {
+    pub(crate) fn prepare_park(&self) {
         self.asleep.store(true, SeqCst);
         fence(SeqCst);
     }
 
     /// Marks the owner as awake.
-    pub(crate) fn wake_up(&self) {
+    pub(crate) fn finish_park(&self) {
         self.asleep.store(false, SeqCst);
     }
 
     /// Claims the wake-up: if this returns true, the caller must wake the owner. Publish the work
     /// before calling it.
-    pub(crate) fn is_to_ring(&self) -> bool {
+    pub(crate) fn claim_wakeup(&self) -> bool {
         fence(SeqCst);
         self.asleep.load(SeqCst) && self.asleep.swap(false, SeqCst)
     }

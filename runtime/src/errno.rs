@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 use super::timer::Sleep;
 
 /// Delay before retrying after a transient error.
-const TRY_AGAIN: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Minimum interval between warnings about an operation that is still retrying.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Whether the error is transient: the call had no effect because it was interrupted or short of
 /// descriptors or memory. A retry may succeed, and the disk is not at fault.
-pub(super) fn is_passing(error: &io::Error) -> bool {
+pub(super) fn is_transient(error: &io::Error) -> bool {
     matches!(
         error.raw_os_error(),
         Some(
@@ -31,15 +31,15 @@ pub(super) fn final_error(error: &io::Error) -> io::Error {
 
 /// Retry delay with a rate-limited warning.
 #[derive(Default)]
-pub(super) struct Patience(Option<Instant>);
+pub(super) struct RetryDelay(Option<Instant>);
 
-impl Patience {
+impl RetryDelay {
     pub(super) async fn wait(&mut self, path: &str, error: &io::Error) {
-        if self.0.is_none_or(|told| told.elapsed() >= TELL_EVERY) {
+        if self.0.is_none_or(|told| told.elapsed() >= LOG_INTERVAL) {
             self.0 = Some(Instant::now());
             tracing::warn!(path, %error, "an operation on a file waits until this has passed");
         }
-        Sleep::new(TRY_AGAIN).await;
+        Sleep::new(RETRY_DELAY).await;
     }
 }
 

@@ -19,7 +19,7 @@ use rustix::thread::CpuSet;
 
 use super::driver::Driver;
 use super::local::Executor;
-use super::slice;
+use super::time_slice;
 
 pub use super::local::spawn as spawn_scheduled;
 
@@ -186,7 +186,7 @@ fn executor_on(cpu: Option<usize>, spin: Duration) -> io::Result<Executor> {
         only.set(cpu);
         rustix::thread::sched_setaffinity(None, &only)?;
     }
-    if let Err(error) = slice::ask() {
+    if let Err(error) = time_slice::ask() {
         tracing::debug!(%error, "no short turns were to be had from the scheduler");
     }
     Executor::new(spin)

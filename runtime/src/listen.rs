@@ -20,7 +20,7 @@ use super::timer::Sleep;
 const BACKLOG: i32 = 1024;
 
 /// TCP keepalive idle time and probe interval.
-const PROBE_EVERY: Duration = Duration::from_secs(15);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// One core's listening socket. For TCP, each core binds its own to the same address with
 /// `SO_REUSEPORT`, and the kernel distributes connections. A Unix socket is shared by all cores.
@@ -41,12 +41,12 @@ impl Listener {
     ///
     /// # Errors
     /// The address is in use, or any other OS error.
-    pub fn bind_alone(addr: SocketAddr) -> io::Result<Self> {
+    pub fn bind_exclusive(addr: SocketAddr) -> io::Result<Self> {
         Self::bind_socket(addr, false)
     }
 
     fn bind_socket(addr: SocketAddr, is_shared: bool) -> io::Result<Self> {
-        let addr = every_family(addr);
+        let addr = dual_stack_addr(addr);
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let socket = rustix::net::socket_with(family(addr), SocketType::STREAM, flags, None)?;
         // Accepted sockets inherit this. Without it, a killed server's lingering connections would
@@ -59,8 +59,8 @@ impl Listener {
         // Detect dead clients with keepalives, as Go servers do. Accepted sockets inherit these
         // too.
         sockopt::set_socket_keepalive(&socket, true)?;
-        sockopt::set_tcp_keepidle(&socket, PROBE_EVERY)?;
-        sockopt::set_tcp_keepintvl(&socket, PROBE_EVERY)?;
+        sockopt::set_tcp_keepidle(&socket, KEEPALIVE_INTERVAL)?;
+        sockopt::set_tcp_keepintvl(&socket, KEEPALIVE_INTERVAL)?;
         rustix::net::bind(&socket, &addr)?;
         rustix::net::listen(&socket, BACKLOG)?;
         Ok(Self(socket))
@@ -87,7 +87,7 @@ impl Listener {
 
 /// The address to bind for `addr`. As in Go servers, 0.0.0.0 becomes the dual-stack wildcard if the
 /// kernel supports IPv6.
-pub fn every_family(addr: SocketAddr) -> SocketAddr {
+pub fn dual_stack_addr(addr: SocketAddr) -> SocketAddr {
     static HAS_IPV6: OnceLock<bool> = OnceLock::new();
     let all = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), addr.port());
     let has_ipv6 = || TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
@@ -116,7 +116,7 @@ impl Listen for Listener {
                     let driver = local::current().driver.clone();
                     driver.ready(self.0.as_raw_fd(), libc::POLLIN).await.0?;
                 }
-                Err(e) if is_of_the_connection(e) => {}
+                Err(e) if is_connection_error(e) => {}
                 Err(e) => return Err(e.into()),
             }
         }
@@ -125,7 +125,7 @@ impl Listen for Listener {
 
 /// Whether an accept error concerns only the pending connection, per accept(2), so that the next
 /// accept may succeed.
-fn is_of_the_connection(errno: Errno) -> bool {
+fn is_connection_error(errno: Errno) -> bool {
     matches!(
         errno,
         Errno::CONNABORTED

@@ -37,7 +37,7 @@ thread_local! {
 }
 
 /// The part of an executor that is shared with other threads.
-struct Gate {
+struct Remote {
     /// Tasks woken by other threads.
     woken: SegQueue<Runnable>,
     /// Set at shutdown. Tasks woken afterwards never run.
@@ -47,7 +47,7 @@ struct Gate {
     ring: Option<RawFd>,
 }
 
-impl Gate {
+impl Remote {
     fn schedule(self: &Arc<Self>, runnable: Runnable) {
         let foreign = CURRENT.try_with(|current| match &*current.borrow() {
             Some(local) if Arc::ptr_eq(&local.gate, self) => {
@@ -69,15 +69,15 @@ impl Gate {
 
     /// Wakes the executor if it is parked. Publish the work before calling this.
     fn wake(&self) {
-        if self.bell.is_to_ring() {
-            self.ring_the_bell();
+        if self.bell.claim_wakeup() {
+            self.unpark();
         }
     }
 
-    fn ring_the_bell(&self) {
+    fn unpark(&self) {
         let sent = CURRENT.try_with(|current| match (&*current.borrow(), self.ring) {
             (Some(local), Some(address)) if local.driver.message(address) => {
-                local.look_soon();
+                local.request_driver_poll();
                 true
             }
             _ => false,
@@ -90,7 +90,7 @@ impl Gate {
 
 /// The waker of the future passed to `block_on`.
 struct Main {
-    gate: Arc<Gate>,
+    gate: Arc<Remote>,
     woken: AtomicBool,
 }
 
@@ -112,7 +112,7 @@ pub(super) struct Local {
     ready: RefCell<VecDeque<Runnable>>,
     /// Wakers of all unfinished tasks, so that shutdown can drop them.
     tasks: RefCell<Slab<Waker>>,
-    gate: Arc<Gate>,
+    gate: Arc<Remote>,
     /// Forces a driver poll after the current turn.
     look: Cell<bool>,
     helper: Helper,
@@ -137,7 +137,7 @@ pub(super) fn try_current() -> Option<Rc<Local>> {
 
 impl Local {
     /// Requests a driver poll after the current turn, even if tasks are runnable.
-    pub(super) fn look_soon(&self) {
+    pub(super) fn request_driver_poll(&self) {
         self.look.set(true);
     }
 
@@ -149,7 +149,7 @@ impl Local {
     fn spawn<T: 'static>(self: &Rc<Self>, future: impl Future<Output = T> + 'static) -> Handle<T> {
         let mut tasks = self.tasks.borrow_mut();
         let entry = tasks.vacant_entry();
-        let listed = Listed {
+        let listed = TaskEntry {
             local: self.clone(),
             key: entry.key(),
         };
@@ -217,9 +217,9 @@ impl Local {
             return;
         }
         bell.arm(&self.driver, self.gate.bell.fd());
-        self.gate.bell.fall_asleep();
+        self.gate.bell.prepare_park();
         if woken() {
-            self.gate.bell.wake_up();
+            self.gate.bell.finish_park();
             return;
         }
         let timeout = self
@@ -227,7 +227,7 @@ impl Local {
             .next()
             .map(|next| next.saturating_duration_since(Instant::now()));
         self.driver.wait(timeout);
-        self.gate.bell.wake_up();
+        self.gate.bell.finish_park();
     }
 
     /// Busy-polls for up to `limit`. Returns whether work arrived.
@@ -278,12 +278,12 @@ impl Bell {
 }
 
 /// Removes a task from the executor's task list on drop.
-struct Listed {
+struct TaskEntry {
     local: Rc<Local>,
     key: usize,
 }
 
-impl Drop for Listed {
+impl Drop for TaskEntry {
     fn drop(&mut self) {
         let waker = self.local.tasks.borrow_mut().try_remove(self.key);
         drop(waker);
@@ -339,7 +339,7 @@ impl Executor {
 
     fn on(driver: Driver, spin: Duration) -> io::Result<Self> {
         let driver = Rc::new(driver);
-        let gate = Gate {
+        let gate = Remote {
             woken: SegQueue::new(),
             closed: AtomicBool::new(false),
             bell: Doorbell::new()?,

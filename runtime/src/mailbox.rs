@@ -227,7 +227,7 @@ impl<M> MailboxReceiver<M> {
         self.linger = at_most;
     }
 
-    async fn look_again(&mut self, into: &mut Vec<M>) {
+    async fn busy_poll(&mut self, into: &mut Vec<M>) {
         let begin = Instant::now();
         loop {
             self.outboxes.take(into);
@@ -246,7 +246,7 @@ impl<M> MailboxReceiver<M> {
     /// waker, and a task is freed on the thread that drops the last one.
     pub async fn receive(&mut self, into: &mut Vec<M>) {
         if !self.linger.is_zero() {
-            self.look_again(into).await;
+            self.busy_poll(into).await;
         }
         poll_fn(|cx| self.outboxes.poll_take(cx, into)).await;
     }

@@ -122,7 +122,7 @@ impl CoalescedStream {
     ///
     /// # Errors
     /// A socket option cannot be set.
-    pub fn give_up_after(&self, patience: Duration) -> io::Result<()> {
+    pub fn set_dead_peer_timeout(&self, patience: Duration) -> io::Result<()> {
         let ms = u32::try_from(patience.as_millis()).unwrap_or(u32::MAX);
         sockopt::set_tcp_user_timeout(&self.socket, ms.max(1))?;
         sockopt::set_tcp_keepidle(&self.socket, Duration::from_secs(1))?;

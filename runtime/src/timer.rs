@@ -70,7 +70,7 @@ impl Future for Sleep {
                 let local = local::current();
                 let key = local.timers.enter(this.deadline, cx.waker());
                 if this.pause {
-                    local.look_soon();
+                    local.request_driver_poll();
                 }
                 this.entered = Some((local, key));
                 Poll::Pending

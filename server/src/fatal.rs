@@ -168,7 +168,7 @@ impl Exit {
             },
             libc::EMFILE | libc::ENFILE => Self::TooFewDescriptors {
                 have: descriptors::limit(),
-                kept: descriptors::KEPT_MIN,
+                kept: descriptors::RESERVED_FDS,
             },
             libc::EFBIG => Self::FileSizeLimited(format!("{}: {why}", at.display())),
             _ => return None,
@@ -191,7 +191,7 @@ pub fn exit(reason: &Exit) -> ! {
 
 /// Re-executes the server with the same arguments. Work in progress on other threads is lost, as in
 /// a power failure.
-pub fn start_again() -> ! {
+pub fn reexec() -> ! {
     crate::log::flush(FLUSH_MAX);
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_default();

@@ -91,7 +91,7 @@ pub fn run(args: &[String]) -> Result<(), Exit> {
     let endpoints = flags.endpoints.join(",");
     tracing::info!(endpoints, "ready to proxy client requests");
     let _ = shutdown::notify(shutdown::SERVING);
-    signals.end_during(|| accept(&listener, &members));
+    signals.exit_on_signal_during(|| accept(&listener, &members));
     Ok(())
 }
 

@@ -27,7 +27,7 @@ const KEEP_LITTLE_FREED_MS: i64 = 10;
 const PURGE_DELAY: (i32, i64) = (15, 1000);
 
 fn keep_freed_memory() {
-    let keep_ms = match memory::is_little() {
+    let keep_ms = match memory::is_constrained() {
         true => KEEP_LITTLE_FREED_MS,
         false => KEEP_FREED_MS,
     };
@@ -60,7 +60,7 @@ fn main() {
         Some(Err(exit)) => fatal::exit(&exit),
         None => {}
     }
-    shutdown::ignore_signals_without_meaning();
+    shutdown::ignore_unused_signals();
     // Block signals before spawning threads, so that only the signal thread receives them.
     let signals = match Signals::block() {
         Ok(signals) => signals,

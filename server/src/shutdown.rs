@@ -13,12 +13,12 @@ use crate::fatal::{self, Exit};
 #[derive(Debug)]
 pub struct Signals(());
 
-/// How often `end_during` checks whether its work has finished.
+/// How often `exit_on_signal_during` checks whether its work has finished.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// Signals that terminate a process by default but have no use here. They come from operator
 /// mistakes or from inherited timers and limits. etcd ignores them too.
-const WITHOUT_MEANING: [libc::c_int; 9] = [
+const UNUSED_SIGNALS: [libc::c_int; 9] = [
     libc::SIGUSR1,
     libc::SIGUSR2,
     libc::SIGALRM,
@@ -31,10 +31,10 @@ const WITHOUT_MEANING: [libc::c_int; 9] = [
 ];
 
 /// Ignores unused signals, including real-time ones, that would otherwise terminate the process.
-pub fn ignore_signals_without_meaning() {
+pub fn ignore_unused_signals() {
     // `SIGRTMIN` already excludes the real-time signals that the C library reserves.
     let real_time = libc::SIGRTMIN() + 1..=libc::SIGRTMAX();
-    for signal in WITHOUT_MEANING.into_iter().chain(real_time) {
+    for signal in UNUSED_SIGNALS.into_iter().chain(real_time) {
         // SAFETY: `SIG_IGN` installs no handler and affects no other signal. The call fails only
         // for invalid signal numbers.
         unsafe { libc::signal(signal, libc::SIG_IGN) };
@@ -57,11 +57,11 @@ impl Signals {
 
     /// Runs `work` and exits cleanly if a stop signal arrives meanwhile. For long, restartable
     /// steps that run before the signal thread exists.
-    pub fn end_during<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+    pub fn exit_on_signal_during<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         std::thread::scope(|scope| {
             let working = scope.spawn(work);
             while !working.is_finished() {
-                if let Some(signal) = come_within(LOOK_EVERY) {
+                if let Some(signal) = wait_for_signal(LOOK_EVERY) {
                     tracing::info!(signal, "received signal; shutting down");
                     fatal::exit_cleanly();
                 }
@@ -95,7 +95,7 @@ impl Signals {
 
 fn wait() -> &'static str {
     loop {
-        if let Some(signal) = come_within(Duration::from_secs(3600)) {
+        if let Some(signal) = wait_for_signal(Duration::from_secs(3600)) {
             return signal;
         }
     }
@@ -103,7 +103,7 @@ fn wait() -> &'static str {
 
 /// Waits up to `time` for a stop signal and returns etcd's name for it. `None` on timeout or if
 /// another signal's handler interrupts the wait.
-fn come_within(time: Duration) -> Option<&'static str> {
+fn wait_for_signal(time: Duration) -> Option<&'static str> {
     let set = stop_set();
     let limit = libc::timespec {
         tv_sec: time.as_secs() as libc::time_t,

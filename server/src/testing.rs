@@ -54,7 +54,7 @@ impl Time for TestTime {
     }
 }
 
-/// Statistics recorded by [`Odd`].
+/// Statistics recorded by [`MockService`].
 #[derive(Debug, Default)]
 pub struct Seen {
     /// Calls in progress.
@@ -90,9 +90,9 @@ impl Drop for Running<'_> {
 /// fails. Watch echoes each message. Snapshot sends 64 KiB messages forever. LeaseKeepAlive neither
 /// reads nor sends.
 #[derive(Clone, Debug, Default)]
-pub struct Odd(pub Rc<Seen>);
+pub struct MockService(pub Rc<Seen>);
 
-impl Service for Odd {
+impl Service for MockService {
     fn cost(&self, method: Method, _: &[u8]) -> Cost {
         match method {
             Method::KvDeleteRange => Cost::Large,
@@ -164,7 +164,7 @@ impl Handler for Pages {
     }
 }
 
-pub struct Server<S = Odd> {
+pub struct Server<S = MockService> {
     pub node: Rc<Node<S, TestTime>>,
     pub seen: Rc<Seen>,
     pub silent: Rc<Silent>,
@@ -173,7 +173,7 @@ pub struct Server<S = Odd> {
 
 impl Server {
     pub fn new(limits: Limits) -> Self {
-        let service = Odd::default();
+        let service = MockService::default();
         let seen = service.0.clone();
         Self {
             seen,

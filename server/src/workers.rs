@@ -7,7 +7,7 @@ use std::io;
 use std::thread;
 
 use flume::{Receiver, Sender};
-use runtime::background::{cpu_time, run_after_others, start, start_for_each_cpu};
+use runtime::background::{cpu_time, lower_priority, start, start_for_each_cpu};
 
 /// After each job, the normal-priority thread sleeps for this multiple of the job's CPU time.
 const REST_TIMES: u32 = 4;
@@ -38,7 +38,7 @@ impl<J: Send + 'static> Workers<J> {
         let do_job = work.clone();
         start_for_each_cpu(move || {
             // If the priority cannot be lowered, the threads just take more CPU.
-            let _ = run_after_others();
+            let _ = lower_priority();
             jobs.iter().for_each(&do_job);
         })?;
         let (prompt, jobs): (_, Receiver<J>) = flume::bounded(0);
@@ -73,7 +73,7 @@ impl<J: Send + 'static> Workers<J> {
 mod tests {
     use std::time::Instant;
 
-    use testkit::limit::NEVER;
+    use testkit::limit::WAIT_TIMEOUT;
 
     use super::*;
 
@@ -93,7 +93,7 @@ mod tests {
         // Retry: the normal-priority thread may still be starting or sleeping.
         let begun = Instant::now();
         while workers.try_add(()).is_ok() && told.recv() != Ok(usual) {
-            assert!(begun.elapsed() < NEVER, "all run after others");
+            assert!(begun.elapsed() < WAIT_TIMEOUT, "all run after others");
         }
         let many = (0..64).filter(|_| workers.try_add(()).is_ok()).count();
         let nices: Vec<i32> = told.iter().take(many).collect();

@@ -62,7 +62,10 @@ fn the_log_says_in_etcd_s_words_that_members_meet() {
         let begun = std::time::Instant::now();
         let words = "established TCP streaming connection with remote peer";
         while !targets[0].process().log_text().contains(words) {
-            assert!(begun.elapsed() < testkit::limit::NEVER, "never {words}");
+            assert!(
+                begun.elapsed() < testkit::limit::WAIT_TIMEOUT,
+                "never {words}"
+            );
             std::thread::sleep(std::time::Duration::from_millis(20));
         }
     }

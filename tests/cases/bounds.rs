@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use proto::v3lockpb as lo;
 use testkit::client::{Client, Status, create, pair, pb, progress, put_op, range_op, run, txn};
-use testkit::limit::NEVER;
+use testkit::limit::WAIT_TIMEOUT;
 use testkit::page::samples;
 use testkit::target::{Kind, Target};
 
@@ -21,7 +21,7 @@ fn wait_for(addr: SocketAddr, name: &str, holds: impl Fn(f64) -> bool) -> f64 {
         if holds(value) {
             return value;
         }
-        assert!(began.elapsed() < NEVER, "{name} stays at {value}");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "{name} stays at {value}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -139,7 +139,7 @@ fn a_watch_stream_that_was_not_read_is_answered_when_it_is() {
             ..Default::default()
         };
         requests.send(&create(watch(1))).unwrap();
-        let made = responses.next_within(NEVER).await.unwrap().unwrap();
+        let made = responses.next_within(WAIT_TIMEOUT).await.unwrap().unwrap();
         assert!(made.created);
         let value = vec![b'v'; 64 << 10];
         for n in 0..64 {
@@ -157,7 +157,7 @@ fn a_watch_stream_that_was_not_read_is_answered_when_it_is() {
         let mut events = 0;
         loop {
             let response = responses
-                .next_within(NEVER)
+                .next_within(WAIT_TIMEOUT)
                 .await
                 .unwrap()
                 .expect("no silence");
@@ -228,7 +228,7 @@ fn many_who_wait_for_one_lock_cost_one_watch_and_a_read_for_each_turn() {
         }
         let before = samples(addr)["etcd_mvcc_range_total"];
         for n in 0..WAITERS {
-            let (client, lease) = (client.clone().with_limit(NEVER), 1000 + n as i64);
+            let (client, lease) = (client.clone().with_timeout(WAIT_TIMEOUT), 1000 + n as i64);
             waiting.push(tokio::spawn(async move {
                 let name = Bytes::from_static(b"door");
                 let lock = lo::LockRequest { name, lease };

@@ -6,7 +6,7 @@ use std::time::Duration;
 use testkit::client::{Client, create, pb, run};
 use testkit::target::{Kind, Target};
 
-const LIMIT: Duration = testkit::limit::NEVER;
+const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;
 
 /// etcd's client renews all leases of a process on one stream, those that are due in one burst.
 const LEASES: i64 = 50_000;

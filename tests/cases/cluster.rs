@@ -38,7 +38,7 @@ const LARGE: usize = 130;
 
 const WRITERS: u64 = 6;
 /// Timeout after which a writer tries another member.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// gRPC's code for a retryable error.
 const UNAVAILABLE: u32 = 14;
@@ -173,7 +173,7 @@ fn goes_on_after(kind: &Kind, rounds: u64, end: fn(&mut Target)) {
     let Some(mut targets) = Target::cluster(kind, 3, &[]).unwrap() else {
         return;
     };
-    let clients = Clients::start(&targets, WRITERS, PATIENCE);
+    let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     for _ in 0..rounds {
         clients.more(50).unwrap();
         let at = run(Target::leader(&targets));
@@ -208,7 +208,7 @@ fn the_power_of_all_goes_and_nothing_with_it() {
         let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
             return;
         };
-        let clients = Clients::start(&targets, WRITERS, PATIENCE);
+        let clients = Clients::start(&targets, WRITERS, TIMEOUT);
         for _ in 0..2 {
             clients.more(100).unwrap();
             targets.iter_mut().for_each(Target::kill);

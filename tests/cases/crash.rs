@@ -18,7 +18,7 @@ use tests::history::{History, all_keys, replay};
 
 const WRITERS: u64 = 8;
 const TXN_KEYS: u64 = 6;
-const LIMIT: Duration = testkit::limit::NEVER;
+const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;
 
 /// What the server has acknowledged, over all rounds.
 #[derive(Default)]

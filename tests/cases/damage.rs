@@ -311,7 +311,10 @@ fn a_missing_end_of_the_log_behind_the_checkpoint_is_named() {
         .count()
         == 0
     {
-        assert!(began.elapsed() < testkit::limit::NEVER, "none is prepared");
+        assert!(
+            began.elapsed() < testkit::limit::WAIT_TIMEOUT,
+            "none is prepared"
+        );
         std::thread::sleep(Duration::from_millis(20));
     }
     target.kill();
@@ -380,7 +383,7 @@ fn a_damaged_page_is_never_served() {
         // A watch that reaches the corrupt page is cancelled with the reason.
         let (mut requests, mut responses) = client.watch().await.unwrap();
         requests.send(&create(all_keys(2))).unwrap();
-        let limit = testkit::limit::NEVER;
+        let limit = testkit::limit::WAIT_TIMEOUT;
         let canceled = loop {
             let response = responses.next_within(limit).await.unwrap();
             let response = response.expect("a word on the damage, not silence");

@@ -12,7 +12,7 @@ use testkit::client::{Client, Receiver, Status, pb, run};
 use testkit::target::{Kind, Target};
 use tokio::task::JoinHandle;
 
-const LIMIT: Duration = testkit::limit::NEVER;
+const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;
 
 /// A server's answers, line by line.
 #[derive(Default)]

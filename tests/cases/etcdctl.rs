@@ -161,7 +161,7 @@ cases!(
     snapshot_is_whole,
 );
 
-const LIMIT: Duration = testkit::limit::NEVER;
+const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;
 
 /// Each version and server takes a fixed minute, so all run concurrently.
 #[test]

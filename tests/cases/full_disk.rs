@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use testkit::client::{Client, pb, run};
-use testkit::limit::NEVER;
+use testkit::limit::WAIT_TIMEOUT;
 use testkit::page::page;
 use testkit::target::{Kind, Launch, Target};
 use testkit::volume::Volume;
@@ -71,7 +71,7 @@ fn wait_for_page(target: &Target, path: &str, wanted: impl Fn(u16, &str) -> bool
         if wanted(status, &body) {
             return;
         }
-        assert!(begun.elapsed() < NEVER, "{path}: {status} {body}");
+        assert!(begun.elapsed() < WAIT_TIMEOUT, "{path}: {status} {body}");
     }
 }
 
@@ -81,7 +81,7 @@ async fn is_said(target: &Target, client: &Client) -> u64 {
     // A put may be rejected before the node concludes that the disk stays full.
     let up = loop {
         let up = client.alarm(&alarms(0, 0)).await.unwrap().alarms;
-        if !up.is_empty() || begun.elapsed() > NEVER {
+        if !up.is_empty() || begun.elapsed() > WAIT_TIMEOUT {
             break up;
         }
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use testkit::target::{Kind, Target};
 use wire::Http;
 
-const LIMIT: Duration = testkit::limit::NEVER;
+const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;
 
 /// Paths under `/v3/` and bodies, sent in order. The whole responses are compared.
 const STEPS: &[(&str, &str)] = &[

@@ -154,7 +154,10 @@ fn a_limit_on_the_size_of_files_is_named_while_the_server_runs() {
         // Any write beyond the size limit fails, whichever file it is in.
         while client.put_pair("k", vec![b'v'; 1 << 20]).await.is_ok() {}
     });
-    let status = target.wait_exit(testkit::limit::NEVER).unwrap().unwrap();
+    let status = target
+        .wait_exit(testkit::limit::WAIT_TIMEOUT)
+        .unwrap()
+        .unwrap();
     let log = target.process().log_text();
     assert_eq!(status.code(), Some(51), "{log}");
 }

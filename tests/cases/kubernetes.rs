@@ -19,4 +19,4 @@ mod shapes;
 use std::time::Duration;
 
 /// Response timeout; long because the machine may be busy.
-const LIMIT: Duration = testkit::limit::NEVER;
+const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;

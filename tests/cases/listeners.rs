@@ -8,7 +8,7 @@ use std::process::Command;
 use testkit::page::page;
 use testkit::process::free_port;
 use testkit::target::{Kind, Target};
-use tests::authority::Authority;
+use tests::authority::TestCa;
 use tests::snapshots::{LEVEL, command, text, tools};
 
 /// Whether `etcdctl` can put and get at this endpoint.
@@ -61,7 +61,7 @@ fn clients_of_the_same_host_use_a_file() {
     let Some([etcdctl, ..]) = tools(LEVEL) else {
         return;
     };
-    let authority = Authority::new();
+    let authority = TestCa::new();
     // Clients use the last path component as the TLS server name.
     authority.make("server", 1, &["secured"]);
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
@@ -109,7 +109,7 @@ fn a_port_takes_what_the_flags_say_by_whatever_way_it_comes() {
     let Some([etcdctl, ..]) = tools(LEVEL) else {
         return;
     };
-    let authority = Authority::new();
+    let authority = TestCa::new();
     authority.make("server", 1, &["127.0.0.1", "::1"]);
     let [cert, key, ca] = ["server.pem", "server.key", "ca.pem"]
         .map(|file| authority.file(file).display().to_string());

@@ -317,7 +317,7 @@ fn ctrl_c_ends_a_run_with_what_was_measured() {
 }
 
 /// A proxy that replaces `from` with `to` in the server's responses.
-fn lying_door(behind: SocketAddr, from: &'static [u8], to: &'static [u8]) -> SocketAddr {
+fn corrupting_proxy(behind: SocketAddr, from: &'static [u8], to: &'static [u8]) -> SocketAddr {
     use std::io::{Read, Write};
     assert_eq!(from.len(), to.len());
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -356,7 +356,7 @@ fn a_server_that_shows_another_value_is_caught() {
     let target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
     // The seed is a part of every value.
     let (seed, other) = (&[0xa1; 8], &[0xa2; 8]);
-    let door = lying_door(target.addr(), seed, other);
+    let door = corrupting_proxy(target.addr(), seed, other);
     let words = format!(
         "--workload put --clients 4 --keys 50 --duration 500ms --warmup 0s --check --seed {}",
         u64::from_be_bytes(*seed)

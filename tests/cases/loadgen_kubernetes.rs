@@ -11,24 +11,24 @@ use testkit::process::Process;
 use testkit::target::{Kind, Target};
 
 /// How long a run may take beyond its own duration. Long, because the machine may be busy.
-const LIMIT: Duration = testkit::limit::NEVER;
+const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;
 
 /// Exit code for missed objectives, which a busy machine can cause.
 const NOT_HELD: i32 = 3;
 const NO_VERDICT: i32 = 5;
 
 /// One run of the program.
-struct Game {
+struct Run {
     target: Target,
     process: Process,
 }
 
-impl Game {
+impl Run {
     /// Starts a run against a fresh server, if that server is installed.
-    fn begin(kind: Kind, args: &[&str]) -> Option<Game> {
+    fn begin(kind: Kind, args: &[&str]) -> Option<Run> {
         let target = Target::start(kind, &[]).unwrap()?;
         let process = play(&target, args);
-        Some(Game { target, process })
+        Some(Run { target, process })
     }
 
     /// Waits for the run to exit. Returns its exit code and JSON report.
@@ -83,7 +83,7 @@ fn count(target: &Target, prefix: &str) -> i64 {
             ..Default::default()
         };
         client
-            .with_limit(LIMIT)
+            .with_timeout(LIMIT)
             .range(&request)
             .await
             .map_or(0, |answer| answer.count)
@@ -131,7 +131,7 @@ fn small(duration: &'static str, more: &[&'static str]) -> Vec<&'static str> {
 #[test]
 fn the_model_is_what_is_played_and_every_cache_is_as_listed() {
     for kind in kinds() {
-        let Some(mut game) = Game::begin(kind, &small("8s", &["--compact-every", "2s"])) else {
+        let Some(mut game) = Run::begin(kind, &small("8s", &["--compact-every", "2s"])) else {
             continue;
         };
         let (code, json) = game.end();
@@ -203,7 +203,7 @@ fn the_model_is_what_is_played_and_every_cache_is_as_listed() {
 fn an_apiserver_that_restarts_lists_all_again() {
     let more = ["--restart-apiserver-every", "2s", "--range-stream"];
     for kind in kinds() {
-        let Some(mut game) = Game::begin(kind, &small("8s", &more)) else {
+        let Some(mut game) = Run::begin(kind, &small("8s", &more)) else {
             continue;
         };
         let (code, json) = game.end();
@@ -226,7 +226,7 @@ fn an_apiserver_that_restarts_lists_all_again() {
 #[test]
 fn a_killed_server_costs_errors_but_no_event() {
     for kind in kinds() {
-        let Some(mut game) = Game::begin(kind, &small("12s", &[])) else {
+        let Some(mut game) = Run::begin(kind, &small("12s", &[])) else {
             continue;
         };
         game.wait_for_events();
@@ -246,7 +246,7 @@ fn a_killed_server_costs_errors_but_no_event() {
 #[test]
 fn ctrl_c_ends_with_what_was_measured() {
     let args = small("10m", &[]);
-    let mut game = Game::begin(Kind::Stoa(2), &args).unwrap();
+    let mut game = Run::begin(Kind::Stoa(2), &args).unwrap();
     game.wait_for_events();
     game.process.signal(libc::SIGINT).unwrap();
     let (code, json) = game.end();
@@ -259,7 +259,7 @@ fn ctrl_c_ends_with_what_was_measured() {
 
 #[test]
 fn it_does_not_write_over_another_cluster() {
-    let mut game = Game::begin(Kind::Stoa(2), &small("1s", &[])).unwrap();
+    let mut game = Run::begin(Kind::Stoa(2), &small("1s", &[])).unwrap();
     let _ = game.end();
     let mut again = play(&game.target, &small("1s", &[]));
     assert_eq!(again.wait_exit(LIMIT).unwrap().code(), Some(1));

@@ -10,7 +10,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 use testkit::call::framed;
 use testkit::client::{Client, pair, pb, run};
-use testkit::limit::NEVER;
+use testkit::limit::WAIT_TIMEOUT;
 use testkit::random::Random;
 use testkit::raw::{END_HEADERS, END_STREAM, PREFACE, Raw, block, frame, head, kind, open};
 use testkit::target::{Kind, Target};
@@ -100,7 +100,7 @@ async fn raw_call(addr: SocketAddr, path: &str, body: &[u8]) -> Option<u32> {
     stream
         .send_data(Bytes::copy_from_slice(body), true)
         .unwrap();
-    let Ok(response) = tokio::time::timeout(NEVER, response)
+    let Ok(response) = tokio::time::timeout(WAIT_TIMEOUT, response)
         .await
         .expect("an answer")
     else {
@@ -285,7 +285,7 @@ fn ten_thousand_silent_connections_keep_nobody_out() {
     let grown_mb = (target.process().usage().unwrap().rss_bytes).saturating_sub(before) >> 20;
     assert!(grown_mb < 200, "it grew by {grown_mb} MB");
     for mut stream in silent {
-        stream.set_read_timeout(Some(NEVER)).unwrap();
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         let _ = stream.read_to_end(&mut Vec::new());
     }
     run(async { connect(&target).await.put_pair("k", "x").await.unwrap() });

@@ -12,7 +12,7 @@ use testkit::client::{Client, create, pb, run};
 use testkit::page::samples;
 use testkit::target::{Kind, Target};
 
-const LIMIT: Duration = testkit::limit::NEVER;
+const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;
 
 /// Returns the status and body of `GET path`.
 fn page(addr: SocketAddr, path: &str) -> (u16, String) {

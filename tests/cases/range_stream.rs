@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use testkit::client::{Client, Status, create, pb, run};
-use testkit::limit::NEVER;
+use testkit::limit::WAIT_TIMEOUT;
 use testkit::target::{Kind, Target};
 
 /// Returns each message of a streamed range, or the error, without cluster-specific fields.
@@ -14,7 +14,7 @@ async fn streamed(client: &Client, request: &pb::RangeRequest) -> Vec<String> {
     let mut parts = parts.await.unwrap();
     let mut told = Vec::new();
     loop {
-        match parts.next_within(NEVER).await {
+        match parts.next_within(WAIT_TIMEOUT).await {
             Ok(None) => return told,
             Ok(Some(part)) => {
                 let part = part.range_response.unwrap();
@@ -198,7 +198,7 @@ fn history(kind: Kind, fragment: bool) -> Option<Vec<(usize, bool)>> {
         requests.send(&create(request)).unwrap();
         let mut told = Vec::new();
         while told.iter().map(|(events, _)| events).sum::<usize>() < 10 {
-            let response = responses.next_within(NEVER).await.unwrap().unwrap();
+            let response = responses.next_within(WAIT_TIMEOUT).await.unwrap().unwrap();
             if !response.created {
                 told.push((response.events.len(), response.fragment));
             }

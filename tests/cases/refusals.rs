@@ -11,7 +11,7 @@ use testkit::process::Process;
 use testkit::skip::skip;
 use testkit::target::{Kind, Target};
 
-const LIMIT: Duration = testkit::limit::NEVER;
+const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;
 
 fn prepared(extra: &[&str]) -> Target {
     Target::prepare(Kind::Stoa(2), extra).unwrap().unwrap()

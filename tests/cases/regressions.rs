@@ -40,7 +40,7 @@ use testkit::target::{Kind, Target};
 use tests::history::History;
 
 /// Response timeout; long because the machine may be busy.
-const LIMIT: Duration = testkit::limit::NEVER;
+const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;
 
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
@@ -55,7 +55,7 @@ fn start(shards: u16, extra: &[&str]) -> Target {
 
 async fn connect(target: &Target) -> Client {
     let client = Client::connect(target.addr()).await.unwrap();
-    client.with_limit(LIMIT)
+    client.with_timeout(LIMIT)
 }
 
 /// Puts, and returns the revision.
@@ -117,7 +117,7 @@ fn watch_of(prefix: &str, start_revision: i64) -> pb::WatchCreateRequest {
 
 /// What one watcher of a [`Stream`] got.
 #[derive(Default)]
-struct Told {
+struct Received {
     history: History,
     created: usize,
     /// The compaction revision of each cancellation.
@@ -130,7 +130,7 @@ struct Told {
 struct Stream {
     requests: Sender<pb::WatchRequest>,
     responses: Receiver<pb::WatchResponse>,
-    told: BTreeMap<i64, Told>,
+    told: BTreeMap<i64, Received>,
     /// The revisions of stream-wide progress notifications.
     notices: Vec<i64>,
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use testkit::client::{Client, pair, pb, put_op, run, txn};
-use testkit::limit::NEVER;
+use testkit::limit::WAIT_TIMEOUT;
 use testkit::random::Random;
 use testkit::target::{Kind, Target};
 use tests::damage;
@@ -55,7 +55,7 @@ async fn check(target: &Target, rounds: u32, keys: u32, last: i64) {
         last,
         "nothing more, nothing less"
     );
-    let history = replay(&client, 2, last, testkit::limit::NEVER)
+    let history = replay(&client, 2, last, testkit::limit::WAIT_TIMEOUT)
         .await
         .unwrap();
     history.dense(2, last).unwrap();
@@ -88,7 +88,7 @@ fn a_stop_is_quick_clean_and_loses_nothing() {
     let status = target.stop().unwrap().unwrap();
     assert_eq!(status.code(), Some(0), "an orderly stop is a success");
     let took = began.elapsed();
-    assert!(took < NEVER, "it took {took:?}");
+    assert!(took < WAIT_TIMEOUT, "it took {took:?}");
     drop(held);
     // On the same port, at once.
     let addr = target.addr();
@@ -135,7 +135,7 @@ fn a_server_that_is_killed_again_and_again_does_not_fill_the_disk() {
     // Each of the two logs keeps eight segments.
     while segments(&target) > 16 {
         assert!(
-            begun.elapsed() < testkit::limit::NEVER,
+            begun.elapsed() < testkit::limit::WAIT_TIMEOUT,
             "{} segments stay after {ROUNDS} starts",
             segments(&target)
         );

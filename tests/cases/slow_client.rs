@@ -52,7 +52,7 @@ fn slow(kind: Kind) {
             };
             last = client.put(&put).await.unwrap().header.unwrap().revision;
         }
-        let limit = testkit::limit::NEVER;
+        let limit = testkit::limit::WAIT_TIMEOUT;
         let told = replay(&client, first, last, limit).await.unwrap();
         told.dense(first, last).unwrap();
         let grown = target

@@ -24,7 +24,7 @@ use tests::history::replay;
 use tests::snapshots::{LEVEL, command, restore_command, said, save_command, text, tools};
 use writes::{compact, write};
 
-const LIMIT: Duration = testkit::limit::NEVER;
+const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;
 
 fn start(kind: Kind) -> Target {
     Target::start(kind, &[]).unwrap().unwrap()

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use testkit::client::{Client, Status, create, pair, pb, put_op, run, txn};
 use testkit::target::{Kind, Target};
 
-const LIMIT: Duration = testkit::limit::NEVER;
+const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;
 
 fn refusal<T: std::fmt::Debug>(result: Result<T, Status>) -> (u32, String) {
     let status = result.expect_err("refused");

@@ -11,7 +11,7 @@ use testkit::call::{call, framed};
 use testkit::client::{Client, delete_op, pair, pb, put_op, range_op, run, txn, txn_op};
 use testkit::process::free_port;
 use testkit::target::{Kind, Target};
-use tests::authority::Authority;
+use tests::authority::TestCa;
 use tests::snapshots::{LEVEL, command, text, tools};
 use tests::users::{ask, connect, log_in, secure, with_token};
 
@@ -247,7 +247,7 @@ fn a_revoked_certificate_opens_no_listener() {
     let Some([etcdctl, ..]) = tools(LEVEL) else {
         return;
     };
-    let authority = Authority::new();
+    let authority = TestCa::new();
     authority.make("server", 1, &["127.0.0.1"]);
     authority.make("client", 2, &[]);
     authority.make("revoked", 3, &[]);

@@ -15,13 +15,13 @@ use std::time::Instant;
 
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose};
 use testkit::client::run;
-use testkit::limit::NEVER;
+use testkit::limit::WAIT_TIMEOUT;
 use testkit::target::{Kind, Target};
-use tests::authority::{Authority, Secured};
+use tests::authority::{TestCa, TlsServer};
 use tests::snapshots::{LEVEL, command, text, tools};
 
 /// Returns whether `etcdctl get` succeeds, using the certificate `name` if given.
-fn gets(etcdctl: &Path, server: &Secured, authority: &Authority, name: Option<&str>) -> bool {
+fn gets(etcdctl: &Path, server: &TlsServer, authority: &TestCa, name: Option<&str>) -> bool {
     let endpoint = ["--endpoints", &server.url, "--dial-timeout", "10s"];
     let mut get = command(etcdctl, &endpoint);
     get.args(["--command-timeout", "5s", "--cacert"])
@@ -44,7 +44,7 @@ fn etcdctl() -> Option<std::path::PathBuf> {
     tools(LEVEL).map(|[etcdctl, ..]| etcdctl)
 }
 
-async fn put(server: &Secured) {
+async fn put(server: &TlsServer) {
     let client = testkit::client::Client::connect(server.target.addr()).await;
     client.unwrap().put_pair("k", "v").await.unwrap();
 }
@@ -52,7 +52,7 @@ async fn put(server: &Secured) {
 #[test]
 fn clients_are_let_in_whose_certificates_will_do() {
     let Some(etcdctl) = etcdctl() else { return };
-    let authority = Authority::new();
+    let authority = TestCa::new();
     authority.make("server", 1, &["localhost", "127.0.0.1"]);
     authority.make("client", 2, &[]);
     authority.make("revoked", 3, &[]);
@@ -64,11 +64,11 @@ fn clients_are_let_in_whose_certificates_will_do() {
     };
     authority.make_as("vouching", 6, &[], vouches);
     authority.revoke(&[3]);
-    let stranger = Authority::new();
+    let stranger = TestCa::new();
     stranger.make_as("client", 2, &[], vouches);
     let own = "--cert-file DIR/server.pem --key-file DIR/server.key";
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
-        let Some(open) = Secured::start(&kind, &authority, own) else {
+        let Some(open) = TlsServer::start(&kind, &authority, own) else {
             return;
         };
         run(put(&open));
@@ -81,7 +81,7 @@ fn clients_are_let_in_whose_certificates_will_do() {
         assert!(!gets(&etcdctl, &open, &stranger, None), "{kind:?}");
 
         let flags = format!("{own} --trusted-ca-file DIR/ca.pem --client-crl-file DIR/crl.der");
-        let closed = Secured::start(&kind, &authority, &flags).unwrap();
+        let closed = TlsServer::start(&kind, &authority, &flags).unwrap();
         run(put(&closed));
         let lets_in = |name| gets(&etcdctl, &closed, &authority, name);
         assert!(lets_in(Some("client")), "{kind:?}");
@@ -96,7 +96,7 @@ fn clients_are_let_in_whose_certificates_will_do() {
         assert!(!lets_in(Some("other")), "{kind:?}");
 
         let flags = format!("{flags} --client-cert-allowed-hostname 127.0.0.1");
-        let named = Secured::start(&kind, &authority, &flags).unwrap();
+        let named = TlsServer::start(&kind, &authority, &flags).unwrap();
         run(put(&named));
         assert!(gets(&etcdctl, &named, &authority, Some("near")), "{kind:?}");
         assert!(
@@ -108,11 +108,11 @@ fn clients_are_let_in_whose_certificates_will_do() {
 
 #[test]
 fn pages_and_calls_in_json_come_by_tls_too() {
-    let authority = Authority::new();
+    let authority = TestCa::new();
     authority.make("server", 1, &["127.0.0.1"]);
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
         let own = "--cert-file DIR/server.pem --key-file DIR/server.key";
-        let Some(server) = Secured::start(&kind, &authority, own) else {
+        let Some(server) = TlsServer::start(&kind, &authority, own) else {
             return;
         };
         // A client that offers both HTTP versions gets HTTP/2.
@@ -150,9 +150,9 @@ fn pages_and_calls_in_json_come_by_tls_too() {
 #[test]
 fn a_certificate_is_made_where_that_is_asked_for() {
     let Some(etcdctl) = etcdctl() else { return };
-    let authority = Authority::new();
+    let authority = TestCa::new();
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
-        let Some(mut server) = Secured::start(&kind, &authority, "--auto-tls") else {
+        let Some(mut server) = TlsServer::start(&kind, &authority, "--auto-tls") else {
             return;
         };
         run(put(&server));
@@ -175,7 +175,7 @@ fn a_certificate_is_made_where_that_is_asked_for() {
 #[test]
 fn authorities_and_lists_that_change_count_for_the_next_connections() {
     let Some(etcdctl) = etcdctl() else { return };
-    let (first, second) = (Authority::new(), Authority::new());
+    let (first, second) = (TestCa::new(), TestCa::new());
     for authority in [&first, &second] {
         authority.make("server", 1, &["127.0.0.1"]);
         authority.make("client", 2, &[]);
@@ -183,12 +183,12 @@ fn authorities_and_lists_that_change_count_for_the_next_connections() {
     }
     let flags = "--cert-file DIR/server.pem --key-file DIR/server.key --trusted-ca-file DIR/ca.pem \
                  --client-crl-file DIR/crl.der";
-    let server = Secured::start(&Kind::Stoa(2), &first, flags).unwrap();
+    let server = TlsServer::start(&Kind::Stoa(2), &first, flags).unwrap();
     run(put(&server));
-    let until = |authority: &Authority, is_let_in: bool| {
+    let until = |authority: &TestCa, is_let_in: bool| {
         let begun = Instant::now();
         while gets(&etcdctl, &server, authority, Some("client")) != is_let_in {
-            assert!(begun.elapsed() < NEVER, "never {is_let_in}");
+            assert!(begun.elapsed() < WAIT_TIMEOUT, "never {is_let_in}");
         }
     };
     until(&first, true);
@@ -205,10 +205,10 @@ fn authorities_and_lists_that_change_count_for_the_next_connections() {
 #[test]
 fn connections_that_never_finish_their_handshake_end_and_keep_nobody_out() {
     let Some(etcdctl) = etcdctl() else { return };
-    let authority = Authority::new();
+    let authority = TestCa::new();
     authority.make("server", 1, &["127.0.0.1"]);
     let own = "--cert-file DIR/server.pem --key-file DIR/server.key";
-    let server = Secured::start(&Kind::Stoa(2), &authority, own).unwrap();
+    let server = TlsServer::start(&Kind::Stoa(2), &authority, own).unwrap();
     run(put(&server));
     let addr = server.url.trim_start_matches("https://").to_owned();
     let mut silent: Vec<TcpStream> = Vec::new();
@@ -220,7 +220,7 @@ fn connections_that_never_finish_their_handshake_end_and_keep_nobody_out() {
     }
     assert!(gets(&etcdctl, &server, &authority, None));
     for mut stream in silent {
-        stream.set_read_timeout(Some(NEVER)).unwrap();
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         // The server closes the connection, with or without an alert.
         let _ = stream.read_to_end(&mut Vec::new());
     }
@@ -229,7 +229,7 @@ fn connections_that_never_finish_their_handshake_end_and_keep_nobody_out() {
 
 #[test]
 fn what_does_not_fit_is_refused_in_one_line() {
-    let authority = Authority::new();
+    let authority = TestCa::new();
     authority.make("server", 1, &["127.0.0.1"]);
     authority.make("other", 2, &["127.0.0.1"]);
     let dir = authority.dir().display();
@@ -257,14 +257,14 @@ fn what_does_not_fit_is_refused_in_one_line() {
 #[test]
 fn who_is_trusted_vouches_for_others_only_as_an_authority() {
     let Some(etcdctl) = etcdctl() else { return };
-    let authority = Authority::new();
+    let authority = TestCa::new();
     authority.make("server", 1, &["localhost", "127.0.0.1"]);
     let of_servers = vec![ExtendedKeyUsagePurpose::ServerAuth];
     let others = [
-        Authority::new_as(|it| it.is_ca = IsCa::ExplicitNoCa),
-        Authority::new_as(|it| it.key_usages = vec![KeyUsagePurpose::DigitalSignature]),
-        Authority::new_as(|it| it.extended_key_usages = of_servers),
-        Authority::new(),
+        TestCa::new_as(|it| it.is_ca = IsCa::ExplicitNoCa),
+        TestCa::new_as(|it| it.key_usages = vec![KeyUsagePurpose::DigitalSignature]),
+        TestCa::new_as(|it| it.extended_key_usages = of_servers),
+        TestCa::new(),
     ];
     let mut trusted = String::new();
     for (number, other) in others.iter().enumerate() {
@@ -279,7 +279,7 @@ fn who_is_trusted_vouches_for_others_only_as_an_authority() {
     let flags = "--cert-file DIR/server.pem --key-file DIR/server.key --client-cert-auth \
                  --trusted-ca-file DIR/trusted.pem";
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
-        let Some(server) = Secured::start(&kind, &authority, flags) else {
+        let Some(server) = TlsServer::start(&kind, &authority, flags) else {
             return;
         };
         run(put(&server));

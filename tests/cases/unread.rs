@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use testkit::client::{Client, frame, pb, run};
-use testkit::limit::NEVER;
+use testkit::limit::WAIT_TIMEOUT;
 use testkit::raw::{ACK, END_STREAM, Raw, kind, setting};
 use testkit::target::{Kind, Target};
 
@@ -65,7 +65,7 @@ async fn others_are_served(addr: SocketAddr, mb: usize) {
 
 /// Waits until the server has shrunk to `mb`.
 fn shrinks_to(target: &Target, mb: u64) {
-    let end = Instant::now() + NEVER;
+    let end = Instant::now() + WAIT_TIMEOUT;
     while rss_mb(target) > mb {
         assert!(Instant::now() < end, "{} MB are kept", rss_mb(target));
         std::thread::sleep(Duration::from_millis(200));

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use testkit::client::{Client, pb, run};
 use testkit::target::{Kind, Launch, Target};
-use tests::authority::{Authority, Secured};
+use tests::authority::{TestCa, TlsServer};
 use tests::snapshots::{LEVEL, command, restore_command, said, save_command, text, tools};
 use tests::users::{ask, connect, log_in, secure, with_token};
 
@@ -185,7 +185,7 @@ fn a_member_knows_the_rights_that_it_said_were_changed() {
     let cheap = ["--bcrypt-cost", "4"];
     // Add latency, so that the leader's response arrives before the replicated change.
     let launch = Launch {
-        peers_away: Some(Duration::from_millis(10)),
+        peer_delay: Some(Duration::from_millis(10)),
         ..Default::default()
     };
     let targets = Target::cluster_as(&Kind::StoaByDefault, 3, &cheap, &launch).unwrap();
@@ -345,13 +345,13 @@ fn a_certificate_names_its_user() {
     let Some([etcdctl, ..]) = tools(LEVEL) else {
         return;
     };
-    let authority = Authority::new();
+    let authority = TestCa::new();
     authority.make("server", 1, &["localhost", "127.0.0.1"]);
     authority.make("ann", 2, &[]);
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
         let flags = "--bcrypt-cost 4 --cert-file DIR/server.pem --key-file DIR/server.key \
                      --trusted-ca-file DIR/ca.pem --client-cert-auth";
-        let Some(Secured { target, url }) = Secured::start(&kind, &authority, flags) else {
+        let Some(TlsServer { target, url }) = TlsServer::start(&kind, &authority, flags) else {
             return;
         };
         run(async { secure(&connect(&target).await).await });
@@ -392,7 +392,7 @@ fn signed_tokens_are_taken_as_in_etcd() {
     let Some([etcdctl, ..]) = tools(LEVEL) else {
         return;
     };
-    let authority = Authority::new();
+    let authority = TestCa::new();
     let key = authority.dir().join("secret");
     std::fs::write(&key, "a secret of the cluster").unwrap();
     let jwt = format!("jwt,sign-method=HS256,priv-key={},ttl=10m", key.display());

@@ -9,7 +9,7 @@ use testkit::peer;
 use testkit::target::{Kind, Target};
 use tests::history::{History, all_keys, replay};
 
-const LIMIT: Duration = testkit::limit::NEVER;
+const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;
 const STREAMS: usize = 20;
 const WRITERS: usize = 6;
 

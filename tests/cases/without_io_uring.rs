@@ -9,7 +9,7 @@ use testkit::target::{Kind, Launch, Target};
 use tests::clients::Clients;
 
 const WRITERS: u64 = 6;
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn launch(errno: i32) -> Launch {
     Launch {
@@ -49,7 +49,7 @@ fn a_server_says_why_it_has_none_and_serves() {
 fn members_that_have_none_lose_nothing_when_they_are_killed() {
     let targets = Target::cluster_as(&Kind::Stoa(3), 3, &[], &launch(libc::EPERM));
     let mut targets = targets.unwrap().unwrap();
-    let clients = Clients::start(&targets, WRITERS, PATIENCE);
+    let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     for member in &mut targets {
         clients.more(30).unwrap();
         member.kill();

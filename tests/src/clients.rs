@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use testkit::client::{Client, Status, create, pair, pb, put_op, run, txn};
-use testkit::limit::NEVER;
+use testkit::limit::WAIT_TIMEOUT;
 use testkit::random::{Random, mix};
 use testkit::target::Target;
 use tokio::task::JoinSet;
 
 use crate::history::{History, all_keys, replay};
-use crate::linear::{self, Operation, What};
+use crate::linear::{self, OpKind, Operation};
 
 /// Number of keys that all clients share. Every other key is put once.
 const SHARED: u64 = 4;
@@ -26,7 +26,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 
 /// The recorded history of client requests and responses.
 #[derive(Clone, Debug, Default)]
-pub struct Told {
+pub struct ClientLog {
     /// The write-once key that was put at each revision.
     pub acknowledged: BTreeMap<i64, String>,
     /// Acknowledgement time of each write, ascending.
@@ -36,7 +36,7 @@ pub struct Told {
     next: u64,
 }
 
-impl Told {
+impl ClientLog {
     /// Checks that every member has all acknowledged writes and that the history is linearizable.
     ///
     /// # Errors
@@ -51,7 +51,7 @@ struct Shared {
     addrs: Vec<SocketAddr>,
     /// Request timeout, after which a client tries another member.
     patience: Duration,
-    told: Mutex<Told>,
+    told: Mutex<ClientLog>,
     news: Condvar,
     is_over: AtomicBool,
     /// The revision that watchers must reach; `i64::MAX` until the writers stop.
@@ -70,9 +70,9 @@ impl Clients {
     pub fn start(targets: &[Target], writers: u64, patience: Duration) -> Clients {
         /// First value for the next set of clients; earlier sets may have used the same store.
         static VALUES: AtomicU64 = AtomicU64::new(0);
-        let told = Told {
+        let told = ClientLog {
             next: VALUES.fetch_add(1 << 32, Ordering::Relaxed),
-            ..Told::default()
+            ..ClientLog::default()
         };
         let shared = Arc::new(Shared {
             addrs: targets.iter().map(Target::addr).collect(),
@@ -97,7 +97,7 @@ impl Clients {
         let waited = self
             .shared
             .news
-            .wait_timeout_while(told, NEVER, |told| told.times.len() < goal);
+            .wait_timeout_while(told, WAIT_TIMEOUT, |told| told.times.len() < goal);
         let (told, waited) = waited.unwrap_or_else(PoisonError::into_inner);
         if waited.timed_out() {
             let left = goal - told.times.len();
@@ -111,7 +111,7 @@ impl Clients {
     /// # Errors
     /// If a revision was assigned twice, or a watcher missed one or saw a violation of etcd's watch
     /// guarantees.
-    pub fn end(self) -> Result<Told, String> {
+    pub fn end(self) -> Result<ClientLog, String> {
         self.shared.is_over.store(true, Ordering::Relaxed);
         let ended = self.thread.join();
         ended.map_err(|_| "the clients panicked")??;
@@ -120,7 +120,7 @@ impl Clients {
 }
 
 impl Shared {
-    fn told(&self) -> MutexGuard<'_, Told> {
+    fn told(&self) -> MutexGuard<'_, ClientLog> {
         self.told.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -148,7 +148,7 @@ impl Shared {
         let is_over = || self.is_over.load(Ordering::Relaxed);
         while !is_over() {
             if let Ok(client) = Client::connect(random.pick(&self.addrs)).await {
-                let client = client.with_limit(self.patience);
+                let client = client.with_timeout(self.patience);
                 while !is_over() && self.ask(&client, &mut random).await? {}
             }
             tokio::time::sleep(PAUSE).await;
@@ -183,7 +183,7 @@ impl Shared {
         let found = found.map(|kv| (kv.value.clone(), kv.mod_revision));
         let over = found.as_ref().map_or(0, |found| found.1);
         let revision = answer.header.unwrap_or_default().revision;
-        self.note(began, true, &key, What::Read { found, revision });
+        self.note(began, true, &key, OpKind::Read { found, revision });
         Some(over)
     }
 
@@ -217,11 +217,11 @@ impl Shared {
         let answer = answer.map(|(header, is_put)| (header.unwrap_or_default().revision, is_put));
         if let (Ok((revision, false)), Some(over)) = (&answer, over) {
             let revision = *revision;
-            self.note(began, true, &key, What::Refused { over, revision });
+            self.note(began, true, &key, OpKind::Refused { over, revision });
             return Ok(true);
         }
         let revision = answer.ok().map(|(revision, _)| revision);
-        let what = What::Put {
+        let what = OpKind::Put {
             value,
             over,
             revision,
@@ -240,7 +240,7 @@ impl Shared {
         }
     }
 
-    fn note(&self, began: Instant, is_answered: bool, key: &str, what: What) {
+    fn note(&self, began: Instant, is_answered: bool, key: &str, what: OpKind) {
         let operation = Operation {
             began,
             ended: is_answered.then(Instant::now),
@@ -326,7 +326,7 @@ pub async fn check(
         let hash = client.unary(path, &pb::HashKvRequest { revision }).await;
         let hash: pb::HashKvResponse = hash.map_err(said)?;
         hashes.push((hash.hash, hash.compact_revision));
-        let history = replay(&client, 2, revision, NEVER).await?;
+        let history = replay(&client, 2, revision, WAIT_TIMEOUT).await?;
         history.dense(2, revision)?;
         whole = history;
     }

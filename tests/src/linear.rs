@@ -15,12 +15,12 @@ pub struct Operation {
     /// `None` if no response arrived: the request may take effect at any later time, or never.
     pub ended: Option<Instant>,
     pub key: Bytes,
-    pub what: What,
+    pub what: OpKind,
 }
 
 /// The kind and result of an operation. Every written value is unique.
 #[derive(Clone, Debug)]
-pub enum What {
+pub enum OpKind {
     /// A put, conditional on mod revision `over` if set. `revision` is `None` if unacknowledged.
     Put {
         value: Bytes,
@@ -73,7 +73,7 @@ impl<'a> Store<'a> {
         let key = &operation.key;
         let mod_revision = |at| self.at(key, at).map_or(0, |found| found.1);
         match &operation.what {
-            What::Put {
+            OpKind::Put {
                 value,
                 over,
                 revision,
@@ -89,15 +89,15 @@ impl<'a> Store<'a> {
                     false => wrong(),
                 }
             }
-            What::Refused { over, revision } if mod_revision(*revision) != *over => {
+            OpKind::Refused { over, revision } if mod_revision(*revision) != *over => {
                 Ok(Some((*revision, false)))
             }
-            What::Read { found, revision }
+            OpKind::Read { found, revision }
                 if self.at(key, *revision) == found.as_ref().map(|(value, at)| (value, *at)) =>
             {
                 Ok(Some((*revision, false)))
             }
-            What::Refused { .. } | What::Read { .. } => wrong(),
+            OpKind::Refused { .. } | OpKind::Read { .. } => wrong(),
         }
     }
 }

@@ -29,13 +29,13 @@ impl Durable {
 
     /// Whether most writes are fast but throughput is low, as when a cloud or cgroup IOPS limit
     /// admits writes in bursts.
-    pub fn comes_in_bursts(self) -> bool {
+    pub fn is_throttled(self) -> bool {
         self.mean_us > self.p50_us.saturating_mul(Self::BURSTS)
     }
 
     /// The cost of a write under sustained load.
     fn cost_us(self) -> u64 {
-        match self.comes_in_bursts() {
+        match self.is_throttled() {
             true => self.mean_us,
             false => self.p50_us,
         }
@@ -44,7 +44,7 @@ impl Durable {
 
 /// Device properties reported by the kernel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Told {
+pub struct DeviceInfo {
     /// The `queue/rotational` flag, or `None` if unknown. Wrong on most virtual disks.
     pub rotational: Option<bool>,
     /// Whether the device uses a hypervisor's driver.
@@ -69,12 +69,12 @@ impl Profile {
     /// Chooses a profile from the write latency and the device properties. Latency outweighs
     /// `rotational`, which is meaningless under a hypervisor. A virtual disk is not classified as
     /// its underlying drive, since all its syncs go through one host.
-    pub fn choose(durable: Durable, told: Told) -> Choice {
+    pub fn choose(durable: Durable, told: DeviceInfo) -> Choice {
         let is_virtual = told.is_virtual;
         let rotational = told.rotational.filter(|_| !is_virtual);
         let (cost_us, p99_us) = (durable.cost_us(), durable.p99_us);
         let mut latency = format!("a durable write takes {cost_us} us (p99 {p99_us} us");
-        if durable.comes_in_bursts() {
+        if durable.is_throttled() {
             latency += &format!(
                 "; the mean, since half take {} us in bursts",
                 durable.p50_us

@@ -4,5 +4,5 @@
 mod choose;
 mod profile;
 
-pub use choose::{Choice, Durable, Told};
+pub use choose::{Choice, DeviceInfo, Durable};
 pub use profile::{DurableWrites, Lanes, Profile, ProfileError, Raft, Runtime, Wal};

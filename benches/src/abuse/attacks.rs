@@ -33,16 +33,16 @@ pub struct Attack {
     pub fill: Fill,
     /// Number of attacking connections, one thread each.
     pub clients: usize,
-    run: fn(&Ground) -> io::Result<()>,
+    run: fn(&Context) -> io::Result<()>,
 }
 
 #[derive(Clone, Debug)]
-pub struct Ground {
+pub struct Context {
     addr: SocketAddr,
     stop: Arc<AtomicBool>,
 }
 
-impl Ground {
+impl Context {
     fn is_over(&self) -> bool {
         self.stop.load(Ordering::Relaxed)
     }
@@ -134,7 +134,7 @@ pub struct Running {
 
 impl Attack {
     pub fn begin(&self, addr: SocketAddr) -> Running {
-        let ground = Ground {
+        let ground = Context {
             addr,
             stop: Arc::default(),
         };
@@ -202,7 +202,7 @@ fn large(mb: usize) -> Vec<u8> {
     })
 }
 
-fn large_answers(ground: &Ground) -> io::Result<()> {
+fn large_answers(ground: &Context) -> io::Result<()> {
     let settings = [
         (setting::INITIAL_WINDOW_SIZE, 9 << 20),
         (setting::MAX_FRAME_SIZE, (1 << 24) - 1),
@@ -218,10 +218,10 @@ fn large_answers(ground: &Ground) -> io::Result<()> {
     Ok(())
 }
 
-fn settings_flap(ground: &Ground) -> io::Result<()> {
+fn settings_flap(ground: &Context) -> io::Result<()> {
     const STREAMS: u32 = 20_000;
     let mut raw = Raw::connect(ground.addr, &[])?;
-    raw.set_silence(Duration::from_secs(120))?;
+    raw.set_read_timeout(Duration::from_secs(120))?;
     let mut burst = Vec::new();
     for number in 0..STREAMS {
         burst.extend(open(1 + 2 * number, WATCH));
@@ -251,7 +251,7 @@ fn settings_flap(ground: &Ground) -> io::Result<()> {
     Ok(())
 }
 
-fn header_blocks(ground: &Ground) -> io::Result<()> {
+fn header_blocks(ground: &Context) -> io::Result<()> {
     const VALUE: usize = 3900;
     let mut raw = Raw::connect(ground.addr, &[])?;
     // Add a long value to the HPACK dynamic table.
@@ -281,14 +281,14 @@ fn header_blocks(ground: &Ground) -> io::Result<()> {
     Ok(())
 }
 
-fn unfinished_messages(ground: &Ground) -> io::Result<()> {
+fn unfinished_messages(ground: &Context) -> io::Result<()> {
     let put = message(&pb::PutRequest {
         key: "unfinished".into(),
         value: vec![b'u'; 1 << 20].into(),
         ..Default::default()
     });
     let mut raw = Raw::connect(ground.addr, &[])?;
-    raw.set_write_limit(Duration::from_millis(500))?;
+    raw.set_write_timeout(Duration::from_millis(500))?;
     for _ in 0..40 {
         if ground.is_over() || raw.call(PUT, &put[..put.len() - 1], false).is_err() {
             break;
@@ -298,9 +298,9 @@ fn unfinished_messages(ground: &Ground) -> io::Result<()> {
     Ok(())
 }
 
-fn unread_answers(ground: &Ground) -> io::Result<()> {
+fn unread_answers(ground: &Context) -> io::Result<()> {
     let mut raw = ground.deaf()?;
-    raw.set_write_limit(Duration::from_millis(500))?;
+    raw.set_write_timeout(Duration::from_millis(500))?;
     let ask = large(40);
     for _ in 0..200 {
         if ground.is_over() || raw.call(RANGE, &ask, true).is_err() {
@@ -312,9 +312,9 @@ fn unread_answers(ground: &Ground) -> io::Result<()> {
     Ok(())
 }
 
-fn unread_burst(ground: &Ground) -> io::Result<()> {
+fn unread_burst(ground: &Context) -> io::Result<()> {
     let mut raw = ground.deaf()?;
-    raw.set_write_limit(Duration::from_millis(500))?;
+    raw.set_write_timeout(Duration::from_millis(500))?;
     let ask = large(5);
     for _ in 0..400 {
         if raw.call(RANGE, &ask, true).is_err() {
@@ -325,14 +325,14 @@ fn unread_burst(ground: &Ground) -> io::Result<()> {
     Ok(())
 }
 
-fn watch_requests(ground: &Ground) -> io::Result<()> {
+fn watch_requests(ground: &Context) -> io::Result<()> {
     let progress = message(&pb::WatchRequest {
         request_union: Some(pb::watch_request::RequestUnion::ProgressRequest(
             pb::WatchProgressRequest {},
         )),
     });
     let mut raw = ground.deaf()?;
-    raw.set_write_limit(Duration::from_millis(500))?;
+    raw.set_write_timeout(Duration::from_millis(500))?;
     let stream = raw.call(WATCH, &progress, false)?;
     let burst = frame(kind::DATA, 0, stream, &progress.repeat(1000));
     // Go idle if the server applies backpressure and the write times out.
@@ -341,7 +341,7 @@ fn watch_requests(ground: &Ground) -> io::Result<()> {
     Ok(())
 }
 
-fn sorted_ranges(ground: &Ground) -> io::Result<()> {
+fn sorted_ranges(ground: &Context) -> io::Result<()> {
     let ask = message(&pb::RangeRequest {
         key: "many/".into(),
         range_end: "many0".into(),
@@ -350,7 +350,7 @@ fn sorted_ranges(ground: &Ground) -> io::Result<()> {
         ..Default::default()
     });
     let mut raw = Raw::connect(ground.addr, &[])?;
-    raw.set_silence(Duration::from_secs(120))?;
+    raw.set_read_timeout(Duration::from_secs(120))?;
     while !ground.is_over() {
         let stream = raw.call(RANGE, &ask, true)?;
         raw.read_to_end(stream)?;
@@ -358,9 +358,9 @@ fn sorted_ranges(ground: &Ground) -> io::Result<()> {
     Ok(())
 }
 
-fn defragment(ground: &Ground) -> io::Result<()> {
+fn defragment(ground: &Context) -> io::Result<()> {
     let mut raw = Raw::connect(ground.addr, &[])?;
-    raw.set_silence(Duration::from_secs(120))?;
+    raw.set_read_timeout(Duration::from_secs(120))?;
     let ask = message(&pb::DefragmentRequest {});
     while !ground.is_over() {
         let stream = raw.call(DEFRAGMENT, &ask, true)?;

@@ -47,15 +47,15 @@ impl Drop for Process {
 
 /// The background writer. Dropping it kills the process and removes its file.
 #[derive(Debug)]
-pub struct Beside {
+pub struct BackgroundWriter {
     child: Process,
     // Removes the file even if the writer was killed.
     _file: tempfile::TempPath,
 }
 
-impl Beside {
+impl BackgroundWriter {
     /// Re-executes this program as the writer, on a file in `dir`.
-    pub fn start(dir: &Path) -> io::Result<Beside> {
+    pub fn start(dir: &Path) -> io::Result<BackgroundWriter> {
         let file = tempfile::Builder::new()
             .prefix("beside-")
             .tempfile_in(dir)?;
@@ -67,7 +67,7 @@ impl Beside {
             .process_group(0);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let child = command.stderr(Stdio::piped()).spawn()?;
-        Ok(Beside {
+        Ok(BackgroundWriter {
             child: Process(child),
             _file: file,
         })
@@ -120,7 +120,7 @@ impl BusyCores {
 }
 
 /// Entry point of the [`BusyCores::start`] children: spins until stdin closes.
-pub fn loop_until_told() {
+pub fn spin_until_eof() {
     let told = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
     let tell = told.clone();
     std::thread::spawn(move || {
@@ -132,7 +132,7 @@ pub fn loop_until_told() {
     }
 }
 
-/// Entry point of the [`Beside::start`] child. Writes until stdin closes, which includes the
+/// Entry point of the [`BackgroundWriter::start`] child. Writes until stdin closes, which includes the
 /// parent's death, then removes the file and returns the totals.
 pub fn write(path: &Path) -> io::Result<Wrote> {
     let (tell, told) = channel::<()>();

@@ -6,7 +6,7 @@ use loadgen::bench::run::Outcome;
 use loadgen::report::Latency;
 use serde::Serialize;
 
-use super::workload::{ALL, Bar, Disk, Figure, Workload};
+use super::workload::{ALL, Disk, Figure, Goal, Workload};
 
 /// The median, minimum and maximum of a metric over the rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
@@ -61,7 +61,7 @@ pub struct Measured<'a> {
 
 #[derive(Clone, Copy, Debug)]
 pub struct Judged {
-    pub bar: Bar,
+    pub bar: Goal,
     pub ratio: Option<Spread>,
     /// Whether the median ratio meets the goal; false if there is no ratio.
     pub is_reached: bool,
@@ -111,7 +111,7 @@ impl Measured<'_> {
         Spread::of(self.rounds.iter().filter_map(ratio))
     }
 
-    pub fn bars(&self) -> impl Iterator<Item = Bar> + '_ {
+    pub fn bars(&self) -> impl Iterator<Item = Goal> + '_ {
         self.workload.bars_on(self.disk, self.busy_cores > 0)
     }
 

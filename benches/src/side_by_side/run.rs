@@ -17,14 +17,14 @@ use testkit::throttle::Throttle;
 use tokio::runtime::Runtime;
 use tokio::task::LocalSet;
 
-use super::beside::{Beside, BusyCores, Wrote};
+use super::beside::{BackgroundWriter, BusyCores, Wrote};
 use super::results::{Results, Sample};
 use super::workload::{Disk, KEYS, RANGE_KEYS, VALUE_BYTES, Workload};
 use crate::{connect, options};
 
 /// Startup timeouts. Creating the files takes much longer on a throttled disk.
-const START_LIMIT: Duration = Duration::from_secs(60);
-const SLOW_START_LIMIT: Duration = Duration::from_secs(600);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const SLOW_START_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Debug)]
 pub struct Side {
@@ -71,7 +71,7 @@ impl Settings {
 
 /// Statistics of one server or cluster run: one round on one kind of disk.
 #[derive(Clone, Debug, Serialize)]
-pub struct Life {
+pub struct ServerRun {
     pub disk: &'static str,
     pub round: usize,
     pub server: String,
@@ -93,7 +93,7 @@ pub enum Early {
 #[derive(Debug, Default)]
 pub struct Ended {
     pub results: Results,
-    pub lives: Vec<Life>,
+    pub lives: Vec<ServerRun>,
     pub early: Option<Early>,
 }
 
@@ -110,7 +110,7 @@ pub fn all(plan: &Plan, stop: Stop) -> Ended {
 
 fn rounds(plan: &Plan, stop: Stop, ended: &mut Ended) -> Result<(), Early> {
     let settings = &plan.settings;
-    can_have(settings, plan.disks.iter().map(|(disk, _)| *disk)).map_err(Early::Failed)?;
+    check_disks(settings, plan.disks.iter().map(|(disk, _)| *disk)).map_err(Early::Failed)?;
     for (disk, loads) in &plan.disks {
         for round in 0..settings.rounds {
             for side in order(plan.sides.len(), round) {
@@ -146,7 +146,10 @@ fn order(sides: usize, round: usize) -> Vec<usize> {
 }
 
 /// Checks up front that every disk condition can be set up, so that a long run fails fast.
-pub fn can_have(settings: &Settings, disks: impl IntoIterator<Item = Disk>) -> Result<(), String> {
+pub fn check_disks(
+    settings: &Settings,
+    disks: impl IntoIterator<Item = Disk>,
+) -> Result<(), String> {
     disks
         .into_iter()
         .try_for_each(|disk| throttle(settings, disk).map(drop))
@@ -182,7 +185,7 @@ impl Turn<'_> {
         &self,
         loads: &[&'static Workload],
         mut told: impl FnMut(&'static Workload, Sample),
-        lives: &mut Vec<Life>,
+        lives: &mut Vec<ServerRun>,
     ) -> Result<(), Early> {
         let Turn { settings, side, .. } = *self;
         let throttle = throttle(settings, self.disk).map_err(Early::Failed)?;
@@ -192,15 +195,18 @@ impl Turn<'_> {
         let targets = self.start(throttle.clone())?;
         let started = begun.elapsed();
         let beside = match self.disk {
-            Disk::Busy => Some(Beside::start(&settings.dir).map_err(failed)?),
+            Disk::Busy => Some(BackgroundWriter::start(&settings.dir).map_err(failed)?),
             Disk::Plain | Disk::Throttled => None,
         };
         let busy = BusyCores::start(settings.busy_cores).map_err(failed)?;
         let asked = self.ask(loads, &targets, &mut told);
         drop(busy);
-        let beside = beside.map(Beside::finish).transpose().map_err(failed);
+        let beside = beside
+            .map(BackgroundWriter::finish)
+            .transpose()
+            .map_err(failed);
         let writes = throttle.map(|throttle| throttle.writes()).transpose();
-        lives.push(Life {
+        lives.push(ServerRun {
             disk: self.disk.name(),
             round: self.round + 1,
             server: side.name.clone(),
@@ -218,8 +224,8 @@ impl Turn<'_> {
     fn start(&self, throttle: Option<Arc<Throttle>>) -> Result<Vec<Target>, Early> {
         let side = self.side;
         let limit = match throttle {
-            Some(_) => SLOW_START_LIMIT,
-            None => START_LIMIT,
+            Some(_) => SLOW_START_TIMEOUT,
+            None => START_TIMEOUT,
         };
         let launch = Launch {
             dir: self.settings.dir.clone(),
@@ -229,7 +235,7 @@ impl Turn<'_> {
             stop: Some(self.stop.flag()),
             is_bound: true,
             hosts: None,
-            peers_away: None,
+            peer_delay: None,
             peers_secured: false,
             no_io_uring: None,
         };
@@ -305,7 +311,7 @@ impl Turn<'_> {
     /// Returns the addresses to load. A single client uses the first: the leader in round 0, then
     /// the next member in each round.
     async fn endpoints(&self, targets: &[Target]) -> Result<Vec<SocketAddr>, String> {
-        let leader = tokio::time::timeout(START_LIMIT, Target::leader(targets)).await;
+        let leader = tokio::time::timeout(START_TIMEOUT, Target::leader(targets)).await;
         let leader = leader.map_err(|_| "no member leads")?;
         if self.settings.leader_only {
             return Ok(vec![targets[leader].addr()]);

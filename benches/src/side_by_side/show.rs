@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use testkit::target::Kind;
 
 use super::results::{ETCD, Judged, Measured, Round, STOA, Spread};
-use super::run::{Early, Ended, Life, Plan, Side};
+use super::run::{Early, Ended, Plan, ServerRun, Side};
 use super::workload::{Disk, Figure, KEYS, RANGE_KEYS, VALUE_BYTES};
 
 /// Metrics whose ratios are plotted, with the plot titles.
@@ -204,7 +204,7 @@ fn aim(judged: &Judged) -> String {
 
 /// Summarizes startup times, profiles and write rates on `disk`.
 fn lives(ended: &Ended, disk: Disk) -> String {
-    let on_disk: Vec<&Life> = ended
+    let on_disk: Vec<&ServerRun> = ended
         .lives
         .iter()
         .filter(|l| l.disk == disk.name())
@@ -229,7 +229,7 @@ fn lives(ended: &Ended, disk: Disk) -> String {
         }
         said.push(text);
     }
-    let mib = |life: &&Life| {
+    let mib = |life: &&ServerRun| {
         let wrote = life.beside?;
         Some(wrote.bytes as f64 / f64::from(1 << 20) / (wrote.millis as f64 / 1e3))
     };

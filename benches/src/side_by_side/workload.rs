@@ -24,7 +24,7 @@ pub struct Workload {
     /// Number of clients, each with one request in flight, multiplexed over the connections.
     pub clients: usize,
     /// Stoa's goals relative to etcd.
-    pub bars: &'static [Bar],
+    pub bars: &'static [Goal],
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,13 +86,13 @@ impl Figure {
 
 /// A goal for the ratio Stoa / etcd: a minimum for throughput, otherwise a maximum.
 #[derive(Clone, Copy, Debug)]
-pub struct Bar(pub Disk, pub Figure, pub f64);
+pub struct Goal(pub Disk, pub Figure, pub f64);
 
 /// Goals for puts on a shared host: no worse than etcd.
-const BUSY_HOST: &[Bar] = &[
-    Bar(Disk::Plain, Figure::Throughput, 1.0),
-    Bar(Disk::Plain, Figure::P50, 1.0),
-    Bar(Disk::Plain, Figure::P99, 1.0),
+const BUSY_HOST: &[Goal] = &[
+    Goal(Disk::Plain, Figure::Throughput, 1.0),
+    Goal(Disk::Plain, Figure::P50, 1.0),
+    Goal(Disk::Plain, Figure::P99, 1.0),
 ];
 
 pub const ALL: &[Workload] = &[
@@ -102,7 +102,7 @@ pub const ALL: &[Workload] = &[
         operation: Operation::Put,
         conns: 1,
         clients: 1,
-        bars: &[Bar(Disk::Plain, Figure::P50, 1.0)],
+        bars: &[Goal(Disk::Plain, Figure::P50, 1.0)],
     },
     Workload {
         name: "put-8",
@@ -119,10 +119,10 @@ pub const ALL: &[Workload] = &[
         conns: 8,
         clients: 64,
         bars: &[
-            Bar(Disk::Plain, Figure::Throughput, 2.0),
-            Bar(Disk::Plain, Figure::P99, 0.5),
-            Bar(Disk::Plain, Figure::ServerCpu, 0.25),
-            Bar(Disk::Throttled, Figure::Throughput, 3.0),
+            Goal(Disk::Plain, Figure::Throughput, 2.0),
+            Goal(Disk::Plain, Figure::P99, 0.5),
+            Goal(Disk::Plain, Figure::ServerCpu, 0.25),
+            Goal(Disk::Throttled, Figure::Throughput, 3.0),
         ],
     },
     Workload {
@@ -132,8 +132,8 @@ pub const ALL: &[Workload] = &[
         conns: 32,
         clients: 512,
         bars: &[
-            Bar(Disk::Plain, Figure::Throughput, 2.0),
-            Bar(Disk::Plain, Figure::P99, 0.5),
+            Goal(Disk::Plain, Figure::Throughput, 2.0),
+            Goal(Disk::Plain, Figure::P99, 0.5),
         ],
     },
     Workload {
@@ -142,7 +142,7 @@ pub const ALL: &[Workload] = &[
         operation: Operation::Get,
         conns: 8,
         clients: 64,
-        bars: &[Bar(Disk::Plain, Figure::ServerCpu, 0.2)],
+        bars: &[Goal(Disk::Plain, Figure::ServerCpu, 0.2)],
     },
     Workload {
         name: "txn-64",
@@ -158,7 +158,7 @@ pub const ALL: &[Workload] = &[
         operation: Operation::Range,
         conns: 4,
         clients: 4,
-        bars: &[Bar(Disk::Plain, Figure::ServerCpu, 0.125)],
+        bars: &[Goal(Disk::Plain, Figure::ServerCpu, 0.125)],
     },
     Workload {
         name: "watch-64",
@@ -172,7 +172,7 @@ pub const ALL: &[Workload] = &[
 
 impl Workload {
     /// The goals on `disk`. `is_host_busy` means that busy loops run alongside the servers.
-    pub fn bars_on(&self, disk: Disk, is_host_busy: bool) -> impl Iterator<Item = Bar> + '_ {
+    pub fn bars_on(&self, disk: Disk, is_host_busy: bool) -> impl Iterator<Item = Goal> + '_ {
         let bars = match (is_host_busy, self.operation) {
             (false, _) => self.bars,
             (true, Operation::Put) => BUSY_HOST,

@@ -105,7 +105,7 @@ pub enum Change {
 
 impl Change {
     /// The user whose tokens this change invalidates. An empty name means all users.
-    pub(crate) fn logs_out(&self) -> Option<&str> {
+    pub(crate) fn revokes_tokens_of(&self) -> Option<&str> {
         match self {
             Self::Disable => Some(""),
             Self::DeleteUser(user) | Self::SetPassword(user, _) => Some(user),

@@ -7,12 +7,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::auth::published::Session;
-use crate::auth::{Accounts, PermissionKind, Published, Ranges};
+use crate::auth::{Accounts, PermissionKind, Ranges, SharedAuth};
 use crate::error::AuthError;
 use crate::keys::KeyRange;
 
 /// Maximum number of tokens, and of users, in a core's cache.
-const REMEMBERED_MAX: usize = 16 << 10;
+const CACHE_ENTRIES_MAX: usize = 16 << 10;
 
 /// The authenticated sender of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,11 +31,11 @@ struct Rights {
 }
 
 #[derive(Clone, Debug)]
-enum Who {
+enum Principal {
     /// Authentication is disabled.
-    Anybody,
+    AuthDisabled,
     /// The request carries no credentials.
-    Nobody,
+    Anonymous,
     User {
         caller: Caller,
         /// The auth revision when the permit was issued.
@@ -49,7 +49,7 @@ enum Who {
 #[derive(Clone, Debug)]
 pub struct Permit {
     stamp: u64,
-    who: Who,
+    who: Principal,
 }
 
 impl Permit {
@@ -60,17 +60,17 @@ impl Permit {
     }
 
     /// Whether authentication is disabled.
-    pub fn is_anybody(&self) -> bool {
-        matches!(self.who, Who::Anybody)
+    pub fn is_auth_disabled(&self) -> bool {
+        matches!(self.who, Principal::AuthDisabled)
     }
 
     /// # Errors
     /// The caller lacks `kind` access to `range`, is unauthenticated, or has a stale token.
     pub fn check(&self, kind: PermissionKind, range: &KeyRange) -> Result<(), AuthError> {
         let (caller, revision, rights) = match &self.who {
-            Who::Anybody => return Ok(()),
-            Who::Nobody => return Err(AuthError::UserEmpty),
-            Who::User {
+            Principal::AuthDisabled => return Ok(()),
+            Principal::Anonymous => return Err(AuthError::UserEmpty),
+            Principal::User {
                 caller,
                 revision,
                 rights,
@@ -96,11 +96,11 @@ impl Permit {
     /// The caller does not have the root role.
     pub fn check_admin(&self) -> Result<(), AuthError> {
         match &self.who {
-            Who::Anybody => Ok(()),
-            Who::Nobody => Err(AuthError::UserEmpty),
-            Who::User { caller, .. } if caller.user.is_empty() => Err(AuthError::UserEmpty),
-            Who::User { rights: None, .. } => Err(AuthError::UserNotFound),
-            Who::User {
+            Principal::AuthDisabled => Ok(()),
+            Principal::Anonymous => Err(AuthError::UserEmpty),
+            Principal::User { caller, .. } if caller.user.is_empty() => Err(AuthError::UserEmpty),
+            Principal::User { rights: None, .. } => Err(AuthError::UserNotFound),
+            Principal::User {
                 rights: Some(rights),
                 ..
             } => match rights.is_root {
@@ -112,16 +112,16 @@ impl Permit {
 
     /// # Errors
     /// Authentication is enabled and the request carries no credentials.
-    pub fn check_named(&self) -> Result<(), AuthError> {
+    pub fn check_authenticated(&self) -> Result<(), AuthError> {
         match self.who {
-            Who::Nobody => Err(AuthError::UserEmpty),
-            Who::Anybody | Who::User { .. } => Ok(()),
+            Principal::Anonymous => Err(AuthError::UserEmpty),
+            Principal::AuthDisabled | Principal::User { .. } => Ok(()),
         }
     }
 }
 
 #[derive(Debug)]
-struct Seen {
+struct AuthCache {
     version: u64,
     accounts: Arc<Accounts>,
     rights: BTreeMap<Arc<str>, Option<Rc<Rights>>>,
@@ -131,14 +131,14 @@ struct Seen {
 /// One core's cached view of users, roles and tokens.
 #[derive(Debug)]
 pub struct Guard {
-    published: Arc<Published>,
-    seen: RefCell<Seen>,
+    published: Arc<SharedAuth>,
+    seen: RefCell<AuthCache>,
 }
 
 impl Guard {
     /// Creates an empty cache over `published`.
-    pub fn new(published: Arc<Published>) -> Self {
-        let seen = Seen {
+    pub fn new(published: Arc<SharedAuth>) -> Self {
+        let seen = AuthCache {
             version: 0,
             accounts: Arc::default(),
             rights: BTreeMap::new(),
@@ -151,13 +151,13 @@ impl Guard {
     }
 
     /// The auth state shared by all cores.
-    pub fn published(&self) -> &Published {
+    pub fn published(&self) -> &SharedAuth {
         &self.published
     }
 
     /// Refreshes the cache if it is stale. Reads the version before the accounts, because the
     /// publisher increments it last.
-    fn look(&self) -> RefMut<'_, Seen> {
+    fn look(&self) -> RefMut<'_, AuthCache> {
         let mut seen = self.seen.borrow_mut();
         let version = self.published.version();
         if seen.version != version {
@@ -174,11 +174,11 @@ impl Guard {
     }
 
     /// Returns an unrestricted permit if authentication is disabled.
-    pub fn anybody(&self) -> Option<Permit> {
+    pub fn permit_if_auth_disabled(&self) -> Option<Permit> {
         let seen = self.look();
         (!seen.accounts.is_enabled).then_some(Permit {
             stamp: seen.version,
-            who: Who::Anybody,
+            who: Principal::AuthDisabled,
         })
     }
 
@@ -186,9 +186,9 @@ impl Guard {
     pub fn permit(&self, caller: Option<Caller>) -> Permit {
         let mut seen = self.look();
         let who = match caller {
-            _ if !seen.accounts.is_enabled => Who::Anybody,
-            None => Who::Nobody,
-            Some(caller) => Who::User {
+            _ if !seen.accounts.is_enabled => Principal::AuthDisabled,
+            None => Principal::Anonymous,
+            Some(caller) => Principal::User {
                 revision: seen.accounts.revision,
                 rights: seen.rights_of(&caller.user),
                 caller,
@@ -214,7 +214,7 @@ impl Guard {
         if !session.renew(now_ns, ttl_ns) {
             return None;
         }
-        if seen.sessions.len() >= REMEMBERED_MAX {
+        if seen.sessions.len() >= CACHE_ENTRIES_MAX {
             seen.sessions.clear();
         }
         let found = caller(&session);
@@ -230,7 +230,7 @@ fn caller(session: &Session) -> Caller {
     }
 }
 
-impl Seen {
+impl AuthCache {
     fn rights_of(&mut self, name: &Arc<str>) -> Option<Rc<Rights>> {
         if let Some(rights) = self.rights.get(name) {
             return rights.clone();
@@ -243,7 +243,7 @@ impl Seen {
                 write: accounts.ranges(user, PermissionKind::Write),
             })
         });
-        if self.rights.len() >= REMEMBERED_MAX {
+        if self.rights.len() >= CACHE_ENTRIES_MAX {
             self.rights.clear();
         }
         self.rights.insert(name.clone(), rights.clone());

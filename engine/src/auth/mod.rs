@@ -1,6 +1,6 @@
 //! Users, roles and permissions, following etcd's rules (`auth/store.go`). The accounts are
 //! replicated: every node applies the same changes in the same order ([`Accounts`]). A node
-//! publishes each new state to all its cores atomically ([`Published`]), and each core checks
+//! publishes each new state to all its cores atomically ([`SharedAuth`]), and each core checks
 //! requests against its own cache ([`Guard`]).
 
 mod accounts;
@@ -13,6 +13,6 @@ pub use accounts::{
     Accounts, Change, NAME_BYTES_MAX, Permission, PermissionKind, ROOT, Role, User,
 };
 pub use guard::{Caller, Guard, Permit};
-pub use published::Published;
+pub use published::SharedAuth;
 pub use ranges::Ranges;
 pub use record::{LogIn, Record};

@@ -51,7 +51,7 @@ struct Sessions {
 const DROP_EVERY_NS: u64 = 1_000_000_000;
 
 impl Sessions {
-    fn drop_old(&mut self, now_ns: u64) {
+    fn remove_expired(&mut self, now_ns: u64) {
         let holds = |session: &Session| session.until_ns.load(SeqCst) > now_ns;
         self.by_token.retain(|_, session| holds(session));
         self.left = self.by_token.len();
@@ -61,7 +61,7 @@ impl Sessions {
 
 /// Auth state shared by all cores of a node.
 #[derive(Debug)]
-pub struct Published {
+pub struct SharedAuth {
     /// Starts at 1 and is incremented on every change.
     version: AtomicU64,
     accounts: Mutex<Arc<Accounts>>,
@@ -70,7 +70,7 @@ pub struct Published {
     ttl_ns: AtomicU64,
 }
 
-impl Default for Published {
+impl Default for SharedAuth {
     fn default() -> Self {
         Self {
             version: AtomicU64::new(1),
@@ -87,7 +87,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Published {
+impl SharedAuth {
     /// Version of the current accounts. A request authorized under an earlier one must be
     /// rechecked.
     pub fn version(&self) -> u64 {
@@ -131,7 +131,7 @@ impl Published {
         };
         let mut sessions = lock(&self.sessions);
         if sessions.by_token.len() >= (2 * sessions.left).max(1024) {
-            sessions.drop_old(now_ns);
+            sessions.remove_expired(now_ns);
         }
         let token = login.token.as_str().into();
         sessions.by_token.insert(token, Arc::new(session));
@@ -155,7 +155,7 @@ impl Published {
         let mut sessions = lock(&self.sessions);
         let is_full = |sessions: &Sessions| sessions.by_token.len() >= SESSIONS_MAX;
         if is_full(&sessions) && now_ns >= sessions.dropped_ns.saturating_add(DROP_EVERY_NS) {
-            sessions.drop_old(now_ns);
+            sessions.remove_expired(now_ns);
         }
         !is_full(&sessions)
     }
@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn a_full_table_has_room_again_when_tokens_are_over() {
-        let published = Published::default();
+        let published = SharedAuth::default();
         published.set_ttl_ns(10 * DROP_EVERY_NS);
         for number in 0..SESSIONS_MAX as u64 {
             let login = LogIn {

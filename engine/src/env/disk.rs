@@ -58,7 +58,7 @@ pub trait Disk: Clone + 'static {
     /// Bytes available to this process in `dir`, which may be on a separate file system.
     fn free_bytes(&self, dir: &str) -> impl Future<Output = io::Result<u64>> + use<Self>;
     /// Whether two directories are on the same file system and so share free space.
-    fn shares_room(
+    fn same_filesystem(
         &self,
         one: &str,
         other: &str,
@@ -77,7 +77,7 @@ pub async fn write_zeros<F: DiskFile>(file: &F, from: u64, to: u64) -> io::Resul
 }
 
 /// Maps a `NotFound` error to `Ok(None)`.
-pub fn if_there<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub fn none_if_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         result => result.map(Some),

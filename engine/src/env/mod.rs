@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::ids::CoreId;
 
-pub use disk::{Disk, DiskFile, OpenMode, if_there, write_zeros};
+pub use disk::{Disk, DiskFile, OpenMode, none_if_missing, write_zeros};
 pub use memory::MemoryDisk;
 
 /// The engine's runtime dependencies, bundled into one type parameter.
@@ -56,7 +56,7 @@ pub trait Peers<M>: 'static {
     fn send(&self, member: u64, message: M);
 
     /// Whether there is a large backlog of messages to the member.
-    fn is_held_up(&self, _member: u64) -> bool {
+    fn is_congested(&self, _member: u64) -> bool {
         false
     }
 

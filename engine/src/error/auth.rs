@@ -47,5 +47,5 @@ pub enum AuthError {
     OldRevision,
     /// Users or roles changed after the request was authorized. It must be authorized again.
     #[error("users or roles have changed meanwhile")]
-    Outrun,
+    StalePermit,
 }

@@ -18,9 +18,9 @@
 
 use rkyv::util::AlignedVec;
 
-use super::fault::{Fault, Tried, join};
+use super::fault::{Fault, IoContext, join};
 use super::raw::{put, u16_at, u32_at};
-use crate::env::{Disk, DiskFile, OpenMode, if_there};
+use crate::env::{Disk, DiskFile, OpenMode, none_if_missing};
 use crate::limits::{BLOCK_BYTES, DOCUMENT_BYTES_MAX};
 
 pub const HEAD_BYTES: usize = 32;
@@ -109,42 +109,42 @@ pub async fn replace<D: Disk>(
         let _ = disk.remove(&temp).await;
         return Err(fault);
     }
-    if let Err(fault) = disk.rename(&temp, &path).await.tried("rename", &path) {
+    if let Err(fault) = disk.rename(&temp, &path).await.io_context("rename", &path) {
         let _ = disk.remove(&temp).await;
         return Err(fault);
     }
     // The rename has happened, so never return `NoSpace`, which implies the old document is
     // current.
     let synced = disk.sync_dir(dir).await;
-    synced.map_err(|error| Fault::final_io(dir, "sync of the directory", &error))
+    synced.map_err(|error| Fault::fatal_io(dir, "sync of the directory", &error))
 }
 
 async fn write_new<D: Disk>(disk: &D, path: &str, image: &[u8]) -> Result<(), Fault> {
     let opened = disk.open(path, OpenMode::CREATE).await;
-    let file = opened.tried("create", path)?;
+    let file = opened.io_context("create", path)?;
     let mut buf = file.alloc(image.len());
     buf.as_mut().copy_from_slice(image);
-    file.write(0, buf).await.tried("write", path)?;
-    file.sync().await.tried("sync", path)
+    file.write(0, buf).await.io_context("write", path)?;
+    file.sync().await.io_context("sync", path)
 }
 
 /// Reads the whole file at `path`. Returns `None` if it does not exist.
 pub async fn read<D: Disk>(disk: &D, path: &str) -> Result<Option<bytes::Bytes>, Fault> {
-    let opened = if_there(disk.open(path, OpenMode::READ).await);
-    let Some(file) = opened.tried("open", path)? else {
+    let opened = none_if_missing(disk.open(path, OpenMode::READ).await);
+    let Some(file) = opened.io_context("open", path)? else {
         return Ok(None);
     };
-    let len = file.len().await.tried("length", path)?;
+    let len = file.len().await.io_context("length", path)?;
     if len > DOCUMENT_BYTES_MAX as u64 {
         return Err(Fault::corrupt(path, len, "length of the file"));
     }
-    let image = file.read(0, len as usize).await.tried("read", path)?;
+    let image = file.read(0, len as usize).await.io_context("read", path)?;
     Ok(Some(image))
 }
 
 /// Removes the temporary file of an interrupted [`replace`], if there is one.
 pub async fn remove_leftover<D: Disk>(disk: &D, dir: &str, temp: &str) -> Result<(), Fault> {
     let path = join(dir, temp);
-    let removed = if_there(disk.remove(&path).await);
-    removed.tried("remove", &path).map(drop)
+    let removed = none_if_missing(disk.remove(&path).await);
+    removed.io_context("remove", &path).map(drop)
 }

@@ -76,11 +76,11 @@ impl Fault {
                 path: path.to_owned(),
             };
         }
-        Self::final_io(path, action, error)
+        Self::fatal_io(path, action, error)
     }
 
     /// Like [`Fault::io`], but always fatal, even if the disk is merely full.
-    pub fn final_io(path: &str, action: &'static str, error: &io::Error) -> Self {
+    pub fn fatal_io(path: &str, action: &'static str, error: &io::Error) -> Self {
         Self::Io {
             kind: error.kind(),
             path: path.to_owned(),
@@ -115,12 +115,12 @@ impl Fault {
 }
 
 /// Adds the attempted action and the path to an I/O error.
-pub trait Tried<T> {
-    fn tried(self, action: &'static str, path: &str) -> Result<T, Fault>;
+pub trait IoContext<T> {
+    fn io_context(self, action: &'static str, path: &str) -> Result<T, Fault>;
 }
 
-impl<T> Tried<T> for io::Result<T> {
-    fn tried(self, action: &'static str, path: &str) -> Result<T, Fault> {
+impl<T> IoContext<T> for io::Result<T> {
+    fn io_context(self, action: &'static str, path: &str) -> Result<T, Fault> {
         self.map_err(|error| Fault::io(path, action, &error))
     }
 }

@@ -66,7 +66,7 @@ impl<'a> KvFields<'a> {
     pub fn write(&self, out: &mut Vec<u8>) {
         self.write_before_value(out);
         out.extend_from_slice(self.value);
-        self.write_behind_value(out);
+        self.write_after_value(out);
     }
 
     /// Appends what [`Self::write`] emits before the value, for callers that avoid copying it.
@@ -82,7 +82,7 @@ impl<'a> KvFields<'a> {
     }
 
     /// Appends what [`Self::write`] emits after the value.
-    pub fn write_behind_value(&self, out: &mut Vec<u8>) {
+    pub fn write_after_value(&self, out: &mut Vec<u8>) {
         write_int_field(out, 0x30, self.lease);
     }
 

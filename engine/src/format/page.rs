@@ -45,7 +45,7 @@ pub const HEAD_BYTES: usize = 64;
 /// Size of an archived record, excluding its key and value.
 pub const RECORD_BYTES: usize = 56;
 /// Capacity of a page of [`PAGE_BYTES`], as a sum of [`record_bytes`].
-pub const ROOM_BYTES: usize = PAGE_BYTES - HEAD_BYTES - TAIL_BYTES;
+pub const PAGE_CAPACITY_BYTES: usize = PAGE_BYTES - HEAD_BYTES - TAIL_BYTES;
 
 /// Space for the archive's root and for padding that aligns the record table.
 const TAIL_BYTES: usize = 16;
@@ -91,7 +91,7 @@ pub fn record_bytes(key_len: usize, value_len: usize) -> usize {
 
 /// A page's owner and location, which its header must match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PagePlace {
+pub struct PageLocation {
     pub identity: Identity,
     pub shard: ShardId,
     pub file: u32,
@@ -99,7 +99,7 @@ pub struct PagePlace {
     pub block: u32,
 }
 
-impl PagePlace {
+impl PageLocation {
     /// Byte offset of the page in its file.
     pub fn offset(&self) -> u64 {
         u64::from(self.block) * BLOCK_BYTES as u64
@@ -115,7 +115,7 @@ pub struct PageDraft {
 
 impl PageDraft {
     /// Serializes `records`, which must be non-empty and in revision order. Only a single record
-    /// may exceed [`ROOM_BYTES`].
+    /// may exceed [`PAGE_CAPACITY_BYTES`].
     pub fn new(records: &[Record<'_>]) -> Self {
         assert!(!records.is_empty(), "a page without records");
         let bytes: usize = records
@@ -123,7 +123,7 @@ impl PageDraft {
             .map(|r| record_bytes(r.key.len(), r.value.len()))
             .sum();
         assert!(
-            records.len() == 1 || bytes <= ROOM_BYTES,
+            records.len() == 1 || bytes <= PAGE_CAPACITY_BYTES,
             "records beyond the room of a page"
         );
         let room = (HEAD_BYTES + bytes + TAIL_BYTES).next_multiple_of(BLOCK_BYTES);
@@ -150,7 +150,7 @@ impl PageDraft {
     }
 
     /// Writes the header for `place` and returns the finished page.
-    pub fn finish(mut self, place: &PagePlace) -> Page {
+    pub fn finish(mut self, place: &PageLocation) -> Page {
         let blocks = self.blocks();
         let large = self.image.len() > PAGE_BYTES;
         let crc = crc32c::crc32c(&self.image[HEAD_BYTES..]);
@@ -190,7 +190,7 @@ pub struct PageHead {
 
 impl PageHead {
     /// Parses and validates the header at the start of `bytes`, read from `place` in `path`.
-    pub fn read(bytes: &[u8], path: &str, place: &PagePlace) -> Result<Self, Fault> {
+    pub fn read(bytes: &[u8], path: &str, place: &PageLocation) -> Result<Self, Fault> {
         let bad = |what: &str| Fault::corrupt(path, place.offset(), what);
         let Some(head) = bytes.get(..HEAD_BYTES) else {
             return Err(bad("the file ends before the page"));
@@ -237,7 +237,7 @@ impl PageHead {
         &self,
         image: &mut [u8],
         path: &str,
-        place: &PagePlace,
+        place: &PageLocation,
         owner: Identity,
     ) -> Result<(), Fault> {
         if crc32c::crc32c(&image[HEAD_BYTES..]) != self.crc {
@@ -263,7 +263,7 @@ pub struct Page {
 
 impl Page {
     /// Validates a whole page that was read from `place` in `path`.
-    pub fn new(image: Bytes, path: &str, place: &PagePlace) -> Result<Self, Fault> {
+    pub fn new(image: Bytes, path: &str, place: &PageLocation) -> Result<Self, Fault> {
         let head = PageHead::read(&image, path, place)?;
         let bad = |what: &str| Fault::corrupt(path, place.offset(), what);
         if image.len() != head.bytes {

@@ -90,7 +90,7 @@ pub fn stamp(sectors: &mut [u8], segment: u64, offset: u64) {
         .chunks_exact_mut(SECTOR_BYTES)
         .zip((offset..).step_by(SECTOR_BYTES))
     {
-        put(sector, DATA_BYTES, made_of(segment as u32, at));
+        put(sector, DATA_BYTES, encode_stamp(segment as u32, at));
     }
 }
 
@@ -101,7 +101,7 @@ pub fn written(sector: &[u8], segment: u64, offset: u64) -> Written {
     if (number, check) == (0, 0) {
         return Written::Before;
     }
-    let is_whole = sector.get(DATA_BYTES..SECTOR_BYTES) == Some(&made_of(number, offset)[..]);
+    let is_whole = sector.get(DATA_BYTES..SECTOR_BYTES) == Some(&encode_stamp(number, offset)[..]);
     // Serial number arithmetic, because the 32-bit number may wrap around.
     match (segment as u32).wrapping_sub(number) {
         0 if is_whole => Written::Now,
@@ -110,7 +110,7 @@ pub fn written(sector: &[u8], segment: u64, offset: u64) -> Written {
     }
 }
 
-fn made_of(number: u32, offset: u64) -> [u8; 8] {
+fn encode_stamp(number: u32, offset: u64) -> [u8; 8] {
     let mut stamp = [0; 8];
     put(&mut stamp, 0, number.to_le_bytes());
     let check = crc(crc(0, &stamp[..4]), &offset.to_le_bytes());

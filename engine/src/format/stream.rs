@@ -1,6 +1,6 @@
 //! A buffered sequential writer for the files of a checkpoint.
 
-use super::fault::{Fault, Tried};
+use super::fault::{Fault, IoContext};
 use crate::env::{Disk, DiskFile, OpenMode};
 use crate::limits::{BLOCK_BYTES, WRITE_BYTES};
 
@@ -18,7 +18,7 @@ impl<D: Disk> FileWriter<D> {
     pub async fn create(disk: &D, path: String) -> Result<Self, Fault> {
         let file = disk.open(&path, OpenMode::CREATE).await;
         Ok(Self {
-            file: file.tried("create", &path)?,
+            file: file.io_context("create", &path)?,
             path,
             offset: 0,
             out: Vec::new(),
@@ -29,7 +29,7 @@ impl<D: Disk> FileWriter<D> {
     pub async fn go_on(disk: &D, path: String, len: u64) -> Result<Self, Fault> {
         let file = disk.open(&path, OpenMode::WRITE).await;
         Ok(Self {
-            file: file.tried("open", &path)?,
+            file: file.io_context("open", &path)?,
             path,
             offset: len,
             out: Vec::new(),
@@ -52,7 +52,7 @@ impl<D: Disk> FileWriter<D> {
         let whole = self.out.len().next_multiple_of(BLOCK_BYTES);
         self.out.resize(whole, 0);
         self.write(whole).await?;
-        self.file.sync().await.tried("sync", &self.path)?;
+        self.file.sync().await.io_context("sync", &self.path)?;
         Ok(self.offset)
     }
 
@@ -61,7 +61,7 @@ impl<D: Disk> FileWriter<D> {
             let mut buf = self.file.alloc(piece.len());
             buf.as_mut().copy_from_slice(piece);
             let written = self.file.write(self.offset, buf).await;
-            written.tried("write", &self.path)?;
+            written.io_context("write", &self.path)?;
             self.offset += piece.len() as u64;
         }
         self.out.drain(..len);

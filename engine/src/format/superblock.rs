@@ -10,7 +10,7 @@ use rkyv::rancor;
 use rkyv::{Archive, Deserialize, Serialize};
 
 use super::document::{self, Kind};
-use super::fault::{Fault, Tried};
+use super::fault::{Fault, IoContext};
 use super::identity::Identity;
 use crate::env::Disk;
 use crate::limits::SHARDS_MAX;
@@ -70,7 +70,7 @@ pub async fn create<D: Disk>(disk: &D, block: &Superblock, dirs: &[&str]) -> Res
     for dir in dirs {
         disk.make_dir(dir)
             .await
-            .tried("create of the directory", dir)?;
+            .io_context("create of the directory", dir)?;
         let mut child = *dir;
         while let Some((parent, _)) = child.rsplit_once('/') {
             parents.insert(parent);
@@ -84,7 +84,7 @@ pub async fn create<D: Disk>(disk: &D, block: &Superblock, dirs: &[&str]) -> Res
     for parent in parents {
         disk.sync_dir(parent)
             .await
-            .tried("sync of the directory", parent)?;
+            .io_context("sync of the directory", parent)?;
     }
     document::replace(disk, "", NAME, TEMP, &block.encode()).await
 }

@@ -1,6 +1,6 @@
 //! Log replication: sends and handles the messages between the replicas of a group.
 
-use raft::{Had, Offered, Window};
+use raft::{Ack, Offered, Window};
 
 use super::propose::Durable;
 use super::{ENTRIES_SENT, Group, GroupError, LogMessage};
@@ -51,7 +51,7 @@ impl<E: Env> Group<E> {
     fn offered(&self, from: u64, term: u64, window: Window, mut entries: Vec<Entry>) {
         // Backpressure: drop new entries until the apply backlog shrinks. They are not
         // acknowledged, so the sender retransmits them. The commit index is still processed.
-        let is_full = self.has_much_to_apply();
+        let is_full = self.is_apply_backlog_full();
         if is_full {
             entries.clear();
         }
@@ -83,7 +83,7 @@ impl<E: Env> Group<E> {
             Ok(None) => self.acknowledge(),
             Ok(Some(last)) => {
                 let group = self.clone();
-                E::spawn(async move { group.made_durable(last).await });
+                E::spawn(async move { group.wait_durable(last).await });
             }
             Err(error) => return self.fail(&error),
         }
@@ -92,7 +92,7 @@ impl<E: Env> Group<E> {
     }
 
     /// Whether unapplied entries exceed their memory limit while some of them are committed.
-    fn has_much_to_apply(&self) -> bool {
+    fn is_apply_backlog_full(&self) -> bool {
         let (applied, most) = (self.state.applied.get(), self.state.unapplied_bytes_max);
         applied < self.state.replica.borrow().committed()
             && self.log.cached_bytes() as u64 > most
@@ -115,7 +115,7 @@ impl<E: Env> Group<E> {
         let mut last = None;
         for entry in entries {
             let end = log_store::behind(entry.id);
-            let written = self.write_down(entry)?;
+            let written = self.append_to_log(entry)?;
             last = Some(Durable { end, written });
         }
         Ok(last)
@@ -139,7 +139,7 @@ impl<E: Env> Group<E> {
         let (to, message) = {
             let replica = self.state.replica.borrow();
             let Some(to) = replica.sender() else { return };
-            let had = Had {
+            let had = Ack {
                 len: replica.acknowledges(),
                 committed: replica.committed(),
                 counts: self.state.owner.counts(),
@@ -213,7 +213,7 @@ impl<E: Env> Group<E> {
         {
             let mut replica = self.state.replica.borrow_mut();
             for to in replica.receivers() {
-                if !self.state.owner.is_held_up(to) {
+                if !self.state.owner.is_congested(to) {
                     replica.remind(to);
                 }
             }

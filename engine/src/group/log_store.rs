@@ -30,7 +30,7 @@ pub struct GroupLog {
     /// The entries after `purged`.
     pub entries: VecDeque<Entry>,
     /// The log on disk does not match the checkpoint and must be reset.
-    pub begins_anew: bool,
+    pub needs_reset: bool,
 }
 
 impl GroupLog {
@@ -133,7 +133,7 @@ impl GroupLog {
         if !is_purged && at.is_none_or(|entry| entry.id != last) {
             self.entries.clear();
             self.purged = Some(last);
-            self.begins_anew = true;
+            self.needs_reset = true;
         }
     }
 
@@ -228,7 +228,7 @@ impl<E: Env> LogStore<E> {
     /// # Errors
     /// The lane has failed or is out of space; the caller must then release nothing. Waiting for
     /// space would not help, because freeing it depends on this call.
-    pub async fn restate(&self) -> Result<(), WalError> {
+    pub async fn rewrite_hard_state(&self) -> Result<(), WalError> {
         let lane = self.lane();
         lane.while_busy(codec::VOTE_BYTES).await?;
         let (vote, purged) = {
@@ -321,7 +321,7 @@ impl<E: Env> LogStore<E> {
     /// # Errors
     /// The lane has failed.
     pub async fn vote(&self, vote: Vote) -> Result<(), WalError> {
-        // Record it before it is durable, so that a concurrent `restate` cannot write the previous
+        // Record it before it is durable, so that a concurrent `rewrite_hard_state` cannot write the previous
         // vote after this one.
         self.log.borrow_mut().vote = Some(vote);
         let (head, payload) = codec::vote_frame(self.group, vote);
@@ -408,7 +408,7 @@ impl<E: Env> LogStore<E> {
     ///
     /// # Errors
     /// The lane has failed.
-    pub fn begin_anew(&self, last: LogId) -> Result<(), WalError> {
+    pub fn reset_after(&self, last: LogId) -> Result<(), WalError> {
         self.truncate_after(None)?;
         self.purge(last)
     }

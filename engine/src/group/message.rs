@@ -1,6 +1,6 @@
 //! Replication messages between the replicas of one group. Any message may be lost.
 
-use raft::{Had, Position, Window};
+use raft::{Ack, Position, Window};
 
 use crate::group::types::Entry;
 
@@ -21,7 +21,7 @@ pub enum LogMessage {
         entries: Vec<Entry>,
     },
     /// Acknowledges entries that are durable on the sender.
-    Has { term: u64, had: Had },
+    Has { term: u64, had: Ack },
     /// Rejects entries because the logs do not match at the position that they follow.
     Apart {
         term: u64,

@@ -83,7 +83,7 @@ pub trait Owner: 'static {
     fn counts(&self) -> bool;
 
     /// Called when an entry is still not durable locally long after the others committed it.
-    fn is_outrun(&self);
+    fn on_slow_disk(&self);
 
     /// Called when `member` needs entries that were purged after a checkpoint.
     fn needs_checkpoint(&self, member: u64);
@@ -98,7 +98,7 @@ pub trait Owner: 'static {
     fn send(&self, member: u64, message: LogMessage);
 
     /// Whether there is a large backlog of messages to `member`.
-    fn is_held_up(&self, member: u64) -> bool;
+    fn is_congested(&self, member: u64) -> bool;
 
     /// Reports a fatal error. The node must stop.
     fn fail(&self, error: Error);
@@ -175,11 +175,11 @@ impl<E: Env> Group<E> {
         let is_new = terms.end().len == 0 && !start.joins;
         let covered = start.applied.map_or(0, |last| last.index + 1);
         let applied = terms.start().len.max(covered);
-        let anew = start.log.purged.filter(|_| start.log.begins_anew);
+        let anew = start.log.purged.filter(|_| start.log.needs_reset);
         let says_members = |entry: &&Entry| matches!(entry.payload, Payload::Members(_));
         let members_from = start.log.entries.iter().rev().find(says_members);
         let members_from = members_from.map_or(0, |entry| entry.id.index);
-        let members = start.members.taking_part();
+        let members = start.members.raft_members();
         let replica = Replica::new(start.member, members, start.term, terms, applied);
         let group = Self {
             id: start.id,
@@ -202,7 +202,7 @@ impl<E: Env> Group<E> {
             group.found()?;
         }
         if let Some(behind) = anew {
-            let begun = group.log.begin_anew(behind);
+            let begun = group.log.reset_after(behind);
             begun.map_err(|error| GroupError::Log(group.id, error))?;
         }
         Ok(group)
@@ -213,7 +213,7 @@ impl<E: Env> Group<E> {
     fn found(&self) -> Result<(), GroupError> {
         let members = self.members();
         let id = LogId::default();
-        let _on_its_way = self.write_down(Entry {
+        let _on_its_way = self.append_to_log(Entry {
             id,
             payload: Payload::Members(members),
         })?;
@@ -281,7 +281,7 @@ impl<E: Env> Group<E> {
         let fence = self.state.owner.fence(term);
         let group = self.clone();
         match self.append(Payload::Batch(fence)) {
-            Ok((_, durable)) => E::spawn(async move { group.made_durable(durable).await }),
+            Ok((_, durable)) => E::spawn(async move { group.wait_durable(durable).await }),
             Err(error) => self.fail(&error),
         }
     }
@@ -293,7 +293,7 @@ impl<E: Env> Group<E> {
 
     /// Whether the group has ever had a leader. The bootstrap entry and a restored checkpoint both
     /// have term 0.
-    pub fn was_led(&self) -> bool {
+    pub fn has_had_leader(&self) -> bool {
         self.state.replica.borrow().log().end().term > 0
     }
 
@@ -412,7 +412,7 @@ impl<E: Env> Group<E> {
     }
 
     /// The voters and learners in effect.
-    pub fn taking_part(&self) -> raft::Members {
+    pub fn raft_members(&self) -> raft::Members {
         self.state.replica.borrow().members().clone()
     }
 
@@ -429,10 +429,10 @@ impl<E: Env> Group<E> {
     ///
     /// # Errors
     /// See [`Group::write`].
-    pub fn note_members(&self, members: Members) -> Result<(), GroupError> {
+    pub fn append_members(&self, members: Members) -> Result<(), GroupError> {
         let (_, durable) = self.append(Payload::Members(members))?;
         let group = self.clone();
-        E::spawn(async move { group.made_durable(durable).await });
+        E::spawn(async move { group.wait_durable(durable).await });
         Ok(())
     }
 

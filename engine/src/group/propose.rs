@@ -14,7 +14,7 @@ use crate::wal::{Done, WalError};
 
 /// If the local disk lags a quorum's by this long, another member should lead. Well above the
 /// latency spikes of a healthy disk, and half of etcd's election timeout.
-const OUTRUN_AFTER: Duration = Duration::from_millis(500);
+const SLOW_DISK_AFTER: Duration = Duration::from_millis(500);
 
 /// A pending write of an entry.
 pub(super) struct Durable {
@@ -33,21 +33,21 @@ impl<E: Env> Group<E> {
     pub async fn propose(&self, payload: Payload) -> Result<(), GroupError> {
         let (id, durable) = self.append(payload)?;
         if self.state.replica.borrow().progress().next().is_none() {
-            self.made_durable(durable).await;
+            self.wait_durable(durable).await;
             return Ok(());
         }
         let applied = self.wait_applied(id);
         let group = self.clone();
-        let written = Box::pin(async move { group.made_durable(durable).await });
+        let written = Box::pin(async move { group.wait_durable(durable).await });
         match select(written, applied).await {
             Either::Left(_) => {}
             // Run ahead of the local disk only while the lane has space.
             Either::Right((Ok(()), written)) if self.log.has_room() => {
                 let owner = self.state.owner.clone();
                 E::spawn(async move {
-                    let late = pin!(E::sleep(OUTRUN_AFTER));
+                    let late = pin!(E::sleep(SLOW_DISK_AFTER));
                     if let Either::Right((_, written)) = select(written, late).await {
-                        owner.is_outrun();
+                        owner.on_slow_disk();
                         written.await;
                     }
                 });
@@ -66,7 +66,7 @@ impl<E: Env> Group<E> {
         let (id, durable) = self.append(payload)?;
         let applied = self.wait_applied(id);
         let group = self.clone();
-        E::spawn(async move { group.made_durable(durable).await });
+        E::spawn(async move { group.wait_durable(durable).await });
         applied.await.map_err(|_| GroupError::NotLeading(self.id))
     }
 
@@ -86,12 +86,12 @@ impl<E: Env> Group<E> {
             term: end.term,
             index: end.len - 1,
         };
-        let written = self.write_down(Entry { id, payload })?;
+        let written = self.append_to_log(Entry { id, payload })?;
         self.replicate();
         Ok((id, Durable { end, written }))
     }
 
-    pub(super) fn write_down(&self, entry: Entry) -> Result<Written, GroupError> {
+    pub(super) fn append_to_log(&self, entry: Entry) -> Result<Written, GroupError> {
         if let Payload::Members(members) = &entry.payload {
             self.state.owner.members_logged(members);
         }
@@ -103,7 +103,7 @@ impl<E: Env> Group<E> {
     }
 
     /// Waits until the log is durable through `entry`, then commits or acknowledges it.
-    pub(super) async fn made_durable(&self, entry: Durable) {
+    pub(super) async fn wait_durable(&self, entry: Durable) {
         match entry.written.await.unwrap_or(Err(WalError::Stopped)) {
             Ok(()) => {
                 if self.state.replica.borrow_mut().flushed(entry.end) {

@@ -75,7 +75,7 @@ impl Members {
             peers,
             ..Self::default()
         }
-        .leveled()
+        .with_updated_level()
     }
 
     /// Whether there is any member other than `own`, which may itself have been removed.
@@ -84,7 +84,7 @@ impl Members {
     }
 
     /// The voters and learners currently in force.
-    pub fn taking_part(&self) -> raft::Members {
+    pub fn raft_members(&self) -> raft::Members {
         let voters = self.voters.first().cloned().unwrap_or_default();
         let others = self.peers.keys().copied();
         raft::Members {
@@ -137,7 +137,7 @@ impl Members {
     /// downgrade, and can rise again once all members have downgraded or the downgrade is
     /// cancelled.
     #[must_use]
-    pub fn leveled(mut self) -> Self {
+    pub fn with_updated_level(mut self) -> Self {
         let levels = || self.peers.values().map(|peer| peer.level);
         if self.downgrade == 0 {
             self.level = levels().min().unwrap_or(0).max(self.level);

@@ -214,7 +214,7 @@ impl Table {
     }
 
     /// Extends by `by_ns` every lease that had not expired at `since_ns`.
-    pub fn put_off(&mut self, since_ns: u64, by_ns: u64) {
+    pub fn extend_deadlines(&mut self, since_ns: u64, by_ns: u64) {
         if !self.leader {
             return;
         }

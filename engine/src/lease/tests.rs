@@ -164,7 +164,7 @@ fn leases_that_had_not_ended_get_the_time_back_in_which_nothing_was_done() {
     table.grant(LeaseId(2), 5, 0).unwrap();
     assert_eq!(table.expired(2 * SECOND_NS, 100), [LeaseId(1)]);
     // Stalled from 3 s to 13 s.
-    table.put_off(3 * SECOND_NS, 10 * SECOND_NS);
+    table.extend_deadlines(3 * SECOND_NS, 10 * SECOND_NS);
     let now = 13 * SECOND_NS;
     assert_eq!(
         table.renew(LeaseId(1), now),

@@ -48,7 +48,7 @@ pub struct HashRecord {
 
 /// The parameters of one hash, identical for all shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HashAsk {
+pub struct HashParams {
     pub rev: i64,
     /// The compaction revision. For the hash that etcd takes while compacting at `rev`, before
     /// dropping anything, this is the previous compaction revision.
@@ -73,7 +73,7 @@ pub fn keeps_any(index: &Index, rev: i64, compacting: bool) -> bool {
 /// Digests the records of one shard.
 #[derive(Debug)]
 pub struct HashWalk {
-    ask: HashAsk,
+    ask: HashParams,
     phase: Phase,
     /// The records to include.
     gathered: Merged<Change>,
@@ -92,7 +92,7 @@ enum Phase {
 }
 
 impl HashWalk {
-    pub fn new(ask: HashAsk) -> Self {
+    pub fn new(ask: HashParams) -> Self {
         Self {
             ask,
             phase: Phase::Gather(None),
@@ -227,7 +227,7 @@ impl HashFold {
 /// Collects the records of up to `count` keys. Returns the last key visited if more remain.
 fn gather(
     index: &Index,
-    ask: HashAsk,
+    ask: HashParams,
     after: Option<&[u8]>,
     count: usize,
     part: &mut Vec<Change>,

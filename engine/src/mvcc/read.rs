@@ -32,7 +32,7 @@ const SAMPLE: usize = 16;
 
 /// Number of entries collected before encoding them. Their values are scattered in memory, and
 /// prefetching them together lets the cache misses overlap.
-const TOGETHER: usize = 16;
+const PREFETCH_BATCH: usize = 16;
 
 /// CPU cache line size.
 const LINE_BYTES: usize = 64;
@@ -195,7 +195,7 @@ impl Reader {
             let most = most.min(ask.limit.wrapping_sub(1) as u64).saturating_add(1);
             reserve(run, last, most.min(keys as u64) as usize);
         };
-        let mut found: SmallVec<[Found<'_, B>; TOGETHER]> = SmallVec::new();
+        let mut found: SmallVec<[Found<'_, B>; PREFETCH_BATCH]> = SmallVec::new();
         index.entries_from(range, start, |_, entry| {
             let key = entry.key();
             if left == 0 || bytes_left == 0 {
@@ -225,7 +225,7 @@ impl Reader {
                 version,
                 value,
             });
-            if found.len() == TOGETHER {
+            if found.len() == PREFETCH_BATCH {
                 write_all(run, &mut found, &guess);
             }
             ControlFlow::Continue(())
@@ -342,7 +342,7 @@ impl<B: AsRef<[u8]>> Found<'_, B> {
 /// run.
 fn write_all<B: AsRef<[u8]>>(
     run: &mut Run,
-    found: &mut SmallVec<[Found<'_, B>; TOGETHER]>,
+    found: &mut SmallVec<[Found<'_, B>; PREFETCH_BATCH]>,
     guess: &impl Fn(&mut Run, usize),
 ) {
     let touch = |touched: u8, found: &Found<'_, B>| {

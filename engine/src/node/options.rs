@@ -42,7 +42,7 @@ pub struct Limits {
 
 impl Limits {
     /// Minimum total disk reserve in bytes.
-    pub fn reserve_whole(&self) -> u64 {
+    pub fn reserve_total_bytes(&self) -> u64 {
         self.reserve_bytes + self.reserve_checkpoint_bytes
     }
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{self, AtomicBool, AtomicI64, AtomicU8, AtomicU64, Orderi
 pub use revisions::PARTS_MAX;
 use revisions::{Padded, Revisions};
 
-use crate::auth::Published;
+use crate::auth::SharedAuth;
 use crate::ids::CoreId;
 use crate::limits::UNSETTLED_MAX;
 
@@ -61,7 +61,7 @@ pub struct Order {
     /// Event batches sent, indexed by `sender * cores + receiver`.
     event_batches: Box<[Padded<AtomicU64>]>,
     cores: usize,
-    auth: Arc<Published>,
+    auth: Arc<SharedAuth>,
 }
 
 impl Deref for Order {
@@ -114,7 +114,7 @@ impl Order {
     }
 
     /// Users and roles.
-    pub fn auth(&self) -> &Arc<Published> {
+    pub fn auth(&self) -> &Arc<SharedAuth> {
         &self.auth
     }
 
@@ -332,11 +332,11 @@ impl Order {
 
     /// Whether the disk reserve has been released for a checkpoint. Nothing else may use that space
     /// meanwhile.
-    pub fn is_spending(&self) -> bool {
+    pub fn is_reserve_released(&self) -> bool {
         self.spending.0.load(SeqCst)
     }
 
-    pub fn set_spending(&self, on: bool) {
+    pub fn set_reserve_released(&self, on: bool) {
         self.spending.0.store(on, SeqCst);
     }
 
@@ -346,7 +346,7 @@ impl Order {
         self.missing.0.load(SeqCst)
     }
 
-    pub fn set_missing(&self, bytes: u64) {
+    pub fn set_reserve_shortfall(&self, bytes: u64) {
         self.missing.0.store(bytes, SeqCst);
     }
 

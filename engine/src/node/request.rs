@@ -76,17 +76,17 @@ impl RangeRequest {
     }
 
     /// Selects the read strategy.
-    pub(crate) fn way(&self) -> Way {
+    pub(crate) fn way(&self) -> ReadStrategy {
         let sort = Sort {
             target: self.target,
             descends: self.order == Some(Order::Descend),
         };
         if sort == Sort::BY_KEY {
-            return Way::ByKey;
+            return ReadStrategy::ByKey;
         }
         match self.order.is_none() && self.limit > 0 && !self.is_filtered() {
-            true => Way::Cut(sort),
-            false => Way::Sorted(sort),
+            true => ReadStrategy::Cut(sort),
+            false => ReadStrategy::Sorted(sort),
         }
     }
 
@@ -112,7 +112,7 @@ impl RangeRequest {
 
 /// Strategy for reading a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum ReadStrategy {
     /// Read in key order up to the limit.
     ByKey,
     /// Read `limit + 1` keys in key order, then sort them. This is how etcd handles a sort target

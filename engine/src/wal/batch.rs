@@ -14,7 +14,7 @@ use crate::limits::{BLOCK_BYTES, WAL_BUFFER_BYTES, WAL_ROUND_BYTES, WAL_ROUND_WR
 
 mod locate;
 
-pub(super) use locate::{Whereabouts, head_offset};
+pub(super) use locate::{FrameSource, head_offset};
 
 /// Spacing of the samples that `bytes_since` uses.
 const MARK_BYTES: u64 = 64 << 10;
@@ -215,11 +215,11 @@ impl<F: DiskFile> State<F> {
         if self.queued_bytes > 0 && self.queued_bytes + size > self.options.queue_bytes {
             return Err(WalError::Busy);
         }
-        self.has_place(size)
+        self.check_segment_space(size)
     }
 
     /// Checks that a segment is available for a frame of `size` bytes.
-    fn has_place(&self, size: usize) -> Result<(), WalError> {
+    fn check_segment_space(&self, size: usize) -> Result<(), WalError> {
         let Some(last) = self.segments.back() else {
             return Err(WalError::Misuse("the log has no segment"));
         };
@@ -393,7 +393,7 @@ impl<F: DiskFile> State<F> {
             kind: CLOSING,
             ..FrameHead::default()
         };
-        let placed = self.has_place(frame::size(0));
+        let placed = self.check_segment_space(frame::size(0));
         placed.is_ok() && self.put(buffers, head, &[], None).is_ok()
     }
 

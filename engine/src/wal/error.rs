@@ -128,12 +128,12 @@ impl WalError {
 }
 
 /// Adds the attempted action and the file to an I/O error.
-pub(super) trait Tried<T> {
-    fn tried(self, act: &'static str, file: &str) -> Result<T, WalError>;
+pub(super) trait IoContext<T> {
+    fn io_context(self, act: &'static str, file: &str) -> Result<T, WalError>;
 }
 
-impl<T> Tried<T> for io::Result<T> {
-    fn tried(self, act: &'static str, file: &str) -> Result<T, WalError> {
+impl<T> IoContext<T> for io::Result<T> {
+    fn io_context(self, act: &'static str, file: &str) -> Result<T, WalError> {
         self.map_err(|error| WalError::Io {
             act,
             file: file.into(),

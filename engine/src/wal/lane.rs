@@ -6,8 +6,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use super::batch::{Segment, State, Whereabouts, head_offset};
-use super::error::{Tried, corrupt};
+use super::batch::{FrameSource, Segment, State, head_offset};
+use super::error::{IoContext, corrupt};
 use super::{
     Done, FrameHead, FrameLocation, Identity, LaneOptions, LaneTail, Lsn, WalError, names,
     segment_files,
@@ -102,11 +102,11 @@ impl<D: Disk> Lane<D> {
         check(&options, era, lane, after.as_ref())?;
         disk.make_dir(&dir)
             .await
-            .tried("make the directory", &dir)?;
+            .io_context("make the directory", &dir)?;
         for above in names::with_parents(&dir) {
             disk.sync_dir(above)
                 .await
-                .tried("sync the directory", above)?;
+                .io_context("sync the directory", above)?;
         }
         let tail = after
             .as_ref()
@@ -238,13 +238,13 @@ impl<D: Disk> Lane<D> {
     /// frame was durable.
     pub async fn read(&self, place: FrameLocation) -> Result<Bytes, WalError> {
         let look = || match self.0.state.borrow().locate(place) {
-            Ok(Whereabouts::InFlight) => None,
+            Ok(FrameSource::InFlight) => None,
             found => Some(found),
         };
         let (seed, file) = match self.0.progress.until(look).await? {
-            Whereabouts::Memory(payload) => return Ok(payload),
-            Whereabouts::Disk { seed, file } => (seed, file),
-            Whereabouts::InFlight => return Err(WalError::Misuse("read before it was written")),
+            FrameSource::Memory(payload) => return Ok(payload),
+            FrameSource::Disk { seed, file } => (seed, file),
+            FrameSource::InFlight => return Err(WalError::Misuse("read before it was written")),
         };
         let path = names::segment(&self.0.dir, place.segment);
         let result = self.read_from(&path, file, place, seed).await;
@@ -266,7 +266,7 @@ impl<D: Disk> Lane<D> {
             Some(file) => file,
             None => {
                 let opened = self.0.disk.open(path, OpenMode::READ).await;
-                let file = opened.tried("open", path)?;
+                let file = opened.io_context("open", path)?;
                 let mut state = self.0.state.borrow_mut();
                 let mut segments = state.segments.iter_mut();
                 if let Some(segment) = segments.find(|known| known.number == place.segment) {
@@ -282,7 +282,7 @@ impl<D: Disk> Lane<D> {
         let in_sector = start as usize % SECTOR_BYTES;
         let span = sector::offset_of(in_sector + HEAD_BYTES + len);
         let read = file.read(start - in_sector as u64, span).await;
-        let bytes = read.tried("read", path)?;
+        let bytes = read.io_context("read", path)?;
         let bytes = Bytes::from(sector::copy_out(&bytes, in_sector, HEAD_BYTES + len));
         match frame::parse(&bytes, place.segment, seed) {
             Some(frame) if frame.len == len => Ok(bytes.slice(HEAD_BYTES..HEAD_BYTES + len)),
@@ -409,8 +409,8 @@ async fn reopen<D: Disk>(
 ) -> Result<(Segment<D::File>, u64), WalError> {
     let path = names::segment(dir, old.number);
     let opened = disk.open(&path, OpenMode::WRITE).await;
-    let file = opened.tried("open", &path)?;
-    file.sync().await.tried("sync", &path)?;
+    let file = opened.io_context("open", &path)?;
+    file.sync().await.io_context("sync", &path)?;
     let segment = Segment {
         number: old.number,
         first_lsn: old.first_lsn,

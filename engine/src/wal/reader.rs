@@ -82,19 +82,19 @@ impl Segment {
     pub(super) fn missing(&self, cursor: &Cursor) -> (usize, Missing) {
         let (follows, fresh) = starts(cursor);
         if follows < fresh && self.was_written(follows) && !self.is_blank(follows) {
-            return (follows, self.judge(follows, cursor));
+            return (follows, self.classify(follows, cursor));
         }
         let torn = follows < fresh && !self.was_written(follows);
         let at = if torn { follows } else { fresh };
         match self.was_written(at) {
-            true => (at, self.judge(at, cursor)),
+            true => (at, self.classify(at, cursor)),
             false => (at, Missing::NotWritten),
         }
     }
 
     /// Classifies the invalid frame at `at` by its sectors' stamps. The header, if valid, gives the
     /// frame's length; the write extends to the end of the block.
-    fn judge(&self, at: usize, cursor: &Cursor) -> Missing {
+    fn classify(&self, at: usize, cursor: &Cursor) -> Missing {
         let head = frame::parse_head(&self.data[at..], self.number, self.seed);
         let head = head.filter(|head| head.lsn == cursor.lsn && head.chain == cursor.chain);
         let end = at + frame::size(head.map_or(0, |head| head.len));
@@ -119,7 +119,7 @@ impl Segment {
     }
 
     /// File bytes from `at` to the end of the last sector with a current stamp.
-    pub(super) fn bytes_behind(&self, at: usize) -> u64 {
+    pub(super) fn bytes_after(&self, at: usize) -> u64 {
         let first = at / DATA_BYTES;
         let behind = self.written.get(first..).unwrap_or_default();
         let last = behind.iter().rposition(|written| *written == Written::Now);

@@ -20,10 +20,10 @@
 
 use bytes::Bytes;
 
-use super::error::{Tried, corrupt};
+use super::error::{IoContext, corrupt};
 use super::reader::{Cursor, Missing, Segment, offset_of};
 use super::{FrameHead, FrameLocation, Identity, Lsn, WalError, names};
-use crate::env::{Disk, DiskFile, OpenMode, if_there};
+use crate::env::{Disk, DiskFile, OpenMode, none_if_missing};
 use crate::format::frame::{self, HEAD_BYTES};
 use crate::format::sector::{self, DATA_BYTES, SECTOR_BYTES};
 use crate::format::segment::{Found, HEADER_BYTES, Header, VERSION};
@@ -101,7 +101,7 @@ pub async fn any_lane<D: Disk>(disk: &D, dir: &str) -> Result<Option<String>, Wa
 }
 
 async fn lanes<D: Disk>(disk: &D, dir: &str) -> Result<Vec<LaneId>, WalError> {
-    let names = if_there(disk.list(dir).await).tried("list", dir)?;
+    let names = none_if_missing(disk.list(dir).await).io_context("list", dir)?;
     let names = names.iter().flatten();
     Ok(names.filter_map(|name| names::lane_of(name)).collect())
 }
@@ -117,12 +117,12 @@ pub fn era_after(images: &[LaneImage]) -> u64 {
 /// `Io`. The remaining segments are still recoverable, and the removal can be retried.
 pub async fn remove_lane<D: Disk>(disk: &D, dir: &str, lane: LaneId) -> Result<(), WalError> {
     let dir = names::lane_dir(dir, lane);
-    for name in disk.list(&dir).await.tried("list", &dir)? {
+    for name in disk.list(&dir).await.io_context("list", &dir)? {
         let path = format!("{dir}/{name}");
-        disk.remove(&path).await.tried("remove", &path)?;
+        disk.remove(&path).await.io_context("remove", &path)?;
         disk.sync_dir(&dir)
             .await
-            .tried("sync the directory", &dir)?;
+            .io_context("sync the directory", &dir)?;
     }
     Ok(())
 }
@@ -142,7 +142,7 @@ async fn recover_lane<D: Disk>(
     identity: Identity,
 ) -> Result<Option<LaneImage>, WalError> {
     let dir = names::lane_dir(dir, lane);
-    let names = disk.list(&dir).await.tried("list", &dir)?;
+    let names = disk.list(&dir).await.io_context("list", &dir)?;
     let mut numbers: Vec<u64> = names
         .iter()
         .filter_map(|name| names::segment_of(name))
@@ -201,9 +201,9 @@ async fn open<D: Disk>(
     identity: Identity,
 ) -> Result<Option<Begun<D::File>>, WalError> {
     let opened = disk.open(&path, OpenMode::READ).await;
-    let file = opened.tried("open", &path)?;
+    let file = opened.io_context("open", &path)?;
     let read = file.read(0, HEADER_BYTES + HEAD_BYTES).await;
-    let start = read.tried("read", &path)?;
+    let start = read.io_context("read", &path)?;
     let (header, seed) = match Header::parse(&start) {
         Found::Header(header, seed) => (header, seed),
         Found::Newer(found) => {
@@ -246,7 +246,7 @@ async fn open<D: Disk>(
         }
         return Ok(None);
     }
-    let len = file.len().await.tried("find the length of", &path)?;
+    let len = file.len().await.io_context("find the length of", &path)?;
     if len < header.bytes {
         return corrupt(&path, len, "the file is shorter than its header says");
     }
@@ -295,7 +295,9 @@ async fn read_segment<F: DiskFile>(
     if header.era < tail.era {
         return corrupt(path, 0, "the era is earlier than the segment's before");
     }
-    let segment = read_all(file, header, *seed).await.tried("read", path)?;
+    let segment = read_all(file, header, *seed)
+        .await
+        .io_context("read", path)?;
     let mut cursor = Cursor::new(header.first_lsn, header.chain);
     let limit = next.map_or(u64::MAX, |next| next.first_lsn);
     while cursor.lsn < limit
@@ -359,7 +361,7 @@ fn check_end(
             corrupt(path, offset, what)
         }
         None => {
-            let bytes = segment.bytes_behind(at);
+            let bytes = segment.bytes_after(at);
             if bytes > 0 {
                 tracing::warn!(
                     file = path,

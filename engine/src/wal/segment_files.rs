@@ -3,9 +3,9 @@
 
 use std::collections::VecDeque;
 
-use super::error::Tried;
+use super::error::IoContext;
 use super::{LaneOptions, WalError, names};
-use crate::env::{self, Disk, DiskFile, OpenMode, if_there};
+use crate::env::{self, Disk, DiskFile, OpenMode, none_if_missing};
 
 pub(super) fn mode(options: LaneOptions) -> OpenMode {
     OpenMode {
@@ -28,32 +28,36 @@ pub(super) async fn fill<D: Disk>(
     left_free: u64,
 ) -> Result<D::File, WalError> {
     let free = disk.free_bytes(dir).await;
-    let free = free.tried("find the free space of", dir)?;
+    let free = free.io_context("find the free space of", dir)?;
     if free < options.segment_bytes.saturating_add(left_free) {
         return Err(WalError::NoSpace);
     }
     let new = names::filling(dir, number);
-    if_there(disk.remove(&new).await).tried("remove", &new)?;
+    none_if_missing(disk.remove(&new).await).io_context("remove", &new)?;
     match write_new(disk, &new, options.segment_bytes).await {
         Err(error) if error.is_no_space() => {
-            disk.remove(&new).await.tried("remove", &new)?;
+            disk.remove(&new).await.io_context("remove", &new)?;
             return Err(WalError::NoSpace);
         }
         result => result?,
     }
     let path = names::segment(dir, number);
-    disk.rename(&new, &path).await.tried("rename", &new)?;
-    disk.sync_dir(dir).await.tried("sync the directory", dir)?;
-    disk.open(&path, mode(options)).await.tried("open", &path)
+    disk.rename(&new, &path).await.io_context("rename", &new)?;
+    disk.sync_dir(dir)
+        .await
+        .io_context("sync the directory", dir)?;
+    disk.open(&path, mode(options))
+        .await
+        .io_context("open", &path)
 }
 
 async fn write_new<D: Disk>(disk: &D, path: &str, bytes: u64) -> Result<(), WalError> {
     let opened = disk.open(path, OpenMode::CREATE).await;
-    let file = opened.tried("create", path)?;
+    let file = opened.io_context("create", path)?;
     env::write_zeros(&file, 0, bytes)
         .await
-        .tried("fill", path)?;
-    file.sync().await.tried("sync", path)
+        .io_context("fill", path)?;
+    file.sync().await.io_context("sync", path)
 }
 
 /// At the start of an era, removes half-filled files and reuses the spare files as the segments
@@ -70,10 +74,10 @@ pub(super) async fn take_over<D: Disk>(
 ) -> Result<VecDeque<(u64, D::File)>, WalError> {
     let mut ready = Vec::new();
     let mut all_whole = true;
-    for name in disk.list(dir).await.tried("list", dir)? {
+    for name in disk.list(dir).await.io_context("list", dir)? {
         let path = format!("{dir}/{name}");
         if names::is_filling(&name) {
-            disk.remove(&path).await.tried("remove", &path)?;
+            disk.remove(&path).await.io_context("remove", &path)?;
         }
         let Some(number) = names::segment_of(&name) else {
             continue;
@@ -84,8 +88,11 @@ pub(super) async fn take_over<D: Disk>(
         if number < next {
             continue;
         }
-        let file = disk.open(&path, mode(options)).await.tried("open", &path)?;
-        let bytes = file.len().await.tried("find the length of", &path)?;
+        let file = disk
+            .open(&path, mode(options))
+            .await
+            .io_context("open", &path)?;
+        let bytes = file.len().await.io_context("find the length of", &path)?;
         all_whole &= bytes == options.segment_bytes;
         ready.push((number, file));
     }
@@ -94,18 +101,22 @@ pub(super) async fn take_over<D: Disk>(
     for (number, file) in ready.drain(keep.min(ready.len())..).rev() {
         drop(file);
         let path = names::segment(dir, number);
-        disk.remove(&path).await.tried("remove", &path)?;
-        disk.sync_dir(dir).await.tried("sync the directory", dir)?;
+        disk.remove(&path).await.io_context("remove", &path)?;
+        disk.sync_dir(dir)
+            .await
+            .io_context("sync the directory", dir)?;
     }
     for (wanted, (number, _)) in (next..).zip(&mut ready) {
         // A file must never get a number under which it may hold frames. Numbers decrease here, but
         // stay above those of all begun segments.
         if *number != wanted {
             let (path, to) = (names::segment(dir, *number), names::segment(dir, wanted));
-            disk.rename(&path, &to).await.tried("rename", &path)?;
+            disk.rename(&path, &to).await.io_context("rename", &path)?;
             *number = wanted;
         }
     }
-    disk.sync_dir(dir).await.tried("sync the directory", dir)?;
+    disk.sync_dir(dir)
+        .await
+        .io_context("sync the directory", dir)?;
     Ok(ready.into())
 }

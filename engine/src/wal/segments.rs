@@ -2,7 +2,7 @@
 //! removes the surplus. [`Lane::run`] runs this alongside the writer.
 
 use super::batch::{Segment, State};
-use super::error::Tried;
+use super::error::IoContext;
 use super::segment_files::{fill, mode};
 use super::{Lane, WalError, names};
 use crate::env::{Disk, DiskFile};
@@ -79,16 +79,25 @@ impl<D: Disk> Lane<D> {
         let from = names::segment(dir, old.number);
         drop(old);
         let Some(number) = to else {
-            disk.remove(&from).await.tried("remove", &from)?;
-            disk.sync_dir(dir).await.tried("sync the directory", dir)?;
+            disk.remove(&from).await.io_context("remove", &from)?;
+            disk.sync_dir(dir)
+                .await
+                .io_context("sync the directory", dir)?;
             self.count(|counts| counts.removed += 1);
             return Ok(());
         };
         let path = names::segment(dir, number);
-        disk.rename(&from, &path).await.tried("rename", &from)?;
-        disk.sync_dir(dir).await.tried("sync the directory", dir)?;
+        disk.rename(&from, &path)
+            .await
+            .io_context("rename", &from)?;
+        disk.sync_dir(dir)
+            .await
+            .io_context("sync the directory", dir)?;
         let options = self.0.state.borrow().options;
-        let file = disk.open(&path, mode(options)).await.tried("open", &path)?;
+        let file = disk
+            .open(&path, mode(options))
+            .await
+            .io_context("open", &path)?;
         self.count(|counts| counts.recycled += 1);
         self.prepared(number, file);
         Ok(())

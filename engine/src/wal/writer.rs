@@ -5,7 +5,7 @@ use futures::future::{Either, select, try_join_all};
 use std::pin::pin;
 
 use super::batch::Round;
-use super::error::Tried;
+use super::error::IoContext;
 use super::{Done, Lane, Stage, WalError, names};
 use crate::env::{Disk, DiskFile};
 
@@ -25,7 +25,7 @@ impl<D: Disk> Lane<D> {
         };
         let error = result.clone().err().unwrap_or(WalError::Stopped);
         let dones = self.0.state.borrow_mut().fail(&error);
-        tell(dones, &Err(error));
+        run_callbacks(dones, &Err(error));
         self.0.progress.notify();
         result
     }
@@ -76,7 +76,7 @@ impl<D: Disk> Lane<D> {
                     counts.bytes += end.bytes;
                 });
                 let dones = self.0.state.borrow_mut().complete(end);
-                tell(dones, &Ok(()));
+                run_callbacks(dones, &Ok(()));
                 self.0.progress.notify();
             }
         }
@@ -100,12 +100,12 @@ impl<D: Disk> Lane<D> {
         };
         let path = || names::segment(&self.0.dir, number);
         if written.is_err() {
-            return written.tried("write", &path());
+            return written.io_context("write", &path());
         }
         if !self.0.state.borrow().options.durable_writes {
             let synced = file.sync().await;
             if synced.is_err() {
-                return synced.tried("sync", &path());
+                return synced.io_context("sync", &path());
             }
         }
         Ok(())
@@ -120,7 +120,7 @@ impl<D: Disk> Lane<D> {
 }
 
 /// Runs each callback in turn; they may append again.
-fn tell(dones: Vec<Done>, result: &Result<(), WalError>) {
+fn run_callbacks(dones: Vec<Done>, result: &Result<(), WalError>) {
     for done in dones {
         done(result.clone());
     }

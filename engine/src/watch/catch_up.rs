@@ -15,7 +15,7 @@ use crate::watch::response::{Filters, Kind};
 /// The caller's next catch-up action.
 #[derive(Debug)]
 pub enum CatchUp {
-    /// Read history and hand it to [`Hub::caught`].
+    /// Read history and hand it to [`Hub::complete_job`].
     Read(Job),
     /// Progress was made. Yield, then call again.
     Again,
@@ -84,7 +84,7 @@ impl Hub {
 
     /// Completes a job with its events, in order and complete through revision `through`. Ignored
     /// if the job is obsolete (its watchers are gone, or after [`Hub::reset`]).
-    pub fn caught(&mut self, job: JobId, events: impl Into<Arc<[Event]>>, through: i64) {
+    pub fn complete_job(&mut self, job: JobId, events: impl Into<Arc<[Event]>>, through: i64) {
         let Some(members) = self.queue.end_job(job.0) else {
             return;
         };
@@ -264,14 +264,14 @@ impl Hub {
             }
             if gathered.revisions >= self.settings.catch_up_revisions || gathered.bytes >= bytes_max
             {
-                open = self.hand_over(watcher, &mut gathered, revision + 1);
+                open = self.flush_gathered(watcher, &mut gathered, revision + 1);
                 if !open {
                     break;
                 }
             }
         }
         if open && !history_needed {
-            open = self.hand_over(watcher, &mut gathered, self.delivered + 1);
+            open = self.flush_gathered(watcher, &mut gathered, self.delivered + 1);
         }
         self.recent = recent;
         if open && history_needed {
@@ -282,7 +282,7 @@ impl Hub {
 
     /// Queues the gathered events and advances the watcher to `next`, making it live if that is
     /// above the delivered revision. If the stream is full, blocks the watcher and returns `false`.
-    fn hand_over(&mut self, watcher: u32, gathered: &mut Gathered, next: i64) -> bool {
+    fn flush_gathered(&mut self, watcher: u32, gathered: &mut Gathered, next: i64) -> bool {
         if let Some(batch) = gathered.take()
             && !self.push_events(watcher, self.settled, &batch)
         {

@@ -78,7 +78,7 @@ impl Hub {
                 matched.entry(slot).or_default().push(at as u32);
             });
         }
-        let mut cuts = Cuts::new(batch.clone());
+        let mut cuts = SubBatches::new(batch.clone());
         for (slot, places) in matched {
             // One sub-batch per filter combination, built on first use.
             let mut by_class: [Option<Option<Arc<EventBatch>>>; 4] = Default::default();
@@ -154,12 +154,12 @@ impl Hub {
 }
 
 /// Parts of one batch, shared by all watchers that get the same events.
-struct Cuts {
+struct SubBatches {
     whole: Arc<EventBatch>,
     parts: BTreeMap<Vec<u32>, Arc<EventBatch>>,
 }
 
-impl Cuts {
+impl SubBatches {
     fn new(whole: Arc<EventBatch>) -> Self {
         Self {
             whole,

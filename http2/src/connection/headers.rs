@@ -3,8 +3,8 @@
 
 use super::receive::{STREAM_WORK, wrong_size};
 use super::streams::Stream;
-use super::{Connection, Handler, Leaving, Role};
-use crate::error::{Broken, Code, Result};
+use super::{Connection, GoAwayState, Handler, Role};
+use crate::error::{Code, ConnectionError, Result};
 use crate::frame::{self, Frame, flag};
 use crate::hpack::{Field, Fields, Malformed};
 
@@ -52,7 +52,7 @@ impl<S> Connection<S> {
         handler: &mut H,
     ) -> Result {
         let padded = "padding longer than its frame";
-        let mut piece = frame.unpadded().ok_or(Broken::protocol(padded))?;
+        let mut piece = frame.unpadded().ok_or(ConnectionError::protocol(padded))?;
         let head = frame.head;
         let mut is_wrong = false;
         if head.has(flag::PRIORITY) {
@@ -61,7 +61,7 @@ impl<S> Connection<S> {
             piece = rest;
         }
         if head.stream == 0 {
-            return Err(Broken::protocol("HEADERS on stream 0"));
+            return Err(ConnectionError::protocol("HEADERS on stream 0"));
         }
         let block = OpenBlock {
             id: head.stream,
@@ -81,14 +81,14 @@ impl<S> Connection<S> {
         handler: &mut H,
     ) -> Result {
         let Some(mut block) = self.block.take() else {
-            return Err(Broken::protocol("CONTINUATION of nothing"));
+            return Err(ConnectionError::protocol("CONTINUATION of nothing"));
         };
         block.bytes += frame.payload.len();
         block.frames += 1;
         let small = block.frames.saturating_sub(block.bytes / SMALL_FRAME_BYTES);
         if block.bytes > BLOCK_BYTES_MAX || small > SMALL_FRAMES_MAX {
             let what = "a header list without an end";
-            return Err(Broken::new(Code::ENHANCE_YOUR_CALM, what));
+            return Err(ConnectionError::new(Code::ENHANCE_YOUR_CALM, what));
         }
         self.block_piece(
             block,
@@ -109,7 +109,7 @@ impl<S> Connection<S> {
         let read = self.decoder.read(piece, last, &mut self.list);
         self.work += self.decoder.work() - before;
         read.map_err(|Malformed| {
-            Broken::new(Code::COMPRESSION_ERROR, "a header list that cannot be read")
+            ConnectionError::new(Code::COMPRESSION_ERROR, "a header list that cannot be read")
         })?;
         if !last {
             self.block = Some(block);
@@ -133,14 +133,16 @@ impl<S> Connection<S> {
             return self.late(id);
         }
         if id.is_multiple_of(2) {
-            return Err(Broken::protocol("a client's stream with an even number"));
+            return Err(ConnectionError::protocol(
+                "a client's stream with an even number",
+            ));
         }
         if id <= self.peer_last {
             return self.late_headers(id);
         }
         self.note_skipped(id);
         self.peer_last = id;
-        if let Leaving::Said(last) = self.leaving
+        if let GoAwayState::Said(last) = self.leaving
             && id > last
         {
             return Ok(());
@@ -206,10 +208,10 @@ impl<S> Connection<S> {
         }
         if self.skipped.iter().any(|skipped| skipped.contains(&id)) {
             let what = "a stream with a lower number than one before";
-            return Err(Broken::protocol(what));
+            return Err(ConnectionError::protocol(what));
         }
         let what = "headers of a stream that has ended";
-        Err(Broken::new(Code::STREAM_CLOSED, what))
+        Err(ConnectionError::new(Code::STREAM_CLOSED, what))
     }
 }
 

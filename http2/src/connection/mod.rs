@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
 use crate::config::Config;
-use crate::error::{Broken, Code};
+use crate::error::{Code, ConnectionError};
 use crate::frame::{self, PREFACE, WINDOW_DEFAULT, kind, setting};
 use crate::hpack::{self, Fields};
 use crate::output::Output;
@@ -21,7 +21,7 @@ pub use streams::Closed;
 use streams::Streams;
 
 /// Number of locally reset streams to remember, so that their late frames can be ignored.
-const FORGOTTEN_MAX: usize = 128;
+const RECENT_RESETS_MAX: usize = 128;
 
 /// Number of ranges of stream IDs skipped by the peer to remember.
 const SKIPPED_MAX: usize = 16;
@@ -123,13 +123,13 @@ pub struct Connection<S> {
     idle_frames: usize,
     pings: u32,
     has_sent: bool,
-    leaving: Leaving,
-    peer_leaving: Option<u32>,
+    leaving: GoAwayState,
+    peer_goaway: Option<u32>,
 }
 
 /// Progress of this endpoint's graceful shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Leaving {
+enum GoAwayState {
     No,
     /// The first GOAWAY was sent. Streams are accepted until the PING after it is acknowledged.
     Begun,
@@ -138,9 +138,9 @@ enum Leaving {
 }
 
 /// Payload of the ping that follows the first GOAWAY.
-const LEAVING_PING: [u8; 8] = *b"leaving!";
+const SHUTDOWN_PING: [u8; 8] = *b"leaving!";
 
-const LIFE_PING: [u8; 8] = *b"alive?\0\0";
+const KEEPALIVE_PING: [u8; 8] = *b"alive?\0\0";
 
 impl<S> Connection<S> {
     /// Creates a connection and queues its preface and SETTINGS in the output.
@@ -178,8 +178,8 @@ impl<S> Connection<S> {
             idle_frames: 0,
             pings: 0,
             has_sent: false,
-            leaving: Leaving::No,
-            peer_leaving: None,
+            leaving: GoAwayState::No,
+            peer_goaway: None,
         };
         connection.greet();
         connection
@@ -263,7 +263,7 @@ impl<S> Connection<S> {
 
     /// Whether the peer's preface and initial SETTINGS have arrived.
     #[must_use]
-    pub fn is_greeted(&self) -> bool {
+    pub fn has_peer_settings(&self) -> bool {
         self.greeted
     }
 
@@ -293,7 +293,7 @@ impl<S> Connection<S> {
     /// Whether either endpoint has sent GOAWAY and no streams or output remain.
     #[must_use]
     pub fn is_finished(&self) -> bool {
-        let leaving = self.peer_leaving.is_some() || matches!(self.leaving, Leaving::Said(_));
+        let leaving = self.peer_goaway.is_some() || matches!(self.leaving, GoAwayState::Said(_));
         leaving && self.streams.is_empty() && self.out.is_empty()
     }
 
@@ -306,12 +306,12 @@ impl<S> Connection<S> {
 
     /// Whether the peer has sent GOAWAY.
     #[must_use]
-    pub fn is_peer_leaving(&self) -> bool {
-        self.peer_leaving.is_some()
+    pub fn has_received_goaway(&self) -> bool {
+        self.peer_goaway.is_some()
     }
 
     fn forget(&mut self, id: u32) {
-        if self.forgotten.len() == FORGOTTEN_MAX {
+        if self.forgotten.len() == RECENT_RESETS_MAX {
             self.forgotten.pop_front();
         }
         self.forgotten.push_back(id);
@@ -330,20 +330,20 @@ impl<S> Connection<S> {
     }
 
     /// Counts a no-op frame against the flood limit. Each costs CPU, and no real client sends many.
-    fn idle_frame(&mut self) -> Result<(), Broken> {
+    fn idle_frame(&mut self) -> Result<(), ConnectionError> {
         self.idle_frames += 1;
         if self.idle_frames > self.config.idle_frames_max {
             let what = "frames without end that say nothing";
-            return Err(Broken::new(Code::ENHANCE_YOUR_CALM, what));
+            return Err(ConnectionError::new(Code::ENHANCE_YOUR_CALM, what));
         }
         Ok(())
     }
 
-    fn control(&mut self, bytes: usize) -> Result<(), Broken> {
+    fn control(&mut self, bytes: usize) -> Result<(), ConnectionError> {
         self.control_bytes += bytes;
         if self.control_bytes > CONTROL_BYTES_MAX {
             let what = "control frames whose answers are not read";
-            return Err(Broken::new(Code::ENHANCE_YOUR_CALM, what));
+            return Err(ConnectionError::new(Code::ENHANCE_YOUR_CALM, what));
         }
         Ok(())
     }

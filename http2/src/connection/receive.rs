@@ -1,7 +1,7 @@
 //! Handles incoming frames.
 
-use super::{Connection, Handler, LEAVING_PING, Leaving, RESETS_MAX, Role};
-use crate::error::{Broken, Code, Result};
+use super::{Connection, GoAwayState, Handler, RESETS_MAX, Role, SHUTDOWN_PING};
+use crate::error::{Code, ConnectionError, Result};
 use crate::frame::{
     self, Frame, HEAD_BYTES, Head, PAYLOAD_BYTES_DEFAULT, PAYLOAD_BYTES_MAX, WINDOW_MAX, flag,
     kind, setting,
@@ -22,7 +22,7 @@ pub(super) const STREAM_WORK: usize = 512;
 
 impl<S> Connection<S> {
     /// Processes received bytes, which may be split at any boundary. Errors are fatal to the
-    /// connection: call [`Connection::goodbye`], flush the output and close.
+    /// connection: call [`Connection::go_away`], flush the output and close.
     pub fn receive<H: Handler<Stream = S>>(&mut self, input: &[u8], handler: &mut H) -> Result {
         self.receive_some(input, usize::MAX, handler).map(drop)
     }
@@ -41,7 +41,7 @@ impl<S> Connection<S> {
             let n = self.preface.len().min(input.len());
             let (expected, later) = self.preface.split_at(n);
             if &input[..n] != expected {
-                return Err(Broken::protocol("no HTTP/2 preface"));
+                return Err(ConnectionError::protocol("no HTTP/2 preface"));
             }
             self.preface = later;
             input = &input[n..];
@@ -97,14 +97,14 @@ impl<S> Connection<S> {
         let head = frame.head;
         if !self.greeted {
             if head.kind != kind::SETTINGS || head.has(flag::ACK) {
-                return Err(Broken::protocol("the first frame is not SETTINGS"));
+                return Err(ConnectionError::protocol("the first frame is not SETTINGS"));
             }
             self.greeted = true;
         }
         if let Some(block) = &self.block
             && (head.kind != kind::CONTINUATION || head.stream != block.id)
         {
-            return Err(Broken::protocol("a header list is interrupted"));
+            return Err(ConnectionError::protocol("a header list is interrupted"));
         }
         self.work += FRAME_WORK + head.len;
         let before = self.idle_frames;
@@ -129,7 +129,7 @@ impl<S> Connection<S> {
             kind::WINDOW_UPDATE => self.window_update(frame, handler),
             kind::GOAWAY => self.goaway(frame, handler),
             kind::PRIORITY => self.priority(frame, handler),
-            kind::PUSH_PROMISE => Err(Broken::protocol("push is switched off")),
+            kind::PUSH_PROMISE => Err(ConnectionError::protocol("push is switched off")),
             // RFC 9113 requires unknown frame types to be ignored.
             _ => self.idle_frame(),
         }
@@ -139,7 +139,7 @@ impl<S> Connection<S> {
         let head = frame.head;
         let id = head.stream;
         let padded = "padding longer than its frame";
-        let data = frame.unpadded().ok_or(Broken::protocol(padded))?;
+        let data = frame.unpadded().ok_or(ConnectionError::protocol(padded))?;
         if data.is_empty() && !head.has(flag::END_STREAM) {
             self.idle_frame()?;
         }
@@ -147,7 +147,7 @@ impl<S> Connection<S> {
         self.receive_window -= len;
         if self.receive_window < 0 {
             let what = "more data than the connection's window";
-            return Err(Broken::new(Code::FLOW_CONTROL_ERROR, what));
+            return Err(ConnectionError::new(Code::FLOW_CONTROL_ERROR, what));
         }
         let Some(stream) = self.streams.get_mut(id) else {
             self.consumed(len);
@@ -187,7 +187,7 @@ impl<S> Connection<S> {
         self.idle_frame()?;
         let id = frame.head.stream;
         if id == 0 {
-            return Err(Broken::protocol("PRIORITY on stream 0"));
+            return Err(ConnectionError::protocol("PRIORITY on stream 0"));
         }
         if frame.payload.len() != 5 {
             return Err(wrong_size());
@@ -196,7 +196,7 @@ impl<S> Connection<S> {
             return Ok(());
         }
         if self.is_idle(id) {
-            return Err(Broken::protocol("a stream that depends on itself"));
+            return Err(ConnectionError::protocol("a stream that depends on itself"));
         }
         match self.streams.get(id) {
             Some(_) => self.fail(id, Code::PROTOCOL_ERROR, handler),
@@ -209,14 +209,14 @@ impl<S> Connection<S> {
         let id = frame.head.stream;
         if self.is_idle(id) {
             let what = "RST_STREAM of a stream that was not opened";
-            return Err(Broken::protocol(what));
+            return Err(ConnectionError::protocol(what));
         }
         if let Some(stream) = self.take_out(id) {
             handler.reset(id, stream.user, Code(code), stream.waiting.len());
             self.resets += usize::from(stream.turn == self.turn);
             if self.role == Role::Server && self.resets > RESETS_MAX {
                 let what = "streams cancelled as soon as they were opened";
-                return Err(Broken::new(Code::ENHANCE_YOUR_CALM, what));
+                return Err(ConnectionError::new(Code::ENHANCE_YOUR_CALM, what));
             }
         }
         Ok(())
@@ -224,12 +224,12 @@ impl<S> Connection<S> {
 
     fn ping_frame(&mut self, Frame { head, payload }: Frame<'_>) -> Result {
         if head.stream != 0 {
-            return Err(Broken::protocol("PING on a stream"));
+            return Err(ConnectionError::protocol("PING on a stream"));
         }
         let echo: [u8; 8] = payload.try_into().map_err(|_| wrong_size())?;
         if head.has(flag::ACK) {
-            if echo == LEAVING_PING && self.leaving == Leaving::Begun {
-                self.goodbye(Code::NO_ERROR);
+            if echo == SHUTDOWN_PING && self.leaving == GoAwayState::Begun {
+                self.go_away(Code::NO_ERROR);
             }
             return Ok(());
         }
@@ -248,17 +248,17 @@ impl<S> Connection<S> {
         if id == 0 {
             self.send_window += i64::from(more);
             if more == 0 {
-                return Err(Broken::protocol("a WINDOW_UPDATE of nothing"));
+                return Err(ConnectionError::protocol("a WINDOW_UPDATE of nothing"));
             }
             if self.send_window > WINDOW_MAX {
-                return Err(Broken::window());
+                return Err(ConnectionError::window());
             }
             return Ok(());
         }
         let Some(stream) = self.streams.get_mut(id) else {
             let what = "WINDOW_UPDATE of a stream that was not opened";
             return match self.is_idle(id) {
-                true => Err(Broken::protocol(what)),
+                true => Err(ConnectionError::protocol(what)),
                 false => Ok(()),
             };
         };
@@ -275,13 +275,13 @@ impl<S> Connection<S> {
 
     fn goaway<H: Handler<Stream = S>>(&mut self, frame: Frame<'_>, handler: &mut H) -> Result {
         if frame.head.stream != 0 {
-            return Err(Broken::protocol("GOAWAY on a stream"));
+            return Err(ConnectionError::protocol("GOAWAY on a stream"));
         }
         let last = frame.payload.get(..4).and_then(frame::number);
         let last = last.ok_or(wrong_size())? & 0x7fff_ffff;
-        let before = self.peer_leaving.replace(last);
+        let before = self.peer_goaway.replace(last);
         if self.role == Role::Client {
-            self.give_up_above(last, before.unwrap_or(WINDOW_MAX as u32), handler);
+            self.reset_streams_above(last, before.unwrap_or(WINDOW_MAX as u32), handler);
         }
         Ok(())
     }
@@ -289,7 +289,12 @@ impl<S> Connection<S> {
     /// Resets the streams above `last`, which the peer will not process. An earlier GOAWAY already
     /// reset those above `before`. Scans the ID range or the stream table, whichever is smaller, so
     /// repeated GOAWAYs cost no more in total than the number of IDs they retire.
-    fn give_up_above<H: Handler<Stream = S>>(&mut self, last: u32, before: u32, handler: &mut H) {
+    fn reset_streams_above<H: Handler<Stream = S>>(
+        &mut self,
+        last: u32,
+        before: u32,
+        handler: &mut H,
+    ) {
         let end = before.min(self.own_next.saturating_sub(1));
         let candidates = end.saturating_sub(last) as usize;
         let over: Vec<u32> = if candidates < self.streams.len() {
@@ -316,7 +321,9 @@ impl<S> Connection<S> {
     /// Handles a frame for a stream that is not open.
     pub(super) fn late(&mut self, id: u32) -> Result {
         if self.is_idle(id) {
-            return Err(Broken::protocol("a frame of a stream that was not opened"));
+            return Err(ConnectionError::protocol(
+                "a frame of a stream that was not opened",
+            ));
         }
         if self.forgotten.contains(&id) {
             return Ok(());
@@ -332,7 +339,7 @@ impl<S> Connection<S> {
 
     fn settings(&mut self, Frame { head, payload }: Frame<'_>) -> Result {
         if head.stream != 0 {
-            return Err(Broken::protocol("SETTINGS on a stream"));
+            return Err(ConnectionError::protocol("SETTINGS on a stream"));
         }
         let (settings, rest) = payload.as_chunks::<6>();
         let is_ack = head.has(flag::ACK);
@@ -347,7 +354,7 @@ impl<S> Connection<S> {
             let value = u32::from_be_bytes([v0, v1, v2, v3]);
             match u16::from_be_bytes([n0, n1]) {
                 setting::INITIAL_WINDOW_SIZE if i64::from(value) > WINDOW_MAX => {
-                    return Err(Broken::window());
+                    return Err(ConnectionError::window());
                 }
                 // If the setting is repeated, the last value wins.
                 setting::INITIAL_WINDOW_SIZE => window = Some(i64::from(value)),
@@ -365,13 +372,15 @@ impl<S> Connection<S> {
         match name {
             setting::HEADER_TABLE_SIZE => self.encoder.set_table_max(value as usize),
             setting::ENABLE_PUSH if value > 1 => {
-                return Err(Broken::protocol("ENABLE_PUSH is neither 0 nor 1"));
+                return Err(ConnectionError::protocol("ENABLE_PUSH is neither 0 nor 1"));
             }
             setting::MAX_CONCURRENT_STREAMS => self.peer_streams_max = value,
             setting::MAX_FRAME_SIZE => {
                 let max = value as usize;
                 if !(PAYLOAD_BYTES_DEFAULT..=PAYLOAD_BYTES_MAX).contains(&max) {
-                    return Err(Broken::protocol("MAX_FRAME_SIZE out of its bounds"));
+                    return Err(ConnectionError::protocol(
+                        "MAX_FRAME_SIZE out of its bounds",
+                    ));
                 }
                 self.peer_payload_max = max.min(PAYLOAD_BYTES_SENT);
             }
@@ -397,11 +406,11 @@ impl<S> Connection<S> {
 fn check_len(head: Head) -> Result<Head> {
     if head.len > PAYLOAD_BYTES_DEFAULT {
         let what = "a frame above the size that was announced";
-        return Err(Broken::new(Code::FRAME_SIZE_ERROR, what));
+        return Err(ConnectionError::new(Code::FRAME_SIZE_ERROR, what));
     }
     Ok(head)
 }
 
-pub(super) fn wrong_size() -> Broken {
-    Broken::new(Code::FRAME_SIZE_ERROR, "a frame of a length it cannot have")
+pub(super) fn wrong_size() -> ConnectionError {
+    ConnectionError::new(Code::FRAME_SIZE_ERROR, "a frame of a length it cannot have")
 }

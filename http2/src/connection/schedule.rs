@@ -6,7 +6,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use super::streams::{SendState, Stream, Streams};
-use crate::error::Broken;
+use crate::error::ConnectionError;
 use crate::frame::{WINDOW_DEFAULT, WINDOW_MAX};
 
 /// The ready queue is purged once its closed streams exceed both this count and its open streams.
@@ -47,10 +47,10 @@ impl Schedule {
     ///
     /// # Errors
     /// A stream's window would exceed 2^31 - 1.
-    pub fn set_initial(&mut self, initial: i64) -> Result<(), Broken> {
+    pub fn set_initial(&mut self, initial: i64) -> Result<(), ConnectionError> {
         let highest = self.raised.last().map_or(0, |(distance, _)| *distance);
         if initial + highest > WINDOW_MAX {
-            return Err(Broken::window());
+            return Err(ConnectionError::window());
         }
         self.initial = initial;
         Ok(())

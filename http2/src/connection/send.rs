@@ -1,7 +1,7 @@
 //! Writes outgoing frames.
 
 use super::streams::{Closed, End, OwnedField, SendState, Stream};
-use super::{Connection, Handler, LEAVING_PING, LIFE_PING, Leaving, Role};
+use super::{Connection, GoAwayState, Handler, KEEPALIVE_PING, Role, SHUTDOWN_PING};
 use crate::error::Code;
 use crate::frame::{self, HEAD_BYTES, Head, WINDOW_MAX, flag, kind};
 use crate::hpack::{Encoder, Field};
@@ -35,7 +35,7 @@ impl<S> Connection<S> {
     /// reached, the peer has sent GOAWAY or stream IDs are exhausted.
     pub fn open(&mut self, user: S, end: bool, fields: impl FnOnce(&mut Block<'_>)) -> Option<u32> {
         let full = self.streams.len() >= self.peer_streams_max as usize;
-        if full || self.peer_leaving.is_some() || i64::from(self.own_next) > WINDOW_MAX {
+        if full || self.peer_goaway.is_some() || i64::from(self.own_next) > WINDOW_MAX {
             return None;
         }
         let id = self.own_next;
@@ -196,27 +196,27 @@ impl<S> Connection<S> {
 
     /// Sends a keepalive PING.
     pub fn ping(&mut self) {
-        self.write_ping(0, LIFE_PING);
+        self.write_ping(0, KEEPALIVE_PING);
     }
 
     /// Starts a graceful shutdown. Open streams run to completion, as do those that the peer opens
     /// before it receives the GOAWAY.
     pub fn leave(&mut self) {
-        if self.leaving == Leaving::No {
-            self.leaving = Leaving::Begun;
+        if self.leaving == GoAwayState::No {
+            self.leaving = GoAwayState::Begun;
             self.write_goaway(WINDOW_MAX as u32, Code::NO_ERROR, b"");
-            self.write_ping(0, LEAVING_PING);
+            self.write_ping(0, SHUTDOWN_PING);
         }
     }
 
     /// Sends the final GOAWAY with `code`.
-    pub fn goodbye(&mut self, code: Code) {
-        self.goodbye_saying(code, b"");
+    pub fn go_away(&mut self, code: Code) {
+        self.go_away_with_debug_data(code, b"");
     }
 
-    /// Like [`Connection::goodbye`], with debug data that the peer may display.
-    pub fn goodbye_saying(&mut self, code: Code, words: &[u8]) {
-        self.leaving = Leaving::Said(self.peer_last);
+    /// Like [`Connection::go_away`], with debug data that the peer may display.
+    pub fn go_away_with_debug_data(&mut self, code: Code, words: &[u8]) {
+        self.leaving = GoAwayState::Said(self.peer_last);
         self.write_goaway(self.peer_last, code, words);
     }
 

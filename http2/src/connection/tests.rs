@@ -99,7 +99,7 @@ impl Side {
         }
     }
 
-    fn hear(&mut self, bytes: &[u8], cut: usize) -> Result<(), Broken> {
+    fn hear(&mut self, bytes: &[u8], cut: usize) -> Result<(), ConnectionError> {
         for piece in bytes.chunks(cut) {
             self.h2.receive(piece, &mut self.notes)?;
         }
@@ -298,7 +298,7 @@ fn leave_is_taken_without_losing_calls_under_way() {
     let second = open(&mut client, "/second", true);
     settle(&mut client, &mut server, usize::MAX);
     assert_eq!(server.notes.opened.len(), 2);
-    assert!(client.h2.is_peer_leaving());
+    assert!(client.h2.has_received_goaway());
     assert!(client.h2.open((), true, |_| {}).is_none());
     assert!(!server.h2.is_finished());
     answer(&mut server, first, vec![1]);

@@ -30,7 +30,7 @@ const LENGTHS: [u8; 257] = [
 const LENGTH_MAX: usize = 30;
 
 /// Codes of up to this many bits decode with a single table lookup.
-const LOOK_BITS: usize = 8;
+const LOOKUP_BITS: usize = 8;
 
 struct Tables {
     /// Symbols in the order of their codes.
@@ -40,7 +40,7 @@ struct Tables {
     offset: [u16; LENGTH_MAX + 2],
     codes: [u32; 257],
     /// Symbol and code length, indexed by the next input bits. Length 0 means a longer code.
-    look: [(u8, u8); 1 << LOOK_BITS],
+    look: [(u8, u8); 1 << LOOKUP_BITS],
 }
 
 const fn tables() -> Tables {
@@ -49,7 +49,7 @@ const fn tables() -> Tables {
         first: [0; LENGTH_MAX + 2],
         offset: [0; LENGTH_MAX + 2],
         codes: [0; 257],
-        look: [(0, 0); 1 << LOOK_BITS],
+        look: [(0, 0); 1 << LOOKUP_BITS],
     };
     let mut code = 0u32;
     let mut at = 0;
@@ -63,8 +63,8 @@ const fn tables() -> Tables {
             if LENGTHS[symbol] as usize == len {
                 t.symbols[at] = symbol as u16;
                 t.codes[symbol] = code;
-                if len <= LOOK_BITS {
-                    let shift = LOOK_BITS - len;
+                if len <= LOOKUP_BITS {
+                    let shift = LOOKUP_BITS - len;
                     let mut i = 0;
                     while i < 1 << shift {
                         t.look[((code as usize) << shift) + i] = (symbol as u8, len as u8);
@@ -106,7 +106,7 @@ pub(super) fn decode(input: &[u8], out: &mut Vec<u8>) -> Result<(), Malformed> {
         } else {
             ((bits << (32 - have)) as u32) | (u32::MAX >> have)
         };
-        let (symbol, len) = TABLES.look[(next >> (32 - LOOK_BITS)) as usize];
+        let (symbol, len) = TABLES.look[(next >> (32 - LOOKUP_BITS)) as usize];
         let (symbol, len) = match len {
             0 => long(next),
             len => (u16::from(symbol), usize::from(len)),
@@ -122,9 +122,9 @@ pub(super) fn decode(input: &[u8], out: &mut Vec<u8>) -> Result<(), Malformed> {
     }
 }
 
-/// Decodes a code longer than `LOOK_BITS` from the high bits of `next`. Returns symbol and length.
+/// Decodes a code longer than `LOOKUP_BITS` from the high bits of `next`. Returns symbol and length.
 fn long(next: u32) -> (u16, usize) {
-    let mut len = LOOK_BITS + 1;
+    let mut len = LOOKUP_BITS + 1;
     while len < LENGTH_MAX {
         let count = u32::from(TABLES.offset[len + 1] - TABLES.offset[len]);
         let code = next >> (32 - len);

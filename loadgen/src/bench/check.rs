@@ -10,7 +10,7 @@ use proto::etcdserverpb::request_op::Request;
 
 use crate::client::{Channel, Status, calls};
 
-const TOLD_MAX: usize = 20;
+const REPORTED_FAULTS_MAX: usize = 20;
 
 const READ_AT_ONCE: usize = 100;
 
@@ -48,7 +48,7 @@ impl Check {
     pub fn fault(&self, text: String) {
         self.count.set(self.count.get() + 1);
         let mut faults = self.faults.borrow_mut();
-        if faults.len() < TOLD_MAX {
+        if faults.len() < REPORTED_FAULTS_MAX {
             faults.push(text);
         }
     }

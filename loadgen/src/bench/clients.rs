@@ -26,7 +26,7 @@ use crate::progress::Stop;
 const IN_FLIGHT_MAX: usize = 20_000;
 
 /// Interval for polling the stop flag while nothing is due.
-const LISTEN_EVERY: Duration = Duration::from_millis(100);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Due time of a client's current operation, if any.
 type Due = Rc<Cell<Option<Instant>>>;
@@ -96,7 +96,7 @@ impl<S: Source> Clients<S> {
     }
 
     /// Number of queued and in-flight operations.
-    fn on_their_way(&self) -> usize {
+    fn outstanding(&self) -> usize {
         // A woken client counts as idle until it dequeues its operation.
         self.queue.borrow().len() + self.count() - self.idle.get()
     }
@@ -110,7 +110,7 @@ impl<S: Source> Clients<S> {
         self.making.borrow_mut().push(due.clone());
         let (ours, mut tasks) = (self.clone(), self.tasks.borrow_mut());
         if closed {
-            tasks.spawn_local(async move { ours.go_round(client, &due).await });
+            tasks.spawn_local(async move { ours.run_closed_loop(client, &due).await });
         } else {
             // Idle until its first poll dequeues an operation.
             self.idle.set(self.idle.get() + 1);
@@ -124,7 +124,7 @@ impl<S: Source> Clients<S> {
         }
     }
 
-    async fn go_round(&self, mut client: S::Client, making: &Due) {
+    async fn run_closed_loop(&self, mut client: S::Client, making: &Due) {
         while !self.stopping.get() {
             self.make(&mut client, Instant::now(), making).await;
         }
@@ -197,14 +197,14 @@ impl<S: Source> Clients<S> {
                 return Ok(Driven::ToTheEnd);
             }
             // Operations may be minutes apart, so poll for Ctrl-C in between.
-            while Instant::now() + LISTEN_EVERY < start + due {
-                timer.until(Instant::now() + LISTEN_EVERY).await?;
+            while Instant::now() + STOP_POLL_INTERVAL < start + due {
+                timer.until(Instant::now() + STOP_POLL_INTERVAL).await?;
                 if stop.is_set() {
                     return Ok(Driven::ToTheEnd);
                 }
             }
             timer.until(start + due).await?;
-            if behind_max.is_some_and(|most| self.on_their_way() > most) {
+            if behind_max.is_some_and(|most| self.outstanding() > most) {
                 let text = "given up: the answers fell ever further behind";
                 self.fail_queue(&Status::new(Status::CANCELLED, text));
                 return Ok(Driven::GivenUp(Instant::now()));

@@ -17,7 +17,7 @@ use crate::server_process::{Usage, Watcher};
 pub(crate) const LAST_LIMIT: Duration = Duration::from_secs(10);
 
 /// Interval for sampling the server processes and polling for Ctrl-C.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) struct Session<S> {
     source: Rc<S>,
@@ -156,7 +156,7 @@ impl<S: Source> Session<S> {
             }
             let next = if begun { start + when.duration } else { start };
             let left = next.saturating_duration_since(now);
-            tokio::time::sleep(left.min(LOOK_EVERY)).await;
+            tokio::time::sleep(left.min(SAMPLE_INTERVAL)).await;
         }
     }
 }

@@ -23,17 +23,17 @@ const READ_LIMIT: Duration = Duration::from_secs(10);
 type Ready = tokio::sync::oneshot::Sender<Result<(), Status>>;
 
 #[derive(Default)]
-struct Told {
+struct WatchState {
     /// The revision of each received event.
     revisions: RefCell<Vec<i64>>,
     newest: Cell<i64>,
     news: Notify,
 }
 
-impl From<i64> for Told {
+impl From<i64> for WatchState {
     /// Initial state of a watcher that starts after revision `now`.
-    fn from(now: i64) -> Told {
-        let told = Told::default();
+    fn from(now: i64) -> WatchState {
+        let told = WatchState::default();
         told.newest.set(now);
         told
     }
@@ -42,7 +42,7 @@ impl From<i64> for Told {
 #[derive(Default)]
 pub(super) struct Watchers {
     tasks: JoinSet<()>,
-    told: Vec<Rc<Told>>,
+    told: Vec<Rc<WatchState>>,
     from: i64,
     slot: Option<Rc<Slot>>,
 }
@@ -67,7 +67,10 @@ impl Watchers {
             watchers.slot.get_or_insert_with(|| slot.clone());
             let now = newest(&slot).await?;
             watchers.from = watchers.from.max(now + 1);
-            let told: Vec<_> = watches.iter().map(|_| Rc::new(Told::from(now))).collect();
+            let told: Vec<_> = watches
+                .iter()
+                .map(|_| Rc::new(WatchState::from(now)))
+                .collect();
             watchers.told.extend_from_slice(&told);
             let (ready, is_ready) = tokio::sync::oneshot::channel();
             let (shared, record) = (shared.clone(), record.clone());
@@ -155,7 +158,7 @@ async fn watch(
     shared: &Shared,
     record: &Record,
     slot: &Slot,
-    told: &[Rc<Told>],
+    told: &[Rc<WatchState>],
     ready: &mut Option<Ready>,
 ) -> Status {
     let broke = follow(shared, record, slot, told, ready).await;
@@ -167,12 +170,12 @@ async fn follow(
     shared: &Shared,
     record: &Record,
     slot: &Slot,
-    told: &[Rc<Told>],
+    told: &[Rc<WatchState>],
     ready: &mut Option<Ready>,
 ) -> Result<(), Status> {
     let (load, channel) = (&shared.load, slot.channel().await?);
     let (key, range_end) = Keys::new(load.key_space, 1, load.key_size, 0).whole();
-    let create = |told: &Told| pb::WatchCreateRequest {
+    let create = |told: &WatchState| pb::WatchCreateRequest {
         key: key.clone(),
         range_end: range_end.clone(),
         start_revision: told.newest.get() + 1,

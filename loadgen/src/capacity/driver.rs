@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use proto::etcdserverpb as pb;
 use tokio::task::{AbortHandle, spawn_local};
 
-use super::objective::Held;
+use super::objective::Trial;
 use super::search::Load;
 use super::workload::{PREFIX, Workload};
 use crate::bench::clients::{Called, Caller, Source};
@@ -85,7 +85,7 @@ async fn fill(channel: &Channel, pairs: Vec<pb::PutRequest>) -> Result<(), Statu
 }
 
 impl Load for Driver {
-    async fn hold(&mut self, rate: f64, span: Duration) -> Result<Held, String> {
+    async fn hold(&mut self, rate: f64, span: Duration) -> Result<Trial, String> {
         let when = When {
             schedule: &Schedule::Rate(rate),
             clients: 0,
@@ -103,7 +103,7 @@ impl Load for Driver {
             .session
             .hold(&record, &when, &what, self.stop, &progress);
         let outcome = outcome.await.map_err(|status| status.to_string())?;
-        Ok(Held::of(rate, &outcome))
+        Ok(Trial::of(rate, &outcome))
     }
 }
 

@@ -42,7 +42,7 @@ impl Objective {
         &self.text
     }
 
-    pub fn is_met(&self, held: &Held) -> bool {
+    pub fn is_met(&self, held: &Trial) -> bool {
         let errors = held.errors_total() as f64 / held.operations().max(1) as f64;
         let is_met = |limit: &Limit| match *limit {
             Limit::Latency(quantile, most) => {
@@ -86,7 +86,7 @@ const BUSY: f64 = 0.8;
 const LATE_NS: u64 = 5_000_000;
 
 #[derive(Clone, Debug)]
-pub struct Held {
+pub struct Trial {
     /// Target operations per second.
     pub rate: f64,
     pub seconds: f64,
@@ -101,10 +101,10 @@ pub struct Held {
     pub server: Option<Usage>,
 }
 
-impl Held {
+impl Trial {
     #[cfg(test)]
-    pub fn new(rate: f64) -> Held {
-        Held {
+    pub fn new(rate: f64) -> Trial {
+        Trial {
             rate,
             seconds: 0.0,
             latencies: crate::measured::histogram(),
@@ -116,8 +116,8 @@ impl Held {
         }
     }
 
-    pub fn of(rate: f64, outcome: &Outcome) -> Held {
-        Held {
+    pub fn of(rate: f64, outcome: &Outcome) -> Trial {
+        Trial {
             rate,
             seconds: outcome.measured.as_secs_f64(),
             latencies: outcome.record.all(),
@@ -143,7 +143,7 @@ impl Held {
     }
 
     /// Whether the generator may have been the bottleneck.
-    pub fn is_own_limit(&self) -> bool {
+    pub fn is_client_bound(&self) -> bool {
         self.is_late() || self.own_us as f64 / 1e6 > self.seconds * BUSY
     }
 }

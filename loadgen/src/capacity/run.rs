@@ -3,7 +3,7 @@
 use super::Args;
 use super::driver::Driver;
 use super::question::spare;
-use super::search::{Plan, Searched, search};
+use super::search::{Plan, SearchResult, search};
 use super::workload::{Name, Workload};
 use crate::client::Status;
 use crate::kubernetes::model::Model;
@@ -14,7 +14,7 @@ pub struct Found {
     pub name: Name,
     /// For the kubernetes workload, the average.
     pub value_bytes: usize,
-    pub searched: Searched,
+    pub searched: SearchResult,
 }
 
 impl Found {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::objective::{Held, Objective};
+use super::objective::{Objective, Trial};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
@@ -17,9 +17,9 @@ pub struct Plan {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Searched {
+pub struct SearchResult {
     /// Every trial in order, and whether it met the objective.
-    pub steps: Vec<(Held, bool)>,
+    pub steps: Vec<(Trial, bool)>,
     /// Index into `steps` of the highest rate sustained for the full hold time.
     pub found: Option<usize>,
 }
@@ -31,13 +31,13 @@ const LOWER: f64 = 0.9;
 /// Maximum attempts per rate when the generator itself lags.
 const TRIES: u32 = 2;
 
-impl Searched {
+impl SearchResult {
     /// The highest sustained rate in operations per second, or 0 if none.
     pub fn rate(&self) -> f64 {
         self.answer().map_or(0.0, |held| held.rate)
     }
 
-    pub fn answer(&self) -> Option<&Held> {
+    pub fn answer(&self) -> Option<&Trial> {
         self.found.map(|at| &self.steps[at].0)
     }
 
@@ -68,7 +68,7 @@ impl Searched {
 
     /// Whether the generator may have capped the result: it was saturated at the final rate or at
     /// the lowest failing rate above it.
-    pub fn is_own_limit(&self) -> bool {
+    pub fn is_client_bound(&self) -> bool {
         let unmet = self.steps.iter().filter(|(_, is_met)| !is_met);
         let above = unmet.map(|(held, _)| held).filter(|h| h.rate > self.rate());
         // For a retried rate, use the last attempt.
@@ -76,7 +76,7 @@ impl Searched {
         self.answer()
             .into_iter()
             .chain(lowest)
-            .any(Held::is_own_limit)
+            .any(Trial::is_client_bound)
     }
 }
 
@@ -85,8 +85,8 @@ pub async fn search(
     objective: &Objective,
     plan: Plan,
     is_over: impl Fn() -> bool,
-) -> Result<Searched, String> {
-    let mut searched = Searched::default();
+) -> Result<SearchResult, String> {
+    let mut searched = SearchResult::default();
     let (mut met, mut unmet) = (0.0_f64, f64::INFINITY);
     let mut rate = plan.first.min(plan.most);
     while rate >= LEAST && !is_over() {
@@ -127,7 +127,7 @@ pub trait Load {
     ///
     /// # Errors
     /// The load cannot run at all. Failed operations are reported in the result instead.
-    fn hold(&mut self, rate: f64, span: Duration) -> impl Future<Output = Result<Held, String>>;
+    fn hold(&mut self, rate: f64, span: Duration) -> impl Future<Output = Result<Trial, String>>;
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::Args;
-use super::objective::Held;
+use super::objective::Trial;
 use super::question::{answer, spare};
 use super::run::{AllFound, Found};
 use crate::measured::errors_json;
@@ -83,7 +83,11 @@ fn warnings(found: &AllFound) -> Vec<Part> {
         let text = "The search was ended early; this is what was measured until then.";
         warnings.push(Part::Warning(text.to_owned()));
     }
-    for one in found.all.iter().filter(|one| one.searched.is_own_limit()) {
+    for one in found
+        .all
+        .iter()
+        .filter(|one| one.searched.is_client_bound())
+    {
         warnings.push(Part::Warning(format!(
             "In the search of {} this program was at its own limit: the server may take more.",
             one.name
@@ -121,7 +125,7 @@ fn rates(found: &AllFound) -> Table {
 }
 
 fn steps(one: &Found) -> Table {
-    let row = |(held, is_met): &(Held, bool)| {
+    let row = |(held, is_met): &(Trial, bool)| {
         vec![
             format!("{:.0}", held.rate),
             format!("{:.0}", held.seconds),
@@ -176,7 +180,7 @@ fn plots(found: &AllFound) -> Vec<Part> {
     ]
 }
 
-fn step_json(held: &Held, is_met: bool) -> Value {
+fn step_json(held: &Trial, is_met: bool) -> Value {
     json!({
         "rate": held.rate, "seconds": held.seconds, "operations": held.operations(),
         "errors": held.errors_total(), "errors_by_code": errors_json(&held.errors), "met": is_met,
@@ -194,7 +198,7 @@ fn all(args: &Args, found: &AllFound) -> Value {
             "value_bytes": one.value_bytes,
             "operations_per_second": one.searched.rate(),
             "latency_us": one.searched.answer().map(|held| Latency::from(&held.latencies)),
-            "client_was_limit": one.searched.is_own_limit(),
+            "client_was_limit": one.searched.is_client_bound(),
             "client_cpu_seconds": one.own_us() as f64 / 1e6,
             "server_cpu_seconds": one.server().map(|server| server.cpu_us as f64 / 1e6),
             "server_rss_bytes": one.server().map(|server| server.rss_bytes),

@@ -156,7 +156,7 @@ impl Workload {
     pub fn next(&self) -> Call {
         let (values, buffer) = &mut *self.state.borrow_mut();
         let sum: f64 = self.shares.iter().map(|share| share.weight).sum();
-        let mut left = values.chance() * sum;
+        let mut left = values.random_fraction() * sum;
         let at = self.shares.iter().position(|share| {
             left -= share.weight;
             left < 0.0

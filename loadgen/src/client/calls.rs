@@ -159,7 +159,7 @@ impl Values {
     }
 
     /// Returns a random number in `[0, 1)`.
-    pub fn chance(&mut self) -> f64 {
+    pub fn random_fraction(&mut self) -> f64 {
         self.random.random()
     }
 }

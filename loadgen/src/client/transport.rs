@@ -193,7 +193,7 @@ impl Transport {
 
     pub(super) fn broken(&self) -> Option<Status> {
         let broken = self.broken.borrow().clone();
-        let leaving = || self.h2.borrow().is_peer_leaving();
+        let leaving = || self.h2.borrow().has_received_goaway();
         broken.or_else(|| leaving().then(|| Status::unavailable(LEAVING)))
     }
 
@@ -242,7 +242,7 @@ impl Transport {
 
     /// Starts queued calls up to the server's concurrent stream limit.
     fn open_waiting(&self, h2: &mut Connection<Rc<Call>>) {
-        if h2.is_peer_leaving() {
+        if h2.has_received_goaway() {
             return self.refuse_waiting(&Status::unavailable(LEAVING));
         }
         while h2.has_room() {

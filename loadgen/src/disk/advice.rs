@@ -4,7 +4,7 @@
 use std::io;
 use std::path::Path;
 
-use tuning::{DurableWrites, Lanes, Profile, Raft, Told};
+use tuning::{DeviceInfo, DurableWrites, Lanes, Profile, Raft};
 
 use super::case::{Case, Pattern};
 use super::plan::GROUPED;
@@ -31,7 +31,7 @@ pub fn advise(results: &Results, timeouts: Option<Timeouts>) -> Option<Advice> {
     let durable = patterns
         .iter()
         .find_map(|pattern| results.alone(*pattern))?;
-    let told = Told {
+    let told = DeviceInfo {
         rotational: results.device.rotational,
         is_virtual: results.device.kind.is_virtual(),
     };

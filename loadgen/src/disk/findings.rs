@@ -13,7 +13,7 @@ use crate::machine::device::{Device, Kind};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Gravity {
+pub enum Severity {
     Note,
     /// Investigate before trusting the disk.
     Warning,
@@ -24,7 +24,7 @@ pub enum Gravity {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
     pub name: &'static str,
-    pub gravity: Gravity,
+    pub gravity: Severity,
     pub text: String,
 }
 
@@ -50,12 +50,16 @@ pub fn find(results: &Results, stalls: &Stalls) -> Vec<Finding> {
     found.extend(throttled(results));
     found.extend(few(results));
     let complaint = results.attention().complaint();
-    found.extend(complaint.map(|text| finding("busy-processors", Gravity::Warning, text)));
+    found.extend(complaint.map(|text| finding("busy-processors", Severity::Warning, text)));
     if device.needs_flushes() {
         let text = "the write cache is on and a write cannot be forced through it (no FUA): each \
                     sync costs a write and a flush of the whole cache, and everything rests on the \
                     flush being honest";
-        found.push(finding("cache-without-fua", Gravity::Note, text.to_owned()));
+        found.push(finding(
+            "cache-without-fua",
+            Severity::Note,
+            text.to_owned(),
+        ));
     }
     found.extend(stalled(stalls));
     for failure in results
@@ -64,20 +68,20 @@ pub fn find(results: &Results, stalls: &Stalls) -> Vec<Finding> {
         .filter(|failure| !failure.is_unsupported)
     {
         let text = format!("{} failed: {}", failure.case, failure.why);
-        found.push(finding("failed", Gravity::Unfit, text));
+        found.push(finding("failed", Severity::Unfit, text));
     }
     found.extend(
         results
             .exhaustion
             .iter()
             .filter(|one| one.fell_at.is_some())
-            .map(|one| finding("exhausted", Gravity::Warning, one.to_string())),
+            .map(|one| finding("exhausted", Severity::Warning, one.to_string())),
     );
     found.sort_by_key(|finding| std::cmp::Reverse(finding.gravity));
     found
 }
 
-fn finding(name: &'static str, gravity: Gravity, text: String) -> Finding {
+fn finding(name: &'static str, gravity: Severity, text: String) -> Finding {
     Finding {
         name,
         gravity,
@@ -88,7 +92,7 @@ fn finding(name: &'static str, gravity: Gravity, text: String) -> Finding {
 fn no_medium(device: &Device) -> Option<Finding> {
     let text = "the directory is in memory: nothing there survives a power cut";
     let is_memory = device.kind == Kind::Memory;
-    is_memory.then(|| finding("in-memory", Gravity::Unfit, text.to_owned()))
+    is_memory.then(|| finding("in-memory", Severity::Unfit, text.to_owned()))
 }
 
 fn fastest(results: &Results) -> Option<(&Measurement, Duration)> {
@@ -121,17 +125,17 @@ fn too_fast(results: &Results) -> Option<Finding> {
         // `rotational` is unreliable for virtual devices, so trust it only for SCSI.
         Kind::Scsi if device.rotational == Some(true) => (
             TURN,
-            Gravity::Warning,
+            Severity::Warning,
             "a platter does not turn that fast: a cache answered",
         ),
         Kind::Scsi => (
             SATA_FLUSH,
-            Gravity::Warning,
+            Severity::Warning,
             "a flush over SATA takes longer",
         ),
         _ => (
             WIRE,
-            Gravity::Unfit,
+            Severity::Unfit,
             "no device answers that fast: the sync reaches none",
         ),
     };
@@ -157,7 +161,7 @@ fn no_difference(results: &Results) -> Option<Finding> {
              {unsynced:.1} us without): it does nothing (eatmydata, or a file system that ignores \
              it)"
         );
-        return Some(finding("sync-does-nothing", Gravity::Unfit, text));
+        return Some(finding("sync-does-nothing", Severity::Unfit, text));
     }
     let (synced, unsynced) = (
         median(Pattern::DirectDsync)?,
@@ -172,12 +176,12 @@ fn no_difference(results: &Results) -> Option<Finding> {
          the device says that its cache must be flushed: either the cache outlives a power cut (a \
          capacitor, a battery) or the flush is a lie. `stoa-loadgen disk power-cut` tells which"
     );
-    Some(finding("sync-costs-nothing", Gravity::Warning, text))
+    Some(finding("sync-costs-nothing", Severity::Warning, text))
 }
 
 fn throttled(results: &Results) -> Option<Finding> {
     let measured = results.alone(Pattern::DirectDsync)?;
-    if !measured.durable().comes_in_bursts() {
+    if !measured.durable().is_throttled() {
         return None;
     }
     let text = format!(
@@ -187,7 +191,7 @@ fn throttled(results: &Results) -> Option<Finding> {
         measured.quantile(0.5).as_secs_f64() * 1e6,
         measured.per_second()
     );
-    Some(finding("bursts", Gravity::Warning, text))
+    Some(finding("bursts", Severity::Warning, text))
 }
 
 /// Flags samples so small that p99 is just the maximum.
@@ -202,7 +206,7 @@ fn few(results: &Results) -> Option<Finding> {
             "only {least} operations were measured of a pattern that the verdict rests on, so that \
              p99 is about the slowest: give more time with --duration"
         );
-        finding("few-operations", Gravity::Note, text)
+        finding("few-operations", Severity::Note, text)
     })
 }
 
@@ -213,7 +217,7 @@ fn mount(device: &Device) -> Option<Finding> {
         .split(',')
         .find(|option| dangerous.contains(option))?;
     let text = format!("mounted with {found}: a sync does not flush the device's cache");
-    Some(finding("no-barriers", Gravity::Unfit, text))
+    Some(finding("no-barriers", Severity::Unfit, text))
 }
 
 fn stalled(stalls: &Stalls) -> Option<Finding> {
@@ -229,8 +233,8 @@ fn stalled(stalls: &Stalls) -> Option<Finding> {
         counts.over_10ms, counts.over_100ms, counts.over_1000ms
     );
     let gravity = match counts.over_100ms {
-        0 => Gravity::Note,
-        _ => Gravity::Warning,
+        0 => Severity::Note,
+        _ => Severity::Warning,
     };
     Some(finding("stalls", gravity, text))
 }

@@ -2,7 +2,7 @@
 
 use super::advice::{self, Advice};
 use super::case::Pattern;
-use super::findings::{self, Finding, Gravity};
+use super::findings::{self, Finding, Severity};
 use super::results::Results;
 use super::stalls::{self, Stalls};
 use super::timeouts::{self, Timeouts};
@@ -39,7 +39,7 @@ impl Judged {
     /// if inconclusive: one bad metric is enough to fail a disk, but an interrupted run cannot pass
     /// it with metrics missing.
     pub fn class(&self) -> Option<Class> {
-        let is_unfit = |finding: &Finding| finding.gravity == Gravity::Unfit;
+        let is_unfit = |finding: &Finding| finding.gravity == Severity::Unfit;
         if self.findings.iter().any(is_unfit) {
             return Some(Class::Unfit);
         }
@@ -72,7 +72,7 @@ impl Judged {
         let loss = self
             .findings
             .iter()
-            .find(|finding| finding.gravity == Gravity::Unfit);
+            .find(|finding| finding.gravity == Severity::Unfit);
         if let Some(finding) = loss {
             return finding.text.clone();
         }

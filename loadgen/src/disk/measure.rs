@@ -217,7 +217,7 @@ fn drive(
     let (block, depth) = (case.block_bytes, case.depth);
     let places: &mut dyn Iterator<Item = u64> = match case.pattern {
         Pattern::AppendFdatasync => &mut once(block, bytes),
-        Pattern::RandomRead | Pattern::RandomWrite => &mut anywhere(block, bytes),
+        Pattern::RandomRead | Pattern::RandomWrite => &mut random_offsets(block, bytes),
         _ => &mut round(block, bytes),
     };
     let shape = match case.pattern {
@@ -253,7 +253,7 @@ pub fn round(block: usize, bytes: u64) -> impl Iterator<Item = u64> {
 }
 
 /// Random block offsets below `bytes`.
-fn anywhere(block: usize, bytes: u64) -> impl Iterator<Item = u64> {
+fn random_offsets(block: usize, bytes: u64) -> impl Iterator<Item = u64> {
     let block = block as u64;
     let mut random = SmallRng::seed_from_u64(SEED);
     std::iter::repeat_with(move || random.random_range(0..(bytes / block).max(1)) * block)

@@ -80,7 +80,7 @@ pub fn write(args: &WriteArgs) -> io::Result<ExitCode> {
     let stop = Stop::listen()?;
     let place = record::place(&args.dir)?;
     // Connect first, so that a failure leaves the previous run's records intact.
-    let mut observer = wire::Told::connect(args.observer)?;
+    let mut observer = wire::ObserverClient::connect(args.observer)?;
     let (run, mut medium) = record::create(&args.dir, args.sync)?;
     observer.begin(run, &place)?;
     say(&format!(

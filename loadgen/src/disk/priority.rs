@@ -11,7 +11,7 @@ use super::case::{Case, Pattern};
 const WAITED_MOST: f64 = 0.05;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, serde::Serialize)]
-pub struct Attention {
+pub struct CpuContention {
     /// Whether the threads had real-time priority.
     pub is_realtime: bool,
     /// Fraction of time spent waiting for a CPU, if known.
@@ -34,7 +34,7 @@ pub fn set(is_realtime: bool) -> bool {
 }
 
 /// Whether the case's threads block on each write and can therefore use real-time priority.
-pub fn may_run_first(case: &Case) -> bool {
+pub fn can_use_realtime(case: &Case) -> bool {
     case.depth == 1 || case.pattern == Pattern::Etcd
 }
 
@@ -70,7 +70,7 @@ fn waited() -> Option<Duration> {
         .map(Duration::from_nanos)
 }
 
-impl Attention {
+impl CpuContention {
     pub fn complaint(&self) -> Option<String> {
         let waited = self.waited.filter(|share| *share > WAITED_MOST)?;
         let advice = match self.is_realtime {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::case::{Case, Pattern};
 use super::exhaust::Exhaustion;
 use super::measure::Measurement;
-use super::priority::Attention;
+use super::priority::CpuContention;
 use crate::machine::device::Device;
 
 /// A case that could not be measured.
@@ -22,7 +22,7 @@ pub struct Failure {
 
 /// Errors that indicate a disk or file system fault. Any other only means that the pattern cannot
 /// be measured on this system.
-const OF_THE_DISK: [i32; 10] = [
+const DISK_ERRNOS: [i32; 10] = [
     libc::EIO,
     libc::EROFS,
     libc::ENODATA,
@@ -57,7 +57,7 @@ impl Failure {
                 let kinds = [io::ErrorKind::WriteZero, io::ErrorKind::InvalidData, system];
                 kinds.contains(&error.kind())
             },
-            |number| OF_THE_DISK.contains(&number),
+            |number| DISK_ERRNOS.contains(&number),
         );
         Failure {
             case,
@@ -100,7 +100,7 @@ impl Results {
 
     /// The second highest per-measurement maximum among durable writes without background load. The
     /// highest is ignored because it may be a machine pause.
-    pub fn longest_but_one(&self) -> Option<Duration> {
+    pub fn second_longest(&self) -> Option<Duration> {
         let all = self.measurements.iter().chain(&self.again);
         let alone = all.filter(|one| one.case.pattern.is_durable() && !one.case.background);
         let mut longest: Vec<Duration> = alone.map(Measurement::max).collect();
@@ -108,14 +108,14 @@ impl Results {
         longest.iter().rev().nth(1).copied()
     }
 
-    pub fn attention(&self) -> Attention {
+    pub fn attention(&self) -> CpuContention {
         let all = self.measurements.iter().chain(&self.again);
         let durable = all.filter(|m| m.case.pattern.is_durable());
         let one_by_one = durable.filter(|m| m.case.depth == 1 && m.case.logs == 1);
         let known: Vec<_> = one_by_one.filter_map(|m| m.recorder.waited).collect();
         let waited: f64 = known.iter().map(|(waited, _)| waited.as_secs_f64()).sum();
         let ran: f64 = known.iter().map(|(_, ran)| ran.as_secs_f64()).sum();
-        Attention {
+        CpuContention {
             is_realtime: self.is_realtime,
             waited: (ran > 0.0).then(|| waited / ran),
         }

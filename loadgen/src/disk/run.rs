@@ -118,18 +118,18 @@ fn all_cases(
             break;
         }
         if number >= plan.essential && run.done >= total * (looks + 1) / plan.looks {
-            run.look_again(plan);
+            run.repeat_key_cases(plan);
             looks += 1;
         }
         if let Some(measured) = run.measure(case, plan.time(case)) {
             run.results.measurements.push(measured);
         }
     }
-    run.look_again(plan);
+    run.repeat_key_cases(plan);
 }
 
 impl Run<'_> {
-    fn look_again(&mut self, plan: &Plan) {
+    fn repeat_key_cases(&mut self, plan: &Plan) {
         for case in &plan.again {
             let measured = self.measure(case, plan.time_again(case));
             self.results.again.extend(measured);
@@ -146,7 +146,7 @@ impl Run<'_> {
         self.progress.say(&format!("{dir}: {case}"));
         if self.settings.is_realtime {
             // Permission was already checked at startup.
-            priority::set(priority::may_run_first(case));
+            priority::set(priority::can_use_realtime(case));
         }
         let measured = measure::run(self.work, case, &Stretch { zero, length, stop });
         self.done += length;

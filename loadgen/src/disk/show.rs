@@ -6,7 +6,7 @@ mod plots;
 use std::time::Duration;
 
 use super::case::{Case, Pattern};
-use super::findings::Gravity;
+use super::findings::Severity;
 use super::json;
 use super::judged::Judged;
 use super::measure::Measurement;
@@ -92,8 +92,8 @@ fn summary(disk: &Judged, several: bool, parts: &mut Vec<Part>) {
     }
     for finding in &disk.findings {
         parts.push(match finding.gravity {
-            Gravity::Note => Part::Text(sentence(&finding.text)),
-            Gravity::Warning | Gravity::Unfit => Part::Warning(sentence(&finding.text)),
+            Severity::Note => Part::Text(sentence(&finding.text)),
+            Severity::Warning | Severity::Unfit => Part::Warning(sentence(&finding.text)),
         });
     }
     let servers = [("etcd", &disk.etcd), ("Stoa", &disk.stoa)];

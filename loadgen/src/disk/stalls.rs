@@ -82,7 +82,7 @@ pub fn find<'a>(measurements: impl IntoIterator<Item = &'a Measurement>) -> Stal
     };
     Stalls {
         counts: count(&stretches),
-        every_seconds: rhythm(&stretches),
+        every_seconds: period(&stretches),
         marked: longest.into_iter().map(mark).collect(),
     }
 }
@@ -110,7 +110,7 @@ fn joined(slow: &[Slow]) -> Vec<Slow> {
 
 /// Returns the mean interval in seconds if the stalls are periodic. Back-to-back stalls do not
 /// qualify: they just indicate a slow disk.
-fn rhythm(stretches: &[Slow]) -> Option<f64> {
+fn period(stretches: &[Slow]) -> Option<f64> {
     if stretches.len() < RHYTHM_LEAST {
         return None;
     }

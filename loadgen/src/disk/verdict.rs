@@ -129,7 +129,7 @@ pub fn by_etcd(results: &Results) -> Option<Judgement> {
         .block(128 << 10)
         .depth(8);
     let stream = results.get(stream);
-    let longest = results.longest_but_one();
+    let longest = results.second_longest();
     let mut needs = vec![
         least(
             "synced writes, one at a time",

@@ -41,7 +41,7 @@ pub fn present(answer: pb::TxnResponse) -> Option<mvccpb::KeyValue> {
 }
 
 /// `GET` of one object. The apiserver's reads are always linearizable.
-pub async fn get(line: &Line, key: &Bytes) -> Result<pb::RangeResponse, Status> {
+pub async fn get(line: &LazyChannel, key: &Bytes) -> Result<pb::RangeResponse, Status> {
     let request = pb::RangeRequest {
         key: key.clone(),
         limit: 1,
@@ -52,14 +52,14 @@ pub async fn get(line: &Line, key: &Bytes) -> Result<pb::RangeResponse, Status> 
 }
 
 /// Fetches the current revision, the minimum for a consistent read that starts now.
-pub async fn fresh(line: &Line, prefix: &'static str) -> Result<i64, Status> {
+pub async fn fresh(line: &LazyChannel, prefix: &'static str) -> Result<i64, Status> {
     let key = Bytes::from_static(prefix.as_bytes());
     Ok(revision(get(line, &key).await?.header.as_ref()))
 }
 
 /// Reads one page of a list, starting at `key`. A `revision` of 0 means the current one.
 pub async fn page(
-    line: &Line,
+    line: &LazyChannel,
     prefix: &str,
     key: Bytes,
     revision: i64,
@@ -75,7 +75,7 @@ pub async fn page(
         .await
 }
 
-pub async fn count(line: &Line, prefix: &'static str) -> Result<i64, Status> {
+pub async fn count(line: &LazyChannel, prefix: &'static str) -> Result<i64, Status> {
     let request = pb::RangeRequest {
         key: Bytes::from_static(prefix.as_bytes()),
         range_end: prefix_end(prefix),
@@ -142,7 +142,7 @@ pub fn has_progress(version: &str) -> bool {
 
 pub const CALL_LIMIT: Duration = Duration::from_secs(60);
 
-pub struct Line {
+pub struct LazyChannel {
     options: Options,
     number: usize,
     channel: RefCell<Option<Channel>>,
@@ -150,10 +150,10 @@ pub struct Line {
     dialling: Mutex<()>,
 }
 
-impl Line {
+impl LazyChannel {
     /// Creates a lazy connection to the endpoint that `number` selects round-robin.
-    pub fn new(options: &Options, number: usize) -> Line {
-        Line {
+    pub fn new(options: &Options, number: usize) -> LazyChannel {
+        LazyChannel {
             options: options.clone(),
             number,
             channel: RefCell::default(),
@@ -214,7 +214,7 @@ pub struct Write {
 enum Attempt {
     Done(i64),
     /// The compare failed. Holds the object's current revision, or 0 if it does not exist.
-    Passed(i64),
+    Conflict(i64),
 }
 
 impl Write {
@@ -242,7 +242,7 @@ impl Write {
         }
     }
 
-    async fn attempt(&self, line: &Line) -> Result<Attempt, Status> {
+    async fn attempt(&self, line: &LazyChannel) -> Result<Attempt, Status> {
         let request = self.request();
         let answer = line
             .call(async |channel| channel.txn(&request).await)
@@ -254,15 +254,15 @@ impl Write {
         if self.verb == Verb::Create {
             let found = get(line, &self.key).await?;
             let present = found.kvs.first().map_or(0, |kv| kv.mod_revision);
-            return Ok(Attempt::Passed(present));
+            return Ok(Attempt::Conflict(present));
         }
         let present = present(answer).map_or(0, |kv| kv.mod_revision);
-        Ok(Attempt::Passed(present))
+        Ok(Attempt::Conflict(present))
     }
 
     /// Performs the write with retries. Returns the resulting revision, or `None` if it gave up or
     /// the object no longer exists.
-    pub async fn run(mut self, line: &Line, record: &Record) -> Option<i64> {
+    pub async fn run(mut self, line: &LazyChannel, record: &Record) -> Option<i64> {
         record.sent(self.due);
         let mut wait = WAIT;
         // Set after an error, since the write may or may not have been applied.
@@ -276,7 +276,7 @@ impl Write {
                     record.took(Kind::Write(self.verb), self.resource, self.due);
                     return Some(revision);
                 }
-                Ok(Attempt::Passed(present)) => {
+                Ok(Attempt::Conflict(present)) => {
                     record.bump(|measured| &mut measured.conflicts);
                     let is_there = present > 0;
                     let is_ours = match self.verb {

@@ -10,7 +10,7 @@ use tokio::sync::Mutex;
 use tokio::task::{AbortHandle, spawn_local};
 
 use super::Args;
-use super::api::{self, CALL_LIMIT, Line};
+use super::api::{self, CALL_LIMIT, LazyChannel};
 use super::cache::{Cache, Counts};
 use super::model::{EVENT_LEASE_OBJECTS, EVENT_LEASE_SECONDS, EVENT_TTL, Resource};
 use super::record::{Kind, Record};
@@ -26,7 +26,7 @@ struct EventLease {
 }
 
 pub struct Apiserver {
-    lines: Vec<Rc<Line>>,
+    lines: Vec<Rc<LazyChannel>>,
     caches: RefCell<Vec<Rc<Cache>>>,
     tasks: RefCell<Vec<AbortHandle>>,
     /// Whether the caches are filled and clients are routed here.
@@ -46,7 +46,7 @@ impl Apiserver {
         record: &Rc<Record>,
     ) -> Rc<Apiserver> {
         // All connections of an apiserver use the same endpoint.
-        let line = |_| Rc::new(Line::new(options, number));
+        let line = |_| Rc::new(LazyChannel::new(options, number));
         Rc::new(Apiserver {
             lines: Resource::ALL.iter().map(line).collect(),
             caches: RefCell::default(),
@@ -60,7 +60,7 @@ impl Apiserver {
         })
     }
 
-    pub fn line(&self, resource: Resource) -> &Rc<Line> {
+    pub fn line(&self, resource: Resource) -> &Rc<LazyChannel> {
         &self.lines[resource as usize]
     }
 
@@ -162,7 +162,7 @@ impl Apiserver {
         tasks
     }
 
-    fn heed<T>(&self, result: Result<T, Status>) -> Option<T> {
+    fn record_call<T>(&self, result: Result<T, Status>) -> Option<T> {
         self.record.called();
         if let Err(status) = &result {
             self.record.failed(status);
@@ -178,7 +178,7 @@ impl Apiserver {
             clock.tick().await;
             let turn = api::turn(version, before);
             let answer = line.call(async |channel| channel.txn(&turn).await).await;
-            let Some(answer) = self.heed(answer) else {
+            let Some(answer) = self.record_call(answer) else {
                 continue;
             };
             let now = api::revision(answer.header.as_ref());
@@ -197,7 +197,7 @@ impl Apiserver {
                 let done = line
                     .call(async |channel| channel.compact(&request).await)
                     .await;
-                if self.heed(done).is_some() {
+                if self.record_call(done).is_some() {
                     let won = u64::from(self.record.is_on());
                     self.counts.borrow_mut().compactions += won;
                 }
@@ -213,7 +213,7 @@ impl Apiserver {
             for resource in Resource::ALL {
                 let due = Instant::now();
                 let counted = api::count(self.line(resource), resource.prefix()).await;
-                if self.heed(counted).is_some() {
+                if self.record_call(counted).is_some() {
                     self.record.took(Kind::Count, resource, due);
                 }
             }
@@ -224,7 +224,7 @@ impl Apiserver {
         let mut clock = clock(STATUS_EVERY);
         loop {
             clock.tick().await;
-            let _ = self.heed(self.probe().await);
+            let _ = self.record_call(self.probe().await);
         }
     }
 
@@ -240,12 +240,12 @@ impl Apiserver {
             let (line, prefix) = (self.line(resource), resource.prefix());
             if !self.has_progress.get() {
                 let page = api::page(line, prefix, prefix.into(), 0).await;
-                if self.heed(page).is_some() {
+                if self.record_call(page).is_some() {
                     self.record.took(Kind::Fresh, resource, due);
                 }
                 continue;
             }
-            let Some(wanted) = self.heed(api::fresh(line, prefix).await) else {
+            let Some(wanted) = self.record_call(api::fresh(line, prefix).await) else {
                 continue;
             };
             // Needs a timeout: the cache stops advancing if its apiserver restarts.

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use proto::{etcdserverpb as pb, mvccpb};
 use tokio::sync::Notify;
 
-use super::api::{self, Line};
+use super::api::{self, LazyChannel};
 use super::model::Resource;
 use super::record::{Kind, Record};
 use crate::client::calls::prefix_end;
@@ -27,18 +27,18 @@ const OUT_OF_RANGE: u32 = 11;
 
 /// Cap on the capacity reserved from the server's reported count. Reserving avoids rehashing during
 /// a list, which would stall other calls.
-const MADE_ROOM_MAX: i64 = 8 << 20;
+const RESERVE_MAX: i64 = 8 << 20;
 
 /// An object's mod revision and value checksum.
 pub type Seen = (i64, u32);
 
 /// Cached objects by key hash.
-pub type Objects = HashMap<u64, Seen, BuildHasherDefault<AsItIs>>;
+pub type Objects = HashMap<u64, Seen, BuildHasherDefault<IdentityHasher>>;
 
 #[derive(Default)]
-pub struct AsItIs(u64);
+pub struct IdentityHasher(u64);
 
-impl Hasher for AsItIs {
+impl Hasher for IdentityHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -107,7 +107,7 @@ impl Cache {
     }
 
     /// Lists and watches forever. The first list's latency is measured from `due`.
-    pub async fn run(self: Rc<Cache>, line: Rc<Line>, record: Rc<Record>, due: Instant) {
+    pub async fn run(self: Rc<Cache>, line: Rc<LazyChannel>, record: Rc<Record>, due: Instant) {
         let mut due = due;
         loop {
             self.wanted.set(Some(due));
@@ -126,7 +126,7 @@ impl Cache {
         }
     }
 
-    async fn list(&self, line: &Line, record: &Record, due: Instant) -> Result<(), Status> {
+    async fn list(&self, line: &LazyChannel, record: &Record, due: Instant) -> Result<(), Status> {
         let listed = list(line, self.resource, &self.is_streaming).await;
         record.called();
         let (objects, revision) = listed?;
@@ -146,7 +146,7 @@ impl Cache {
     /// needed.
     async fn follow(
         &self,
-        line: &Line,
+        line: &LazyChannel,
         record: &Record,
         is_first: &mut bool,
     ) -> Result<(), Status> {
@@ -268,7 +268,7 @@ type Listed = (Objects, i64);
 
 /// Lists a resource at a single revision. Streams if enabled and supported, otherwise paginates.
 pub async fn list(
-    line: &Line,
+    line: &LazyChannel,
     resource: Resource,
     is_streaming: &Cell<bool>,
 ) -> Result<Listed, Status> {
@@ -291,7 +291,7 @@ fn keep(objects: &mut Objects, kvs: &[mvccpb::KeyValue]) {
     objects.extend(kvs.iter().map(|kv| (hash(&kv.key), seen(kv))));
 }
 
-async fn pages(line: &Line, resource: Resource) -> Result<Listed, Status> {
+async fn pages(line: &LazyChannel, resource: Resource) -> Result<Listed, Status> {
     let prefix = resource.prefix();
     let (mut objects, mut pinned) = (Objects::default(), 0);
     let mut key = Bytes::from_static(prefix.as_bytes());
@@ -299,7 +299,7 @@ async fn pages(line: &Line, resource: Resource) -> Result<Listed, Status> {
         let page = api::page(line, prefix, key, pinned).await?;
         if pinned == 0 {
             pinned = api::revision(page.header.as_ref());
-            objects.reserve(page.count.clamp(0, MADE_ROOM_MAX) as usize);
+            objects.reserve(page.count.clamp(0, RESERVE_MAX) as usize);
         }
         keep(&mut objects, &page.kvs);
         let left = page.count > i64::try_from(page.kvs.len()).unwrap_or(i64::MAX);
@@ -310,7 +310,7 @@ async fn pages(line: &Line, resource: Resource) -> Result<Listed, Status> {
     }
 }
 
-async fn stream(line: &Line, resource: Resource) -> Result<Listed, Status> {
+async fn stream(line: &LazyChannel, resource: Resource) -> Result<Listed, Status> {
     let prefix = resource.prefix();
     let request = pb::RangeRequest {
         key: Bytes::from_static(prefix.as_bytes()),

@@ -156,7 +156,7 @@ impl Cluster {
         }
     }
 
-    pub async fn tell(&self, place: usize) {
+    pub async fn emit_event(&self, place: usize) {
         let due = Instant::now();
         let app = place / PODS_PER_APP;
         let number = self.events.get();

@@ -90,8 +90,8 @@ pub async fn drive(
 }
 
 impl Phase<'_> {
-    fn chance(&self) -> f64 {
-        self.cluster.values.borrow_mut().chance()
+    fn random_fraction(&self) -> f64 {
+        self.cluster.values.borrow_mut().random_fraction()
     }
 
     /// Schedules the first run of each recurring action. Node updates start at random offsets.
@@ -101,7 +101,7 @@ impl Phase<'_> {
                 (Due::Lease(node), LEASE_SECONDS * (1.0 + LEASE_JITTER / 2.0)),
                 (Due::Status(node), STATUS_SECONDS),
             ] {
-                let wait = Duration::from_secs_f64(self.chance() * seconds);
+                let wait = Duration::from_secs_f64(self.random_fraction() * seconds);
                 self.queue.push(Reverse((now + wait, due)));
             }
         }
@@ -150,7 +150,7 @@ impl Phase<'_> {
         let seconds = match due {
             Due::Lease(node) => {
                 self.renew(Resource::Leases, node, at);
-                LEASE_SECONDS * (1.0 + LEASE_JITTER * self.chance())
+                LEASE_SECONDS * (1.0 + LEASE_JITTER * self.random_fraction())
             }
             Due::Status(node) => {
                 self.renew(Resource::Nodes, node, at);
@@ -159,7 +159,7 @@ impl Phase<'_> {
             Due::Replacement => {
                 self.replace(at);
                 // Poisson arrivals: the gaps are exponentially distributed.
-                -(1.0 - self.chance()).ln() / self.replacements
+                -(1.0 - self.random_fraction()).ln() / self.replacements
             }
             Due::Restart(number) => {
                 self.restart(number);

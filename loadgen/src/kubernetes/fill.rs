@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use proto::etcdserverpb as pb;
 
-use super::api::{self, Line};
+use super::api::{self, LazyChannel};
 use super::cluster::{App, Cluster, Object, PodSlot, app_key, node_key, pod_key};
 use super::model::{Model, PODS_PER_APP, Resource};
 use crate::client::Status;
@@ -30,11 +30,11 @@ struct New {
     revision: Rc<Cell<i64>>,
 }
 
-pub async fn present(line: &Line) -> Result<i64, Status> {
+pub async fn present(line: &LazyChannel) -> Result<i64, Status> {
     api::count(line, "/registry/").await
 }
 
-pub async fn wipe(line: &Line) -> Result<(), Status> {
+pub async fn wipe(line: &LazyChannel) -> Result<(), Status> {
     let prefix = "/registry/";
     let objects = pb::DeleteRangeRequest {
         key: prefix.into(),
@@ -141,7 +141,7 @@ fn next(cluster: &Cluster, news: &mut Vec<New>) -> Vec<New> {
     batch
 }
 
-async fn put(cluster: &Cluster, line: &Line, batch: &[New]) -> Result<(), Status> {
+async fn put(cluster: &Cluster, line: &LazyChannel, batch: &[New]) -> Result<(), Status> {
     let puts = batch
         .iter()
         .map(|new| api::put(&new.key, &cluster.value(new.resource), 0));
@@ -158,14 +158,16 @@ async fn put(cluster: &Cluster, line: &Line, batch: &[New]) -> Result<(), Status
                 batch.iter().for_each(|new| new.revision.set(revision));
                 return Ok(());
             }
-            Err(status) if !passes(&status) || began.elapsed() > PATIENCE => return Err(status),
+            Err(status) if !is_transient(&status) || began.elapsed() > PATIENCE => {
+                return Err(status);
+            }
             Err(_) => tokio::time::sleep(AGAIN).await,
         }
     }
 }
 
 /// Whether the error is transient: the server is unavailable or overloaded.
-fn passes(status: &Status) -> bool {
+fn is_transient(status: &Status) -> bool {
     let is_busy =
         status.code == Status::RESOURCE_EXHAUSTED && status.message.contains("too many requests");
     status.code == Status::UNAVAILABLE || is_busy
@@ -179,8 +181,11 @@ mod tests {
     fn who_is_busy_is_asked_again_and_who_is_full_is_not() {
         let busy = "etcdserver: too many requests";
         let full = "etcdserver: mvcc: database space exceeded";
-        assert!(passes(&Status::new(Status::RESOURCE_EXHAUSTED, busy)));
-        assert!(passes(&Status::unavailable("gone")));
-        assert!(!passes(&Status::new(Status::RESOURCE_EXHAUSTED, full)));
+        assert!(is_transient(&Status::new(Status::RESOURCE_EXHAUSTED, busy)));
+        assert!(is_transient(&Status::unavailable("gone")));
+        assert!(!is_transient(&Status::new(
+            Status::RESOURCE_EXHAUSTED,
+            full
+        )));
     }
 }

@@ -63,8 +63,8 @@ impl Rollouts {
 }
 
 fn draw(cluster: &Cluster, apps: usize) -> usize {
-    let chance = cluster.values.borrow_mut().chance();
-    ((chance * apps as f64) as usize).min(apps.saturating_sub(1))
+    let random_fraction = cluster.values.borrow_mut().random_fraction();
+    ((random_fraction * apps as f64) as usize).min(apps.saturating_sub(1))
 }
 
 struct Pod<'a> {
@@ -131,12 +131,12 @@ pub async fn replace(cluster: Rc<Cluster>, number: usize, place: Rc<PodSlot>, du
     cluster.touch(Resource::ReplicaSets, app).await;
     cluster.touch(Resource::Deployments, app).await;
     new.write(Verb::Update, step(due, BOUND).await).await;
-    cluster.tell(number).await;
+    cluster.emit_event(number).await;
     new.status(step(due, INITIALISED).await).await;
-    cluster.tell(number).await;
+    cluster.emit_event(number).await;
     new.status(step(due, RUNNING).await).await;
-    cluster.tell(number).await;
-    cluster.tell(number).await;
+    cluster.emit_event(number).await;
+    cluster.emit_event(number).await;
     new.status(step(due, READY).await).await;
     for resource in [
         Resource::Slices,
@@ -146,7 +146,7 @@ pub async fn replace(cluster: Rc<Cluster>, number: usize, place: Rc<PodSlot>, du
         cluster.touch(resource, app).await;
     }
     old.write(Verb::Update, step(due, MARKED).await).await;
-    cluster.tell(number).await;
+    cluster.emit_event(number).await;
     old.status(step(due, ENDED).await).await;
     cluster.touch(Resource::Slices, app).await;
     old.write(Verb::Delete, step(due, GONE).await).await;

@@ -94,7 +94,7 @@ impl Device {
         let device = fs::metadata(&dir)?.dev();
         let number = (rustix::fs::major(device), rustix::fs::minor(device));
         let mut device = Device::look(Path::new("/"), &dir, number);
-        if let Some(file) = device.played_by().filter(|file| is_in_memory(file)) {
+        if let Some(file) = device.backing_file().filter(|file| is_in_memory(file)) {
             device.kind = Kind::Memory;
             let text = format!("{} is kept in memory: there is no device", file.display());
             device.unknown.push(text);
@@ -103,7 +103,7 @@ impl Device {
     }
 
     /// The backing file, if this is a loop device or is stacked on one.
-    fn played_by(&self) -> Option<PathBuf> {
+    fn backing_file(&self) -> Option<PathBuf> {
         let names = self.made_of.iter().chain(&self.name);
         let disk = |name: &String| {
             let place = Path::new("/sys/class/block").join(name);

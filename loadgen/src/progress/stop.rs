@@ -13,18 +13,18 @@ use tokio::sync::watch;
 const ENDED_BY_SIGNAL: i32 = 130;
 
 /// The process-wide instance that the signal handlers set.
-static HEARS: Mutex<Option<Stop>> = Mutex::new(None);
+static SIGNAL_STOP: Mutex<Option<Stop>> = Mutex::new(None);
 
 /// A request to stop the run. The first Ctrl-C or SIGTERM sets it, so that the run can report
 /// partial results. The second exits immediately with code 130.
 #[derive(Clone, Copy, Debug)]
 pub struct Stop {
-    told: &'static Told,
+    told: &'static StopState,
 }
 
 /// The stop state, kept both as an atomic for cheap polling and as a channel for async waiters.
 #[derive(Debug)]
-struct Told {
+struct StopState {
     flag: AtomicBool,
     sender: watch::Sender<bool>,
 }
@@ -35,11 +35,11 @@ impl Stop {
     /// # Errors
     /// When the handlers cannot be installed.
     pub fn listen() -> io::Result<Stop> {
-        let mut hears = HEARS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hears = SIGNAL_STOP.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(stop) = *hears {
             return Ok(stop);
         }
-        let stop = Stop::deaf();
+        let stop = Stop::without_signals();
         let heard = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM] {
             // Order matters: the shutdown handler must run before the flag is set, so that only the
@@ -62,8 +62,8 @@ impl Stop {
 
     /// Creates a `Stop` that ignores signals and is set only by [`Stop::set`]. Leaks a small
     /// allocation.
-    pub fn deaf() -> Stop {
-        let told = Told {
+    pub fn without_signals() -> Stop {
+        let told = StopState {
             flag: AtomicBool::new(false),
             sender: watch::Sender::new(false),
         };

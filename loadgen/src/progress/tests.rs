@@ -135,7 +135,7 @@ fn a_terminal_sees_how_far_a_run_is_and_no_bar_when_it_has_ended() {
 
 #[test]
 fn each_deaf_one_is_told_by_hand_alone() {
-    let (one, other) = (Stop::deaf(), Stop::deaf());
+    let (one, other) = (Stop::without_signals(), Stop::without_signals());
     one.set();
     assert!(one.is_set() && !other.is_set());
 }

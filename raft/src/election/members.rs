@@ -13,11 +13,11 @@ impl Election {
             return;
         };
         if !self.members.has_voter(self.me) {
-            return self.rest(now, out);
+            return self.step_down(now, out);
         }
         let voters = &self.members.voters;
         leader.peers.retain(|peer, _| voters.contains(peer));
-        for peer in self.members.voters_beside(self.me) {
+        for peer in self.members.other_voters(self.me) {
             // A new voter may still be starting, so give it a full timeout.
             leader.peers.entry(peer).or_insert((now, 0));
         }

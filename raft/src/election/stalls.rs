@@ -5,14 +5,14 @@ use super::{Election, Role};
 
 impl Election {
     /// How late this tick is, if by more than a heartbeat interval.
-    fn stood_still(&self, now: u64) -> Option<u64> {
+    fn stall_length(&self, now: u64) -> Option<u64> {
         Some(now.saturating_sub(self.due)).filter(|late| *late > self.timing.heartbeat)
     }
 
     /// Gives a stalled follower one more heartbeat interval to process its leader's messages, and
     /// returns whether it did. Only once per timeout, so a node that is always late still
     /// campaigns.
-    pub(super) fn waits_longer(&mut self, now: u64) -> bool {
+    pub(super) fn extend_after_stall(&mut self, now: u64) -> bool {
         let is_led = matches!(
             self.role,
             Role::Follower {
@@ -20,7 +20,7 @@ impl Election {
                 ..
             }
         );
-        if !is_led || self.has_waited || self.stood_still(now).is_none() {
+        if !is_led || self.has_waited || self.stall_length(now).is_none() {
             return false;
         }
         self.due = now + self.timing.heartbeat;
@@ -29,8 +29,8 @@ impl Election {
     }
 
     /// Extends the leader's timeouts by the length of its own stall.
-    pub(super) fn forgive(&mut self, now: u64) {
-        let late = self.stood_still(now);
+    pub(super) fn discount_stall(&mut self, now: u64) {
+        let late = self.stall_length(now);
         if let (Some(late), Role::Leader(leader)) = (late, &mut self.role) {
             leader.began = now.min(leader.began + late);
             let peers = leader.peers.values_mut();

@@ -139,7 +139,7 @@ impl Node {
 
 impl Cluster {
     /// Symmetry reduction: puts nodes and logs in a canonical order.
-    fn same_for_all(mut state: State) -> State {
+    fn canonicalize(mut state: State) -> State {
         state.nodes.sort_unstable();
         let mut other = state.clone();
         other.committed.swap(0, 1);
@@ -458,7 +458,7 @@ impl Model for Cluster {
         if state.fault.is_none() && self.reads_stale(&state) {
             state.fault = Some(Fault::StaleRead);
         }
-        Some(Self::same_for_all(state))
+        Some(Self::canonicalize(state))
     }
 
     fn properties(&self) -> Vec<Property<Self>> {

@@ -6,7 +6,7 @@ mod node;
 
 use std::collections::BTreeMap;
 
-use raft::{Had, Members, Message, NodeId, Position, Timing, Window};
+use raft::{Ack, Members, Message, NodeId, Position, Timing, Window};
 
 pub use node::{Entry, Node};
 
@@ -33,7 +33,7 @@ pub enum LogMessage {
     },
     Has {
         term: u64,
-        had: Had,
+        had: Ack,
     },
     Apart {
         term: u64,

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use raft::{
-    Action, Election, Had, Members, NodeId, Offered, Position, Replica, Terms, Timing, Window,
+    Ack, Action, Election, Members, NodeId, Offered, Position, Replica, Terms, Timing, Window,
 };
 
 use super::change::Change;
@@ -324,7 +324,7 @@ impl Node {
         let replica = &self.logs[at].replica;
         if let Some(to) = replica.sender() {
             let term = replica.term();
-            let had = Had {
+            let had = Ack {
                 len: replica.acknowledges(),
                 committed: replica.committed(),
                 counts: true,

@@ -1,5 +1,5 @@
 //! Selects the durable write method from recent latencies, for disks opened with
-//! [`super::DirectDisk::choosing`].
+//! [`super::DirectDisk::with_adaptive_sync`].
 //!
 //! A write with `RWF_DSYNC` is a single request and uses the least CPU. But if the device has a
 //! write cache and no FUA, the kernel completes it on a kernel worker, which can wait milliseconds
@@ -11,14 +11,14 @@ use std::time::Duration;
 
 /// How one write becomes durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum SyncMethod {
     /// The write carries `RWF_DSYNC`.
     Dsync,
     /// A plain write, then a sync of the file.
     WriteSync,
 }
 
-impl Way {
+impl SyncMethod {
     fn other(self) -> Self {
         match self {
             Self::Dsync => Self::WriteSync,
@@ -40,7 +40,7 @@ const OUTLIERS: usize = 16;
 /// Selection state for one core's disk.
 #[derive(Debug)]
 pub(super) struct Chooser {
-    way: Way,
+    way: SyncMethod,
     /// Write latencies of the current window or trial, in microseconds.
     times: Vec<u64>,
     /// Mean latency of the last complete window of `way`, in microseconds.
@@ -56,7 +56,7 @@ pub(super) struct Chooser {
 impl Default for Chooser {
     fn default() -> Self {
         Self {
-            way: Way::Dsync,
+            way: SyncMethod::Dsync,
             times: Vec::with_capacity(WINDOW),
             mean: 0,
             trying: false,
@@ -68,7 +68,7 @@ impl Default for Chooser {
 
 impl Chooser {
     /// The method to use for the next write.
-    pub(super) fn way(&self) -> Way {
+    pub(super) fn way(&self) -> SyncMethod {
         if self.trying {
             self.way.other()
         } else {
@@ -77,7 +77,7 @@ impl Chooser {
     }
 
     /// Records the latency of a durable write that used `way`.
-    pub(super) fn took(&mut self, way: Way, time: Duration) {
+    pub(super) fn took(&mut self, way: SyncMethod, time: Duration) {
         // Ignore a write that was in flight when the method changed.
         if way != self.way() {
             return;
@@ -119,8 +119,8 @@ impl Chooser {
         self.trying = false;
         let is_quicker = match self.way {
             // Write-then-sync costs more CPU, so it must win by a margin.
-            Way::Dsync => tried + tried / 3 < self.mean,
-            Way::WriteSync => tried < self.mean,
+            SyncMethod::Dsync => tried + tried / 3 < self.mean,
+            SyncMethod::WriteSync => tried < self.mean,
         };
         if is_quicker {
             self.way = self.way.other();
@@ -145,7 +145,12 @@ mod tests {
     use super::*;
 
     /// Simulates `writes` writes that take `cost` microseconds. Returns how many used `way`.
-    fn write(chooser: &mut Chooser, writes: u64, way: Way, cost: impl Fn(Way, u64) -> u64) -> u64 {
+    fn write(
+        chooser: &mut Chooser,
+        writes: u64,
+        way: SyncMethod,
+        cost: impl Fn(SyncMethod, u64) -> u64,
+    ) -> u64 {
         let mut count = 0;
         for number in 0..writes {
             let chosen = chooser.way();
@@ -155,17 +160,17 @@ mod tests {
         count
     }
 
-    fn idle(way: Way, _: u64) -> u64 {
+    fn idle(way: SyncMethod, _: u64) -> u64 {
         match way {
-            Way::Dsync => 100,
-            Way::WriteSync => 130,
+            SyncMethod::Dsync => 100,
+            SyncMethod::WriteSync => 130,
         }
     }
 
     /// Models a busy host, where every third `RWF_DSYNC` write waits for a CPU.
-    fn busy(way: Way, number: u64) -> u64 {
+    fn busy(way: SyncMethod, number: u64) -> u64 {
         match way {
-            Way::Dsync if number.is_multiple_of(3) => 4000,
+            SyncMethod::Dsync if number.is_multiple_of(3) => 4000,
             way => idle(way, number),
         }
     }
@@ -173,33 +178,33 @@ mod tests {
     #[test]
     fn an_idle_host_and_a_limited_disk_keep_dsync() {
         let limited = |way, _| match way {
-            Way::Dsync => 6_600,
-            Way::WriteSync => 19_800,
+            SyncMethod::Dsync => 6_600,
+            SyncMethod::WriteSync => 19_800,
         };
         let mut chooser = Chooser::default();
-        assert!(write(&mut chooser, 100_000, Way::Dsync, idle) > 99_000);
+        assert!(write(&mut chooser, 100_000, SyncMethod::Dsync, idle) > 99_000);
         let mut chooser = Chooser::default();
-        assert!(write(&mut chooser, 100_000, Way::Dsync, limited) > 99_000);
+        assert!(write(&mut chooser, 100_000, SyncMethod::Dsync, limited) > 99_000);
     }
 
     #[test]
     fn a_busy_host_gets_syncs_soon_and_loses_them_when_it_rests() {
         let mut chooser = Chooser::default();
-        write(&mut chooser, 10_000, Way::Dsync, idle);
-        assert!(write(&mut chooser, 10_000, Way::WriteSync, busy) > 9_500);
-        assert!(write(&mut chooser, 20_000, Way::Dsync, idle) > 14_000);
+        write(&mut chooser, 10_000, SyncMethod::Dsync, idle);
+        assert!(write(&mut chooser, 10_000, SyncMethod::WriteSync, busy) > 9_500);
+        assert!(write(&mut chooser, 20_000, SyncMethod::Dsync, idle) > 14_000);
     }
 
     #[test]
     fn a_trial_that_is_lost_ends_at_once() {
         let mut chooser = Chooser::default();
-        write(&mut chooser, 10_000, Way::Dsync, idle);
-        write(&mut chooser, 10_000, Way::Dsync, busy);
+        write(&mut chooser, 10_000, SyncMethod::Dsync, idle);
+        write(&mut chooser, 10_000, SyncMethod::Dsync, busy);
         let always = |way, _| match way {
-            Way::Dsync => 4000,
-            Way::WriteSync => 130,
+            SyncMethod::Dsync => 4000,
+            SyncMethod::WriteSync => 130,
         };
-        assert!(write(&mut chooser, 10_000, Way::Dsync, always) < 30);
+        assert!(write(&mut chooser, 10_000, SyncMethod::Dsync, always) < 30);
     }
 
     #[test]
@@ -209,17 +214,17 @@ mod tests {
             7 => 20_000,
             _ => idle(way, number),
         };
-        assert!(write(&mut chooser, 100_000, Way::Dsync, hiccup) > 95_000);
+        assert!(write(&mut chooser, 100_000, SyncMethod::Dsync, hiccup) > 95_000);
     }
 
     #[test]
     fn a_write_from_before_a_change_of_ways_does_not_count() {
         let mut chooser = Chooser::default();
-        write(&mut chooser, WINDOW as u64, Way::Dsync, idle);
-        assert_eq!(chooser.way(), Way::WriteSync, "the first trial");
+        write(&mut chooser, WINDOW as u64, SyncMethod::Dsync, idle);
+        assert_eq!(chooser.way(), SyncMethod::WriteSync, "the first trial");
         for _ in 0..TRIAL {
-            chooser.took(Way::Dsync, Duration::from_micros(1));
+            chooser.took(SyncMethod::Dsync, Duration::from_micros(1));
         }
-        assert_eq!(chooser.way(), Way::WriteSync, "the trial goes on");
+        assert_eq!(chooser.way(), SyncMethod::WriteSync, "the trial goes on");
     }
 }

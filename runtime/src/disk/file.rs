@@ -10,11 +10,11 @@ use std::time::Instant;
 use bytes::Bytes;
 use engine::env::{DiskFile, write_zeros};
 
-use super::durable::{Chooser, Way};
+use super::durable::{Chooser, SyncMethod};
 use super::named;
 use crate::buffer::{ALIGN_BYTES, DirectBuf};
 use crate::driver::Operation;
-use crate::errno::{self, Patience};
+use crate::errno::{self, RetryDelay};
 use crate::local;
 
 /// Maximum size of one read or write. The kernel's limit is 2 GiB minus one page.
@@ -64,7 +64,7 @@ impl DirectFile {
     }
 
     /// Fails if an earlier write or sync failed, which permanently poisons the open file.
-    fn check_sound(&self) -> io::Result<()> {
+    fn check_not_poisoned(&self) -> io::Result<()> {
         if self.failed.get() {
             let text = format!("{}: an earlier write or sync failed", self.path);
             return Err(io::Error::other(text));
@@ -76,7 +76,7 @@ impl DirectFile {
     async fn read_aligned(&self, offset: u64, len: usize) -> io::Result<DirectBuf> {
         let mut buf = DirectBuf::empty(len);
         let mut done = 0;
-        let mut patience = Patience::default();
+        let mut patience = RetryDelay::default();
         loop {
             let (at, wanted) = (offset + done as u64, (len - done).min(OPERATION_BYTES));
             // SAFETY: `done <= len`, and the buffer's capacity is at least `len`.
@@ -94,7 +94,7 @@ impl DirectFile {
             let (read, (returned, _)) = op.await;
             buf = returned;
             let read = match read {
-                Err(e) if errno::is_passing(&e) => {
+                Err(e) if errno::is_transient(&e) => {
                     patience.wait(&self.path, &e).await;
                     continue;
                 }
@@ -121,8 +121,8 @@ impl DirectFile {
         let way = chooser.borrow().way();
         let began = Instant::now();
         match way {
-            Way::Dsync => self.write_whole(offset, buf, libc::RWF_DSYNC).await?,
-            Way::WriteSync => {
+            SyncMethod::Dsync => self.write_whole(offset, buf, libc::RWF_DSYNC).await?,
+            SyncMethod::WriteSync => {
                 self.write_whole(offset, buf, 0).await?;
                 self.sync_data()
                     .await
@@ -136,7 +136,7 @@ impl DirectFile {
     /// Writes the whole buffer, passing the pwritev2(2) `flags` with each chunk.
     async fn write_whole(&self, offset: u64, mut buf: DirectBuf, flags: i32) -> io::Result<()> {
         let len = buf.len();
-        let (mut done, mut patience) = (0, Patience::default());
+        let (mut done, mut patience) = (0, RetryDelay::default());
         loop {
             let (at, wanted) = (offset + done as u64, (len - done).min(self.write_bytes));
             // SAFETY: `done` is less than the buffer's length.
@@ -155,7 +155,7 @@ impl DirectFile {
             let (written, (returned, _)) = op.await;
             buf = returned;
             let written = match written {
-                Err(e) if errno::is_passing(&e) => {
+                Err(e) if errno::is_transient(&e) => {
                     patience.wait(&self.path, &e).await;
                     continue;
                 }
@@ -178,7 +178,7 @@ impl DirectFile {
 
     /// Preallocates `from..to`. Returns false if the file system does not support `fallocate`.
     async fn allocate(&self, from: u64, to: u64) -> io::Result<bool> {
-        let mut patience = Patience::default();
+        let mut patience = RetryDelay::default();
         loop {
             let operation = Operation::Allocate {
                 fd: self.fd.raw(),
@@ -192,7 +192,7 @@ impl DirectFile {
             };
             match error.raw_os_error() {
                 Some(libc::EOPNOTSUPP | libc::ENOSYS) => return Ok(false),
-                _ if errno::is_passing(&error) => patience.wait(&self.path, &error).await,
+                _ if errno::is_transient(&error) => patience.wait(&self.path, &error).await,
                 _ => return Err(self.error("taking space", from, &error)),
             }
         }
@@ -224,7 +224,7 @@ impl DiskFile for DirectFile {
             if buf.is_empty() {
                 return Ok(());
             }
-            this.check_sound()?;
+            this.check_not_poisoned()?;
             let written = match &this.chooser {
                 Some(chooser) => this.write_durably(offset, buf, chooser).await,
                 None => this.write_whole(offset, buf, 0).await,
@@ -271,7 +271,7 @@ impl DiskFile for DirectFile {
     fn sync(&self) -> impl Future<Output = io::Result<()>> + use<> {
         let this = self.clone();
         async move {
-            this.check_sound()?;
+            this.check_not_poisoned()?;
             let synced = this.sync_data().await;
             this.failed.set(this.failed.get() || synced.is_err());
             synced.map_err(|e| named(&format!("{}: syncing", this.path), &e))

@@ -36,7 +36,12 @@ fn on_every_disk<F: Future<Output = ()>>(body: impl Fn(DirectDisk) -> F) {
         }
         // Repeat with run-time selection of the durable write method.
         for root in roots() {
-            let open = async { DirectDisk::open(root.path()).await.unwrap().choosing() };
+            let open = async {
+                DirectDisk::open(root.path())
+                    .await
+                    .unwrap()
+                    .with_adaptive_sync()
+            };
             executor.block_on(async { body(open.await).await });
         }
     }
@@ -134,7 +139,7 @@ fn names_can_be_made_listed_renamed_and_removed() {
         assert_eq!(disk.list("a").await.unwrap(), ["2", "b"]);
         assert_eq!(disk.list("").await.unwrap(), ["a"], "no trace of the probe");
         assert!(disk.free_bytes("").await.unwrap() > 0);
-        assert!(disk.shares_room("", "not/there/yet").await.unwrap());
+        assert!(disk.same_filesystem("", "not/there/yet").await.unwrap());
     });
 }
 
@@ -147,7 +152,7 @@ fn files_in_memory_have_no_more_room_than_the_process_may_use() {
     run(async {
         let disk = DirectDisk::open(root.path()).await.unwrap();
         assert!(disk.free_bytes("").await.unwrap() > 4096);
-        let disk = disk.within_memory(4096);
+        let disk = disk.with_memory_limit(4096);
         assert_eq!(disk.free_bytes("").await.unwrap(), 4096);
     });
 }
@@ -210,7 +215,7 @@ fn many_writes_at_once_all_land() {
 fn a_write_that_is_done_in_pieces_lands_whole() {
     on_every_disk(|disk| async move {
         let file = disk.open("large", OpenMode::CREATE).await.unwrap();
-        let len = 3 * super::PATIENT_WRITE_BYTES + 4096;
+        let len = 3 * super::BACKGROUND_WRITE_BYTES + 4096;
         file.write(4096, filled(&file, len, 4096)).await.unwrap();
         let got = file.read(4096, len).await.unwrap();
         assert_eq!(got.len(), len);

@@ -143,7 +143,7 @@ impl Epoll {
     /// Collects completions. If there are none, waits up to `timeout` (`None`: indefinitely).
     pub(super) fn enter(&self, timeout: Option<Duration>) {
         let sleeps = timeout != Some(Duration::ZERO);
-        let must_not_wait = sleeps && (self.workers.fall_asleep() || self.has_results());
+        let must_not_wait = sleeps && (self.workers.prepare_park() || self.has_results());
         let timeout = match must_not_wait {
             true => Some(Duration::ZERO),
             false => timeout.map(|timeout| timeout.min(LONGEST)),
@@ -156,13 +156,13 @@ impl Epoll {
             Err(errno) => panic!("epoll_wait of an instance that was made here: {errno}"),
         };
         if sleeps {
-            self.workers.wake_up();
+            self.workers.finish_park();
         }
         for event in events {
             // Copy the fields out because the struct is packed.
             let (data, flags) = (event.data, event.flags);
             if data.u64() != WORKERS {
-                self.came(data.u64() as RawFd, flags);
+                self.dispatch_event(data.u64() as RawFd, flags);
             }
         }
         while let Some((key, result)) = self.workers.result() {
@@ -187,7 +187,7 @@ impl Epoll {
     }
 
     /// Completes the waiters on `fd` that match `flags` and re-arms for the rest.
-    fn came(&self, fd: RawFd, flags: EventFlags) {
+    fn dispatch_event(&self, fd: RawFd, flags: EventFlags) {
         let mut all = self.waiters.borrow_mut();
         let waiters = &mut all[fd as usize];
         // As in poll(2), these are reported even if not requested.

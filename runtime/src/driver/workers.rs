@@ -15,13 +15,13 @@ use rustix::io::{Errno, ReadWriteFlags};
 
 use super::operation::Operation;
 use crate::doorbell::Doorbell;
-use crate::slice;
+use crate::time_slice;
 
 /// Maximum threads in each of an executor's two pools. More do not make a disk faster.
 const THREADS_MAX: usize = 32;
 
 /// Backoff after a failure to spawn a thread.
-const TRY_AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Ample for threads that only make system calls.
 const STACK_BYTES: usize = 128 << 10;
@@ -122,13 +122,13 @@ impl Workers {
     }
 
     /// Arms the doorbell before parking. Returns true if a completion is already available.
-    pub(super) fn fall_asleep(&self) -> bool {
-        self.shared.bell.fall_asleep();
+    pub(super) fn prepare_park(&self) -> bool {
+        self.shared.bell.prepare_park();
         self.have_results()
     }
 
-    pub(super) fn wake_up(&self) {
-        self.shared.bell.wake_up();
+    pub(super) fn finish_park(&self) {
+        self.shared.bell.finish_park();
     }
 }
 
@@ -146,7 +146,11 @@ impl Pool {
 
     fn run(&self, job: Job, shared: &Arc<Shared>) -> Result<(), Errno> {
         let (threads, at_work) = (self.threads.get(), self.at_work.get() + 1);
-        let may_try = || self.refused.get().is_none_or(|at| at.elapsed() > TRY_AGAIN);
+        let may_try = || {
+            self.refused
+                .get()
+                .is_none_or(|at| at.elapsed() > RETRY_DELAY)
+        };
         if threads < at_work.min(THREADS_MAX) && may_try() {
             match self.start_thread(shared.clone()) {
                 Ok(()) => self.threads.set(threads + 1),
@@ -171,14 +175,14 @@ impl Pool {
             .spawn(move || {
                 // Use short time slices like the executor that waits for us. Failure only costs
                 // latency.
-                let _ = slice::ask();
+                let _ = time_slice::ask();
                 for job in jobs {
                     shared.results.push(Done {
                         key: job.key,
                         result: perform(job.operation),
                         is_read: job.is_read(),
                     });
-                    if shared.bell.is_to_ring() {
+                    if shared.bell.claim_wakeup() {
                         shared.bell.ring();
                     }
                 }

@@ -18,8 +18,8 @@ fn want_of_descriptors_and_memory_passes_and_what_a_device_says_does_not() {
         libc::EINTR,
     ];
     for errno in passing {
-        assert!(is_passing(&error(errno)), "{}", error(errno));
-        assert!(!is_passing(&final_error(&error(errno))));
+        assert!(is_transient(&error(errno)), "{}", error(errno));
+        assert!(!is_transient(&final_error(&error(errno))));
     }
     let lasting = [
         libc::EIO,
@@ -38,7 +38,7 @@ fn want_of_descriptors_and_memory_passes_and_what_a_device_says_does_not() {
         libc::ESTALE,
     ];
     for errno in lasting {
-        assert!(!is_passing(&error(errno)), "{}", error(errno));
+        assert!(!is_transient(&error(errno)), "{}", error(errno));
     }
 }
 

@@ -33,9 +33,9 @@ fn on_each(test: impl AsyncFn()) {
 }
 
 /// Increments the counter on drop.
-struct Falling(Rc<Cell<u32>>);
+struct DropCounter(Rc<Cell<u32>>);
 
-impl Drop for Falling {
+impl Drop for DropCounter {
     fn drop(&mut self) {
         self.0.set(self.0.get() + 1);
     }
@@ -109,13 +109,13 @@ fn what_did_not_end_is_dropped_with_its_executor() {
         let fallen = Rc::new(Cell::new(0));
         executor.block_on(async {
             for _ in 0..3 {
-                let falling = Falling(fallen.clone());
+                let falling = DropCounter(fallen.clone());
                 drop(spawn(async move {
                     let _falling = falling;
                     std::future::pending::<()>().await;
                 }));
             }
-            let falling = Falling(fallen.clone());
+            let falling = DropCounter(fallen.clone());
             drop(spawn(async move {
                 let _falling = falling;
                 Sleep::new(Duration::from_secs(3600)).await;

@@ -14,7 +14,7 @@ use crate::grpc::{Metadata, Method, Status};
 use crate::net::rejected;
 
 /// An audit record, logged when its call completes.
-pub(super) struct Noted {
+pub(super) struct AuditRecord {
     method: Method,
     what: String,
     /// The caller's user name. Empty if authentication is disabled.
@@ -24,7 +24,7 @@ pub(super) struct Noted {
 }
 
 /// Whether calls of `method` are audited.
-pub(super) fn is_noted(method: Method) -> bool {
+pub(super) fn is_audited(method: Method) -> bool {
     use Method::*;
     let is_of_nodes = matches!(
         method,
@@ -45,8 +45,13 @@ pub(super) fn is_noted(method: Method) -> bool {
 
 impl Api {
     /// Builds the audit record of a call. Returns `None` for a read-only or undecodable request.
-    pub(super) fn noted(&self, method: Method, message: &Bytes, meta: &Metadata) -> Option<Noted> {
-        Some(Noted {
+    pub(super) fn noted(
+        &self,
+        method: Method,
+        message: &Bytes,
+        meta: &Metadata,
+    ) -> Option<AuditRecord> {
+        Some(AuditRecord {
             method,
             what: of_nodes(method, message).or_else(|| of_users(method, message))?,
             by: self.name_of(meta),
@@ -59,7 +64,7 @@ impl Api {
     /// disk.
     pub(super) fn note<T>(
         &self,
-        noted: Option<Noted>,
+        noted: Option<AuditRecord>,
         answer: &Result<T, Status>,
         meta: &Metadata,
     ) {
@@ -69,7 +74,7 @@ impl Api {
             // The token may have replicated to this member while the call waited for the leader.
             noted.by = self.name_of(meta);
         }
-        let Noted { by, from, what, .. } = &noted;
+        let AuditRecord { by, from, what, .. } = &noted;
         let is_login = noted.method == Method::Authenticate;
         match answer.as_ref().err().map(|status| &*status.message) {
             None if is_login => {}
@@ -105,7 +110,7 @@ impl Api {
     }
 }
 
-impl Drop for Noted {
+impl Drop for AuditRecord {
     /// Logs a cancelled call, which may still have taken effect.
     fn drop(&mut self) {
         let Self { by, from, what, .. } = self;

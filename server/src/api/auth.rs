@@ -75,7 +75,7 @@ impl Api {
     /// Verifies the password and builds the request to forward to the leader, which issues the
     /// tokens. As in etcd, the receiving member verifies, so a flood of wrong passwords delays only
     /// its own clients.
-    pub(super) async fn compare_here(&self, body: Bytes) -> Result<Bytes, Status> {
+    pub(super) async fn verify_before_forwarding(&self, body: Bytes) -> Result<Bytes, Status> {
         let request = decode(body)?;
         let revision = self.compare(&request).await?;
         let mut body = request.encode_to_vec();
@@ -117,7 +117,7 @@ impl Api {
                 return token.ok_or_else(|| Status::new(Code::Unknown, VERIFY_ONLY));
             }
             match self.core.log_in(request.name.clone(), revision).await {
-                Err(Error::Auth(AuthError::Outrun)) => {}
+                Err(Error::Auth(AuthError::StalePermit)) => {}
                 done => return Ok(done?),
             }
         }

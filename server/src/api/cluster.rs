@@ -26,7 +26,7 @@ impl Api {
             true => self.core.newest_members().await?,
             false => self.core.members().await?,
         };
-        self.store(meta).await?.check_named()?;
+        self.store(meta).await?.check_authenticated()?;
         Ok(Reply::encode(&pb::MemberListResponse {
             header: self.member_header(),
             members: listed(&members),

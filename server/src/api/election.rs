@@ -81,11 +81,11 @@ impl Api {
         meta: &Metadata,
     ) -> Result<(), Status> {
         let request: pb::LeaderRequest = decode(inbound.only().await?)?;
-        let _ended = self.tell_leaders(&request.name, &outbound, meta).await;
+        let _ended = self.stream_leaders(&request.name, &outbound, meta).await;
         Ok(())
     }
 
-    async fn tell_leaders(
+    async fn stream_leaders(
         &self,
         name: &[u8],
         outbound: &Outbound,

@@ -43,7 +43,7 @@ fn is_for_learners(method: Method, message: &Bytes) -> Result<bool, Status> {
     })
 }
 
-fn is_of_users(method: Method) -> bool {
+fn is_auth_method(method: Method) -> bool {
     method.service() == "etcdserverpb.Auth"
 }
 
@@ -59,7 +59,7 @@ pub(super) fn proposal_lost(method: Method, status: Status) -> Status {
             | Method::LeaseGrant
             | Method::LeaseRevoke
             | Method::Alarm
-    ) || is_of_users(method);
+    ) || is_auth_method(method);
     if !is_change || status != Error::LeaderChanged.into() {
         return status;
     }
@@ -68,7 +68,7 @@ pub(super) fn proposal_lost(method: Method, status: Status) -> Status {
 }
 
 /// Whether the error depends on the contents of the store.
-fn rests_on_data(status: &Status) -> bool {
+fn depends_on_store(status: &Status) -> bool {
     let refusals = [
         Error::KeyNotFound,
         Error::LeaseNotFound,
@@ -90,7 +90,7 @@ impl Api {
     ) -> Result<Reply, Status> {
         let epoch = self.core.context().order.epoch();
         let answer = self.answer(method, message.clone(), meta).await;
-        if answer.as_ref().is_err_and(rests_on_data) && self.is_for_leader(method, &message)? {
+        if answer.as_ref().is_err_and(depends_on_store) && self.is_for_leader(method, &message)? {
             self.core.confirm_refusal(epoch).await?;
         }
         answer
@@ -132,7 +132,7 @@ impl Api {
             return self.answer(method, message, meta).await;
         }
         let message = match method {
-            Method::Authenticate => self.compare_here(message).await?,
+            Method::Authenticate => self.verify_before_forwarding(message).await?,
             _ => message,
         };
         let context = self.core.context();
@@ -157,7 +157,8 @@ impl Api {
                     Either::Left((Some(answer), _)) => {
                         if let Ok(reply) = &answer {
                             // A member that lags far behind responds anyway at the deadline.
-                            select(pin!(self.follow_answer(method, reply)), late.as_mut()).await;
+                            select(pin!(self.wait_write_visible(method, reply)), late.as_mut())
+                                .await;
                         }
                         return answer;
                     }
@@ -167,19 +168,19 @@ impl Api {
             }
             let again = pin!(self.core.sleep(LOOK_AGAIN));
             if let Either::Right(_) = select(again, late.as_mut()).await {
-                return Err(self.waited_in_vain(method));
+                return Err(self.leader_timeout_status(method));
             }
         }
     }
 
     /// Waits until the effect of a forwarded call is visible on this member.
-    async fn follow_answer(&self, method: Method, reply: &Reply) {
+    async fn wait_write_visible(&self, method: Method, reply: &Reply) {
         let has_more = matches!(
             method,
             Method::KvCompact | Method::LeaseGrant | Method::LeaseRevoke | Method::Alarm
-        ) || is_of_users(method) && method != Method::Authenticate;
+        ) || is_auth_method(method) && method != Method::Authenticate;
         let revision = header_of(reply).unwrap_or_default().revision;
-        self.core.follow_answer(revision, has_more).await;
+        self.core.wait_write_visible(revision, has_more).await;
     }
 
     /// Resolves once no response from `leader` can be expected: an election timeout after another
@@ -209,7 +210,7 @@ impl Api {
 
     /// Returns etcd's error for a leader that was not found or not reached in time. Counts an
     /// undelivered write as a failed proposal.
-    fn waited_in_vain(&self, method: Method) -> Status {
+    fn leader_timeout_status(&self, method: Method) -> Status {
         let context = self.core.context();
         let is_known = context.order.leader() != 0;
         if let Method::LeaseKeepAlive | Method::LeaseTimeToLive = method {
@@ -248,7 +249,7 @@ impl Api {
             // As in etcd, the receiving member signs JWTs itself.
             Method::Authenticate => self.auth.jwt.is_none(),
             // As in etcd, reads of users and roles are ordered with their changes.
-            _ => is_of_users(method),
+            _ => is_auth_method(method),
         })
     }
 }

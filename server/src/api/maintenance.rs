@@ -29,9 +29,9 @@ impl Api {
     /// Works without a leader, because it describes only this node.
     pub(super) async fn status(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let pb::StatusRequest {} = decode(message)?;
-        self.store(meta).await?.check_named()?;
+        self.store(meta).await?.check_authenticated()?;
         let status = self.core.status().await?;
-        let quota = status.told_quota();
+        let quota = status.reported_quota();
         let members = self.core.context().members();
         let target = Some(members.downgrade).filter(|level| *level != 0);
         Ok(Reply::encode(&pb::StatusResponse {
@@ -58,7 +58,7 @@ impl Api {
         let request: pb::AlarmRequest = decode(message)?;
         let store = self.store(meta).await?;
         match request.action {
-            0 => store.check_named()?,
+            0 => store.check_authenticated()?,
             _ => store.check_admin()?,
         }
         let kind = u8::try_from(request.alarm).unwrap_or(u8::MAX);
@@ -125,7 +125,7 @@ impl Api {
     ) -> Result<(), Status> {
         let pb::SnapshotRequest {} = decode(inbound.only().await?)?;
         self.store(meta).await?.check_admin()?;
-        let mut patience = Patience::new(|| self.core.sleep(STALL));
+        let mut patience = StallTimeout::new(|| self.core.sleep(STALL));
         let send = async |blob: Vec<u8>, remaining_bytes: u64| {
             patience.wait(outbound.room(), blob.len()).await?;
             let response = pb::SnapshotResponse {
@@ -240,13 +240,13 @@ fn target_of(text: &str) -> Result<u16, Status> {
 
 /// The stall timeout of a snapshot stream. An open snapshot prevents reclaiming the space of
 /// compacted versions, so a stalled or very slow reader is aborted.
-struct Patience<S, N> {
+struct StallTimeout<S, N> {
     begin: N,
     left: Pin<Box<S>>,
     taken: usize,
 }
 
-impl<S: Future<Output = ()>, N: Fn() -> S> Patience<S, N> {
+impl<S: Future<Output = ()>, N: Fn() -> S> StallTimeout<S, N> {
     fn new(begin: N) -> Self {
         Self {
             left: Box::pin(begin()),

@@ -172,8 +172,12 @@ impl Api {
 }
 
 impl Service for Api {
-    fn asks_for_users(&self) -> bool {
-        self.core.context().guard.anybody().is_none()
+    fn is_auth_enabled(&self) -> bool {
+        self.core
+            .context()
+            .guard
+            .permit_if_auth_disabled()
+            .is_none()
     }
 
     fn cost(&self, method: Method, message: &[u8]) -> Cost {
@@ -186,8 +190,8 @@ impl Service for Api {
         message: Bytes,
         meta: &Metadata,
     ) -> Result<Reply, Status> {
-        if self.links.is_some() && audit::is_noted(method) {
-            return Box::pin(self.ask_noted(method, message, meta)).await;
+        if self.links.is_some() && audit::is_audited(method) {
+            return Box::pin(self.dispatch_audited(method, message, meta)).await;
         }
         self.ask(method, message, meta).await
     }
@@ -213,7 +217,7 @@ impl Service for Api {
 
 impl Api {
     /// [`Api::ask`] with audit logging. Separate so that the future of other calls stays small.
-    async fn ask_noted(
+    async fn dispatch_audited(
         &self,
         method: Method,
         message: Bytes,

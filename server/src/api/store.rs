@@ -24,7 +24,7 @@ use crate::grpc::{Credentials, Metadata};
 
 use PermissionKind::{Read, Write};
 
-const OUTRUN: Error = Error::Auth(AuthError::Outrun);
+const OUTRUN: Error = Error::Auth(AuthError::StalePermit);
 
 /// A view of the store that enforces one caller's permissions.
 #[derive(Clone)]
@@ -39,7 +39,7 @@ impl Api {
     /// # Errors
     /// The token is invalid.
     pub(super) async fn store(&self, meta: &Metadata) -> Result<Store, Error> {
-        let caller = match self.core.context().guard.anybody() {
+        let caller = match self.core.context().guard.permit_if_auth_disabled() {
             // As in etcd, tokens are ignored while authentication is disabled.
             Some(_) => None,
             None => match self.caller(meta) {
@@ -121,7 +121,7 @@ impl Store {
     fn permit(&self) -> Permit {
         let guard = &self.core.context().guard;
         guard
-            .anybody()
+            .permit_if_auth_disabled()
             .unwrap_or_else(|| guard.permit(self.caller.clone()))
     }
 
@@ -137,8 +137,8 @@ impl Store {
 
     /// # Errors
     /// Authentication is enabled and the caller is anonymous.
-    pub fn check_named(&self) -> Result<(), Error> {
-        Ok(self.permit().check_named()?)
+    pub fn check_authenticated(&self) -> Result<(), Error> {
+        Ok(self.permit().check_authenticated()?)
     }
 
     /// Whether the caller is this user.
@@ -195,7 +195,7 @@ impl Store {
         loop {
             let permit = self.permit();
             request.stamp = permit.stamp();
-            if !permit.is_anybody() {
+            if !permit.is_auth_disabled() {
                 Box::pin(self.check_put(permit, &request)).await?;
             }
             match self.core.put(&request).await {
@@ -232,7 +232,7 @@ impl Store {
     pub async fn txn(&self, request: TxnRequest) -> Result<TxnReply, Error> {
         loop {
             let permit = match self.permit() {
-                permit if permit.is_anybody() => permit,
+                permit if permit.is_auth_disabled() => permit,
                 _ => Box::pin(self.check_txn(&request)).await?,
             };
             let stamped = TxnRequest {
@@ -286,14 +286,14 @@ impl Store {
     }
 
     pub async fn lease_grant(&self, id: i64, ttl_s: i64) -> Result<Lease, Error> {
-        self.check_named()?;
+        self.check_authenticated()?;
         self.core.lease_grant(id, ttl_s).await
     }
 
     pub async fn lease_revoke(&self, id: i64) -> Result<i64, Error> {
         loop {
             let permit = self.permit();
-            permit.check_named()?;
+            permit.check_authenticated()?;
             let revoke = RevokeLease {
                 id,
                 stamp: permit.stamp(),
@@ -308,7 +308,7 @@ impl Store {
 
     pub async fn lease_keep_alive(&self, id: i64) -> Result<Lease, Error> {
         let permit = self.permit();
-        permit.check_named()?;
+        permit.check_authenticated()?;
         self.check_lease(&permit, Write, id).await?;
         self.core.lease_keep_alive(id).await
     }
@@ -316,7 +316,7 @@ impl Store {
     pub async fn lease_time_to_live(&self, id: i64, keys: bool) -> Result<Lease, Error> {
         loop {
             let permit = self.permit();
-            permit.check_named()?;
+            permit.check_authenticated()?;
             if keys {
                 self.check_lease(&permit, Read, id).await?;
             }
@@ -330,7 +330,7 @@ impl Store {
     /// As in etcd, a non-root caller needs read permission on every key of every lease.
     pub async fn leases(&self) -> Result<(i64, Vec<i64>), Error> {
         let permit = self.permit();
-        permit.check_named()?;
+        permit.check_authenticated()?;
         let (revision, leases) = self.core.leases().await?;
         if permit.check_admin().is_err() {
             for lease in &leases {

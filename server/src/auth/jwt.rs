@@ -16,7 +16,7 @@ use engine::auth::Caller;
 use serde::{Deserialize, Serialize};
 
 use crate::config::auth::JwtConfig;
-use crate::tls::watched::{LOOK_EVERY, Watched, look_after};
+use crate::tls::watched::{POLL_INTERVAL, Watched, spawn_watcher};
 use keys::Keys;
 
 #[derive(Serialize, Deserialize)]
@@ -68,13 +68,15 @@ impl Jwt {
             config,
         });
         let fresh = jwt.clone();
-        look_after("the keys of tokens", move || fresh.keep_fresh(watched));
+        spawn_watcher("the keys of tokens", move || {
+            fresh.reload_on_change(watched)
+        });
         Ok(jwt)
     }
 
-    fn keep_fresh(&self, mut watched: Watched) {
+    fn reload_on_change(&self, mut watched: Watched) {
         loop {
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
             if let Some(keys) = watched.look(|| Keys::load(&self.config)) {
                 let mut present = self.keys.write().unwrap_or_else(PoisonError::into_inner);
                 *present = Arc::new(keys);

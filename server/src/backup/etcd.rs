@@ -33,10 +33,10 @@ pub const DATABASE: &str = "member/snap/db";
 
 /// A guard file that etcd takes for one of its WAL files but cannot read. Without it, etcd would
 /// silently start an empty store in a Stoa data directory.
-pub const NO_LOG: &str = "0000000000000000-0000000000000000.wal";
+pub const WAL_GUARD: &str = "0000000000000000-0000000000000000.wal";
 
 /// The guard file's contents: one record with a message for the operator.
-pub fn no_log() -> Vec<u8> {
+pub fn wal_guard() -> Vec<u8> {
     let text = "The data in this directory is that of Stoa, not of etcd. To go back to etcd, save \
                 a snapshot and restore it with etcdutl.\n";
     let mut record = (text.len() as u64).to_le_bytes().to_vec();
@@ -45,10 +45,10 @@ pub fn no_log() -> Vec<u8> {
 }
 
 /// Whether `path` is the guard file.
-pub fn is_no_log(path: &Path) -> io::Result<bool> {
+pub fn is_wal_guard(path: &Path) -> io::Result<bool> {
     match std::fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        read => Ok(read? == no_log()),
+        read => Ok(read? == wal_guard()),
     }
 }
 
@@ -58,7 +58,7 @@ pub fn has_log(dir: &Path) -> bool {
     let mut logs = files.map(|file| file.path());
     logs.any(|path| {
         let is_log = path.extension().is_some_and(|end| end == "wal");
-        is_log && !is_no_log(&path).unwrap_or(false)
+        is_log && !is_wal_guard(&path).unwrap_or(false)
     })
 }
 

@@ -93,7 +93,7 @@ impl EtcdDir<'_> {
         Ok(is_ours
             && self.aside()?.is_none()
             && etcd::has_data(self.dir)
-            && etcd::is_no_log(&self.log().join(etcd::NO_LOG))?)
+            && etcd::is_wal_guard(&self.log().join(etcd::WAL_GUARD))?)
     }
 
     /// Moves such a stray database aside.

@@ -59,7 +59,7 @@ pub fn run(config: &Config, tls: Option<&Tls>, signals: &Signals) -> Result<Opti
         found.remove_stray()?;
     } else if etcd::has_data(found.dir) {
         found.begin()?;
-        match signals.end_during(|| take_over(config, tls, &found)) {
+        match signals.exit_on_signal_during(|| take_over(config, tls, &found)) {
             Ok(database) => held = Some(database),
             Err(error) => {
                 // Report the import error, not a cleanup error. The next start retries both.

@@ -11,6 +11,6 @@ pub mod export;
 mod file;
 pub mod import;
 mod records;
+pub mod relocate;
 mod restore;
-pub mod settle;
 mod status;

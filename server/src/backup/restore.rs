@@ -16,7 +16,7 @@ use sha2::{Digest, Sha256};
 
 use super::file::SnapshotFile;
 use super::records::{self, Start};
-use super::settle::settle;
+use super::relocate::settle;
 use crate::config::number::parse_bool;
 use crate::config::{InitialCluster, Url, identity, urls};
 use crate::fatal::Exit;

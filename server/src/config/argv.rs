@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use clap::CommandFactory;
 
 use super::flags::Flags;
-use super::known::{self, BECAME_GATES, GATES, Known, LONG_GONE, Treatment};
+use super::known::{self, BECAME_GATES, GATES, Known, OBSOLETE_FLAGS, Treatment};
 use super::number::parse_bool;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -120,7 +120,7 @@ pub fn read(
                 version = parse_bool(value.unwrap_or("true")).ok_or_else(|| bad_bool("version"))?;
                 continue;
             }
-            _ if LONG_GONE.contains(&name) => continue,
+            _ if OBSOLETE_FLAGS.contains(&name) => continue,
             _ => {}
         }
         if !is_known(name) {

@@ -68,7 +68,7 @@ pub fn check(mut flags: Flags, settings: Settings) -> Result<Config, String> {
         &flags.auto_compaction_retention,
     )
     .map_err(|why| explain("auto-compaction-retention", why))?;
-    raise_to_least(&mut flags);
+    normalize_limits(&mut flags);
     let mut config = Config {
         member_id: MemberId(0),
         others: BTreeMap::new(),
@@ -121,7 +121,7 @@ impl Config {
 }
 
 /// As in etcd, treats 0 streams as unlimited and enforces the minimum progress interval.
-fn raise_to_least(flags: &mut Flags) {
+fn normalize_limits(flags: &mut Flags) {
     if flags.max_concurrent_streams == 0 {
         flags.max_concurrent_streams = u32::MAX;
     }

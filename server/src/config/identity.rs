@@ -119,7 +119,7 @@ fn cluster_id(members: impl Iterator<Item = MemberId>) -> ClusterId {
 }
 
 /// Whether the two lists resolve to the same addresses. May block on DNS.
-fn lead_to_the_same(some: &[Url], others: &[Url]) -> bool {
+fn resolve_to_same_addresses(some: &[Url], others: &[Url]) -> bool {
     let is_found = |url: &Url| {
         let found = url.addresses();
         let others = others.iter().filter(|other| other.is_tls() == url.is_tls());
@@ -138,7 +138,7 @@ pub fn check_self(cluster: &InitialCluster, name: &str, advertised: &[Url]) -> R
             urls::join(advertised)
         ));
     };
-    if listed != advertised && !lead_to_the_same(listed, advertised) {
+    if listed != advertised && !resolve_to_same_addresses(listed, advertised) {
         return Err(format!(
             "--initial-cluster lists {} for {name}, but --initial-advertise-peer-urls is {}; make \
              them the same, and give each member a name of its own",

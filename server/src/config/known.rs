@@ -30,7 +30,7 @@ pub fn find(name: &str) -> Option<&'static Known> {
 }
 
 /// Flags that etcd has silently ignored since v2, for the sake of old start scripts.
-pub const LONG_GONE: [&str; 13] = [
+pub const OBSOLETE_FLAGS: [&str; 13] = [
     "cluster-active-size",
     "cluster-remove-delay",
     "cluster-sync-interval",

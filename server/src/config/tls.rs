@@ -8,7 +8,7 @@ use clap::{ArgAction, Args};
 use super::number::{go_bool, go_uint};
 
 /// Subdirectory of the data directory for self-signed certificates, as in etcd.
-pub const MADE_DIR: &str = "fixtures";
+pub const AUTO_TLS_DIR: &str = "fixtures";
 
 /// The comma-separated values of one flag, without empty ones.
 pub type Names = Vec<String>;
@@ -314,7 +314,7 @@ impl ClientFlags {
             client: (&self.client_cert_file, &self.client_key_file),
             made_in: self
                 .auto_tls
-                .then(|| data_dir.join(MADE_DIR).join("client")),
+                .then(|| data_dir.join(AUTO_TLS_DIR).join("client")),
         };
         let trusted_ca = file(&self.trusted_ca_file);
         Ok(files.check(common)?.map(|tls| TlsConfig {
@@ -346,7 +346,7 @@ impl PeerFlags {
             client: (&self.peer_client_cert_file, &self.peer_client_key_file),
             made_in: self
                 .peer_auto_tls
-                .then(|| data_dir.join(MADE_DIR).join("peer")),
+                .then(|| data_dir.join(AUTO_TLS_DIR).join("peer")),
         };
         let (names, hosts) = (&self.peer_cert_allowed_cn, &self.peer_cert_allowed_hostname);
         let allowed = match (names.is_empty(), hosts.is_empty()) {

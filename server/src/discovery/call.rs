@@ -11,7 +11,7 @@ use prost::Message;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
-use super::said;
+use super::describe_error;
 use crate::config::Url;
 use crate::grpc::message::PREFIX_BYTES;
 
@@ -93,7 +93,7 @@ impl Caller {
         let mut last = format!("{endpoint}: the host is not known");
         for addr in endpoint.addresses() {
             let dialed = TcpStream::connect_timeout(&addr, self.dial_timeout);
-            match dialed.map_err(|error| said(&error)) {
+            match dialed.map_err(|error| describe_error(&error)) {
                 Ok(stream) => {
                     let answer = self.call_over(stream, path, request);
                     return answer.map_err(|why| format!("{endpoint}: {why}"));
@@ -173,16 +173,18 @@ impl Caller {
                 let mut slices = [IoSlice::new(&[]); SLICES];
                 let count = connection.output().slices(&mut slices);
                 let written = io.write_vectored(&slices[..count]);
-                connection.sent(written.map_err(|error| said(&error))?);
+                connection.sent(written.map_err(|error| describe_error(&error))?);
             }
-            io.flush().map_err(|error| said(&error))?;
+            io.flush().map_err(|error| describe_error(&error))?;
             if let Some(end) = answer.end {
                 return end.map(|()| answer.body);
             }
             if begun.elapsed() > self.request_timeout {
                 return Err("it takes too long".to_owned());
             }
-            let read = io.read(&mut input).map_err(|error| said(&error))?;
+            let read = io
+                .read(&mut input)
+                .map_err(|error| describe_error(&error))?;
             if read == 0 {
                 return Err("it closed the connection".to_owned());
             }

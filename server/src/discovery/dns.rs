@@ -10,7 +10,7 @@ use resolv_conf::ScopedIp;
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
 
-use super::{Failure, said};
+use super::{Failure, describe_error};
 use crate::config::Config;
 
 const SERVICES: [(&str, &str); 2] = [("https", "etcd-server-ssl"), ("http", "etcd-server")];
@@ -135,19 +135,19 @@ impl Servers {
         let question = Question::new(asked, TYPE::SRV.into(), CLASS::IN.into(), false);
         query.questions.push(question);
         let query = query.build_bytes_vec().map_err(|error| error.to_string())?;
-        let asked = self.ask_shortly(server, &query, id);
-        let mut answer = asked.map_err(|error| said(&error))?;
+        let asked = self.query_udp(server, &query, id);
+        let mut answer = asked.map_err(|error| describe_error(&error))?;
         let is_cut = |answer: &[u8]| {
             Packet::parse(answer).is_ok_and(|it| it.has_flags(PacketFlag::TRUNCATION))
         };
         if is_cut(&answer) {
-            let whole = self.ask_at_length(server, &query);
-            answer = whole.map_err(|error| said(&error))?;
+            let whole = self.query_tcp(server, &query);
+            answer = whole.map_err(|error| describe_error(&error))?;
         }
         read(&answer)
     }
 
-    fn ask_shortly(&self, server: SocketAddr, query: &[u8], id: u16) -> std::io::Result<Vec<u8>> {
+    fn query_udp(&self, server: SocketAddr, query: &[u8], id: u16) -> std::io::Result<Vec<u8>> {
         let any: SocketAddr = match server {
             SocketAddr::V4(_) => ([0, 0, 0, 0], 0).into(),
             SocketAddr::V6(_) => ([0; 16], 0).into(),
@@ -168,7 +168,7 @@ impl Servers {
     }
 
     /// Queries over TCP, for responses too large for a datagram.
-    fn ask_at_length(&self, server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
+    fn query_tcp(&self, server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
         let mut stream = TcpStream::connect_timeout(&server, self.timeout)?;
         stream.set_read_timeout(Some(self.timeout))?;
         stream.write_all(&[&(query.len() as u16).to_be_bytes(), query].concat())?;

@@ -21,7 +21,7 @@ use crate::whole_file;
 const FOUND: &str = "DISCOVERED";
 
 /// Polling interval while waiting for all members to register.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Initial and maximum retry delay. The delay doubles after each failure.
 const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(32));
@@ -99,7 +99,7 @@ fn ask(discovery: &Discovery, config: &Config) -> Result<String, Exit> {
             Ok(Some(found)) => return Ok(found),
             Ok(None) => {
                 pause = RETRY.0;
-                std::thread::sleep(LOOK_EVERY);
+                std::thread::sleep(POLL_INTERVAL);
             }
             Err(Failure::Never(why)) => return Err(Exit::BadConfig(why)),
             Err(Failure::Later(why)) => {
@@ -112,7 +112,7 @@ fn ask(discovery: &Discovery, config: &Config) -> Result<String, Exit> {
 }
 
 /// Describes a socket error, with a clearer message for timeouts.
-fn said(error: &io::Error) -> String {
+fn describe_error(error: &io::Error) -> String {
     match error.kind() {
         ErrorKind::WouldBlock | ErrorKind::TimedOut => "it does not answer in time".to_owned(),
         _ => error.to_string(),

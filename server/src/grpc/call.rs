@@ -13,13 +13,13 @@ use proto::etcdserverpb as pb;
 use runtime::seam::Time;
 
 use super::context::{Context, Deadline};
+use super::http_proxy;
 use super::limits::{Limits, STREAM_QUEUED_BYTES};
 use super::message::Reply;
-use super::metadata::{Metadata, is_of_grpc};
+use super::metadata::{Metadata, is_grpc_refusal};
 use super::method::{Kind, Method};
 use super::receiving::Head;
-use super::room::{Room, Wanted};
-use super::serve_page;
+use super::reservation::{Reservation, ReservationRequest};
 use super::service::Service;
 use super::status::{Code, Status};
 use super::stream::{self, Inbound, Outbound};
@@ -31,15 +31,15 @@ pub(super) async fn run<S: Service, T: Time>(context: Rc<Context<S, T>>, id: u32
         Head::Call(method, meta) => (method, meta),
         Head::Page(page) => {
             if let Some(pages) = &context.pages {
-                Box::pin(serve_page::run(&context, pages, id, page)).await;
+                Box::pin(http_proxy::run(&context, pages, id, page)).await;
             }
             return;
         }
         Head::Refused(refusal) => {
             context.link.turn.begun();
-            if !is_of_grpc(refusal.http) {
+            if !is_grpc_refusal(refusal.http) {
                 context.link.pass_over(id);
-                poll_fn(|cx| context.link.poll_said(id, cx)).await;
+                poll_fn(|cx| context.link.poll_request_end(id, cx)).await;
             }
             context.link.refuse(id, refusal.http, &refusal.status);
             return;
@@ -113,7 +113,7 @@ impl<S, T: Time> Context<S, T> {
 }
 
 /// The request and its start time, kept for the slow request warning.
-struct Asked {
+struct TimedRequest {
     request: Bytes,
     begun_ns: u64,
 }
@@ -125,7 +125,7 @@ async fn unary<S: Service, T: Time>(
     id: u32,
 ) -> Code {
     let (node, link) = (&context.node, &context.link);
-    let mut asked = Asked {
+    let mut asked = TimedRequest {
         request: Bytes::new(),
         begun_ns: context.deadlines.now(),
     };
@@ -168,13 +168,13 @@ async fn answer<S: Service, T: Time>(
     method: Method,
     meta: &Metadata,
     id: u32,
-    asked: &mut Asked,
-) -> Result<(Reply, Room), Status> {
+    asked: &mut TimedRequest,
+) -> Result<(Reply, Reservation), Status> {
     let (link, service) = (&context.link, &context.node.service);
     link.turn.begun();
     let message = Inbound::new(link.clone(), id).only().await?;
     // Start no work until the response has a reservation.
-    let mut wanted = Wanted {
+    let mut wanted = ReservationRequest {
         link,
         id,
         cost: service.cost(method, &message),

@@ -10,16 +10,16 @@ use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
 use http2::poll_send;
-use http2::{Broken, Code as H2Code};
+use http2::{Code as H2Code, ConnectionError};
 use runtime::seam::{Time, ns};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::call;
 use super::context::{Client, Context, Deadlines, Node};
-use super::life::{Life, Pings};
+use super::fairness::{Pace, TURN_WORK};
+use super::http_request::Pages;
 use super::limits::{Limits, STALLED_WRITE_TIMEOUT};
-use super::pace::{Pace, TURN_WORK};
-use super::page::Pages;
+use super::liveness::{Liveness, Pings};
 use super::receiving::{Head, Incoming, set_waker};
 use super::service::Service;
 use super::transport::Transport;
@@ -76,7 +76,7 @@ pub async fn serve<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
         watch,
         calls: FuturesUnordered::new(),
         begin,
-        life: Life::new(now),
+        life: Liveness::new(now),
         pings: Pings::default(),
         pace,
         timer: None,
@@ -90,7 +90,7 @@ pub async fn serve<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
     Ok(())
 }
 
-fn protocol(broken: Broken) -> io::Error {
+fn protocol(broken: ConnectionError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, broken)
 }
 
@@ -101,7 +101,7 @@ struct Driver<'a, S, T: Time, IO, F, B> {
     watch: Watch,
     calls: FuturesUnordered<F>,
     begin: B,
-    life: Life,
+    life: Liveness,
     pings: Pings,
     pace: Pace<'a>,
     timer: Option<(u64, Pin<Box<T::Sleep>>)>,
@@ -237,7 +237,7 @@ where
             match h2.receive_some(bytes, TURN_WORK, &mut incoming) {
                 Ok(taken) => self.pace.keep(&bytes[taken..]),
                 Err(broken) => {
-                    h2.goodbye(broken.code);
+                    h2.go_away(broken.code);
                     return Poll::Ready(Err(protocol(broken)));
                 }
             }
@@ -254,11 +254,11 @@ where
             let min_time = self.limits.ping_min_time;
             let is_one_too_many = self.pings.is_one_too_many(now, min_time, has_calls);
             if is_one_too_many && !self.context.client.may_ping {
-                h2.goodbye_saying(H2Code::ENHANCE_YOUR_CALM, b"too_many_pings");
+                h2.go_away_with_debug_data(H2Code::ENHANCE_YOUR_CALM, b"too_many_pings");
                 return Poll::Ready(Err(io::ErrorKind::InvalidData.into()));
             }
         }
-        self.life.is_greeted |= h2.is_greeted();
+        self.life.has_peer_settings |= h2.has_peer_settings();
         // The frame timeout does not run while this side has paused reading.
         let may_blame = h2.output().len() < UNSENT_BYTES && !self.pace.is_behind();
         let unfinished = h2.unfinished().filter(|_| may_blame);
@@ -291,8 +291,8 @@ where
     /// responses.
     fn give_up(&mut self) -> Result<(), io::Error> {
         let link = &self.context.link;
-        if link.shared.take_condemned(&**link) {
-            link.let_go();
+        if link.shared.take_eviction_mark(&**link) {
+            link.evict_requests();
         }
         if !link.usage.is_given_up.take() || link.unread() == 0 {
             return Ok(());
@@ -326,7 +326,7 @@ where
         let next = match self.next_event(now, cx) {
             Ok(next) => next,
             Err(kind) => {
-                self.context.link.h2.borrow_mut().goodbye(H2Code::NO_ERROR);
+                self.context.link.h2.borrow_mut().go_away(H2Code::NO_ERROR);
                 let _ = self.poll_send(cx);
                 return Poll::Ready(kind.map_or(Ok(()), |kind| Err(kind.into())));
             }
@@ -357,7 +357,7 @@ where
         let (life, late) = (&self.life, Some(io::ErrorKind::TimedOut));
         let unfinished = life.unfinished.map(|(_, since)| since);
         let stalled = life.stalled.map(|(since, _)| since);
-        let greeting = (!life.is_greeted).then_some(life.begun);
+        let greeting = (!life.has_peer_settings).then_some(life.begun);
         for (since, limit, kind) in [
             (greeting, limits.handshake_timeout, late),
             (unfinished, limits.frame_timeout, late),

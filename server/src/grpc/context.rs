@@ -7,10 +7,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
+use super::budgets::Shared;
+use super::fairness::BufferedInput;
+use super::http_request::Pages;
 use super::limits::Limits;
-use super::pace::Kept;
-use super::page::Pages;
-use super::shared::Shared;
 use super::transport::Transport;
 use crate::metrics::Counters;
 use crate::net::drain::Drain;
@@ -26,7 +26,7 @@ pub struct Node<S, T> {
     pub heads: Cell<usize>,
     /// Bytes buffered for incomplete HTTP/1 bodies and websocket messages.
     pub bodies: Cell<usize>,
-    pub(super) kept: Kept,
+    pub(super) kept: BufferedInput,
 }
 
 impl<S, T> Node<S, T> {
@@ -39,7 +39,7 @@ impl<S, T> Node<S, T> {
             counters: Arc::default(),
             heads: Cell::default(),
             bodies: Cell::default(),
-            kept: Kept::default(),
+            kept: BufferedInput::default(),
         })
     }
 }

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::io::{Read, Write};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use engine::error::check_answer;
+use engine::error::check_response_size;
 use flate2::Compression;
 use flate2::bufread::MultiGzDecoder;
 use flate2::write::GzEncoder;
@@ -57,7 +57,9 @@ impl Reply {
 
     /// Fails if the message is too large to send to a client.
     pub(super) fn check(&self) -> Result<(), Status> {
-        Ok(check_answer(self.len().saturating_sub(PREFIX_BYTES) as u64)?)
+        Ok(check_response_size(
+            self.len().saturating_sub(PREFIX_BYTES) as u64,
+        )?)
     }
 
     /// Whether there is nothing to send. A framed message is never empty.

@@ -149,7 +149,7 @@ impl Refusal {
 }
 
 /// Whether a refusal with this HTTP status goes to a gRPC client.
-pub(super) fn is_of_grpc(http: u16) -> bool {
+pub(super) fn is_grpc_refusal(http: u16) -> bool {
     !matches!(http, 405 | 415)
 }
 

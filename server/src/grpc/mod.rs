@@ -9,26 +9,26 @@
 //!
 //! Every resource that a peer can grow is limited by a field of [`limits::Limits`].
 
+pub mod budgets;
 pub mod conn;
 pub mod context;
+pub mod http_request;
 pub mod limits;
 pub mod message;
 pub mod metadata;
 pub mod meter;
 pub mod method;
-pub mod page;
 pub mod service;
-pub mod shared;
 pub mod status;
 pub mod stream;
 pub mod wire;
 
 mod call;
-mod life;
-mod pace;
+mod fairness;
+mod http_proxy;
+mod liveness;
 mod receiving;
-mod room;
-mod serve_page;
+mod reservation;
 mod transport;
 mod usage;
 
@@ -38,8 +38,8 @@ pub use limits::Limits;
 pub use message::Reply;
 pub use metadata::{Credentials, Metadata};
 pub use method::{Kind, Method};
-pub use room::Cost;
-pub use room::Large;
+pub use reservation::Cost;
+pub use reservation::Large;
 pub use service::Service;
 pub use status::{Code, Status};
 pub use stream::{Inbound, Outbound};

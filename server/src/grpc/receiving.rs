@@ -9,12 +9,12 @@ use std::task::{Context, Waker};
 use bytes::Bytes;
 use http2::{Code as H2Code, Fields, Handler};
 
+use super::budgets::Shared;
+use super::http_request::{self, Page};
 use super::message::Decoder;
 use super::metadata::{Metadata, Refusal};
 use super::meter::Meter;
 use super::method::Method;
-use super::page::{self, Page};
-use super::shared::Shared;
 use super::status::{Code, Status};
 use super::usage::{OpenCall, Rank};
 
@@ -35,7 +35,7 @@ pub(super) enum Head {
 pub(super) struct Held {
     pub bytes: Cell<usize>,
     /// Incremented each time an eviction fails the calls that are waiting for a reservation.
-    pub sent_away: Cell<u64>,
+    pub evictions: Cell<u64>,
     pub max: usize,
     pub message_max: usize,
     pub number: u64,
@@ -195,7 +195,7 @@ impl Handler for Incoming<'_> {
         let open = self.held.shared.calls.take(&self.held.calls);
         // REFUSED_STREAM means that nothing was executed, so the client may retry.
         let open = open.ok_or(H2Code::REFUSED_STREAM)?;
-        let is_page = self.has_pages && page::is_page(fields);
+        let is_page = self.has_pages && http_request::is_page(fields);
         let page = is_page.then(|| Page::of(fields, end)).flatten();
         let held = page.as_ref().map_or(0, Page::held);
         let mut head = if fields.is_too_large() || is_page && page.is_none() {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::message::Reply;
 use super::metadata::Metadata;
 use super::method::Method;
-use super::room::Cost;
+use super::reservation::Cost;
 use super::status::Status;
 use super::stream::{Inbound, Outbound};
 
@@ -26,7 +26,7 @@ pub trait Service: 'static {
     }
 
     /// Whether authentication is enabled.
-    fn asks_for_users(&self) -> bool {
+    fn is_auth_enabled(&self) -> bool {
         false
     }
 

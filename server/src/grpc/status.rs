@@ -101,7 +101,7 @@ pub fn code(error: &Error) -> Code {
         | Error::TooManyLearners => Code::FailedPrecondition,
         // etcd's table is wrong here too, but its clients expect the resulting code.
         Error::NotEnoughStarted => Code::Unknown,
-        Error::NoSpace | Error::TooManyRequests | Error::AnswerTooLarge(_) => {
+        Error::NoSpace | Error::TooManyRequests | Error::ResponseTooLarge(_) => {
             Code::ResourceExhausted
         }
         Error::Corrupt | Error::Damaged(_) => Code::DataLoss,
@@ -135,7 +135,7 @@ fn auth_code(error: AuthError) -> Code {
         | Auth::NoPermissionGiven
         | Auth::InvalidChange
         | Auth::OldRevision
-        | Auth::Outrun => Code::InvalidArgument,
+        | Auth::StalePermit => Code::InvalidArgument,
         Auth::Denied => Code::PermissionDenied,
         Auth::InvalidToken => Code::Unauthenticated,
         Auth::NoPasswordUser => Code::Unknown,

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::message::Reply;
 use super::meter::Meter;
-use super::room::Large;
+use super::reservation::Large;
 use super::status::{Code, Status};
 use super::transport::Transport;
 
@@ -141,7 +141,7 @@ impl Outbound {
     }
 
     /// Sends the headers of a non-gRPC response. `is_whole` means that no body follows.
-    pub(super) fn send_page_head(
+    pub(super) fn send_http_head(
         &self,
         status: u16,
         headers: &[httparse::Header<'_>],
@@ -150,16 +150,16 @@ impl Outbound {
         let sending = &*self.0;
         sending
             .link
-            .send_page_head(sending.id, status, headers, is_whole)
+            .send_http_head(sending.id, status, headers, is_whole)
     }
 
     /// Sends part of the body of a non-gRPC response.
-    pub(super) fn send_page(&self, part: Bytes, is_last: bool) -> Result<(), Gone> {
+    pub(super) fn send_http_body(&self, part: Bytes, is_last: bool) -> Result<(), Gone> {
         let sending = &*self.0;
         let part = part.into();
         sending.link.send_pieces(sending.id, part, &sending.meter)?;
         if is_last {
-            sending.link.end_page(sending.id);
+            sending.link.end_http_body(sending.id);
         }
         Ok(())
     }

@@ -8,14 +8,14 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use http2::{Code as H2Code, Connection, Pieces, Role};
 
+use super::budgets::{BudgetUser, Shared};
+use super::fairness::Turn;
+use super::http_request::is_hop_by_hop;
 use super::limits::Limits;
 use super::message::{self, Decoder, Reply};
-use super::metadata::is_of_grpc;
+use super::metadata::is_grpc_refusal;
 use super::meter::Meter;
-use super::pace::Turn;
-use super::page::is_of_connection;
 use super::receiving::{Held, MESSAGE_BYTES_MIN, Receiving, set_waker, too_many, wake};
-use super::shared::{Link, Shared};
 use super::status::{Code, Status};
 use super::usage::{Rank, Usage};
 
@@ -55,7 +55,7 @@ impl Drop for Transport {
     }
 }
 
-impl Link for Transport {
+impl BudgetUser for Transport {
     fn usage(&self) -> &Usage {
         &self.usage
     }
@@ -98,7 +98,7 @@ impl Transport {
             meter: Meter::new(limits.queued_bytes_max, None),
             held: Held {
                 bytes: Cell::new(0),
-                sent_away: Cell::new(0),
+                evictions: Cell::new(0),
                 max: limits.partial_bytes_max,
                 message_max: limits.message_bytes_max,
                 number,
@@ -126,8 +126,8 @@ impl Transport {
 
     /// Evicts buffered requests. Fails every call that has an incomplete or unconsumed message, is
     /// waiting for a reservation, or is a stream that may still hold a decompressed message.
-    pub fn let_go(&self) {
-        self.held.sent_away.set(self.held.sent_away.get() + 1);
+    pub fn evict_requests(&self) {
+        self.held.evictions.set(self.held.evictions.get() + 1);
         let h2 = &mut *self.h2.borrow_mut();
         for call in h2.streams() {
             if call.held > 0 {
@@ -202,7 +202,7 @@ impl Transport {
 
     /// Ready once the client has ended or reset its request. An earlier response would close the
     /// stream and hide protocol errors in the rest of the request.
-    pub fn poll_said(&self, id: u32, cx: &Context<'_>) -> Poll<()> {
+    pub fn poll_request_end(&self, id: u32, cx: &Context<'_>) -> Poll<()> {
         match self.h2.borrow_mut().stream(id) {
             Some(call) if !call.ended => {
                 set_waker(&mut call.reader, cx);
@@ -278,7 +278,7 @@ impl Transport {
         Ok(())
     }
 
-    pub fn send_page_head(
+    pub fn send_http_head(
         &self,
         id: u32,
         status: u16,
@@ -292,7 +292,7 @@ impl Transport {
         let sent = h2.headers_out(id, is_whole, |block| {
             let mut digits = [0; 3];
             block.common(b":status", decimal(status, &mut digits));
-            for header in headers.iter().filter(|it| !is_of_connection(it.name)) {
+            for header in headers.iter().filter(|it| !is_hop_by_hop(it.name)) {
                 block.unique(header.name.to_ascii_lowercase().as_bytes(), header.value);
             }
         });
@@ -300,7 +300,7 @@ impl Transport {
         sent.map_err(|_| Gone)
     }
 
-    pub fn end_page(&self, id: u32) {
+    pub fn end_http_body(&self, id: u32) {
         let h2 = &mut *self.h2.borrow_mut();
         self.dismiss(h2, id);
         // Fails only if the stream is already closed.
@@ -335,7 +335,7 @@ impl Transport {
         let h2 = &mut *self.h2.borrow_mut();
         self.dismiss(h2, id);
         let text = status.encoded_message();
-        let is_grpc = is_of_grpc(http);
+        let is_grpc = is_grpc_refusal(http);
         let content_type: &[u8] = match is_grpc {
             true => b"application/grpc",
             false => b"text/plain; charset=utf-8",

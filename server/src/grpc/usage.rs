@@ -1,4 +1,4 @@
-//! A connection's usage of the per-core budgets in `shared`, the ranking of connections by buffered
+//! A connection's usage of the per-core budgets in `budgets`, the ranking of connections by buffered
 //! bytes, and the open call limit.
 
 use std::cell::{Cell, RefCell};
@@ -21,7 +21,7 @@ pub(super) struct Usage {
     /// Whether its unread responses are marked for eviction.
     pub is_given_up: Cell<bool>,
     /// Bytes of buffered messages marked for eviction.
-    pub condemned: Cell<usize>,
+    pub evicting_bytes: Cell<usize>,
     /// Its key in the large-response queue, while queued.
     pub turn: Cell<Option<Turn>>,
     pub begun: Cell<usize>,
@@ -64,12 +64,12 @@ pub(super) struct Holders {
 pub(super) struct Rank {
     units: Cell<usize>,
     /// Marked for eviction, and not listed again until that has happened.
-    is_condemned: Cell<bool>,
+    is_evicting: Cell<bool>,
 }
 
 impl Holders {
     pub fn set(&self, number: u64, rank: &Rank, bytes: usize) {
-        let units = match rank.is_condemned.get() {
+        let units = match rank.is_evicting.get() {
             true => 0,
             false => bytes / UNIT_BYTES,
         };
@@ -89,7 +89,7 @@ impl Holders {
     }
 
     /// Returns the connection other than `number` that buffers the most.
-    pub fn first_but(&self, number: u64) -> Option<u64> {
+    pub fn largest_except(&self, number: u64) -> Option<u64> {
         let places = self.places.borrow();
         let mut names = places.iter().rev().map(|(_, name)| *name);
         names.find(|name| {
@@ -99,15 +99,15 @@ impl Holders {
         })
     }
 
-    /// Takes a connection off the list until [`Holders::pardon`].
-    pub fn condemn(&self, number: u64, rank: &Rank) {
-        rank.is_condemned.set(true);
+    /// Takes a connection off the list until [`Holders::relist`].
+    pub fn mark_for_eviction(&self, number: u64, rank: &Rank) {
+        rank.is_evicting.set(true);
         self.set(number, rank, 0);
     }
 
     /// Lists a connection again, with its current `bytes`.
-    pub fn pardon(&self, number: u64, rank: &Rank, bytes: usize) {
-        rank.is_condemned.set(false);
+    pub fn relist(&self, number: u64, rank: &Rank, bytes: usize) {
+        rank.is_evicting.set(false);
         self.set(number, rank, bytes);
     }
 }

@@ -339,7 +339,7 @@ impl RopeWriter {
         put_len(&mut self.buf, tag, fields.encoded_len());
         fields.write_before_value(&mut self.buf);
         self.piece(&kv.value);
-        fields.write_behind_value(&mut self.buf);
+        fields.write_after_value(&mut self.buf);
     }
 
     fn piece(&mut self, piece: &Bytes) {

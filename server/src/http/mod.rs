@@ -4,13 +4,13 @@
 
 pub mod access;
 pub mod body;
+mod body_reader;
 pub mod gateway;
 pub mod pages;
 pub mod parse;
 mod path;
 mod publish;
 pub mod serve;
-mod take;
 mod wire;
 
 use std::future::Future;

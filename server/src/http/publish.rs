@@ -9,7 +9,7 @@ use runtime::watchdog::StallCounts;
 
 use crate::Core;
 use crate::grpc::Method;
-use crate::grpc::shared::Shared;
+use crate::grpc::budgets::Shared;
 use crate::metrics::peer::LogState;
 use crate::metrics::{CoreMetrics, Counters, Metrics};
 
@@ -171,7 +171,7 @@ pub async fn publish_node(core: &Core, metrics: &Metrics) {
     let is_learner = members.is_learner(core.about().member);
     node.is_learner.set(i64::from(is_learner));
     node.level.set(members.level().into());
-    node.quota_bytes.set(status.told_quota());
+    node.quota_bytes.set(status.reported_quota());
     node.data_bytes.set(status.db_size);
     node.data_in_use_bytes.set(status.db_size_in_use);
     node.current_revision.set(status.revision);

@@ -12,12 +12,12 @@ use runtime::seam::Time;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::access::Access;
+use super::body_reader::{BodyReader, Taken, Wait};
 use super::gateway::{self, Exchange};
 use super::parse::{self, Head, Refused};
-use super::take::{Taken, Taking, Wait};
 use super::wire::{
-    BODIES_BYTES_MAX, Manner, REQUEST_TIMEOUT, SMALL_BODY_BYTES, WRITE_TIMEOUT, encode, poll_fill,
-    write,
+    BODIES_BYTES_MAX, REQUEST_TIMEOUT, ResponseOptions, SMALL_BODY_BYTES, WRITE_TIMEOUT, encode,
+    poll_fill, write,
 };
 use super::{Handler, Request, Response, path};
 use crate::grpc::context::Client;
@@ -65,14 +65,14 @@ pub async fn serve<S: Service, T: Time, H: Handler, IO: AsyncRead + AsyncWrite +
             // response.
             Next::RefuseHead(_) if is_first && !parse::is_http_1(&buf) => break,
             Next::RefuseHead(refused) => {
-                let wire = encode(&refusal(refused), Manner::LAST);
+                let wire = encode(&refusal(refused), ResponseOptions::LAST);
                 write(&mut io, &wire, node.time.sleep(WRITE_TIMEOUT)).await?;
                 break;
             }
             Next::RefuseBody(status, head) => {
                 let wire = encode(
                     &body_refusal(wait.access, &client, status, head),
-                    Manner::LAST,
+                    ResponseOptions::LAST,
                 );
                 write(&mut io, &wire, node.time.sleep(WRITE_TIMEOUT)).await?;
                 rest = Rest::REQUEST;
@@ -104,7 +104,7 @@ async fn answer<S: Service, T: Time, H: Handler, IO: AsyncRead + AsyncWrite + Un
     (head, taken, client): (Head, Taken, &Client),
 ) -> io::Result<bool> {
     let (node, access, drain) = (&front.node, &front.access, &front.drain);
-    let mut manner = Manner {
+    let mut manner = ResponseOptions {
         head_only: head.method == Method::HEAD,
         keep_alive: head.keep_alive && !drain.begun() && !taken.is_left(),
         is_1_1: head.is_1_1,
@@ -127,7 +127,7 @@ async fn answer<S: Service, T: Time, H: Handler, IO: AsyncRead + AsyncWrite + Un
         .certified
         .as_ref()
         .is_some_and(|name| !name.is_empty());
-    let is_ignored = is_call && has_name && node.service.asks_for_users();
+    let is_ignored = is_call && has_name && node.service.is_auth_enabled();
     let own = own.or_else(|| is_ignored.then(certificate_ignored));
     let request = Request {
         head,
@@ -267,15 +267,15 @@ async fn next_request<IO: AsyncRead + AsyncWrite + Unpin>(
     let mut timeout = pin!(timeout);
     let mut share = Share::new(wait.heads);
     let mut bodies = Share::new(wait.bodies);
-    let mut begun: Option<Taking> = None;
+    let mut begun: Option<BodyReader> = None;
     loop {
         if begun.is_none() {
             match parse::take_head(buf) {
                 Err(refused) => return Ok(Next::RefuseHead(refused)),
                 Ok(None) => {}
                 Ok(Some(head)) => {
-                    let taking = Taking::new(head, wait);
-                    if taking.wants_to_be_told(buf) {
+                    let taking = BodyReader::new(head, wait);
+                    if taking.needs_continue(buf) {
                         let go_on = b"HTTP/1.1 100 Continue\r\n\r\n";
                         write(io, go_on, timeout.as_mut()).await?;
                     }

@@ -55,16 +55,16 @@ pub async fn write<IO: AsyncWrite + Unpin>(
 }
 
 #[derive(Clone, Copy)]
-pub struct Manner {
+pub struct ResponseOptions {
     /// Omit the body, for a HEAD request.
     pub head_only: bool,
     pub keep_alive: bool,
     pub is_1_1: bool,
 }
 
-impl Manner {
+impl ResponseOptions {
     /// For the last response before the connection closes.
-    pub const LAST: Manner = Manner {
+    pub const LAST: ResponseOptions = ResponseOptions {
         head_only: false,
         keep_alive: false,
         is_1_1: true,
@@ -88,7 +88,7 @@ impl Manner {
     }
 }
 
-pub fn encode(response: &Response, manner: Manner) -> Vec<u8> {
+pub fn encode(response: &Response, manner: ResponseOptions) -> Vec<u8> {
     let mut out = Vec::with_capacity(256 + response.body.len());
     manner.begin(&mut out, response.status);
     for (name, value) in &response.headers {

@@ -51,7 +51,7 @@ impl RotatedFile {
     }
 
     /// The path of a file rotated at `time`.
-    fn former_name(&self, time: SystemTime) -> PathBuf {
+    fn rotated_path(&self, time: SystemTime) -> PathBuf {
         let time = line::time(time).replace(':', "-");
         let name = format!("{}{}", beginning(&self.path), time.trim_end_matches('Z'));
         let mut former = self.path.with_file_name(name);
@@ -71,10 +71,10 @@ impl RotatedFile {
             former.exists() || packed.exists()
         };
         // Several rotations can fall in the same millisecond.
-        while is_taken(self.former_name(time)) {
+        while is_taken(self.rotated_path(time)) {
             time += Duration::from_millis(1);
         }
-        let former = self.former_name(time);
+        let former = self.rotated_path(time);
         match fs::rename(&self.path, &former) {
             // The file was moved or deleted externally.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}

@@ -107,16 +107,16 @@ fn run(jobs: &Receiver<Job>, dropped: &AtomicU64, mut sink: impl FnMut(&[u8])) {
             match job {
                 Job::Line(line) => sink(&line),
                 Job::Flush(done) => {
-                    tell_dropped(dropped, &mut told, &mut sink);
+                    report_dropped(dropped, &mut told, &mut sink);
                     let _ = done.send(());
                 }
             }
         }
-        tell_dropped(dropped, &mut told, &mut sink);
+        report_dropped(dropped, &mut told, &mut sink);
     }
 }
 
-fn tell_dropped(dropped: &AtomicU64, told: &mut u64, sink: &mut impl FnMut(&[u8])) {
+fn report_dropped(dropped: &AtomicU64, told: &mut u64, sink: &mut impl FnMut(&[u8])) {
     let now = dropped.load(Ordering::Relaxed);
     if now != *told {
         let ts = line::time(SystemTime::now());

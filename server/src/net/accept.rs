@@ -56,7 +56,7 @@ where
         let place = match front.slots.enter() {
             Some(place) => place,
             None if silent.evict() || front.idle.evict() => {
-                let place = front.slots.enter_for_another();
+                let place = front.slots.acquire_over_limit();
                 // Yield so that the evicted connection closes before the next accept.
                 front.node.time.sleep(Duration::ZERO).await;
                 place

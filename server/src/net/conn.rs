@@ -8,13 +8,13 @@ use std::rc::Rc;
 use runtime::seam::Time;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
-use super::begun::Begun;
+use super::peeked::Begun;
 use super::rejected;
 use super::silent::Silent;
 use super::{Front, Traffic};
 use crate::grpc;
 use crate::grpc::context::Client;
-use crate::grpc::page::Pages;
+use crate::grpc::http_request::Pages;
 use crate::grpc::service::Service;
 use crate::http;
 use crate::tls::Tls;
@@ -89,17 +89,17 @@ where
     IO: AsyncRead + AsyncWrite + Unpin,
 {
     if !front.takes_plain {
-        return shake_hands(front, silent, tls, io, peer).await;
+        return serve_tls(front, silent, tls, io, peer).await;
     }
     match hear(front, silent, io.read_u8()).await? {
         None => Ok(()),
-        Some(HANDSHAKE) => shake_hands(front, silent, tls, Begun::new(HANDSHAKE, io), peer).await,
+        Some(HANDSHAKE) => serve_tls(front, silent, tls, Begun::new(HANDSHAKE, io), peer).await,
         Some(first) => serve(front, silent, Begun::new(first, io), peer.into()).await,
     }
 }
 
 /// Performs the TLS handshake, then serves the connection.
-async fn shake_hands<S, T, H, IO>(
+async fn serve_tls<S, T, H, IO>(
     front: &Rc<Front<S, T, H>>,
     silent: &Silent,
     tls: &Tls,

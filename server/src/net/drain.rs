@@ -36,9 +36,9 @@ impl Drain {
     }
 
     /// Registers a connection that the drain must wait for, until the guard is dropped.
-    pub fn guest(&self) -> Guest {
+    pub fn guest(&self) -> DrainGuard {
         self.0.guests.set(self.0.guests.get() + 1);
-        Guest(self.clone())
+        DrainGuard(self.clone())
     }
 
     pub async fn left(&self) {
@@ -70,9 +70,9 @@ impl Drain {
 
 /// Guard for a connection that the drain waits for.
 #[derive(Debug)]
-pub struct Guest(Drain);
+pub struct DrainGuard(Drain);
 
-impl Drop for Guest {
+impl Drop for DrainGuard {
     fn drop(&mut self) {
         let inner = &self.0.0;
         inner.guests.set(inner.guests.get() - 1);

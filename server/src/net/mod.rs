@@ -1,11 +1,11 @@
 //! Listeners and the lifecycle of client connections. `node` starts one [`accept::serve`] per core.
 
 pub mod accept;
-pub mod begun;
 pub mod conn;
 pub mod drain;
+pub mod endpoint;
 pub mod linger;
-pub mod place;
+pub mod peeked;
 pub mod port;
 pub mod rejected;
 pub mod share;
@@ -35,7 +35,7 @@ pub enum Traffic {
 
 /// Whether a listener accepts plaintext, TLS or both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Speech {
+pub enum TlsMode {
     Plain,
     Tls,
     Both,

@@ -5,7 +5,7 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 
-use runtime::listen::every_family;
+use runtime::listen::dual_stack_addr;
 
 /// Retry interval for a busy port.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
@@ -16,7 +16,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 /// Retries a busy port for up to `patience`. A server that was just killed may still hold its port,
 /// because the kernel tears down its io_uring instances, and the listeners they reference, after
 /// notifying its parent.
-pub fn check_patiently(addr: SocketAddr, patience: Duration) -> io::Result<SocketAddr> {
+pub fn check_with_retry(addr: SocketAddr, patience: Duration) -> io::Result<SocketAddr> {
     let end = Instant::now() + patience;
     let mut is_said = false;
     loop {
@@ -35,7 +35,7 @@ pub fn check_patiently(addr: SocketAddr, patience: Duration) -> io::Result<Socke
 }
 
 pub fn check(addr: SocketAddr) -> io::Result<SocketAddr> {
-    let bound = TcpListener::bind(every_family(addr))?.local_addr()?;
+    let bound = TcpListener::bind(dual_stack_addr(addr))?.local_addr()?;
     Ok(SocketAddr::new(addr.ip(), bound.port()))
 }
 

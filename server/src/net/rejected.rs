@@ -6,12 +6,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use crate::tls::words;
+use crate::tls::go_errors;
 
-/// Maximum lines per core per [`SPELL`], so that unauthenticated peers cannot fill the disk.
+/// Maximum lines per core per [`RATE_INTERVAL`], so that unauthenticated peers cannot fill the disk.
 const LINES_MAX: u32 = 20;
 
-const SPELL: Duration = Duration::from_secs(1);
+const RATE_INTERVAL: Duration = Duration::from_secs(1);
 
 thread_local! {
     /// The start of the current interval and the lines counted in it.
@@ -26,14 +26,16 @@ pub fn note(whose: &str, peer: Option<SocketAddr>, error: &io::Error) {
         return;
     }
     let address = peer.map(|peer| peer.to_string()).unwrap_or_default();
-    let error = words::of(error);
+    let error = go_errors::of(error);
     tracing::warn!("remote-addr" = address, %error, "rejected connection on {whose} endpoint");
 }
 
 /// Counts a log line against the rate limit and returns whether it may be written.
 pub fn has_room() -> bool {
     let now = Instant::now();
-    let current = LINES.get().filter(|(begun, _)| now - *begun < SPELL);
+    let current = LINES
+        .get()
+        .filter(|(begun, _)| now - *begun < RATE_INTERVAL);
     let (begun, lines) = current.unwrap_or((now, 0));
     LINES.set(Some((begun, lines + 1)));
     lines < LINES_MAX

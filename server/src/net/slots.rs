@@ -47,12 +47,12 @@ impl ConnectionSlots {
     pub fn enter(self: &Arc<Self>) -> Option<ConnectionSlot> {
         let more = |taken| (taken < self.most).then_some(taken + 1);
         let before = self.taken.fetch_update(Relaxed, Relaxed, more).ok()?;
-        self.tell_if_nearly_full(before + 1);
+        self.warn_if_nearly_full(before + 1);
         Some(ConnectionSlot(self.clone()))
     }
 
     /// Acquires a slot beyond the limit, for a connection that replaces an evicted one.
-    pub fn enter_for_another(self: &Arc<Self>) -> ConnectionSlot {
+    pub fn acquire_over_limit(self: &Arc<Self>) -> ConnectionSlot {
         self.taken.fetch_add(1, Relaxed);
         ConnectionSlot(self.clone())
     }
@@ -61,7 +61,7 @@ impl ConnectionSlots {
         self.taken.load(Relaxed)
     }
 
-    fn tell_if_nearly_full(&self, taken: usize) {
+    fn warn_if_nearly_full(&self, taken: usize) {
         if taken >= part(self.most, 80) && !self.told.swap(true, Relaxed) {
             tracing::warn!(
                 connections = taken,

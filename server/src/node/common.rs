@@ -7,7 +7,7 @@ use engine::node::order::Order;
 use runtime::watchdog::StallCounts;
 use tuning::Profile;
 
-use super::places::Places;
+use super::endpoints::Endpoints;
 use crate::auth::Authenticator;
 use crate::config::Config;
 use crate::metrics::Metrics;
@@ -21,7 +21,7 @@ pub(super) struct Common {
     pub run: u64,
     pub config: Config,
     pub tuning: Profile,
-    pub places: Places,
+    pub places: Endpoints,
     pub tls: Option<Arc<Tls>>,
     pub auth: Arc<Authenticator>,
     /// Peer listen addresses, and whether each uses TLS.

@@ -36,8 +36,8 @@ use crate::fatal::boot::boot_exit;
 use crate::fatal::{self, Exit};
 use crate::net::drain::Drain;
 use crate::peer::accept::{self as members, Accepted, Served};
+use crate::peer::backup_heartbeat::{self, Others};
 use crate::peer::dial::Links;
-use crate::peer::stand_in::{self, Others};
 use crate::store_dir;
 use crate::tls::Tls;
 
@@ -45,7 +45,7 @@ use crate::tls::Tls;
 const DRAIN_MAX: Duration = Duration::from_secs(7);
 
 /// Delay before exiting on a disk failure, so that the node can notify its peers.
-const LAST_WORDS: Duration = Duration::from_millis(20);
+const ABDICATE_GRACE: Duration = Duration::from_millis(20);
 
 /// Retry interval for binding the peer port on a node that started alone.
 const LISTEN_AGAIN: Duration = Duration::from_secs(1);
@@ -119,9 +119,9 @@ async fn open_disk(config: &Config, tuning: &Profile) -> Result<DirectDisk, Boot
             let dir = dir.display().to_string();
             BootError::Fault(Fault::io(&dir, "opening the data directory", &error))
         })?;
-    let disk = disk.within_memory(memory::usable() / MEMORY_PARTS);
+    let disk = disk.with_memory_limit(memory::usable() / MEMORY_PARTS);
     Ok(match tuning.wal.durable_writes {
-        DurableWrites::Auto => disk.choosing(),
+        DurableWrites::Auto => disk.with_adaptive_sync(),
         DurableWrites::Dsync | DurableWrites::WriteSync => disk,
     })
 }
@@ -140,7 +140,7 @@ fn link_up(id: CoreId, options: &NodeOptions, common: &Common) -> Rc<Links> {
     let links = Rc::new(Links::new(common.run, tls.clone(), others.clone()));
     if let Some(others) = others {
         let interval = Duration::from_millis(options.timing.heartbeat_ms);
-        if let Err(error) = stand_in::watch(common.order.clone(), others, tls, interval) {
+        if let Err(error) = backup_heartbeat::watch(common.order.clone(), others, tls, interval) {
             tracing::warn!(%error, "nobody sends heartbeats while core 0 is busy");
         }
     }
@@ -156,7 +156,7 @@ async fn start(
     handle: &CoreHandle,
 ) -> Result<(Rc<Core>, Serving), BootError> {
     if let Some(coordinator) = &handle.coordinator {
-        deal(coordinator, &disk, options).await?;
+        distribute_shares(coordinator, &disk, options).await?;
     }
     let StartupMessage::Share(share) = handle.next().await else {
         unreachable!("core 0 deals before it sends anything else");
@@ -246,7 +246,7 @@ async fn listen_to_members(
     };
     let mut taken = Vec::new();
     for (addr, tls) in addresses {
-        match Listener::bind_alone(addr) {
+        match Listener::bind_exclusive(addr) {
             Ok(listener) => listen(listener, addr, tls),
             // Another process has the default port, and this node may never need it.
             Err(error) if was_alone => {
@@ -259,7 +259,7 @@ async fn listen_to_members(
     context.members_changed.until(has_others).await;
     for (addr, tls) in taken {
         let listener = loop {
-            match Listener::bind_alone(addr) {
+            match Listener::bind_exclusive(addr) {
                 Ok(listener) => break listener,
                 // Retry instead of exiting, since the node is already serving clients.
                 Err(error) => {
@@ -273,7 +273,7 @@ async fn listen_to_members(
 }
 
 /// Core 0: reads the data directory and gives each core its share.
-async fn deal(
+async fn distribute_shares(
     coordinator: &Coordinator,
     disk: &DirectDisk,
     options: &NodeOptions,
@@ -307,7 +307,7 @@ async fn stop_when_broken(core: Rc<Core>, dir: PathBuf) {
     let error = context.wait_stopped().await;
     if error.class() == Class::Fatal && error != Error::Removed && !context.is_alone() {
         context.send(CoreId(0), Message::Abdicate);
-        core.sleep(LAST_WORDS).await;
+        core.sleep(ABDICATE_GRACE).await;
     }
     match error {
         Error::Storage(what) => fatal::exit(&Exit::of_storage(&dir, what)),
@@ -316,7 +316,7 @@ async fn stop_when_broken(core: Rc<Core>, dir: PathBuf) {
         Error::Damaged(what) => fatal::exit(&Exit::Corruption(what)),
         Error::NoSpace => fatal::exit(&Exit::NoSpace("the log".to_owned())),
         Error::Stopped => {}
-        Error::Replaced => fatal::start_again(),
+        Error::Replaced => fatal::reexec(),
         Error::Removed => fatal::exit(&Exit::MemberRemoved),
         other => fatal::exit(&Exit::DiskFailed(format!("the log ended: {other}"))),
     }

@@ -2,7 +2,7 @@
 //! listeners are reserved so that clients cannot starve the WAL.
 
 use engine::limits::PAGE_FILE_BYTES;
-use runtime::descriptors::KEPT_MIN;
+use runtime::descriptors::RESERVED_FDS;
 
 use crate::fatal::Exit;
 use crate::net::accept::CORE_CONNECTIONS_MAX;
@@ -33,7 +33,7 @@ pub(super) struct Needs {
 
 impl Needs {
     /// Descriptors to reserve: the estimated need, capped at half of `limit` but at least
-    /// `KEPT_MIN`.
+    /// `RESERVED_FDS`.
     fn kept(self, limit: u64) -> u64 {
         let each = |count: u64, of: u64| count.saturating_mul(of);
         // Files are rewritten before they are half garbage.
@@ -50,7 +50,7 @@ impl Needs {
             pages,
         ];
         let needed = needed.into_iter().fold(0, u64::saturating_add);
-        needed.min(limit / 2).max(KEPT_MIN)
+        needed.min(limit / 2).max(RESERVED_FDS)
     }
 
     /// The maximum number of client connections under the open file limit `limit`.
@@ -59,7 +59,7 @@ impl Needs {
         if room == 0 {
             return Err(Exit::TooFewDescriptors {
                 have: limit,
-                kept: KEPT_MIN,
+                kept: RESERVED_FDS,
             });
         }
         let most = usize::from(self.cores) * CORE_CONNECTIONS_MAX;

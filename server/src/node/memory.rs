@@ -13,7 +13,7 @@ const GROUPS: &str = "/sys/fs/cgroup";
 const LITTLE_BYTES: u64 = 1 << 30;
 
 /// Whether memory is too tight to retain freed allocations.
-pub fn is_little() -> bool {
+pub fn is_constrained() -> bool {
     usable() < LITTLE_BYTES
 }
 
@@ -57,17 +57,17 @@ fn number(file: &Path) -> Option<u64> {
 
 /// Interval between collections. Freed memory is first retained for ten seconds (see `main`),
 /// because a busy server reuses it.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The interval when memory is tight.
 const LOOK_OFTEN: Duration = Duration::from_millis(200);
 
 /// Periodically returns this thread's freed memory to the kernel. mimalloc does so only while a
 /// thread allocates heavily, so a thread that goes idle after a burst would keep its peak usage.
-pub(super) async fn give_back_freed(time: impl Time) {
-    let every = match is_little() {
+pub(super) async fn release_freed_memory(time: impl Time) {
+    let every = match is_constrained() {
         true => LOOK_OFTEN,
-        false => LOOK_EVERY,
+        false => POLL_INTERVAL,
     };
     loop {
         time.sleep(every).await;

@@ -4,11 +4,11 @@
 mod common;
 mod core_main;
 mod cpus;
+mod credentials;
 mod descriptors;
+mod endpoints;
 pub mod memory;
 mod options;
-mod places;
-mod secured;
 mod serving;
 mod startup_barrier;
 mod tuned;
@@ -22,11 +22,11 @@ use std::time::Duration;
 
 use common::Common;
 use core_main::Input;
+use endpoints::Endpoints;
 use engine::env::Entropy;
 use engine::ids::CoreId;
 use engine::node::message::Message;
 use engine::node::order::Order;
-use places::Places;
 use runtime::clock::ThreadEntropy;
 use runtime::executor::{self, Ending, ExecutorConfig, Executors, RuntimeError};
 use runtime::mailbox::Mailboxes;
@@ -35,7 +35,7 @@ use startup_barrier::StartupBarrier;
 use tuning::Profile;
 
 use crate::backup::import;
-use crate::backup::settle::settle;
+use crate::backup::relocate::settle;
 use crate::config::{ClusterState, Config, PinCores};
 use crate::discovery;
 use crate::fatal::lock::{self, DataDirLock};
@@ -59,14 +59,14 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     let _wal_lock = config.wal_dir.as_deref().map(take).transpose()?;
     discover(&mut config, &signals)?;
     // Detect configuration errors before modifying any data.
-    let peer_tls = secured::for_members(&config)?;
-    let tls = secured::for_clients(&config)?;
-    let auth = secured::for_users(&config)?;
-    let places = Places::new(&config)?;
-    let peer_addresses = places::of_members(&config)?;
+    let peer_tls = credentials::for_members(&config)?;
+    let tls = credentials::for_clients(&config)?;
+    let auth = credentials::for_users(&config)?;
+    let places = Endpoints::new(&config)?;
+    let peer_addresses = endpoints::of_members(&config)?;
     let _etcd = import::run(&config, peer_tls.as_deref(), &signals)?;
     settle(&config.data_dir, config.wal_dir.as_deref())?;
-    volume::resemble(&config.data_dir, config.wal_dir.as_deref());
+    volume::create_etcd_layout(&config.data_dir, config.wal_dir.as_deref());
     join_cluster(&mut config, peer_tls.as_deref(), &signals)?;
     let log_dir = config.wal_dir.as_deref();
     let tuned = tuned::find(&config.data_dir, log_dir, config.tuning.as_ref())?;
@@ -78,9 +78,9 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     let mut barrier = StartupBarrier::new(cores);
     let (watchdog, pulses, stalls) = watchdog::watch(WatchdogConfig::default(), cores, give_up)
         .map_err(|error| Exit::ExecutorsFailed(error.to_string()))?;
-    let (to_cores, accepted) = accept::ways_to(cores);
+    let (to_cores, accepted) = accept::handoff_channels(cores);
     let metrics = Metrics::new(cores, config.member_id.0);
-    secured::keep_fresh([&tls, &peer_tls], &metrics);
+    credentials::reload_on_change([&tls, &peer_tls], &metrics);
     let common = Arc::new(Common {
         peer_addresses,
         to_cores,
@@ -162,14 +162,14 @@ fn discover(config: &mut Config, signals: &Signals) -> Result<(), Exit> {
         return Ok(());
     }
     let is_new = is_new(config);
-    signals.end_during(|| discovery::find(config, is_new))
+    signals.exit_on_signal_during(|| discovery::find(config, is_new))
 }
 
 /// A new member of an existing cluster fetches its identity from its peers.
 fn join_cluster(config: &mut Config, tls: Option<&Tls>, signals: &Signals) -> Result<(), Exit> {
     let joins = config.flags.initial_cluster_state == ClusterState::Existing;
     match joins && options::is_cluster(config) && is_new(config) {
-        true => signals.end_during(|| join::join(config, tls)),
+        true => signals.exit_on_signal_during(|| join::join(config, tls)),
         false => Ok(()),
     }
 }

@@ -8,8 +8,8 @@ use runtime::executor::spawn_scheduled;
 use runtime::listen::{LocalSpawn, LocalTime};
 
 use super::common::Common;
+use super::endpoints::Kind;
 use super::options;
-use super::places::Kind;
 use crate::Core;
 use crate::api::Api;
 use crate::fatal::{self, Exit};
@@ -17,10 +17,10 @@ use crate::grpc::context::Node;
 use crate::http::access::Access;
 use crate::http::pages::Pages;
 use crate::net::drain::Drain;
-use crate::net::place::Place;
+use crate::net::endpoint::Endpoint;
 use crate::net::silent::Silent;
 use crate::net::slots::ConnectionSlots;
-use crate::net::{Front, Speech, Traffic, accept};
+use crate::net::{Front, TlsMode, Traffic, accept};
 use crate::peer::dial::Links;
 
 pub(super) struct Serving {
@@ -45,7 +45,7 @@ impl Serving {
         let (metrics, stalls) = (common.metrics.clone(), common.stalls.clone());
         let pages = Rc::new(Pages::new(core.clone(), metrics, node.clone(), stalls));
         drop(spawn_scheduled(pages.clone().publish()));
-        drop(spawn_scheduled(super::memory::give_back_freed(time)));
+        drop(spawn_scheduled(super::memory::release_freed_memory(time)));
         Self {
             id: core.context().core,
             node,
@@ -106,15 +106,15 @@ impl Serving {
                 drain: self.drain.clone(),
                 slots: slots.clone(),
                 idle: idle.clone(),
-                tls: common.tls.clone().filter(|_| *speech != Speech::Plain),
-                takes_plain: *speech == Speech::Both,
+                tls: common.tls.clone().filter(|_| *speech != TlsMode::Plain),
+                takes_plain: *speech == TlsMode::Both,
             };
             listen(self.id, place, kind.flag, front);
         }
     }
 }
 
-fn listen(id: CoreId, addr: &Place, flag: &'static str, front: Front<Api, LocalTime, Pages>) {
+fn listen(id: CoreId, addr: &Endpoint, flag: &'static str, front: Front<Api, LocalTime, Pages>) {
     // These messages match etcd's.
     let serving = match front.tls.is_some() && !front.takes_plain {
         true => "serving client traffic securely",

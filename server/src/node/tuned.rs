@@ -8,7 +8,7 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use tuning::{Durable, DurableWrites, Profile, Told};
+use tuning::{DeviceInfo, Durable, DurableWrites, Profile};
 
 use crate::fatal::Exit;
 use crate::whole_file;
@@ -23,7 +23,7 @@ const PLACE: &str = "member";
 const PROBE_FILE: &str = ".tuning-probe";
 const BLOCK_BYTES: usize = 4096;
 /// Number of probe rounds, so that a momentary load spike does not determine the saved profile.
-const LOOKS: usize = 3;
+const PROBE_ROUNDS: usize = 3;
 /// Durable writes per round. A round stops early once it exceeds `BUDGET`.
 const WRITES: usize = 48;
 const BUDGET: Duration = Duration::from_millis(100);
@@ -103,7 +103,7 @@ fn measure(path: &Path) -> io::Result<Durable> {
     let memory = vec![0xa5; 2 * BLOCK_BYTES];
     let skip = memory.as_ptr().align_offset(BLOCK_BYTES);
     let block = &memory[skip..skip + BLOCK_BYTES];
-    let looks = (0..LOOKS).map(|_| {
+    let looks = (0..PROBE_ROUNDS).map(|_| {
         let began = Instant::now();
         let mut times_us = Vec::with_capacity(WRITES);
         for number in 0..WRITES {
@@ -147,9 +147,9 @@ fn together(looks: Vec<Durable>) -> Durable {
 }
 
 /// Reads the properties of the device that holds `dir` from sysfs.
-fn told(dir: &Path) -> Told {
+fn told(dir: &Path) -> DeviceInfo {
     let Ok(metadata) = std::fs::metadata(dir) else {
-        return Told::default();
+        return DeviceInfo::default();
     };
     let device = metadata.dev();
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
@@ -159,7 +159,7 @@ fn told(dir: &Path) -> Told {
         let part = part.as_os_str().to_string_lossy();
         part.starts_with("virtio") || part.starts_with("xvd")
     };
-    Told {
+    DeviceInfo {
         rotational: rotational(&base),
         is_virtual: driver.components().any(of_hypervisor),
     }

@@ -22,7 +22,7 @@ const PARTS: [&str; 4] = [WAL_DIR, checkpoint::DIR, pages::DIR, RESTORING];
 const OF_ETCD: [&str; 2] = ["member/snap", "member/wal"];
 
 /// Creates etcd's directory layout and the WAL guard file.
-pub(super) fn resemble(dir: &Path, wal: Option<&Path>) {
+pub(super) fn create_etcd_layout(dir: &Path, wal: Option<&Path>) {
     let own_log = dir.join(OF_ETCD[1]);
     for part in OF_ETCD {
         let mut made = std::fs::DirBuilder::new();
@@ -32,8 +32,8 @@ pub(super) fn resemble(dir: &Path, wal: Option<&Path>) {
     for log in [&*own_log].into_iter().chain(wal) {
         let mut made = std::fs::File::options();
         let made = made.write(true).create_new(true).mode(0o600);
-        let written = made.open(log.join(etcd::NO_LOG));
-        let _ = written.and_then(|mut file| file.write_all(&etcd::no_log()));
+        let written = made.open(log.join(etcd::WAL_GUARD));
+        let _ = written.and_then(|mut file| file.write_all(&etcd::wal_guard()));
     }
 }
 

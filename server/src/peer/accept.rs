@@ -69,7 +69,7 @@ pub struct Accepted {
 }
 
 /// Creates one handoff channel per core.
-pub fn ways_to(cores: u16) -> (Vec<Sender<Accepted>>, Vec<Receiver<Accepted>>) {
+pub fn handoff_channels(cores: u16) -> (Vec<Sender<Accepted>>, Vec<Receiver<Accepted>>) {
     let way = |_| flume::bounded(ACCEPTED_MAX);
     (0..cores).map(way).unzip()
 }
@@ -132,7 +132,7 @@ async fn greet(mut io: CoalescedStream, own: &Core) -> io::Result<Option<Accepte
         }
         Err(why) => {
             let why = Status::new(Code::FailedPrecondition, why);
-            Err(turn_away(Box::new(io), &why).await)
+            Err(reject_connection(Box::new(io), &why).await)
         }
     }
 }
@@ -159,13 +159,13 @@ async fn greet_secured(
     if bytes[0] != HANDSHAKE {
         let why = "members talk by TLS here: give the URL of this one as https://";
         let why = Status::new(Code::FailedPrecondition, why);
-        return Err(turn_away(Box::new(io), &why).await);
+        return Err(reject_connection(Box::new(io), &why).await);
     }
-    let io = shake_hands(io, peer, tls).await?;
+    let io = tls_handshake(io, peer, tls).await?;
     pages::answer(io, own).await.map(|()| None)
 }
 
-async fn shake_hands(
+async fn tls_handshake(
     io: CoalescedStream,
     peer: Option<SocketAddr>,
     tls: &Tls,
@@ -176,7 +176,7 @@ async fn shake_hands(
 }
 
 /// Sends the reason for rejecting a connection, then closes it.
-async fn turn_away(mut io: Stream, why: &Status) -> io::Error {
+async fn reject_connection(mut io: Stream, why: &Status) -> io::Error {
     for piece in frame::encode(Kind::Refusal, 0, refuse(why)) {
         // The peer may already have disconnected.
         let _ = io.write_all(&piece).await;
@@ -213,7 +213,7 @@ pub async fn serve(served: Served, accepted: Receiver<Accepted>) {
         };
         let served = served.clone();
         drop(spawn_scheduled(async move {
-            let _ = io.give_up_after(stream::UNREAD_MAX);
+            let _ = io.set_dead_peer_timeout(stream::UNREAD_MAX);
             let met: io::Result<(Stream, Hello)> = match hello {
                 Some(hello) => Ok((Box::new(io), hello)),
                 None => served.meet(io, &received).await,
@@ -238,7 +238,7 @@ impl Served {
         let peer = io.peer_addr().ok();
         let tls = self.tls.as_ref().ok_or(io::ErrorKind::Unsupported)?;
         let meeting = async {
-            let mut io = shake_hands(io, peer, tls).await?;
+            let mut io = tls_handshake(io, peer, tls).await?;
             let mut bytes = [0; HELLO_BYTES];
             io.read_exact(&mut bytes).await?;
             Ok((io, bytes))
@@ -248,7 +248,7 @@ impl Served {
             Ok(hello) => Ok((io, hello)),
             Err(why) => {
                 let why = Status::new(Code::FailedPrecondition, why);
-                Err(turn_away(io, &why).await)
+                Err(reject_connection(io, &why).await)
             }
         }
     }
@@ -259,14 +259,14 @@ async fn serve_one(served: &Served, io: Stream, received: &[u8], hello: Hello) -
     let own = links.hello(core, hello.from);
     let context = core.context();
     if let Err(mut why) = hello.check(&own, &context.members()) {
-        if why.code == hello::LACKS && !context.order.is_whole() {
+        if why.code == hello::DATA_MISMATCH && !context.order.is_whole() {
             // This node has not caught up either, so its rejection must not be fatal to the peer.
             why.code = Code::FailedPrecondition;
         }
-        return turn_away(io, &why).await;
+        return reject_connection(io, &why).await;
     }
-    if links.is_twice(hello.from, hello.run).await {
-        return turn_away(io, &twice(hello.from, &context.members())).await;
+    if links.is_duplicate(hello.from, hello.run).await {
+        return reject_connection(io, &twice(hello.from, &context.members())).await;
     }
     if !hello.has_timers_of(&own) {
         tracing::warn!(
@@ -293,9 +293,9 @@ async fn serve_one(served: &Served, io: Stream, received: &[u8], hello: Hello) -
         Kind::Engine if !links.is_member(hello.from, hello.run) => {
             unheard.note(hello.from, &context.members());
         }
-        Kind::Engine => take_in(core, hello.from, frame.payload),
+        Kind::Engine => deliver_to_engine(core, hello.from, frame.payload),
         Kind::Call => calls.begin(frame),
-        Kind::Reached => links.is_told(&hello, &frame.payload),
+        Kind::Reached => links.record_claim(&hello, &frame.payload),
         _ => drop(calls.running.remove(&frame.token)),
     };
     let running = pin!(connection::run(
@@ -343,10 +343,10 @@ fn twice(member: u64, members: &Members) -> Status {
          were given twice; remove the data of this one and add it as a new member",
         urls_of(member, members)
     );
-    Status::new(hello::TWICE, why)
+    Status::new(hello::DUPLICATE_MEMBER, why)
 }
 
-fn take_in(core: &Rc<Core>, from: u64, payload: Bytes) {
+fn deliver_to_engine(core: &Rc<Core>, from: u64, payload: Bytes) {
     match peer_wire::decode(payload) {
         Some(message) => core.receive_peer(from, message),
         None => tracing::warn!(member = format!("{from:x}"), "a message makes no sense"),

@@ -28,7 +28,7 @@ pub static CLAIMS: Claims = Claims(Mutex::new(BTreeMap::new()));
 pub struct Claims(Mutex<BTreeMap<u64, (u64, Vec<Url>)>>);
 
 /// A URL, one of its addresses, and the run ID required there (`None` accepts any process).
-pub type Place = (Url, SocketAddr, Option<u64>);
+pub type Candidate = (Url, SocketAddr, Option<u64>);
 
 impl Claims {
     /// Records the URLs announced by the sender of `hello`. Returns whether anything changed.
@@ -48,7 +48,7 @@ impl Claims {
     /// Resolves the addresses to dial for `member`: the `known` URLs, then its announced ones if
     /// this node `is_behind`. DNS results are not cached, since a member may restart at a new
     /// address.
-    pub async fn places(&self, member: u64, known: &[Url], is_behind: bool) -> Vec<Place> {
+    pub async fn places(&self, member: u64, known: &[Url], is_behind: bool) -> Vec<Candidate> {
         let mut urls: Vec<_> = known.iter().map(|url| (url.clone(), None)).collect();
         if let Some((run, said)) = self.of(member).filter(|_| is_behind) {
             let new = said.into_iter().filter(|url| !known.contains(url));

@@ -23,20 +23,20 @@ use runtime::tcp::{CoalescedStream, READ_BYTES};
 use runtime::timer::Sleep;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::backup_heartbeat::{Other, Others};
 use super::call_head::call_head;
 use super::claims::{self, CLAIMS};
 use super::connection::{self, Outbox};
 use super::frame::{self, Frame, Kind};
 use super::hello::{self, Hello};
 use super::refusal::{self, refusal};
-use super::stand_in::{Other, Others};
 use super::stream::{self, GREETING_MAX, Stream, within};
 use crate::Core;
 use crate::config::Url;
 use crate::grpc::{Credentials, Method, Reply, Status};
 use crate::metrics::CoreMetrics;
 use crate::metrics::peer::{LinkCounters, PeerMetrics};
-use crate::tls::{Tls, words};
+use crate::tls::{Tls, go_errors};
 
 /// TCP connect timeout per address.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
@@ -99,7 +99,7 @@ impl Links {
     }
 
     /// Records the URLs announced by the sender of `hello`; new ones cut the redial delay short.
-    pub fn is_told(&self, hello: &Hello, urls: &[u8]) {
+    pub fn record_claim(&self, hello: &Hello, urls: &[u8]) {
         let is_news = CLAIMS.take(hello, urls);
         let link = self.get(hello.from).filter(|_| is_news);
         link.inspect(|link| link.called.notify());
@@ -107,7 +107,7 @@ impl Links {
 
     /// Whether `run`, which connected as `member`, is a duplicate: a different process is still
     /// connected at that member's URLs.
-    pub async fn is_twice(&self, member: u64, run: u64) -> bool {
+    pub async fn is_duplicate(&self, member: u64, run: u64) -> bool {
         let Some(link) = self.get(member) else {
             return false;
         };
@@ -190,7 +190,7 @@ impl Peers<PeerMessage> for Links {
         }
     }
 
-    fn is_held_up(&self, member: u64) -> bool {
+    fn is_congested(&self, member: u64) -> bool {
         let links = self.links.borrow();
         let link = links.get(&member);
         link.is_some_and(|link| link.outbox.bytes() > HELD_UP_BYTES)
@@ -321,7 +321,7 @@ impl Link {
         }
         let (sender, receiver) = oneshot::channel();
         self.calls.borrow_mut().insert(token, sender);
-        let _asked = Asked { link: self, token };
+        let _asked = CallGuard { link: self, token };
         // If the connection is lost, the outcome of the call is unknown.
         let lost = |_| Err(Error::LeaderChanged.into());
         Some(receiver.await.unwrap_or_else(lost))
@@ -335,7 +335,7 @@ impl Link {
             let answered = pin!(self.over.until(is_answered));
             select(answered, pin!(Sleep::new(LAST_ANSWER_MAX))).await;
         });
-        select(pin!(self.keep_up()), over).await;
+        select(pin!(self.reconnect_loop()), over).await;
         self.set_process(None);
         self.drop_all();
     }
@@ -347,7 +347,7 @@ impl Link {
     }
 
     /// The reconnect loop.
-    async fn keep_up(&self) -> Infallible {
+    async fn reconnect_loop(&self) -> Infallible {
         let mut last = String::new();
         loop {
             let error = match self.connect().await {
@@ -370,7 +370,7 @@ impl Link {
                 }
                 Err(error) => error,
             };
-            let text = words::of(&error);
+            let text = go_errors::of(&error);
             if text != last {
                 refusal::warn(&self.name(), &text);
                 last = text;
@@ -410,20 +410,20 @@ impl Link {
     }
 
     /// Stops the node if the rejection is permanent.
-    fn heed(&self, refusal: &Status) {
+    fn handle_refusal(&self, refusal: &Status) {
         let context = self.core.context();
         match refusal.code {
             hello::REMOVED => context.stop(&Error::Removed),
-            hello::LACKS if !context.order.is_whole() => {
+            hello::DATA_MISMATCH if !context.order.is_whole() => {
                 context.stop(&Error::Identity(refusal.message.to_string()));
             }
-            hello::TWICE | hello::OUTDATED => {
+            hello::DUPLICATE_MEMBER | hello::OUTDATED => {
                 let since = self.refused_since.get().unwrap_or_else(Instant::now);
                 self.refused_since.set(Some(since));
                 if since.elapsed() > REFUSED_MAX {
                     let why = refusal.message.to_string();
                     context.stop(&match refusal.code {
-                        hello::TWICE => Error::Identity(why),
+                        hello::DUPLICATE_MEMBER => Error::Identity(why),
                         _ => Error::Outdated(why),
                     });
                 }
@@ -452,7 +452,7 @@ impl Link {
     }
 
     async fn meet(&self, url: &Url, io: CoalescedStream) -> io::Result<Connected> {
-        io.give_up_after(stream::UNREAD_MAX)?;
+        io.set_dead_peer_timeout(stream::UNREAD_MAX)?;
         let mut io = stream::connected(io, url, self.tls.as_deref(), self.hello.core).await?;
         io.write_all(&self.hello.encode()).await?;
         io.flush().await?;
@@ -465,7 +465,7 @@ impl Link {
                     return Ok((io, received, process.map_err(io::Error::other)?));
                 }
                 let refusal = refusal(&mut answer.payload);
-                self.heed(&refusal);
+                self.handle_refusal(&refusal);
                 return Err(io::Error::other(refusal.message));
             }
             if io.read_buf(&mut received).await? == 0 {
@@ -481,12 +481,12 @@ type Answer = Result<Reply, Status>;
 type Connected = (Stream, BytesMut, u64);
 
 /// Guard that cancels an in-flight call when dropped.
-struct Asked<'a> {
+struct CallGuard<'a> {
     link: &'a Link,
     token: u64,
 }
 
-impl Drop for Asked<'_> {
+impl Drop for CallGuard<'_> {
     fn drop(&mut self) {
         if self.link.calls.borrow_mut().remove(&self.token).is_some() {
             self.link.send(Kind::Cancel, self.token, Vec::new());

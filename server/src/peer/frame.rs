@@ -20,7 +20,7 @@ use std::collections::VecDeque;
 use std::io;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use engine::limits::{ANSWER_BYTES_MAX, BATCH_BYTES_MAX, REQUEST_BYTES_MAX};
+use engine::limits::{BATCH_BYTES_MAX, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX};
 
 pub const HEAD_BYTES: usize = 16;
 
@@ -99,7 +99,7 @@ pub fn take(received: &mut BytesMut) -> io::Result<Option<Frame>> {
         return bad("a frame of an unknown kind");
     };
     let most = match kind {
-        Kind::Answer => ANSWER_BYTES_MAX as usize,
+        Kind::Answer => RESPONSE_BYTES_MAX as usize,
         _ => PAYLOAD_BYTES_MAX,
     };
     if len > most {

@@ -31,10 +31,10 @@ pub const REMOVED: Code = Code::NotFound;
 pub const OUTDATED: Code = Code::OutOfRange;
 
 /// Rejection code: another process is running as the same member.
-pub const TWICE: Code = Code::AlreadyExists;
+pub const DUPLICATE_MEMBER: Code = Code::AlreadyExists;
 
 /// Rejection code: the sender has no data, or different data than the cluster.
-pub const LACKS: Code = Code::DataLoss;
+pub const DATA_MISMATCH: Code = Code::DataLoss;
 
 pub const HELLO_BYTES: usize = 64;
 
@@ -141,7 +141,7 @@ impl Hello {
                      member of another cluster",
                     self.from
                 );
-                return Err(Status::new(LACKS, why));
+                return Err(Status::new(DATA_MISMATCH, why));
             }
             return refused(format!(
                 "{MISMATCH}: it is {there:x} there and {here:x} here; --initial-cluster and \

@@ -3,6 +3,7 @@
 //! and client calls forwarded to the leader.
 
 pub mod accept;
+pub mod backup_heartbeat;
 pub mod call_head;
 mod claims;
 mod connection;
@@ -12,5 +13,4 @@ pub mod hello;
 pub mod join;
 mod pages;
 mod refusal;
-pub mod stand_in;
 mod stream;

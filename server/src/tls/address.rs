@@ -7,7 +7,7 @@ use futures::channel::oneshot;
 use runtime::background::start;
 use rustls::pki_types::CertificateDer;
 
-use super::{certificate, rules};
+use super::{certificate, verify};
 
 const HOSTS: &str = "/etc/hosts";
 
@@ -18,7 +18,7 @@ pub async fn check(certificate: &CertificateDer<'_>, from: IpAddr) -> Result<(),
     let from = from.to_canonical();
     let (has_addresses, hosts) = certificate::names(certificate);
     if !has_addresses && hosts.is_empty()
-        || has_addresses && rules::is_for(certificate, &from.to_string())
+        || has_addresses && verify::is_for(certificate, &from.to_string())
     {
         return Ok(());
     }

@@ -2,7 +2,7 @@
 //! accepts them, but webpki rejects them for that flag alone. So webpki is given a copy with the
 //! flag cleared and checks everything else: signature, validity period, usage and CA constraints.
 //!
-//! `rules` also uses this path when a root has expired, which rustls does not check.
+//! `verify` also uses this path when a root has expired, which rustls does not check.
 
 use std::sync::Arc;
 

@@ -50,13 +50,13 @@ pub fn warn(now: &DaysLeft, told: &mut DaysLeft) {
 
 /// The certificates presented by clients or peers.
 #[derive(Debug, Default)]
-pub struct Shown {
+pub struct PresentedCerts {
     /// Expiry in Unix seconds of the latest certificate presented under each common name.
     ends: Mutex<BTreeMap<String, i64>>,
     is_new: AtomicBool,
 }
 
-impl Shown {
+impl PresentedCerts {
     pub fn add(&self, shown: &CertificateDer<'_>) {
         let Some(end) = certificate::end(shown) else {
             return;
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn the_last_certificate_of_a_name_counts_until_it_is_over() {
-        let shown = Shown::default();
+        let shown = PresentedCerts::default();
         let left = |name: &str| shown.days_left().get(&("name", name.to_owned())).copied();
         shown.add(&made("ann", 36));
         assert_eq!(left("ann"), Some(1));

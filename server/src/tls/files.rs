@@ -17,9 +17,9 @@ use rustls::{
 };
 
 use super::certificate;
-use super::limits::Limits;
-use super::rules::{Clients, Rules, Servers, Trust};
+use super::constraints::Limits;
 use super::tickets::Tickets;
+use super::verify::{Clients, Rules, Servers, Trust};
 use crate::config::tls::{Offer, TlsConfig};
 
 /// ALPN protocols in order of preference, as in etcd.

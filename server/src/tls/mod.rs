@@ -3,15 +3,15 @@
 
 mod address;
 pub mod certificate;
+pub mod constraints;
 pub mod end_entity;
 pub mod expiry;
 pub mod files;
+pub mod go_errors;
 mod handshake;
-pub mod limits;
-mod rules;
 mod tickets;
+mod verify;
 pub mod watched;
-pub mod words;
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -24,8 +24,8 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio_rustls::{TlsConnector, client, server};
 
 use crate::config::tls::{Allowed, TlsConfig};
-use expiry::{DaysLeft, Shown};
-use watched::{LOOK_EVERY, Watched, look_after};
+use expiry::{DaysLeft, PresentedCerts};
+use watched::{POLL_INTERVAL, Watched, spawn_watcher};
 
 /// Number of file polls between certificate expiry reports.
 const LOOKS: u32 = 150;
@@ -34,14 +34,14 @@ const LOOKS: u32 = 150;
 #[derive(Debug)]
 pub struct Tls {
     config: TlsConfig,
-    made: RwLock<Made>,
+    made: RwLock<RustlsConfigs>,
     watched: Mutex<Watched>,
-    shown: Shown,
+    shown: PresentedCerts,
 }
 
 /// The rustls configurations built from the files.
 #[derive(Clone, Debug)]
-struct Made {
+struct RustlsConfigs {
     server: Arc<ServerConfig>,
     /// Like `server`, but offers only HTTP/1.1.
     pages: Arc<ServerConfig>,
@@ -49,7 +49,7 @@ struct Made {
     client: Option<Arc<ClientConfig>>,
 }
 
-impl Made {
+impl RustlsConfigs {
     fn of(config: &TlsConfig) -> Result<Self, String> {
         let server = files::server(config)?;
         let mut pages = ServerConfig::clone(&server);
@@ -72,14 +72,14 @@ impl Tls {
         hosts: impl FnOnce() -> Vec<String>,
     ) -> Result<Arc<Self>, String> {
         let config = match config.own_years {
-            Some(years) => made_here(config, years, hosts)?,
+            Some(years) => ensure_self_signed(config, years, hosts)?,
             None => config,
         };
         let watched = Watched::new("TLS files", files_of(&config));
         Ok(Arc::new(Self {
-            made: RwLock::new(Made::of(&config)?),
+            made: RwLock::new(RustlsConfigs::of(&config)?),
             watched: Mutex::new(watched),
-            shown: Shown::default(),
+            shown: PresentedCerts::default(),
             config,
         }))
     }
@@ -100,16 +100,16 @@ impl Tls {
     /// Starts a thread that reloads changed files, keeping the previous configuration if they are
     /// invalid. It also passes the days until expiry to `report` and warns about certificates that
     /// expire soon.
-    pub fn keep_fresh(self: &Arc<Self>, report: impl Fn(DaysLeft) + Send + 'static) {
+    pub fn reload_on_change(self: &Arc<Self>, report: impl Fn(DaysLeft) + Send + 'static) {
         let tls = self.clone();
-        look_after("certificates", move || {
+        spawn_watcher("certificates", move || {
             let mut told = DaysLeft::new();
             loop {
                 let left = tls.days_left();
                 expiry::warn(&left, &mut told);
                 report(left);
                 for _ in 0..LOOKS {
-                    std::thread::sleep(LOOK_EVERY);
+                    std::thread::sleep(POLL_INTERVAL);
                     if tls.look() || tls.shown.take_new() {
                         break;
                     }
@@ -121,14 +121,14 @@ impl Tls {
     /// Reloads the files if they changed. Returns whether the configuration was replaced.
     fn look(&self) -> bool {
         let mut watched = self.watched.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(made) = watched.look(|| Made::of(&self.config)) else {
+        let Some(made) = watched.look(|| RustlsConfigs::of(&self.config)) else {
             return false;
         };
         *self.made.write().unwrap_or_else(PoisonError::into_inner) = made;
         true
     }
 
-    fn made(&self) -> Made {
+    fn made(&self) -> RustlsConfigs {
         let made = self.made.read();
         made.unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -212,7 +212,7 @@ impl Tls {
 
 /// Auto TLS: generates a certificate unless a usable one exists, and disables client verification,
 /// since a self-signed certificate proves no identity.
-fn made_here(
+fn ensure_self_signed(
     config: TlsConfig,
     years: u32,
     hosts: impl FnOnce() -> Vec<String>,

@@ -9,14 +9,14 @@ use runtime::background;
 
 /// Polling interval. A change is loaded only when two consecutive polls agree, since the file may
 /// be half-written at the first.
-pub const LOOK_EVERY: Duration = Duration::from_millis(400);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(400);
 
 /// Inode, length and mtime of each file; `None` for a missing file.
 type Stamps = BTreeMap<PathBuf, Option<(u64, u64, i64, i64)>>;
 
 /// Runs `looking` on a background thread. If the thread cannot be spawned, logs an error; changes
 /// then take effect only after a restart.
-pub fn look_after(what: &str, looking: impl FnOnce() + Send + 'static) {
+pub fn spawn_watcher(what: &str, looking: impl FnOnce() + Send + 'static) {
     if let Err(error) = background::start(looking) {
         tracing::error!(%error, "{what} are not read again when they change: no thread started");
     }

@@ -22,7 +22,7 @@ pub use calls::{cancel, create, delete_op, pair, pb, progress, put_op, range_op,
 mod calls;
 
 /// Timeout for a unary call or for one stream message.
-pub const CALL_LIMIT: Duration = crate::limit::NEVER;
+pub const CALL_TIMEOUT: Duration = crate::limit::WAIT_TIMEOUT;
 
 /// A gRPC error. Code 14 (`UNAVAILABLE`) is also used for transport errors.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,13 +108,13 @@ impl Client {
         Ok(Client {
             send,
             authority: addr.to_string(),
-            limit: CALL_LIMIT,
+            limit: CALL_TIMEOUT,
             metadata: Vec::new(),
         })
     }
 
-    /// Overrides the default request timeout, [`CALL_LIMIT`].
-    pub fn with_limit(self, limit: Duration) -> Client {
+    /// Overrides the default request timeout, [`CALL_TIMEOUT`].
+    pub fn with_timeout(self, limit: Duration) -> Client {
         Client { limit, ..self }
     }
 

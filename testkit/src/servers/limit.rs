@@ -4,4 +4,4 @@ use std::time::Duration;
 
 /// A wait that exceeds this fails the test. It is far longer than even a busy machine needs, so
 /// results do not depend on machine speed. Passing tests never wait this long.
-pub const NEVER: Duration = Duration::from_secs(180);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(180);

@@ -6,7 +6,7 @@ use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-const LIMIT: Duration = crate::limit::NEVER;
+const LIMIT: Duration = crate::limit::WAIT_TIMEOUT;
 
 /// Returns the status and body of `GET path`.
 pub fn page(addr: SocketAddr, path: &str) -> io::Result<(u16, String)> {

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 pub const READY: &str = "ready to serve client requests";
 
 /// How long a server may take from its start to [`READY`].
-pub const START_LIMIT: Duration = crate::limit::NEVER;
+pub const START_TIMEOUT: Duration = crate::limit::WAIT_TIMEOUT;
 
 /// A running (or ended) child process with its captured log. Dropping it kills the process, and
 /// prints the end of the log if the test is failing.

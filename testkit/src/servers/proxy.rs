@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 const PIECE_BYTES: usize = 64 << 10;
 
 /// Polling interval of the accept loop.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// On drop, closes all connections and stops accepting.
 #[derive(Debug)]
@@ -51,7 +51,7 @@ impl Proxy {
                 match listener.accept() {
                     // If the upstream is down, this closes the accepted connection.
                     Ok((near, _)) => drop(theirs.connect(near)),
-                    Err(_) => sleep(LOOK_EVERY),
+                    Err(_) => sleep(POLL_INTERVAL),
                 }
             }
         });

@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use super::limit::NEVER;
+use super::limit::WAIT_TIMEOUT;
 
 /// The client connection preface.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -94,7 +94,7 @@ impl Raw {
     pub fn connect(addr: SocketAddr, settings: &[(u16, u32)]) -> io::Result<Raw> {
         let mut tcp = TcpStream::connect(addr)?;
         tcp.set_nodelay(true)?;
-        tcp.set_read_timeout(Some(NEVER))?;
+        tcp.set_read_timeout(Some(WAIT_TIMEOUT))?;
         let mut payload = Vec::new();
         for (name, value) in settings {
             payload.extend(name.to_be_bytes());
@@ -106,12 +106,12 @@ impl Raw {
     }
 
     /// Sets the read timeout.
-    pub fn set_silence(&mut self, limit: Duration) -> io::Result<()> {
+    pub fn set_read_timeout(&mut self, limit: Duration) -> io::Result<()> {
         self.tcp.set_read_timeout(Some(limit))
     }
 
     /// Sets the write timeout.
-    pub fn set_write_limit(&mut self, limit: Duration) -> io::Result<()> {
+    pub fn set_write_timeout(&mut self, limit: Duration) -> io::Result<()> {
         self.tcp.set_write_timeout(Some(limit))
     }
 

@@ -51,7 +51,7 @@ pub struct Launch {
     /// Runs each cluster member on its own host.
     pub hosts: Option<Arc<Hosts>>,
     /// One-way latency to add between members.
-    pub peers_away: Option<Duration>,
+    pub peer_delay: Option<Duration>,
     /// Whether peer URLs use `https://`.
     pub peers_secured: bool,
     /// Makes io_uring setup fail with this errno.
@@ -72,10 +72,10 @@ impl Default for Launch {
             program: None,
             throttle: None,
             hosts: None,
-            peers_away: None,
+            peer_delay: None,
             peers_secured: false,
             no_io_uring: None,
-            limit: process::START_LIMIT,
+            limit: process::START_TIMEOUT,
             stop: None,
             is_bound: false,
         }
@@ -166,7 +166,7 @@ impl Target {
         let extra = extra.iter().map(|s| (*s).to_owned()).collect();
         let (client_port, peer_port) = (process::free_port()?, process::free_port()?);
         let near = (Ipv4Addr::LOCALHOST, peer_port).into();
-        let proxy = launch.peers_away.map(|delay| Proxy::start(near, delay));
+        let proxy = launch.peer_delay.map(|delay| Proxy::start(near, delay));
         Ok(Some(Target {
             kind,
             program,
@@ -299,7 +299,7 @@ impl Target {
                 Err(e) if e.kind() == io::ErrorKind::TimedOut && left > LISTEN_EVERY => {}
                 ready => return ready,
             }
-            if self.is_given_up() {
+            if self.is_cancelled() {
                 return Err(io::ErrorKind::Interrupted.into());
             }
         }
@@ -317,7 +317,7 @@ impl Target {
             let waits = scope.spawn(|| {
                 run(async {
                     while !self.is_settled().await {
-                        if begun.elapsed() > self.launch.limit || self.is_given_up() {
+                        if begun.elapsed() > self.launch.limit || self.is_cancelled() {
                             let text = format!("{} never settled its version", self.endpoint());
                             return Err(io::Error::other(text));
                         }
@@ -356,7 +356,7 @@ impl Target {
         client.unary(path, &pb::StatusRequest {}).await
     }
 
-    fn is_given_up(&self) -> bool {
+    fn is_cancelled(&self) -> bool {
         let stop = self.launch.stop;
         stop.is_some_and(|stop| stop.load(Ordering::Relaxed))
     }
@@ -371,7 +371,7 @@ impl Target {
     /// Sends SIGTERM and returns the exit status, or `None` if the server was not running.
     pub fn stop(&mut self) -> io::Result<Option<ExitStatus>> {
         match self.process.take() {
-            Some(mut process) => process.stop(crate::limit::NEVER).map(Some),
+            Some(mut process) => process.stop(crate::limit::WAIT_TIMEOUT).map(Some),
             None => Ok(None),
         }
     }
@@ -381,7 +381,7 @@ impl Target {
         self.kill();
         let log = self.home().join("refusal.log");
         let mut process = Process::spawn(&mut self.command(), &log)?;
-        let status = process.wait_exit(process::START_LIMIT)?;
+        let status = process.wait_exit(process::START_TIMEOUT)?;
         Ok((status, process.log_text()))
     }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use testkit::client::{Client, create, delete_op, pair, pb, put_op, range_op, run, txn, txn_op};
-use testkit::limit::NEVER;
+use testkit::limit::WAIT_TIMEOUT;
 use testkit::target::{Kind, Target};
 
 use super::{all, fill, wait_for};
@@ -258,7 +258,14 @@ fn a_delete_of_many_keys_loads_few_former_values_and_watchers_are_told_all() {
         };
         let one = watch(Bytes::from_static(b"k1999"), Bytes::new());
         requests.send(&create(one)).unwrap();
-        assert!(responses.next_within(NEVER).await.unwrap().unwrap().created);
+        assert!(
+            responses
+                .next_within(WAIT_TIMEOUT)
+                .await
+                .unwrap()
+                .unwrap()
+                .created
+        );
         testkit::process::reset_peak(pid).unwrap();
         let before = target.process().usage().unwrap().rss_bytes;
         let delete = pb::DeleteRangeRequest {
@@ -268,7 +275,7 @@ fn a_delete_of_many_keys_loads_few_former_values_and_watchers_are_told_all() {
         };
         let gone = client.delete_range(&delete).await.unwrap();
         assert_eq!(gone.deleted, KEYS as i64);
-        let told = responses.next_within(NEVER).await.unwrap().unwrap();
+        let told = responses.next_within(WAIT_TIMEOUT).await.unwrap().unwrap();
         assert_eq!(told.events[0].prev_kv.as_ref().unwrap().value, value);
         let peak = testkit::process::peak_of(pid).unwrap();
         let grown = peak.saturating_sub(before) >> 20;

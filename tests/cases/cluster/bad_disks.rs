@@ -14,7 +14,7 @@ use testkit::volume::Volume;
 use tests::clients::Clients;
 use tests::damage::{files, flip_bit, written_end};
 
-use super::{PATIENCE, UNAVAILABLE, WRITERS, answered, connect};
+use super::{TIMEOUT, UNAVAILABLE, WRITERS, answered, connect};
 
 /// The exit code for corrupt data.
 const CORRUPTION: i32 = 21;
@@ -43,7 +43,7 @@ const FILES: [(&str, Pick); 3] = [
 fn a_member_with_damaged_files_is_made_anew_from_the_others() {
     let targets = Target::cluster(&Kind::Stoa(2), 3, &[]);
     let mut targets = targets.unwrap().unwrap();
-    let clients = Clients::start(&targets, WRITERS, PATIENCE);
+    let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     for (what, pick) in FILES {
         clients.more(100).unwrap();
         let hit = run(Target::leader(&targets));
@@ -101,7 +101,7 @@ fn goes_on_beside_a_full_disk(pick: fn(usize) -> usize) {
         run(Target::move_leader(&targets)).unwrap();
     }
     let filling = volume.fill(64 << 10).unwrap();
-    let clients = Clients::start(&targets, WRITERS, PATIENCE);
+    let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     clients.more(50).unwrap();
     // Write more than the log has preallocated. A leader change may lose a response.
     let mut count = 0;

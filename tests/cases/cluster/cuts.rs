@@ -12,7 +12,7 @@ use tests::clients::Clients;
 use super::WRITERS;
 
 /// Timeout after which a client abandons a partitioned member.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Injects a fault. The first of the three hosts is the leader's.
 type Fault = fn(&Hosts, &[Target], [usize; 3]);
@@ -70,7 +70,7 @@ fn goes_on_whatever_is_cut(kind: &Kind) {
     let Some(targets) = Target::cluster_as(kind, 3, &[], &launch).unwrap() else {
         return;
     };
-    let clients = Clients::start(&targets, WRITERS, PATIENCE);
+    let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     for (what, fault) in FAULTS {
         clients.more(50).unwrap();
         let leader = run(Target::leader(&targets));

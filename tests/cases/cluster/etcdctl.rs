@@ -219,7 +219,7 @@ fn mask(json: &mut Value) {
 }
 
 /// Runs a scenario against etcd and Stoa concurrently and compares the transcripts.
-fn is_told_alike(story: fn(&mut Story)) {
+fn assert_same_output(story: fn(&mut Story)) {
     let tell = |kind: Kind| {
         let mut begun = Story::begin(&kind)?;
         story(&mut begun);
@@ -241,7 +241,7 @@ fn is_told_alike(story: fn(&mut Story)) {
 
 #[test]
 fn members_come_and_go_by_etcdctl() {
-    is_told_alike(|story| {
+    assert_same_output(|story| {
         story.type_at(&[1], "member list");
         story.type_at(&[1], "member list -w table");
         story.type_at(&[2], "member list -w json");
@@ -286,7 +286,7 @@ fn members_come_and_go_by_etcdctl() {
 
 #[test]
 fn a_cluster_is_looked_at_by_etcdctl() {
-    is_told_alike(|story| {
+    assert_same_output(|story| {
         for n in 0..5 {
             story.type_at(&[n % 3], &format!("put k{n} v"));
         }

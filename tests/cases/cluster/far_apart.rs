@@ -7,20 +7,20 @@ use testkit::client::run;
 use testkit::target::{Kind, Launch, Target};
 use tests::clients::Clients;
 
-use super::{PATIENCE, WRITERS};
+use super::{TIMEOUT, WRITERS};
 
 /// One-way latency: a fifth of the heartbeat interval.
 const WAY: Duration = Duration::from_millis(20);
 
 fn goes_on(kind: &Kind) {
     let launch = Launch {
-        peers_away: Some(WAY),
+        peer_delay: Some(WAY),
         ..Launch::default()
     };
     let Some(targets) = Target::cluster_as(kind, 3, &[], &launch).unwrap() else {
         return;
     };
-    let clients = Clients::start(&targets, WRITERS, PATIENCE);
+    let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     for round in 0..6 {
         clients.more(30).unwrap();
         targets[round % 3].cut_peers();

@@ -6,7 +6,7 @@ use testkit::client::run;
 use testkit::target::{Kind, Target};
 use tests::clients::Clients;
 
-use super::{PATIENCE, WRITERS};
+use super::{TIMEOUT, WRITERS};
 
 #[test]
 fn five_members_go_on_without_two() {
@@ -14,7 +14,7 @@ fn five_members_go_on_without_two() {
         let Some(mut targets) = Target::cluster(&kind, 5, &[]).unwrap() else {
             return;
         };
-        let clients = Clients::start(&targets, WRITERS, PATIENCE);
+        let clients = Clients::start(&targets, WRITERS, TIMEOUT);
         // First the leader and a follower, then two followers.
         for first in [0, 1] {
             clients.more(50).unwrap();
@@ -44,7 +44,7 @@ fn members_start_in_every_order_after_all_were_killed() {
         let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
             return;
         };
-        let clients = Clients::start(&targets, WRITERS, PATIENCE);
+        let clients = Clients::start(&targets, WRITERS, TIMEOUT);
         for order in ORDERS {
             clients.more(50).unwrap();
             targets.iter_mut().for_each(Target::kill);
@@ -69,7 +69,7 @@ fn members_with_different_numbers_of_cores_go_on() {
     };
     give(&mut targets, 0);
     Target::restart_all(&mut targets).unwrap();
-    let clients = Clients::start(&targets, WRITERS, PATIENCE);
+    let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     for round in 1..=3 {
         clients.more(100).unwrap();
         let leads = run(Target::leader(&targets));

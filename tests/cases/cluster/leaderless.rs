@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use testkit::client::{Client, Status, create, pb, run};
-use testkit::limit::NEVER;
+use testkit::limit::WAIT_TIMEOUT;
 use testkit::page::page;
 use testkit::process::{Process, free_port};
 use testkit::target::{Kind, Target};
@@ -136,10 +136,10 @@ async fn lose_the_others(targets: &mut [Target]) -> (Story, Vec<(u16, String)>) 
     let status = wants_leader.status(&pb::StatusRequest {}).await;
     assert_eq!(told(status), refusal);
     let (_requests, mut answers) = wants_leader.watch().await.unwrap();
-    assert_eq!(told(answers.next_within(NEVER).await), refusal);
+    assert_eq!(told(answers.next_within(WAIT_TIMEOUT).await), refusal);
     // Streams that were already open fail later.
-    assert_eq!(told(led_events.next_within(NEVER).await), refusal);
-    assert_eq!(told(renewed.next_within(NEVER).await), refusal);
+    assert_eq!(told(led_events.next_within(WAIT_TIMEOUT).await), refusal);
+    assert_eq!(told(renewed.next_within(WAIT_TIMEOUT).await), refusal);
     let story = without_metadata(&plain, lease).await;
     let pages = pages(targets[left].addr());
 
@@ -246,7 +246,7 @@ fn monitoring_is_served_before_there_is_a_leader() {
         let metrics = loop {
             match page(addr, "/metrics") {
                 Ok((_, text)) => break text,
-                Err(error) => assert!(begun.elapsed() < NEVER, "{kind:?}: {error}"),
+                Err(error) => assert!(begun.elapsed() < WAIT_TIMEOUT, "{kind:?}: {error}"),
             }
         };
         assert!(metrics.contains("\netcd_server_has_leader 0\n"), "{kind:?}");

@@ -4,7 +4,7 @@
 
 use proto::v3lockpb as lo;
 use testkit::client::{Client, Status, pb, run};
-use testkit::limit::NEVER;
+use testkit::limit::WAIT_TIMEOUT;
 use testkit::process::Process;
 use testkit::target::{Kind, Target};
 use tests::snapshots::{LEVEL, command, said, tools};
@@ -74,13 +74,13 @@ fn goes_through_fail_overs(kind: &Kind) {
     };
     let Some(ctl) = Ctl::of(&targets) else { return };
     let mut owner = ctl.start("owner", &["lock", "l", TTL]);
-    owner.wait_for_line("l/", 0, NEVER).unwrap();
+    owner.wait_for_line("l/", 0, WAIT_TIMEOUT).unwrap();
     let mut waits = ctl.start("waits", &["lock", "l", TTL]);
     ctl.until_there("l/", 2);
     let mut elected = ctl.start("elected", &["elect", "e", "one"]);
-    elected.wait_for_line("one", 0, NEVER).unwrap();
+    elected.wait_for_line("one", 0, WAIT_TIMEOUT).unwrap();
     let mut observer = ctl.start("observer", &["elect", "-l", "e"]);
-    observer.wait_for_line("one", 0, NEVER).unwrap();
+    observer.wait_for_line("one", 0, WAIT_TIMEOUT).unwrap();
     let mut candidate = ctl.start("candidate", &["elect", "e", "two"]);
     ctl.until_there("e/", 2);
     let lease = ctl.ok(&["lease", "grant", "9"]);
@@ -91,7 +91,7 @@ fn goes_through_fail_overs(kind: &Kind) {
         fail_over(&mut targets);
         let from = renewal.log_len();
         renewal
-            .wait_for_line("keepalived with TTL(9)", from, NEVER)
+            .wait_for_line("keepalived with TTL(9)", from, WAIT_TIMEOUT)
             .unwrap();
         let key = format!("w/{round}");
         while !command(
@@ -104,7 +104,7 @@ fn goes_through_fail_overs(kind: &Kind) {
         .success()
         {}
         watch
-            .wait_for_line(&format!("PUT\n{key}\nv\n"), 0, NEVER)
+            .wait_for_line(&format!("PUT\n{key}\nv\n"), 0, WAIT_TIMEOUT)
             .unwrap();
         for process in [
             &mut owner,
@@ -126,11 +126,11 @@ fn goes_through_fail_overs(kind: &Kind) {
             "{kind:?}"
         );
     }
-    owner.stop(NEVER).unwrap();
-    waits.wait_for_line("l/", 0, NEVER).unwrap();
-    elected.stop(NEVER).unwrap();
-    candidate.wait_for_line("two", 0, NEVER).unwrap();
-    observer.wait_for_line("two", 0, NEVER).unwrap();
+    owner.stop(WAIT_TIMEOUT).unwrap();
+    waits.wait_for_line("l/", 0, WAIT_TIMEOUT).unwrap();
+    elected.stop(WAIT_TIMEOUT).unwrap();
+    candidate.wait_for_line("two", 0, WAIT_TIMEOUT).unwrap();
+    observer.wait_for_line("two", 0, WAIT_TIMEOUT).unwrap();
 }
 
 #[test]
@@ -170,8 +170,10 @@ fn a_lock_of_the_servers_own_outlives_a_hand_over() {
         };
         run(async {
             let leads = Target::leader(&targets).await;
-            let near = connect(&targets[leads]).await.with_limit(NEVER);
-            let far = connect(&targets[(leads + 1) % 3]).await.with_limit(NEVER);
+            let near = connect(&targets[leads]).await.with_timeout(WAIT_TIMEOUT);
+            let far = connect(&targets[(leads + 1) % 3])
+                .await
+                .with_timeout(WAIT_TIMEOUT);
             for id in 1..=4 {
                 let grant = pb::LeaseGrantRequest { id, ttl: 600 };
                 answered(async || near.lease_grant(&grant).await).await;

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use testkit::client::{Client, Status, pb, run};
-use testkit::limit::NEVER;
+use testkit::limit::WAIT_TIMEOUT;
 use testkit::page::{page, samples};
 use testkit::skip::number;
 use testkit::target::{Kind, Target};
-use tests::clients::{Clients, Told};
+use tests::clients::{ClientLog, Clients};
 use tests::snapshots::{LEVEL, restore_command, said, save_command, tools};
 
-use super::{PATIENCE, WRITERS, ask, connect, kinds, put};
+use super::{TIMEOUT, WRITERS, ask, connect, kinds, put};
 
 /// Transient errors that etcd returns for five seconds after a member starts, or during a change.
 const LATER: [&str; 3] = ["unhealthy cluster", "request timed out", "leader changed"];
@@ -103,7 +103,7 @@ fn remove(targets: &mut [Target], at: usize) {
         let left = told.unwrap().members;
         assert!(left.iter().all(|member| member.id != id), "{left:?}");
     });
-    let ended = targets[at].wait_exit(NEVER).unwrap().unwrap();
+    let ended = targets[at].wait_exit(WAIT_TIMEOUT).unwrap().unwrap();
     if targets[at].is_stoa() {
         assert_eq!(ended.code(), Some(24));
         // It refuses to restart on its old data.
@@ -123,7 +123,7 @@ fn of_one(kind: &Kind, newcomers: usize) -> Option<Vec<Target>> {
 }
 
 fn grow(targets: &mut Vec<Target>, size: usize) {
-    let clients = Clients::start(targets, WRITERS, PATIENCE);
+    let clients = Clients::start(targets, WRITERS, TIMEOUT);
     clients.more(50).unwrap();
     while targets.len() < size {
         let newcomer = Target::newcomer(&targets[0]).unwrap();
@@ -137,7 +137,7 @@ fn grow(targets: &mut Vec<Target>, size: usize) {
 }
 
 fn shrink(targets: &mut Vec<Target>, size: usize) {
-    let clients = Clients::start(&targets[..1], WRITERS, PATIENCE);
+    let clients = Clients::start(&targets[..1], WRITERS, TIMEOUT);
     while targets.len() > size {
         clients.more(50).unwrap();
         // Remove the leader first, unless it is the member that stays.
@@ -215,7 +215,7 @@ fn every_member_can_be_replaced() {
         for is_lost in [true, true, false] {
             // Remove the oldest member through the next one.
             let gone = run(id(&targets[0]));
-            let clients = Clients::start(&targets[1..], WRITERS, PATIENCE);
+            let clients = Clients::start(&targets[1..], WRITERS, TIMEOUT);
             clients.more(50).unwrap();
             if is_lost {
                 targets[0].kill();
@@ -345,7 +345,7 @@ fn a_cluster_that_lost_its_majority_goes_on_with_one_member() {
         let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
             continue;
         };
-        let clients = Clients::start(&targets, WRITERS, PATIENCE);
+        let clients = Clients::start(&targets, WRITERS, TIMEOUT);
         clients.more(100).unwrap();
         let told = clients.end().unwrap();
         // After this check every member has all the data, so any can seed the new cluster.
@@ -378,7 +378,7 @@ fn a_member_that_was_away_finds_the_others_where_they_went() {
         let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
             continue;
         };
-        let clients = Clients::start(&targets[..2], WRITERS, PATIENCE);
+        let clients = Clients::start(&targets[..2], WRITERS, TIMEOUT);
         targets[2].kill();
         for at in 0..2 {
             clients.more(20).unwrap();
@@ -396,8 +396,8 @@ fn a_member_that_was_away_finds_the_others_where_they_went() {
 }
 
 /// Writes to a server and saves a snapshot. Returns the client history and the snapshot's path.
-fn saved(target: &Target, etcdctl: &Path) -> (Told, PathBuf) {
-    let clients = Clients::start(std::slice::from_ref(target), WRITERS, PATIENCE);
+fn saved(target: &Target, etcdctl: &Path) -> (ClientLog, PathBuf) {
+    let clients = Clients::start(std::slice::from_ref(target), WRITERS, TIMEOUT);
     clients.more(100).unwrap();
     let told = clients.end().unwrap();
     let file = target.home().join("saved.db");

@@ -6,24 +6,24 @@ use std::path::Path;
 use std::process::Command;
 
 use testkit::client::run;
-use testkit::limit::NEVER;
+use testkit::limit::WAIT_TIMEOUT;
 use testkit::node::stoa;
 use testkit::process::Process;
 use testkit::target::{Kind, Target};
 use tests::clients::Clients;
 use tests::snapshots::{LEVEL, restore_command, said, save_command, tools};
 
-use super::{PATIENCE, WRITERS, connect, put};
+use super::{TIMEOUT, WRITERS, connect, put};
 
 /// The exit code for data that belongs to another member.
 const IDENTITY: i32 = 14;
 
 /// Starts a duplicate of member `of` at another address, under client load, and expects it to exit.
 fn has_to_end(targets: &[Target], of: usize, prepare: impl FnOnce(&Path)) {
-    let clients = Clients::start(targets, WRITERS, PATIENCE);
+    let clients = Clients::start(targets, WRITERS, TIMEOUT);
     clients.more(100).unwrap();
     let mut double = Target::newcomer(&targets[of]).unwrap();
-    double.pretend_to_be(&targets[of]);
+    double.impersonate(&targets[of]);
     prepare(&double.data_dir());
     let (status, output) = double.refused().unwrap();
     assert_eq!(status.code(), Some(IDENTITY), "{output}");
@@ -73,7 +73,7 @@ fn members_without_data_do_not_begin_the_cluster_anew() {
     };
     let mut empty = [2, 1].map(|at| begin(&targets[at]));
     empty[1]
-        .wait_for_line("says that the cluster has begun", 0, NEVER)
+        .wait_for_line("says that the cluster has begun", 0, WAIT_TIMEOUT)
         .unwrap();
     empty.iter_mut().for_each(Process::kill);
     Target::restart_all(&mut targets).unwrap();
@@ -104,7 +104,7 @@ fn a_member_that_is_restored_again_is_refused() {
     let mut targets = Target::prepare_cluster(&Kind::Stoa(3), 3).unwrap().unwrap();
     targets.iter().for_each(|target| restore(target, &file));
     Target::restart_all(&mut targets).unwrap();
-    let clients = Clients::start(&targets, WRITERS, PATIENCE);
+    let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     clients.more(100).unwrap();
 
     targets[2].kill();
@@ -133,7 +133,7 @@ fn a_member_that_is_restored_again_is_refused() {
     let log = targets[2].home().join("stranger.log");
     let mut stranger = Process::spawn(&mut targets[2].command(), &log).unwrap();
     stranger
-        .wait_for_line("a snapshot that they are restored from", 0, NEVER)
+        .wait_for_line("a snapshot that they are restored from", 0, WAIT_TIMEOUT)
         .unwrap();
     stranger.kill();
     run(told.check(&targets[..2])).unwrap();

@@ -90,7 +90,7 @@ async fn until_one<'a>(
             return samples;
         }
         assert!(
-            begun.elapsed() < testkit::limit::NEVER,
+            begun.elapsed() < testkit::limit::WAIT_TIMEOUT,
             "never {what}: {:?}",
             samples.0
         );

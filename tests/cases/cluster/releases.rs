@@ -12,7 +12,7 @@ use testkit::target::{Kind, Target};
 use tests::clients::Clients;
 use tests::snapshots::{LEVEL, command, said, text, tools};
 
-use super::{PATIENCE, WRITERS};
+use super::{TIMEOUT, WRITERS};
 
 /// The level of this release, and of the next.
 const OWN: u16 = 7;
@@ -40,7 +40,7 @@ fn until(target: &Target, path: &str, part: &str) {
             return;
         }
         assert!(
-            begun.elapsed() < testkit::limit::NEVER,
+            begun.elapsed() < testkit::limit::WAIT_TIMEOUT,
             "never {part}: {found}"
         );
         std::thread::sleep(Duration::from_millis(20));
@@ -72,7 +72,10 @@ async fn is_back(targets: &[Target]) {
             if status.downgrade_info.is_some_and(|info| !info.enabled) {
                 break;
             }
-            assert!(begun.elapsed() < testkit::limit::NEVER, "it never ended");
+            assert!(
+                begun.elapsed() < testkit::limit::WAIT_TIMEOUT,
+                "it never ended"
+            );
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -96,7 +99,7 @@ fn a_cluster_goes_to_the_next_release_and_back_under_load() {
     let Some(etcdctl) = etcdctl() else { return };
     let targets = Target::cluster(&Kind::Stoa(3), 3, &[]).unwrap();
     let mut targets = targets.unwrap();
-    let clients = Clients::start(&targets, WRITERS, PATIENCE);
+    let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     for at in 0..3 {
         // The cluster stays at the old level until the last member upgrades.
         is_at(&targets, OWN);

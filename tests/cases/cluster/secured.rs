@@ -7,11 +7,11 @@ use std::process::Stdio;
 use rcgen::{BasicConstraints, ExtendedKeyUsagePurpose, IsCa};
 use testkit::client::run;
 use testkit::target::{Kind, Launch, Target};
-use tests::authority::Authority;
+use tests::authority::TestCa;
 use tests::clients::Clients;
 
 use super::members::{add, relocate, start};
-use super::{PATIENCE, WRITERS, connect, put};
+use super::{TIMEOUT, WRITERS, connect, put};
 
 fn secured() -> Launch {
     Launch {
@@ -20,7 +20,7 @@ fn secured() -> Launch {
     }
 }
 
-fn flags(authority: &Authority, name: &str, more: &str) -> Vec<String> {
+fn flags(authority: &TestCa, name: &str, more: &str) -> Vec<String> {
     let dir = authority.dir().display();
     let flags = format!(
         "--peer-cert-file {dir}/{name}.pem --peer-key-file {dir}/{name}.key \
@@ -36,7 +36,7 @@ fn words(flags: &[String]) -> Vec<&str> {
 /// Starts a cluster, kills its leader under load and checks that nothing is lost.
 fn goes_on(kind: &Kind, flags: &[&str]) -> Option<Vec<Target>> {
     let mut targets = Target::cluster_as(kind, 3, flags, &secured()).unwrap()?;
-    let clients = Clients::start(&targets, WRITERS, PATIENCE);
+    let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     clients.more(50).unwrap();
     let leads = run(Target::leader(&targets));
     targets[leads].kill();
@@ -49,7 +49,7 @@ fn goes_on(kind: &Kind, flags: &[&str]) -> Option<Vec<Target>> {
 
 #[test]
 fn members_talk_by_tls_and_take_nobody_in_whom_they_do_not_trust() {
-    let authority = Authority::new();
+    let authority = TestCa::new();
     authority.make("member", 1, &["127.0.0.1"]);
     authority.make("other", 2, &["127.0.0.1"]);
     let named = flags(&authority, "member", "--peer-cert-allowed-cn member");
@@ -103,14 +103,14 @@ fn members_make_their_certificates_where_that_is_asked_for() {
 /// Every member needs its certificate before its own listener switches to TLS.
 #[test]
 fn members_change_to_tls_one_after_the_other() {
-    let authority = Authority::new();
+    let authority = TestCa::new();
     authority.make("member", 1, &["127.0.0.1"]);
     let flags = flags(&authority, "member", "");
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
         let Some(mut targets) = Target::cluster(&kind, 3, &words(&flags)).unwrap() else {
             return;
         };
-        let clients = Clients::start(&targets, WRITERS, PATIENCE);
+        let clients = Clients::start(&targets, WRITERS, TIMEOUT);
         for at in 0..3 {
             clients.more(20).unwrap();
             relocate(&mut targets, at, Target::secure_peers);
@@ -125,7 +125,7 @@ fn members_change_to_tls_one_after_the_other() {
 /// them.
 #[test]
 fn members_connect_with_a_certificate_of_their_own_for_that() {
-    let authority = Authority::new();
+    let authority = TestCa::new();
     for (serial, name, usage) in [
         (1, "server", ExtendedKeyUsagePurpose::ServerAuth),
         (2, "client", ExtendedKeyUsagePurpose::ClientAuth),

@@ -16,7 +16,7 @@ use super::WRITERS;
 /// Write IOPS limit. A test that waited for this disk would not finish.
 const RATE: u32 = 1;
 
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Throttles one member's disk and checks that clients progress. `what` waits for the expected
 /// reaction.
@@ -26,7 +26,7 @@ fn goes_on_beside(pick: fn(usize) -> usize, what: fn(&[Target], usize)) {
         Err(why) => return skip(&why),
     };
     let targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap().unwrap();
-    let clients = Clients::start(&targets, WRITERS, PATIENCE);
+    let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     clients.more(100).unwrap();
     let slow = pick(run(Target::leader(&targets)));
     let pid = targets[slow].process().pid();
@@ -76,11 +76,13 @@ fn fail_disk(target: &Target) {
 #[test]
 fn a_leader_whose_disk_fails_has_another_one_lead() {
     let mut targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap().unwrap();
-    let clients = Clients::start(&targets, WRITERS, PATIENCE);
+    let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     clients.more(100).unwrap();
     let failing = run(Target::leader(&targets));
     fail_disk(&targets[failing]);
-    let ended = targets[failing].wait_exit(testkit::limit::NEVER).unwrap();
+    let ended = targets[failing]
+        .wait_exit(testkit::limit::WAIT_TIMEOUT)
+        .unwrap();
     assert!(!ended.unwrap().success());
     let log = targets[failing].process().log_text();
     assert!(log.contains("another member is asked to lead"), "{log}");

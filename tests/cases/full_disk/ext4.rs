@@ -90,7 +90,7 @@ fn a_full_disk_refuses_writes_and_loses_nothing() {
         disk.make_room();
         // The same process accepts writes again once it has rechecked the disk and the alarm is
         // disarmed.
-        let end = Instant::now() + testkit::limit::NEVER;
+        let end = Instant::now() + testkit::limit::WAIT_TIMEOUT;
         loop {
             let alarms = client.alarm(&pb::AlarmRequest::default()).await.unwrap();
             for up in alarms.alarms {

@@ -21,9 +21,9 @@ const HEADERS: [&str; 6] = [
 ];
 
 /// A status and the headers named above.
-type Told = (u16, [Option<String>; 6]);
+type HeadSummary = (u16, [Option<String>; 6]);
 
-fn told(head: &Head) -> Told {
+fn told(head: &Head) -> HeadSummary {
     (
         head.status,
         HEADERS.map(|name| head.header(name).map(str::to_owned)),
@@ -47,7 +47,7 @@ fn agree<A: PartialEq + std::fmt::Debug>(stories: &[Vec<A>]) {
 }
 
 /// Answers to OPTIONS, to a call and to an unknown path, from each of some origins.
-fn asked_from(addr: SocketAddr, origins: &[&str]) -> Vec<(String, Told)> {
+fn asked_from(addr: SocketAddr, origins: &[&str]) -> Vec<(String, HeadSummary)> {
     let mut http = Http::connect(addr);
     let mut answers = Vec::new();
     for origin in origins {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-const LIMIT: Duration = testkit::limit::NEVER;
+const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;
 
 /// A connection, and its last request for failure messages.
 pub struct Http(BufReader<TcpStream>, String);

@@ -92,7 +92,7 @@ pub fn outcome(answer: pb::TxnResponse) -> Outcome {
 
 impl Api {
     pub async fn connect(addr: SocketAddr) -> std::io::Result<Api> {
-        let client = Client::connect(addr).await?.with_limit(LIMIT);
+        let client = Client::connect(addr).await?.with_timeout(LIMIT);
         // What the Go client sends with every request, and the apiserver with its watches.
         let metadata = [("client-api-version", "3.7"), ("hasleader", "true")];
         Ok(Api {

@@ -14,12 +14,12 @@ use super::api::{Api, COMPACT_KEY};
 const PODS: &str = "/registry/pods/";
 
 /// A transcript of requests and responses, without cluster-specific fields.
-struct Said {
+struct Transcript {
     lines: Vec<String>,
     lease: String,
 }
 
-impl Said {
+impl Transcript {
     fn note(&mut self, asked: &str, answer: &impl Debug) {
         let mut text = format!("{answer:?}");
         for name in ["cluster_id: ", "member_id: ", "raft_term: "] {
@@ -49,7 +49,7 @@ fn revision(answer: &Result<pb::TxnResponse, Status>) -> i64 {
 }
 
 /// Create, read, update, delete.
-async fn objects(api: &Api, said: &mut Said) {
+async fn objects(api: &Api, said: &mut Transcript) {
     let pod = "/registry/pods/default/a";
     said.note("fresh", &api.fresh(PODS).await);
     said.note("health", &api.health().await);
@@ -79,7 +79,7 @@ async fn objects(api: &Api, said: &mut Said) {
 }
 
 /// Pages with their continue tokens, while the objects change.
-async fn lists(api: &Api, said: &mut Said) {
+async fn lists(api: &Api, said: &mut Transcript) {
     for n in 0..25 {
         let key = format!("/registry/pods/ns{}/p{n:02}", n % 3);
         api.create(&key, &n.to_string(), 0).await.unwrap();
@@ -114,7 +114,7 @@ async fn lists(api: &Api, said: &mut Said) {
 }
 
 /// Two compactors, and requests for compacted revisions.
-async fn compaction(api: &Api, said: &mut Said) {
+async fn compaction(api: &Api, said: &mut Transcript) {
     let first = api.agree_on_compaction(0, 0).await;
     said.note("the first turn", &first);
     said.note("the other one", &api.agree_on_compaction(0, 0).await);
@@ -143,7 +143,7 @@ async fn compaction(api: &Api, said: &mut Said) {
 }
 
 /// A watch that follows a list, and progress notifications.
-async fn watches(api: &Api, said: &mut Said) {
+async fn watches(api: &Api, said: &mut Transcript) {
     let from = api.fresh(PODS).await.unwrap();
     let pod = "/registry/pods/ns2/watched";
     // Some before the watch begins, some after.
@@ -169,7 +169,7 @@ async fn watches(api: &Api, said: &mut Said) {
 }
 
 /// Events share a lease that is never renewed, and expire together.
-async fn events(api: &Api, said: &mut Said) {
+async fn events(api: &Api, said: &mut Transcript) {
     let lease = api.lease(2).await.unwrap().id;
     said.lease = lease.to_string();
     let from = api.fresh("/registry/events/").await.unwrap();
@@ -194,7 +194,7 @@ fn play(kind: Kind) -> Option<Vec<String>> {
     let target = Target::start(kind, &[]).unwrap()?;
     let lines = run(async {
         let api = Api::connect(target.addr()).await.unwrap();
-        let mut said = Said {
+        let mut said = Transcript {
             lines: Vec::new(),
             lease: String::new(),
         };
@@ -206,7 +206,7 @@ fn play(kind: Kind) -> Option<Vec<String>> {
     Some(lines)
 }
 
-async fn watches_and_rest(api: &Api, said: &mut Said) {
+async fn watches_and_rest(api: &Api, said: &mut Transcript) {
     compaction(api, said).await;
     watches(api, said).await;
     events(api, said).await;

@@ -46,7 +46,8 @@ fn issue_17529_starved_watchers_are_told_everything_or_ended() {
             put(&client, &format!("k{}", n % 20), "after").await;
         }
         let last = revision(&client).await;
-        let is_over = |told: &super::Told| told.history.last() == last || !told.ended.is_empty();
+        let is_over =
+            |told: &super::Received| told.history.last() == last || !told.ended.is_empty();
         while !stream.told.values().all(is_over) {
             stream.next().await;
         }

@@ -148,7 +148,8 @@ fn issue_22294_a_watcher_behind_the_compaction_is_ended_once() {
         // The client is not reading, so most watchers still lag at the compaction.
         stream.next().await;
         compact(&client, last, true).await;
-        let is_over = |told: &super::Told| told.history.last() == last || !told.ended.is_empty();
+        let is_over =
+            |told: &super::Received| told.history.last() == last || !told.ended.is_empty();
         while stream.told.len() < WATCHERS || !stream.told.values().all(is_over) {
             stream.next().await;
         }

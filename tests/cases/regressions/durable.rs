@@ -83,7 +83,7 @@ async fn load(target: &mut Target, told: &Acknowledged, defragmenting: bool, ran
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    let begun = tokio::time::timeout(testkit::limit::NEVER, begins).await;
+    let begun = tokio::time::timeout(testkit::limit::WAIT_TIMEOUT, begins).await;
     begun.expect("something is acknowledged in the end");
     target.kill();
     while let Some(ended) = tasks.join_next().await {

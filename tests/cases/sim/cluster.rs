@@ -37,7 +37,7 @@ fn a_cluster_loses_and_invents_nothing_whatever_fails() {
 }
 
 /// Seeds that exposed bugs which are now fixed.
-const MENDED: [u64; 12] = [
+const FIXED_SEEDS: [u64; 12] = [
     // A member that had lost its data bootstrapped a new cluster with one that never had any.
     3249, // A member that had been alone waited for itself to lead.
     6070, // A new member was forgotten before it could vote.
@@ -60,7 +60,7 @@ const MENDED: [u64; 12] = [
 
 #[test]
 fn what_once_went_wrong_goes_well() {
-    for seed in MENDED {
+    for seed in FIXED_SEEDS {
         must_hold(&ClusterPlan::new(seed));
     }
 }

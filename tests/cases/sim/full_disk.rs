@@ -133,7 +133,7 @@ fn start_full(seed: u64) {
         reserve_bytes: 384 << 10,
         ..two_cores()
     };
-    let cores = world.boot_unseen(shape).unwrap();
+    let cores = world.boot_unaudited(shape).unwrap();
     world.disk.set_free_bytes(600_000 + 4096 * (seed % 50));
     let filling = spawn({
         let core = cores[0].clone();
@@ -158,7 +158,7 @@ fn start_full(seed: u64) {
     assert!(taken > 10, "seed {seed}: {taken} puts prove little");
     for start in 0..6 {
         world.kill();
-        if let Err(end) = world.boot_unseen(shape) {
+        if let Err(end) = world.boot_unaudited(shape) {
             panic!("seed {seed}, start {start}: {end:?}");
         }
     }

@@ -66,7 +66,7 @@ fn a_vote_that_is_being_saved_is_the_one_that_a_checkpoint_restates() {
         let vote = Vote { term: 5, member: 8 };
         let mut saving = pin!(store.vote(vote));
         assert!(poll!(&mut saving).is_pending(), "nobody writes the log yet");
-        let mut restating = pin!(checkpoint.restate());
+        let mut restating = pin!(checkpoint.rewrite_hard_state());
         assert!(poll!(&mut restating).is_pending(), "it is to be durable");
         start(&lane);
         saving.await.unwrap();

@@ -28,10 +28,10 @@ fn pairs(kvs: Vec<pb::KeyValue>) -> Vec<Pair> {
 
 /// Asserts equality field by field, for readable failures.
 #[track_caller]
-pub fn same(found: &Sight, seen: &Sight) {
+pub fn same(found: &StoreState, seen: &StoreState) {
     assert_eq!(found.revision, seen.revision);
     assert_eq!(found.leases, seen.leases);
-    let all = |sight: &Sight| [&sight.past[..], &[Ok(sight.kvs.clone())]].concat();
+    let all = |sight: &StoreState| [&sight.past[..], &[Ok(sight.kvs.clone())]].concat();
     for (place, (found, seen)) in all(found).into_iter().zip(all(seen)).enumerate() {
         match (found, seen) {
             (Ok(found), Ok(seen)) => {
@@ -46,7 +46,7 @@ pub fn same(found: &Sight, seen: &Sight) {
 
 /// A store's client-visible state.
 #[derive(Debug, PartialEq)]
-pub struct Sight {
+pub struct StoreState {
     pub revision: i64,
     pub kvs: Vec<Pair>,
     /// The keys at selected past revisions; an error where compacted.
@@ -72,7 +72,7 @@ async fn hash(client: &Client, revision: i64) -> (u32, i64) {
     (hash.hash, hash.compact_revision)
 }
 
-pub async fn sight(target: &Target, past: &[i64], hashes: &[i64]) -> Sight {
+pub async fn sight(target: &Target, past: &[i64], hashes: &[i64]) -> StoreState {
     let client = Client::connect(target.addr()).await.unwrap();
     let now = all_at(&client, 0).await.unwrap();
     let mut leases = Vec::new();
@@ -104,7 +104,7 @@ pub async fn sight(target: &Target, past: &[i64], hashes: &[i64]) -> Sight {
     for revision in hashes {
         hashed.push(hash(&client, *revision).await);
     }
-    Sight {
+    StoreState {
         revision: now.header.unwrap().revision,
         kvs: pairs(now.kvs),
         past: at,

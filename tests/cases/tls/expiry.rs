@@ -4,10 +4,10 @@ use std::time::Instant;
 
 use rcgen::DnType;
 use testkit::client::run;
-use testkit::limit::NEVER;
+use testkit::limit::WAIT_TIMEOUT;
 use testkit::page::page;
 use testkit::target::Kind;
-use tests::authority::{Authority, Secured};
+use tests::authority::{TestCa, TlsServer};
 use time::{Duration, OffsetDateTime};
 
 use super::{etcdctl, gets, put};
@@ -15,7 +15,7 @@ use super::{etcdctl, gets, put};
 #[test]
 fn certificates_that_end_soon_are_on_the_page_and_in_the_log() {
     let Some(etcdctl) = etcdctl() else { return };
-    let authority = Authority::new();
+    let authority = TestCa::new();
     let now = OffsetDateTime::now_utc();
     let make = |name, serial, hosts, hours| {
         authority.make_as(name, serial, hosts, |params| {
@@ -25,7 +25,7 @@ fn certificates_that_end_soon_are_on_the_page_and_in_the_log() {
     make("server", 1, &["127.0.0.1"], 24 * 3 + 12);
     make("ann", 2, &[], 24 * 5 + 12);
     let flags = "--cert-file DIR/server.pem --key-file DIR/server.key --trusted-ca-file DIR/ca.pem";
-    let server = Secured::start(&Kind::Stoa(1), &authority, flags).unwrap();
+    let server = TlsServer::start(&Kind::Stoa(1), &authority, flags).unwrap();
     run(put(&server));
     assert!(gets(&etcdctl, &server, &authority, Some("ann")));
     let file = |name: &str| format!("file=\"{}\"", authority.file(name).display());
@@ -53,7 +53,7 @@ fn certificates_that_end_soon_are_on_the_page_and_in_the_log() {
             assert!(!text.contains("\"ann\"") && !warned("ca.pem"), "{text}");
             return;
         }
-        assert!(begun.elapsed() < NEVER, "{text}\n{log}");
+        assert!(begun.elapsed() < WAIT_TIMEOUT, "{text}\n{log}");
     }
 }
 
@@ -61,10 +61,10 @@ fn certificates_that_end_soon_are_on_the_page_and_in_the_log() {
 #[test]
 fn nobody_is_let_in_by_an_authority_that_is_over() {
     let Some(etcdctl) = etcdctl() else { return };
-    let authority = Authority::new();
+    let authority = TestCa::new();
     authority.make("server", 1, &["127.0.0.1"]);
     authority.make("client", 2, &[]);
-    let over = Authority::new_as(|params| {
+    let over = TestCa::new_as(|params| {
         params.distinguished_name.push(DnType::CommonName, "former");
         params.not_after = OffsetDateTime::now_utc() - Duration::hours(1);
     });
@@ -79,7 +79,7 @@ fn nobody_is_let_in_by_an_authority_that_is_over() {
     let own = "--cert-file DIR/server.pem --key-file DIR/server.key";
     let flags = format!("{own} --trusted-ca-file DIR/both.pem");
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
-        let Some(server) = Secured::start(&kind, &authority, &flags) else {
+        let Some(server) = TlsServer::start(&kind, &authority, &flags) else {
             return;
         };
         run(put(&server));

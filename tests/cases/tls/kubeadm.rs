@@ -7,7 +7,7 @@ use std::process::Command;
 use testkit::client::run;
 use testkit::process::free_port;
 use testkit::target::{Kind, Target};
-use tests::authority::Authority;
+use tests::authority::TestCa;
 use tests::snapshots::{said, text};
 
 use super::etcdctl;
@@ -18,7 +18,7 @@ const DOC: &str = include_str!("../../../docs/security.md");
 struct Places(Vec<(&'static str, String)>);
 
 impl Places {
-    fn new(authority: &Authority) -> Self {
+    fn new(authority: &TestCa) -> Self {
         let port = || free_port().unwrap().to_string();
         Self(vec![
             (
@@ -79,7 +79,7 @@ fn a_control_plane_of_kubeadm_goes_on_with_stoa() {
     let Some(etcdctl) = etcdctl() else { return };
     let stoa = testkit::node::stoa().unwrap();
     let programs = [("etcdctl", &*etcdctl), ("stoa", &*stoa)];
-    let authority = Authority::new();
+    let authority = TestCa::new();
     let copy = |from: &str, to: &str| std::fs::copy(authority.file(from), authority.file(to));
     copy("ca.pem", "ca.crt").unwrap();
     let here = ["localhost", "127.0.0.1", "127.0.0.2"];

@@ -3,11 +3,11 @@
 use std::process::{Command, Output};
 
 use testkit::target::{Kind, Launch, Target};
-use tests::authority::Authority;
+use tests::authority::TestCa;
 use tests::snapshots::text;
 
 /// Requests `/version` on the peer port with the certificate `name`.
-fn ask(target: &Target, authority: &Authority, name: &str) -> Output {
+fn ask(target: &Target, authority: &TestCa, name: &str) -> Output {
     let mut curl = Command::new("curl");
     // etcd's members connect without ALPN.
     curl.args(["-sS", "--no-alpn", "--cacert"]);
@@ -22,7 +22,7 @@ fn ask(target: &Target, authority: &Authority, name: &str) -> Output {
 
 #[test]
 fn members_are_let_in_by_what_their_certificates_say() {
-    let authority = Authority::new();
+    let authority = TestCa::new();
     let here = "127.0.0.1";
     authority.make("member", 1, &[here]);
     authority.make("revoked", 2, &[here]);

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use testkit::target::Kind;
-use tests::authority::{Authority, Secured};
+use tests::authority::{TestCa, TlsServer};
 
 const OLD: &str = "--tls-max 1.2";
 
@@ -15,7 +15,7 @@ const OTHER: &str = "--tls-max 1.2 --ciphers ECDHE-ECDSA-AES256-GCM-SHA384";
 
 #[test]
 fn versions_and_suites_are_those_of_the_flags() {
-    let authority = Authority::new();
+    let authority = TestCa::new();
     authority.make("server", 1, &["127.0.0.1"]);
     for (flags, offers) in [
         ("", [(OLD, true), (NEW, true), (OTHER, true)]),
@@ -35,7 +35,7 @@ fn versions_and_suites_are_those_of_the_flags() {
         for kind in [Kind::Etcd, Kind::Stoa(1)] {
             let own = "--cert-file DIR/server.pem --key-file DIR/server.key";
             let flags = format!("{own} {flags}");
-            let Some(server) = Secured::start(&kind, &authority, &flags) else {
+            let Some(server) = TlsServer::start(&kind, &authority, &flags) else {
                 return;
             };
             for (offer, is_taken) in offers {

@@ -5,7 +5,7 @@ use std::time::Instant;
 use prost::Message;
 use serde_json::Value;
 use testkit::call::{call, framed};
-use testkit::limit::NEVER;
+use testkit::limit::WAIT_TIMEOUT;
 
 use super::*;
 
@@ -91,7 +91,7 @@ fn wait_for(target: &Target, said: &[(&str, &str)]) {
         if lines.into_iter().any(|line| is_said(&line)) {
             return;
         }
-        assert!(begun.elapsed() < NEVER, "no {said:?} in\n{log}");
+        assert!(begun.elapsed() < WAIT_TIMEOUT, "no {said:?} in\n{log}");
     }
 }
 

@@ -2,15 +2,15 @@
 
 use std::time::Instant;
 
-use testkit::limit::NEVER;
-use tests::authority::Authority;
+use testkit::limit::WAIT_TIMEOUT;
+use tests::authority::TestCa;
 
 use super::*;
 
 /// Stoa only: etcd reads the key only at startup.
 #[test]
 fn tokens_are_signed_with_the_key_that_is_there() {
-    let files = Authority::new();
+    let files = TestCa::new();
     let key = files.file("secret");
     std::fs::write(&key, "the first").unwrap();
     let jwt = format!("jwt,sign-method=HS256,priv-key={},ttl=10m", key.display());
@@ -24,7 +24,7 @@ fn tokens_are_signed_with_the_key_that_is_there() {
         std::fs::write(&key, "").unwrap();
         let begun = Instant::now();
         while !target.process().log_text().contains("is empty") {
-            assert!(begun.elapsed() < NEVER, "nobody looked at the key");
+            assert!(begun.elapsed() < WAIT_TIMEOUT, "nobody looked at the key");
         }
         first.get("a", "").await.unwrap();
         std::fs::write(files.file("new"), "the second").unwrap();
@@ -32,7 +32,7 @@ fn tokens_are_signed_with_the_key_that_is_there() {
         let refusal = loop {
             match first.get("a", "").await {
                 Err(refusal) => break refusal.message,
-                Ok(_) => assert!(begun.elapsed() < NEVER, "the first key still counts"),
+                Ok(_) => assert!(begun.elapsed() < WAIT_TIMEOUT, "the first key still counts"),
             }
         };
         assert_eq!(refusal, "etcdserver: invalid auth token");

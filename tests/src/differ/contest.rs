@@ -19,7 +19,7 @@ use super::step::{Call, Step, WATCH};
 
 /// Maximum unread watch responses. etcd buffers 128 per stream and then merges them, which makes
 /// the responses nondeterministic.
-const UNTOLD_MAX: usize = 64;
+const UNREAD_MAX: usize = 64;
 
 /// Differences after which a run ends.
 const DIFFERENCES_MAX: usize = 5;
@@ -130,7 +130,7 @@ impl Contest {
             self.untold += self.watched.len();
             self.follow_queues().await;
         }
-        if self.untold > UNTOLD_MAX {
+        if self.untold > UNREAD_MAX {
             self.settle().await;
         }
         outcome
@@ -193,7 +193,7 @@ impl Contest {
             Step::Restart { kill } => self.restart(*kill).await,
             Step::As(user) => {
                 let sessions = self.sessions.iter_mut();
-                let answers = join_all(sessions.map(|s| s.speak_as(user))).await;
+                let answers = join_all(sessions.map(|s| s.switch_user(user))).await;
                 self.compare(step, answers)
             }
         }
@@ -303,7 +303,7 @@ impl Contest {
             self.compare(&step, answers);
             self.untold += self.watched.len();
             // Settling uses a revision too, so do not overshoot.
-            if self.untold > UNTOLD_MAX && self.known.revision < revision {
+            if self.untold > UNREAD_MAX && self.known.revision < revision {
                 self.settle().await;
             }
         }

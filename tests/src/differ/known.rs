@@ -19,11 +19,11 @@ pub struct Row {
     /// The first release that behaves like 3.7; `None` if the difference does not depend on the
     /// release.
     pub since: Option<[u64; 3]>,
-    pub met: Met,
+    pub met: Handling,
 }
 
 /// How a run handles a known difference.
-pub enum Met {
+pub enum Handling {
     /// The request is sent, and this function recognizes the older response.
     Asked(fn(&Case<'_>) -> bool),
     /// The request is not sent, since the stores would diverge. This golden script has the expected
@@ -44,7 +44,7 @@ pub enum Case<'a> {
         theirs: &'a Outcome,
     },
     /// Responses on a watch.
-    Told {
+    Watch {
         watched: &'a super::contest::Watched,
         ours: &'a [pb::WatchResponse],
         theirs: &'a [pb::WatchResponse],
@@ -59,110 +59,110 @@ pub const TABLE: &[Row] = &[
         what: "a transaction names the first reason against it in the order of its operations",
         why: "older ones look at all puts before they look at a read (3.6 checks in one pass)",
         since: Some([3, 6, 0]),
-        met: Met::Asked(order::is_reads_last),
+        met: Handling::Asked(order::is_reads_last),
     },
     Row {
         what: "a put's lease is looked for before its key",
         why: "older ones look for the key first inside a transaction",
         since: Some([3, 7, 0]),
-        met: Met::Asked(order::is_key_first),
+        met: Handling::Asked(order::is_key_first),
     },
     Row {
         what: "a watch from exactly the compact revision is told of the deletes there",
         why: "older ones drop the tombstone at the compact revision (etcd 19179)",
         since: Some([3, 5, 16]),
-        met: Met::Asked(is_tombstone_lost),
+        met: Handling::Asked(is_tombstone_lost),
     },
     Row {
         what: "a long past, or what a stream does not hold, is told in responses of bounded size",
         why: "etcd counts revisions and responses, not bytes; no client can tell where it cuts",
         since: None,
-        met: Met::Asked(is_long_cut),
+        met: Handling::Asked(is_long_cut),
     },
     Row {
         what: "no progress is told on a stream with a watch from the future",
         why: "older ones tell of it in any case (etcd 15220, 20221)",
         since: Some([3, 6, 2]),
-        met: Met::Asked(is_early_progress),
+        met: Handling::Asked(is_early_progress),
     },
     Row {
         what: STALLED,
         why: "etcd goes on to count that watch as behind, so that it never tells of progress again",
         since: None,
-        met: Met::Settled,
+        met: Handling::Settled,
     },
     Row {
         what: "a watch with a negative start revision is refused as compacted",
         why: "older ones take it for one from now (3.6.6)",
         since: Some([3, 6, 6]),
-        met: Met::Golden("watch_negative_start"),
+        met: Handling::Golden("watch_negative_start"),
     },
     Row {
         what: "the history can be hashed at the compact revision and at the last few before it",
         why: "older ones refuse that as compacted (compactions leave hashes behind since 3.5.5)",
         since: Some([3, 5, 5]),
-        met: Met::Asked(is_hash_at_compaction),
+        met: Handling::Asked(is_hash_at_compaction),
     },
     Row {
         what: "the answer about alarms has a header",
         why: "3.4 leaves it out",
         since: Some([3, 5, 0]),
-        met: Met::Asked(is_alarm_header),
+        met: Handling::Asked(is_alarm_header),
     },
     Row {
         what: "who waited for a lock and lost its place meanwhile does not get it",
         why: "3.4 does not look again after the wait",
         since: Some([3, 5, 0]),
-        met: Met::Asked(is_lock_lost),
+        met: Handling::Asked(is_lock_lost),
     },
     Row {
         what: "leases with the id 2^63 - 1 or a negative one survive a restart",
         why: "older ones read only the ids from 0 to 2^63 - 2 when they start",
         since: Some([3, 6, 0]),
-        met: Met::Golden("lease_ids_survive"),
+        met: Handling::Golden("lease_ids_survive"),
     },
     Row {
         what: "a transaction that was refused for a read's revision stays so after a restart",
         why: "older ones leave reads out when they replay their log, and then do its puts (etcd \
               18667, pull request 21432)",
         since: Some([3, 7, 0]),
-        met: Met::Golden("txn_refused_is_replayed"),
+        met: Handling::Golden("txn_refused_is_replayed"),
     },
     Row {
         what: "an unknown order or target of a sort is refused",
         why: "older ones take an unknown order for none and panic at an unknown target",
         since: Some([3, 6, 0]),
-        met: Met::Golden("unknown_sort"),
+        met: Handling::Golden("unknown_sort"),
     },
     Row {
         what: "a put that keeps what its transaction deleted is refused",
         why: "etcd panics",
         since: None,
-        met: Met::Golden("txn_put_keeps_deleted"),
+        met: Handling::Golden("txn_put_keeps_deleted"),
     },
     Row {
         what: "equals of a sort come in the order of their keys",
         why: "Go's sort is not stable, and does otherwise in other releases of Go",
         since: None,
-        met: Met::Settled,
+        met: Handling::Settled,
     },
     Row {
         what: "HashKV does not depend on how far the sweep of a compaction is",
         why: "where nothing is alive etcd hashes all that it still has; runs wait for the sweep",
         since: None,
-        met: Met::Settled,
+        met: Handling::Settled,
     },
     Row {
         what: "pairs without their values have no lease either, unless values sort them",
         why: "older ones read the whole pair (3.7 reads its index alone)",
         since: Some([3, 7, 0]),
-        met: Met::Settled,
+        met: Handling::Settled,
     },
     Row {
         what: "HashKV says up to which revision it hashed",
         why: "the field is new",
         since: Some([3, 6, 0]),
-        met: Met::Settled,
+        met: Handling::Settled,
     },
 ];
 
@@ -170,7 +170,7 @@ pub const TABLE: &[Row] = &[
 pub fn explain(version: Option<&str>, case: &Case<'_>) -> Option<&'static Row> {
     let version = peers::version(version.unwrap_or("999"));
     TABLE.iter().find(|row| match (&row.met, row.since) {
-        (Met::Asked(is), since) => since.is_none_or(|since| version < since) && is(case),
+        (Handling::Asked(is), since) => since.is_none_or(|since| version < since) && is(case),
         _ => false,
     })
 }
@@ -190,7 +190,7 @@ pub fn flatten(told: &mut Vec<pb::WatchResponse>) {
 }
 
 fn is_tombstone_lost(case: &Case<'_>) -> bool {
-    let Case::Told {
+    let Case::Watch {
         watched,
         ours,
         theirs,
@@ -229,7 +229,7 @@ fn is_long(told: &[pb::WatchResponse]) -> bool {
 }
 
 fn is_long_cut(case: &Case<'_>) -> bool {
-    let Case::Told { ours, theirs, .. } = case else {
+    let Case::Watch { ours, theirs, .. } = case else {
         return false;
     };
     let (mut a, mut b) = (ours.to_vec(), theirs.to_vec());

@@ -7,6 +7,7 @@
 //! no etcd.
 
 pub mod contest;
+mod contest_watches;
 pub mod golden;
 pub mod known;
 pub mod outcome;
@@ -18,5 +19,4 @@ pub mod shrink;
 pub mod step;
 pub mod text;
 pub mod ties;
-mod told;
 pub mod watches;

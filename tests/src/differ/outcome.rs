@@ -91,12 +91,12 @@ pub struct Setting {
 }
 
 /// Removes the server-specific parts of a response.
-pub trait Tidy<A> {
+pub trait Normalize<A> {
     fn tidy(&self, _answer: &mut A, _setting: Setting) {}
 }
 
 macro_rules! tidy_already {
-    ($($request:ty => $answer:ty),* $(,)?) => { $(impl Tidy<$answer> for $request {})* };
+    ($($request:ty => $answer:ty),* $(,)?) => { $(impl Normalize<$answer> for $request {})* };
 }
 
 tidy_already! {
@@ -130,7 +130,7 @@ tidy_already! {
     pb::AuthRoleRevokePermissionRequest => pb::AuthRoleRevokePermissionResponse,
 }
 
-impl Tidy<pb::RangeResponse> for pb::RangeRequest {
+impl Normalize<pb::RangeResponse> for pb::RangeRequest {
     fn tidy(&self, answer: &mut pb::RangeResponse, setting: Setting) {
         if setting.old_peer {
             ties::drop_leases(self, answer);
@@ -141,7 +141,7 @@ impl Tidy<pb::RangeResponse> for pb::RangeRequest {
     }
 }
 
-impl Tidy<pb::TxnResponse> for pb::TxnRequest {
+impl Normalize<pb::TxnResponse> for pb::TxnRequest {
     fn tidy(&self, answer: &mut pb::TxnResponse, setting: Setting) {
         if setting.old_peer {
             ties::each_range(self, answer, ties::drop_leases);
@@ -161,20 +161,20 @@ fn settle_ttl(ttl: &mut i64, granted: i64, setting: Setting) {
     }
 }
 
-impl Tidy<pb::LeaseTimeToLiveResponse> for pb::LeaseTimeToLiveRequest {
+impl Normalize<pb::LeaseTimeToLiveResponse> for pb::LeaseTimeToLiveRequest {
     fn tidy(&self, answer: &mut pb::LeaseTimeToLiveResponse, setting: Setting) {
         settle_ttl(&mut answer.ttl, answer.granted_ttl, setting);
         answer.keys.sort();
     }
 }
 
-impl Tidy<pb::LeaseLeasesResponse> for pb::LeaseLeasesRequest {
+impl Normalize<pb::LeaseLeasesResponse> for pb::LeaseLeasesRequest {
     fn tidy(&self, answer: &mut pb::LeaseLeasesResponse, _: Setting) {
         answer.leases.sort_by_key(|l| l.id);
     }
 }
 
-impl Tidy<pb::StatusResponse> for pb::StatusRequest {
+impl Normalize<pb::StatusResponse> for pb::StatusRequest {
     /// Keeps only the header, the errors and the learner flag.
     fn tidy(&self, answer: &mut pb::StatusResponse, _: Setting) {
         *answer = pb::StatusResponse {
@@ -186,14 +186,14 @@ impl Tidy<pb::StatusResponse> for pb::StatusRequest {
     }
 }
 
-impl Tidy<pb::HashResponse> for pb::HashRequest {
+impl Normalize<pb::HashResponse> for pb::HashRequest {
     /// The hash covers all of a member's tables, including names and members, which differ.
     fn tidy(&self, answer: &mut pb::HashResponse, _: Setting) {
         answer.hash = 0;
     }
 }
 
-impl Tidy<pb::HashKvResponse> for pb::HashKvRequest {
+impl Normalize<pb::HashKvResponse> for pb::HashKvRequest {
     fn tidy(&self, answer: &mut pb::HashKvResponse, setting: Setting) {
         if setting.old_peer {
             // Added in 3.6.

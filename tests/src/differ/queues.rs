@@ -15,7 +15,7 @@ use super::session::{LIMIT, Session};
 use super::step::{Call, Step};
 
 /// Polling interval while waiting for a candidate's key.
-const LOOK_EVERY: Duration = Duration::from_millis(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(3);
 
 /// Blocked requests and observed elections.
 #[derive(Default)]
@@ -184,6 +184,6 @@ async fn entered(session: &Session, number: usize, key: &Bytes) {
         if !session.look(&own).await.is_empty() {
             return;
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -18,7 +18,7 @@ use super::step::{Call, OBSERVE, plain};
 use super::watches::{SETTLED, WATCH_STREAMS};
 
 /// Timeout for a response or event; long because several servers share a possibly busy machine.
-pub(super) const LIMIT: Duration = testkit::limit::NEVER;
+pub(super) const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;
 
 /// The user that the harness itself uses when auth is enabled.
 pub const ROOT: &str = "root";
@@ -103,7 +103,7 @@ async fn log_in(client: &Client, user: &str) -> Result<Client, Status> {
 impl Session {
     /// Connects and opens the streams.
     pub async fn open(party: Party, setting: Setting) -> io::Result<Session> {
-        let client = Client::connect(party.addr).await?.with_limit(LIMIT);
+        let client = Client::connect(party.addr).await?.with_timeout(LIMIT);
         // The login fails if auth is disabled.
         let client = log_in(&client, ROOT).await.unwrap_or(client);
         let mut streams = Vec::new();
@@ -146,7 +146,7 @@ impl Session {
         let speaker = self.speaker.take();
         *self = Session::open(self.party.clone(), self.setting).await?;
         if let Some((user, _)) = speaker {
-            self.speak_as(&user).await;
+            self.switch_user(&user).await;
         }
         self.setting.opened = opened;
         self.faults = faults;
@@ -165,7 +165,7 @@ impl Session {
     }
 
     /// Sends later requests as `user`; an empty name sends no token.
-    pub async fn speak_as(&mut self, user: &str) -> Outcome {
+    pub async fn switch_user(&mut self, user: &str) -> Outcome {
         let nobody = self.client.clone().with_metadata(&[]);
         let (client, outcome) = match user {
             "" => (nobody, Outcome::word("nobody speaks")),
@@ -208,7 +208,7 @@ impl Session {
     pub(super) fn begin(&mut self, number: usize, call: &Call) {
         let (client, setting, call) = (self.client.clone(), self.setting, call.clone());
         // The call may block for any number of steps.
-        let client = client.with_limit(LIMIT * 1000);
+        let client = client.with_timeout(LIMIT * 1000);
         let ask = async move { call.ask(&client, setting).await };
         self.waiting.insert(number, tokio::spawn(ask));
     }

@@ -5,7 +5,7 @@ use std::fmt;
 use proto::{v3electionpb as el, v3lockpb as lo};
 use testkit::client::{Client, pb};
 
-use super::outcome::{Outcome, Setting, Tidy};
+use super::outcome::{Normalize, Outcome, Setting};
 use super::text;
 
 macro_rules! calls {

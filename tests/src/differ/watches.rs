@@ -32,7 +32,7 @@ const SETTLING: i64 = 1_000_000;
 const PASSING: i64 = SETTLING + 1;
 
 /// Polling interval while a historical watch catches up.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Session {
     /// Creates the marker watch on every stream.
@@ -195,7 +195,7 @@ impl Session {
         while tokio::time::Instant::now() < end {
             let sent = self.streams[stream].requests.send(&client::progress());
             sent.map_err(|e| e.to_string())?;
-            let soon = tokio::time::Instant::now() + LOOK_EVERY;
+            let soon = tokio::time::Instant::now() + POLL_INTERVAL;
             while let Ok(next) = tokio::time::timeout_at(soon, self.next(stream)).await {
                 self.note(stream, next.map_err(|e| e.to_string())?);
                 if self.streams[stream].notices.pop().is_some() {
@@ -219,7 +219,7 @@ impl Session {
             if lines.any(|l| l.trim_end() == "etcd_debugging_mvcc_slow_watcher_total 0") {
                 return Ok(());
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Err("etcd counts it among the slow ones".into())
     }

@@ -13,7 +13,7 @@ fn history() -> History {
     history
 }
 
-fn asked(from: u64, to: Option<u64>, what: What) -> Operation {
+fn asked(from: u64, to: Option<u64>, what: OpKind) -> Operation {
     static BEGAN: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
     let at = |second| *BEGAN.get_or_init(Instant::now) + Duration::from_secs(second);
     Operation {
@@ -24,23 +24,23 @@ fn asked(from: u64, to: Option<u64>, what: What) -> Operation {
     }
 }
 
-fn put(value: &'static str, revision: Option<i64>) -> What {
+fn put(value: &'static str, revision: Option<i64>) -> OpKind {
     let (value, over) = (value.into(), None);
-    What::Put {
+    OpKind::Put {
         value,
         over,
         revision,
     }
 }
 
-fn read(value: &'static str, at: i64, revision: i64) -> What {
+fn read(value: &'static str, at: i64, revision: i64) -> OpKind {
     let found = Some((value.into(), at));
-    What::Read { found, revision }
+    OpKind::Read { found, revision }
 }
 
 #[test]
 fn what_one_store_can_answer_passes() {
-    let over = |over, value: &'static str, revision| What::Put {
+    let over = |over, value: &'static str, revision| OpKind::Put {
         value: value.into(),
         over: Some(over),
         revision,
@@ -55,7 +55,7 @@ fn what_one_store_can_answer_passes() {
         asked(
             4,
             Some(6),
-            What::Refused {
+            OpKind::Refused {
                 over: 2,
                 revision: 3,
             },
@@ -67,7 +67,7 @@ fn what_one_store_can_answer_passes() {
 
 #[test]
 fn what_no_store_can_answer_is_found() {
-    let over = |over, revision| What::Put {
+    let over = |over, revision| OpKind::Put {
         value: "c".into(),
         over: Some(over),
         revision,
@@ -81,7 +81,7 @@ fn what_no_store_can_answer_is_found() {
             &[asked(
                 0,
                 Some(1),
-                What::Read {
+                OpKind::Read {
                     found: None,
                     revision: 2,
                 },
@@ -93,7 +93,7 @@ fn what_no_store_can_answer_is_found() {
             &[asked(
                 0,
                 Some(1),
-                What::Refused {
+                OpKind::Refused {
                     over: 3,
                     revision: 3,
                 },

@@ -12,17 +12,21 @@ use engine::node::request::RangeRequest;
 use engine::watch::{CreateRequest, Kind};
 use testkit::random::Random;
 
-use crate::sim::client::Book;
+use crate::sim::client::Recorder;
 use crate::sim::exec;
 use crate::sim::model::Watched;
 use crate::sim::node::SimCore;
 use crate::sim::tasks;
 
 /// Timeout, in virtual time.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Compares the node with the model. The observer must be running.
-pub async fn audit(cores: Rc<Vec<SimCore>>, book: Book, mut random: Random) -> Result<(), String> {
+pub async fn audit(
+    cores: Rc<Vec<SimCore>>,
+    book: Recorder,
+    mut random: Random,
+) -> Result<(), String> {
     let core = cores[random.below(cores.len() as u64) as usize].clone();
     // Lease expiry may still delete keys, so use a revision that the observer has fully seen.
     let settled = observed(&core, &book).await?;
@@ -37,8 +41,8 @@ pub async fn audit(cores: Rc<Vec<SimCore>>, book: Book, mut random: Random) -> R
 
 /// Waits until the observer has seen every settled revision and this node has all that other nodes
 /// acknowledged meanwhile. Returns the settled revision.
-async fn observed(core: &SimCore, book: &Book) -> Result<i64, String> {
-    let waited = tasks::timeout(PATIENCE, async {
+async fn observed(core: &SimCore, book: &Recorder) -> Result<i64, String> {
+    let waited = tasks::timeout(TIMEOUT, async {
         loop {
             let settled = core.revision();
             let (through, told) = book.with(|model| (model.shown_through(), model.promise()));
@@ -63,7 +67,7 @@ async fn observed(core: &SimCore, book: &Book) -> Result<i64, String> {
 
 async fn states(
     core: &SimCore,
-    book: &Book,
+    book: &Recorder,
     settled: i64,
     random: &mut Random,
 ) -> Result<(), String> {
@@ -83,7 +87,7 @@ async fn states(
 }
 
 /// Checks that an acknowledged compaction persists.
-async fn refuses_compacted(core: &SimCore, book: &Book) -> Result<(), String> {
+async fn refuses_compacted(core: &SimCore, book: &Recorder) -> Result<(), String> {
     let (compacted, _) = book.with(|model| model.compaction());
     if compacted < 2 {
         return Ok(());
@@ -101,7 +105,7 @@ async fn refuses_compacted(core: &SimCore, book: &Book) -> Result<(), String> {
 /// A watch of everything from an old revision shows the history once, in order.
 async fn history(
     core: &SimCore,
-    book: &Book,
+    book: &Recorder,
     settled: i64,
     random: &mut Random,
 ) -> Result<(), String> {
@@ -123,7 +127,7 @@ async fn history(
         events: Vec::new(),
         through: settled,
     };
-    let read = tasks::timeout(PATIENCE, async {
+    let read = tasks::timeout(TIMEOUT, async {
         while watched
             .events
             .last()
@@ -151,7 +155,7 @@ async fn history(
 
 /// Compares the leases. Returns false if one expired during the read, since the model does not know
 /// yet which keys it deleted.
-async fn leases(core: &SimCore, book: &Book) -> Result<bool, String> {
+async fn leases(core: &SimCore, book: &Recorder) -> Result<bool, String> {
     let settled = observed(core, book).await?;
     book.with(|model| model.close(settled))?;
     let failed = |error: Error| format!("leases could not be read: {error}");

@@ -20,13 +20,13 @@ use crate::sim::workload::{Request, Workload};
 
 /// A shared handle to the model and the first failure.
 #[derive(Clone, Default)]
-pub struct Book {
+pub struct Recorder {
     model: Rc<RefCell<Model>>,
     failure: Rc<RefCell<Option<String>>>,
     is_of_cluster: bool,
 }
 
-impl Book {
+impl Recorder {
     pub fn new() -> Self {
         Self {
             model: Rc::new(RefCell::new(Model::new())),
@@ -64,11 +64,11 @@ impl Book {
     }
 }
 
-pub async fn ask_all(
+pub async fn run_client(
     cores: Rc<Vec<SimCore>>,
     at: usize,
     mut work: Workload,
-    book: Book,
+    book: Recorder,
     count: u64,
 ) {
     for _ in 0..count {
@@ -86,7 +86,7 @@ pub async fn ask_all(
 
 /// Sends a request to core `at` and records the outcome. Returns the revision of a successful
 /// change.
-pub async fn ask(cores: &[SimCore], at: usize, request: Request, book: &Book) -> Option<i64> {
+pub async fn ask(cores: &[SimCore], at: usize, request: Request, book: &Recorder) -> Option<i64> {
     let core = &cores[at];
     if let Request::Range(range) = request {
         read(core, range, book).await;
@@ -130,7 +130,7 @@ async fn change(
     at: usize,
     request: Request,
     number: u64,
-    book: &Book,
+    book: &Recorder,
 ) -> Result<Option<i64>, Error> {
     let core = &cores[at];
     match request {
@@ -188,7 +188,7 @@ async fn change(
     }
 }
 
-async fn read(core: &SimCore, mut range: RangeRequest, book: &Book) {
+async fn read(core: &SimCore, mut range: RangeRequest, book: &Recorder) {
     let (oldest, newest) = book.with(|model| (model.compaction().1.max(1), model.promise()));
     if range.revision > 0 {
         let span = newest - oldest + 1;
@@ -217,7 +217,7 @@ async fn read(core: &SimCore, mut range: RangeRequest, book: &Book) {
 }
 
 /// Compacts at a revision that the observer has seen, so that the model needs nothing below it.
-async fn compact(core: &SimCore, share: u64, physical: bool, book: &Book) {
+async fn compact(core: &SimCore, share: u64, physical: bool, book: &Recorder) {
     let request = Request::Compact { share, physical };
     let (number, at) = book.with(|model| {
         let (done, _) = model.compaction();
@@ -244,7 +244,7 @@ fn is_of_leadership(error: &Error) -> bool {
 }
 
 /// The observer: watches all keys forever, starting after the last revision in the model.
-pub async fn observe(core: SimCore, book: Book) {
+pub async fn observe(core: SimCore, book: Recorder) {
     let start = book.with(|model| model.shown_through()) + 1;
     let stream = core.watch_open(0);
     let request = CreateRequest::new(KeyRange::From("\0".into()), start);
@@ -268,7 +268,7 @@ pub async fn observe(core: SimCore, book: Book) {
 }
 
 /// Watches a random range from a random revision for a while, then passes the events to the model.
-pub async fn watch_some(core: SimCore, mut random: Random, book: Book) {
+pub async fn watch_some(core: SimCore, mut random: Random, book: Recorder) {
     let stream = core.watch_open(0);
     let (oldest, newest) = book.with(|model| (model.compaction().1.max(1), model.promise()));
     let start = random.between(oldest as u64, newest.max(oldest) as u64 + 2) as i64;

@@ -19,7 +19,7 @@ use engine::node::request::RangeRequest;
 use testkit::random::Random;
 
 use crate::sim::audit;
-use crate::sim::client::{self, Book};
+use crate::sim::client::{self, Recorder};
 use crate::sim::clock::SimClock;
 use crate::sim::executor::Executor;
 use crate::sim::network::{Member, Network, OUTSIDE};
@@ -38,7 +38,7 @@ mod through;
 const SPARES: u64 = 3;
 
 /// Timeout, in virtual time, for clients, nodes and audits after healing.
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Steps between leader checks; shorter than any leader's tenure.
 const LEADERS_EVERY: u64 = 64;
@@ -146,7 +146,7 @@ type Changing = JoinHandle<(ChangeMembers, Result<Members, Error>)>;
 struct Cluster {
     executor: Executor,
     net: Rc<Network>,
-    book: Book,
+    book: Recorder,
     shape: Shape,
     kept_log_bytes: u64,
     /// New members join as learners.
@@ -237,7 +237,7 @@ impl Cluster {
                 loss: Cell::new([20, 200, 2000][fate.below(3) as usize]),
                 last: RefCell::default(),
             }),
-            book: Book::of_cluster(),
+            book: Recorder::of_cluster(),
             shape,
             kept_log_bytes: [1 << 10, 1 << 30][fate.below(2) as usize],
             learners: plan.learners,
@@ -271,7 +271,7 @@ impl Cluster {
             .map(|client| {
                 let random = Stream::Workload(1, client).of(plan.seed);
                 let work = Workload::new(random, client, 0, Vec::new(), 300);
-                let asking = ask_all(self.net.clone(), work, self.book.clone(), *plan);
+                let asking = run_client(self.net.clone(), work, self.book.clone(), *plan);
                 spawn_in(OUTSIDE, asking)
             })
             .collect();
@@ -313,7 +313,7 @@ impl Cluster {
     }
 
     fn drive<T>(&self, what: &str, task: JoinHandle<T>) -> Result<T, String> {
-        let end = self.executor.now_ns() + PATIENCE.as_nanos() as u64;
+        let end = self.executor.now_ns() + TIMEOUT.as_nanos() as u64;
         let step = || {
             let from = self.fate.borrow_mut().below(self.net.members.len() as u64) as usize;
             let (before, after) = self.net.members.split_at(from);
@@ -346,7 +346,7 @@ impl Cluster {
                 return Err(format!("{what}: nothing will happen any more"));
             }
             if self.executor.now_ns() > end {
-                let (seconds, state) = (PATIENCE.as_secs(), self.describe());
+                let (seconds, state) = (TIMEOUT.as_secs(), self.describe());
                 return Err(format!("{what}: no end in {seconds} s\n{state}"));
             }
         }
@@ -449,7 +449,7 @@ fn describe(member: &Member) -> String {
 }
 
 /// Runs the observer, moving it to another node when its node dies.
-async fn observe(net: Rc<Network>, book: Book) {
+async fn observe(net: Rc<Network>, book: Recorder) {
     loop {
         match net.choose(false) {
             Some((life, cores)) => {
@@ -464,7 +464,7 @@ async fn observe(net: Rc<Network>, book: Book) {
     }
 }
 
-async fn ask_all(net: Rc<Network>, mut work: Workload, book: Book, plan: ClusterPlan) {
+async fn run_client(net: Rc<Network>, mut work: Workload, book: Recorder, plan: ClusterPlan) {
     for _ in 0..plan.requests {
         tasks::sleep(Duration::from_nanos(work.pause_ns())).await;
         let request = work.draw();
@@ -473,7 +473,7 @@ async fn ask_all(net: Rc<Network>, mut work: Workload, book: Book, plan: Cluster
             Request::Range(_) | Request::ReadTxn(_) | Request::Checkpoint | Request::Defragment
         );
         if plan.asks_any && !is_read {
-            through::ask_any(&net, request, &book).await;
+            through::send_via_any(&net, request, &book).await;
             continue;
         }
         let (life, cores) = loop {

@@ -28,7 +28,7 @@ pub enum Reply {
 
 /// A response that depends on one revision's state and changed nothing.
 #[derive(Clone, Debug)]
-enum Look {
+enum ReadResult {
     Range(RangeRequest, RangeReply),
     Txn(TxnRequest, TxnReply),
     DeletedNothing(KeyRange),
@@ -69,7 +69,7 @@ pub struct Model {
     acked: BTreeMap<i64, (Request, Reply)>,
     pending: BTreeMap<u64, Request>,
     next: u64,
-    looks: Vec<(i64, Look)>,
+    looks: Vec<(i64, ReadResult)>,
     watched: Vec<Watched>,
     leases: BTreeMap<i64, Lease>,
     /// The highest revision in any answer or watch response.
@@ -82,14 +82,14 @@ pub struct Model {
 
 /// A bipartite matching of revisions to the unacknowledged requests that could have produced them.
 #[derive(Default)]
-struct Guesses {
+struct Matching {
     /// The candidate requests for each revision.
     fitting: BTreeMap<i64, Vec<u64>>,
     /// The revision that each request is matched to.
     taken: BTreeMap<u64, i64>,
 }
 
-impl Guesses {
+impl Matching {
     /// Finds an augmenting path for `revision`: an already matched request can be used if its
     /// revision has another candidate. `seen` holds the visited requests.
     fn find(&mut self, revision: i64, seen: &mut BTreeSet<u64>) -> bool {
@@ -160,7 +160,7 @@ impl Model {
     /// Records a delete that matched no key.
     pub fn deleted_nothing(&mut self, number: u64, revision: i64, range: KeyRange) {
         self.pending.remove(&number);
-        self.looked(revision, Look::DeletedNothing(range));
+        self.looked(revision, ReadResult::DeletedNothing(range));
     }
 
     /// Records a transaction's response, which may be read-only.
@@ -170,7 +170,7 @@ impl Model {
         }
         match self.pending.remove(&number) {
             Some(Request::Txn(request) | Request::ReadTxn(request)) => {
-                self.looked(reply.revision, Look::Txn(request, reply));
+                self.looked(reply.revision, ReadResult::Txn(request, reply));
                 Ok(())
             }
             other => Err(format!("{other:?} was answered as a transaction")),
@@ -185,10 +185,10 @@ impl Model {
             reply.revision
         };
         self.told(reply.revision);
-        self.looked(at, Look::Range(request, reply));
+        self.looked(at, ReadResult::Range(request, reply));
     }
 
-    fn looked(&mut self, revision: i64, look: Look) {
+    fn looked(&mut self, revision: i64, look: ReadResult) {
         self.told(revision);
         self.looks.push((revision, look));
     }
@@ -323,7 +323,7 @@ impl Model {
                 "{settled} is settled; a watcher was shown through {through}"
             ));
         }
-        let mut guesses = Guesses::default();
+        let mut guesses = Matching::default();
         for revision in self.verified + 1..=settled {
             self.explain(revision, &mut guesses)
                 .map_err(|error| format!("revision {revision}: {error}"))?;
@@ -333,7 +333,7 @@ impl Model {
             return Err(format!("revision {revision} is lost: {request:?}"));
         }
         for (revision, look) in std::mem::take(&mut self.looks) {
-            self.check_look(revision, &look)
+            self.check_read(revision, &look)
                 .map_err(|error| format!("at revision {revision}: {error}"))?;
         }
         for watched in std::mem::take(&mut self.watched) {
@@ -343,7 +343,7 @@ impl Model {
         Ok(())
     }
 
-    fn explain(&mut self, revision: i64, guesses: &mut Guesses) -> Result<(), String> {
+    fn explain(&mut self, revision: i64, guesses: &mut Matching) -> Result<(), String> {
         let events = self.shown.get(&revision).cloned().unwrap_or_default();
         if let Some((request, reply)) = self.acked.remove(&revision) {
             let exec = self.run(&request, revision, Some(&reply));

@@ -136,7 +136,7 @@ impl Network {
         };
         let known = cores[0].context().members();
         if known.removed.contains(&from) {
-            return self.turn_away(from);
+            return self.reject_removed(from);
         }
         if !known.peers.contains_key(&from) {
             return;
@@ -149,7 +149,7 @@ impl Network {
     }
 
     /// Stops a removed member, which learns of its removal when it connects.
-    fn turn_away(&self, id: u64) {
+    fn reject_removed(&self, id: u64) {
         let member = self.members.iter().find(|member| member.id == id);
         let cores = member.and_then(|member| member.cores.borrow().clone());
         for core in cores.iter().flat_map(|cores| cores.iter()) {

@@ -60,17 +60,17 @@ pub struct Shape {
 
 /// Messages in flight from one core to another.
 #[derive(Default)]
-struct Bag {
+struct Queue {
     messages: RefCell<VecDeque<Message>>,
     mailman: RefCell<Option<Waker>>,
 }
 
 /// All message queues of a node, indexed as `bags[from][to]`.
-type Bags = Rc<Vec<Vec<Bag>>>;
+type Queues = Rc<Vec<Vec<Queue>>>;
 
 struct SimMail {
     from: usize,
-    bags: Bags,
+    bags: Queues,
 }
 
 impl Mail<Message> for SimMail {
@@ -84,7 +84,7 @@ impl Mail<Message> for SimMail {
 }
 
 /// Delivers one queue's messages forever, one per executor step.
-async fn deliver(bags: Bags, from: usize, to: usize, core: SimCore) {
+async fn deliver(bags: Queues, from: usize, to: usize, core: SimCore) {
     loop {
         let bag = &bags[from][to];
         let mut rested = false;
@@ -183,8 +183,8 @@ pub async fn start(
     let cores = options.cores;
     let image = startup::read_node(&disk, &options).await?;
     let order = Arc::new(Order::new(cores));
-    let row = || (0..cores).map(|_| Bag::default()).collect();
-    let bags: Bags = Rc::new((0..cores).map(|_| row()).collect());
+    let row = || (0..cores).map(|_| Queue::default()).collect();
+    let bags: Queues = Rc::new((0..cores).map(|_| row()).collect());
     let preparing: Vec<_> = image
         .split(cores, options.lanes)
         .into_iter()

@@ -96,14 +96,14 @@ impl<F: Future> Future for Timeout<F> {
 }
 
 /// State shared between a task and its join handle.
-struct Left<T> {
+struct JoinState<T> {
     output: Option<T>,
     over: bool,
     waker: Option<Waker>,
 }
 
 /// Waits for a spawned task. Dropping it detaches the task.
-pub struct JoinHandle<T>(Rc<RefCell<Left<T>>>);
+pub struct JoinHandle<T>(Rc<RefCell<JoinState<T>>>);
 
 impl<T> JoinHandle<T> {
     /// Takes the task's result if it has finished.
@@ -129,7 +129,7 @@ impl<T> Future for JoinHandle<T> {
 }
 
 /// Wakes the join handle when the task finishes or is dropped.
-struct Ending<T>(Rc<RefCell<Left<T>>>);
+struct Ending<T>(Rc<RefCell<JoinState<T>>>);
 
 impl<T> Drop for Ending<T> {
     fn drop(&mut self) {
@@ -171,7 +171,7 @@ where
     F: Future + 'static,
     F::Output: 'static,
 {
-    let left = Rc::new(RefCell::new(Left {
+    let left = Rc::new(RefCell::new(JoinState {
         output: None,
         over: false,
         waker: None,

@@ -11,7 +11,7 @@ use engine::format::superblock;
 use testkit::random::Random;
 
 use crate::sim::audit;
-use crate::sim::client::{self, Book};
+use crate::sim::client::{self, Recorder};
 use crate::sim::executor::Executor;
 use crate::sim::faults::{self, Phase, SyncClass};
 use crate::sim::node::{self, Shape, SimCore};
@@ -47,7 +47,7 @@ pub struct World {
     pub executor: Executor,
     pub disk: MemoryDisk,
     /// The model that clients report to.
-    pub book: Book,
+    pub book: Recorder,
     phase: Rc<Phase>,
     seed: u64,
     life: u64,
@@ -76,7 +76,7 @@ impl World {
         Self {
             executor,
             disk: MemoryDisk::new(disk.bits()),
-            book: Book::new(),
+            book: Recorder::new(),
             phase: Rc::default(),
             seed,
             life: 0,
@@ -100,7 +100,7 @@ impl World {
 
     /// Boots a node and audits it.
     pub fn boot(&mut self, shape: Shape) -> Result<Rc<Vec<SimCore>>, End> {
-        let cores = self.boot_unseen(shape)?;
+        let cores = self.boot_unaudited(shape)?;
         let observer = cores[cores.len() - 1].clone();
         drop(spawn(client::observe(observer, self.book.clone())));
         self.audit(&cores)?;
@@ -108,7 +108,7 @@ impl World {
     }
 
     /// Boots a node without an observer or an audit, for data that the model does not track.
-    pub fn boot_unseen(&mut self, shape: Shape) -> Result<Rc<Vec<SimCore>>, End> {
+    pub fn boot_unaudited(&mut self, shape: Shape) -> Result<Rc<Vec<SimCore>>, End> {
         self.life += 1;
         let files = self.disk.contents();
         let has_superblock = files.iter().any(|(path, _)| path == superblock::NAME);
@@ -139,7 +139,7 @@ impl World {
             let work = Workload::new(random, client, first, leases, service.value_bytes);
             let at = client as usize % cores.len();
             let asking =
-                client::ask_all(cores.clone(), at, work, self.book.clone(), service.requests);
+                client::run_client(cores.clone(), at, work, self.book.clone(), service.requests);
             tasks.push(spawn(asking));
             let random = Stream::Workload(self.life, client + 1000).of(self.seed);
             let core = cores[(at + 1) % cores.len()].clone();
@@ -190,7 +190,7 @@ impl World {
         let began = self.executor.now_ns();
         loop {
             if self.disk.is_frozen() {
-                self.last_breath();
+                self.step_after_freeze();
                 return Err(self.book.failure().map_or(End::Crashed, End::Failed));
             }
             if self.executor.steps() >= self.kill_at.get()
@@ -216,7 +216,7 @@ impl World {
 
     /// Runs a random number of steps after the disk freezes, so that ready responses may or may not
     /// reach clients.
-    fn last_breath(&self) {
+    fn step_after_freeze(&self) {
         let steps = self.fate(|fate| if fate.one_in(2) { 0 } else { fate.below(300) });
         for _ in 0..steps {
             self.executor.step(&|| self.disk.step());

@@ -1,7 +1,7 @@
 //! Tests of profile selection.
 #![allow(clippy::unwrap_used)]
 
-use crate::{Durable, Profile, Told};
+use crate::{DeviceInfo, Durable, Profile};
 
 fn even(p50_us: u64, p99_us: u64) -> Durable {
     Durable {
@@ -30,7 +30,7 @@ fn picks_by_what_a_durable_write_costs() {
         (u64::MAX, u64::MAX, None, "spinning"),
         (0, 0, None, "nvme-plp"),
     ] {
-        let told = Told {
+        let told = DeviceInfo {
             rotational,
             is_virtual: false,
         };
@@ -46,7 +46,7 @@ fn picks_by_what_a_durable_write_costs() {
 
 #[test]
 fn a_virtual_disk_is_not_taken_for_the_drive_behind_it() {
-    let told = Told {
+    let told = DeviceInfo {
         rotational: Some(false),
         is_virtual: true,
     };
@@ -73,12 +73,12 @@ fn a_limit_on_operations_is_seen_behind_its_bursts() {
         mean_us: 6_600,
         p99_us: 98_000,
     };
-    let choice = Profile::choose(durable, Told::default());
+    let choice = Profile::choose(durable, DeviceInfo::default());
     assert_eq!(choice.name, "spinning");
     assert!(choice.reason.contains("6600 us"), "{}", choice.reason);
     let few = Durable {
         mean_us: 360,
         ..durable
     };
-    assert_eq!(Profile::choose(few, Told::default()).name, "virtio");
+    assert_eq!(Profile::choose(few, DeviceInfo::default()).name, "virtio");
 }

@@ -7,12 +7,12 @@ const TTL_NS: u64 = 300_000_000_000;
 
 struct Node {
     accounts: Accounts,
-    published: Arc<Published>,
+    published: Arc<SharedAuth>,
 }
 
 impl Node {
     fn new() -> Self {
-        let published = Published::default();
+        let published = SharedAuth::default();
         published.set_ttl_ns(TTL_NS);
         Self {
             accounts: Accounts::default(),
@@ -65,7 +65,7 @@ fn one(key: &'static str) -> KeyRange {
 fn before_they_count_everybody_may_do_everything() {
     let mut node = Node::new();
     let guard = Guard::new(node.published.clone());
-    let permit = guard.anybody().expect("nobody is asked");
+    let permit = guard.permit_if_auth_disabled().expect("nobody is asked");
     assert_eq!(permit.check(PermissionKind::Write, &one("k")), Ok(()));
     assert_eq!(permit.check_admin(), Ok(()));
     node.make([Change::AddRole("r".into())]);
@@ -77,7 +77,7 @@ fn a_user_may_do_what_its_roles_permit() {
     let node = secured();
     node.log_in("u", "t");
     let guard = Guard::new(node.published.clone());
-    assert!(guard.anybody().is_none());
+    assert!(guard.permit_if_auth_disabled().is_none());
     let nobody = guard.permit(None);
     let read = PermissionKind::Read;
     assert_eq!(nobody.check(read, &one("a")), Err(AuthError::UserEmpty));
@@ -88,7 +88,7 @@ fn a_user_may_do_what_its_roles_permit() {
     let write = PermissionKind::Write;
     assert_eq!(user.check(write, &one("b")), Err(AuthError::Denied));
     assert_eq!(user.check_admin(), Err(AuthError::Denied));
-    assert_eq!(user.check_named(), Ok(()));
+    assert_eq!(user.check_authenticated(), Ok(()));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::rc::Rc;
 pub(super) const SECTOR_BYTES: usize = 512;
 
 /// A sector write that is not durable yet. Its bytes start at offset `at` of `data`.
-struct Landing {
+struct VolatileSector {
     seq: u64,
     data: Rc<[u8]>,
     at: usize,
@@ -18,7 +18,7 @@ struct Landing {
 pub(super) struct Content {
     live: Vec<u8>,
     durable: Vec<u8>,
-    volatile: BTreeMap<usize, Vec<Landing>>,
+    volatile: BTreeMap<usize, Vec<VolatileSector>>,
     lengths: Vec<(u64, usize)>,
     /// Set by a failed sync. Later syncs report success but make nothing durable.
     failed: bool,
@@ -53,7 +53,7 @@ impl Content {
             if lands() {
                 let sector = &data[at..at + SECTOR_BYTES];
                 self.live[start + at..start + at + SECTOR_BYTES].copy_from_slice(sector);
-                let landing = Landing {
+                let landing = VolatileSector {
                     seq,
                     data: data.clone(),
                     at,
@@ -141,7 +141,7 @@ impl Content {
     }
 }
 
-fn put(bytes: &mut Vec<u8>, sector: usize, landing: &Landing) {
+fn put(bytes: &mut Vec<u8>, sector: usize, landing: &VolatileSector) {
     let start = sector * SECTOR_BYTES;
     if bytes.len() < start + SECTOR_BYTES {
         bytes.resize(start + SECTOR_BYTES, 0);

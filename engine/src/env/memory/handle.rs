@@ -98,7 +98,7 @@ impl Disk for MemoryDisk {
         self.clone().done(dir.to_owned(), Op::SyncDir)
     }
 
-    fn shares_room(
+    fn same_filesystem(
         &self,
         _one: &str,
         _other: &str,

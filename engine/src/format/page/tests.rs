@@ -7,8 +7,8 @@ use super::*;
 
 const PATH: &str = "pages/3/0000000007.pages";
 
-fn place() -> PagePlace {
-    PagePlace {
+fn place() -> PageLocation {
+    PageLocation {
         identity: Identity::new(0xc1, 0xe2),
         shard: ShardId(3),
         file: 7,
@@ -119,7 +119,7 @@ fn a_value_larger_than_a_page_has_one_of_its_own() {
 fn the_room_of_a_page_is_what_its_size_allows() {
     let key = [1; 13];
     let value = vec![2; 1000];
-    let count = ROOM_BYTES / record_bytes(key.len(), value.len());
+    let count = PAGE_CAPACITY_BYTES / record_bytes(key.len(), value.len());
     let mut records = Vec::new();
     for main in 0..count as i64 {
         records.push(record(&key, main, &value));
@@ -158,12 +158,12 @@ fn a_page_cut_anywhere_is_found() {
 fn a_page_of_another_place_is_found() {
     let image = page(&[record(b"key-a", 5, b"value")]);
     for other in [
-        PagePlace {
+        PageLocation {
             shard: ShardId(4),
             ..place()
         },
-        PagePlace { file: 8, ..place() },
-        PagePlace {
+        PageLocation { file: 8, ..place() },
+        PageLocation {
             block: 3,
             ..place()
         },
@@ -171,7 +171,7 @@ fn a_page_of_another_place_is_found() {
         let found = Page::new(image.image().clone(), PATH, &other);
         assert!(matches!(found, Err(Fault::Corrupt { .. })), "{other:?}");
     }
-    let other = PagePlace {
+    let other = PageLocation {
         identity: Identity::new(0xc1, 0xe3),
         ..place()
     };

@@ -66,12 +66,12 @@ fn a_log_begins_anew_only_where_the_checkpoint_does_not_go_on_from_it() {
     ] {
         let mut log = log();
         log.join(last);
-        assert_eq!(log.begins_anew, !stays, "{last:?}");
+        assert_eq!(log.needs_reset, !stays, "{last:?}");
         assert_eq!(log.entries.len(), if stays { 4 } else { 0 });
         assert_eq!(log.purged, (!stays).then_some(last));
     }
     let mut purged = log();
     purged.purge(id(1, 2));
     purged.join(id(1, 1));
-    assert_eq!((purged.entries.len(), purged.begins_anew), (1, false));
+    assert_eq!((purged.entries.len(), purged.needs_reset), (1, false));
 }

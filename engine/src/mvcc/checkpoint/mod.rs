@@ -12,11 +12,11 @@ mod writer;
 
 use thiserror::Error;
 
-use crate::env::{Disk, if_there};
+use crate::env::{Disk, none_if_missing};
 use crate::error::{Class, Error};
 use crate::format::checkpoint::Manifest;
 use crate::format::document;
-use crate::format::fault::{Fault, Tried, join};
+use crate::format::fault::{Fault, IoContext, join};
 use crate::format::identity::Identity;
 use crate::ids::{Revision, ShardId};
 
@@ -74,7 +74,7 @@ pub async fn commit<D: Disk>(disk: &D, manifest: &Manifest) -> Result<(), Checkp
     // The index files' directory entries must be durable before the manifest's.
     disk.sync_dir(DIR)
         .await
-        .tried("sync of the directory", DIR)?;
+        .io_context("sync of the directory", DIR)?;
     document::replace(disk, DIR, NAME, TEMP, &manifest.encode()).await?;
     match remove_others(disk, Some(manifest.generation)).await {
         // Some file systems need free space to remove a file. The next checkpoint retries.
@@ -92,8 +92,8 @@ pub async fn load_manifest<D: Disk>(
     identity: Identity,
 ) -> Result<Option<Manifest>, CheckpointError> {
     document::remove_leftover(disk, DIR, TEMP).await?;
-    let synced = if_there(disk.sync_dir(DIR).await);
-    if synced.tried("sync of the directory", DIR)?.is_none() {
+    let synced = none_if_missing(disk.sync_dir(DIR).await);
+    if synced.io_context("sync of the directory", DIR)?.is_none() {
         return Ok(None);
     }
     let path = manifest_path();
@@ -111,7 +111,7 @@ pub fn manifest_path() -> String {
 
 /// The path of the manifest or, failing that, of any index file.
 pub async fn any_file<D: Disk>(disk: &D) -> Result<Option<String>, Fault> {
-    let names = if_there(disk.list(DIR).await).tried("list", DIR)?;
+    let names = none_if_missing(disk.list(DIR).await).io_context("list", DIR)?;
     let names = names.unwrap_or_default();
     let manifest = names.iter().find(|name| *name == NAME);
     let index = || names.iter().find(|name| generation(name).is_some());
@@ -134,12 +134,12 @@ fn generation(name: &str) -> Option<u64> {
 /// # Errors
 /// The disk failed.
 pub async fn remove_others<D: Disk>(disk: &D, kept: Option<u64>) -> Result<(), Fault> {
-    let names = disk.list(DIR).await.tried("list", DIR)?;
+    let names = disk.list(DIR).await.io_context("list", DIR)?;
     for name in names {
         let generation = generation(&name);
         if generation.is_some() && generation != kept {
             let path = join(DIR, &name);
-            disk.remove(&path).await.tried("remove", &path)?;
+            disk.remove(&path).await.io_context("remove", &path)?;
         }
     }
     Ok(())

@@ -6,7 +6,7 @@ use crate::env::{Disk, DiskFile, OpenMode};
 use crate::format::checkpoint::{
     CHUNK_HEAD_BYTES, ChunkHead, ChunkKind, Footer, INDEX_HEAD_BYTES, IndexHead, ShardImage,
 };
-use crate::format::fault::{Fault, Tried};
+use crate::format::fault::{Fault, IoContext};
 use crate::format::raw::u32_at;
 use crate::limits::WRITE_BYTES;
 use crate::mvcc::version::{Key, Version};
@@ -38,8 +38,8 @@ impl<D: Disk> IndexReader<D> {
     ) -> Result<Self, CheckpointError> {
         let path = index_path(head.generation, head.shard);
         let opened = disk.open(&path, OpenMode::READ).await;
-        let file = opened.tried("open", &path)?;
-        let len = file.len().await.tried("length", &path)?;
+        let file = opened.io_context("open", &path)?;
+        let len = file.len().await.io_context("length", &path)?;
         let mut reader = Self {
             file,
             path,
@@ -181,7 +181,7 @@ impl<D: Disk> IndexReader<D> {
                 .file
                 .read(at, left.min(WRITE_BYTES as u64) as usize)
                 .await
-                .tried("read", &self.path)?;
+                .io_context("read", &self.path)?;
             if read.is_empty() {
                 return Err(self.bad("the file ends inside a chunk"));
             }

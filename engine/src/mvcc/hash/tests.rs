@@ -82,7 +82,7 @@ impl Etcd {
 
 fn hash(shards: &[Index], rev: i64, compacted: i64, compacting: bool, steps: usize) -> u32 {
     let keep_any = shards.iter().any(|shard| keeps_any(shard, rev, compacting));
-    let ask = HashAsk {
+    let ask = HashParams {
         rev,
         compacted,
         keep_any,
@@ -246,7 +246,7 @@ fn a_walk_that_a_compaction_overtakes_says_so() {
             world.txn(false);
         }
         let index = &mut world.shards[0];
-        let mut walk = HashWalk::new(HashAsk {
+        let mut walk = HashWalk::new(HashParams {
             rev: 15,
             compacted: 0,
             keep_any: true,
@@ -289,7 +289,7 @@ fn a_walk_needs_few_pages_at_a_time() {
         };
         index.stage(format!("k{n:05}").as_bytes(), version);
     }
-    let ask = HashAsk {
+    let ask = HashParams {
         rev: 2001,
         compacted: 0,
         keep_any: true,

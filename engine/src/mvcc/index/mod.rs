@@ -157,7 +157,7 @@ impl Index {
     ///
     /// # Panics
     /// If the version is sealed and `place` is staged.
-    pub fn reseat(&mut self, key: &[u8], revision: Revision, place: Value) -> Option<Value> {
+    pub fn relocate(&mut self, key: &[u8], revision: Revision, place: Value) -> Option<Value> {
         let id = self.tree.find(&self.slab, key)?;
         let version = self.slab[id].version_of_mut(revision)?;
         if version.is_delete() || matches!(place, Value::Deleted) {

@@ -14,7 +14,7 @@ const SMALL: usize = CAP / 4;
 const JOINED: usize = CAP * 3 / 4;
 
 /// Number of entries that a walk prefetches at a time.
-const WARMED: usize = 16;
+const PREFETCH_ENTRIES: usize = 16;
 
 /// The number of keys in a subtree, and how many are live (newest version is not a delete).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -212,7 +212,7 @@ impl Inner {
     }
 
     /// Merges child `place` with a sibling if it is underfull, or removes it if it is empty.
-    fn tend(&mut self, slab: &Slab, place: usize) {
+    fn rebalance(&mut self, slab: &Slab, place: usize) {
         let len = self.kids[place].len();
         if len >= SMALL || self.kids.len() == 1 {
             return;
@@ -294,7 +294,7 @@ impl Node {
                 let place = inner.child(slab.key(id));
                 inner.kids[place].remove(slab, id);
                 inner.recount(place);
-                inner.tend(slab, place);
+                inner.rebalance(slab, place);
             }
         }
     }
@@ -338,10 +338,12 @@ impl Node {
                     Some((Ok(place), inside)) => place + usize::from(!inside),
                     Some((Err(place), _)) => place,
                 };
-                leaf.ids()[first..].chunks(WARMED).try_for_each(|ids| {
-                    slab.warm(ids);
-                    ids.iter().try_for_each(|&id| f(id))
-                })
+                leaf.ids()[first..]
+                    .chunks(PREFETCH_ENTRIES)
+                    .try_for_each(|ids| {
+                        slab.prefetch(ids);
+                        ids.iter().try_for_each(|&id| f(id))
+                    })
             }
             Self::Inner(inner) => {
                 let first = from.map_or(0, |(key, _)| inner.child(key));

@@ -27,7 +27,7 @@ impl Index {
     }
 
     /// Upper bound on the keys or changes that [`Index::count`] examines. Costs two tree descents.
-    pub fn count_looks_at(&self, range: &KeyRange, rev: i64) -> u64 {
+    pub fn count_cost(&self, range: &KeyRange, rev: i64) -> u64 {
         let changed = self.lifetimes.len_above(rev.max(self.compacted)) as u64;
         changed.min(self.count_at_most(range))
     }

@@ -203,7 +203,7 @@ impl Slab {
 
     /// Prefetches entries. They are scattered in memory, and touching them in one tight loop lets
     /// their cache misses overlap.
-    pub fn warm(&self, ids: &[u32]) {
+    pub fn prefetch(&self, ids: &[u32]) {
         let touch = |touched: u8, &id: &u32| {
             let entry = &self[id];
             touched ^ entry.key.first().unwrap_or(&0) ^ u8::from(entry.is_alive())

@@ -1,5 +1,5 @@
 //! The list of staged versions, in revision order. The shard reads it to seal them, then records
-//! their page slots with [`Index::reseat_unsealed`].
+//! their page slots with [`Index::mark_sealed`].
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -34,7 +34,7 @@ impl Index {
     /// Calls `take` with each staged version after `after` (if given) and up to revision `upto`, in
     /// revision order, until it breaks.
     ///
-    /// Each stays staged until it is passed to [`Index::reseat_unsealed`].
+    /// Each stays staged until it is passed to [`Index::mark_sealed`].
     pub fn unsealed<'a, F>(&'a self, after: Option<Unsealed>, upto: i64, mut take: F)
     where
         F: FnMut(Unsealed, &'a Key, &'a Version) -> ControlFlow<()>,
@@ -57,7 +57,7 @@ impl Index {
 
     /// Marks a version from [`Index::unsealed`] as sealed in `slot`. Returns `false` if it is gone
     /// or no longer staged, which makes `slot` garbage.
-    pub fn reseat_unsealed(&mut self, Unsealed(change): Unsealed, slot: PageSlot) -> bool {
+    pub fn mark_sealed(&mut self, Unsealed(change): Unsealed, slot: PageSlot) -> bool {
         let Some(version) = self.slab[change.id].version_of_mut(change.revision()) else {
             return false;
         };

@@ -193,9 +193,15 @@ fn a_place_for_a_version_that_is_gone_is_refused() {
         slot: 0,
         len: 5,
     });
-    assert_eq!(index.reseat(b"a", Revision::new(2, 0), place.clone()), None);
-    assert_eq!(index.reseat(b"x", Revision::new(2, 0), place.clone()), None);
-    assert!(index.reseat(b"a", Revision::new(3, 0), place).is_some());
+    assert_eq!(
+        index.relocate(b"a", Revision::new(2, 0), place.clone()),
+        None
+    );
+    assert_eq!(
+        index.relocate(b"x", Revision::new(2, 0), place.clone()),
+        None
+    );
+    assert!(index.relocate(b"a", Revision::new(3, 0), place).is_some());
     assert_eq!(index.stats().staged_bytes, 0);
 }
 

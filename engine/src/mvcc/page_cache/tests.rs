@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::format::identity::Identity;
-use crate::format::page::{PageDraft, PagePlace, Record};
+use crate::format::page::{PageDraft, PageLocation, Record};
 use crate::ids::ShardId;
 use crate::limits::BLOCK_BYTES;
 
@@ -24,7 +24,7 @@ fn page(block: u32) -> Page {
         value: &value,
     };
     let identity = Identity::new(1, 2);
-    PageDraft::new(&[record]).finish(&PagePlace {
+    PageDraft::new(&[record]).finish(&PageLocation {
         identity,
         shard: ShardId(0),
         file: 1,

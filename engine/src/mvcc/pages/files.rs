@@ -9,9 +9,9 @@ use futures::lock::Mutex;
 use super::error::PageError;
 use super::seal::Writer;
 use super::{Inner, PageFile, PageOptions, Pages, weight};
-use crate::env::{Disk, DiskFile, OpenMode, if_there};
+use crate::env::{Disk, DiskFile, OpenMode, none_if_missing};
 use crate::format::checkpoint::FileImage;
-use crate::format::fault::{Fault, Tried, join};
+use crate::format::fault::{Fault, IoContext, join};
 use crate::ids::ShardId;
 use crate::limits::{BLOCK_BYTES, PAGE_CACHE_UNREAD_BYTES};
 use crate::mvcc::page_cache::PageCache;
@@ -147,7 +147,7 @@ impl<D: Disk> Inner<D> {
         }
         let path = self.path(number);
         let opened = self.disk.open(&path, OpenMode::WRITE).await;
-        let handle = opened.tried("open", &path)?;
+        let handle = opened.io_context("open", &path)?;
         *self.writer.lock().await = Writer::new(Some((number, handle, blocks)));
         self.open_file.set(Some(number));
         Ok(())
@@ -166,7 +166,7 @@ pub(super) fn name(number: u32) -> String {
 /// A page file of any shard, if there is one.
 pub async fn any_file<D: Disk>(disk: &D) -> Result<Option<String>, Fault> {
     let listed = async |dir: &str| {
-        let names = if_there(disk.list(dir).await).tried("list", dir);
+        let names = none_if_missing(disk.list(dir).await).io_context("list", dir);
         names.map(Option::unwrap_or_default)
     };
     for shard in listed(DIR).await? {
@@ -188,11 +188,11 @@ fn number(name: &str) -> Option<u32> {
 
 async fn check_file<D: Disk>(disk: &D, dir: &str, image: &FileImage) -> Result<(), Fault> {
     let path = join(dir, &name(image.number));
-    let opened = if_there(disk.open(&path, OpenMode::READ).await);
-    let Some(file) = opened.tried("open", &path)? else {
+    let opened = none_if_missing(disk.open(&path, OpenMode::READ).await);
+    let Some(file) = opened.io_context("open", &path)? else {
         return Err(Fault::corrupt(&path, 0, "the file is missing"));
     };
-    let len = file.len().await.tried("length", &path)?;
+    let len = file.len().await.io_context("length", &path)?;
     let sealed = u64::from(image.blocks) * BLOCK_BYTES as u64;
     if len < sealed {
         let what = format!("the file ends before its {sealed} sealed bytes");
@@ -206,7 +206,7 @@ async fn remove_unknown<D: Disk, F>(
     dir: &str,
     known: &BTreeMap<u32, PageFile<F>>,
 ) -> Result<(), Fault> {
-    let names = disk.list(dir).await.tried("list", dir)?;
+    let names = disk.list(dir).await.io_context("list", dir)?;
     for name in names {
         if number(&name).is_some_and(|number| !known.contains_key(&number)) {
             remove(disk, &join(dir, &name)).await?;
@@ -217,7 +217,7 @@ async fn remove_unknown<D: Disk, F>(
 
 /// Removes a file if it exists.
 async fn remove<D: Disk>(disk: &D, path: &str) -> Result<(), Fault> {
-    if_there(disk.remove(path).await)
-        .tried("remove", path)
+    none_if_missing(disk.remove(path).await)
+        .io_context("remove", path)
         .map(drop)
 }

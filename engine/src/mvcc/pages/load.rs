@@ -10,7 +10,7 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use super::error::PageError;
 use super::{Inner, Pages};
 use crate::env::{Disk, DiskFile, OpenMode};
-use crate::format::fault::Tried;
+use crate::format::fault::IoContext;
 use crate::format::page::{Page, PageHead};
 use crate::limits::{PAGE_BYTES, PAGE_READS_MAX};
 use crate::mvcc::page_cache::PageCache;
@@ -103,11 +103,11 @@ impl<D: Disk> Inner<D> {
         self.reads.set(self.reads.get().wrapping_add(1));
         // Nearly all pages fit in this size, so one read usually suffices.
         let read = file.read(place.offset(), PAGE_BYTES).await;
-        let mut image = read.tried("read", &path)?;
+        let mut image = read.io_context("read", &path)?;
         let len = PageHead::read(&image, &path, &place)?.bytes;
         if len > PAGE_BYTES {
             let read = file.read(place.offset(), len).await;
-            image = read.tried("read", &path)?;
+            image = read.io_context("read", &path)?;
         } else if len * 2 <= image.len() {
             // Do not keep a large buffer alive for a small page.
             image = bytes::Bytes::copy_from_slice(&image[..len]);
@@ -136,7 +136,7 @@ impl<D: Disk> Inner<D> {
         let opened = self.disk.open(&path, OpenMode::READ).await;
         let mut files = self.files.borrow_mut();
         files.get(&file).ok_or(PageError::Gone { file })?;
-        let handle = opened.tried("open", &path)?;
+        let handle = opened.io_context("open", &path)?;
         self.keep_handle(&mut files, file, handle.clone());
         Ok(handle)
     }

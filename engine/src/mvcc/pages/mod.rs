@@ -33,7 +33,7 @@ use crate::env::Disk;
 use crate::format::checkpoint::FileImage;
 use crate::format::fault::join;
 use crate::format::identity::Identity;
-use crate::format::page::{Page, PagePlace, RECORD_BYTES};
+use crate::format::page::{Page, PageLocation, RECORD_BYTES};
 use crate::ids::{Revision, ShardId};
 use crate::limits::{BLOCK_BYTES, PAGE_CACHE_BYTES_MIN, PAGE_FILE_BYTES, PAGE_HANDLES_MAX};
 
@@ -248,11 +248,11 @@ impl<D: Disk> Inner<D> {
         files.get(&file).map_or(0, |file| file.image.blocks)
     }
 
-    fn place(&self, page: PageId) -> PagePlace {
+    fn place(&self, page: PageId) -> PageLocation {
         let PageOptions {
             identity, shard, ..
         } = self.options;
-        PagePlace {
+        PageLocation {
             identity,
             shard,
             file: page.file,

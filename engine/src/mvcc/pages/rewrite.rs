@@ -4,7 +4,7 @@
 use super::error::PageError;
 use super::{PageFile, Pages, SealRecord};
 use crate::env::{Disk, DiskFile};
-use crate::format::fault::Tried;
+use crate::format::fault::IoContext;
 use crate::format::page::{Page, PageHead};
 use crate::ids::Revision;
 use crate::limits::{BLOCK_BYTES, WRITE_BYTES};
@@ -84,7 +84,7 @@ impl<D: Disk> Pages<D> {
     ///
     /// # Errors
     /// The disk failed.
-    pub async fn page_behind(&self, file: u32, block: u32) -> Result<Option<u32>, PageError> {
+    pub async fn next_valid_page(&self, file: u32, block: u32) -> Result<Option<u32>, PageError> {
         let (inner, path) = (&self.inner, self.inner.path(file));
         let blocks = inner.blocks(file);
         let mut at = block + 1;
@@ -93,7 +93,7 @@ impl<D: Disk> Pages<D> {
             let offset = u64::from(at) * BLOCK_BYTES as u64;
             let len = (u64::from(blocks) * BLOCK_BYTES as u64 - offset).min(WRITE_BYTES as u64);
             let read = handle.read(offset, len as usize).await;
-            let image = read.tried("read", &path)?;
+            let image = read.io_context("read", &path)?;
             for piece in image.chunks(BLOCK_BYTES) {
                 let place = inner.place(PageId { file, block: at });
                 if PageHead::read(piece, &path, &place).is_ok() {

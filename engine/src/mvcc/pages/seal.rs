@@ -10,8 +10,8 @@ use super::{Inner, PageFile, Pages, SealRecord, weight};
 use crate::env::{Disk, DiskFile, OpenMode};
 use crate::error::Class;
 use crate::format::checkpoint::FileImage;
-use crate::format::fault::{Fault, Tried};
-use crate::format::page::{Page, PageDraft, ROOM_BYTES, Record, record_bytes};
+use crate::format::fault::{Fault, IoContext};
+use crate::format::page::{PAGE_CAPACITY_BYTES, Page, PageDraft, Record, record_bytes};
 use crate::limits::{BLOCK_BYTES, PAGE_FILE_BYTES, WRITE_BYTES};
 use crate::mvcc::version::{PageId, PageSlot};
 
@@ -44,7 +44,7 @@ struct OpenFile<F> {
 /// Supplies the records to seal one page at a time, so that they need not be copied first.
 pub trait Source {
     /// Calls `make` with the next page's records, or does nothing if none are left. They must be
-    /// non-empty and in ascending revision order. Only a single record may exceed [`ROOM_BYTES`].
+    /// non-empty and in ascending revision order. Only a single record may exceed [`PAGE_CAPACITY_BYTES`].
     fn page(&mut self, make: &mut dyn FnMut(&[Record<'_>]));
 }
 
@@ -200,7 +200,7 @@ impl<D: Disk> Inner<D> {
         if !writer.begun.is_empty() {
             let dir = &self.options.dir;
             let synced = self.disk.sync_dir(dir).await;
-            synced.tried("sync of the directory", dir)?;
+            synced.io_context("sync of the directory", dir)?;
         }
         Ok(sealed)
     }
@@ -247,7 +247,7 @@ impl<D: Disk> Inner<D> {
         self.next_file.set(number + 1);
         let path = self.path(number);
         let opened = self.disk.open(&path, OpenMode::CREATE).await;
-        let handle = opened.tried("create", &path)?;
+        let handle = opened.io_context("create", &path)?;
         writer.begun.push((number, handle.clone()));
         writer.open = Some(OpenFile::new(number, handle, 0));
         Ok(())
@@ -341,7 +341,7 @@ fn page_end(records: &[SealRecord]) -> usize {
     for (at, record) in records.iter().enumerate() {
         bytes += record_bytes(record.key.len(), record.value.len());
         let falls = at > 0 && record.revision <= records[at - 1].revision;
-        if at > 0 && (falls || bytes > ROOM_BYTES) {
+        if at > 0 && (falls || bytes > PAGE_CAPACITY_BYTES) {
             return at;
         }
     }

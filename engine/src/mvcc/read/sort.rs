@@ -153,7 +153,7 @@ impl<'a> Joining<'a> {
             },
         };
         for part in 0..joining.parts.len() {
-            joining.line_up(part, 0);
+            joining.enqueue_entry(part, 0);
         }
         joining
     }
@@ -172,7 +172,7 @@ impl<'a> Joining<'a> {
             if let Some(entry) = self.parts[part].entry(at) {
                 self.push(entry);
             }
-            self.line_up(part, at + 1);
+            self.enqueue_entry(part, at + 1);
             if self.joined.bytes.len() >= full {
                 break;
             }
@@ -198,7 +198,7 @@ impl<'a> Joining<'a> {
         self.joined.ends.push(self.joined.bytes.len());
     }
 
-    fn line_up(&mut self, part: usize, at: usize) {
+    fn enqueue_entry(&mut self, part: usize, at: usize) {
         let entry = self.parts[part].entry(at);
         if let Some(fields) = entry.and_then(KvFields::read_entry) {
             let rank = self.sort.rank(&fields);

@@ -64,7 +64,7 @@ impl<E: Env> Core<E> {
             .context
             .guard
             .session(&token, self.context.clock.now_ns());
-        holds.map(|_| token).ok_or(AuthError::Outrun.into())
+        holds.map(|_| token).ok_or(AuthError::StalePermit.into())
     }
 
     fn letters(&self) -> String {

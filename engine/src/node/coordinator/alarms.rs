@@ -18,7 +18,7 @@ const KEEPS_LEAD_NS: u64 = 60_000_000_000;
 impl<E: Env> Core<E> {
     /// Transfers leadership because this node's disk is full and other members may still have
     /// space. Returns true if the transfer succeeded or is pending.
-    async fn yields_to_room(self: &Rc<Self>) -> bool {
+    async fn transfer_lead_on_full_disk(self: &Rc<Self>) -> bool {
         let (space, now) = (&self.space, self.context.clock.now_ns());
         if self.context.is_alone() || self.own_term().is_none() {
             return false;
@@ -34,7 +34,7 @@ impl<E: Env> Core<E> {
         }
         space.is_yielding.set(true);
         tracing::warn!("the disk is full: another member may lead");
-        let yielded = self.do_hand_over(0).await.is_ok();
+        let yielded = self.do_transfer_leadership(0).await.is_ok();
         space.is_yielding.set(false);
         if yielded {
             space.keeps_lead_until_ns.set(now + KEEPS_LEAD_NS);
@@ -58,7 +58,7 @@ impl<E: Env> Core<E> {
     pub(super) async fn set_alarm(self: &Rc<Self>, alarm: SetAlarm) -> Result<Alarms, Error> {
         let SetAlarm { member, kind, on } = alarm;
         let is_own = (member, kind, on) == (THIS_MEMBER, ALARM_NO_SPACE, true);
-        if is_own && self.context.order.is_full() && self.yields_to_room().await {
+        if is_own && self.context.order.is_full() && self.transfer_lead_on_full_disk().await {
             return Ok(Vec::new());
         }
         let changing: Vec<(u64, u8)> = {

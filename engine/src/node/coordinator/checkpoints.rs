@@ -17,7 +17,7 @@ use crate::node::message::{ReleaseCheckpoint, ReleaseLog, Reply, Responder, Writ
 use crate::wal::{self, Lane};
 
 /// How often to check whether a checkpoint is due.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Multiplier on the log size threshold while another member is copying the last checkpoint.
 /// Bounded because startup reads the whole log into memory.
@@ -31,7 +31,7 @@ impl<E: Env> Core<E> {
     /// Core 0 task that checkpoints once the log has grown enough.
     pub async fn checkpoint_when_due(self: Rc<Self>) {
         loop {
-            E::sleep(LOOK_EVERY).await;
+            E::sleep(POLL_INTERVAL).await;
             if self.context.stopped().is_some() {
                 return;
             }
@@ -40,7 +40,7 @@ impl<E: Env> Core<E> {
             }
             let is_held = {
                 let state = self.checkpoints.lock().await;
-                self.hold_reserve().await;
+                self.refill_reserve().await;
                 state.held_until_ns > self.context.clock.now_ns()
             };
             let times = if is_held { HELD_TIMES } else { 1 };
@@ -73,8 +73,8 @@ impl<E: Env> Core<E> {
         self.context.order.turn_checkpoint();
         let made = self.checkpoint_or_spend(&mut state).await;
         self.context.order.turn_checkpoint();
-        if self.context.order.is_spending() || self.context.order.missing() > 0 {
-            self.hold_reserve().await;
+        if self.context.order.is_reserve_released() || self.context.order.missing() > 0 {
+            self.refill_reserve().await;
         }
         made
     }
@@ -85,7 +85,7 @@ impl<E: Env> Core<E> {
             made = self.try_checkpoint(state).await;
         }
         if made == Err(Error::NoSpace) {
-            self.spend_reserve().await?;
+            self.release_reserve().await?;
             made = self.try_checkpoint(state).await;
         }
         made
@@ -152,10 +152,10 @@ impl<E: Env> Core<E> {
     /// Releases the files and log covered by a checkpoint that is now durable.
     async fn release(&self, generation: u64, foreign: &mut Vec<LaneId>) -> Result<(), Error> {
         self.ask_all(|| ReleaseCheckpoint(generation)).await?;
-        if self.context.order.is_spending() {
+        if self.context.order.is_reserve_released() {
             // Refill the reserve before the log can take the freed space: the next checkpoint has
             // priority.
-            self.hold_reserve().await;
+            self.refill_reserve().await;
         }
         let released = self.ask_cores(|| ReleaseLog).await?;
         if released.into_iter().all(|all| all) {
@@ -222,12 +222,12 @@ impl<E: Env> Core<E> {
     /// Per-core task that periodically publishes the log size and checks disk space.
     pub async fn watch_log(self: Rc<Self>) {
         loop {
-            E::sleep(LOOK_EVERY).await;
+            E::sleep(POLL_INTERVAL).await;
             if self.context.stopped().is_some() {
                 return;
             }
             self.note_log();
-            self.look_at_space();
+            self.poll_disk_space();
         }
     }
 }

@@ -81,9 +81,9 @@ impl<E: Env> Core<E> {
         };
         order.set_no_space(no_space);
         order.set_corrupt(corrupt);
-        self.show_leases(&leases, true).await?;
+        self.publish_leases(&leases, true).await?;
         if compacted > 0 {
-            self.spread_compaction(compacted, false).await?;
+            self.propagate_compaction(compacted, false).await?;
         }
         if self.own_term() == Some(term) {
             self.take_over_members()?;
@@ -94,7 +94,7 @@ impl<E: Env> Core<E> {
             order.set_fail_over_ms(silence_ms.unwrap_or(0));
             tracing::info!(revision, epoch, silence_ms, "this node leads every group");
             leadership.changed.notify();
-            self.tell_leader();
+            self.notify_leader_change();
         }
         Ok(())
     }
@@ -124,7 +124,7 @@ impl<E: Env> Core<E> {
                 );
             }
         }
-        self.become_whole().await?;
+        self.finish_joining().await?;
         self.wait_published().await?;
         self.leadership()?.sooner.notify();
         let order = &self.context.order;
@@ -136,11 +136,11 @@ impl<E: Env> Core<E> {
             if compacted <= spread || order.is_open() {
                 break;
             }
-            self.spread_compaction(compacted, false).await?;
+            self.propagate_compaction(compacted, false).await?;
             spread = compacted;
         }
         order.set_ready();
-        if order.is_spending() {
+        if order.is_reserve_released() {
             if let Err(error) = self.checkpoint_now().await {
                 let what = "the disk was full at the start, and a checkpoint was not made";
                 tracing::warn!(%error, "{what}");
@@ -148,7 +148,7 @@ impl<E: Env> Core<E> {
         } else {
             // Allocate the reserve before clients can fill the disk.
             let _only = self.checkpoints.lock().await;
-            self.hold_reserve().await;
+            self.refill_reserve().await;
         }
         Ok(())
     }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use crate::env::Env;
 use crate::error::Error;
-use crate::node::coordinator::state::{Joining, Told};
+use crate::node::coordinator::state::{JoinReply, Joining};
 use crate::node::core::Core;
 use crate::node::message::PeerMessage;
 use crate::node::startup::markers;
@@ -69,13 +69,13 @@ impl<E: Env> Core<E> {
                 );
             }
         };
-        self.choose_way(&told).await
+        self.decide_join_state(&told).await
     }
 
-    async fn choose_way(&self, told: &BTreeMap<u64, Told>) -> Result<(), Error> {
+    async fn decide_join_state(&self, told: &BTreeMap<u64, JoinReply>) -> Result<(), Error> {
         let leadership = self.leadership()?;
         if !told.values().any(|told| told.has_begun) {
-            return self.become_whole().await;
+            return self.finish_joining().await;
         }
         if told.values().any(|told| told.knows_me) && !self.about().joins_existing {
             let what = format!(
@@ -94,7 +94,7 @@ impl<E: Env> Core<E> {
         if is_second && !told.values().any(|told| told.knows_me) {
             // With two voters every quorum includes the other one, which has all the data, and the
             // cluster cannot make progress until this member votes.
-            return self.become_whole().await;
+            return self.finish_joining().await;
         }
         tracing::info!("the cluster has begun: this member votes when it has caught up");
         // A vote cast before the data loss may still be in flight. Wait until no candidate can
@@ -111,7 +111,7 @@ impl<E: Env> Core<E> {
     }
 
     /// Marks this member as caught up and eligible to vote.
-    pub(super) async fn become_whole(&self) -> Result<(), Error> {
+    pub(super) async fn finish_joining(&self) -> Result<(), Error> {
         let leadership = self.leadership()?;
         if leadership.joining.get() != Joining::Whole {
             // Remove the marker before voting: from then on the cluster relies on this member's
@@ -125,7 +125,7 @@ impl<E: Env> Core<E> {
     }
 
     /// Whether to process an election message. A recovering member accepts only heartbeats.
-    pub(super) fn takes_part(&self, message: &raft::Message) -> bool {
+    pub(super) fn accepts_election_message(&self, message: &raft::Message) -> bool {
         let joining = self.leadership().map(|it| it.joining.get());
         match joining.unwrap_or_default() {
             Joining::Whole => true,
@@ -135,8 +135,8 @@ impl<E: Env> Core<E> {
     }
 
     /// Replies to a joining member with whether the cluster has started.
-    pub(super) fn tell_begun(&self, member: u64) {
-        let has_begun = self.group_0().is_some_and(|group| group.was_led());
+    pub(super) fn reply_to_join_query(&self, member: u64) {
+        let has_begun = self.group_0().is_some_and(|group| group.has_had_leader());
         let known = self.known_members().peers.remove(&member);
         let known = known.unwrap_or_default();
         let answer = PeerMessage::Begun {
@@ -147,9 +147,9 @@ impl<E: Env> Core<E> {
     }
 
     /// Records a peer's reply to `AskBegun`.
-    pub(super) fn told_begun(&self, member: u64, has_begun: bool, knows_me: bool) {
+    pub(super) fn on_join_reply(&self, member: u64, has_begun: bool, knows_me: bool) {
         if let Ok(leadership) = self.leadership() {
-            let told = Told {
+            let told = JoinReply {
                 has_begun,
                 knows_me,
             };

@@ -40,7 +40,7 @@ impl LeaderChange {
     }
 
     /// Describes why this node became leader.
-    pub fn why_leads(&self, now: u64) -> String {
+    pub fn election_reason(&self, now: u64) -> String {
         self.asked.set(None);
         match (self.asked_by.get(), self.silence(now)) {
             (Some(leader), _) => format!("the leader {leader:x} asked it to"),
@@ -50,7 +50,7 @@ impl LeaderChange {
     }
 
     /// Describes why this node stepped down. `was_open` is whether it was assigning revisions.
-    pub fn why_rests(&self, now: u64, was_open: bool) -> String {
+    pub fn step_down_reason(&self, now: u64, was_open: bool) -> String {
         self.heard_at.set(Some(now));
         self.asked_by.set(None);
         match (self.asked.take(), self.is_due.get(), was_open) {
@@ -76,19 +76,25 @@ mod tests {
         let change = LeaderChange::default();
         assert!(
             change
-                .why_leads(5)
+                .election_reason(5)
                 .contains("no leader since it was started")
         );
         let beat = Message::Heartbeat { term: 1, round: 1 };
         change.received(10, 7, &beat);
-        assert_eq!(change.why_leads(1_500), "no leader was heard for 1490 ms");
+        assert_eq!(
+            change.election_reason(1_500),
+            "no leader was heard for 1490 ms"
+        );
         change.received(1_600, 0xa, &Message::TakeOver { term: 1 });
-        assert_eq!(change.why_leads(1_601), "the leader a asked it to");
+        assert_eq!(change.election_reason(1_601), "the leader a asked it to");
         change.sent(0xb, &Message::TakeOver { term: 2 });
-        assert_eq!(change.why_rests(1_700, false), "it asked the member b to");
-        assert!(change.why_rests(1_800, true).contains("later term"));
+        assert_eq!(
+            change.step_down_reason(1_700, false),
+            "it asked the member b to"
+        );
+        assert!(change.step_down_reason(1_800, true).contains("later term"));
         change.is_due.set(true);
-        assert!(change.why_rests(1_900, true).contains("no majority"));
+        assert!(change.step_down_reason(1_900, true).contains("no majority"));
         assert_eq!(change.silence(2_000), Some(100));
     }
 }

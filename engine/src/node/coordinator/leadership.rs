@@ -18,7 +18,8 @@ use crate::ids::ShardId;
 use crate::node::coordinator::state::{Joining, Leadership};
 use crate::node::core::Core;
 use crate::node::message::{
-    EndLeadership, FollowLeader, HandOver, LeadLog, NoteLeader, PeerMessage, ReadProgress, SealLog,
+    EndLeadership, FollowLeader, LeadLog, NoteLeader, PeerMessage, ReadProgress, SealLog,
+    TransferLeadership,
 };
 
 impl<E: Env> Core<E> {
@@ -33,7 +34,7 @@ impl<E: Env> Core<E> {
     }
 
     /// Core 0 task that drives the election timer.
-    pub(crate) async fn keep_election_time(self: Rc<Self>) {
+    pub(crate) async fn run_election_timer(self: Rc<Self>) {
         let Ok(leadership) = self.leadership() else {
             return;
         };
@@ -81,7 +82,7 @@ impl<E: Env> Core<E> {
             let mut election = leadership.election.borrow_mut();
             let members = self.context.newest_members.borrow().clone();
             if !Arc::ptr_eq(&members, &leadership.electing.borrow()) {
-                election.set_members(now, members.taking_part(), &mut actions);
+                election.set_members(now, members.raft_members(), &mut actions);
                 leadership.electing.replace(members);
             }
             let found = step(&mut election, now, &mut actions);
@@ -91,7 +92,7 @@ impl<E: Env> Core<E> {
             order.beat(if leads { term } else { 0 });
             if (term, leader) != (order.term(), order.leader()) {
                 order.set_leader(term, leader);
-                self.tell_leader();
+                self.notify_leader_change();
             }
             (found, election.due())
         };
@@ -130,7 +131,7 @@ impl<E: Env> Core<E> {
                     // Round numbers restart in each term.
                     leadership.confirmed.set(0);
                 }
-                let members = self.context.newest_members.borrow().taking_part();
+                let members = self.context.newest_members.borrow().raft_members();
                 let members = Arc::new(members);
                 for shard in self.all_shards() {
                     let end = |(voter, ends): (&u64, &Vec<Position>)| {
@@ -146,7 +147,7 @@ impl<E: Env> Core<E> {
             }
             Action::Inform(member) => {
                 let members = self.context.newest_members.borrow().clone();
-                self.tell_members(member, &members);
+                self.send_members(member, &members);
             }
             Action::Rest => self.rest(),
             Action::Confirmed(round) => {
@@ -159,9 +160,9 @@ impl<E: Env> Core<E> {
     }
 
     /// Notifies all cores of a leadership change.
-    pub(super) fn tell_leader(&self) {
+    pub(super) fn notify_leader_change(&self) {
         for core in self.context.all_cores() {
-            self.context.tell_core(core, NoteLeader);
+            self.context.notify_core(core, NoteLeader);
         }
     }
 
@@ -171,7 +172,7 @@ impl<E: Env> Core<E> {
         };
         let leader_name = format!("{leader:x}");
         if leader == self.about.member {
-            let why = leadership.change.why_leads(self.now_ms());
+            let why = leadership.change.election_reason(self.now_ms());
             tracing::info!(
                 term,
                 leader = leader_name,
@@ -207,10 +208,10 @@ impl<E: Env> Core<E> {
             node_state.revoking.clear();
         }
         let leadership = self.leadership();
-        let why = leadership.map(|it| it.change.why_rests(self.now_ms(), was_open));
+        let why = leadership.map(|it| it.change.step_down_reason(self.now_ms(), was_open));
         tracing::warn!(why = why.unwrap_or_default(), "this node leads no more");
         for core in self.context.all_cores() {
-            self.context.tell_core(core, EndLeadership);
+            self.context.notify_core(core, EndLeadership);
         }
         if let Ok(leadership) = self.leadership() {
             leadership.changed.notify();
@@ -237,16 +238,16 @@ impl<E: Env> Core<E> {
     /// Handles a peer message addressed to core 0.
     pub(crate) fn receive_for_node(self: &Rc<Self>, from: u64, message: PeerMessage) {
         match message {
-            PeerMessage::AskBegun => self.tell_begun(from),
+            PeerMessage::AskBegun => self.reply_to_join_query(from),
             PeerMessage::Begun {
                 has_begun,
                 knows_you,
-            } => self.told_begun(from, has_begun, knows_you),
+            } => self.on_join_reply(from, has_begun, knows_you),
             PeerMessage::AskMembers => {
                 let members = self.context.newest_members.borrow().clone();
-                self.tell_members(from, &members);
+                self.send_members(from, &members);
             }
-            PeerMessage::Election(message) if !self.takes_part(&message) => {}
+            PeerMessage::Election(message) if !self.accepts_election_message(&message) => {}
             PeerMessage::Election(message) => {
                 if let Ok(leadership) = self.leadership() {
                     leadership.change.received(self.now_ms(), from, &message);
@@ -267,7 +268,7 @@ impl<E: Env> Core<E> {
             }
             PeerMessage::ReadRevision { token, recovers } => {
                 let core = self.clone();
-                E::spawn(async move { core.tell_revision(from, token, recovers).await });
+                E::spawn(async move { core.send_revision(from, token, recovers).await });
             }
             PeerMessage::Revision { token, .. } | PeerMessage::CheckpointPart { token, .. } => {
                 let asked = self.leadership().ok();
@@ -277,7 +278,7 @@ impl<E: Env> Core<E> {
                 }
             }
             PeerMessage::Member(peer) => self.member_published(from, *peer),
-            PeerMessage::Members(members) => self.members_told(*members),
+            PeerMessage::Members(members) => self.on_members_received(*members),
             PeerMessage::NeedsCheckpoint => {
                 // A member with a new data directory must pass the join check before it copies
                 // data.
@@ -304,7 +305,7 @@ impl<E: Env> Core<E> {
     /// This node is not the leader, or the target did not take over. In the latter case this node
     /// remains leader.
     pub async fn hand_over(&self, to: u64) -> Result<(), Error> {
-        self.ask_node(HandOver { to }).await
+        self.ask_node(TransferLeadership { to }).await
     }
 
     /// Starts a leadership transfer without waiting, because this node must stop. In-flight
@@ -334,7 +335,7 @@ impl<E: Env> Core<E> {
         next.map(|(member, _)| *member)
     }
 
-    pub(super) async fn do_hand_over(self: &Rc<Self>, to: u64) -> Result<(), Error> {
+    pub(super) async fn do_transfer_leadership(self: &Rc<Self>, to: u64) -> Result<(), Error> {
         let order = &self.context.order;
         let term = self.own_term().ok_or(Error::NoLeader)?;
         let patience = Duration::from_millis(self.context.timing.election_ms);
@@ -371,7 +372,7 @@ impl<E: Env> Core<E> {
             return Ok(());
         }
         order.open();
-        self.tell_leader();
+        self.notify_leader_change();
         if let Ok(leadership) = self.leadership() {
             leadership.change.keeps_lead();
             leadership.changed.notify();
@@ -388,7 +389,7 @@ impl<E: Env> Core<E> {
     }
 
     /// Per-core task that retransmits replication messages that may have been lost.
-    pub(crate) async fn remind_members(self: Rc<Self>) {
+    pub(crate) async fn run_retransmit_timer(self: Rc<Self>) {
         let context = &self.context;
         while context.stopped().is_none() {
             let has_others = || (!context.is_alone()).then_some(());

@@ -12,7 +12,7 @@ use crate::ids::LeaseId;
 use crate::lease::Renewal;
 use crate::node::core::Core;
 use crate::node::counts;
-use crate::node::message::{GrantLease, Lease, Request, Responder, RevokeLease, ShowLeases};
+use crate::node::message::{GrantLease, Lease, PublishLeases, Request, Responder, RevokeLease};
 
 /// Revocation rate for expired leases: 500 every 500 ms, as in etcd.
 const EXPIRE_MAX: usize = 500;
@@ -47,15 +47,15 @@ impl<E: Env> Core<E> {
         }
         logged?;
         counts::add(&self.context.counts.leases_granted, 1);
-        self.show_leases(&[id], false).await?;
+        self.publish_leases(&[id], false).await?;
         let revision = self.context.order.settled();
         Ok(lease(revision, id, ttl_s, ttl_s))
     }
 
     /// Makes `leases` available to puts on all cores. With `is_all`, replaces the known set.
-    pub(crate) async fn show_leases(&self, leases: &[i64], is_all: bool) -> Result<(), Error> {
+    pub(crate) async fn publish_leases(&self, leases: &[i64], is_all: bool) -> Result<(), Error> {
         let leases: Arc<[i64]> = leases.into();
-        let show = || ShowLeases {
+        let show = || PublishLeases {
             leases: leases.clone(),
             is_all,
         };
@@ -120,7 +120,7 @@ impl<E: Env> Core<E> {
             if self.context.stopped().is_some() {
                 return;
             }
-            self.forgive_stall(began_ns);
+            self.extend_leases_after_stall(began_ns);
             // Let queued revokes drain first, or the same leases would be queued repeatedly.
             if self.deletes_waiting() >= EXPIRE_MAX {
                 continue;
@@ -139,7 +139,7 @@ impl<E: Env> Core<E> {
     }
 
     /// Extends lease deadlines after a stall, during which this core could not process renewals.
-    fn forgive_stall(&self, slept_since_ns: u64) {
+    fn extend_leases_after_stall(&self, slept_since_ns: u64) {
         let now = self.context.clock.now_ns();
         let late_ns = now.saturating_sub(slept_since_ns + EXPIRE_EVERY.as_nanos() as u64);
         if late_ns < STALL_NS {
@@ -149,7 +149,7 @@ impl<E: Env> Core<E> {
             node_state
                 .borrow_mut()
                 .leases
-                .put_off(slept_since_ns, late_ns);
+                .extend_deadlines(slept_since_ns, late_ns);
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::env::Env;
 use crate::error::Error;
 use crate::group::types::{Members, Peer};
 use crate::node::core::Core;
-use crate::node::message::{ChangeMembers, MeetMembers, PeerMessage, ReadMembers};
+use crate::node::message::{ChangeMembers, PeerMessage, ReadMembers, UpdateMembers};
 
 /// Retry interval for publishing this member's attributes.
 const PUBLISH_EVERY: Duration = Duration::from_millis(100);
@@ -134,7 +134,7 @@ impl<E: Env> Core<E> {
             context.members_changed.until(has_others).await;
             E::sleep(every).await;
             if !leadership.is_led.replace(false) && !context.order.is_open() {
-                for member in context.members().taking_part().beside(self.about().member) {
+                for member in context.members().raft_members().beside(self.about().member) {
                     context.peers.send(member, PeerMessage::AskMembers);
                 }
             }
@@ -179,7 +179,7 @@ impl<E: Env> Core<E> {
         let gone = before.peers.keys().copied();
         let gone: Vec<u64> = gone.filter(|id| members.removed.contains(id)).collect();
         for member in &gone {
-            self.tell_members(*member, &members);
+            self.send_members(*member, &members);
         }
         if members.removed.contains(&self.about().member) {
             return self.context.stop(&Error::Removed);
@@ -189,15 +189,15 @@ impl<E: Env> Core<E> {
             E::sleep(Duration::from_millis(self.context.timing.heartbeat_ms)).await;
         }
         if self.context.members().version <= members.version {
-            let members = Arc::new(self.with_coming(&members));
+            let members = Arc::new(self.with_pending_members(&members));
             // Fails only if the node is stopping.
-            let _ = self.ask_cores(|| MeetMembers(members.clone())).await;
+            let _ = self.ask_cores(|| UpdateMembers(members.clone())).await;
         }
     }
 
     /// Returns the committed members plus those being added. Committing an addition may need the
     /// new member, and would hang if the cores dropped it.
-    fn with_coming(&self, members: &Members) -> Members {
+    fn with_pending_members(&self, members: &Members) -> Members {
         let mut all = members.clone();
         let newest = self.context.newest_members.borrow().clone();
         let adding = self.leadership().map(|it| it.adding.borrow().clone());
@@ -211,13 +211,13 @@ impl<E: Env> Core<E> {
     }
 
     /// Sends the membership to `member`.
-    pub(super) fn tell_members(&self, member: u64, members: &Members) {
+    pub(super) fn send_members(&self, member: u64, members: &Members) {
         let message = PeerMessage::Members(Box::new(members.clone()));
         self.context.peers.send(member, message);
     }
 
     /// Handles a membership received from a peer.
-    pub(super) fn members_told(self: &Rc<Self>, members: Members) {
+    pub(super) fn on_members_received(self: &Rc<Self>, members: Members) {
         let newest = self.context.newest_members.borrow().version;
         if members.removed.contains(&self.about().member) {
             return self.context.stop(&Error::Removed);

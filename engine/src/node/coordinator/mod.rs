@@ -13,7 +13,7 @@ pub(crate) mod leadership;
 mod leases;
 pub(crate) mod members;
 pub(crate) mod multi_shard;
-mod questions;
+mod peer_requests;
 pub(crate) mod queue;
 mod reconfigure;
 pub(crate) mod state;
@@ -33,11 +33,11 @@ use crate::node::coordinator::state::NodeState;
 use crate::node::core::Core;
 use crate::node::message::{
     CompactHistory, CompactShard, DefragmentNode, DeleteAcrossShards, EndHeavy, GroupStatus,
-    HandOver, HashOfCompaction, LeaseTimeLeft, ListAlarms, ListLeases, MakeCheckpoint, NodeRequest,
+    HashOfCompaction, LeaseTimeLeft, ListAlarms, ListLeases, MakeCheckpoint, NodeRequest,
     NodeSnapshot, NoteCompaction, ReadGroupStatus, ReadLeaderRevision, ReadMembers, ReadNodeState,
-    RenewLease, Reply, Responder, TxnAcrossShards,
+    RenewLease, Reply, Responder, TransferLeadership, TxnAcrossShards,
 };
-use crate::node::txn::effort::TURN_ROOM;
+use crate::node::txn::effort::TURN_BUDGET_BYTES;
 
 impl<E: Env> Core<E> {
     pub(crate) fn node_state(&self) -> Result<&RefCell<NodeState>, Error> {
@@ -61,7 +61,7 @@ impl<E: Env> Core<E> {
                 self.queue_multi_shard(MultiShardOp::Delete(request), room, responder);
             }
             NodeRequest::RevokeLease(revoke) => {
-                self.queue_multi_shard(MultiShardOp::Revoke(revoke), TURN_ROOM, responder);
+                self.queue_multi_shard(MultiShardOp::Revoke(revoke), TURN_BUDGET_BYTES, responder);
             }
             NodeRequest::ChangeAccounts(change) => {
                 self.answer_later(responder, async |core| {
@@ -105,8 +105,10 @@ impl<E: Env> Core<E> {
             NodeRequest::ChangeMembers(change) => {
                 self.answer_later(responder, async |core| core.do_change_members(change).await);
             }
-            NodeRequest::HandOver(HandOver { to }) => {
-                self.answer_later(responder, async move |core| core.do_hand_over(to).await);
+            NodeRequest::TransferLeadership(TransferLeadership { to }) => {
+                self.answer_later(responder, async move |core| {
+                    core.do_transfer_leadership(to).await
+                });
             }
             NodeRequest::Snapshot(ReadNodeState) => {
                 self.answer(responder, self.node_snapshot().map(Box::new));
@@ -168,12 +170,12 @@ impl<E: Env> Core<E> {
         if let Some(hash) = hash {
             self.keep_hash(hash)?;
         }
-        self.spread_compaction(revision, physical).await?;
+        self.propagate_compaction(revision, physical).await?;
         Ok(self.context.order.settled())
     }
 
     /// Applies a committed compaction on all cores and shards.
-    pub(crate) async fn spread_compaction(&self, at: i64, physical: bool) -> Result<(), Error> {
+    pub(crate) async fn propagate_compaction(&self, at: i64, physical: bool) -> Result<(), Error> {
         self.context.order.set_compacted(at);
         self.ask_cores(|| NoteCompaction(at)).await?;
         let compact = CompactShard {
@@ -237,7 +239,7 @@ impl<E: Env> Core<E> {
         {
             tracing::debug!(%error, "the hash of a compaction is not kept");
         }
-        if let Err(error) = self.spread_compaction(revision, false).await {
+        if let Err(error) = self.propagate_compaction(revision, false).await {
             tracing::debug!(%error, revision, "a compaction was not carried out");
         }
     }

@@ -10,7 +10,7 @@ use futures::channel::oneshot;
 use futures::future::join_all;
 
 use crate::env::Env;
-use crate::error::{AuthError, Error, check_answer};
+use crate::error::{AuthError, Error, check_response_size};
 use crate::format::effects::Meta;
 use crate::ids::ShardId;
 use crate::keys::KeyRange;
@@ -201,7 +201,7 @@ impl<E: Env> Core<E> {
                 if let Some(permitted) = keys
                     && permitted != self.lease_keys(lease).await?
                 {
-                    return Err(AuthError::Outrun.into());
+                    return Err(AuthError::StalePermit.into());
                 }
                 let plans = self.ask_each(work, || PlanRevoke(lease)).await?;
                 let plans = Permitted::all(plans).map_err(|_| Error::TooManyRequests)?;
@@ -285,7 +285,7 @@ impl<E: Env> Core<E> {
             Some((_, error)) => Err(error),
             None => {
                 let told = plans.iter().map(|plan| plan.told).sum();
-                check_answer(told)?;
+                check_response_size(told)?;
                 Ok(if told > work.room {
                     Err(told)
                 } else {

@@ -17,14 +17,16 @@ use crate::error::Error;
 use crate::group::GroupError;
 use crate::group::types::{Members, Payload, Peer};
 use crate::node::core::Core;
-use crate::node::message::{ChangeMembers, MeetMembers, ReadProgress, TakePart, WriteBarrier};
+use crate::node::message::{
+    ChangeMembers, ReadProgress, SetGroupMembers, UpdateMembers, WriteBarrier,
+};
 use crate::node::startup::markers;
 
 /// A member must be connected this long to count as healthy, as in etcd.
 const STEADY: Duration = Duration::from_secs(5);
 
 /// How long a change waits for the previous one to reach every log. Matches etcd's request timeout.
-const BEFORE_MAX: Duration = Duration::from_secs(5);
+const PRIOR_CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// To be promoted, a learner needs at least [`READY_PARTS`] / `ALL_PARTS` of the leader's entries.
 const ALL_PARTS: u64 = 10;
@@ -60,7 +62,7 @@ impl<E: Env> Core<E> {
         let own = self.about().member;
         if after.removed.contains(&own) {
             // The leader does not remove itself; its successor does.
-            self.do_hand_over(0).await?;
+            self.do_transfer_leadership(0).await?;
             return Err(Error::NoLeader);
         }
         if after.peers.len() > before.peers.len() {
@@ -68,7 +70,7 @@ impl<E: Env> Core<E> {
             // quorum.
             let met = Arc::new(after.clone());
             self.leadership()?.adding.replace(after.peers.clone());
-            self.ask_cores(|| MeetMembers(met.clone())).await?;
+            self.ask_cores(|| UpdateMembers(met.clone())).await?;
         }
         if after.last_voters() == before.last_voters() {
             let is_one_more = after.peers.len() != before.peers.len();
@@ -103,7 +105,7 @@ impl<E: Env> Core<E> {
     /// Puts the decided voter set in force.
     fn enforce(self: &Rc<Self>, decided: Members) -> Result<(), Error> {
         let group = self.group_0().ok_or(Error::NoLeader)?;
-        let noted = group.note_members(decided.enforced().leveled());
+        let noted = group.append_members(decided.enforced().with_updated_level());
         noted.map_err(|error| Error::Storage(error.to_string()))?;
         self.take_part();
         Ok(())
@@ -112,7 +114,7 @@ impl<E: Env> Core<E> {
     /// Switches all groups led by this node to the newest membership. A background barrier records
     /// when every log has an entry replicated to a quorum of the new voters.
     fn take_part(self: &Rc<Self>) {
-        let members = self.context.newest_members.borrow().taking_part();
+        let members = self.context.newest_members.borrow().raft_members();
         let version = members.version;
         let names = |ids: &[u64]| ids.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>();
         let (voters, learners) = (names(&members.voters), names(&members.learners));
@@ -120,7 +122,7 @@ impl<E: Env> Core<E> {
         let members = Arc::new(members);
         self.elect(|_, _, _| ());
         for shard in self.all_shards() {
-            self.tell(shard, TakePart(members.clone()));
+            self.tell(shard, SetGroupMembers(members.clone()));
         }
         let core = self.clone();
         E::spawn(async move {
@@ -146,7 +148,7 @@ impl<E: Env> Core<E> {
             (is_over || !self.context.order.is_open()).then_some(())
         };
         let waited = pin!(leadership.changed.until(look));
-        match select(waited, pin!(E::sleep(BEFORE_MAX))).await {
+        match select(waited, pin!(E::sleep(PRIOR_CHANGE_TIMEOUT))).await {
             Either::Left(_) if self.context.order.is_open() => Ok(()),
             Either::Left(_) => Err(Error::NoLeader),
             Either::Right(_) => Err(Error::Unhealthy),
@@ -162,7 +164,7 @@ impl<E: Env> Core<E> {
         };
         let members = group.members();
         self.context.learn_members(&members);
-        if group.taking_part() == members.taking_part() {
+        if group.raft_members() == members.raft_members() {
             self.taken_over(members.version);
         } else {
             // A learner was added by an entry that this node lacked when it was elected.
@@ -173,7 +175,7 @@ impl<E: Env> Core<E> {
         }
         if self.about().is_reduced {
             // The reduced membership exists only in this process's memory so far.
-            let noted = group.note_members(members);
+            let noted = group.append_members(members);
             noted.map_err(|error| Error::Storage(error.to_string()))?;
             let core = self.clone();
             E::spawn(async move {
@@ -360,7 +362,7 @@ fn changed(
         }
     }
     after.voters = vec![voters];
-    Ok(after.leveled())
+    Ok(after.with_updated_level())
 }
 
 #[cfg(test)]

@@ -58,7 +58,7 @@ pub struct Leadership {
     pub(super) is_entering: Cell<bool>,
     /// This member's join state and the peers' replies to its join query.
     pub(super) joining: Cell<Joining>,
-    pub(super) join_answers: RefCell<BTreeMap<u64, Told>>,
+    pub(super) join_answers: RefCell<BTreeMap<u64, JoinReply>>,
     /// Serializes membership changes.
     pub(super) changes_members: Mutex<()>,
     /// The members that will result from the addition in progress.
@@ -146,7 +146,7 @@ pub(crate) enum Joining {
 
 /// A peer's reply to the join query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct JoinReply {
     pub(super) has_begun: bool,
     pub(super) knows_me: bool,
 }

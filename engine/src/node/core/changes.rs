@@ -5,21 +5,21 @@
 use std::rc::Rc;
 
 use crate::env::Env;
-use crate::error::{Error, check_answer};
+use crate::error::{Error, check_response_size};
 use crate::ids::ShardId;
 use crate::keys::KeyRange;
 use crate::node::check;
 use crate::node::core::Core;
-use crate::node::core::weigh;
+use crate::node::core::estimate;
 use crate::node::counts;
 use crate::node::message::{
-    Changed, DeleteAcrossShards, DeleteInShard, TxnAcrossShards, TxnInShard, room,
+    Changed, DeleteAcrossShards, DeleteInShard, TxnAcrossShards, TxnInShard, cost,
 };
 use crate::node::request::{
     DeleteReply, DeleteRequest, PutReply, PutRequest, RangeRequest, TxnReply, TxnRequest,
 };
 use crate::node::route::shard_of;
-use crate::node::txn::effort::TURN_ROOM;
+use crate::node::txn::effort::TURN_BUDGET_BYTES;
 use crate::node::txn::program;
 
 impl<E: Env> Core<E> {
@@ -39,7 +39,7 @@ impl<E: Env> Core<E> {
     pub async fn check_put(&self, request: &PutRequest) -> Result<(), Error> {
         self.check_quota(check::put_cost(request)).await?;
         check::put(request)?;
-        self.check_whole()
+        self.check_not_corrupt()
     }
 
     /// Sets a key.
@@ -58,10 +58,10 @@ impl<E: Env> Core<E> {
     /// The same as etcd; see [`Error`].
     pub async fn delete(self: &Rc<Self>, request: DeleteRequest) -> Result<DeleteReply, Error> {
         check::delete(&request)?;
-        self.check_whole()?;
-        let reads = weigh::of_delete(&request).into_iter().collect();
+        self.check_not_corrupt()?;
+        let reads = estimate::of_delete(&request).into_iter().collect();
         let cost = self.cost_of(reads).await?;
-        self.change(request, cost, room::of_delete, Self::delete_now)
+        self.change(request, cost, cost::of_delete, Self::delete_now)
             .await
     }
 
@@ -76,12 +76,12 @@ impl<E: Env> Core<E> {
         if !self.check_txn(&request)? {
             return self.read_txn(request).await;
         }
-        self.check_whole()?;
+        self.check_not_corrupt()?;
         // As in etcd, reject even if the branch that would run has no put.
         if cost > 0 && self.context.order.no_space() {
             return Err(Error::NoSpace);
         }
-        let cost = self.cost_of(weigh::of_txn(&request)).await?;
+        let cost = self.cost_of(estimate::of_txn(&request)).await?;
         let request = Box::new(request);
         let reply = self
             .change(request, cost, |txn| check::txn_bytes(txn), Self::txn_now)
@@ -97,7 +97,7 @@ impl<E: Env> Core<E> {
         let cost = self.weigh(reads.into()).await?;
         // The cost is twice the response size (see `read::cost`). Reject an oversized response
         // before writing; etcd applies the write and then fails to respond.
-        check_answer(cost / 2)?;
+        check_response_size(cost / 2)?;
         Ok(cost)
     }
 
@@ -114,8 +114,8 @@ impl<E: Env> Core<E> {
         F: Future<Output = Result<Changed<Q, R>, Error>> + 'static,
     {
         loop {
-            let changed = match cost <= TURN_ROOM {
-                true => run(self.clone(), request, TURN_ROOM).await?,
+            let changed = match cost <= TURN_BUDGET_BYTES {
+                true => run(self.clone(), request, TURN_BUDGET_BYTES).await?,
                 false => {
                     let request_bytes = bytes(&request);
                     let work = move |core| run(core, request, cost);
@@ -126,7 +126,10 @@ impl<E: Env> Core<E> {
                 Changed::Done(reply) => return Ok(reply),
                 // Evaluation stopped early, so `bytes` is only a lower bound.
                 Changed::NeedsPermit(again, bytes) => {
-                    (request, cost) = (again, bytes.max(cost).max(TURN_ROOM).saturating_mul(2));
+                    (request, cost) = (
+                        again,
+                        bytes.max(cost).max(TURN_BUDGET_BYTES).saturating_mul(2),
+                    );
                 }
             }
         }

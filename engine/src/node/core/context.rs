@@ -19,12 +19,12 @@ use crate::group::Timing;
 use crate::group::types::Members;
 use crate::ids::{CoreId, ShardId};
 use crate::node::coordinator::state::NodeState;
-use crate::node::core::load::{Held, Load, LoadMax};
+use crate::node::core::load::{Load, LoadMax, LoadReservation};
 use crate::node::core::permits::{Heavy, Steps};
 use crate::node::counts::{self, Counts};
 use crate::node::message::{
-    Answer, Ask, CoreRequest, HandOver, MakeCheckpoint, Message, PeerMessage, Reply, Request,
-    Responder, ShardRequest,
+    Answer, Ask, CoreRequest, MakeCheckpoint, Message, PeerMessage, Reply, Request, Responder,
+    ShardRequest, TransferLeadership,
 };
 use crate::node::order::{Interest, Order};
 use crate::node::watching::Watching;
@@ -79,7 +79,7 @@ pub struct CoreContext {
     pub steps: Steps,
     mail: Rc<dyn Mail<Message>>,
     waiters: RefCell<VecDeque<Waiter>>,
-    asked: RefCell<Slab<Asked>>,
+    asked: RefCell<Slab<PendingRequest>>,
     load: Rc<Load>,
     stopped: RefCell<Option<Error>>,
     on_stop: Signal,
@@ -107,9 +107,9 @@ pub struct Sizes {
 }
 
 /// A pending cross-core request and its load reservation.
-struct Asked {
+struct PendingRequest {
     sender: oneshot::Sender<Result<Answer, Error>>,
-    held: Option<Held>,
+    held: Option<LoadReservation>,
 }
 
 struct Waiter {
@@ -210,7 +210,10 @@ impl CoreContext {
         self.check_running()?;
         let held = self.load.hold(ask.room())?;
         let (sender, receiver) = oneshot::channel();
-        let token = self.asked.borrow_mut().insert(Asked { sender, held });
+        let token = self
+            .asked
+            .borrow_mut()
+            .insert(PendingRequest { sender, held });
         self.send(
             core,
             Message::Ask {
@@ -229,9 +232,9 @@ impl CoreContext {
     }
 
     /// Sends a one-way request to a core. Never rejected.
-    pub(crate) fn tell_core(&self, core: CoreId, request: impl Request<Erased = CoreRequest>) {
+    pub(crate) fn notify_core(&self, core: CoreId, request: impl Request<Erased = CoreRequest>) {
         let request = request.erase();
-        self.send(core, Message::TellCore(request));
+        self.send(core, Message::NotifyCore(request));
     }
 
     /// Admits a request for a shard on this core and creates its response channel.
@@ -248,7 +251,7 @@ impl CoreContext {
     /// Delivers a response from another core.
     pub fn answered(&self, token: usize, answer: Result<Answer, Error>) {
         let asked = self.asked.borrow_mut().try_remove(token);
-        if let Some(Asked { sender, held }) = asked {
+        if let Some(PendingRequest { sender, held }) = asked {
             drop(held);
             // The receiver is gone if the client disconnected.
             let _ = sender.send(answer);
@@ -349,7 +352,7 @@ impl CoreContext {
     }
 
     /// Wakes waiting cores after this one has advanced the settled revision.
-    pub fn tell_others(&self) {
+    pub fn wake_other_cores(&self) {
         for core in self.all_cores() {
             if core != self.core && self.order.tell(core.0.into()) {
                 self.send(core, Message::Settled);
@@ -424,7 +427,7 @@ impl CoreContext {
 
     /// Requests a leadership transfer because this node's disk lags behind its followers'.
     pub fn hand_over(&self) {
-        drop(self.ask(CoreId(0), Ask::Node(HandOver { to: 0 }.erase())));
+        drop(self.ask(CoreId(0), Ask::Node(TransferLeadership { to: 0 }.erase())));
     }
 
     /// Records a shard's storage usage and publishes the core's totals.

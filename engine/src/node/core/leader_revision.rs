@@ -18,7 +18,7 @@ use crate::node::counts;
 use crate::node::message::{Answer, Ask, ReadLeaderRevision, Reply, Request, Responder};
 
 /// Timeout for a proposal's outcome after losing leadership. Two election timeouts are added.
-const OUTCOME_MAX: Duration = Duration::from_secs(5);
+const OUTCOME_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl<E: Env> Core<E> {
     /// Waits until every change acknowledged by any member before the call is visible on this node,
@@ -37,13 +37,13 @@ impl<E: Env> Core<E> {
     /// This node lost leadership, and the next leader may decide differently.
     pub async fn confirm_refusal(&self, epoch: u64) -> Result<(), Error> {
         let last = self.context.order.last();
-        self.context.holds_still::<E>(last, epoch).await
+        self.context.confirm_read::<E>(last, epoch).await
     }
 
     /// Waits until this node has applied the leader's write at `revision` and, if `has_more`, the
     /// leader's changes without a revision. As in etcd, a member responds to a write only once its
     /// own reads reflect it.
-    pub async fn follow_answer(&self, revision: i64, has_more: bool) {
+    pub async fn wait_write_visible(&self, revision: i64, has_more: bool) {
         if has_more {
             // The response is valid even if no leader can be reached.
             let _ = self.context.leader_revision::<E>().await;
@@ -62,7 +62,7 @@ impl CoreContext {
         &self,
         mut change: impl Future<Output = Result<T, X>> + Unpin,
     ) -> Result<Result<T, X>, Error> {
-        let patience = OUTCOME_MAX + 2 * Duration::from_millis(self.timing.election_ms);
+        let patience = OUTCOME_TIMEOUT + 2 * Duration::from_millis(self.timing.election_ms);
         loop {
             match select(change, pin!(E::sleep(patience))).await {
                 Either::Left((ended, _)) => return Ok(ended),
@@ -133,7 +133,7 @@ impl CoreContext {
         }
         let (context, epoch) = (self.clone(), self.order.epoch());
         E::spawn(async move {
-            let holds = context.holds_still::<E>(revision, epoch).await;
+            let holds = context.confirm_read::<E>(revision, epoch).await;
             context.respond(responder, holds.map(|()| answer));
         });
     }
@@ -142,7 +142,7 @@ impl CoreContext {
     ///
     /// # Errors
     /// This node lost leadership. Nothing was written, so retrying on the next leader is safe.
-    async fn holds_still<E: Env>(self: &Rc<Self>, revision: i64, epoch: u64) -> Result<(), Error> {
+    async fn confirm_read<E: Env>(self: &Rc<Self>, revision: i64, epoch: u64) -> Result<(), Error> {
         self.leader_revision::<E>().await?;
         if !self.order.is_open() || self.order.epoch() != epoch {
             return Err(Error::NoLeader);

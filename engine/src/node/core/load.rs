@@ -51,7 +51,7 @@ impl Load {
     ///
     /// # Errors
     /// A limit would be exceeded.
-    pub fn hold(self: &Rc<Self>, room: Option<usize>) -> Result<Option<Held>, Error> {
+    pub fn hold(self: &Rc<Self>, room: Option<usize>) -> Result<Option<LoadReservation>, Error> {
         let Some(bytes) = room else { return Ok(None) };
         let requests = self.requests.get() + 1;
         let all = self.bytes.get() + bytes;
@@ -60,7 +60,7 @@ impl Load {
         }
         self.requests.set(requests);
         self.bytes.set(all);
-        Ok(Some(Held {
+        Ok(Some(LoadReservation {
             load: self.clone(),
             bytes,
         }))
@@ -73,19 +73,19 @@ impl Load {
 }
 
 /// A request's load reservation, released on drop.
-pub struct Held {
+pub struct LoadReservation {
     load: Rc<Load>,
     bytes: usize,
 }
 
-impl Drop for Held {
+impl Drop for LoadReservation {
     fn drop(&mut self) {
         self.load.requests.set(self.load.requests.get() - 1);
         self.load.bytes.set(self.load.bytes.get() - self.bytes);
     }
 }
 
-impl fmt::Debug for Held {
+impl fmt::Debug for LoadReservation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "room for {} bytes", self.bytes)
     }

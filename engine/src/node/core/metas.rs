@@ -71,7 +71,9 @@ impl CoreContext {
                 }
                 // Invalidate tokens first: peers trust this node's authentication at the new
                 // revision.
-                change.logs_out().inspect(|user| published.log_out(user));
+                change
+                    .revokes_tokens_of()
+                    .inspect(|user| published.log_out(user));
                 published.publish(state.accounts.clone());
             }
             Some(Record::LogIn(login)) => {
@@ -93,7 +95,7 @@ impl CoreContext {
     pub(crate) fn check_stamp(&self, stamp: u64) -> Result<(), Error> {
         match stamp == 0 || stamp == self.order.auth().version() {
             true => Ok(()),
-            false => Err(AuthError::Outrun.into()),
+            false => Err(AuthError::StalePermit.into()),
         }
     }
 }

@@ -3,6 +3,7 @@
 
 pub mod changes;
 pub mod context;
+pub(crate) mod estimate;
 mod full_disk;
 pub mod heavy;
 mod known_members;
@@ -13,7 +14,6 @@ pub mod node_requests;
 pub mod permits;
 pub mod reads;
 pub mod status;
-pub(crate) mod weigh;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -32,9 +32,9 @@ use crate::node::coordinator::state::{ALARM_NO_SPACE, Checkpoints, Leadership, T
 use crate::node::core::context::CoreContext;
 use crate::node::core::status::About;
 use crate::node::message::{
-    Ask, CoreRequest, DropVoid, EndLeadership, EnterEpoch, MeetMembers, Message, NodeRequest,
-    NoteCompaction, NoteLeader, PeerMessage, PublishCounts, ReleaseLog, Reply, Request, Responder,
-    SeeInterest, ShardRequest, ShowLeases,
+    Ask, CoreRequest, DropVoid, EndLeadership, EnterEpoch, InterestBarrier, Message, NodeRequest,
+    NoteCompaction, NoteLeader, PeerMessage, PublishCounts, PublishLeases, ReleaseLog, Reply,
+    Request, Responder, ShardRequest, UpdateMembers,
 };
 use crate::node::options::Limits;
 use crate::node::shard::Shard;
@@ -246,7 +246,7 @@ impl<E: Env> Core<E> {
                     own.submit(request, Responder::Nobody);
                 }
             }
-            Message::TellCore(request) => self.serve(request, Responder::Nobody),
+            Message::NotifyCore(request) => self.serve(request, Responder::Nobody),
             Message::Answer { token, answer } => self.context.answered(token, answer),
             Message::Events {
                 from,
@@ -284,8 +284,8 @@ impl<E: Env> Core<E> {
 
     fn serve(self: &Rc<Self>, request: CoreRequest, responder: Responder) {
         match request {
-            CoreRequest::SeeInterest(SeeInterest) => {}
-            CoreRequest::ShowLeases(ShowLeases { leases, is_all }) => {
+            CoreRequest::InterestBarrier(InterestBarrier) => {}
+            CoreRequest::PublishLeases(PublishLeases { leases, is_all }) => {
                 let mut known = self.leases.borrow_mut();
                 if is_all {
                     known.clear();
@@ -300,7 +300,7 @@ impl<E: Env> Core<E> {
                 self.owned().for_each(|shard| shard.enter(epoch));
             }
             CoreRequest::NoteLeader(NoteLeader) => self.context.leader_changed.notify(),
-            CoreRequest::MeetMembers(MeetMembers(members)) => self.context.meet(members),
+            CoreRequest::UpdateMembers(UpdateMembers(members)) => self.context.meet(members),
             CoreRequest::EndLeadership(EndLeadership) => {
                 self.owned().for_each(|shard| shard.refuse_parked());
                 self.context.fail_waiting();
@@ -343,7 +343,7 @@ impl<E: Env> Core<E> {
     }
 
     /// Rejects writes while the CORRUPT alarm is active.
-    pub(crate) fn check_whole(&self) -> Result<(), Error> {
+    pub(crate) fn check_not_corrupt(&self) -> Result<(), Error> {
         match self.context.order.corrupt() {
             true => Err(Error::Corrupt),
             false => Ok(()),

@@ -27,7 +27,7 @@ impl<E: Env> Core<E> {
     /// The TTL is too large, the id exists, or the store is out of space.
     pub async fn lease_grant(&self, id: i64, ttl_s: i64) -> Result<Lease, Error> {
         self.check_quota(check::LEASE_COST_BYTES).await?;
-        self.check_whole()?;
+        self.check_not_corrupt()?;
         self.ask_node(GrantLease { id, ttl_s }).await
     }
 
@@ -36,7 +36,7 @@ impl<E: Env> Core<E> {
     /// # Errors
     /// The lease does not exist, or the request's authorization is stale.
     pub async fn lease_revoke(&self, revoke: RevokeLease) -> Result<i64, Error> {
-        self.check_whole()?;
+        self.check_not_corrupt()?;
         self.ask_node(revoke).await
     }
 
@@ -104,7 +104,7 @@ impl<E: Env> Core<E> {
     /// # Errors
     /// `revision` is already compacted or in the future.
     pub async fn compact(&self, revision: i64, physical: bool) -> Result<i64, Error> {
-        self.check_whole()?;
+        self.check_not_corrupt()?;
         self.ask_node(CompactHistory { revision, physical }).await
     }
 

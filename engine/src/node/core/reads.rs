@@ -4,7 +4,7 @@
 use std::rc::Rc;
 
 use crate::env::Env;
-use crate::error::{Error, check_answer};
+use crate::error::{Error, check_response_size};
 use crate::event::KeyValue;
 use crate::format::kv_wire::KvFields;
 use crate::ids::ShardId;
@@ -14,9 +14,10 @@ use crate::mvcc::read::{Ordered, Run, Sort, merge};
 use crate::node::check;
 use crate::node::core::Core;
 use crate::node::counts;
-use crate::node::message::{Permitted, RangeInShard, room};
+use crate::node::message::{Permitted, RangeInShard, cost};
 use crate::node::request::{
-    Compare, CompareTarget, Op, OpReply, RangeReply, RangeRequest, TxnReply, TxnRequest, Way,
+    Compare, CompareTarget, Op, OpReply, RangeReply, RangeRequest, ReadStrategy, TxnReply,
+    TxnRequest,
 };
 use crate::node::route::shard_of;
 use crate::node::shard::read;
@@ -34,10 +35,10 @@ impl<E: Env> Core<E> {
     pub async fn range(self: &Rc<Self>, request: &RangeRequest) -> Result<RangeReply, Error> {
         check::range(request)?;
         counts::add(&self.context.counts.ranges, 1);
-        if let Some(reply) = self.range_at_once(request) {
+        if let Some(reply) = self.range_fast_path(request) {
             return Ok(reply);
         }
-        let bytes = |request: &RangeRequest| room::alone(&request.range);
+        let bytes = |request: &RangeRequest| cost::alone(&request.range);
         let read =
             async |core: &Self, request: &_, is_heavy| core.try_range(request, is_heavy).await;
         // Boxed, so that the future of a call that only reads a key stays small.
@@ -46,12 +47,12 @@ impl<E: Env> Core<E> {
 
     /// Synchronous fast path for a small read from one local shard. Returns `None` if the read
     /// needs the slow path, which also reports any error.
-    fn range_at_once(&self, request: &RangeRequest) -> Option<RangeReply> {
+    fn range_fast_path(&self, request: &RangeRequest) -> Option<RangeReply> {
         let context = &self.context;
         context.check_running().ok()?;
         // A sole member needs no leadership confirmation.
         let leads = context.is_alone() && context.order.is_open();
-        if !leads && !request.serializable || request.way() != Way::ByKey {
+        if !leads && !request.serializable || request.way() != ReadStrategy::ByKey {
             return None;
         }
         let shard = match &request.range {
@@ -63,7 +64,7 @@ impl<E: Env> Core<E> {
         let at = self.read_revision(request, current).ok()?;
         match read::range(shard, request, at) {
             Ok(Some(Permitted::Done(found))) => {
-                check_answer(found.run.bytes.len() as u64).ok()?;
+                check_response_size(found.run.bytes.len() as u64).ok()?;
                 let run = merge(vec![found.run], request.limit());
                 Some(reply(current, run, found.count))
             }
@@ -141,7 +142,7 @@ impl<E: Env> Core<E> {
             Ok(found) => found,
             Err(cost) => return Ok(Err(cost)),
         };
-        check_answer(runs.iter().map(|run| run.bytes.len() as u64).sum())?;
+        check_response_size(runs.iter().map(|run| run.bytes.len() as u64).sum())?;
         Ok(Ok(reply(current, self.join(request, runs).await, count)))
     }
 
@@ -150,7 +151,7 @@ impl<E: Env> Core<E> {
         let steps = &self.context.steps;
         let limit = request.limit();
         match request.way() {
-            Way::ByKey => {
+            ReadStrategy::ByKey => {
                 let entries: usize = runs.iter().map(Run::len).sum();
                 if runs.len() <= 1 || entries <= crate::limits::READ_TURN_KEYS {
                     return merge(runs, limit);
@@ -158,15 +159,15 @@ impl<E: Env> Core<E> {
                 let parts = runs.iter().map(whole).collect();
                 read::joined::<E>(steps, parts, Sort::BY_KEY, limit, false).await
             }
-            Way::Cut(sort) => {
+            ReadStrategy::Cut(sort) => {
                 let cut = merge(runs, limit.saturating_add(1));
                 let bare = request.drops_values();
                 read::sorted::<E>(steps, &cut, sort, limit, bare).await
             }
-            Way::Sorted(_) if runs.len() == 1 && !request.drops_values() => {
+            ReadStrategy::Sorted(_) if runs.len() == 1 && !request.drops_values() => {
                 runs.pop().unwrap_or_default()
             }
-            Way::Sorted(sort) => {
+            ReadStrategy::Sorted(sort) => {
                 let parts = runs.iter().map(whole).collect();
                 read::joined::<E>(steps, parts, sort, limit, request.drops_values()).await
             }
@@ -258,7 +259,7 @@ impl<E: Env> Core<E> {
                     // One permit covers all reads in the branch.
                     Err(more) => cost = Some(cost.unwrap_or(0) + more),
                 }
-                check_answer(bytes)?;
+                check_response_size(bytes)?;
                 if !is_heavy && bytes > READ_TURN_BYTES as u64 {
                     // The small reads add up to a heavy one. Extrapolate the cost from the average
                     // so far.

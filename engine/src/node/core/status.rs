@@ -48,7 +48,7 @@ pub struct Status {
 
 impl Status {
     /// The quota as reported to clients. Unlimited is -1 as in etcd, whose alerts divide by it.
-    pub fn told_quota(&self) -> i64 {
+    pub fn reported_quota(&self) -> i64 {
         match self.quota {
             0 => -1,
             bytes => i64::try_from(bytes).unwrap_or(i64::MAX),

@@ -2,10 +2,10 @@
 //! checkpoint under temporary names. The manifest is written last and is the commit point: if it
 //! exists, the next start renames all the files, resuming if it was interrupted.
 
-use crate::env::{Disk, if_there};
+use crate::env::{Disk, none_if_missing};
 use crate::format::checkpoint::{GroupImage, Manifest};
 use crate::format::document;
-use crate::format::fault::{Fault, Tried, join};
+use crate::format::fault::{Fault, IoContext, join};
 use crate::format::identity::Identity;
 use crate::format::superblock::Superblock;
 use crate::mvcc::checkpoint::CheckpointError;
@@ -25,7 +25,7 @@ fn dirs(shards: u16) -> impl Iterator<Item = String> {
 
 /// Lists the incoming files in `dir`, with the suffix stripped.
 async fn incoming<D: Disk>(disk: &D, dir: &str) -> Result<Vec<String>, Fault> {
-    let names = if_there(disk.list(dir).await).tried("list", dir)?;
+    let names = none_if_missing(disk.list(dir).await).io_context("list", dir)?;
     let names = names.unwrap_or_default().into_iter();
     let names = names.filter(|name| name != MANIFEST);
     let stems = names.filter_map(|name| Some(join(dir, name.strip_suffix(INCOMING)?)));
@@ -51,7 +51,7 @@ pub(super) async fn remove_parts<D: Disk>(
         let paths = incoming(disk, &dir).await?;
         for path in paths.into_iter().filter(|path| !stays(path)) {
             let path = path + INCOMING;
-            disk.remove(&path).await.tried("remove", &path)?;
+            disk.remove(&path).await.io_context("remove", &path)?;
         }
     }
     Ok(())
@@ -102,7 +102,7 @@ pub(crate) async fn adopt<D: Disk>(
     for dir in dirs(manifest.shards.len() as u16) {
         for to in incoming(disk, &dir).await? {
             let from = to.clone() + INCOMING;
-            disk.rename(&from, &to).await.tried("rename", &from)?;
+            disk.rename(&from, &to).await.io_context("rename", &from)?;
         }
         sync(disk, &dir).await?;
     }
@@ -117,5 +117,7 @@ pub(crate) async fn adopt<D: Disk>(
 }
 
 async fn sync<D: Disk>(disk: &D, dir: &str) -> Result<(), Fault> {
-    disk.sync_dir(dir).await.tried("sync of the directory", dir)
+    disk.sync_dir(dir)
+        .await
+        .io_context("sync of the directory", dir)
 }

@@ -11,14 +11,14 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use thiserror::Error as ThisError;
 
-use super::files::{IncomingFile, IndexSigner, PageSigner, Signs};
+use super::files::{IncomingFile, IndexRewriter, PageRewriter, Rewriter};
 use super::{PART_BYTES, adopt};
 use crate::env::Env;
 use crate::error::{Class, Error};
 use crate::format::checkpoint::{FileImage, IndexHead, Manifest, ShardImage};
 use crate::format::fault::Fault;
 use crate::format::identity::Identity;
-use crate::format::page::PagePlace;
+use crate::format::page::PageLocation;
 use crate::ids::ShardId;
 use crate::limits::{BLOCK_BYTES, DOCUMENT_BYTES_MAX};
 use crate::mvcc::checkpoint::CheckpointError;
@@ -27,7 +27,7 @@ use crate::node::core::Core;
 use crate::node::message::{CheckpointFile, PeerMessage, ReadProgress};
 
 /// Timeout and number of attempts for fetching one part.
-const PART_MAX: Duration = Duration::from_secs(2);
+const PART_TIMEOUT: Duration = Duration::from_secs(2);
 const TRIES: usize = 15;
 
 /// Attempts when another member also offers a checkpoint. The unresponsive one may have left the
@@ -138,13 +138,13 @@ impl<E: Env> Core<E> {
                 }
                 break;
             }
-            core.rest_from_copying(is_full).await;
+            core.back_off_fetch(is_full).await;
         });
     }
 
     /// Delays the next fetch. Backs off exponentially while the local disk is full, because each
     /// attempt wastes the peer's I/O.
-    async fn rest_from_copying(&self, is_full: bool) {
+    async fn back_off_fetch(&self, is_full: bool) {
         let Ok(leadership) = self.leadership() else {
             return;
         };
@@ -153,7 +153,7 @@ impl<E: Env> Core<E> {
             false => 0,
         };
         leadership.full_tries.set(tries);
-        E::sleep(PART_MAX * (1 << tries)).await;
+        E::sleep(PART_TIMEOUT * (1 << tries)).await;
         leadership.is_fetching.set(false);
     }
 
@@ -311,7 +311,7 @@ impl<E: Env> Core<E> {
         };
         let file = CheckpointFile::Index(shard);
         let path = file.path(source.version.generation);
-        let signer = IndexSigner::new(head, source.owner, &path);
+        let signer = IndexRewriter::new(head, source.owner, &path);
         let mut index = IncomingFile::create(&self.disk, &path, signer).await?;
         self.fetch_parts(source, file, 0..image.index_bytes, &mut index)
             .await?;
@@ -348,8 +348,8 @@ impl<E: Env> Core<E> {
         if have == bytes {
             return Ok(());
         }
-        let signer = PageSigner {
-            place: PagePlace {
+        let signer = PageRewriter {
+            place: PageLocation {
                 identity: source.identity,
                 shard,
                 file: pages.number,
@@ -372,7 +372,7 @@ impl<E: Env> Core<E> {
         }
     }
 
-    async fn fetch_parts<S: Signs>(
+    async fn fetch_parts<S: Rewriter>(
         &self,
         source: &Source<'_>,
         file: CheckpointFile,
@@ -423,7 +423,7 @@ impl<E: Env> Core<E> {
                 file,
                 offset,
             };
-            match self.ask_member(from, PART_MAX, question).await {
+            match self.ask_member(from, PART_TIMEOUT, question).await {
                 Some(PeerMessage::CheckpointPart { generation: 0, .. }) => {
                     return Err(FetchError::Gone);
                 }

@@ -8,13 +8,13 @@ use crate::format::checkpoint::{
 };
 use crate::format::fault::Fault;
 use crate::format::identity::Identity;
-use crate::format::page::{HEAD_BYTES, PageHead, PagePlace};
+use crate::format::page::{HEAD_BYTES, PageHead, PageLocation};
 use crate::format::raw::u32_at;
 use crate::format::stream::FileWriter;
 use crate::limits::BLOCK_BYTES;
 
 /// Verifies a file's contents and rewrites them for a new owner.
-pub(super) trait Signs {
+pub(super) trait Rewriter {
     /// Drains the complete records at the front of `from` and appends their rewritten form to `to`.
     ///
     /// # Errors
@@ -30,7 +30,7 @@ pub(super) struct IncomingFile<D: Disk, S> {
     file: FileWriter<D>,
 }
 
-impl<D: Disk, S: Signs> IncomingFile<D, S> {
+impl<D: Disk, S: Rewriter> IncomingFile<D, S> {
     /// Creates the temporary file that will later be renamed to `path`.
     pub async fn create(disk: &D, path: &str, signer: S) -> Result<Self, Fault> {
         Ok(Self {
@@ -75,7 +75,7 @@ impl<D: Disk, S: Signs> IncomingFile<D, S> {
 
 /// Rewrites a shard's index file. Chunk checksums are chained from the header, which contains the
 /// owner, so all of them change.
-pub(super) struct IndexSigner {
+pub(super) struct IndexRewriter {
     head: IndexHead,
     owner: Identity,
     path: String,
@@ -85,7 +85,7 @@ pub(super) struct IndexSigner {
     pub footer: Option<Footer>,
 }
 
-impl IndexSigner {
+impl IndexRewriter {
     /// `head` is the expected header of the received file.
     pub fn new(head: IndexHead, owner: Identity, path: &str) -> Self {
         Self {
@@ -104,7 +104,7 @@ impl IndexSigner {
     }
 
     /// Rewrites the first record in `from`. Returns the bytes consumed, or 0 if it is incomplete.
-    fn sign_next(&mut self, from: &[u8], to: &mut Vec<u8>) -> Result<usize, Fault> {
+    fn rewrite_next(&mut self, from: &[u8], to: &mut Vec<u8>) -> Result<usize, Fault> {
         let bad = |what: &str| Fault::corrupt(&self.path, 0, what);
         let Some(came) = self.came else {
             if from.len() < INDEX_HEAD_BYTES {
@@ -156,11 +156,11 @@ impl IndexSigner {
     }
 }
 
-impl Signs for IndexSigner {
+impl Rewriter for IndexRewriter {
     fn sign(&mut self, from: &mut Vec<u8>, to: &mut Vec<u8>) -> Result<(), Fault> {
         let mut taken = 0;
         loop {
-            match self.sign_next(&from[taken..], to)? {
+            match self.rewrite_next(&from[taken..], to)? {
                 0 => break,
                 len => taken += len,
             }
@@ -171,14 +171,14 @@ impl Signs for IndexSigner {
 }
 
 /// Rewrites a page file.
-pub(super) struct PageSigner {
+pub(super) struct PageRewriter {
     /// Expected identity and position of the next received page.
-    pub place: PagePlace,
+    pub place: PageLocation,
     pub owner: Identity,
     pub path: String,
 }
 
-impl Signs for PageSigner {
+impl Rewriter for PageRewriter {
     fn sign(&mut self, from: &mut Vec<u8>, to: &mut Vec<u8>) -> Result<(), Fault> {
         let mut taken = 0;
         while from.len() - taken >= HEAD_BYTES {

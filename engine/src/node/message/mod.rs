@@ -2,8 +2,8 @@
 //! ([`Request`]). In transit both are erased to the enums below, which only this module and the
 //! request handlers wrap and unwrap.
 
+pub(crate) mod cost;
 pub mod peer_wire;
-pub(crate) mod room;
 mod to_node;
 mod to_peer;
 mod to_shard;
@@ -21,7 +21,7 @@ use crate::format::effects::Meta;
 use crate::group::types::Members;
 use crate::ids::{CoreId, Revision, ShardId};
 use crate::mvcc::dump::DumpBatch;
-use crate::node::core::load::Held;
+use crate::node::core::load::LoadReservation;
 use crate::node::request::{
     DeleteReply, DeleteRequest, PutReply, PutRequest, RangeRequest, TxnReply, TxnRequest,
 };
@@ -103,7 +103,7 @@ requests! {
     LeadLog(LeadLog) -> (),
     Progress(ReadProgress) -> BTreeMap<u64, u64>,
     ForgetMember(ForgetMember) -> (),
-    TakePart(TakePart) -> (),
+    SetGroupMembers(SetGroupMembers) -> (),
     WriteBarrier(WriteBarrier) -> (),
     Pause(PauseShard) -> Permitted<Verdicts>,
     Plan(PlanOps) -> Permitted<ShardPlan>,
@@ -128,13 +128,13 @@ requests! {
 requests! {
     /// A request that any core handles.
     CoreRequest:
-    SeeInterest(SeeInterest) -> (),
-    ShowLeases(ShowLeases) -> (),
+    InterestBarrier(InterestBarrier) -> (),
+    PublishLeases(PublishLeases) -> (),
     DropVoid(DropVoid) -> (),
     EnterEpoch(EnterEpoch) -> (),
     EndLeadership(EndLeadership) -> (),
     NoteLeader(NoteLeader) -> (),
-    MeetMembers(MeetMembers) -> (),
+    UpdateMembers(UpdateMembers) -> (),
     NoteCompaction(NoteCompaction) -> (),
     PublishCounts(PublishCounts) -> (),
     ReleaseLog(ReleaseLog) -> bool,
@@ -162,7 +162,7 @@ requests! {
     HashOfCompaction(HashOfCompaction) -> Option<HashKv>,
     Members(ReadMembers) -> Box<Members>,
     ChangeMembers(ChangeMembers) -> Box<Members>,
-    HandOver(HandOver) -> (),
+    TransferLeadership(TransferLeadership) -> (),
     Snapshot(ReadNodeState) -> Box<NodeSnapshot>,
     Checkpoint(MakeCheckpoint) -> (),
     Defragment(DefragmentNode) -> (),
@@ -255,7 +255,7 @@ pub enum Message {
         request: ShardRequest,
     },
     /// A one-way request to a core. Never rejected.
-    TellCore(CoreRequest),
+    NotifyCore(CoreRequest),
     /// The reply to a request.
     Answer {
         /// The request's token.
@@ -294,7 +294,10 @@ pub enum Message {
 #[derive(Debug)]
 pub enum Responder {
     /// A task on this core. Responding releases the request's load reservation.
-    Local(oneshot::Sender<Result<Answer, Error>>, Option<Held>),
+    Local(
+        oneshot::Sender<Result<Answer, Error>>,
+        Option<LoadReservation>,
+    ),
     /// Another core.
     Remote {
         core: CoreId,

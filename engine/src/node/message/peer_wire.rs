@@ -27,7 +27,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use raft::{Had, Message as Election, Position, Window};
+use raft::{Ack, Message as Election, Position, Window};
 
 use super::{CheckpointFile, PeerMessage};
 use crate::group::codec;
@@ -348,7 +348,7 @@ fn read_log(tag: u8, group: GroupId, from: &mut Bytes) -> Option<LogMessage> {
         },
         HAS => LogMessage::Has {
             term,
-            had: Had {
+            had: Ack {
                 len: word(from)?,
                 committed: word(from)?,
                 counts: flag(from)?,

@@ -11,11 +11,11 @@ use crate::node::request::{DeleteRequest, TxnRequest};
 /// Barrier: after replying, the core has seen the other cores' watch interest and sends them
 /// events.
 #[derive(Clone, Debug)]
-pub struct SeeInterest;
+pub struct InterestBarrier;
 
 /// Makes leases available to puts on the core.
 #[derive(Clone, Debug)]
-pub struct ShowLeases {
+pub struct PublishLeases {
     /// Lease ids.
     pub leases: Arc<[i64]>,
     /// Replace the known set rather than extend it.
@@ -40,7 +40,7 @@ pub struct EndLeadership;
 
 /// Replaces the core's view of the membership.
 #[derive(Clone, Debug)]
-pub struct MeetMembers(pub Arc<Members>);
+pub struct UpdateMembers(pub Arc<Members>);
 
 /// Gets the leader's settled revision, with leadership confirmed after this request was made.
 #[derive(Clone, Debug)]
@@ -250,7 +250,7 @@ pub enum ChangeMembers {
 
 /// Transfers leadership.
 #[derive(Clone, Debug)]
-pub struct HandOver {
+pub struct TransferLeadership {
     /// Target member, or 0 for the one with the most complete logs.
     pub to: u64,
 }

@@ -121,7 +121,7 @@ pub struct LeadLog {
 
 /// Replaces the voters and learners of the shard's group.
 #[derive(Clone, Debug)]
-pub struct TakePart(pub Arc<raft::Members>);
+pub struct SetGroupMembers(pub Arc<raft::Members>);
 
 /// Appends an entry and replies when it commits. All earlier entries are then durable on a quorum
 /// of the current voters.

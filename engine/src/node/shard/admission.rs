@@ -64,7 +64,7 @@ impl<E: Env> Shard<E> {
     /// and are exempt from the quota and backpressure checks.
     pub(crate) fn admit(&self, bytes: usize) -> Result<(), Error> {
         self.admit_log()?;
-        if bytes > 0 && self.upkeep.holds_back() {
+        if bytes > 0 && self.upkeep.has_backpressure() {
             return Err(Error::TooManyRequests);
         }
         self.context.admit(bytes, self.quota_bytes)

@@ -10,7 +10,7 @@ use crate::event::{Event, KeyValue, Previous};
 use crate::group::types::Payload;
 use crate::ids::Revision;
 use crate::limits::STEP_KEYS;
-use crate::mvcc::hash::{HashAsk, HashWalk};
+use crate::mvcc::hash::{HashParams, HashWalk};
 use crate::mvcc::pages::Pinned;
 use crate::mvcc::read::Step;
 use crate::mvcc::{PageId, Version};
@@ -87,7 +87,7 @@ impl<E: Env> Shard<E> {
     /// Reads historical events in whole revisions, stopping after the revision that reaches a limit
     /// in `wanted`.
     async fn history(&self, wanted: &History) -> Result<PastEvents, Error> {
-        let mut past = Past::default();
+        let mut past = HistoryBuffer::default();
         let mut from = Revision::new(wanted.from, 0);
         // Pin a step's pages until it completes, so that a retry cannot evict those loaded earlier.
         let mut held = Vec::new();
@@ -133,7 +133,7 @@ impl<E: Env> Shard<E> {
     /// Collects this shard's records for the hash at revision `at`.
     async fn hash(&self, at: i64, keep_any: bool) -> Result<HashShare, Error> {
         let compacted = self.store.borrow().index.compacted();
-        let ask = HashAsk {
+        let ask = HashParams {
             rev: at,
             compacted,
             keep_any,
@@ -179,7 +179,7 @@ fn wants(wanted: &History, key: &[u8], version: &Version) -> bool {
 
 /// Accumulates historical events.
 #[derive(Default)]
-struct Past {
+struct HistoryBuffer {
     events: Vec<Event>,
     /// Total size of keys and values.
     bytes: usize,
@@ -189,7 +189,7 @@ struct Past {
     end: Option<i64>,
 }
 
-impl Past {
+impl HistoryBuffer {
     fn through(self, through: i64) -> PastEvents {
         PastEvents {
             events: self.events,

@@ -16,24 +16,24 @@ use crate::node::upkeep::state::Upkeep;
 
 /// Delay between rounds of admitting parked writes. It lets one round stage its data before the
 /// next checks the staged size.
-const LOOK_EVERY: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A round admits at most 1/N of the staging limit.
 const PARTS: u64 = 8;
 
 /// Maximum writes admitted per round.
-const LET_IN_MAX: usize = 1024;
+const ADMIT_MAX: usize = 1024;
 
 impl Upkeep {
     /// Whether writes must wait for sealing or for log space.
-    pub(crate) fn holds_back(&self) -> bool {
+    pub(crate) fn has_backpressure(&self) -> bool {
         self.behind.get()
     }
 }
 
 impl<E: Env> Shard<E> {
     /// Whether staged data must be sealed before more is accepted.
-    pub(crate) fn has_much_staged(&self) -> bool {
+    pub(crate) fn is_over_staging_limit(&self) -> bool {
         self.is_much(self.store.borrow().index.stats().staged_bytes)
     }
 
@@ -43,7 +43,7 @@ impl<E: Env> Shard<E> {
     }
 
     /// Updates the backpressure state. Called whenever the staged size changes.
-    pub(crate) fn note_pace(&self, staged: u64) {
+    pub(crate) fn update_backpressure(&self, staged: u64) {
         let upkeep = &self.upkeep;
         let log_is_short = self.log_is_short() && !self.context.order.is_full();
         let behind = self.is_much(staged) || log_is_short;
@@ -62,14 +62,14 @@ impl<E: Env> Shard<E> {
     pub(crate) fn admit_parked(self: &Rc<Self>) {
         let mut left = self.upkeep.staged_bytes_max.get() / PARTS;
         let mut changes = 0;
-        while !self.is_paused() && !self.upkeep.holds_back() {
+        while !self.is_paused() && !self.upkeep.has_backpressure() {
             let Some((before, request, responder)) = self.parked.borrow_mut().pop_front() else {
                 return;
             };
             left = left.saturating_sub(bytes(&request));
             self.submit_again(before, request, responder);
             changes += 1;
-            if left == 0 || changes == LET_IN_MAX {
+            if left == 0 || changes == ADMIT_MAX {
                 return self.admit_parked_soon();
             }
         }
@@ -81,7 +81,7 @@ impl<E: Env> Shard<E> {
         }
         let shard = self.clone();
         E::spawn(async move {
-            E::sleep(LOOK_EVERY).await;
+            E::sleep(POLL_INTERVAL).await;
             shard.admits_soon.set(false);
             shard.admit_parked();
         });
@@ -104,7 +104,7 @@ impl<E: Env> Core<E> {
             });
             match next.await {
                 Some(next) => return next,
-                None => E::sleep(LOOK_EVERY).await,
+                None => E::sleep(POLL_INTERVAL).await,
             }
         }
     }

@@ -26,7 +26,7 @@ use crate::ids::ShardId;
 use crate::mvcc::PageId;
 use crate::mvcc::hash::keeps_any;
 use crate::node::core::context::CoreContext;
-use crate::node::core::weigh;
+use crate::node::core::estimate;
 use crate::node::message::{
     Changed, CloseDump, CommitParts, HashKeeps, LeaseKeys, OpenDump, PauseShard, Permitted,
     PlanOps, PlanRevoke, ReadProgress, Responder, ShardPlan, ShardRequest, WeighReads,
@@ -38,7 +38,7 @@ use crate::node::shard::head::Head;
 use crate::node::shard::large::LargePut;
 use crate::node::shard::outcome::{needs_permit, refusal};
 use crate::node::shard::store::{Store, Wanted, pair};
-use crate::node::txn::effort::{Attempts, Stop, TURN_ROOM};
+use crate::node::txn::effort::{Attempts, Stop, TURN_BUDGET_BYTES};
 use crate::node::txn::evaluate::Evaluation;
 use crate::node::txn::program::{self, FlatOp};
 use crate::node::txn::range_reply::Part;
@@ -148,7 +148,7 @@ impl<E: Env> Shard<E> {
             request,
             ShardRequest::Put(_) | ShardRequest::Delete(_) | ShardRequest::Txn(_)
         );
-        if evaluates && (self.paused.get() || self.upkeep.holds_back()) {
+        if evaluates && (self.paused.get() || self.upkeep.has_backpressure()) {
             let mut parked = self.parked.borrow_mut();
             parked.push_back((before, request, responder));
             return;
@@ -193,7 +193,7 @@ impl<E: Env> Shard<E> {
                     .map_or(Outcome::Background, Outcome::now)
             }
             ShardRequest::Weigh(WeighReads(reads)) => {
-                Outcome::now(weigh::cost_of_all(&self.store.borrow(), reads))
+                Outcome::now(estimate::cost_of_all(&self.store.borrow(), reads))
             }
             ShardRequest::Pause(PauseShard { compares, room }) => {
                 self.paused.set(true);
@@ -207,7 +207,9 @@ impl<E: Env> Shard<E> {
             }
             ShardRequest::PlanRevoke(PlanRevoke(lease)) => {
                 let store = self.store.borrow();
-                let plan = self.evaluation(&store, TURN_ROOM).plan_revoke(*lease)?;
+                let plan = self
+                    .evaluation(&store, TURN_BUDGET_BYTES)
+                    .plan_revoke(*lease)?;
                 Outcome::now(Permitted::<ShardPlan>::Done(Ok(self.admit_plan(plan)?)))
             }
             ShardRequest::CommitParts(commit) => {
@@ -226,7 +228,7 @@ impl<E: Env> Shard<E> {
             }
             ShardRequest::FollowLeader(_)
             | ShardRequest::LeadLog(_)
-            | ShardRequest::TakePart(_)
+            | ShardRequest::SetGroupMembers(_)
             | ShardRequest::ForgetMember(_) => {
                 self.in_group(request);
                 Outcome::now(())

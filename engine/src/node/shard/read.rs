@@ -11,7 +11,7 @@ use crate::mvcc::pages::{Pages, Pinned};
 use crate::mvcc::read::{Ask, Budget, Joining, Ordered, Reader, Run, Selector, Sort, Step};
 use crate::node::core::permits::Steps;
 use crate::node::message::{Permitted, ShardRun};
-use crate::node::request::{RangeRequest, SortTarget, Way};
+use crate::node::request::{RangeRequest, ReadStrategy, SortTarget};
 use crate::node::shard::Shard;
 use crate::node::shard::store::Store;
 use crate::node::txn::program::FlatOp;
@@ -111,9 +111,11 @@ pub(crate) async fn range_in_steps<E: Env>(
 /// Estimates the maximum number of keys to scan from the index counts.
 fn most<D: Disk>(store: &Store<D>, request: &RangeRequest, count: u64) -> u64 {
     match request.way() {
-        Way::Sorted(_) => store.index.count_at_most(&request.range),
-        Way::ByKey | Way::Cut(_) if request.limit > 0 => count.min(request.limit as u64),
-        Way::ByKey | Way::Cut(_) => count,
+        ReadStrategy::Sorted(_) => store.index.count_at_most(&request.range),
+        ReadStrategy::ByKey | ReadStrategy::Cut(_) if request.limit > 0 => {
+            count.min(request.limit as u64)
+        }
+        ReadStrategy::ByKey | ReadStrategy::Cut(_) => count,
     }
 }
 
@@ -153,15 +155,15 @@ impl Reading {
         };
         let range = request.range.clone();
         match request.way() {
-            Way::ByKey => Self::Keys(Reader::new(range, ask)),
-            Way::Cut(_) => {
+            ReadStrategy::ByKey => Self::Keys(Reader::new(range, ask)),
+            ReadStrategy::Cut(_) => {
                 let limit = ask.limit.saturating_add(1);
                 Self::Keys(Reader::new(range, Ask { limit, ..ask }))
             }
-            Way::Sorted(sort) if sort.target == SortTarget::Value => {
+            ReadStrategy::Sorted(sort) if sort.target == SortTarget::Value => {
                 Self::Values(Reader::new(range, Ask { limit: 0, ..ask }), sort, ask.limit)
             }
-            Way::Sorted(sort) => Self::Chosen(Selector::new(range, ask, sort)),
+            ReadStrategy::Sorted(sort) => Self::Chosen(Selector::new(range, ask, sort)),
         }
     }
 

@@ -18,7 +18,7 @@ use crate::ids::{CoreId, Epoch, ShardId};
 use crate::limits::UNSETTLED_MAX;
 use crate::node::counts;
 use crate::node::message::{
-    FollowLeader, ForgetMember, Message, PeerMessage, ShardRequest, Staged, TakePart,
+    FollowLeader, ForgetMember, Message, PeerMessage, SetGroupMembers, ShardRequest, Staged,
 };
 use crate::node::shard::Shard;
 
@@ -60,7 +60,7 @@ impl<E: Env> Owner for GroupOwner<E> {
         shard.is_some_and(|shard| shard.context.order.is_whole())
     }
 
-    fn is_outrun(&self) {
+    fn on_slow_disk(&self) {
         if let Some(shard) = self.0.upgrade()
             && shard.context.order.is_open()
         {
@@ -104,9 +104,9 @@ impl<E: Env> Owner for GroupOwner<E> {
         }
     }
 
-    fn is_held_up(&self, member: u64) -> bool {
+    fn is_congested(&self, member: u64) -> bool {
         let shard = self.0.upgrade();
-        shard.is_some_and(|shard| shard.context.peers.is_held_up(member))
+        shard.is_some_and(|shard| shard.context.peers.is_congested(member))
     }
 
     fn fail(&self, error: Error) {
@@ -298,7 +298,7 @@ impl<E: Env> Shard<E> {
 
     /// Whether the batch can be applied now. If not, schedules a retry.
     fn has_room(self: &Rc<Self>, records: &[Record]) -> bool {
-        if self.has_much_staged() && !self.upkeep.takes_one.take() {
+        if self.is_over_staging_limit() && !self.upkeep.takes_one.take() {
             self.upkeep.entries_wait.set(true);
             self.upkeep.wake();
             return false;
@@ -337,7 +337,7 @@ impl<E: Env> Shard<E> {
         }
         if moved {
             self.context.settle();
-            self.context.tell_others();
+            self.context.wake_other_cores();
         }
         self.note_staged();
     }
@@ -352,7 +352,9 @@ impl<E: Env> Shard<E> {
             ShardRequest::LeadLog(lead) => {
                 group.lead(lead.term, lead.ends.clone(), (*lead.members).clone());
             }
-            ShardRequest::TakePart(TakePart(members)) => group.set_members((**members).clone()),
+            ShardRequest::SetGroupMembers(SetGroupMembers(members)) => {
+                group.set_members((**members).clone())
+            }
             ShardRequest::ForgetMember(ForgetMember(member)) => group.forget(*member),
             _ => {}
         }
@@ -361,7 +363,7 @@ impl<E: Env> Shard<E> {
     /// Resumes applying entries once enough has been sealed. If sealing made no progress, applies
     /// one batch anyway: the staged changes may need later entries to settle or become void.
     pub(crate) fn apply_waiting(&self, has_worked: bool) {
-        if (!self.has_much_staged() || !has_worked) && self.upkeep.entries_wait.take() {
+        if (!self.is_over_staging_limit() || !has_worked) && self.upkeep.entries_wait.take() {
             self.upkeep.takes_one.set(true);
             self.apply();
         }

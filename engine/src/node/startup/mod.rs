@@ -39,7 +39,7 @@ use crate::node::options::{Limits, WAL_DIR};
 use crate::node::order::Order;
 use crate::node::route;
 use crate::node::startup::cluster::Cluster;
-use crate::node::startup::small_volume::Room;
+use crate::node::startup::small_volume::DiskCapacity;
 use crate::wal::{self, LaneImage, LaneOptions, LaneTail};
 
 /// Why a node did not start.
@@ -143,7 +143,7 @@ pub struct NodeImage {
     cluster: Cluster,
     tails: Vec<LaneTail>,
     era: u64,
-    room: Room,
+    room: DiskCapacity,
 }
 
 /// One core's share of a `NodeImage`.
@@ -158,7 +158,7 @@ pub struct CoreImage {
     pub(crate) tail: Option<LaneTail>,
     pub(crate) era: u64,
     pub(crate) foreign: Vec<LaneId>,
-    pub(crate) room: Room,
+    pub(crate) room: DiskCapacity,
 }
 
 /// A core's injected dependencies: disk, clock, randomness, and transports to other cores and
@@ -234,7 +234,7 @@ pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeI
         // log.
         cluster.is_joining = false;
     }
-    let mut room = Room::find(disk).await?;
+    let mut room = DiskCapacity::find(disk).await?;
     room.begin_logs(disk, options).await?;
     Ok(NodeImage {
         superblock,

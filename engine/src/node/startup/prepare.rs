@@ -34,7 +34,7 @@ use crate::node::shard::Shard;
 use crate::node::shard::replicate::GroupOwner;
 use crate::node::shard::store::{Leases, Store};
 use crate::node::startup::cluster::Cluster;
-use crate::node::startup::small_volume::{Room, free_bytes};
+use crate::node::startup::small_volume::{DiskCapacity, free_bytes};
 use crate::node::startup::{BootError, CoreEnv, CoreImage, NodeOptions};
 use crate::node::task::yield_now;
 use crate::wal::{Lane, LaneTail};
@@ -155,7 +155,7 @@ fn election<E: Env>(
     let now = outside.clock.now_ns() / 1_000_000;
     let seed = outside.entropy.next_u64();
     let promised = (cluster.term, cluster.vote);
-    let members = cluster.members.taking_part();
+    let members = cluster.members.raft_members();
     Election::new(member, members, timing, promised, now, seed)
 }
 
@@ -168,21 +168,24 @@ async fn lane<E: Env>(
     era: u64,
     identity: Identity,
     tail: Option<LaneTail>,
-    room: Room,
+    room: DiskCapacity,
     options: &NodeOptions,
 ) -> Result<Lane<E::Disk>, BootError> {
     let (disk, dir) = (outside.disk.clone(), WAL_DIR.to_owned());
     let lane = Lane::create(disk, dir, LaneId(core.0), era, identity, tail, options.lane).await?;
-    let missing = options.limits.reserve_whole().saturating_sub(room.kept);
+    let missing = options
+        .limits
+        .reserve_total_bytes()
+        .saturating_sub(room.kept);
     let spare = match lane.stats().ready {
         0 => options.lane.segment_bytes,
         _ => 0,
     };
     let free = free_bytes(&outside.disk, WAL_DIR).await?;
     if room.is_spent || free < missing.saturating_add(spare) {
-        outside.order.set_spending(true);
+        outside.order.set_reserve_released(true);
     }
-    outside.order.set_missing(missing);
+    outside.order.set_reserve_shortfall(missing);
     Ok(lane)
 }
 
@@ -385,9 +388,9 @@ impl<E: Env> Core<E> {
         E::spawn(self.clone().catch_up());
         E::spawn(self.clone().notify_progress());
         E::spawn(self.clone().watch_log());
-        E::spawn(self.clone().remind_members());
+        E::spawn(self.clone().run_retransmit_timer());
         if self.context.core == CoreId(0) {
-            E::spawn(self.clone().keep_election_time());
+            E::spawn(self.clone().run_election_timer());
             E::spawn(self.clone().publish_member());
             E::spawn(self.clone().look_for_members());
             E::spawn(self.clone().run_multi_shard_ops());

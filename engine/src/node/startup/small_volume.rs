@@ -35,7 +35,7 @@ const RESERVE_PARTS: u64 = 8;
 
 /// Capacity available to the node in bytes: free space plus its own files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Room {
+pub(crate) struct DiskCapacity {
     log: u64,
     /// Capacity for pages.
     data: u64,
@@ -47,7 +47,7 @@ pub(crate) struct Room {
     pub is_spent: bool,
 }
 
-impl Room {
+impl DiskCapacity {
     /// Measures the capacity.
     ///
     /// # Errors
@@ -57,7 +57,7 @@ impl Room {
         let data_free = free_bytes(disk, pages::DIR).await?;
         let log_taken = taken(disk, WAL_DIR).await?;
         let data_taken = taken(disk, pages::DIR).await?;
-        let shared = disk.shares_room(WAL_DIR, pages::DIR).await;
+        let shared = disk.same_filesystem(WAL_DIR, pages::DIR).await;
         let shared = shared.map_err(|e| Fault::io(WAL_DIR, "find the file system of", &e))?;
         let kept = reserve::len(disk).await?;
         let (log_taken, data_taken) = match shared {

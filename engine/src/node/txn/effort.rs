@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use crate::env::Disk;
-use crate::error::{Error, check_answer};
+use crate::error::{Error, check_response_size};
 use crate::ids::Revision;
 use crate::limits::{
     CHANGE_KEYS_MAX, CHANGE_PREVIOUS_BYTES, CHANGE_TURN_KEYS, PAGE_BYTES, PAGE_READS_MAX,
@@ -28,14 +28,14 @@ pub enum Stop {
 }
 
 /// Memory budget in bytes for a write without a heavy permit.
-pub const TURN_ROOM: u64 = READ_TURN_BYTES as u64;
+pub const TURN_BUDGET_BYTES: u64 = READ_TURN_BYTES as u64;
 
 /// Loaded pages may exceed the response budget by this factor, because they are shared and backed
 /// by disk.
 const PAGES_FACTOR: u64 = 4;
 
 /// Maximum page bytes that compares load per attempt, and in total without a permit.
-const COMPARED_BYTES: u64 = TURN_ROOM * PAGES_FACTOR;
+const COMPARED_BYTES: u64 = TURN_BUDGET_BYTES * PAGES_FACTOR;
 
 /// Page bytes that compares may load on the first attempt: one round of concurrent reads.
 const COMPARED_FIRST_BYTES: u64 = (PAGE_READS_MAX * PAGE_BYTES) as u64;
@@ -59,7 +59,7 @@ pub struct Effort {
 }
 
 impl Effort {
-    /// `room` is the budget in bytes: the size of the caller's permit, or [`TURN_ROOM`].
+    /// `room` is the budget in bytes: the size of the caller's permit, or [`TURN_BUDGET_BYTES`].
     pub fn new(room: u64) -> Self {
         Self {
             room,
@@ -128,7 +128,7 @@ impl Effort {
 
     /// Remaining key scan budget.
     pub fn keys_left(&self) -> u64 {
-        match self.room > TURN_ROOM {
+        match self.room > TURN_BUDGET_BYTES {
             true => u64::MAX,
             false => CHANGE_TURN_KEYS.saturating_sub(self.looked),
         }
@@ -160,7 +160,7 @@ impl Effort {
             return Err(Stop::Heavy(0));
         }
         self.passed = self.passed.max(keys);
-        check_answer(self.told).map_err(|error| Stop::Refused(usize::MAX, error))?;
+        check_response_size(self.told).map_err(|error| Stop::Refused(usize::MAX, error))?;
         let is_heavy = self.told > self.room || self.missing_bytes > self.room * PAGES_FACTOR;
         match is_heavy {
             true => Err(Stop::Heavy(self.told.max(self.missing_bytes))),
@@ -223,7 +223,7 @@ impl Attempts {
     pub(crate) fn compared(&mut self, effort: &Effort) -> Result<(), Stop> {
         self.is_comparing = !effort.missing.is_empty();
         self.compared_bytes += effort.missing_bytes;
-        match self.compared_bytes > COMPARED_BYTES && effort.room <= TURN_ROOM {
+        match self.compared_bytes > COMPARED_BYTES && effort.room <= TURN_BUDGET_BYTES {
             true => Err(Stop::Heavy(effort.missing_bytes.max(COMPARED_BYTES))),
             false => Ok(()),
         }

@@ -118,10 +118,10 @@ impl<E: Env> Shard<E> {
             purged.map_err(|e| storage(e.to_string()))?;
         }
         let before = lane.next();
-        let mut restated = group.log().restate().await;
+        let mut restated = group.log().rewrite_hard_state().await;
         if restated == Err(WalError::NoSpace) {
             lane.make_room().await;
-            restated = group.log().restate().await;
+            restated = group.log().rewrite_hard_state().await;
         }
         match restated {
             Ok(()) => {}

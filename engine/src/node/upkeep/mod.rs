@@ -3,9 +3,9 @@
 
 pub(crate) mod checkpoint;
 pub mod dump;
-pub(crate) mod lack;
 pub mod reserve;
 pub(crate) mod sealing;
+pub(crate) mod shortage;
 pub(crate) mod space;
 pub(crate) mod state;
 
@@ -45,7 +45,7 @@ impl<E: Env> Shard<E> {
         let store = self.store.borrow();
         let pages = store.pages.stats();
         let index = store.index.stats();
-        self.note_pace(index.staged_bytes);
+        self.update_backpressure(index.staged_bytes);
         // Count staged values and the index as pending writes, and never report zero.
         let empty_bytes = (EMPTY_BYTES / i64::from(self.context.shards)).max(1);
         let staged = (index.staged_bytes + index.stored_bytes) as i64 + empty_bytes;
@@ -84,11 +84,11 @@ impl<E: Env> Shard<E> {
     /// Runs one step of pending work. Returns whether it made progress.
     async fn work(&self) -> Result<bool, PageError> {
         let mut worked = false;
-        self.look_for_room().await?;
+        self.recheck_free_space().await?;
         if self.store.borrow().index.stats().staged_bytes > self.upkeep.seal_bytes.get() {
             worked |= match self.seal_some(self.context.order.settled()).await {
                 Err(error) if error.class() != Class::Fatal => {
-                    self.note_room(false);
+                    self.record_space_check(false);
                     false
                 }
                 sealed => sealed?,
@@ -186,11 +186,11 @@ impl<E: Env> Shard<E> {
     /// that, except while it is released.
     async fn check_rewrite_room(&self, live: u64) -> Result<(), PageError> {
         let order = &self.context.order;
-        let beside = match order.is_spending() {
+        let beside = match order.is_reserve_released() {
             true => order.unwritten().0.max(0) as u64 + WRITE_BYTES as u64,
             false => 0,
         };
-        self.check_room(live + beside).await
+        self.check_free_space(live + beside).await
     }
 
     /// Reseals a file's live records. Returns true if a page is damaged; such pages stay in place
@@ -207,7 +207,7 @@ impl<E: Env> Shard<E> {
                 Err(PageError::Fault(error @ Fault::Corrupt { .. })) => {
                     is_damaged = true;
                     tracing::error!(%error, "a page is damaged and is not rewritten");
-                    pages.page_behind(file, from).await?
+                    pages.next_valid_page(file, from).await?
                 }
                 Err(error) => return Err(error),
             };
@@ -237,7 +237,7 @@ impl<E: Env> Shard<E> {
         let mut store = self.store.borrow_mut();
         for ((_, record), slot) in live.iter().zip(slots) {
             let sealed = Value::Sealed(slot);
-            match store.index.reseat(&record.key, record.revision, sealed) {
+            match store.index.relocate(&record.key, record.revision, sealed) {
                 Some(Value::Sealed(former)) => pages.dead(&former),
                 Some(_) => {}
                 None => pages.dead(&slot),

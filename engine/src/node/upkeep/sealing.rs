@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use crate::env::{Disk, Env};
 use crate::error::Class;
 use crate::format::fault::Fault;
-use crate::format::page::{ROOM_BYTES, Record, record_bytes};
+use crate::format::page::{PAGE_CAPACITY_BYTES, Record, record_bytes};
 use crate::limits::{PAGE_BYTES, STEP_KEYS};
 use crate::mvcc::pages::{self, PageError, Source};
 use crate::mvcc::{Key, PageSlot, Unsealed, Value, Version};
@@ -43,7 +43,7 @@ impl<D: Disk> Source for Staged<'_, D> {
             .unsealed(after, self.upto, |place, key, version| {
                 let record = record(key, version);
                 let more = record_bytes(record.key.len(), record.value.len());
-                if !records.is_empty() && bytes + more > ROOM_BYTES {
+                if !records.is_empty() && bytes + more > PAGE_CAPACITY_BYTES {
                     return ControlFlow::Break(());
                 }
                 bytes += more;
@@ -92,7 +92,8 @@ impl<E: Env> Shard<E> {
         self.store.borrow_mut().index.prune_staged();
         let pages = self.store.borrow().pages.clone();
         let bytes = self.store.borrow().index.stats().staged_bytes;
-        self.check_room(bytes.min(SEAL_STEP_BYTES as u64)).await?;
+        self.check_free_space(bytes.min(SEAL_STEP_BYTES as u64))
+            .await?;
         let mut staged = Staged {
             store: &self.store,
             upto,
@@ -109,9 +110,9 @@ impl<E: Env> Shard<E> {
             return Ok(false);
         }
         self.context.counts.sealed(took_ns);
-        self.note_room(true);
+        self.record_space_check(true);
         for (places, slots) in taken.chunks(STEP_KEYS).zip(slots.chunks(STEP_KEYS)) {
-            self.reseat(places, slots);
+            self.relocate(places, slots);
             yield_now::<E>().await;
         }
         self.account();
@@ -122,7 +123,7 @@ impl<E: Env> Shard<E> {
     ///
     /// # Errors
     /// There is no space for `bytes` of values.
-    pub(crate) async fn check_room(&self, bytes: u64) -> Result<(), PageError> {
+    pub(crate) async fn check_free_space(&self, bytes: u64) -> Result<(), PageError> {
         let free = self.disk.free_bytes(pages::DIR).await;
         let free = free.map_err(|e| Fault::io(pages::DIR, "find the free space of", &e))?;
         if free < bytes + bytes / 8 + PAGE_BYTES as u64 {
@@ -136,27 +137,29 @@ impl<E: Env> Shard<E> {
 
     /// Records whether the disk has space for pages. A shortage loses no data: staged values stay
     /// in memory and in the log.
-    pub(crate) fn note_room(&self, has_room: bool) {
+    pub(crate) fn record_space_check(&self, has_room: bool) {
         // Ignore shortages while the reserve is released for a checkpoint's exclusive use, except
         // during replay, when no checkpoint runs.
         let order = &self.context.order;
-        if !has_room && order.is_spending() && order.is_ready() {
+        if !has_room && order.is_reserve_released() && order.is_ready() {
             return;
         }
-        let noted = self.context.note_room(&self.upkeep.lack, has_room, "pages");
+        let noted = self
+            .context
+            .record_space_check(&self.upkeep.lack, has_room, "pages");
         if noted.is_some() {
             self.account();
         }
     }
 
     /// Rechecks the free space for pages after the disk was full.
-    pub(crate) async fn look_for_room(&self) -> Result<(), PageError> {
-        if !self.upkeep.lack.is_full() || self.context.order.is_spending() {
+    pub(crate) async fn recheck_free_space(&self) -> Result<(), PageError> {
+        if !self.upkeep.lack.is_full() || self.context.order.is_reserve_released() {
             return Ok(());
         }
         let usual = self.upkeep.seal_bytes.get().min(SEAL_STEP_BYTES as u64);
-        match self.check_room(usual).await {
-            Ok(()) => self.note_room(true),
+        match self.check_free_space(usual).await {
+            Ok(()) => self.record_space_check(true),
             Err(error) if error.class() == Class::Fatal => return Err(error),
             Err(_) => {}
         }
@@ -164,10 +167,10 @@ impl<E: Env> Shard<E> {
     }
 
     /// Points newly sealed versions at their page slots.
-    fn reseat(&self, places: &[Unsealed], slots: &[PageSlot]) {
+    fn relocate(&self, places: &[Unsealed], slots: &[PageSlot]) {
         let mut store = self.store.borrow_mut();
         for (place, slot) in places.iter().zip(slots) {
-            if !store.index.reseat_unsealed(*place, *slot) {
+            if !store.index.mark_sealed(*place, *slot) {
                 store.pages.dead(slot);
             }
         }

@@ -9,21 +9,22 @@ use crate::node::message::DefragmentShard;
 use crate::node::upkeep::state::Found;
 
 /// Delay between checkpoints on a full disk, as a multiple of the last one's duration.
-const REST_TIMES: u64 = 4;
+const BACKOFF_FACTOR: u64 = 4;
 
 /// Delay after a failed checkpoint.
-const REST_FAILED_NS: u64 = 5_000_000_000;
+const FAILURE_BACKOFF_NS: u64 = 5_000_000_000;
 
 impl<E: Env> Core<E> {
     /// Periodic per-core check. Retries work that ran out of space and reports whether the log can
     /// grow.
-    pub(crate) fn look_at_space(&self) {
+    pub(crate) fn poll_disk_space(&self) {
         let (order, space) = (&self.context.order, &self.space);
         if let Some(lane) = &self.lane {
             let is_starved = lane.is_starved();
             let what = "a segment of the log";
-            self.context.note_room(&space.log_lack, !is_starved, what);
-            if is_starved && !order.is_spending() {
+            self.context
+                .record_space_check(&space.log_lack, !is_starved, what);
+            if is_starved && !order.is_reserve_released() {
                 lane.retry_space();
             }
         }
@@ -31,10 +32,10 @@ impl<E: Env> Core<E> {
             // Also wake a shard under backpressure: its staged data may have settled, and nothing
             // else signals that.
             let upkeep = &shard.upkeep;
-            if upkeep.lack.is_noticed() || upkeep.holds_back() {
+            if upkeep.lack.is_noticed() || upkeep.has_backpressure() {
                 upkeep.wake();
             }
-            if shard.upkeep.holds_back() || order.is_full() {
+            if shard.upkeep.has_backpressure() || order.is_full() {
                 shard.account();
             }
         }
@@ -64,22 +65,24 @@ impl<E: Env> Core<E> {
     pub(crate) fn note_tried(&self, began_ns: u64, made: &Result<(), Error>) {
         let now = self.context.clock.now_ns();
         let rest = match made {
-            Ok(()) => REST_TIMES * now.saturating_sub(began_ns),
-            Err(_) => REST_FAILED_NS,
+            Ok(()) => BACKOFF_FACTOR * now.saturating_sub(began_ns),
+            Err(_) => FAILURE_BACKOFF_NS,
         };
         self.space.rests_until_ns.set(now + rest);
         self.space.tried.set(made.is_ok().then(|| self.found()));
     }
 
     /// Releases the disk reserve. The caller must hold the checkpoint lock.
-    pub(crate) async fn spend_reserve(&self) -> Result<(), Error> {
-        self.context.order.set_spending(true);
-        self.context.order.set_missing(self.limits.reserve_whole());
+    pub(crate) async fn release_reserve(&self) -> Result<(), Error> {
+        self.context.order.set_reserve_released(true);
+        self.context
+            .order
+            .set_reserve_shortfall(self.limits.reserve_total_bytes());
         Ok(self.space.reserve.spend().await?)
     }
 
     /// Refills the disk reserve as far as space allows. The caller must hold the checkpoint lock.
-    pub(crate) async fn hold_reserve(&self) {
+    pub(crate) async fn refill_reserve(&self) {
         let order = &self.context.order;
         let unwritten = order.unwritten().0.max(0) as u64;
         // Keep a minimum, because staged data may be written between two checks.
@@ -92,16 +95,16 @@ impl<E: Env> Core<E> {
                     tracing::warn!(%fault, "no space can be kept back for a full disk");
                 }
                 // The disk may still have space, so do not reject writes.
-                order.set_spending(false);
-                return order.set_missing(wanted);
+                order.set_reserve_released(false);
+                return order.set_reserve_shortfall(wanted);
             }
         };
         self.space.is_faulty.set(false);
-        order.set_missing(missing);
-        order.set_spending(false);
+        order.set_reserve_shortfall(missing);
+        order.set_reserve_released(false);
         let what = "the space kept back for checkpoints";
         let lack = &self.space.reserve_lack;
-        self.context.note_room(lack, missing == 0, what);
+        self.context.record_space_check(lack, missing == 0, what);
     }
 
     /// Rewrites fragmented pages and frees the space. On a full disk it uses the reserve, one shard
@@ -130,7 +133,7 @@ impl<E: Env> Core<E> {
 
     async fn rewrite_in_reserve(&self) -> Result<(), Error> {
         let _only = self.checkpoints.lock().await;
-        self.spend_reserve().await?;
+        self.release_reserve().await?;
         let mut all = Ok(());
         for shard in self.all_shards() {
             all = all.and(self.ask(shard, DefragmentShard).await);

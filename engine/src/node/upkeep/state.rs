@@ -12,8 +12,8 @@ use crate::env::signal::Notify;
 use crate::error::Error;
 use crate::group::types::LogId;
 use crate::mvcc::dump::DumpWalk;
-use crate::node::upkeep::lack::Lack;
 use crate::node::upkeep::reserve::Reserve;
+use crate::node::upkeep::shortage::SpaceShortage;
 use crate::wal::Lsn;
 
 /// Dumps that are open on one shard, by their ids.
@@ -55,7 +55,7 @@ pub struct Upkeep {
     /// Apply the next batch regardless of the staged size.
     pub(crate) takes_one: Cell<bool>,
     /// Shortage of space for pages.
-    pub(crate) lack: Lack,
+    pub(crate) lack: SpaceShortage,
     pub(crate) failed: RefCell<Option<Error>>,
 }
 
@@ -137,11 +137,11 @@ pub(crate) struct Space<D: Disk> {
     /// Used on core 0 only.
     pub(crate) reserve: Reserve<D>,
     /// Shortage of space for the reserve.
-    pub(crate) reserve_lack: Lack,
+    pub(crate) reserve_lack: SpaceShortage,
     /// The last attempt to allocate the reserve hit a disk error.
     pub(crate) is_faulty: Cell<bool>,
     /// Shortage of space for a log segment.
-    pub(crate) log_lack: Lack,
+    pub(crate) log_lack: SpaceShortage,
     /// The state after the last checkpoint on a full disk.
     pub(crate) tried: Cell<Option<Found>>,
     pub(crate) rests_until_ns: Cell<u64>,
@@ -155,9 +155,9 @@ impl<D: Disk> Space<D> {
     pub fn new(disk: D) -> Self {
         Self {
             reserve: Reserve::new(disk),
-            reserve_lack: Lack::default(),
+            reserve_lack: SpaceShortage::default(),
             is_faulty: Cell::new(false),
-            log_lack: Lack::default(),
+            log_lack: SpaceShortage::default(),
             tried: Cell::new(None),
             rests_until_ns: Cell::new(0),
             is_yielding: Cell::new(false),

@@ -32,9 +32,9 @@ pub struct Watching {
 }
 
 /// Guard that keeps the event feed open while a watcher is being created.
-pub struct Coming<'a>(&'a Watching);
+pub struct PendingWatcher<'a>(&'a Watching);
 
-impl Drop for Coming<'_> {
+impl Drop for PendingWatcher<'_> {
     fn drop(&mut self) {
         self.0.coming.set(self.0.coming.get() - 1);
     }
@@ -71,9 +71,9 @@ impl Watching {
     }
 
     /// Keeps the event feed open until the returned guard is dropped.
-    pub fn coming(&self) -> Coming<'_> {
+    pub fn coming(&self) -> PendingWatcher<'_> {
         self.coming.set(self.coming.get() + 1);
-        Coming(self)
+        PendingWatcher(self)
     }
 
     /// Stops delivery if there are no watchers. Returns whether it did.

@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::event::Event;
 use crate::keys::KeyRange;
 use crate::node::core::Core;
-use crate::node::message::{History, SeeInterest};
+use crate::node::message::{History, InterestBarrier};
 use crate::node::order::Interest;
 use crate::node::route::shard_of;
 use crate::node::task::yield_now;
@@ -37,7 +37,7 @@ impl<E: Env> Core<E> {
             .order
             .set_interest(self.context.core, wanted.max(self.context.interest()));
         // Barrier: once a core replies, it sends events for everything it evaluates.
-        self.ask_cores(|| SeeInterest).await?;
+        self.ask_cores(|| InterestBarrier).await?;
         if !self.context.watching.is_open() {
             // Changes evaluated before the barrier may have no events. Wait for them to settle.
             while self.context.order.settled() < self.context.order.last() {
@@ -77,7 +77,7 @@ impl<E: Env> Core<E> {
             Ok((events, through)) => {
                 self.context
                     .watching
-                    .with(|hub| hub.caught(id, events, through));
+                    .with(|hub| hub.complete_job(id, events, through));
             }
             Err(error @ (Error::Damaged(_) | Error::Storage(_))) => {
                 tracing::error!(%error, "the history of a watcher cannot be read");

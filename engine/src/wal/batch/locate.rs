@@ -8,7 +8,7 @@ use crate::format::segment::HEADER_BYTES;
 use crate::wal::{FrameLocation, WalError};
 
 /// Where a frame can currently be read from.
-pub(in crate::wal) enum Whereabouts<F> {
+pub(in crate::wal) enum FrameSource<F> {
     Memory(bytes::Bytes),
     Disk { seed: u32, file: Option<F> },
     InFlight,
@@ -34,7 +34,7 @@ impl<F: DiskFile> Chunk<F> {
 }
 
 impl<F: DiskFile> State<F> {
-    pub(in crate::wal) fn locate(&self, place: FrameLocation) -> Result<Whereabouts<F>, WalError> {
+    pub(in crate::wal) fn locate(&self, place: FrameLocation) -> Result<FrameSource<F>, WalError> {
         let found = self
             .segments
             .iter()
@@ -51,7 +51,7 @@ impl<F: DiskFile> State<F> {
             return Err(missing);
         };
         if (place.segment, at) < self.durable_end {
-            return Ok(Whereabouts::Disk {
+            return Ok(FrameSource::Disk {
                 seed: segment.seed,
                 file: segment.file.clone(),
             });
@@ -67,7 +67,7 @@ impl<F: DiskFile> State<F> {
                     return Err(missing);
                 }
                 let payload = sector::copy_out(chunk.buf.as_ref(), from, len);
-                return Ok(Whereabouts::Memory(payload.into()));
+                return Ok(FrameSource::Memory(payload.into()));
             }
         }
         let appended = self
@@ -75,7 +75,7 @@ impl<F: DiskFile> State<F> {
             .back()
             .map_or((0, 0), |last| (last.number, self.cursor));
         match (place.segment, at) < appended {
-            true => Ok(Whereabouts::InFlight),
+            true => Ok(FrameSource::InFlight),
             false => Err(missing),
         }
     }

@@ -87,7 +87,7 @@ fn the_former_state_comes_live_if_known_and_else_from_history() {
     assert!(job.prev_kv);
     assert_eq!((job.from, job.through), (4, 6));
     let (events, through) = world.read(&job, 2);
-    world.hub.caught(job.id, events, through);
+    world.hub.complete_job(job.id, events, through);
     // A put that creates its key has no previous value, so the recent event is sufficient.
     assert_eq!(
         world.said(stream),

@@ -18,7 +18,7 @@ fn history_comes_with_the_stores_revision_and_then_live() {
     assert_eq!((job.from, job.through, &job.range), (3, 5, &one("a")));
     world.put("a", "during");
     let (events, through) = world.read(&job, 2);
-    world.hub.caught(job.id, events, through);
+    world.hub.complete_job(job.id, events, through);
     world.serve();
     world.put("a", "after");
     let expected = [
@@ -80,7 +80,7 @@ fn watchers_that_wait_for_the_same_share_a_read() {
     assert!(job.prev_kv);
     assert_eq!(job.filters, Filters::default());
     let (events, through) = world.read(&job, 100);
-    world.hub.caught(job.id, events, through);
+    world.hub.complete_job(job.id, events, through);
     let job = world.next_job().unwrap();
     assert_eq!(job.from, 4);
     world.hub.failed(job.id);

@@ -177,7 +177,7 @@ fn issue_22264_a_watcher_far_behind_holds_up_nobody() {
             "delivery goes on while history is read"
         );
         let (events, through) = world.read(&job, job.revisions_max as i64);
-        world.hub.caught(job.id, events, through);
+        world.hub.complete_job(job.id, events, through);
         steps += 1;
     }
     assert_eq!(steps, 5, "and the reader gets there");
@@ -208,7 +208,7 @@ fn issue_22294_compacted_watchers_are_told_however_many_are_behind() {
         below
     );
     assert_eq!(said.len(), below);
-    world.hub.caught(job.id, Vec::new(), 11);
+    world.hub.complete_job(job.id, Vec::new(), 11);
     world.serve();
     let rest = world.said(stream);
     assert_eq!(rest.len(), 2000 - below, "the others get their events");

@@ -271,7 +271,7 @@ impl Model {
             return;
         }
         let (events, through) = self.world.read(&job, self.random.random_range(1..30));
-        self.world.hub.caught(job.id, events, through);
+        self.world.hub.complete_job(job.id, events, through);
     }
 
     fn compact(&mut self) {

@@ -74,7 +74,7 @@ fn closing_a_stream_frees_everything() {
     let again = world.hub.open(0, 0);
     world.create(again, &from(one("a"), 0));
     let (events, through) = world.read(&job, 10);
-    world.hub.caught(job.id, events, through);
+    world.hub.complete_job(job.id, events, through);
     assert!(!world.hub.wants(b"b"));
     assert_eq!(
         world.said(again),

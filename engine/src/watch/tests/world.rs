@@ -160,7 +160,7 @@ impl World {
     pub fn serve(&mut self) {
         while let Some(job) = self.next_job() {
             let (events, through) = self.read(&job, i64::MAX / 2);
-            self.hub.caught(job.id, events, through);
+            self.hub.complete_job(job.id, events, through);
         }
     }
 

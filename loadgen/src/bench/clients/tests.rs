@@ -15,16 +15,16 @@ struct Line {
 }
 
 /// Fake operations that block until `answers` is set. Every `fails_every`-th one fails.
-struct Paper {
+struct FakeSource {
     answers: Cell<bool>,
     fails_every: u64,
     told: Notify,
     made: Cell<u64>,
 }
 
-struct One(Rc<Paper>);
+struct One(Rc<FakeSource>);
 
-impl Source for Paper {
+impl Source for FakeSource {
     type Client = One;
 
     fn client(self: &Rc<Self>, _: &Rc<Slot>, _: u64) -> One {
@@ -49,12 +49,12 @@ impl Caller for One {
 
 const LENGTH: Duration = Duration::from_millis(100);
 
-async fn clients(answers: bool, fails_every: u64) -> Rc<Clients<Paper>> {
+async fn clients(answers: bool, fails_every: u64) -> Rc<Clients<FakeSource>> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = listener.local_addr().unwrap().to_string();
     let line = Line::parse_from(["test", "--endpoints", &endpoint]);
     let slot = Slot::open(&Rc::new(line.options), 0).await.unwrap();
-    let paper = Rc::new(Paper {
+    let paper = Rc::new(FakeSource {
         answers: Cell::new(answers),
         fails_every,
         told: Notify::new(),
@@ -66,10 +66,10 @@ async fn clients(answers: bool, fails_every: u64) -> Rc<Clients<Paper>> {
 
 /// Runs `schedule` for `LENGTH`. The measurement window and the schedule share one start time, so
 /// every operation counts even on a slow machine.
-async fn follow(clients: &Rc<Clients<Paper>>, schedule: &Schedule, most: usize) -> Driven {
+async fn follow(clients: &Rc<Clients<FakeSource>>, schedule: &Schedule, most: usize) -> Driven {
     let from = Instant::now();
     clients.record.begin(from, LENGTH, schedule);
-    let driven = clients.follow(schedule, from, LENGTH, Some(most), Stop::deaf());
+    let driven = clients.follow(schedule, from, LENGTH, Some(most), Stop::without_signals());
     driven.await.unwrap()
 }
 
@@ -84,7 +84,7 @@ async fn all_that_is_due_is_made_and_failures_are_counted_by_their_code() {
         let full = (10, "full".to_owned());
         assert_eq!(clients.record.errors.borrow()["RESOURCE_EXHAUSTED"], full);
         assert_eq!(clients.record.lateness.borrow().len(), 100);
-        assert_eq!(clients.on_their_way(), 0);
+        assert_eq!(clients.outstanding(), 0);
     };
     LocalSet::new().run_until(test).await;
 }
@@ -116,7 +116,7 @@ async fn clients_that_have_their_answer_make_the_next_operation() {
         assert_eq!(clients.count(), 100, "each waits for an answer");
         clients.source.answers.set(true);
         clients.source.told.notify_waiters();
-        while clients.on_their_way() > 0 {
+        while clients.outstanding() > 0 {
             tokio::task::yield_now().await;
         }
         follow(&clients, &schedule, 1000).await;

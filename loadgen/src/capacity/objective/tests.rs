@@ -3,8 +3,8 @@
 
 use super::*;
 
-fn held(latencies: &[u64], failed: u64) -> Held {
-    let mut held = Held::new(100.0);
+fn held(latencies: &[u64], failed: u64) -> Trial {
+    let mut held = Trial::new(100.0);
     for ms in latencies {
         held.latencies.record(ms * 1_000_000).unwrap();
     }

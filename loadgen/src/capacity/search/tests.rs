@@ -5,7 +5,7 @@ use super::*;
 
 /// A fake server with 1 ms latency up to a rate limit and 1 s above it. Short and long runs have
 /// separate limits.
-struct Made {
+struct FakeServer {
     short: f64,
     long: f64,
     /// Attempts during which the generator lags.
@@ -13,10 +13,10 @@ struct Made {
     tried: Vec<f64>,
 }
 
-impl Load for Made {
-    async fn hold(&mut self, rate: f64, span: Duration) -> Result<Held, String> {
+impl Load for FakeServer {
+    async fn hold(&mut self, rate: f64, span: Duration) -> Result<Trial, String> {
         self.tried.push(rate);
-        let mut held = Held::new(rate);
+        let mut held = Trial::new(rate);
         let limit = if span > Duration::from_secs(10) {
             self.long
         } else {
@@ -45,8 +45,8 @@ fn searched(short: f64, long: f64) -> (f64, Vec<f64>) {
     (found.rate(), tried)
 }
 
-fn searched_late(short: f64, long: f64, late: std::ops::Range<usize>) -> (Searched, Vec<f64>) {
-    let mut load = Made {
+fn searched_late(short: f64, long: f64, late: std::ops::Range<usize>) -> (SearchResult, Vec<f64>) {
+    let mut load = FakeServer {
         short,
         long,
         late,
@@ -87,7 +87,7 @@ fn no_rate_is_tried_above_the_most_and_none_may_be_found() {
 fn what_was_cut_short_proves_nothing() {
     let objective = Objective::parse("p99<10ms").unwrap();
     for cut_in in 1..20 {
-        let mut load = Made {
+        let mut load = FakeServer {
             short: 1000.0,
             long: 1000.0,
             late: 0..0,
@@ -115,10 +115,10 @@ fn what_was_cut_short_proves_nothing() {
 fn a_rate_at_which_this_program_was_late_is_tried_again() {
     let (found, tried) = searched_late(1000.0, 1000.0, 1..2);
     assert_eq!(tried[..4], [100.0, 200.0, 200.0, 400.0]);
-    assert!(found.rate() > 900.0 && !found.is_own_limit());
+    assert!(found.rate() > 900.0 && !found.is_client_bound());
     // If the retry lags too, the result is flagged as limited by the generator.
     let (found, tried) = searched_late(1e9, 1e9, 2..4);
     assert_eq!(tried[..4], [100.0, 200.0, 400.0, 400.0]);
     assert!(found.rate() < 400.0);
-    assert!(found.is_own_limit());
+    assert!(found.is_client_bound());
 }

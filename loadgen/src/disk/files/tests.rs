@@ -10,7 +10,9 @@ use crate::progress::Stop;
 fn a_file_is_written_in_full_and_goes_with_its_directory() {
     let dir = tempfile::tempdir().unwrap();
     let work = WorkDir::below(dir.path()).unwrap();
-    let path = work.written("one", 2 << 20, Stop::deaf()).unwrap();
+    let path = work
+        .written("one", 2 << 20, Stop::without_signals())
+        .unwrap();
     let bytes = std::fs::read(path).unwrap();
     assert_eq!(bytes.len(), 2 << 20);
     assert!(
@@ -26,7 +28,7 @@ fn a_file_is_written_in_full_and_goes_with_its_directory() {
 fn a_run_that_is_told_to_end_does_not_write_its_files_first() {
     let dir = tempfile::tempdir().unwrap();
     let work = WorkDir::below(dir.path()).unwrap();
-    let stop = Stop::deaf();
+    let stop = Stop::without_signals();
     stop.set();
     let error = work.written("one", 1 << 30, stop).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::Interrupted);

@@ -1,7 +1,7 @@
 //! Tests of the findings for sound and unsafe disks.
 #![allow(clippy::unwrap_used)]
 
-use super::{Gravity, find};
+use super::{Severity, find};
 use crate::disk::case::{Case, Pattern};
 use crate::disk::judged::Judged;
 use crate::disk::results::Results;
@@ -10,7 +10,7 @@ use crate::disk::verdict::Class;
 use crate::disk::world;
 use crate::machine::device::Kind;
 
-fn names(results: &Results) -> Vec<(&'static str, Gravity)> {
+fn names(results: &Results) -> Vec<(&'static str, Severity)> {
     let found = find(results, &Stalls::default());
     found
         .into_iter()
@@ -30,7 +30,7 @@ fn an_honest_disk_raises_no_suspicion() {
 fn a_platter_that_syncs_within_a_fraction_of_a_turn_is_suspected() {
     let mut results = world::disk(Kind::Scsi, 150, 400);
     results.device.rotational = Some(true);
-    assert_eq!(names(&results), [("too-fast", Gravity::Warning)]);
+    assert_eq!(names(&results), [("too-fast", Severity::Warning)]);
     // A virtual device's `rotational` flag is ignored.
     let mut results = world::disk(Kind::Virtio, 150, 400);
     results.device.rotational = Some(true);
@@ -47,10 +47,10 @@ fn a_sync_that_does_nothing_makes_the_disk_unfit_however_fast_it_is() {
     );
     let found = names(&results);
     assert!(
-        found.contains(&("sync-does-nothing", Gravity::Unfit)),
+        found.contains(&("sync-does-nothing", Severity::Unfit)),
         "{found:?}"
     );
-    assert!(found.contains(&("too-fast", Gravity::Unfit)), "{found:?}");
+    assert!(found.contains(&("too-fast", Severity::Unfit)), "{found:?}");
     assert_eq!(Judged::new(results).class(), Some(Class::Unfit));
 }
 
@@ -66,8 +66,8 @@ fn a_flush_that_costs_nothing_is_suspected_where_there_is_a_cache_to_flush() {
     results.device.write_cache = Some("write back".into());
     results.device.fua = Some(false);
     let expected = [
-        ("sync-costs-nothing", Gravity::Warning),
-        ("cache-without-fua", Gravity::Note),
+        ("sync-costs-nothing", Severity::Warning),
+        ("cache-without-fua", Severity::Note),
     ];
     assert_eq!(names(&results), expected);
 }
@@ -75,10 +75,10 @@ fn a_flush_that_costs_nothing_is_suspected_where_there_is_a_cache_to_flush() {
 #[test]
 fn memory_and_mounts_without_barriers_are_unfit() {
     let results = world::disk(Kind::Memory, 60, 200);
-    assert_eq!(names(&results), [("in-memory", Gravity::Unfit)]);
+    assert_eq!(names(&results), [("in-memory", Severity::Unfit)]);
     let mut results = world::disk(Kind::Nvme, 60, 200);
     results.device.mount_options = Some("rw,nobarrier".into());
-    assert_eq!(names(&results), [("no-barriers", Gravity::Unfit)]);
+    assert_eq!(names(&results), [("no-barriers", Severity::Unfit)]);
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn quick_writes_of_which_few_get_done_are_a_throttle() {
         Case::new(Pattern::DirectDsync),
         &slice.repeat(20),
     );
-    assert_eq!(names(&results), [("bursts", Gravity::Warning)]);
+    assert_eq!(names(&results), [("bursts", Severity::Warning)]);
 }
 
 #[test]
@@ -105,5 +105,5 @@ fn a_busy_machine_is_said_to_be_one() {
     for measured in &mut results.measurements {
         measured.recorder.waited = Some((second / 5, second));
     }
-    assert_eq!(names(&results), [("busy-processors", Gravity::Warning)]);
+    assert_eq!(names(&results), [("busy-processors", Severity::Warning)]);
 }

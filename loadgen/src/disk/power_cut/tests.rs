@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::{io, thread};
 
 use super::record::*;
-use super::wire::{Observer, Told, ask_latest};
+use super::wire::{Observer, ObserverClient, ask_latest};
 use super::*;
 
 /// A simulated disk with a volatile write cache.
 #[derive(Default)]
-struct Played {
+struct SimulatedDisk {
     durable: BTreeMap<u64, Vec<u8>>,
     cache: BTreeMap<u64, Vec<u8>>,
     /// From this sync on, syncs return success without flushing.
@@ -21,7 +21,7 @@ struct Played {
     fails_at: Option<u64>,
 }
 
-impl Played {
+impl SimulatedDisk {
     /// Cuts the power. Only the first sector of the in-flight write `torn` persists.
     fn cut(&mut self, torn: Option<(u64, Vec<u8>)>) {
         self.cache.clear();
@@ -35,7 +35,7 @@ impl Played {
     }
 }
 
-impl Medium for Played {
+impl Medium for SimulatedDisk {
     fn write(&mut self, offset: u64, record: &[u8]) -> io::Result<()> {
         self.cache.insert(offset, record.to_vec());
         Ok(())
@@ -78,7 +78,7 @@ impl Promise for Heard {
 const RUN: RunId = RunId(7);
 
 /// Writes `records` records, cuts the power during the next write, and verifies.
-fn cut_after(records: u64, mut disk: Played) -> Lost {
+fn cut_after(records: u64, mut disk: SimulatedDisk) -> Lost {
     let mut heard = Heard::default();
     promise_all(RUN, &mut disk, Some(records), &mut heard, || false).unwrap();
     assert_eq!(heard.0, records);
@@ -91,7 +91,7 @@ fn cut_after(records: u64, mut disk: Played) -> Lost {
 #[test]
 fn an_honest_disk_keeps_every_promise_also_when_the_ring_went_round() {
     for records in [1, 1000, SLOTS - 1, SLOTS + 77] {
-        let lost = cut_after(records, Played::default());
+        let lost = cut_after(records, SimulatedDisk::default());
         assert!(
             lost.numbers.is_empty(),
             "after {records}: {:?}",
@@ -110,9 +110,9 @@ fn a_disk_that_lies_about_syncs_is_found_out() {
     let lies_from = Some(501);
     let lost = cut_after(
         1000,
-        Played {
+        SimulatedDisk {
             lies_from,
-            ..Played::default()
+            ..SimulatedDisk::default()
         },
     );
     assert_eq!(lost.numbers, (501..=1000).collect::<Vec<_>>());
@@ -122,9 +122,9 @@ fn a_disk_that_lies_about_syncs_is_found_out() {
     let lies_from = Some(1000);
     let lost = cut_after(
         1000,
-        Played {
+        SimulatedDisk {
             lies_from,
-            ..Played::default()
+            ..SimulatedDisk::default()
         },
     );
     assert_eq!(lost.numbers, [1000]);
@@ -133,9 +133,9 @@ fn a_disk_that_lies_about_syncs_is_found_out() {
 #[test]
 fn nothing_is_promised_before_its_sync_has_returned() {
     let fails_at = Some(10);
-    let mut disk = Played {
+    let mut disk = SimulatedDisk {
         fails_at,
-        ..Played::default()
+        ..SimulatedDisk::default()
     };
     let mut heard = Heard::default();
     promise_all(RUN, &mut disk, Some(20), &mut heard, || false).unwrap_err();
@@ -144,7 +144,7 @@ fn nothing_is_promised_before_its_sync_has_returned() {
 
 #[test]
 fn a_record_of_an_earlier_run_or_slot_is_not_taken_for_the_promised_one() {
-    let mut disk = Played::default();
+    let mut disk = SimulatedDisk::default();
     promise_all(RunId(6), &mut disk, Some(10), &mut Heard::default(), || {
         false
     })
@@ -170,12 +170,12 @@ fn the_observer_knows_what_was_promised_over_the_wire() {
     thread::scope(|scope| {
         let served = scope.spawn(|| observer.serve(|| over.load(Ordering::Relaxed)));
         let begin = |run, place| {
-            let mut told = Told::connect(address).unwrap();
+            let mut told = ObserverClient::connect(address).unwrap();
             told.begin(run, place).unwrap();
             told
         };
         let mut told = begin(RUN, "a");
-        let mut disk = Played::default();
+        let mut disk = SimulatedDisk::default();
         promise_all(RUN, &mut disk, Some(30), &mut told, || false).unwrap();
         // A later run on another disk.
         drop(begin(RunId(8), "b"));

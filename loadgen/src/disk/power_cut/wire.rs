@@ -35,7 +35,7 @@ impl Lines {
 
     /// Reads a line into `line`, or returns `None` at EOF. After a timeout the partial line stays
     /// in `line` and the next call continues it.
-    pub(super) fn hear(&mut self, line: &mut String) -> io::Result<Option<()>> {
+    pub(super) fn read_message(&mut self, line: &mut String) -> io::Result<Option<()>> {
         let room = LINE_BYTES.saturating_sub(line.len() as u64);
         let mut limited = io::Read::take(&mut self.reader, room);
         match limited.read_line(line)? {
@@ -52,15 +52,15 @@ impl Lines {
 }
 
 /// The writer's connection to the observer.
-pub(super) struct Told {
+pub(super) struct ObserverClient {
     lines: Lines,
     address: SocketAddr,
 }
 
-impl Told {
-    pub(super) fn connect(address: SocketAddr) -> io::Result<Told> {
+impl ObserverClient {
+    pub(super) fn connect(address: SocketAddr) -> io::Result<ObserverClient> {
         let lines = connect(address)?;
-        Ok(Told { lines, address })
+        Ok(ObserverClient { lines, address })
     }
 
     /// Announces a new run in the directory identified by [`super::record::place`].
@@ -81,7 +81,7 @@ impl Told {
         };
         self.lines.say(line).map_err(lost)?;
         let mut answer = String::new();
-        match self.lines.hear(&mut answer).map_err(lost)? {
+        match self.lines.read_message(&mut answer).map_err(lost)? {
             Some(()) if answer == "ok" => Ok(()),
             Some(()) => Err(lost(io::Error::other(format!("said {answer:?} for ok")))),
             None => Err(lost(io::ErrorKind::UnexpectedEof.into())),
@@ -89,7 +89,7 @@ impl Told {
     }
 }
 
-impl Promise for Told {
+impl Promise for ObserverClient {
     fn promise(&mut self, number: u64) -> io::Result<()> {
         self.exchange(&format!("promised {number}"))
     }
@@ -112,7 +112,7 @@ pub(super) fn ask_latest(address: SocketAddr, place: &str) -> io::Result<(RunId,
     let mut lines = connect(address)?;
     lines.say(&format!("latest {place}"))?;
     let mut answer = String::new();
-    lines.hear(&mut answer)?;
+    lines.read_message(&mut answer)?;
     let mut words = answer.split(' ');
     let parsed = match (words.next(), words.next(), words.next()) {
         (Some("promised"), Some(run), Some(number)) => run.parse().ok().zip(number.parse().ok()),
@@ -206,7 +206,7 @@ impl Observer {
         let (mut line, mut run) = (String::new(), None);
         let mut is_new = false;
         while !is_over() {
-            match lines.hear(&mut line) {
+            match lines.read_message(&mut line) {
                 Ok(Some(())) => {
                     let answer = self.answer(&line, &mut run);
                     lines.say(&answer)?;

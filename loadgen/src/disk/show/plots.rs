@@ -112,7 +112,7 @@ pub(super) fn over_time(disks: &[Judged]) -> Plot {
 }
 
 /// Marks the period after burst credits or the fast cache were exhausted.
-fn ran_dry(long: &Exhaustion) -> Option<(f64, f64, String)> {
+fn exhaustion_mark(long: &Exhaustion) -> Option<(f64, f64, String)> {
     let fell = format!("{} slowed down", long.what);
     Some((long.fell_at?, long.seconds, fell))
 }
@@ -130,6 +130,6 @@ pub(super) fn exhaustion(disk: &Judged) -> Option<Plot> {
         label: "writes a second".to_owned(),
         log: true,
         series: series.collect(),
-        marks: long.iter().filter_map(ran_dry).collect(),
+        marks: long.iter().filter_map(exhaustion_mark).collect(),
     })
 }

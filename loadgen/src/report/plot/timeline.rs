@@ -135,7 +135,7 @@ impl Timeline<'_> {
         let mut commands = String::new();
         // An invalid point leaves a gap in the line.
         for run in points.split(|&point| !self.is_drawable(point)) {
-            for (n, (x, y)) in thinned(run, columns).into_iter().enumerate() {
+            for (n, (x, y)) in downsampled(run, columns).into_iter().enumerate() {
                 let (x, y) = at(x, y);
                 let command = if n == 0 { 'M' } else { 'L' };
                 let _ = write!(commands, "{command}{x:.1},{y:.1} ");
@@ -206,7 +206,7 @@ impl Timeline<'_> {
 }
 
 /// Downsamples time-ordered points to the minimum and maximum of each column, preserving peaks.
-fn thinned(points: &[(f64, f64)], columns: usize) -> Vec<(f64, f64)> {
+fn downsampled(points: &[(f64, f64)], columns: usize) -> Vec<(f64, f64)> {
     let (Some(first), Some(last)) = (points.first(), points.last()) else {
         return Vec::new();
     };

@@ -5,8 +5,8 @@ use std::future::{pending, ready};
 
 use super::*;
 
-fn patience() -> Patience<tokio::time::Sleep, impl Fn() -> tokio::time::Sleep> {
-    Patience::new(|| tokio::time::sleep(STALL))
+fn patience() -> StallTimeout<tokio::time::Sleep, impl Fn() -> tokio::time::Sleep> {
+    StallTimeout::new(|| tokio::time::sleep(STALL))
 }
 
 #[test]

@@ -39,23 +39,23 @@ pub struct Call {
     h2: Connection<()>,
     id: u32,
     is_last: bool,
-    heard: Heard,
+    heard: ResponseState,
 }
 
-struct Heard {
+struct ResponseState {
     decoder: Decoder,
     messages: VecDeque<Bytes>,
     owed: usize,
     end: Option<Result<(), Status>>,
 }
 
-impl Heard {
+impl ResponseState {
     fn finish(&mut self, result: Result<(), Status>) {
         self.end.get_or_insert(result);
     }
 }
 
-impl Handler for Heard {
+impl Handler for ResponseState {
     type Stream = ();
 
     fn opened(&mut self, _: u32, _: Fields<'_>, _: bool) -> Result<(), H2Code> {
@@ -133,7 +133,7 @@ impl Call {
             h2,
             id: id.ok_or_else(|| broken("no stream could be opened"))?,
             is_last: false,
-            heard: Heard {
+            heard: ResponseState {
                 decoder: Decoder::new(usize::MAX),
                 messages: VecDeque::new(),
                 owed: 0,

@@ -22,8 +22,8 @@ use crate::grpc::service::Service;
 use crate::grpc::{Code, Status};
 use crate::http::Response;
 use crate::http::wire::{
-    BODIES_BYTES_MAX, Manner, REQUEST_TIMEOUT, SMALL_BODY_BYTES, WRITE_TIMEOUT, encode, poll_fill,
-    write,
+    BODIES_BYTES_MAX, REQUEST_TIMEOUT, ResponseOptions, SMALL_BODY_BYTES, WRITE_TIMEOUT, encode,
+    poll_fill, write,
 };
 use crate::net::drain::Drain;
 use crate::net::share::Share;
@@ -128,8 +128,8 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
         self.fail(&Status::new(Code::ResourceExhausted, text)).await
     }
 
-    pub fn manner(&self) -> Manner {
-        Manner {
+    pub fn manner(&self) -> ResponseOptions {
+        ResponseOptions {
             head_only: false,
             keep_alive: self.keep_alive,
             is_1_1: self.is_1_1,
@@ -150,13 +150,13 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
     /// Writes response bytes. A stalled client times out early if other calls need the memory.
     pub async fn send(&mut self, wire: &[u8]) -> io::Result<()> {
         let (shared, time) = (&self.node.shared, &self.node.time);
-        let _unread = shared.unread_elsewhere(wire.len());
+        let _unread = shared.track_unread(wire.len());
         let mut late = pin!(time.sleep(WRITE_TIMEOUT));
         for piece in wire.chunks(PROGRESS_BYTES) {
             let mut stalled = pin!(async {
                 loop {
                     time.sleep(GIVE_UP_AFTER).await;
-                    if shared.is_wanted() {
+                    if shared.is_contended() {
                         return;
                     }
                 }

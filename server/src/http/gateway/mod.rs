@@ -20,7 +20,7 @@ use call::Call;
 use exchange::{GRPC, More, TOO_MUCH, translated};
 use http::header::UPGRADE;
 use http::{HeaderMap, Method as HttpMethod, StatusCode};
-use input::{Input, Next as Said};
+use input::{Input, Next as Received};
 use json::Shape;
 use runtime::seam::Time;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -32,7 +32,7 @@ use crate::grpc::service::Service;
 use crate::grpc::{Code, Kind, Status};
 
 pub use exchange::Exchange;
-pub use routes::{below, takes_many};
+pub use routes::{below, is_bidi_path};
 
 const MALFORMED: &str = "the chunks of the body are not well formed";
 
@@ -63,8 +63,8 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
             return Ok(false);
         };
         let first = match (first, method.kind()) {
-            (Said::Malformed(error), _) => Err(error),
-            (Said::Value(value), _) => shape.read(&value).map(Some),
+            (Received::Malformed(error), _) => Err(error),
+            (Received::Value(value), _) => shape.read(&value).map(Some),
             (_, Kind::Bidi) => Ok(None),
             // An empty body stands for an empty request.
             _ => Ok(Some(Vec::new())),
@@ -105,19 +105,19 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
     }
 
     /// Waits for the body's first message. Returns `None` if the client disconnects.
-    async fn first(&mut self, input: &mut Input) -> io::Result<Option<Said>> {
+    async fn first(&mut self, input: &mut Input) -> io::Result<Option<Received>> {
         let mut timeout = pin!(self.node.time.sleep(REQUEST_TIMEOUT));
         poll_fn(|cx| {
             loop {
                 let next = input.next();
-                if !matches!(next, Said::NotYet) {
+                if !matches!(next, Received::NotYet) {
                     return Poll::Ready(Ok(Some(next)));
                 }
                 match self.poll_more(input, cx) {
                     Poll::Ready(More::Came) => {}
                     Poll::Ready(More::Gone) => return Poll::Ready(Ok(None)),
                     Poll::Ready(More::Malformed(error)) => {
-                        return Poll::Ready(Ok(Some(Said::Malformed(error))));
+                        return Poll::Ready(Ok(Some(Received::Malformed(error))));
                     }
                     Poll::Pending => {
                         let late = timeout.as_mut().poll(cx);
@@ -228,11 +228,11 @@ fn feed(call: &mut Call, shape: &Shape, input: &mut Option<Input>) -> bool {
         return false;
     }
     let said = match open.next() {
-        Said::NotYet => return true,
-        Said::Value(value) => shape
+        Received::NotYet => return true,
+        Received::Value(value) => shape
             .read(&value)
             .is_ok_and(|message| call.say(&message).is_ok()),
-        Said::Malformed(_) | Said::End => false,
+        Received::Malformed(_) | Received::End => false,
     };
     if !said {
         *input = None;

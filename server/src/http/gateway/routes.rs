@@ -68,7 +68,7 @@ pub fn find(below: &str) -> Option<Method> {
 }
 
 /// Whether `path` maps to a bidirectional streaming RPC.
-pub fn takes_many(path: &str) -> bool {
+pub fn is_bidi_path(path: &str) -> bool {
     let method = below(path).and_then(find);
     method.is_some_and(|method| method.kind() == Kind::Bidi)
 }

@@ -15,7 +15,7 @@ use super::exchange::{Exchange, translated};
 use super::input::{Input, Next as Text};
 use super::json::Shape;
 use super::status;
-use super::websocket::{self, End, Reader, Said};
+use super::websocket::{self, End, Reader, Received};
 use crate::grpc::service::Service;
 use crate::grpc::{Kind, Method, Status};
 use crate::http::wire::poll_fill;
@@ -127,7 +127,7 @@ impl Session<'_> {
     ) -> Poll<Next> {
         loop {
             if self.call.is_ready()
-                && let Some(status) = self.say_next()
+                && let Some(status) = self.forward_next()
             {
                 return Poll::Ready(Next::Malformed(status));
             }
@@ -139,11 +139,11 @@ impl Session<'_> {
             }
             match self.reader.take(link.buf) {
                 Err(end) => return Poll::Ready(Next::End(end)),
-                Ok(Some(Said::Close)) => return Poll::Ready(Next::End(End::Normal)),
-                Ok(Some(Said::Ping(content))) => return Poll::Ready(Next::Ping(content)),
+                Ok(Some(Received::Close)) => return Poll::Ready(Next::End(End::Normal)),
+                Ok(Some(Received::Ping(content))) => return Poll::Ready(Next::Ping(content)),
                 // Ignore messages after the request stream has ended.
-                Ok(Some(Said::Message(_))) if self.call.is_finished() => continue,
-                Ok(Some(Said::Message(message))) => {
+                Ok(Some(Received::Message(_))) if self.call.is_finished() => continue,
+                Ok(Some(Received::Message(message))) => {
                     link.due = None;
                     self.input.push(&message);
                     continue;
@@ -167,7 +167,7 @@ impl Session<'_> {
 
     /// Forwards the next complete request, if any. An invalid one ends the input, or fails the call
     /// if it is the first.
-    fn say_next(&mut self) -> Option<Status> {
+    fn forward_next(&mut self) -> Option<Status> {
         let message = match self.input.next() {
             Text::NotYet | Text::End => return None,
             Text::Value(value) => self.shape.read(&value),

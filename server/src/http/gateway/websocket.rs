@@ -37,7 +37,7 @@ pub enum End {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum Received {
     Message(Bytes),
     Ping(Bytes),
     Close,
@@ -97,7 +97,7 @@ impl Reader {
 
     /// Consumes frames from `buf` until a message is complete. Returns `None` if more bytes are
     /// needed. The error is the close code to send.
-    pub fn take(&mut self, buf: &mut BytesMut) -> Result<Option<Said>, End> {
+    pub fn take(&mut self, buf: &mut BytesMut) -> Result<Option<Received>, End> {
         while let Some((first, content)) = self.take_frame(buf)? {
             let (is_final, kind) = (first & 0x80 != 0, first & 0x0f);
             if kind >= CLOSE {
@@ -105,8 +105,8 @@ impl Reader {
                     return Err(End::Protocol);
                 }
                 match kind {
-                    CLOSE => return Ok(Some(Said::Close)),
-                    PING => return Ok(Some(Said::Ping(content.freeze()))),
+                    CLOSE => return Ok(Some(Received::Close)),
+                    PING => return Ok(Some(Received::Ping(content.freeze()))),
                     PONG => continue,
                     _ => return Err(End::Protocol),
                 }
@@ -122,7 +122,7 @@ impl Reader {
             self.partial.unsplit(content);
             if is_final {
                 let message = std::mem::take(&mut self.partial).freeze();
-                return Ok(Some(Said::Message(message)));
+                return Ok(Some(Received::Message(message)));
             }
         }
         Ok(None)

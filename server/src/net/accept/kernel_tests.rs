@@ -12,7 +12,7 @@ use crate::grpc::Limits;
 use crate::grpc::context::Node;
 use crate::net::slots::ConnectionSlots;
 use crate::net::{accept, port};
-use crate::testing::{Odd, PUT, RANGE, call, framed, front};
+use crate::testing::{MockService, PUT, RANGE, call, framed, front};
 
 #[test]
 fn grpc_and_http_are_served_on_one_port_until_the_node_drains() {
@@ -22,7 +22,11 @@ fn grpc_and_http_are_served_on_one_port_until_the_node_drains() {
         let listener = Listener::bind(addr).unwrap();
         let error = port::check(addr).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
-        let node = Node::new(Odd::default(), LocalTime::default(), Limits::default());
+        let node = Node::new(
+            MockService::default(),
+            LocalTime::default(),
+            Limits::default(),
+        );
         let drain = Drain::new();
         let front = front(&node, &drain, ConnectionSlots::new(100));
         let serving = spawn_scheduled(async move {

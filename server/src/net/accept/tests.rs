@@ -38,7 +38,7 @@ impl Spawn for Local {
 fn connections_are_bounded_failures_are_survived_and_draining_ends_it() {
     testing::run(async {
         let (sender, receiver) = mpsc::channel(8);
-        let node = Node::new(Odd::default(), TestTime::new(), Limits::default());
+        let node = Node::new(MockService::default(), TestTime::new(), Limits::default());
         let drain = Drain::new();
         let front = front(&node, &drain, ConnectionSlots::new(2));
         let serving = tokio::task::spawn_local(async move {
@@ -73,7 +73,7 @@ fn connections_are_bounded_failures_are_survived_and_draining_ends_it() {
 fn where_no_place_is_left_a_silent_connection_gives_its_own() {
     testing::run(async {
         let (sender, receiver) = mpsc::channel(8);
-        let node = Node::new(Odd::default(), TestTime::new(), Limits::default());
+        let node = Node::new(MockService::default(), TestTime::new(), Limits::default());
         let room = ConnectionSlots::new(2);
         let front = front(&node, &Drain::new(), room.clone());
         tokio::task::spawn_local(async move {

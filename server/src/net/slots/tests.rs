@@ -11,7 +11,7 @@ fn a_place_is_there_again_when_its_connection_has_gone() {
     drop(first);
     let third = room.enter().unwrap();
     assert!(room.enter().is_none());
-    let beyond = room.enter_for_another();
+    let beyond = room.acquire_over_limit();
     assert_eq!(room.taken(), 3);
     drop(second);
     assert!(room.enter().is_none(), "two are there still");

@@ -97,5 +97,5 @@ fn a_moment_in_which_others_were_busy_does_not_decide() {
     let burst = durable(90, 95, 200);
     let limited = durable(90, 6_600, 98_000);
     let seen = together(vec![burst, limited, limited]);
-    assert!(seen.comes_in_bursts(), "{seen:?}");
+    assert!(seen.is_throttled(), "{seen:?}");
 }

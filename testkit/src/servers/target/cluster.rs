@@ -112,7 +112,7 @@ impl Target {
 
     /// Impersonates `other` from the next start: takes its flags but keeps its own listen
     /// addresses.
-    pub fn pretend_to_be(&mut self, other: &Target) {
+    pub fn impersonate(&mut self, other: &Target) {
         self.name.clone_from(&other.name);
         self.members.clone_from(&other.members);
         self.extra.clone_from(&other.extra);
@@ -130,7 +130,7 @@ impl Target {
         }
     }
 
-    /// Closes all inbound peer connections. Requires `Launch::peers_away`.
+    /// Closes all inbound peer connections. Requires `Launch::peer_delay`.
     pub fn cut_peers(&self) {
         self.proxy.as_ref().inspect(|proxy| proxy.cut());
     }

@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use futures::future::try_join_all;
 use testkit::client::{Client, Status, pb, put_op, txn};
-use testkit::limit::NEVER;
+use testkit::limit::WAIT_TIMEOUT;
 use testkit::target::Target;
 
 /// Makes simulated clusters about 10% faster.
@@ -64,7 +64,11 @@ async fn fill(
 ) -> Result<(), Failure> {
     let mut clients = Vec::new();
     for _ in 0..connections {
-        clients.push(Client::connect(target.addr()).await?.with_limit(4 * NEVER));
+        clients.push(
+            Client::connect(target.addr())
+                .await?
+                .with_timeout(4 * WAIT_TIMEOUT),
+        );
     }
     let workers = connections * in_flight;
     let work = (0..workers).map(async |worker| {

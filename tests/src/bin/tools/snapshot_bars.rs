@@ -19,7 +19,7 @@ use crate::{Failure, fill};
 /// Connections, and concurrent transactions on each.
 const WRITERS: (usize, usize) = (8, 16);
 /// Sampling interval for a command's memory.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Timeout for HashKV, which reads the whole store.
 const LIMIT: Duration = Duration::from_secs(600);
 /// Both servers default to a 2 GiB quota.
@@ -204,7 +204,7 @@ fn watched(mut command: Command, shown: bool) -> Result<u64, Failure> {
                 false => Err(format!("{command:?}: {status}").into()),
             };
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -214,7 +214,7 @@ fn hashed(target: &Target, who: &str) -> Result<(u32, i64), Failure> {
     let began = Instant::now();
     let found = wait(async {
         let client = Client::connect(target.addr()).await;
-        let client = client.map_err(Status::transport)?.with_limit(LIMIT);
+        let client = client.map_err(Status::transport)?.with_timeout(LIMIT);
         client.hash_kv(&pb::HashKvRequest { revision: 0 }).await
     })?;
     row(&format!("{who}: HashKV"), began, target, "")?;

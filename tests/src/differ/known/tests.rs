@@ -82,7 +82,7 @@ fn only_deletes_at_the_compact_revision_may_lack() {
             loose: false,
         };
         let (ours, theirs) = (told(ours), told(theirs));
-        let case = Case::Told {
+        let case = Case::Watch {
             watched: &watched,
             ours: &ours,
             theirs: &theirs,
@@ -98,7 +98,7 @@ fn only_deletes_at_the_compact_revision_may_lack() {
 #[test]
 fn what_cannot_be_asked_has_a_golden_script() {
     for row in TABLE {
-        if let Met::Golden(name) = row.met {
+        if let Handling::Golden(name) = row.met {
             let path = crate::differ::golden::dir().join(format!("{name}.txt"));
             assert!(path.exists(), "{}: no {}", row.what, path.display());
         }

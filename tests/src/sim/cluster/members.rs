@@ -6,7 +6,7 @@ use engine::error::Error;
 use engine::group::types::Members;
 use engine::node::message::ChangeMembers;
 
-use super::{Cluster, PATIENCE};
+use super::{Cluster, TIMEOUT};
 use crate::sim::network::{Member, OUTSIDE};
 use crate::sim::tasks::{JoinHandle, spawn_in};
 
@@ -48,7 +48,7 @@ impl Cluster {
         match (change, told) {
             (ChangeMembers::Add { member: id, .. }, Ok(members)) => {
                 let added = self.net.members.iter().find(|member| member.id == id);
-                self.welcome(added.expect("it is a spare"), &members);
+                self.start_added(added.expect("it is a spare"), &members);
             }
             (ChangeMembers::Promote(_), Ok(_)) => self.summary.borrow_mut().promoted += 1,
             _ => {}
@@ -56,7 +56,7 @@ impl Cluster {
     }
 
     /// Starts a newly added member.
-    pub(super) fn welcome(&self, member: &Member, members: &Members) {
+    pub(super) fn start_added(&self, member: &Member, members: &Members) {
         *member.named.borrow_mut() = Some(members.peers.keys().copied().collect());
         self.summary.borrow_mut().joined += 1;
         member.is_member.set(true);
@@ -67,7 +67,7 @@ impl Cluster {
     /// After healing, waits for stable membership. Starts members whose addition was never
     /// acknowledged.
     pub(super) fn settle_members(&self) -> Result<(), String> {
-        let end = self.executor.now_ns() + PATIENCE.as_nanos() as u64;
+        let end = self.executor.now_ns() + TIMEOUT.as_nanos() as u64;
         loop {
             if self.executor.now_ns() > end {
                 return Err(format!("the members do not settle\n{}", self.describe()));
@@ -88,7 +88,7 @@ impl Cluster {
             // A member that was removed while down has to be started to find that out.
             let goes = |member: &Member| !members.peers.contains_key(&member.id);
             if let Some(member) = self.net.members.iter().find(lacks) {
-                self.welcome(member, &members);
+                self.start_added(member, &members);
             } else if self.members().any(goes) {
                 self.start_all();
             } else if members.voters.len() == 1 && self.changing.borrow().is_none() {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use engine::keys::KeyRange;
 use engine::node::request::RangeRequest;
 
-use crate::sim::client::{self, Book, not_older};
+use crate::sim::client::{self, Recorder, not_older};
 use crate::sim::network::{Member, Network};
 use crate::sim::node::SimCore;
 use crate::sim::tasks::{self, spawn_in};
@@ -20,7 +20,7 @@ const SHOWN_MAX: Duration = Duration::from_secs(5);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 /// The receiving node and the node that it believes is the leader.
-struct Way {
+struct Route {
     asked: u64,
     asked_life: u64,
     asked_cores: Rc<Vec<SimCore>>,
@@ -31,7 +31,7 @@ struct Way {
 
 /// Sends a request through a random node. If that node or the leader dies meanwhile, the outcome is
 /// unknown.
-pub(super) async fn ask_any(net: &Rc<Network>, request: Request, book: &Book) {
+pub(super) async fn send_via_any(net: &Rc<Network>, request: Request, book: &Recorder) {
     let way = loop {
         match way(net) {
             Some(way) => break way,
@@ -62,7 +62,7 @@ pub(super) async fn ask_any(net: &Rc<Network>, request: Request, book: &Book) {
     let noted = book.clone();
     let shown = spawn_in(way.asked_life, async move {
         let core = &way.asked_cores[at % way.asked_cores.len()];
-        core.follow_answer(revision, false).await;
+        core.wait_write_visible(revision, false).await;
         let mut range = RangeRequest::all(KeyRange::One("k00".into()));
         range.serializable = true;
         if let Ok(read) = core.range(&range).await {
@@ -78,7 +78,7 @@ fn lives(net: &Network, id: u64, life: u64) -> bool {
     members.any(|member| member.id == id && member.life.get() == life)
 }
 
-fn way(net: &Network) -> Option<Way> {
+fn way(net: &Network) -> Option<Route> {
     let (asked_life, asked_cores) = net.choose(false)?;
     let asked = asked_cores[0].about().member;
     let leader = asked_cores[0].context().order.leader();
@@ -88,7 +88,7 @@ fn way(net: &Network) -> Option<Way> {
         return None;
     }
     let leader_cores = member.cores.borrow().clone()?;
-    Some(Way {
+    Some(Route {
         asked,
         asked_life,
         asked_cores,

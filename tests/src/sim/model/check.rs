@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use engine::event::{Event, KeyValue, Previous};
 
-use super::{Look, Model, Watched};
+use super::{Model, ReadResult, Watched};
 use crate::sim::exec::{self, Exec};
 
 impl Model {
-    pub(super) fn check_look(&self, revision: i64, look: &Look) -> Result<(), String> {
+    pub(super) fn check_read(&self, revision: i64, look: &ReadResult) -> Result<(), String> {
         let state = self.state_at(revision);
         match look {
-            Look::Range(request, reply) => exec::check_range(request, reply, &state)
+            ReadResult::Range(request, reply) => exec::check_range(request, reply, &state)
                 .map_err(|error| format!("{request:?}: {error}")),
-            Look::Txn(request, reply) => {
+            ReadResult::Txn(request, reply) => {
                 let mut exec = Exec::new(state, revision);
                 exec.txn(request, Some(reply))
                     .map_err(|error| format!("{request:?}: {error}"))?;
@@ -23,7 +23,7 @@ impl Model {
                     _ => Err(format!("{request:?} was answered as if it changed nothing")),
                 }
             }
-            Look::DeletedNothing(range) => match exec::within(&state, range).first() {
+            ReadResult::DeletedNothing(range) => match exec::within(&state, range).first() {
                 None => Ok(()),
                 Some(kv) => Err(format!("a delete of {range:?} did not find {:?}", kv.key)),
             },

@@ -119,13 +119,13 @@ impl World {
             self.next_slot += 1;
             // Alternate between lookup by handle and by key, since the shard uses both.
             if at % 2 == 0 {
-                assert!(self.index.reseat_unsealed(unsealed, slot));
+                assert!(self.index.mark_sealed(unsealed, slot));
                 self.index.prune_staged();
             } else {
-                let former = self.index.reseat(&key, version.revision, place.clone());
+                let former = self.index.relocate(&key, version.revision, place.clone());
                 assert_eq!(former, Some(version.value));
             }
-            assert!(!self.index.reseat_unsealed(unsealed, slot), "it is sealed");
+            assert!(!self.index.mark_sealed(unsealed, slot), "it is sealed");
             let versions = self.model.keys.get_mut(&key[..]);
             let same =
                 versions.and_then(|vs| vs.iter_mut().find(|v| v.revision == version.revision));

@@ -157,9 +157,15 @@ fn what_is_sound_around_a_damaged_page_is_found_and_the_damage_stays_known() {
     assert_eq!(first.next, Some(blocks[1]));
     let damaged = disk.run(pages.records(0, blocks[1])).unwrap().unwrap_err();
     assert!(matches!(damaged, PageError::Fault(Fault::Corrupt { .. })));
-    let behind = disk.run(pages.page_behind(0, blocks[1])).unwrap().unwrap();
+    let behind = disk
+        .run(pages.next_valid_page(0, blocks[1]))
+        .unwrap()
+        .unwrap();
     assert_eq!(behind, Some(blocks[2]));
-    let none = disk.run(pages.page_behind(0, blocks[2])).unwrap().unwrap();
+    let none = disk
+        .run(pages.next_valid_page(0, blocks[2]))
+        .unwrap()
+        .unwrap();
     assert_eq!(none, None);
     // The two intact pages were rewritten. The file is skipped until the corrupt one is garbage
     // too.

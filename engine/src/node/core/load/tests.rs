@@ -8,8 +8,8 @@ use crate::error::Error;
 use crate::keys::KeyRange;
 use crate::limits::{CORE_REQUEST_BYTES_MIN, NODE_REQUEST_BYTES};
 use crate::node::message::{
-    Ask, BeginHeavy, DeleteAcrossShards, DeleteInShard, LeaseKeys, NoteCompaction, PauseShard,
-    RangeInShard, Request, ResumeShard, SeeInterest, ShardRequest, TxnAcrossShards, TxnInShard,
+    Ask, BeginHeavy, DeleteAcrossShards, DeleteInShard, InterestBarrier, LeaseKeys, NoteCompaction,
+    PauseShard, RangeInShard, Request, ResumeShard, ShardRequest, TxnAcrossShards, TxnInShard,
 };
 use crate::node::request::{
     Compare, CompareResult, CompareTarget, DeleteRequest, Op, PutRequest, RangeRequest, TxnRequest,
@@ -166,7 +166,7 @@ fn what_the_node_asks_of_itself_is_never_refused() {
     for room in [
         of(pause),
         of(ResumeShard),
-        Ask::Core(SeeInterest.erase()).room(),
+        Ask::Core(InterestBarrier.erase()).room(),
         Ask::Core(NoteCompaction(1).erase()).room(),
     ] {
         assert!(load.hold(room).unwrap().is_none());

@@ -56,7 +56,7 @@ fn samples() -> Vec<PeerMessage> {
         }),
         log(LogMessage::Has {
             term: 7,
-            had: Had {
+            had: Ack {
                 len: 3,
                 committed: 2,
                 counts: true,

@@ -31,7 +31,7 @@ fn fitted(bytes: u64, lanes: u16) -> NodeOptions {
         page_cache_bytes: 0,
         batch_delay: std::time::Duration::ZERO,
     };
-    let room = Room {
+    let room = DiskCapacity {
         log: bytes,
         data: bytes,
         log_free: bytes,
@@ -50,7 +50,7 @@ fn a_large_disk_changes_nothing() {
     assert_eq!(limits.checkpoint_bytes, usual.checkpoint_bytes);
     assert_eq!(limits.seal_bytes, usual.seal_bytes);
     assert_eq!(limits.page_file_bytes, usual.page_file_bytes);
-    let kept = limits.reserve_whole();
+    let kept = limits.reserve_total_bytes();
     assert!(kept < 512 << 20, "{kept}");
 }
 
@@ -65,7 +65,7 @@ fn a_small_disk_keeps_two_fifths_for_data() {
                 ..
             } = options.lane;
             let log = segment_bytes * (1 + spare_segments as u64) * u64::from(lanes);
-            let fixed = log + options.limits.reserve_whole();
+            let fixed = log + options.limits.reserve_total_bytes();
             assert!(
                 fixed < (mib << 20) / 5 * 3,
                 "{fixed} of {mib} MiB, {lanes} logs"

@@ -12,7 +12,7 @@ use crate::event::KeyValue;
 use crate::keys::KeyRange;
 use crate::mvcc::read::Filter;
 use crate::mvcc::{Key, Version};
-use crate::node::request::{RangeRequest, SortTarget, Way};
+use crate::node::request::{RangeRequest, ReadStrategy, SortTarget};
 use crate::node::shard::store::Store;
 use crate::node::shard::store::pair;
 use crate::node::txn::effort::Effort;
@@ -42,7 +42,7 @@ impl<D: Disk> Evaluation<'_, D> {
         let by_value =
             |store: &Store<D>, effort: &mut Effort, version: &Version| effort.value(store, version);
         let kvs = match request.way() {
-            Way::Sorted(sort) if most < usize::MAX => match (sort.target, sort.descends) {
+            ReadStrategy::Sorted(sort) if most < usize::MAX => match (sort.target, sort.descends) {
                 (SortTarget::Value, false) => {
                     self.best(request, at, |store, effort, _, version| {
                         by_value(store, effort, version)
@@ -115,7 +115,7 @@ impl<D: Disk> Evaluation<'_, D> {
     /// How many keys of the range there are at `at`.
     fn count(&mut self, range: &KeyRange, at: i64) -> Result<i64, Stop> {
         let index = &self.store.index;
-        self.effort.pass(index.count_looks_at(range, at))?;
+        self.effort.pass(index.count_cost(range, at))?;
         let stored = index.count(range, at);
         if at != HEAD || self.own.is_empty() {
             return Ok(stored as i64);

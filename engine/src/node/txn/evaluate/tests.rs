@@ -19,7 +19,7 @@ use crate::node::request::{
     Compare, CompareResult, CompareTarget, DeleteRequest, PutRequest, RangeRequest,
 };
 use crate::node::shard::store::Store;
-use crate::node::txn::effort::{Attempts, TURN_ROOM};
+use crate::node::txn::effort::{Attempts, TURN_BUDGET_BYTES};
 use crate::node::txn::program::FlatOp;
 use crate::node::txn::range_reply::Part;
 
@@ -132,7 +132,7 @@ const PAGES: usize = 600;
 fn a_compare_of_values_that_fails_at_the_first_key_loads_few_pages() {
     let (disk, store) = cold(PAGES as i64, PAGE_BYTES / 2 + 1);
     let is_x = value_is(CompareResult::Equal, b"x");
-    let (verdicts, loads) = compare(&disk, &store, &[is_x], TURN_ROOM);
+    let (verdicts, loads) = compare(&disk, &store, &[is_x], TURN_BUDGET_BYTES);
     assert_eq!(verdicts.unwrap(), [Verdict::Fails]);
     assert_eq!(loads, [16]);
 }
@@ -144,10 +144,10 @@ fn a_compare_of_values_that_holds_is_tried_few_times_and_holds_few_pages_at_once
         value_is(CompareResult::NotEqual, b"x"),
         value_is(CompareResult::Greater, b"a"),
     ];
-    let (verdicts, loads) = compare(&disk, &store, &compares, TURN_ROOM);
+    let (verdicts, loads) = compare(&disk, &store, &compares, TURN_BUDGET_BYTES);
     assert!(matches!(verdicts, Err(Stop::Heavy(_))), "{verdicts:?}");
     assert!(loads.iter().sum::<usize>() <= 256, "{loads:?}");
-    let (verdicts, loads) = compare(&disk, &store, &compares, 2 * TURN_ROOM);
+    let (verdicts, loads) = compare(&disk, &store, &compares, 2 * TURN_BUDGET_BYTES);
     assert_eq!(verdicts.unwrap(), [Verdict::Holds, Verdict::Holds]);
     assert!(loads.iter().all(|pages| *pages <= 256), "{loads:?}");
     assert_eq!(loads.iter().sum::<usize>(), PAGES, "{loads:?}");
@@ -163,7 +163,7 @@ fn compares_that_fail_are_decided_once() {
         ..value_is(CompareResult::Equal, b"x")
     };
     let compares: Vec<_> = (0..24).map(one).collect();
-    let (verdicts, loads) = compare(&disk, &store, &compares, 2 * TURN_ROOM);
+    let (verdicts, loads) = compare(&disk, &store, &compares, 2 * TURN_BUDGET_BYTES);
     assert_eq!(verdicts.unwrap(), [Verdict::Fails; 24]);
     assert_eq!(loads.iter().sum::<usize>(), 24, "{loads:?}");
 }
@@ -176,7 +176,7 @@ fn a_value_that_changes_between_two_attempts_is_compared_again() {
         let mut attempts = Attempts::default();
         let compares = [value_is(CompareResult::NotEqual, b"x")];
         for attempt in 0.. {
-            let evaluation = Evaluation::new(&store, ShardId(0), 1, false, TURN_ROOM);
+            let evaluation = Evaluation::new(&store, ShardId(0), 1, false, TURN_BUDGET_BYTES);
             let missing = match evaluation.compare(&compares, &mut attempts) {
                 Err(Stop::Missing(pages)) => pages,
                 done => {
@@ -215,7 +215,7 @@ fn former_values_that_are_loaded_for_watchers_are_bounded_in_bytes() {
         prev_kv: false,
         stamp: 0,
     });
-    let evaluation = || Evaluation::new(&store, ShardId(0), 1, true, TURN_ROOM);
+    let evaluation = || Evaluation::new(&store, ShardId(0), 1, true, TURN_BUDGET_BYTES);
     let most = CHANGE_PREVIOUS_BYTES / VALUE_BYTES;
     let deleted = evaluation().plan(&[delete]).unwrap_err();
     assert_eq!(missing(deleted).len(), most);
@@ -261,7 +261,7 @@ fn a_page_of_many_keys_at_a_former_revision_needs_no_permit() {
         limit: 1,
         ..RangeRequest::all(all())
     });
-    let evaluation = Evaluation::new(&store, ShardId(0), 1, false, TURN_ROOM);
+    let evaluation = Evaluation::new(&store, ShardId(0), 1, false, TURN_BUDGET_BYTES);
     let plan = evaluation.plan(&ops).unwrap();
     let (_, Part::Range { kvs, count }) = &plan.parts[1] else {
         panic!("{:?}", plan.parts[1]);

@@ -15,7 +15,7 @@ fn the_heads_of_pages_are_bounded_one_by_one_and_together() {
             partial_bytes_max: 1 << 20,
             ..Limits::default()
         };
-        let node = Node::new(Odd::default(), TestTime::new(), limits);
+        let node = Node::new(MockService::default(), TestTime::new(), limits);
         let (near, io) = tokio::io::duplex(1 << 20);
         // A handler that never responds.
         let pages = Rc::new(|head, io| -> std::pin::Pin<Box<dyn Future<Output = ()>>> {

@@ -15,7 +15,7 @@ fn masked(first: u8, content: &[u8]) -> Vec<u8> {
     out
 }
 
-fn read(max: usize, wire: &[u8]) -> (Vec<Said>, Option<End>) {
+fn read(max: usize, wire: &[u8]) -> (Vec<Received>, Option<End>) {
     let (mut reader, mut buf, mut said) = (Reader::new(max), BytesMut::new(), Vec::new());
     // Feed byte by byte, since a frame may be split anywhere.
     for byte in wire {
@@ -66,10 +66,10 @@ fn messages_come_whole_with_pings_between_their_frames() {
     ];
     let (said, end) = read(100_000, &wire.concat());
     let want = [
-        Said::Ping("p".into()),
-        Said::Message("hello".into()),
-        Said::Message(long.into()),
-        Said::Close,
+        Received::Ping("p".into()),
+        Received::Message("hello".into()),
+        Received::Message(long.into()),
+        Received::Close,
     ];
     assert_eq!((&said[..], end), (&want[..], None));
 }

@@ -6,11 +6,11 @@ use runtime::seam::ns;
 
 /// The timestamps behind a connection's timeouts, in monotonic nanoseconds.
 #[derive(Default)]
-pub(super) struct Life {
+pub(super) struct Liveness {
     pub begun: u64,
     pub last_read: u64,
     /// Whether the peer's preface and initial SETTINGS have arrived.
-    pub is_greeted: bool,
+    pub has_peer_settings: bool,
     /// When the outstanding keepalive ping was sent.
     pub pinged: Option<u64>,
     /// Sequence number of the incomplete frame or header block, and when it started.
@@ -20,7 +20,7 @@ pub(super) struct Life {
     pub stalled: Option<(u64, usize)>,
 }
 
-impl Life {
+impl Liveness {
     pub fn new(now: u64) -> Self {
         Self {
             begun: now,

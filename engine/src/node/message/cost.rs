@@ -35,7 +35,7 @@ impl ShardRequest {
             | Self::LeadLog(_)
             | Self::Progress(_)
             | Self::ForgetMember(_)
-            | Self::TakePart(_)
+            | Self::SetGroupMembers(_)
             | Self::WriteBarrier(_)
             | Self::Pause(_)
             | Self::Plan(_)

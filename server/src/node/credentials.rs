@@ -42,10 +42,11 @@ fn load<'a>(
 }
 
 /// Starts reloading changed TLS files and exporting certificate expiry as metrics.
-pub(super) fn keep_fresh(all: [&Option<Arc<Tls>>; 2], metrics: &Metrics) {
+pub(super) fn reload_on_change(all: [&Option<Arc<Tls>>; 2], metrics: &Metrics) {
     for (listeners, tls) in all.into_iter().enumerate() {
         let metrics = metrics.clone();
         let report = move |left| metrics.node().set_certificates(listeners, left);
-        tls.iter().for_each(|tls| tls.keep_fresh(report.clone()));
+        tls.iter()
+            .for_each(|tls| tls.reload_on_change(report.clone()));
     }
 }

@@ -14,18 +14,18 @@ use runtime::listen::Listener;
 use super::port;
 
 #[derive(Debug)]
-pub enum Place {
+pub enum Endpoint {
     Address(SocketAddr),
     File(PathBuf, UnixListener),
 }
 
-impl Place {
+impl Endpoint {
     /// Checks that a TCP address is free.
     ///
     /// # Errors
     /// The address is still in use after `patience`, or is not local.
     pub fn address(addr: SocketAddr, patience: Duration) -> io::Result<Self> {
-        port::check_patiently(addr, patience).map(Self::Address)
+        port::check_with_retry(addr, patience).map(Self::Address)
     }
 
     /// Binds a Unix socket, replacing a stale socket file.
@@ -66,7 +66,7 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Address(addr) => addr.fmt(f),
@@ -83,15 +83,15 @@ mod tests {
     fn only_what_nobody_listens_at_is_replaced() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("s");
-        let first = Place::file(&path).expect("it is free");
-        let taken = Place::file(&path).map(drop).map_err(|e| e.kind());
+        let first = Endpoint::file(&path).expect("it is free");
+        let taken = Endpoint::file(&path).map(drop).map_err(|e| e.kind());
         assert_eq!(taken, Err(ErrorKind::AddrInUse));
         // Leaves the socket file behind, as a killed server would.
         drop(first);
-        Place::file(&path).expect("nobody listens").leave();
+        Endpoint::file(&path).expect("nobody listens").leave();
         assert!(!path.exists());
         std::fs::write(&path, "data").expect("it is free");
-        let taken = Place::file(&path).map(drop).map_err(|e| e.kind());
+        let taken = Endpoint::file(&path).map(drop).map_err(|e| e.kind());
         assert_eq!(taken, Err(ErrorKind::AlreadyExists));
         assert!(path.exists());
     }

@@ -17,21 +17,21 @@ use crate::node::core::Core;
 use crate::node::message::{ForgetMember, PeerMessage};
 
 /// Retry timeout of a request for the leader's revision.
-const ASK_AGAIN: Duration = Duration::from_millis(500);
+const RETRY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Poll interval while waiting for group 0 to apply an index. It almost always has already.
-const LOOK_AGAIN: Duration = Duration::from_millis(1);
+const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Overall timeout, to which two election timeouts are added. Matches etcd's request timeout.
-const ASK_MAX: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Guard that unregisters a pending peer request on drop.
-struct Asked<'a>(
+struct PendingRequest<'a>(
     &'a RefCell<BTreeMap<u64, oneshot::Sender<PeerMessage>>>,
     u64,
 );
 
-impl Drop for Asked<'_> {
+impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
         self.0.borrow_mut().remove(&self.1);
     }
@@ -39,7 +39,7 @@ impl Drop for Asked<'_> {
 
 impl<E: Env> Core<E> {
     /// Sends the settled revision to `to`, if this node is the leader or is about to be.
-    pub(super) async fn tell_revision(self: &Rc<Self>, to: u64, token: u64, recovers: bool) {
+    pub(super) async fn send_revision(self: &Rc<Self>, to: u64, token: u64, recovers: bool) {
         let Ok(leadership) = self.leadership() else {
             return;
         };
@@ -47,7 +47,7 @@ impl<E: Env> Core<E> {
         if !order.is_open() {
             let look = || (order.is_open() || self.own_term().is_none()).then_some(());
             let look = pin!(leadership.changed.until(look));
-            select(look, pin!(E::sleep(ASK_AGAIN))).await;
+            select(look, pin!(E::sleep(RETRY_TIMEOUT))).await;
         }
         // `ForgetMember` only affects the current leadership, so the reply must come from the same
         // epoch.
@@ -79,7 +79,7 @@ impl<E: Env> Core<E> {
         leadership.last_token.set(token);
         let (sender, receiver) = oneshot::channel();
         leadership.asked.borrow_mut().insert(token, sender);
-        let _asked = Asked(&leadership.asked, token);
+        let _asked = PendingRequest(&leadership.asked, token);
         self.context.peers.send(member, question(token));
         let late = pin!(E::sleep(patience));
         match select(receiver, late).await {
@@ -111,7 +111,7 @@ impl<E: Env> Core<E> {
     /// # Errors
     /// No leader responded before the timeout.
     pub(super) async fn find_leader_revision(self: &Rc<Self>) -> Result<i64, Error> {
-        let patience = ASK_MAX + 2 * Duration::from_millis(self.context.timing.election_ms);
+        let patience = REQUEST_TIMEOUT + 2 * Duration::from_millis(self.context.timing.election_ms);
         let mut late = pin!(E::sleep(patience));
         loop {
             let found = pin!(self.try_leader_revision());
@@ -138,7 +138,7 @@ impl<E: Env> Core<E> {
             // The caller retries in any case. Wait rather than spin: the task that updates the
             // leader may need to run on this core.
             let look = pin!(leadership.changed.until(|| (!is_nobody()).then_some(())));
-            select(look, pin!(E::sleep(ASK_AGAIN))).await;
+            select(look, pin!(E::sleep(RETRY_TIMEOUT))).await;
             return None;
         }
         if leader == self.about.member {
@@ -146,13 +146,13 @@ impl<E: Env> Core<E> {
             if found.is_none() {
                 // Leadership was lost. Yield so that the task that records this can run on this
                 // core.
-                E::sleep(LOOK_AGAIN).await;
+                E::sleep(APPLY_POLL_INTERVAL).await;
             }
             return found.map(|found| found.0);
         }
         let recovers = leadership.joining.get() == Joining::Recovers;
         let question = |token| PeerMessage::ReadRevision { token, recovers };
-        let answer = pin!(self.ask_member(leader, ASK_AGAIN, question));
+        let answer = pin!(self.ask_member(leader, RETRY_TIMEOUT, question));
         // A former leader does not respond, so give up when the leader changes.
         let another = pin!(leadership.changed.until(is_another));
         let Either::Left((
@@ -166,7 +166,7 @@ impl<E: Env> Core<E> {
         };
         while self.group_status().applied < index {
             self.context.check_running().ok()?;
-            E::sleep(LOOK_AGAIN).await;
+            E::sleep(APPLY_POLL_INTERVAL).await;
         }
         // Metas take effect once the revisions before them are settled locally.
         self.context.wait_settled(revision).await;

@@ -15,7 +15,7 @@ use rustls::{
     SignatureScheme,
 };
 
-use super::limits::{Limits, Role};
+use super::constraints::{Limits, Role};
 use super::{certificate, end_entity};
 use crate::config::tls::Allowed;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// The shortest slice that the kernel accepts. With 300 us, put latency next to busy loops was a
 /// sixth higher.
-const TURN: Duration = Duration::from_micros(100);
+const TIME_SLICE: Duration = Duration::from_micros(100);
 
 /// Requests short slices for the calling thread, if its policy is `SCHED_OTHER` or `SCHED_BATCH`.
 ///
@@ -25,7 +25,7 @@ pub(super) fn ask() -> io::Result<()> {
     {
         return Ok(());
     }
-    asked.sched_runtime = TURN.as_nanos() as u64;
+    asked.sched_runtime = TIME_SLICE.as_nanos() as u64;
     // SAFETY: the structure is initialised, contains its own size, and outlives the call; 0 is the
     // calling thread.
     done(unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const asked, 0) })

@@ -26,7 +26,7 @@ impl Contest {
             // Settle first, so that the watch's first responses are the history in revision order.
             self.settle().await;
         }
-        let loose = past && !self.tells_progress(stream);
+        let loose = past && !self.sends_progress(stream);
         let answers = join_all(self.sessions.iter_mut().map(|s| s.watch(stream, create))).await;
         let outcome = self.compare(step, answers);
         let created: Option<pb::WatchResponse> = outcome.message(WATCH);
@@ -49,7 +49,7 @@ impl Contest {
 
     /// Whether a recent server sends progress on this stream, that is, no watch on it starts in the
     /// future.
-    fn tells_progress(&self, stream: usize) -> bool {
+    fn sends_progress(&self, stream: usize) -> bool {
         let revision = self.known.revision;
         let mut all = self.watched.iter().filter(|(at, _)| at.0 == stream);
         all.all(|(_, w)| w.create.start_revision <= revision)
@@ -101,13 +101,13 @@ impl Contest {
         let streams: BTreeSet<usize> = self.watched.keys().map(|at| at.0).collect();
         let told: Vec<usize> = streams
             .into_iter()
-            .filter(|stream| self.tells_progress(*stream))
+            .filter(|stream| self.sends_progress(*stream))
             .collect();
         join_all(self.sessions.iter_mut().map(|s| s.all_up(&told))).await;
-        self.compare_told();
+        self.compare_watches();
     }
 
-    fn compare_told(&mut self) {
+    fn compare_watches(&mut self) {
         let sessions = self.sessions.iter_mut();
         let mut all: Vec<_> = sessions.map(|s| std::mem::take(&mut s.told)).collect();
         let keys: BTreeSet<_> = all.iter().flat_map(|told| told.keys().copied()).collect();
@@ -162,7 +162,7 @@ impl Contest {
             } else {
                 (ours, theirs)
             };
-            let case = Case::Told {
+            let case = Case::Watch {
                 watched,
                 ours,
                 theirs,

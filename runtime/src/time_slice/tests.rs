@@ -15,6 +15,6 @@ fn the_calling_thread_alone_gets_short_turns_and_keeps_its_place() {
     assert_eq!(place(&asked), place(&before));
     // Kernels before 6.12 ignore the setting.
     let kept = asked.sched_runtime;
-    assert!(kept == 0 || kept == TURN.as_nanos() as u64, "{kept}");
+    assert!(kept == 0 || kept == TIME_SLICE.as_nanos() as u64, "{kept}");
     assert_eq!(current().unwrap().sched_runtime, before.sched_runtime);
 }

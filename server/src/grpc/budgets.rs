@@ -25,7 +25,7 @@ use super::usage::{Holders, OpenCalls, Rank, Turn, Usage};
 const LOOK_EVERY_NS: u64 = 100_000_000;
 
 /// A connection of the core.
-pub(super) trait Link: std::fmt::Debug {
+pub(super) trait BudgetUser: std::fmt::Debug {
     fn usage(&self) -> &Usage;
     fn meter(&self) -> &Meter;
     /// Returns the bytes of buffered messages and the connection's rank by that measure.
@@ -55,8 +55,8 @@ pub struct Shared {
     pub(super) former: Estimate,
     /// Connections waiting to start a large response, ordered by how often their responses were
     /// evicted and then by arrival.
-    queue: RefCell<BTreeMap<Turn, Weak<dyn Link>>>,
-    links: RefCell<BTreeMap<u64, Weak<dyn Link>>>,
+    queue: RefCell<BTreeMap<Turn, Weak<dyn BudgetUser>>>,
+    links: RefCell<BTreeMap<u64, Weak<dyn BudgetUser>>>,
     next: Cell<u64>,
     looked: Cell<u64>,
     partial: Cell<usize>,
@@ -64,17 +64,17 @@ pub struct Shared {
     pub(super) holders: Holders,
     pub(super) calls: OpenCalls,
     /// The part of `partial` held by connections marked for eviction.
-    condemned: Cell<usize>,
-    /// Bytes added to `partial` since the last scan by `condemn_many`.
+    evicting_bytes: Cell<usize>,
+    /// Bytes added to `partial` since the last scan by `mark_many_for_eviction`.
     added: Cell<usize>,
     given_up: Cell<u64>,
 }
 
 /// Counts a response outside any gRPC connection as unread until dropped.
 #[derive(Debug)]
-pub struct Elsewhere(Rc<Shared>, usize);
+pub struct UnreadGuard(Rc<Shared>, usize);
 
-impl Drop for Elsewhere {
+impl Drop for UnreadGuard {
     fn drop(&mut self) {
         self.0.unread.set(self.0.unread.get() - self.1);
         self.0.admit();
@@ -126,7 +126,7 @@ impl Shared {
             partial_max: limits.core_partial_bytes_max,
             holders: Holders::default(),
             calls: OpenCalls::new(limits.core_calls_max),
-            condemned: Cell::new(0),
+            evicting_bytes: Cell::new(0),
             added: Cell::new(0),
             given_up: Cell::new(0),
         })
@@ -150,39 +150,39 @@ impl Shared {
     }
 
     /// Whether unread responses are over budget while other calls wait for that memory.
-    pub fn is_wanted(&self) -> bool {
+    pub fn is_contended(&self) -> bool {
         self.unread.get() > self.unread_max && self.has_queue()
     }
 
     /// Counts an HTTP/1 response of `bytes` as unread until the guard is dropped.
-    pub fn unread_elsewhere(self: &Rc<Self>, bytes: usize) -> Elsewhere {
+    pub fn track_unread(self: &Rc<Self>, bytes: usize) -> UnreadGuard {
         self.unread.set(self.unread.get() + bytes);
-        Elsewhere(self.clone(), bytes)
+        UnreadGuard(self.clone(), bytes)
     }
 
     pub(super) fn number(&self) -> u64 {
         self.next.replace(self.next.get() + 1)
     }
 
-    pub(super) fn add(&self, number: u64, link: Rc<dyn Link>) {
+    pub(super) fn add(&self, number: u64, link: Rc<dyn BudgetUser>) {
         let mut links = self.links.borrow_mut();
         links.insert(number, Rc::downgrade(&link));
     }
 
-    fn connections(&self) -> Vec<Rc<dyn Link>> {
+    fn connections(&self) -> Vec<Rc<dyn BudgetUser>> {
         let links = self.links.borrow();
         links.values().filter_map(Weak::upgrade).collect()
     }
 
-    pub(super) fn remove(&self, link: &dyn Link) {
+    pub(super) fn remove(&self, link: &dyn BudgetUser) {
         let usage = link.usage();
         self.links.borrow_mut().remove(&usage.number);
         self.leave(usage);
-        self.take_condemned(link);
+        self.take_eviction_mark(link);
         self.unread.set(self.unread.get() - usage.unread.get());
     }
 
-    pub(super) fn has_place(&self) -> bool {
+    pub(super) fn has_large_budget(&self) -> bool {
         let reserved = self.reserved.get();
         let fits = reserved == 0 || reserved + self.large.get() <= self.reserved_max;
         let is_idle = reserved == 0 && self.unread.get() == 0;
@@ -202,7 +202,7 @@ impl Shared {
     }
 
     /// Queues a connection for the large-response budget if it has an eligible call.
-    pub(super) fn enter(&self, link: Rc<dyn Link>) {
+    pub(super) fn enter(&self, link: Rc<dyn BudgetUser>) {
         let usage = link.usage();
         if usage.turn.get().is_none() && link.next_to_begin().is_some() {
             let turn = (usage.losses.get(), self.number());
@@ -221,7 +221,7 @@ impl Shared {
 
     /// Grants permits round-robin, one call per connection, while the budget allows.
     pub(super) fn admit(&self) {
-        while self.has_place() {
+        while self.has_large_budget() {
             let first = self.queue.borrow_mut().pop_first();
             let Some((_, link)) = first else { return };
             if let Some(link) = link.upgrade() {
@@ -233,7 +233,7 @@ impl Shared {
         }
     }
 
-    pub(super) fn note_unread(&self, link: &dyn Link, unread: usize, now_ns: u64) {
+    pub(super) fn note_unread(&self, link: &dyn BudgetUser, unread: usize, now_ns: u64) {
         let usage = link.usage();
         let before = usage.unread.replace(unread);
         self.unread.set(self.unread.get() - before + unread);
@@ -254,7 +254,7 @@ impl Shared {
         let unread = self.unread.get();
         let is_far_over = unread > self.unread_max.saturating_mul(2);
         let looked = self.looked.get();
-        if !(self.is_wanted() || is_far_over) || now_ns.saturating_sub(looked) < LOOK_EVERY_NS {
+        if !(self.is_contended() || is_far_over) || now_ns.saturating_sub(looked) < LOOK_EVERY_NS {
             return;
         }
         self.looked.set(now_ns);
@@ -288,7 +288,7 @@ impl Shared {
 
     /// Returns the buffered bytes, excluding those marked for eviction.
     fn kept(&self) -> usize {
-        self.partial.get().saturating_sub(self.condemned.get())
+        self.partial.get().saturating_sub(self.evicting_bytes.get())
     }
 
     /// Whether a connection that buffers `bytes` must be refused more, because the core is over
@@ -298,30 +298,31 @@ impl Shared {
         if self.kept() <= self.partial_max {
             return false;
         }
-        let most = self.holders.first_but(number);
+        let most = self.holders.largest_except(number);
         let most = most.and_then(|other| self.links.borrow().get(&other)?.upgrade());
         match most {
             Some(link) if link.held().0 > bytes => {
-                self.condemn(&*link);
+                self.mark_for_eviction(&*link);
                 false
             }
-            None if !Holders::lists(bytes) => !self.condemn_many(number),
+            None if !Holders::lists(bytes) => !self.mark_many_for_eviction(number),
             _ => true,
         }
     }
 
     /// Marks a connection to drop its buffered messages in its next turn.
-    fn condemn(&self, link: &dyn Link) {
+    fn mark_for_eviction(&self, link: &dyn BudgetUser) {
         let held = link.held().0;
-        link.usage().condemned.set(held);
-        self.condemned.set(self.condemned.get() + held);
-        self.holders.condemn(link.usage().number, link.held().1);
+        link.usage().evicting_bytes.set(held);
+        self.evicting_bytes.set(self.evicting_bytes.get() + held);
+        self.holders
+            .mark_for_eviction(link.usage().number, link.held().1);
         link.touch();
     }
 
     /// Marks connections other than `number` for eviction, largest first, until a quarter of the
     /// budget is free. Returns whether it found any.
-    fn condemn_many(&self, number: u64) -> bool {
+    fn mark_many_for_eviction(&self, number: u64) -> bool {
         // A successful scan frees a quarter of the budget. If less than that has arrived since, the
         // last scan could not free it, and rescanning on every frame would be wasted work.
         if self.added.get() < self.partial_max / 4 {
@@ -330,7 +331,7 @@ impl Shared {
         self.added.set(0);
         let mut others = self.connections();
         others.retain(|link| {
-            let is_asked = link.usage().number == number || link.usage().condemned.get() > 0;
+            let is_asked = link.usage().number == number || link.usage().evicting_bytes.get() > 0;
             !is_asked && link.held().0 > 0
         });
         others.sort_by_key(|link| Reverse(link.held().0));
@@ -338,20 +339,21 @@ impl Shared {
             if self.kept() <= self.partial_max / 4 * 3 {
                 break;
             }
-            self.condemn(&**link);
+            self.mark_for_eviction(&**link);
         }
         !others.is_empty()
     }
 
     /// Clears a connection's eviction mark and returns whether it was set.
-    pub(super) fn take_condemned(&self, link: &dyn Link) -> bool {
-        let condemned = link.usage().condemned.take();
-        if condemned > 0 {
+    pub(super) fn take_eviction_mark(&self, link: &dyn BudgetUser) -> bool {
+        let evicting_bytes = link.usage().evicting_bytes.take();
+        if evicting_bytes > 0 {
             let (held, rank) = link.held();
-            self.holders.pardon(link.usage().number, rank, held);
+            self.holders.relist(link.usage().number, rank, held);
         }
-        self.condemned.set(self.condemned.get() - condemned);
-        condemned > 0
+        self.evicting_bytes
+            .set(self.evicting_bytes.get() - evicting_bytes);
+        evicting_bytes > 0
     }
 }
 

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn connections_read_little_while_a_core_keeps_much() {
-    let all = Kept::default();
+    let all = BufferedInput::default();
     let mut many: Vec<_> = (0..300).map(|_| Pace::new(&all)).collect();
     for pace in &mut many {
         let n = pace.read_len(64 << 10);
@@ -19,7 +19,7 @@ fn connections_read_little_while_a_core_keeps_much() {
 
 #[test]
 fn large_header_lists_give_way_when_there_are_many() {
-    let all = Kept::default();
+    let all = BufferedInput::default();
     let mut many: Vec<_> = (0..32).map(|_| Pace::new(&all)).collect();
     for pace in &mut many {
         assert!(!pace.is_block_too_much(1 << 20));

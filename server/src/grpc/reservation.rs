@@ -2,16 +2,16 @@
 //! because merely checking a limit would admit a whole burst before the first response is counted.
 //! A connection reads a bounded number of large responses from the store at once, and starts none
 //! while its client's flow-control window is closed or too much is unread. The per-core budgets are
-//! in `shared`.
+//! in `budgets`.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
+use super::budgets::Estimate;
 use super::limits::LARGE_CALLS_MAX;
 use super::receiving::{set_waker, too_many};
-use super::shared::Estimate;
 use super::status::Status;
 use super::transport::Transport;
 use super::usage::Waiter;
@@ -29,7 +29,7 @@ pub enum Cost {
 
 /// A reservation for one response, released on drop.
 #[derive(Debug)]
-pub(super) enum Room {
+pub(super) enum Reservation {
     Small,
     Value(Value),
     Large(Large),
@@ -63,22 +63,22 @@ impl Drop for Value {
 }
 
 /// Charges a waiting call's request to the connection's buffered messages until dropped.
-struct Kept<'a>(&'a Transport, usize);
+struct RequestCharge<'a>(&'a Transport, usize);
 
-impl<'a> Kept<'a> {
+impl<'a> RequestCharge<'a> {
     fn new(link: &'a Transport, bytes: usize) -> Self {
         link.held.change(0, bytes);
         Self(link, bytes)
     }
 }
 
-impl Drop for Kept<'_> {
+impl Drop for RequestCharge<'_> {
     fn drop(&mut self) {
         self.0.held.change(self.1, 0);
     }
 }
 
-pub(super) struct Wanted<'a> {
+pub(super) struct ReservationRequest<'a> {
     pub link: &'a Rc<Transport>,
     pub id: u32,
     pub cost: Cost,
@@ -89,28 +89,28 @@ pub(super) struct Wanted<'a> {
     pub answer: usize,
 }
 
-impl Wanted<'_> {
+impl ReservationRequest<'_> {
     /// Waits for a reservation on the connection and, for larger responses, in the core's budget.
     /// Fails if the connection's buffered messages are evicted meanwhile.
-    pub async fn find(&self) -> Result<Room, Status> {
+    pub async fn find(&self) -> Result<Reservation, Status> {
         if self.has_room()
             && let Some(room) = self.take()
         {
             return Ok(room);
         }
-        let sent_away = &self.link.held.sent_away;
-        let before = sent_away.get();
-        let _kept = Kept::new(self.link, self.request);
-        let _place = Place(self.link, self.id);
+        let evictions = &self.link.held.evictions;
+        let before = evictions.get();
+        let _kept = RequestCharge::new(self.link, self.request);
+        let _place = QueueTicket(self.link, self.id);
         let mut room = pin!(async {
             poll_fn(|cx| self.poll_room(cx)).await;
             match self.take() {
                 Some(room) => room,
-                None => Room::Large(self.link.large(self.id).await),
+                None => Reservation::Large(self.link.large(self.id).await),
             }
         });
         // Eviction wakes the call, so no waker is registered here.
-        poll_fn(|cx| match sent_away.get() == before {
+        poll_fn(|cx| match evictions.get() == before {
             true => room.as_mut().poll(cx).map(Ok),
             false => Poll::Ready(Err(too_many())),
         })
@@ -139,10 +139,10 @@ impl Wanted<'_> {
     }
 
     /// Reserves without waiting. Returns `None` if a large response has to wait.
-    fn take(&self) -> Option<Room> {
+    fn take(&self) -> Option<Reservation> {
         match self.cost {
-            Cost::Small => Some(Room::Small),
-            Cost::Large => self.link.try_large(self.id).map(Room::Large),
+            Cost::Small => Some(Reservation::Small),
+            Cost::Large => self.link.try_large(self.id).map(Reservation::Large),
             Cost::Value => {
                 let (link, is_read) = (self.link.clone(), self.is_read);
                 let bytes = Value::estimate(&link, is_read).get().max(self.answer);
@@ -150,7 +150,7 @@ impl Wanted<'_> {
                 if is_read {
                     link.shared.values.add(bytes);
                 }
-                Some(Room::Value(Value {
+                Some(Reservation::Value(Value {
                     link,
                     bytes,
                     is_read,
@@ -167,9 +167,9 @@ fn name(link: &Transport, id: u32) -> u64 {
 
 /// Deregisters a waiter on drop, including when the connection drops all its calls. A stale waiter
 /// would swallow the next one's wake-up.
-struct Place<'a>(&'a Transport, u32);
+struct QueueTicket<'a>(&'a Transport, u32);
 
-impl Drop for Place<'_> {
+impl Drop for QueueTicket<'_> {
     fn drop(&mut self) {
         let Self(link, id) = self;
         link.meter.forget((*id).into());
@@ -177,7 +177,7 @@ impl Drop for Place<'_> {
     }
 }
 
-impl Room {
+impl Reservation {
     /// Whether a response of `bytes` may be kept. A read that exceeded its reservation on a full
     /// connection is discarded, since it can be repeated.
     pub fn admits(&self, bytes: usize) -> bool {
@@ -271,7 +271,7 @@ impl Transport {
     pub fn try_large(self: &Rc<Self>, id: u32) -> Option<Large> {
         let shared = &self.shared;
         let is_first = !self.usage.waits() && !shared.has_queue();
-        (is_first && self.may_begin(id) && shared.has_place()).then(|| Large {
+        (is_first && self.may_begin(id) && shared.has_large_budget()).then(|| Large {
             bytes: Large::begin(self),
             link: self.clone(),
         })

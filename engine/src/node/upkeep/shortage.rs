@@ -8,14 +8,14 @@ use crate::node::core::context::CoreContext;
 /// counts as full only if the shortage outlasts a complete checkpoint. There is no timeout because
 /// that duration depends on the disk.
 #[derive(Default)]
-pub(crate) struct Lack {
+pub(crate) struct SpaceShortage {
     /// The value of [`Order::checkpoint_turns`](crate::node::order::Order::checkpoint_turns) when
     /// the shortage began.
     noticed: Cell<Option<u64>>,
     is_full: Cell<bool>,
 }
 
-impl Lack {
+impl SpaceShortage {
     /// Whether the last check found no space.
     pub fn is_noticed(&self) -> bool {
         self.noticed.get().is_some()
@@ -30,7 +30,12 @@ impl Lack {
 impl CoreContext {
     /// Records the result of a space check for `what`. A new shortage first requests a checkpoint.
     /// Returns the new `is_full` state if it changed.
-    pub(crate) fn note_room(&self, lack: &Lack, has_room: bool, what: &str) -> Option<bool> {
+    pub(crate) fn record_space_check(
+        &self,
+        lack: &SpaceShortage,
+        has_room: bool,
+        what: &str,
+    ) -> Option<bool> {
         let turns = self.order.checkpoint_turns();
         let is_full = match lack.noticed.get() {
             _ if has_room => false,

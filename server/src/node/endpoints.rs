@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::config::{Config, Url};
 use crate::fatal::Exit;
-use crate::net::place::Place;
-use crate::net::{Speech, port};
+use crate::net::endpoint::Endpoint;
+use crate::net::{TlsMode, port};
 
 use super::options;
 
@@ -18,28 +18,28 @@ const PATIENCE: Duration = crate::fatal::lock::PATIENCE;
 #[derive(Debug)]
 pub(super) struct Kind {
     pub flag: &'static str,
-    pub all: Vec<(Place, Speech)>,
+    pub all: Vec<(Endpoint, TlsMode)>,
 }
 
 impl Kind {
     fn new(flag: &'static str, urls: &[Url]) -> Result<Self, Exit> {
-        let mut speeches: Vec<(&Url, Speech)> = Vec::new();
+        let mut speeches: Vec<(&Url, TlsMode)> = Vec::new();
         for url in urls {
             let place = url.place();
             let shares =
-                |(other, _): &&mut (&Url, Speech)| place.is_some() && other.place() == place;
+                |(other, _): &&mut (&Url, TlsMode)| place.is_some() && other.place() == place;
             match speeches.iter_mut().find(shares) {
-                Some((_, speech)) => *speech = Speech::Both,
-                None if url.is_tls() => speeches.push((url, Speech::Tls)),
-                None => speeches.push((url, Speech::Plain)),
+                Some((_, speech)) => *speech = TlsMode::Both,
+                None if url.is_tls() => speeches.push((url, TlsMode::Tls)),
+                None => speeches.push((url, TlsMode::Plain)),
             }
         }
-        let place = |(url, speech): (&Url, Speech)| {
+        let place = |(url, speech): (&Url, TlsMode)| {
             let (place, name) = match url.socket() {
-                Some(path) => (Place::file(path), path.display().to_string()),
+                Some(path) => (Endpoint::file(path), path.display().to_string()),
                 None => {
                     let addr = url.bind_addr().map_err(Exit::BadConfig)?;
-                    (Place::address(addr, PATIENCE), addr.to_string())
+                    (Endpoint::address(addr, PATIENCE), addr.to_string())
                 }
             };
             let place = place.map_err(|error| Exit::of_listener(name, &error, flag))?;
@@ -56,14 +56,14 @@ impl Kind {
 
 /// The client and metrics listen addresses.
 #[derive(Debug)]
-pub(super) struct Places {
+pub(super) struct Endpoints {
     pub clients: Kind,
     /// HTTP-only addresses. If there are any, `clients` serves only gRPC.
     pub http: Kind,
     pub metrics: Kind,
 }
 
-impl Places {
+impl Endpoints {
     pub fn new(config: &Config) -> Result<Self, Exit> {
         Ok(Self {
             clients: Kind::new("--listen-client-urls", &config.listen_client_urls)?,
@@ -86,7 +86,7 @@ pub(super) fn of_members(config: &Config) -> Result<Vec<(SocketAddr, bool)>, Exi
     let place = |url: &Url| {
         let mut addr = url.bind_addr().map_err(Exit::BadConfig)?;
         if options::expects_members(config) {
-            let checked = port::check_patiently(addr, PATIENCE);
+            let checked = port::check_with_retry(addr, PATIENCE);
             addr =
                 checked.map_err(|error| Exit::of_listener(addr, &error, "--listen-peer-urls"))?;
         }

@@ -11,9 +11,9 @@ use runtime::seam::Time;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 
 use super::context::Context;
+use super::http_request::{Page, Pages};
 use super::limits::STREAM_QUEUED_BYTES;
 use super::metadata::Metadata;
-use super::page::{Page, Pages};
 use super::status::{Code, Status};
 use super::stream::{Inbound, Outbound};
 use crate::http::body::{Body, Framing};
@@ -90,7 +90,7 @@ async fn tell(
                 false => framing(head.headers),
             };
             let is_whole = framing == Framing::Length(0);
-            outbound.send_page_head(head.code.unwrap_or(500), head.headers, is_whole)?;
+            outbound.send_http_head(head.code.unwrap_or(500), head.headers, is_whole)?;
             if is_whole {
                 return Ok(());
             }
@@ -107,7 +107,7 @@ async fn tell(
         let is_last = body.is_ended();
         if !piece.is_empty() || is_last {
             outbound.room().await;
-            outbound.send_page(piece.freeze(), is_last)?;
+            outbound.send_http_body(piece.freeze(), is_last)?;
         }
         if is_last {
             return Ok(());

@@ -24,12 +24,12 @@ const BLOCK_BYTES_MAX: usize = 32 << 20;
 const SMALL_BLOCK_BYTES: usize = 64 << 10;
 
 #[derive(Debug, Default)]
-pub(super) struct Kept {
+pub(super) struct BufferedInput {
     unread: Cell<usize>,
     blocks: Cell<usize>,
 }
 
-/// A connection's unprocessed input and its share of [`Kept`].
+/// A connection's unprocessed input and its share of [`BufferedInput`].
 #[derive(Debug)]
 pub(super) struct Pace<'a> {
     unread: Vec<u8>,
@@ -38,7 +38,7 @@ pub(super) struct Pace<'a> {
 }
 
 impl<'a> Pace<'a> {
-    pub fn new(all: &'a Kept) -> Self {
+    pub fn new(all: &'a BufferedInput) -> Self {
         Self {
             unread: Vec::new(),
             unread_share: Share::new(&all.unread),

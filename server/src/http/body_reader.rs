@@ -13,7 +13,7 @@ use super::parse::Head;
 use crate::net::drain::Drain;
 
 /// Maximum bytes of an oversized body to discard before responding anyway.
-const PASSED_OVER_MAX: usize = 256 << 20;
+const DISCARD_BYTES_MAX: usize = 256 << 20;
 
 pub(super) struct Wait<'a> {
     pub access: &'a Access,
@@ -33,7 +33,7 @@ impl Wait<'_> {
 
     /// Whether the request is a bidirectional stream, which starts before its body is complete.
     pub fn may_begin_early(&self, head: &Head) -> bool {
-        self.access.has_gateway && head.method == Method::POST && gateway::takes_many(&head.path)
+        self.access.has_gateway && head.method == Method::POST && gateway::is_bidi_path(&head.path)
     }
 }
 
@@ -53,7 +53,7 @@ impl Taken {
     }
 }
 
-pub struct Taking {
+pub struct BodyReader {
     /// `None` once returned to the caller.
     head: Option<Box<Head>>,
     body: Body,
@@ -63,7 +63,7 @@ pub struct Taking {
     passed_over: usize,
 }
 
-impl Taking {
+impl BodyReader {
     pub fn new(head: Head, wait: &Wait<'_>) -> Self {
         let too_large = match head.framing {
             Framing::Length(len) if len > wait.body_max => Some(len),
@@ -88,7 +88,7 @@ impl Taking {
 
     /// Whether the client waits for `100 Continue` before it sends a body that is needed and not in
     /// `buf`.
-    pub fn wants_to_be_told(&self, buf: &BytesMut) -> bool {
+    pub fn needs_continue(&self, buf: &BytesMut) -> bool {
         let is_there = match self.head.as_ref().map(|head| head.framing) {
             Some(Framing::Length(len)) => buf.len() >= len,
             Some(Framing::Chunked) => !buf.is_empty(),
@@ -123,7 +123,7 @@ impl Taking {
             return Ok(None);
         };
         // A client that waits for `100 Continue` sends nothing.
-        let is_hopeless = size > PASSED_OVER_MAX || self.waits() || wait.is_draining();
+        let is_hopeless = size > DISCARD_BYTES_MAX || self.waits() || wait.is_draining();
         if !is_hopeless {
             let mut sink = BytesMut::new();
             self.body.take(buf, &mut sink, usize::MAX)?;

@@ -1,6 +1,6 @@
 //! Non-gRPC requests over HTTP/2. On a listener that serves HTTP endpoints alongside gRPC, as etcd
 //! does over TLS, each is translated to HTTP/1 and passed through an in-memory pipe to the HTTP/1
-//! server (`serve_page`).
+//! server (`http_proxy`).
 
 use std::future::Future;
 use std::pin::Pin;
@@ -75,7 +75,7 @@ impl Page {
 }
 
 /// Whether a header is specific to an HTTP/1 connection.
-pub(super) fn is_of_connection(name: &str) -> bool {
+pub(super) fn is_hop_by_hop(name: &str) -> bool {
     ["connection", "transfer-encoding", "keep-alive"]
         .iter()
         .any(|own| name.eq_ignore_ascii_case(own))
