@@ -423,6 +423,7 @@ impl Replica {
     /// Handles an acknowledgement from `receiver`. Returns whether the commit count advanced.
     pub fn acknowledged(&mut self, receiver: NodeId, term: u64, had: Ack) -> bool {
         if term == self.term
+            && had.len <= self.log.end().len
             && let Some(from) = self.receivers.get_mut(&receiver)
         {
             from.has = from.has.max(had.len);

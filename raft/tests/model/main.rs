@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 mod cluster;
+mod members;
 mod rules;
 mod shown;
 
