@@ -66,7 +66,7 @@ pub enum Error {
     #[error("etcdserver: corrupt cluster")]
     Corrupt,
     /// The response exceeds [`RESPONSE_BYTES_MAX`]. Holds its size in bytes.
-    #[error("grpc: trying to send message larger than max ({0} vs. {max})", max = RESPONSE_BYTES_MAX)]
+    #[error("grpc: trying to send message larger than max ({0} vs. {RESPONSE_BYTES_MAX})")]
     ResponseTooLarge(u64),
     /// A queue is full.
     #[error("etcdserver: too many requests")]

@@ -96,6 +96,30 @@ fn reads_of_much_run_few_at_once_and_others_are_answered() {
     });
 }
 
+/// Each load of pages yields less than the limit of a light read, but together they exceed it.
+#[test]
+fn a_large_read_from_the_disk_needs_a_permit() {
+    const KEYS: usize = 400;
+    let mut target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
+    run(async {
+        let client = Client::connect(target.addr()).await.unwrap();
+        for n in 0..KEYS {
+            client
+                .put_pair(format!("k{n:03}"), vec![b'v'; 40_000])
+                .await
+                .unwrap();
+        }
+        client.defragment(&pb::DefragmentRequest {}).await.unwrap();
+    });
+    target.stop().unwrap();
+    target.restart().unwrap();
+    run(async {
+        let client = Client::connect(target.addr()).await.unwrap();
+        assert_eq!(client.range(&all()).await.unwrap().kvs.len(), KEYS);
+    });
+    assert_eq!(samples(target.addr())["stoa_heavy_reads_most"], 1.0);
+}
+
 fn check(request: &pb::RangeRequest, answer: &pb::RangeResponse, keys: usize, revision: i64) {
     assert_eq!(answer.count, keys as i64);
     assert_eq!(answer.header.as_ref().unwrap().revision, revision);

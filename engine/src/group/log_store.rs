@@ -321,8 +321,8 @@ impl<E: Env> LogStore<E> {
     /// # Errors
     /// The lane has failed.
     pub async fn vote(&self, vote: Vote) -> Result<(), WalError> {
-        // Record it before it is durable, so that a concurrent `rewrite_hard_state` cannot write the previous
-        // vote after this one.
+        // Record it before it is durable, so that a concurrent `rewrite_hard_state` cannot write
+        // the previous vote after this one.
         self.log.borrow_mut().vote = Some(vote);
         let (head, payload) = codec::vote_frame(self.group, vote);
         let (sender, durable) = oneshot::channel();

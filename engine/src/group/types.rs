@@ -158,7 +158,9 @@ impl Members {
     pub fn check_downgrade(&self, to: u16) -> Result<(), Error> {
         match (to, self.downgrade) {
             (0, _) => Ok(()),
-            _ if to < level::FIRST || to + 1 != self.level() => Err(Error::InvalidDowngrade),
+            _ if to < level::FIRST || to.checked_add(1) != Some(self.level()) => {
+                Err(Error::InvalidDowngrade)
+            }
             (_, 0) => Ok(()),
             _ => Err(Error::DowngradeInProgress),
         }

@@ -29,6 +29,7 @@ use crate::error::Error;
 use crate::format::kv_wire::KvFields;
 use crate::ids::Revision;
 use crate::keys::KeyRange;
+use crate::limits::READ_TURN_BYTES;
 
 /// The name of etcd's bucket, which its hash begins with.
 const BUCKET: &[u8] = b"key";
@@ -130,6 +131,7 @@ impl HashWalk {
         }
         let room = count.saturating_sub(self.queue.len());
         self.queue.extend(self.gathered.by_ref().take(room));
+        let mut bytes = 0;
         for done in 0..count {
             let Some(&change) = self.queue.front() else {
                 return Ok(Step::Done);
@@ -153,6 +155,10 @@ impl HashWalk {
                 len,
             });
             self.queue.pop_front();
+            bytes += len as usize;
+            if bytes >= READ_TURN_BYTES {
+                break;
+            }
         }
         Ok(Step::More)
     }

@@ -24,7 +24,7 @@ pub use sort::{Joining, Order, Ordered, Sort, SortTarget};
 /// Maximum number of pages to request after a cache miss.
 const PAGES_AHEAD: usize = 64;
 
-/// Maximum number of matching keys examined to find those pages.
+/// Maximum number of keys examined to find those pages.
 const KEYS_AHEAD: usize = 4096;
 
 /// Number of entries from which the size of the whole run is estimated.
@@ -217,9 +217,8 @@ impl Reader {
                 end = Step::Missing;
                 return ControlFlow::Break(());
             };
-            if !ask.keys_only {
-                bytes_left = bytes_left.saturating_sub(version.value_len());
-            }
+            let value_len = usize::from(!ask.keys_only) * version.value_len();
+            bytes_left = bytes_left.saturating_sub(key.len() + value_len);
             found.push(Found {
                 key,
                 version,
@@ -257,13 +256,17 @@ impl Reader {
         missing: &mut Vec<PageId>,
     ) {
         let mut left = match self.ask.limit {
-            0 => KEYS_AHEAD,
-            limit => (limit - self.run.len()).min(KEYS_AHEAD),
+            0 => usize::MAX,
+            limit => limit - self.run.len(),
         };
         let mut found = Vec::new();
         let start = self.at.as_deref().unwrap_or(self.range.start());
-        index.scan_from(&self.range, start, self.ask.rev, |_, version| {
-            if self.ask.filter.admits(version) {
+        let mut examined = 0;
+        index.entries_from(&self.range, start, |_, entry| {
+            examined += 1;
+            if let Some(version) = entry.at(self.ask.rev)
+                && self.ask.filter.admits(version)
+            {
                 if let Value::Sealed(slot) = &version.value
                     && !found.contains(&slot.page)
                     && fetch(slot).is_none()
@@ -272,7 +275,7 @@ impl Reader {
                 }
                 left -= 1;
             }
-            match left == 0 || found.len() == PAGES_AHEAD {
+            match left == 0 || examined == KEYS_AHEAD || found.len() == PAGES_AHEAD {
                 true => ControlFlow::Break(()),
                 false => ControlFlow::Continue(()),
             }

@@ -39,6 +39,12 @@ pub struct Counts {
     pub batches: Cell<u64>,
     /// Records in the proposed entries.
     pub batched: Cell<u64>,
+    /// Revisions assigned here that consist of several parts.
+    pub multi_part: Cell<u64>,
+    /// Unsettled revisions dropped at the start of an epoch; on core 0.
+    pub voided: Cell<u64>,
+    /// Whether a peer's checkpoint is being fetched or about to be installed; on core 0.
+    pub is_installing: Cell<bool>,
     /// Proposals that failed.
     pub failed: Cell<u64>,
     /// Requests for the leader's revision that timed out.

@@ -238,7 +238,7 @@ impl<D: Disk> Lane<D> {
     /// frame was durable.
     pub async fn read(&self, place: FrameLocation) -> Result<Bytes, WalError> {
         let look = || match self.0.state.borrow().locate(place) {
-            Ok(FrameSource::InFlight) => None,
+            Ok(FrameSource::InFlight) => self.0.state.borrow().failed.clone().map(Err),
             found => Some(found),
         };
         let (seed, file) = match self.0.progress.until(look).await? {

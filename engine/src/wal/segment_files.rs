@@ -36,7 +36,7 @@ pub(super) async fn fill<D: Disk>(
     none_if_missing(disk.remove(&new).await).io_context("remove", &new)?;
     match write_new(disk, &new, options.segment_bytes).await {
         Err(error) if error.is_no_space() => {
-            disk.remove(&new).await.io_context("remove", &new)?;
+            none_if_missing(disk.remove(&new).await).io_context("remove", &new)?;
             return Err(WalError::NoSpace);
         }
         result => result?,

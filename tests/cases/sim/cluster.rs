@@ -31,22 +31,28 @@ fn a_cluster_loses_and_invents_nothing_whatever_fails() {
     let sum = |of: fn(&ClusterSummary) -> u64| runs.iter().map(of).sum::<u64>();
     println!("{}", summarize(&runs));
     assert!(sum(|run| run.crashes) > 0, "too few crashes");
+    assert!(sum(|run| run.multi_part) > 0, "no multi-part revision");
     assert!(sum(|run| run.levels) > 0, "never another release");
     assert!(sum(|run| run.leaders) > count, "too few fail-overs");
     assert!(sum(|run| run.answers) > 100 * count, "too few answers");
 }
 
 /// Seeds that exposed bugs which are now fixed.
-const FIXED_SEEDS: [u64; 12] = [
+#[rustfmt::skip]
+const FIXED_SEEDS: [u64; 14] = [
     // A member that had lost its data bootstrapped a new cluster with one that never had any.
-    3249, // A member that had been alone waited for itself to lead.
-    6070, // A new member was forgotten before it could vote.
-    3388, // A log was not read on until what it held was settled by what followed.
+    3249,
+    // A member that had been alone waited for itself to lead.
+    6070,
+    // A new member was forgotten before it could vote.
+    3388,
+    // Log replay waited for staged changes that only later entries could settle.
     1100659,
     // A leader treated a member that had copied a checkpoint as still needing it.
     2000421,
     // A copy mixed files of two checkpoints, as their member wrote one of its own.
-    10002483, // A read on a deposed leader starved its core.
+    10002483,
+    // A read on a deposed leader starved its core.
     40004191,
     // A removed member considered itself alone and did not check whether it was removed.
     50001004,
@@ -56,6 +62,10 @@ const FIXED_SEEDS: [u64; 12] = [
     70000647,
     // A member kept requesting a checkpoint from one that had left the cluster.
     110006271,
+    // A member that started on a full disk never retried its log once there was space.
+    25003284,
+    // A checkpoint named one epoch and covered the next one's fence in one log.
+    25030911,
 ];
 
 #[test]

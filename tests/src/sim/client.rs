@@ -232,6 +232,8 @@ async fn compact(core: &SimCore, share: u64, physical: bool, book: &Recorder) {
         Ok(_) => book.with(|model| model.compacted(number, at)),
         Err(Error::Compacted) => book.with(|model| model.refused(number)),
         Err(error) if is_of_leadership(&error) && book.is_of_cluster() => {}
+        // On a full disk it may or may not have been logged.
+        Err(Error::NoSpace) if book.is_of_cluster() => {}
         Err(error) => book.check(Err(format!("a compaction at {at} failed: {error}"))),
     }
 }

@@ -4,7 +4,7 @@
 //! explains all responses.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -32,7 +32,10 @@ mod hosts;
 mod lives;
 mod members;
 mod releases;
+mod summary;
 mod through;
+
+pub use summary::{ClusterSummary, summarize};
 
 /// Spare nodes that can join later.
 const SPARES: u64 = 3;
@@ -65,6 +68,11 @@ pub struct ClusterPlan {
     pub clocks_jump: bool,
     /// Send changes to any node, which forwards them to the leader.
     pub asks_any: bool,
+    /// Fill disks, and free them again.
+    pub disks_fill: bool,
+    /// Flip bits in the logs and checkpoints of one member at a time. Like disk losses, this is
+    /// not combined with membership changes.
+    pub disks_rot: bool,
 }
 
 impl ClusterPlan {
@@ -80,64 +88,12 @@ impl ClusterPlan {
             hosts_fail: seed % 5 == 2,
             releases: seed % 3 == 1,
             clocks_jump: matches!(seed % 11, 1 | 3 | 6 | 8),
-            asks_any: seed.is_multiple_of(6),
+            // Multiples of 6 alone would never meet five nodes or a second release.
+            asks_any: seed.is_multiple_of(6) || seed.is_multiple_of(13),
+            disks_fill: matches!(seed % 17, 3 | 4 | 7),
+            disks_rot: seed % 8 < 4 && matches!(seed % 19, 1..=3),
         }
     }
-}
-
-/// Statistics of a run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ClusterSummary {
-    /// A hash of the execution, for determinism checks.
-    pub trace: u64,
-    pub crashes: u64,
-    pub cuts: u64,
-    /// Disks that were lost.
-    pub wiped: u64,
-    /// Process pauses and disk stalls.
-    pub pauses: u64,
-    /// Clocks that jumped.
-    pub jumps: u64,
-    /// Members that exited because their disk failed.
-    pub failed: u64,
-    /// Members that had to copy another's checkpoint.
-    pub replaced: u64,
-    /// Members added, promoted and removed.
-    pub joined: u64,
-    pub promoted: u64,
-    pub left: u64,
-    /// Cluster level changes, and members that were too old for the level.
-    pub levels: u64,
-    pub outdated: u64,
-    /// Terms in which a leader assigned revisions.
-    pub leaders: u64,
-    pub answers: u64,
-    pub revision: i64,
-}
-
-/// Sums the statistics of many runs into one line.
-pub fn summarize(runs: &[ClusterSummary]) -> String {
-    let sum = |of: fn(&ClusterSummary) -> u64| runs.iter().map(of).sum::<u64>();
-    format!(
-        "{} runs: {} crashes, {} cuts, {} disks lost, {} failed, {} pauses, {} clocks jumped, \
-         {} checkpoints copied, {} joined, {} promoted, {} left, {} other levels, {} outdated, \
-         {} leaders, {} answers",
-        runs.len(),
-        sum(|run| run.crashes),
-        sum(|run| run.cuts),
-        sum(|run| run.wiped),
-        sum(|run| run.failed),
-        sum(|run| run.pauses),
-        sum(|run| run.jumps),
-        sum(|run| run.replaced),
-        sum(|run| run.joined),
-        sum(|run| run.promoted),
-        sum(|run| run.left),
-        sum(|run| run.levels),
-        sum(|run| run.outdated),
-        sum(|run| run.leaders),
-        sum(|run| run.answers)
-    )
 }
 
 /// A pending membership change; yields the change and the resulting members.
@@ -155,7 +111,8 @@ struct Cluster {
     fate: RefCell<Random>,
     clocks: RefCell<Random>,
     summary: RefCell<ClusterSummary>,
-    epochs: RefCell<BTreeSet<u64>>,
+    /// The leader of each epoch.
+    epochs: RefCell<BTreeMap<u64, u64>>,
     /// The membership change in flight, if any.
     changing: RefCell<Option<Changing>>,
     /// Fault injection has ended.
@@ -183,6 +140,11 @@ impl Drop for Cluster {
 pub fn run(plan: &ClusterPlan) -> Result<ClusterSummary, String> {
     let cluster = Cluster::new(plan);
     cluster.run(plan)?;
+    cluster
+        .net
+        .members
+        .iter()
+        .for_each(|member| cluster.collect_counts(member));
     let mut summary = *cluster.summary.borrow();
     summary.trace = cluster.executor.trace();
     summary.leaders = cluster.epochs.borrow().len() as u64;
@@ -205,6 +167,7 @@ impl Cluster {
             id,
             disk: RefCell::new(MemoryDisk::new(disks.bits())),
             clock: SimClock::default(),
+            is_rotten: Cell::new(false),
             is_wiped: Cell::new(false),
             disk_hangs: Cell::new(false),
             disk_fails: Cell::new(false),
@@ -283,6 +246,12 @@ impl Cluster {
                 self.fail_host();
             } else {
                 self.fault(plan.reconfigures);
+            }
+            if plan.disks_fill {
+                self.fill_disk();
+            }
+            if plan.disks_rot {
+                self.rot_disk();
             }
             if plan.releases {
                 self.change_releases();
@@ -374,13 +343,19 @@ impl Cluster {
         })
     }
 
-    /// Counts the terms with a leader, and the levels that the cluster had.
+    /// Checks that each epoch has one leader, and records the levels that the cluster had.
     fn note_leaders(&self) {
         for member in &self.net.members {
             for core in member.cores.borrow().iter().flat_map(|cores| cores.iter()) {
                 let order = &core.context().order;
                 if order.is_open() {
-                    self.epochs.borrow_mut().insert(order.epoch());
+                    let (epoch, id) = (order.epoch(), member.id);
+                    if let Some(other) = self.epochs.borrow_mut().insert(epoch, id)
+                        && other != id
+                    {
+                        self.book
+                            .check(Err(format!("nodes {other} and {id} led epoch {epoch}")));
+                    }
                     self.note_level(core.context().members().level());
                 }
             }

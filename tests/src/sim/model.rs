@@ -22,8 +22,6 @@ pub enum Reply {
     Put(PutReply),
     Delete(DeleteReply),
     Txn(TxnReply),
-    /// The revision of a revoke.
-    Revoked(i64),
 }
 
 /// A response that depends on one revision's state and changed nothing.
@@ -293,10 +291,6 @@ impl Model {
             }
         }
         state
-    }
-
-    pub fn state(&self) -> &State {
-        &self.state
     }
 
     /// The events of revisions from `first` through `last` in `range`.

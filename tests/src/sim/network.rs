@@ -26,6 +26,8 @@ pub struct Member {
     pub clock: SimClock,
     /// The member lost its disk and has not caught up since.
     pub is_wiped: Cell<bool>,
+    /// A bit was flipped on this disk, so the member may refuse to start.
+    pub is_rotten: Cell<bool>,
     /// Whether the simulated operator considers it a member.
     pub is_member: Cell<bool>,
     /// Starts by joining an existing cluster, because it was added later or lost its disk.

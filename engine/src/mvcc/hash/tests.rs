@@ -311,3 +311,31 @@ fn a_walk_needs_few_pages_at_a_time() {
     assert_eq!(walk.finish().len(), 2000);
     assert_eq!(most, PAGES_AHEAD);
 }
+
+#[test]
+fn a_step_over_large_values_ends_early() {
+    let (mut index, value) = (Index::new(), Bytes::from(vec![0; READ_TURN_BYTES / 2]));
+    for n in 2..10 {
+        let (revision, value) = (Revision::new(n, 0), Value::Staged(value.clone()));
+        index.stage(
+            &[n as u8],
+            Version {
+                revision,
+                create_revision: n,
+                version: 1,
+                lease: 0,
+                value,
+            },
+        );
+    }
+    let mut walk = HashWalk::new(HashParams {
+        rev: 10,
+        compacted: 0,
+        keep_any: false,
+    });
+    while walk.records.is_empty() {
+        walk.step(&index, 512, &mut |_| None::<&[u8]>, &mut Vec::new())
+            .unwrap();
+    }
+    assert_eq!(walk.records.len(), 2);
+}

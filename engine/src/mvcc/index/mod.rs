@@ -127,6 +127,11 @@ impl Index {
         }
     }
 
+    /// Average key length; 0 for an empty index.
+    pub fn mean_key_bytes(&self) -> u64 {
+        self.key_bytes / self.stats().keys.max(1)
+    }
+
     /// The newest version of `key`, even if it is a delete.
     pub fn newest(&self, key: &[u8]) -> Option<&Version> {
         self.entry(key)?.versions().last()

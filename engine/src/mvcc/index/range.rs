@@ -44,7 +44,7 @@ impl Index {
         (self.lifetimes.len_above(rev) == 0).then(|| self.counts_in(range).live)
     }
 
-    /// Upper bound on the keys that [`Index::scan_from`] finds in `range` at any revision. Costs
+    /// Upper bound on the keys that [`Index::scan_upto`] finds in `range` at any revision. Costs
     /// two tree descents.
     pub fn count_at_most(&self, range: &KeyRange) -> u64 {
         match range {
@@ -53,8 +53,9 @@ impl Index {
         }
     }
 
-    /// Like [`Index::scan_from`] from the range's start, but examines at most `most` keys, live or
-    /// not. Returns the number examined, or `most + 1` if the limit cut the scan short.
+    /// Calls `f` with each key in `range` that is live at `rev`, in key order, until it breaks.
+    /// Examines at most `most` keys, live or not. Returns the number examined, or `most + 1` if the
+    /// limit cut the scan short.
     pub fn scan_upto<'a, F>(&'a self, range: &KeyRange, rev: i64, most: u64, mut f: F) -> u64
     where
         F: FnMut(&'a Key, &'a Version) -> ControlFlow<()>,
@@ -69,18 +70,6 @@ impl Index {
             }
         });
         looked
-    }
-
-    /// Calls `f` with each key in `range` that is live at `rev`, in key order, until it breaks.
-    /// Starts at `from`, which must not be below the range's start, so that a scan can be resumed.
-    pub fn scan_from<'a, F>(&'a self, range: &KeyRange, from: &[u8], rev: i64, mut f: F)
-    where
-        F: FnMut(&'a Key, &'a Version) -> ControlFlow<()>,
-    {
-        self.entries_from(range, from, |_, entry| match entry.at(rev) {
-            Some(version) => f(entry.key(), version),
-            None => ControlFlow::Continue(()),
-        });
     }
 
     /// Calls `f` with each entry in `range` and its id, starting at `from`, until it breaks.

@@ -44,7 +44,8 @@ struct OpenFile<F> {
 /// Supplies the records to seal one page at a time, so that they need not be copied first.
 pub trait Source {
     /// Calls `make` with the next page's records, or does nothing if none are left. They must be
-    /// non-empty and in ascending revision order. Only a single record may exceed [`PAGE_CAPACITY_BYTES`].
+    /// non-empty and in ascending revision order. Only a single record may exceed
+    /// [`PAGE_CAPACITY_BYTES`].
     fn page(&mut self, make: &mut dyn FnMut(&[Record<'_>]));
 }
 

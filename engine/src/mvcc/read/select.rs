@@ -93,6 +93,10 @@ impl Selector {
         self.write(index, budget, fetch, missing)
     }
 
+    pub fn run(&self) -> &Run {
+        &self.run
+    }
+
     pub fn finish(self) -> Run {
         self.run
     }

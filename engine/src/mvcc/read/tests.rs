@@ -399,3 +399,58 @@ fn a_single_run_is_not_copied() {
     let before = runs[0].bytes.as_ptr();
     assert_eq!(merge(runs, 0).bytes.as_ptr(), before);
 }
+
+#[test]
+fn long_keys_count_against_the_budget() {
+    let mut index = Index::new();
+    for n in 0..10 {
+        index.stage(
+            &[n; 1000],
+            version(i64::from(n) + 2, Value::Staged(Bytes::new())),
+        );
+    }
+    for keys_only in [false, true] {
+        let mut reader = Reader::new(
+            all(),
+            Ask {
+                rev: 100,
+                keys_only,
+                ..Ask::default()
+            },
+        );
+        let budget = Budget {
+            bytes: 2000,
+            ..Budget::NONE
+        };
+        let step = reader.step(&index, budget, &mut in_memory, &mut Vec::new());
+        assert_eq!((step, reader.run().len()), (Ok(Step::More), 2));
+    }
+}
+
+#[test]
+fn the_search_for_pages_to_load_counts_keys_that_do_not_match() {
+    let mut index = Index::new();
+    for n in 0..KEYS_AHEAD as i64 {
+        index.stage(
+            format!("k{n}").as_bytes(),
+            version(n + 2, Value::Staged(Bytes::new())),
+        );
+    }
+    index.stage(b"a", version(10_000, Value::Sealed(slot(1))));
+    index.stage(b"z", version(10_001, Value::Sealed(slot(2))));
+    let filter = Filter {
+        min_mod: 10_000,
+        ..Filter::default()
+    };
+    let mut reader = Reader::new(
+        all(),
+        Ask {
+            rev: 10_001,
+            filter,
+            ..Ask::default()
+        },
+    );
+    let mut missing = Vec::new();
+    let step = reader.step(&index, few(10), &mut |_| None::<&[u8]>, &mut missing);
+    assert_eq!((step, missing), (Ok(Step::Missing), vec![slot(1).page]));
+}

@@ -34,7 +34,7 @@ impl<E: Env> Core<E> {
         }
         space.is_yielding.set(true);
         tracing::warn!("the disk is full: another member may lead");
-        let yielded = self.do_transfer_leadership(0).await.is_ok();
+        let yielded = self.do_transfer(0).await.is_ok();
         space.is_yielding.set(false);
         if yielded {
             space.keeps_lead_until_ns.set(now + KEEPS_LEAD_NS);

@@ -111,6 +111,7 @@ impl<E: Env> Core<E> {
         let write = WriteCheckpoint {
             generation,
             settled,
+            epoch,
         };
         let parts = self.ask_all(|| write.clone()).await?;
         let mut lanes: BTreeMap<u16, LogEnd> = BTreeMap::new();

@@ -12,6 +12,7 @@ use crate::env::Env;
 use crate::error::Error;
 use crate::ids::{Epoch, ShardId};
 use crate::node::core::Core;
+use crate::node::counts;
 use crate::node::message::{DropVoid, EnterEpoch};
 
 impl<E: Env> Core<E> {
@@ -52,6 +53,7 @@ impl<E: Env> Core<E> {
     async fn enter_epoch(self: &Rc<Self>, epoch: u64) -> Result<(), Error> {
         let order = &self.context.order;
         let settled = order.settled();
+        counts::add(&self.context.counts.voided, order.last().abs_diff(settled));
         order.restart(settled);
         // Every shard must drop its void changes before any shard resumes.
         self.ask_cores(|| DropVoid(settled)).await?;

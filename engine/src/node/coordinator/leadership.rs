@@ -335,7 +335,7 @@ impl<E: Env> Core<E> {
         next.map(|(member, _)| *member)
     }
 
-    pub(super) async fn do_transfer_leadership(self: &Rc<Self>, to: u64) -> Result<(), Error> {
+    pub(super) async fn do_transfer(self: &Rc<Self>, to: u64) -> Result<(), Error> {
         let order = &self.context.order;
         let term = self.own_term().ok_or(Error::NoLeader)?;
         let patience = Duration::from_millis(self.context.timing.election_ms);

@@ -106,9 +106,7 @@ impl<E: Env> Core<E> {
                 self.answer_later(responder, async |core| core.do_change_members(change).await);
             }
             NodeRequest::TransferLeadership(TransferLeadership { to }) => {
-                self.answer_later(responder, async move |core| {
-                    core.do_transfer_leadership(to).await
-                });
+                self.answer_later(responder, async move |core| core.do_transfer(to).await);
             }
             NodeRequest::Snapshot(ReadNodeState) => {
                 self.answer(responder, self.node_snapshot().map(Box::new));

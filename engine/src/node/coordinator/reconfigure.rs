@@ -62,7 +62,7 @@ impl<E: Env> Core<E> {
         let own = self.about().member;
         if after.removed.contains(&own) {
             // The leader does not remove itself; its successor does.
-            self.do_transfer_leadership(0).await?;
+            self.do_transfer(0).await?;
             return Err(Error::NoLeader);
         }
         if after.peers.len() > before.peers.len() {

@@ -9,10 +9,10 @@ use crate::event::KeyValue;
 use crate::format::kv_wire::KvFields;
 use crate::ids::ShardId;
 use crate::keys::KeyRange;
-use crate::limits::READ_TURN_BYTES;
+use crate::limits::{READ_TURN_BYTES, READ_TURN_KEYS};
 use crate::mvcc::read::{Ordered, Run, Sort, merge};
 use crate::node::check;
-use crate::node::core::Core;
+use crate::node::core::{Core, estimate};
 use crate::node::counts;
 use crate::node::message::{Permitted, RangeInShard, cost};
 use crate::node::request::{
@@ -151,16 +151,9 @@ impl<E: Env> Core<E> {
         let steps = &self.context.steps;
         let limit = request.limit();
         match request.way() {
-            ReadStrategy::ByKey => {
-                let entries: usize = runs.iter().map(Run::len).sum();
-                if runs.len() <= 1 || entries <= crate::limits::READ_TURN_KEYS {
-                    return merge(runs, limit);
-                }
-                let parts = runs.iter().map(whole).collect();
-                read::joined::<E>(steps, parts, Sort::BY_KEY, limit, false).await
-            }
+            ReadStrategy::ByKey => self.merge_by_key(runs, limit).await,
             ReadStrategy::Cut(sort) => {
-                let cut = merge(runs, limit.saturating_add(1));
+                let cut = self.merge_by_key(runs, limit.saturating_add(1)).await;
                 let bare = request.drops_values();
                 read::sorted::<E>(steps, &cut, sort, limit, bare).await
             }
@@ -172,6 +165,17 @@ impl<E: Env> Core<E> {
                 read::joined::<E>(steps, parts, sort, limit, request.drops_values()).await
             }
         }
+    }
+
+    /// Merges at once if that fits one turn, otherwise in steps.
+    async fn merge_by_key(&self, runs: Vec<Run>, limit: usize) -> Run {
+        let entries: usize = runs.iter().map(Run::len).sum();
+        let bytes: usize = runs.iter().map(|run| run.bytes.len()).sum();
+        if runs.len() <= 1 || entries <= READ_TURN_KEYS && bytes <= READ_TURN_BYTES {
+            return merge(runs, limit);
+        }
+        let parts = runs.iter().map(whole).collect();
+        read::joined::<E>(&self.context.steps, parts, Sort::BY_KEY, limit, false).await
     }
 
     async fn runs(
@@ -235,7 +239,12 @@ impl<E: Env> Core<E> {
         for compare in &request.compare {
             match self.compare_at(compare, current, is_heavy).await? {
                 Ok(holds) => succeeded &= holds,
-                Err(cost) => return Ok(Err(cost)),
+                // The permit must also cover the other compares and whichever branch follows.
+                Err(_) => {
+                    let compares = request.compare.iter().map(read_of);
+                    let reads = compares.chain(estimate::of_txn(request)).collect();
+                    return Ok(Err(self.weigh(reads).await?));
+                }
             }
         }
         let branch = if succeeded {
@@ -284,17 +293,21 @@ impl<E: Env> Core<E> {
         at: i64,
         is_heavy: bool,
     ) -> Result<Found<bool>, Error> {
-        // `keys_only` also omits the lease, so lease compares need full pairs.
-        let target = &compare.target;
-        let all = RangeRequest {
-            keys_only: !matches!(target, CompareTarget::Value(_) | CompareTarget::Lease(_)),
-            ..RangeRequest::all(compare.range.clone())
-        };
-        let found = self.runs(&all, at, is_heavy).await?;
+        let found = self.runs(&read_of(compare), at, is_heavy).await?;
         Ok(found.map(|(runs, _)| {
             let pairs = runs.iter().flat_map(Run::fields).map(pair);
             evaluate::conclude_pairs(compare, pairs)
         }))
+    }
+}
+
+/// The read that evaluates `compare`.
+fn read_of(compare: &Compare) -> RangeRequest {
+    // `keys_only` also omits the lease, so lease compares need full pairs.
+    let target = &compare.target;
+    RangeRequest {
+        keys_only: !matches!(target, CompareTarget::Value(_) | CompareTarget::Lease(_)),
+        ..RangeRequest::all(compare.range.clone())
     }
 }
 

@@ -164,7 +164,10 @@ impl<E: Env> Core<E> {
             from = from_name,
             "this member lacks what no log has any more: it copies a checkpoint"
         );
-        match self.copy_checkpoint(from).await {
+        self.context.counts.is_installing.set(true);
+        let copied = self.copy_checkpoint(from).await;
+        self.context.counts.is_installing.set(copied.is_ok());
+        match copied {
             Ok(settled) => {
                 tracing::warn!(
                     settled,

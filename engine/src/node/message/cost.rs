@@ -5,7 +5,9 @@ use crate::node::check;
 use crate::node::coordinator::state::THIS_MEMBER;
 use crate::node::request::DeleteRequest;
 
-use super::{Ask, BeginHeavy, CoreRequest, NodeRequest, SetAlarm, ShardRequest};
+use super::{
+    Ask, BeginHeavy, CoreRequest, NodeRequest, SetAlarm, ShardRequest, TransferLeadership,
+};
 
 /// Reads and deletes up to this size reserve no bytes.
 const SHORT_BYTES: usize = 1024;
@@ -62,7 +64,9 @@ impl NodeRequest {
             Self::SetAlarm(SetAlarm {
                 member: THIS_MEMBER,
                 ..
-            }) => None,
+            })
+            | Self::Checkpoint(_)
+            | Self::TransferLeadership(TransferLeadership { to: 0 }) => None,
             Self::Txn(txn) => Some(check::txn_bytes(&txn.request)),
             Self::Delete(delete) => Some(of_delete(&delete.request)),
             Self::BeginHeavy(BeginHeavy { request_bytes, .. })

@@ -368,7 +368,7 @@ fn read_log(tag: u8, group: GroupId, from: &mut Bytes) -> Option<LogMessage> {
             }
             let window = Window {
                 after,
-                end: after.len + entries.len() as u64,
+                end: after.len.checked_add(entries.len() as u64)?,
                 committed,
             };
             LogMessage::Entries {

@@ -248,6 +248,8 @@ pub struct WriteCheckpoint {
     pub generation: u64,
     /// The settled revision to checkpoint.
     pub settled: i64,
+    /// The epoch that the manifest will name.
+    pub epoch: u64,
 }
 
 /// A shard's part of a checkpoint, for the manifest.

@@ -16,6 +16,8 @@ const PART_BITS: u32 = 20;
 /// Maximum number of parts in one transaction, across all groups.
 pub const PARTS_MAX: u32 = (1 << PART_BITS) - 1;
 
+const TAG_MASK: u64 = !(PARTS_MAX as u64);
+
 /// Sentinel for a core that is not waiting for a revision.
 const NOTHING: i64 = i64::MAX;
 
@@ -99,8 +101,8 @@ impl Revisions {
     pub fn part_committed(&self, revision: i64) -> bool {
         let before = self.slot(revision).fetch_sub(1, SeqCst);
         assert_eq!(
-            before >> PART_BITS,
-            revision as u64,
+            before & TAG_MASK,
+            tag(revision),
             "a part commits once, in its slot"
         );
         assert!(
@@ -119,7 +121,7 @@ impl Revisions {
         // The slot holds an older revision until the first part arrives.
         let mut before = slot.load(SeqCst);
         let left = loop {
-            let left = match before >> PART_BITS == revision as u64 {
+            let left = match before & TAG_MASK == tag(revision) {
                 true => before & u64::from(PARTS_MAX),
                 false => u64::from(parts),
             };
@@ -179,6 +181,8 @@ impl Revisions {
     }
 }
 
+/// Identifies `revision` in its slot. The low 43 bits suffice, since a slot is overwritten on every
+/// lap of the ring. The top bit tells it from an unused slot.
 fn tag(revision: i64) -> u64 {
-    (revision as u64) << PART_BITS
+    (revision as u64) << PART_BITS | 1 << 63
 }

@@ -125,3 +125,21 @@ fn what_is_logged_while_a_checkpoint_is_written_counts_for_the_level() {
     order.end_level(7);
     assert_eq!(order.level(), 8);
 }
+
+/// `snapshot restore --bump-revision` reaches revisions that do not fit a slot's tag.
+#[test]
+fn very_high_revisions_settle_one_by_one() {
+    for start in [(1 << 43) - 2, (1 << 44) - 2, (1 << 60) - 2] {
+        let (leader, follower) = (Order::new(1), Order::new(1));
+        begin(&leader, start);
+        follower.restart(start);
+        for revision in start + 1..start + 5 {
+            assert_eq!(leader.take(2), revision);
+            for is_last in [false, true] {
+                assert_eq!(leader.part_committed(revision), is_last);
+                assert_eq!(follower.part_followed(revision, 2), is_last);
+            }
+            assert_eq!((leader.settled(), follower.settled()), (revision, revision));
+        }
+    }
+}

@@ -53,7 +53,9 @@ impl<E: Env> Shard<E> {
             }
             ShardRequest::Defragment(DefragmentShard) => self.defragment().await?.erase(),
             ShardRequest::WriteCheckpoint(write) => {
-                let part = self.checkpoint(write.generation, write.settled).await?;
+                let part = self
+                    .checkpoint(write.generation, write.settled, write.epoch)
+                    .await?;
                 Box::new(part).erase()
             }
             ShardRequest::ReleaseCheckpoint(ReleaseCheckpoint(generation)) => {

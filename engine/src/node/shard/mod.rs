@@ -27,6 +27,7 @@ use crate::mvcc::PageId;
 use crate::mvcc::hash::keeps_any;
 use crate::node::core::context::CoreContext;
 use crate::node::core::estimate;
+use crate::node::counts;
 use crate::node::message::{
     Changed, CloseDump, CommitParts, HashKeeps, LeaseKeys, OpenDump, PauseShard, Permitted,
     PlanOps, PlanRevoke, ReadProgress, Responder, ShardPlan, ShardRequest, WeighReads,
@@ -427,6 +428,9 @@ impl<E: Env> Shard<E> {
     ) {
         let wanted = self.wanted_events();
         self.context.counts.changes(changes);
+        if part == 0 && parts > 1 {
+            counts::add(&self.context.counts.multi_part, 1);
+        }
         let events = changes
             .iter()
             .filter_map(|change| store.stage(revision, change, wanted))

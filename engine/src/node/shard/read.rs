@@ -22,7 +22,7 @@ const TURN: Budget = Budget {
     bytes: READ_TURN_BYTES,
 };
 
-/// Approximate memory per entry, excluding its value.
+/// Approximate memory per entry, excluding its key and value.
 const ENTRY_BYTES: u64 = 96;
 
 /// Reads a small range synchronously or classifies it as heavy. Returns `None` if it needs to load
@@ -92,16 +92,17 @@ pub(crate) async fn range_in_steps<E: Env>(
         let mut missing = Vec::new();
         let step = reading.step(&shard.store.borrow(), &mut missing)?;
         drop(pinned.take());
+        if step == Step::Done {
+            break;
+        }
+        // Every step has a fresh budget, so steps cut short by cache misses have to be added up.
+        if !is_heavy && (step == Step::More || reading.bytes() > TURN.bytes) {
+            return Ok(Permitted::Heavy(cost(&shard.store.borrow(), request)));
+        }
+        reading.prune::<E>(steps).await;
         match step {
-            Step::Done => break,
-            Step::More if !is_heavy => {
-                return Ok(Permitted::Heavy(cost(&shard.store.borrow(), request)));
-            }
-            Step::More => {
-                reading.prune::<E>(steps).await;
-                steps.next::<E>().await;
-            }
             Step::Missing => pinned = load(&pages, &missing).await?,
+            _ => steps.next::<E>().await,
         }
     }
     let run = reading.finish_in_steps::<E>(steps).await;
@@ -127,12 +128,19 @@ pub(crate) fn cost<D: Disk>(store: &Store<D>, request: &RangeRequest) -> u64 {
         Ok(limit) if limit > 0 => keys.min(limit as u64),
         _ => keys,
     };
-    let value = match request.keys_only || request.count_only {
+    let value = match request.is_keys_only() || request.count_only {
         true => 0,
         false => store.mean_value_bytes(),
     };
-    let kept = if request.count_only { 0 } else { wanted };
-    keys * 16 + kept * 2 * (ENTRY_BYTES + value)
+    let kept = match request.way() {
+        _ if request.count_only => 0,
+        // `Reading::prune` lets this many accumulate, whatever the limit.
+        ReadStrategy::Sorted(sort) if sort.target == SortTarget::Value => {
+            keys.min(2 * (wanted + TURN.keys as u64))
+        }
+        _ => wanted,
+    };
+    keys * 16 + kept * 2 * (ENTRY_BYTES + store.index.mean_key_bytes() + value)
 }
 
 /// A range read in progress on one shard.
@@ -164,6 +172,14 @@ impl Reading {
                 Self::Values(Reader::new(range, Ask { limit: 0, ..ask }), sort, ask.limit)
             }
             ReadStrategy::Sorted(sort) => Self::Chosen(Selector::new(range, ask, sort)),
+        }
+    }
+
+    /// Size of the entries read so far.
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Keys(reader) | Self::Values(reader, ..) => reader.run().bytes.len(),
+            Self::Chosen(selector) => selector.run().bytes.len(),
         }
     }
 

@@ -63,6 +63,7 @@ pub async fn prepare<E: Env>(
         room,
     } = image;
     let mut options = options.clone();
+    options.shards = Some(superblock.shards);
     room.fit(&mut options);
     let options = &options;
     let identity = superblock.identity();

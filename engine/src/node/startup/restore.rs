@@ -44,6 +44,9 @@ const CACHE_BYTES: usize = 1 << 20;
 /// Caps the restored log index so that sums of log lengths cannot overflow.
 const INDEX_MAX: i64 = 1 << 48;
 
+/// Revisions that a restored store must have left: 35 years at a million writes a second.
+const REVISIONS_LEFT_MIN: i64 = 1 << 50;
+
 /// Generation of the restored checkpoint.
 const GENERATION: u64 = 1;
 
@@ -175,6 +178,10 @@ impl<D: Disk> Restore<D> {
                 "revision {} of a store whose last record is {} and whose compaction is {}",
                 end.revision, self.last.main, end.compacted
             );
+            return Err(BootError::Broken(what));
+        }
+        if end.revision > i64::MAX - REVISIONS_LEFT_MIN {
+            let what = format!("revision {} is about to overflow; bump less", end.revision);
             return Err(BootError::Broken(what));
         }
         let meta = node_state(end)?.encode();

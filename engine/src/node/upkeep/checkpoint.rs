@@ -26,11 +26,12 @@ impl<E: Env> Shard<E> {
         self: &Rc<Self>,
         generation: u64,
         settled: i64,
+        epoch: u64,
     ) -> Result<ShardPart, Error> {
         self.upkeep.begun.set(generation);
         let group = self.group().ok_or(Error::Stopped)?;
         let lane = group.log().lane().clone();
-        let last = self.upkeep.covered(settled);
+        let last = self.upkeep.covered(settled, epoch);
         let membership = codec::put_members(&group.members()).to_vec();
         if let Err(error) = self.seal_all(settled).await {
             return Err(self.page_error(&error));

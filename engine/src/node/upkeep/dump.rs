@@ -9,7 +9,6 @@ use std::cell::RefCell;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::rc::Rc;
-use std::time::Duration;
 
 use crate::env::Env;
 use crate::error::Error;
@@ -23,9 +22,6 @@ use crate::node::message::{CloseDump, GatherDump, OpenDump, ReadDump, ReadNodeSt
 pub use crate::node::message::NodeSnapshot;
 use crate::node::shard::Shard;
 use crate::node::shard::read;
-
-/// Retry interval for closing a dump on a shard.
-const CLOSE_AGAIN: Duration = Duration::from_millis(100);
 
 impl<E: Env> Shard<E> {
     /// Suspends sweeping until the dump is closed and returns the compaction revision. Opening and
@@ -251,12 +247,9 @@ impl<E: Env> Drop for Dump<E> {
     }
 }
 
-/// Closes the dump on every shard. Retries on overload, because a shard that misses the close would
-/// never sweep again.
 async fn close<E: Env>(core: Rc<Core<E>>, id: u64) {
     for shard in core.all_shards() {
-        while let Err(Error::TooManyRequests) = core.ask(shard, CloseDump(id)).await {
-            E::sleep(CLOSE_AGAIN).await;
-        }
+        // Exempt from admission control, so this fails only if the node is stopping.
+        let _ = core.ask(shard, CloseDump(id)).await;
     }
 }

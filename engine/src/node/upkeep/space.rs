@@ -24,7 +24,10 @@ impl<E: Env> Core<E> {
             let what = "a segment of the log";
             self.context
                 .record_space_check(&space.log_lack, !is_starved, what);
-            if is_starved && !order.is_reserve_released() {
+            // A released reserve is meant for a checkpoint. But a member that started on a full
+            // disk makes none before it has caught up, and for that its log has to grow.
+            let is_catching_up = !order.is_ready() && !self.context.is_alone();
+            if is_starved && (is_catching_up || !order.is_reserve_released()) {
                 lane.retry_space();
             }
         }

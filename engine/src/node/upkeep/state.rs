@@ -11,6 +11,7 @@ use crate::env::Disk;
 use crate::env::signal::Notify;
 use crate::error::Error;
 use crate::group::types::LogId;
+use crate::ids::Epoch;
 use crate::mvcc::dump::DumpWalk;
 use crate::node::upkeep::reserve::Reserve;
 use crate::node::upkeep::shortage::SpaceShortage;
@@ -88,11 +89,14 @@ impl Upkeep {
         }
     }
 
-    /// Returns the end of the longest log prefix with no revision above `settled`.
-    pub fn covered(&self, settled: i64) -> Option<LogId> {
+    /// Returns the end of the longest log prefix with no revision above `settled` and no entry
+    /// after `epoch`. A new epoch may start while a checkpoint is written. Its fence has to stay in
+    /// every log, or the other shards would wait for this one forever after a restart.
+    pub fn covered(&self, settled: i64, epoch: u64) -> Option<LogId> {
         let mut logged = self.logged.borrow_mut();
         while let Some((log_id, last)) = logged.front().copied()
             && last.is_none_or(|last| last <= settled)
+            && Epoch::of_term(log_id.term).0 <= epoch
         {
             self.covered.set(Some(log_id));
             logged.pop_front();

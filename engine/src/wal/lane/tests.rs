@@ -493,3 +493,26 @@ fn options_and_eras_that_cannot_be_are_refused() {
         assert!(disk.open("wal/lane-00003/x", OpenMode::READ).await.is_err());
     });
 }
+
+/// A file system that is out of inodes still reports free blocks.
+#[test]
+fn a_segment_that_cannot_be_created_is_a_full_disk_and_no_failure() {
+    let disk = MemoryDisk::new(6);
+    let (lane, _) = disk.run(open(&disk, small(4))).unwrap().unwrap();
+    let next = super::super::names::filling("wal/lane-00003", 2);
+    disk.fail_next_as(&next, OpKind::Open, std::io::ErrorKind::StorageFull);
+    settle(&disk, &lane);
+    assert!(lane.stats().starved);
+    lane.append(head(1), &[b"x"], None).unwrap();
+}
+
+#[test]
+fn reading_a_frame_whose_write_failed_returns_the_error() {
+    test(2, async |disk| {
+        let (lane, _) = open(&disk, small(16)).await.unwrap();
+        let (_, location) = lane.append(head(1), &[b"x"], None).unwrap();
+        disk.fail_next("wal/lane-00003/00000000000000000001.seg", OpKind::Write);
+        let error = lane.run().await.unwrap_err();
+        assert_eq!(lane.read(location).await, Err(error));
+    });
+}

@@ -1,5 +1,4 @@
-//! Host faults: a process pauses and resumes, a disk stalls, or a disk operation fails, after which
-//! the member exits and is restarted.
+//! Host faults: a process pauses, a clock jumps, or a disk stalls, fails, fills or rots.
 
 use std::time::Duration;
 
@@ -20,6 +19,9 @@ const FAILURES: [(&str, OpKind); 7] = [
     ("checkpoint/", OpKind::Rename),
     ("", OpKind::SyncDir),
 ];
+
+/// Free bytes on a disk that is not full.
+const PLENTY: u64 = 1 << 40;
 
 impl Cluster {
     pub(super) fn fail_host(&self) {
@@ -45,6 +47,41 @@ impl Cluster {
             }
             _ => self.resume_hosts(),
         }
+    }
+
+    fn any_member(&self) -> &Member {
+        let members: Vec<&Member> = self.members().collect();
+        members[self.fate.borrow_mut().below(members.len() as u64) as usize]
+    }
+
+    /// Leaves a random member's disk little or no space, or frees it.
+    pub(super) fn fill_disk(&self) {
+        let member = self.any_member();
+        let free = [0, 64 << 10, 256 << 10, PLENTY][self.fate.borrow_mut().below(4) as usize];
+        member.disk.borrow().set_free_bytes(free);
+        self.summary.borrow_mut().filled += u64::from(free < PLENTY);
+    }
+
+    /// Restarts a random member with one bit flipped. It must either refuse to start or be
+    /// unaffected. Pages are left alone: they are verified when read, not at startup.
+    pub(super) fn rot_disk(&self) {
+        let member = self.any_member();
+        if !member.serves.get() || !self.can_lose(member) {
+            return;
+        }
+        self.crash(member, false);
+        let (disk, mut fate) = (member.disk.borrow().clone(), self.fate.borrow_mut());
+        let mut files = disk.contents();
+        files.retain(|(path, bytes)| {
+            !path.starts_with("pages/") && bytes.iter().any(|byte| *byte != 0)
+        });
+        let (path, bytes) = &files[fate.below(files.len() as u64) as usize];
+        // Most of a file is padding, so aim at a byte that is not zero.
+        let used: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
+        disk.flip_bit(path, fate.pick(&used) as u64, fate.below(8) as u8);
+        member.is_rotten.set(true);
+        self.summary.borrow_mut().flipped += 1;
+        self.start(member);
     }
 
     /// Gives each host a random clock offset, as if booted at different times.
@@ -79,6 +116,9 @@ impl Cluster {
         self.resume_hosts();
         for member in &self.net.members {
             member.disk.borrow().repair();
+            if self.summary.borrow().filled > 0 {
+                member.disk.borrow().set_free_bytes(PLENTY);
+            }
         }
     }
 
@@ -88,8 +128,12 @@ impl Cluster {
         for member in &self.net.members {
             let is_of_disk = |error: &Error| matches!(error, Error::Storage(_));
             let has_failed = member.stopped().iter().any(is_of_disk);
-            let has_failed = member.has_failed.replace(false) || has_failed;
-            if has_failed && member.disk_fails.replace(false) {
+            let was_refused = member.has_failed.replace(false);
+            if was_refused && member.is_rotten.get() {
+                self.end(member, false);
+                self.replace_disk(member, self.fate.borrow_mut().bits());
+            } else if was_refused || has_failed && member.disk_fails.get() {
+                member.disk_fails.set(false);
                 self.end(member, false);
                 member.disk.borrow().repair();
                 self.summary.borrow_mut().failed += 1;

@@ -52,8 +52,14 @@ impl Cluster {
             let member = member.expect("it is a member");
             let cores = match started {
                 Ok(cores) => Rc::new(cores),
+                // Exit code 20; the operator makes room and starts it again.
+                Err(error) if error.to_string().contains("space") => {
+                    return member.has_failed.set(true);
+                }
                 Err(BootError::Outdated(_)) => return member.is_outdated.set(true),
-                Err(_) if member.disk_fails.get() => return member.has_failed.set(true),
+                Err(_) if member.disk_fails.get() || member.is_rotten.get() => {
+                    return member.has_failed.set(true);
+                }
                 Err(error) => {
                     return book.check(Err(format!("node {id} did not start: {error}")));
                 }
@@ -79,6 +85,7 @@ impl Cluster {
     /// As [`Cluster::crash`] but not counted, for a node that stopped by itself.
     pub(super) fn end(&self, member: &Member, power: bool) {
         self.executor.kill(member.life.replace(0));
+        self.collect_counts(member);
         member.cores.borrow_mut().take();
         member.serves.set(false);
         let disk = member.disk.borrow();
@@ -89,6 +96,30 @@ impl Cluster {
         }
     }
 
+    /// Adds the counters of a member's process to the summary, before they end with it.
+    pub(super) fn collect_counts(&self, member: &Member) {
+        let mut summary = self.summary.borrow_mut();
+        for core in member.cores.borrow().iter().flat_map(|cores| cores.iter()) {
+            summary.voids += core.context().counts.voided.get();
+            summary.multi_part += core.context().counts.multi_part.get();
+        }
+    }
+
+    /// The fault budget: a member's data may be damaged only while all others have theirs.
+    pub(super) fn can_lose(&self, member: &Member) -> bool {
+        self.members().all(|it| it.id == member.id || is_whole(it))
+    }
+
+    /// Starts a stopped member on an empty disk.
+    pub(super) fn replace_disk(&self, member: &Member, seed: u64) {
+        member.is_wiped.set(true);
+        member.is_rotten.set(false);
+        member.joins.set(true);
+        *member.disk.borrow_mut() = MemoryDisk::new(seed);
+        self.summary.borrow_mut().wiped += 1;
+        self.start(member);
+    }
+
     pub(super) fn fault(&self, reconfigures: bool) {
         let mut fate = self.fate.borrow_mut();
         let members: Vec<&Member> = self.members().collect();
@@ -97,16 +128,11 @@ impl Cluster {
         let is_changing = self.changing.borrow().is_some();
         match fate.below(14) {
             10.. if reconfigures && !is_changing => self.change_members(one.id, fate.one_in(2)),
-            // Wipe a disk, but only while all other members have all committed data.
-            10 if !reconfigures && members.iter().all(|it| it.id == one.id || is_whole(it)) => {
+            10 if !reconfigures && self.can_lose(one) => {
                 if one.life.get() != 0 {
                     self.crash(one, true);
                 }
-                one.is_wiped.set(true);
-                one.joins.set(true);
-                *one.disk.borrow_mut() = MemoryDisk::new(fate.bits());
-                self.summary.borrow_mut().wiped += 1;
-                self.start(one);
+                self.replace_disk(one, fate.bits());
             }
             0..3 if one.life.get() != 0 => self.crash(one, fate.one_in(2)),
             3 => {
@@ -134,6 +160,9 @@ impl Cluster {
     pub(super) fn start_replaced(&self) {
         for member in &self.net.members {
             if member.stopped().contains(&Error::Replaced) {
+                let is_installing =
+                    |cores: &Rc<Vec<SimCore>>| cores[0].context().counts.is_installing.get();
+                assert!(member.cores.borrow().as_ref().is_some_and(is_installing));
                 self.end(member, false);
                 self.summary.borrow_mut().replaced += 1;
                 self.start(member);
@@ -155,5 +184,5 @@ pub(super) fn named(id: u64) -> Peer {
 fn is_whole(member: &Member) -> bool {
     let cores = member.cores.borrow();
     let is_whole = |cores: &Rc<Vec<SimCore>>| cores[0].context().order.is_whole();
-    !member.is_wiped.get() && cores.as_ref().is_some_and(is_whole)
+    !member.is_wiped.get() && !member.is_rotten.get() && cores.as_ref().is_some_and(is_whole)
 }

@@ -113,10 +113,10 @@ fn points(index: &Index, names: &[String], top: i64) {
     time("scan 1000 keys", 1000, |n| {
         let from = names[n * 104_729 % KEYS].as_bytes();
         let mut left = 1000;
-        index.scan_from(
+        index.scan_upto(
             &KeyRange::From(Bytes::copy_from_slice(from)),
-            from,
             top,
+            u64::MAX,
             |_, version| {
                 black_box(version.revision);
                 left -= 1;

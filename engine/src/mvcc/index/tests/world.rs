@@ -225,11 +225,10 @@ impl World {
         assert_eq!(stepped, want.len() as u64, "in steps, {range:?} at {rev}");
         assert!(self.index.count_at_most(&range) >= want.len() as u64);
         let mut found = Vec::new();
-        self.index
-            .scan_from(&range, range.start(), rev, |key, version| {
-                found.push((&key[..], version));
-                ControlFlow::Continue(())
-            });
+        self.index.scan_upto(&range, rev, u64::MAX, |key, version| {
+            found.push((&key[..], version));
+            ControlFlow::Continue(())
+        });
         assert_eq!(found, want, "{range:?} at {rev}");
         for _ in 0..10 {
             let key = self.key();

@@ -8,8 +8,9 @@ use crate::error::Error;
 use crate::keys::KeyRange;
 use crate::limits::{CORE_REQUEST_BYTES_MIN, NODE_REQUEST_BYTES};
 use crate::node::message::{
-    Ask, BeginHeavy, DeleteAcrossShards, DeleteInShard, InterestBarrier, LeaseKeys, NoteCompaction,
-    PauseShard, RangeInShard, Request, ResumeShard, ShardRequest, TxnAcrossShards, TxnInShard,
+    Ask, BeginHeavy, DeleteAcrossShards, DeleteInShard, InterestBarrier, LeaseKeys, MakeCheckpoint,
+    NoteCompaction, PauseShard, RangeInShard, Request, ResumeShard, ShardRequest,
+    TransferLeadership, TxnAcrossShards, TxnInShard,
 };
 use crate::node::request::{
     Compare, CompareResult, CompareTarget, DeleteRequest, Op, PutRequest, RangeRequest, TxnRequest,
@@ -177,4 +178,17 @@ fn what_the_node_asks_of_itself_is_never_refused() {
 fn a_core_has_its_share_and_room_for_the_largest_request() {
     assert_eq!(LoadMax::of_core(2).bytes, NODE_REQUEST_BYTES / 2);
     assert_eq!(LoadMax::of_core(64).bytes, CORE_REQUEST_BYTES_MIN);
+}
+
+/// The requests that fill the core may be waiting for exactly these, which are sent only once.
+#[test]
+fn a_full_core_can_still_ask_for_a_checkpoint_or_another_leader() {
+    let load = Load::new(LoadMax {
+        requests: 1,
+        bytes: 1,
+    });
+    let _full = load.hold(of(put(1))).unwrap();
+    for request in [MakeCheckpoint.erase(), TransferLeadership { to: 0 }.erase()] {
+        assert!(load.hold(Ask::Node(request).room()).is_ok());
+    }
 }

@@ -136,3 +136,24 @@ fn a_cut_or_changed_message_is_refused_or_read_and_does_no_harm() {
         }
     }
 }
+
+#[test]
+fn entries_that_end_beyond_the_last_index_are_rejected() {
+    let mut tried = 0;
+    for mut message in samples() {
+        if let PeerMessage::Log(
+            _,
+            LogMessage::Entries {
+                window, entries, ..
+            },
+        ) = &mut message
+            && !entries.is_empty()
+        {
+            entries.truncate(1);
+            window.after.len = u64::MAX;
+            assert_eq!(decode(joined(&message)), None);
+            tried += 1;
+        }
+    }
+    assert!(tried > 0);
+}

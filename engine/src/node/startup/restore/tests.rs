@@ -251,8 +251,8 @@ fn records_that_no_store_has_are_refused() {
 }
 
 #[test]
-fn an_end_before_the_last_record_is_refused() {
-    for (revision, compacted) in [(2, -1), (3, 4), (0, -1)] {
+fn an_end_before_the_last_record_or_near_overflow_is_refused() {
+    for (revision, compacted) in [(2, -1), (3, 4), (0, -1), (i64::MAX - 3, -1)] {
         let disk = MemoryDisk::new(1);
         let end = RestoreEnd {
             revision,

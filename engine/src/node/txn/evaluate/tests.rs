@@ -16,8 +16,10 @@ use crate::mvcc::index::Builder;
 use crate::mvcc::pages::{PageOptions, Pages, SealRecord};
 use crate::mvcc::{Index, PageId, Value, Version};
 use crate::node::request::{
-    Compare, CompareResult, CompareTarget, DeleteRequest, PutRequest, RangeRequest,
+    Compare, CompareResult, CompareTarget, DeleteRequest, Order, PutRequest, RangeRequest,
+    SortTarget,
 };
+use crate::node::shard::read;
 use crate::node::shard::store::Store;
 use crate::node::txn::effort::{Attempts, TURN_BUDGET_BYTES};
 use crate::node::txn::program::FlatOp;
@@ -267,4 +269,32 @@ fn a_page_of_many_keys_at_a_former_revision_needs_no_permit() {
         panic!("{:?}", plan.parts[1]);
     };
     assert_eq!((kvs.len(), *count), (2, KEYS as i64));
+}
+
+#[test]
+fn a_sort_by_value_is_charged_for_the_values_that_it_does_not_return() {
+    let mut store = of_keys(0);
+    for n in 2..102 {
+        let (revision, value) = (Revision::new(n, 0), Value::Staged(vec![0; 10_000].into()));
+        store.index.stage(
+            &[b'k', n as u8],
+            Version {
+                revision,
+                create_revision: n,
+                version: 1,
+                lease: 0,
+                value,
+            },
+        );
+    }
+    for (keys_only, limit) in [(true, 0), (false, 1)] {
+        let request = RangeRequest {
+            keys_only,
+            limit,
+            target: SortTarget::Value,
+            order: Some(Order::Descend),
+            ..RangeRequest::all(all())
+        };
+        assert!(read::cost(&store, &request) >= 100 * 10_000, "{request:?}");
+    }
 }

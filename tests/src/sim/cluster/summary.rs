@@ -1,0 +1,66 @@
+//! Coverage counts of simulated clusters.
+
+/// Statistics of a run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClusterSummary {
+    /// A hash of the execution, for determinism checks.
+    pub trace: u64,
+    pub crashes: u64,
+    pub cuts: u64,
+    /// Disks that were lost.
+    pub wiped: u64,
+    /// Process pauses and disk stalls.
+    pub pauses: u64,
+    /// Clocks that jumped.
+    pub jumps: u64,
+    /// Members that exited because their disk failed.
+    pub failed: u64,
+    /// Members that had to copy another's checkpoint.
+    pub replaced: u64,
+    /// Members added, promoted and removed.
+    pub joined: u64,
+    pub promoted: u64,
+    pub left: u64,
+    /// Cluster level changes, and members that were too old for the level.
+    pub levels: u64,
+    pub outdated: u64,
+    /// Terms in which a leader assigned revisions.
+    pub leaders: u64,
+    /// Disks that were filled, and bits that were flipped on one.
+    pub filled: u64,
+    pub flipped: u64,
+    /// Revisions dropped as void, counted on each node that had them.
+    pub voids: u64,
+    pub multi_part: u64,
+    pub answers: u64,
+    pub revision: i64,
+}
+
+/// Sums the statistics of many runs into one line.
+pub fn summarize(runs: &[ClusterSummary]) -> String {
+    type Count = fn(&ClusterSummary) -> u64;
+    let counts: &[(&str, Count)] = &[
+        ("crashes", |run| run.crashes),
+        ("cuts", |run| run.cuts),
+        ("disks lost", |run| run.wiped),
+        ("disks failed", |run| run.failed),
+        ("disks filled", |run| run.filled),
+        ("bits flipped", |run| run.flipped),
+        ("pauses", |run| run.pauses),
+        ("clocks jumped", |run| run.jumps),
+        ("checkpoints copied", |run| run.replaced),
+        ("joined", |run| run.joined),
+        ("promoted", |run| run.promoted),
+        ("left", |run| run.left),
+        ("other levels", |run| run.levels),
+        ("outdated", |run| run.outdated),
+        ("leaders", |run| run.leaders),
+        ("void revisions", |run| run.voids),
+        ("multi-part revisions", |run| run.multi_part),
+        ("answers", |run| run.answers),
+    ];
+    let total =
+        |(name, count): &(&str, Count)| format!("{} {name}", runs.iter().map(count).sum::<u64>());
+    let totals: Vec<String> = counts.iter().map(total).collect();
+    format!("{} runs: {}", runs.len(), totals.join(", "))
+}
