@@ -131,20 +131,17 @@ impl Output {
             let before = n.min(*at - self.sent);
             self.sent += before;
             n -= before;
-            if self.sent < *at || n == 0 {
-                return;
-            }
             let here = n.min(piece.len());
             piece.advance(here);
             self.borrowed_len -= here;
             n -= here;
             if !piece.is_empty() {
-                return;
+                break;
             }
             self.borrowed.pop_front();
         }
         self.sent += n;
-        if self.sent == self.gathered.len() {
+        if self.is_empty() {
             self.sent = 0;
             if self.gathered.capacity() > KEEP_BYTES {
                 self.gathered = Vec::new();
@@ -153,6 +150,9 @@ impl Output {
             }
         } else if self.sent >= COMPACT_BYTES {
             self.gathered.drain(..self.sent);
+            for (at, _) in &mut self.borrowed {
+                *at -= self.sent;
+            }
             self.sent = 0;
         }
     }

@@ -114,11 +114,11 @@ impl<S> Connection<S> {
         Ok(())
     }
 
-    /// Resets a stream, drops its queued data and returns its user state.
-    pub fn reset_out(&mut self, id: u32, code: Code) -> Option<S> {
+    /// Resets a stream, drops its queued data, and returns its user state and the bytes dropped.
+    pub fn reset_out(&mut self, id: u32, code: Code) -> Option<(S, usize)> {
         let stream = self.take_out(id)?;
         self.write_reset(id, code);
-        Some(stream.user)
+        Some((stream.user, stream.waiting.len()))
     }
 
     pub(super) fn write_reset(&mut self, id: u32, code: Code) {

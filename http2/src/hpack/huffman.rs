@@ -122,7 +122,7 @@ pub(super) fn decode(input: &[u8], out: &mut Vec<u8>) -> Result<(), Malformed> {
     }
 }
 
-/// Decodes a code longer than `LOOKUP_BITS` from the high bits of `next`. Returns symbol and length.
+/// Decodes a code longer than `LOOKUP_BITS` from the high bits of `next`: symbol and length.
 fn long(next: u32) -> (u16, usize) {
     let mut len = LOOKUP_BITS + 1;
     while len < LENGTH_MAX {

@@ -69,3 +69,18 @@ fn a_body_is_cut_anywhere() {
     assert!(body.is_empty());
     assert_eq!(drain(&mut out, 4), b"abcdefghij");
 }
+
+#[test]
+fn sent_bytes_are_freed_while_a_large_piece_is_always_queued() {
+    let (small, large) = (Bytes::from(vec![1; 1000]), Bytes::from(vec![2; 4000]));
+    let mut out = Output::default();
+    out.put(&small);
+    out.put(&large);
+    for _ in 0..1000 {
+        out.put(&small);
+        out.put(&large);
+        out.advance(small.len() + large.len());
+        assert!(out.gathered.len() < 2 * COMPACT_BYTES);
+    }
+    assert!(drain(&mut out, 7) == [small, large].concat());
+}

@@ -1,6 +1,8 @@
 //! Estimates the size of a response by scanning the request before it is decoded. A malformed
 //! request needs no estimate, because decoding rejects it.
 
+use prost::encoding::{DecodeContext, skip_field};
+
 use crate::grpc::{Cost, Method};
 
 // Field numbers and wire types, from the `.proto` files.
@@ -99,9 +101,14 @@ fn compare(message: &[u8]) -> Cost {
 }
 
 fn operation(message: &[u8], depth: usize) -> Cost {
-    let Some(field) = fields(message).last() else {
+    let mut fields = fields(message);
+    let Some(field) = fields.next() else {
         return Cost::Small;
     };
+    if fields.next().is_some() {
+        // No client sends this, and the decoder merges the fields into one operation.
+        return Cost::Large;
+    }
     match field.number {
         1 => range(field.bytes),
         2 => put(field.bytes),
@@ -133,13 +140,15 @@ fn fields(mut rest: &[u8]) -> impl Iterator<Item = Field<'_>> {
         let (mut value, mut bytes): (u64, &[u8]) = (0, &[]);
         match tag & 7 {
             0 => value = varint(&mut rest)?,
-            1 => rest = rest.get(8..)?,
             2 => {
                 let len = usize::try_from(varint(&mut rest)?).ok()?;
                 (bytes, rest) = rest.split_at_checked(len)?;
             }
-            5 => rest = rest.get(4..)?,
-            _ => return None,
+            // The decoder's own routine, so that it accepts nothing that stops this scan.
+            other => {
+                let (wire_type, number) = (other.try_into().ok()?, (tag >> 3).try_into().ok()?);
+                skip_field(wire_type, number, &mut rest, DecodeContext::default()).ok()?;
+            }
         }
         Some(Field {
             number: tag >> 3,

@@ -84,8 +84,9 @@ pub async fn serve<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
         opened: Vec::new(),
     };
     poll_fn(|cx| driver.poll_turn(cx)).await?;
-    // Keep only the socket. Calls that are still open are never polled again.
-    let Driver { io, .. } = driver;
+    // Cancel the open calls now, or they would keep their reservations while the socket lingers.
+    let Driver { io, calls, .. } = driver;
+    drop(calls);
     linger(io, &time, Rest::LITTLE, &context.drain).await;
     Ok(())
 }

@@ -312,7 +312,11 @@ impl Transport {
     pub fn abandon(&self, id: u32) {
         let h2 = &mut *self.h2.borrow_mut();
         self.dismiss(h2, id);
-        h2.reset_out(id, H2Code::INTERNAL_ERROR);
+        if let Some((call, unsent)) = h2.reset_out(id, H2Code::INTERNAL_ERROR)
+            && let Some(meter) = &call.meter
+        {
+            meter.sub(unsent);
+        }
         self.touch();
     }
 

@@ -1,4 +1,4 @@
-//! A connection's usage of the per-core budgets in `budgets`, the ranking of connections by buffered
+//! A connection's usage of the per-core `budgets`, the ranking of connections by buffered
 //! bytes, and the open call limit.
 
 use std::cell::{Cell, RefCell};

@@ -105,3 +105,22 @@ fn what_cannot_be_read_costs_nothing() {
         assert_eq!(of(Method::KvTxn, junk), Cost::Small);
     }
 }
+
+/// The decoder accepts all of these encodings, so none may hide a large read from the estimate.
+#[test]
+fn unusual_encodings_do_not_hide_a_large_read() {
+    let unknown_group = [0x7b, 0x7c];
+    let all = range("a", "b").encode_to_vec();
+    let hidden = [&unknown_group[..], &all].concat();
+    assert_eq!(pb::RangeRequest::decode(&hidden[..]), Ok(range("a", "b")));
+    assert_eq!(of(Method::KvRange, &hidden), Cost::Large);
+
+    let field = |tag: u8, body: &[u8]| [&[tag, body.len() as u8][..], body].concat();
+    let (unknown_field, merged_empty_range) = ([0x78, 1], [0x0a, 0]);
+    for suffix in [unknown_group, unknown_field, merged_empty_range] {
+        let hidden = field(0x1a, &[&field(0x0a, &all)[..], &suffix].concat());
+        let plain = txn([Request::RequestRange(range("a", "b"))]);
+        assert_eq!(pb::TxnRequest::decode(&hidden[..]), Ok(plain));
+        assert_eq!(of(Method::KvTxn, &hidden), Cost::Large, "{suffix:x?}");
+    }
+}

@@ -1,8 +1,12 @@
-//! Header memory limits of non-gRPC requests over HTTP/2.
+//! Memory limits of non-gRPC requests over HTTP/2.
 
 use std::future::pending;
 use std::rc::Rc;
 
+use futures::FutureExt;
+use tokio::io::{AsyncWriteExt, DuplexStream};
+
+use crate::grpc::conn::serve;
 use crate::grpc::context::Node;
 use crate::net::drain::Drain;
 
@@ -24,7 +28,7 @@ fn the_heads_of_pages_are_bounded_one_by_one_and_together() {
                 pending().await
             })
         });
-        tokio::task::spawn_local(crate::grpc::conn::serve(
+        tokio::task::spawn_local(serve(
             node.clone(),
             b"",
             io,
@@ -51,5 +55,30 @@ fn the_heads_of_pages_are_bounded_one_by_one_and_together() {
         settle().await;
         assert_eq!(node.shared.partial(), 0);
         assert_eq!(too_long.await.unwrap().status(), 431);
+    });
+}
+
+/// Bytes that stayed charged to the connection would block all its later responses.
+#[test]
+fn an_aborted_response_gives_its_queued_bytes_back() {
+    run(async {
+        let node = Node::new(MockService::default(), TestTime::new(), Limits::default());
+        let (near, io) = tokio::io::duplex(1 << 20);
+        let (sender, written) = flume::bounded(1);
+        // Sends more than the client's window, and less than it announces.
+        let pages = Rc::new(move |_, mut io: DuplexStream| {
+            let head = b"HTTP/1.1 200 OK\r\nContent-Length: 1000000\r\n\r\n";
+            let (response, sender) = ([&head[..], &[0; 200_000]].concat(), sender.clone());
+            async move { sender.send(io.write_all(&response).await).unwrap() }.boxed_local()
+        });
+        tokio::task::spawn_local(serve(node, b"", io, None.into(), Drain::new(), Some(pages)));
+        let client = client(near).await;
+        for n in 0..50 {
+            let request = http::Request::get("https://stoa/metrics").body(()).unwrap();
+            let mut client = client.clone().ready().await.unwrap();
+            let _unread = client.send_request(request, true).unwrap();
+            settle().await;
+            assert!(written.try_recv().is_ok(), "response {n} is blocked");
+        }
     });
 }
