@@ -29,7 +29,7 @@ peer:
 
 # One seed of the simulator
 sim seed:
-    cargo run --release -p tests -- sim {{seed}}
+    cargo run --profile sim -p tests -- sim {{seed}}
 
 # Stoa and etcd under the same load, in one run
 side-by-side *flags:
@@ -37,8 +37,8 @@ side-by-side *flags:
 
 # Searches with AFL++ for bytes that break a decoder; the directories of fuzz/corpus are its targets
 fuzz target *flags:
-    cargo afl build --release -p fuzz --features afl --example fuzz --target-dir target/afl
-    cargo afl fuzz -i fuzz/corpus/{{target}} -o target/afl/{{target}} {{flags}} target/afl/release/examples/fuzz {{target}}
+    cargo afl build -p fuzz --features afl --example fuzz --target-dir target/afl
+    cargo afl fuzz -i fuzz/corpus/{{target}} -o target/afl/{{target}} {{flags}} target/afl/debug/examples/fuzz {{target}}
 
 # Known holes in dependencies, their licences and where they come from
 audit:

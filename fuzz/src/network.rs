@@ -11,8 +11,8 @@ use server::grpc::message::Decoder;
 use server::http::body::{Body, Framing};
 use server::http::parse::take_head;
 use server::peer::call_head::{call_head, take_call_head};
-use server::peer::frame;
 use server::peer::hello::{HELLO_BYTES, Hello};
+use server::peer::{frame, join, refusal};
 
 /// Maximum message size, in bytes.
 const MESSAGE_MAX: usize = 1000;
@@ -129,9 +129,15 @@ pub fn peer_calls(bytes: &[u8]) {
     }
 }
 
+/// A peer's member list, or its reason for a rejection.
+pub fn peer_replies(bytes: &[u8]) {
+    let _ = join::read_answer(bytes);
+    let _ = refusal::refusal(&mut Bytes::copy_from_slice(bytes));
+}
+
 pub fn http_head(bytes: &[u8]) {
     let mut buf = BytesMut::from(bytes);
-    while let Ok(Some(_)) = take_head(&mut buf) {}
+    while let Ok(Some(_)) = take_head(&mut buf, &mut 0) {}
 }
 
 pub fn http_body(bytes: &[u8]) {

@@ -9,7 +9,6 @@ use crate::client::Endpoint;
 
 /// `/proc` reports CPU time in ticks of 1/100 s.
 const TICK_US: u64 = 10_000;
-const PAGE_BYTES: u64 = 4096;
 
 /// Interval between searches for a server that has exited. Each search scans all processes.
 const FIND_EVERY: Duration = Duration::from_secs(1);
@@ -29,7 +28,7 @@ pub fn usage(who: &str) -> Option<Usage> {
     let field = |n: usize| fields.get(n)?.parse::<u64>().ok();
     Some(Usage {
         cpu_us: (field(11)? + field(12)?) * TICK_US,
-        rss_bytes: field(21)? * PAGE_BYTES,
+        rss_bytes: field(21)? * rustix::param::page_size() as u64,
     })
 }
 

@@ -17,7 +17,8 @@ const POOLED_BUFFER_MAX_BYTES: usize = 1 << 20;
 const POOL_MAX_BYTES: usize = 4 << 20;
 
 thread_local! {
-    static POOL: RefCell<BufferPool> = const { RefCell::new(BufferPool { bytes: 0, by_size: Vec::new() }) };
+    static POOL: RefCell<BufferPool> =
+        const { RefCell::new(BufferPool { bytes: 0, by_size: Vec::new() }) };
 }
 
 /// The pool of free buffers, indexed by size in blocks.

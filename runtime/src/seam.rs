@@ -54,3 +54,8 @@ pub async fn yield_now() {
     })
     .await;
 }
+
+/// A byte stream in both directions, for use as a trait object.
+pub trait Duplex: AsyncRead + AsyncWrite + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}

@@ -116,6 +116,7 @@ pub(super) struct Client {
     /// Last known mod revision of this client's compare-and-put key.
     own: Option<i64>,
     lease: Option<i64>,
+    session_began: Instant,
     /// Lease of a failed session, which may still hold a lock.
     stale: Option<i64>,
     renewals: Option<Stream<pb::LeaseKeepAliveResponse>>,
@@ -137,6 +138,7 @@ impl Client {
             number,
             own: None,
             lease: None,
+            session_began: Instant::now(),
             stale: None,
             renewals: None,
             told: Cell::new(0),

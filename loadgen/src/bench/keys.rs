@@ -45,9 +45,16 @@ struct Zipf {
     eta: f64,
 }
 
+/// The sum of `i^-THETA` for `i` in `1..=n`. An open loop creates clients while it measures, so
+/// this must be quick: all but the first terms are approximated by their integral.
+fn zeta(n: u64) -> f64 {
+    let exact = n.min(100);
+    let integral = |to: u64| (to as f64 + 0.5).powf(1.0 - THETA) / (1.0 - THETA);
+    (1..=exact).map(|i| (i as f64).powf(-THETA)).sum::<f64>() + (integral(n) - integral(exact))
+}
+
 impl Zipf {
     fn new(count: u64) -> Zipf {
-        let zeta = |n: u64| (1..=n).map(|i| (i as f64).powf(-THETA)).sum::<f64>();
         let all = zeta(count);
         let eta = (1.0 - (2.0 / count as f64).powf(1.0 - THETA)) / (1.0 - zeta(2) / all);
         Zipf {

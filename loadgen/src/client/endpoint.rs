@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::uri::Authority;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
@@ -55,6 +56,10 @@ impl Endpoint {
     /// # Errors
     /// A message describing why the URL is invalid.
     pub fn parse(text: &str) -> Result<Endpoint, String> {
+        // Reports quote their endpoints, so a password must not get past this point.
+        if text.contains('@') {
+            return Err("an endpoint must not contain a user or password: give --user".to_owned());
+        }
         let bad =
             |why: &str| format!("{text:?} is no endpoint such as http://127.0.0.1:2379: {why}");
         let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
@@ -63,16 +68,23 @@ impl Endpoint {
             "https" => true,
             _ => return Err(bad("the scheme has to be http or https")),
         };
-        // Use a scheme with no default port, or the parser would drop an explicit 80 or 443.
-        let url = url::Url::parse(&format!("etcd://{rest}")).map_err(|e| bad(&e.to_string()))?;
-        if !matches!(url.path(), "" | "/") || url.query().is_some() {
+        let rest = rest.strip_suffix('/').unwrap_or(rest);
+        if rest.contains(['/', '?']) {
             return Err(bad("there must be no path"));
         }
-        let host = url.host_str().ok_or_else(|| bad("there is no host"))?;
+        let authority = Authority::try_from(rest).map_err(|e| bad(&e.to_string()))?;
+        let host = authority.host();
+        if host.is_empty() {
+            return Err(bad("there is no host"));
+        }
+        let port = match rest == host {
+            true => Some(2379),
+            false => authority.port_u16(),
+        };
         Ok(Endpoint {
             tls,
             host: host.trim_matches(['[', ']']).to_owned(),
-            port: url.port().unwrap_or(2379),
+            port: port.ok_or_else(|| bad("the port has to be a number below 65536"))?,
         })
     }
 
@@ -106,11 +118,13 @@ impl Endpoint {
         &self,
         tls: &TlsConnector,
         tcp: TcpStream,
+        limit: Duration,
     ) -> Result<TlsStream<TcpStream>, Status> {
         let failed =
             |why: String| Status::unavailable(format!("no TLS with {}: {why}", self.authority()));
         let name = ServerName::try_from(self.host.clone()).map_err(|e| failed(e.to_string()))?;
-        let connected = tls.connect(name, tcp).await;
+        let connected = tokio::time::timeout(limit, tls.connect(name, tcp)).await;
+        let connected = connected.map_err(|_| failed(format!("no answer within {limit:?}")))?;
         connected.map_err(|error| {
             match error.to_string() {
             text if text.contains("CaUsedAsEndEntity") => failed(
@@ -170,7 +184,7 @@ impl Options {
     }
 
     pub(super) fn tls(&self) -> Result<TlsConnector, String> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(crypto::provider());
         let builder = ClientConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
             .map_err(|e| e.to_string())?;

@@ -41,7 +41,7 @@ impl Channel {
         let authority = endpoint.authority();
         let link = if endpoint.tls {
             let tls = options.tls().map_err(invalid)?;
-            let secured = endpoint.secure(&tls, tcp).await?;
+            let secured = endpoint.secure(&tls, tcp, options.dial_limit()).await?;
             transport::open(secured, "https", authority)
         } else {
             transport::open(tcp, "http", authority)

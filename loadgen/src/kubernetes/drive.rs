@@ -76,7 +76,7 @@ pub async fn drive(
     let seconds = began.elapsed().min(args.duration).as_secs_f64();
     clocks.iter().for_each(AbortHandle::abort);
     let ended = Instant::now();
-    while Rc::strong_count(&phase.going) > 1 && ended.elapsed() < PATIENCE {
+    while Rc::strong_count(&phase.going) > 1 && ended.elapsed() < PATIENCE && !stop.is_set() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     cluster
@@ -159,7 +159,9 @@ impl Phase<'_> {
             Due::Replacement => {
                 self.replace(at);
                 // Poisson arrivals: the gaps are exponentially distributed.
-                -(1.0 - self.random_fraction()).ln() / self.replacements
+                let gap = -(1.0 - self.random_fraction()).ln() / self.replacements;
+                // Any time after the end will do, and a tiny rate must not overflow a `Duration`.
+                gap.min(self.args.duration.as_secs_f64() + 1.0)
             }
             Due::Restart(number) => {
                 self.restart(number);

@@ -265,7 +265,10 @@ fn caches(found: &Found) -> Table {
             counts.resumes.to_string(),
             counts.gaps.to_string(),
             counts.compactions.to_string(),
-            wrong.unwrap_or_else(|| "yes".to_owned()),
+            match found.unchecked {
+                Some(_) => "not checked".to_owned(),
+                None => wrong.unwrap_or_else(|| "yes".to_owned()),
+            },
         ]
     };
     let rows = found.apiservers.iter().enumerate().map(row);

@@ -2,7 +2,7 @@
 //! by `status`, `restore` and `import`.
 
 use std::fs::File;
-use std::io::{self, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -142,7 +142,11 @@ fn hash(file: &File, len: u64) -> io::Result<Hash> {
     let progress = Progress::new("checking", len);
     let mut hash = Sha256::new();
     let read = progress.0.wrap_read(file.take(len));
-    io::copy(&mut BufReader::with_capacity(HASH_STEP, read), &mut hash)?;
+    let mut read = BufReader::with_capacity(HASH_STEP, read);
+    while !read.fill_buf()?.is_empty() {
+        hash.update(read.buffer());
+        read.consume(read.buffer().len());
+    }
     Ok(hash.finalize().into())
 }
 

@@ -84,7 +84,7 @@ pub fn write(
         // As in etcd: compaction may have removed every record of the latest revisions.
         end.revision = latest.max(end.compacted).max(1);
         if bump_revision > 0 {
-            end.revision += bump_revision;
+            end.revision = end.revision.saturating_add(bump_revision);
             end.compacted = end.revision;
         }
         let ended = restore.finish(&end).await;

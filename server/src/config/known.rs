@@ -75,7 +75,7 @@ pub const BECAME_GATES: [(&str, &str); 7] = [
     ("set-member-localaddr", "SetMemberLocalAddr"),
 ];
 
-const ONE_CALL: &str = "each question to the discovery service has a connection of its own";
+const ONE_CALL: &str = "each discovery request uses its own connection";
 const TRACING: &str = "traces are not yet exported";
 const NO_BBOLT: &str = "there is no bbolt database here";
 const RECYCLED: &str = "log segments are recycled";
@@ -99,11 +99,11 @@ macro_rules! known {
 known! {
     "snapshot-catchup-entries" "5000" Ignored OWN_RAFT;
     "initial-election-tick-advance" "true" Ignored OWN_RAFT;
-    "snapshot-count" "10000" Ignored "checkpoints go by the bytes of the log";
+    "snapshot-count" "10000" Ignored "checkpoints are triggered by log size";
     "max-snapshots" "5" Ignored "log segments are recycled; --max-snapshots is deprecated in 3.6 \
         and will be decommissioned in 3.8";
     "max-wals" "5" Ignored RECYCLED;
-    "memory-mlock" "false" Ignored "only I/O buffers are locked in memory";
+    "memory-mlock" "false" Ignored "there is no memory-mapped database to lock";
     "backend-bbolt-freelist-type" "map" Ignored NO_BBOLT;
     "backend-batch-interval" "0s" Ignored NO_BBOLT;
     "backend-batch-limit" "0" Ignored NO_BBOLT;
@@ -115,9 +115,8 @@ known! {
     "raft-write-timeout" "5s" Ignored TIMEOUTS;
     "discovery-keepalive-time" "2s" Ignored ONE_CALL;
     "discovery-keepalive-timeout" "6s" Ignored ONE_CALL;
-    "discovery-fallback" "exit" Ignored "it is of the second version of discovery, which is gone";
-    "pre-vote" "true" Ignored "elections ask before they begin, so that a member that was \
-        cut off disturbs nobody";
+    "discovery-fallback" "exit" Ignored "it belongs to v2 discovery, which was removed";
+    "pre-vote" "true" Ignored "pre-vote is always on";
     "v2-deprecation" "write-only" Ignored "there never was a v2 store here; --v2-deprecation is \
         deprecated and scheduled for removal in v3.8. The default value is enforced, ignoring user \
         input";
@@ -127,12 +126,12 @@ known! {
     "distributed-tracing-service-name" "etcd" Refused TRACING;
     "distributed-tracing-instance-id" "" Refused TRACING;
     "distributed-tracing-sampling-rate" "0" Refused TRACING;
-    "logger" "zap" Refused "zap names the only form of log there is";
+    "logger" "zap" Refused "zap is the only logger";
     "corrupt-check-time" "0s" Ignored CHECKED;
     "compact-hash-check-time" "1m" Ignored CHECKED;
     "compaction-batch-limit" "1000" Ignored IN_STEPS;
     "compaction-sleep-interval" "10ms" Ignored IN_STEPS;
-    "downgrade-check-time" "5s" Ignored "the leader looks whenever a member has another release";
+    "downgrade-check-time" "5s" Ignored "the leader checks whenever a member's version changes";
     "unsafe-no-fsync" "false" Ignored "writes are always synced";
     "feature-gates" "" Ignored "no such gate changes anything here";
 }

@@ -109,7 +109,7 @@ impl Body {
 /// Removes a line of at most `max` bytes and returns it without CRLF, or `None` if incomplete.
 fn line(buf: &mut BytesMut, max: usize) -> Result<Option<BytesMut>, StatusCode> {
     let window = &buf[..buf.len().min(max + 2)];
-    let Some(at) = window.iter().position(|byte| *byte == b'\n') else {
+    let Some(at) = memchr::memchr(b'\n', window) else {
         return match buf.len() > max + 1 {
             true => Err(StatusCode::BAD_REQUEST),
             false => Ok(None),

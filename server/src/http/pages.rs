@@ -78,10 +78,12 @@ impl Pages {
             publish::publish_state(core, block, calls, shared);
         }
         if id == 0 {
-            let checkpoints = core.context().counts.checkpoints.get();
-            self.metrics.node().checkpoints.set(checkpoints);
-            let promotions = core.context().counts.promotions.borrow().clone();
-            self.metrics.node().set_promotions(promotions);
+            let (counts, node) = (&core.context().counts, self.metrics.node());
+            node.checkpoints.set(counts.checkpoints.get());
+            node.void_revisions.set(counts.voided.get());
+            node.snapshots_applying
+                .set(counts.is_installing.get().into());
+            node.set_promotions(counts.promotions.borrow().clone());
             publish::note_compaction(core, &self.metrics, &self.compacted);
         }
     }

@@ -52,9 +52,15 @@ pub struct Head {
 
 /// Parses and removes a request head from `buf`. Returns `None` if more bytes are needed. Errors
 /// are fatal to the connection.
-pub fn take_head(buf: &mut BytesMut) -> Result<Option<Head>, Refused> {
+///
+/// `searched` is the number of bytes that earlier calls have searched for the end of this head.
+/// Start it at 0 and keep it with `buf`, so that a large head is not rescanned after every read.
+pub fn take_head(buf: &mut BytesMut, searched: &mut usize) -> Result<Option<Head>, Refused> {
     let too_large = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
-    let is_partial = buf.len() > SMALL_HEAD_BYTES && !has_end(buf);
+    let is_large = buf.len() > SMALL_HEAD_BYTES;
+    // The first two bytes of the end marker may have arrived earlier.
+    let from = std::mem::take(searched).saturating_sub(2);
+    let is_partial = is_large && !has_end(&buf[from..]);
     let parsed = match is_partial {
         true => Ok(httparse::Status::Partial),
         false => parse(buf, &mut [httparse::EMPTY_HEADER; FEW_HEADERS]),
@@ -73,7 +79,14 @@ pub fn take_head(buf: &mut BytesMut) -> Result<Option<Head>, Refused> {
             let _ = buf.split_to(len);
             Ok(Some(head))
         }
-        Ok(httparse::Status::Partial) if buf.len() < HEAD_BYTES_MAX => Ok(None),
+        // The marker was blank lines before the request line, which httparse skips.
+        Ok(httparse::Status::Partial) if is_large && !is_partial => {
+            Err(StatusCode::BAD_REQUEST.into())
+        }
+        Ok(httparse::Status::Partial) if buf.len() < HEAD_BYTES_MAX => {
+            *searched = buf.len();
+            Ok(None)
+        }
         Ok(_) | Err(httparse::Error::TooManyHeaders) => Err(too_large.into()),
         Err(httparse::Error::Version) => Err(StatusCode::HTTP_VERSION_NOT_SUPPORTED.into()),
         Err(_) => Err(StatusCode::BAD_REQUEST.into()),

@@ -65,6 +65,7 @@ pub fn publish_counts(
         (&block.leases_renewed, counts.leases_renewed.get()),
         (&block.leases_revoked, counts.leases_revoked.get()),
         (&block.leases_expired, counts.leases_expired.get()),
+        (&block.multi_part, counts.multi_part.get()),
         (&block.batches, counts.batches.get()),
         (&block.batched_operations, counts.batched.get()),
         (&block.proposals_failed, counts.failed.get()),
@@ -129,6 +130,7 @@ fn publish_logs(core: &Core, block: &CoreMetrics) {
         applied += group.status().1;
         logs.push(LogState {
             shard: shard.id.0,
+            committed: group.committed_index(),
             kept: group.kept(),
             lacking: group.lacking(),
         });

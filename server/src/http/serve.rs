@@ -268,9 +268,10 @@ async fn next_request<IO: AsyncRead + AsyncWrite + Unpin>(
     let mut share = Share::new(wait.heads);
     let mut bodies = Share::new(wait.bodies);
     let mut begun: Option<BodyReader> = None;
+    let mut searched = 0;
     loop {
         if begun.is_none() {
-            match parse::take_head(buf) {
+            match parse::take_head(buf, &mut searched) {
                 Err(refused) => return Ok(Next::RefuseHead(refused)),
                 Ok(None) => {}
                 Ok(Some(head)) => {

@@ -153,6 +153,8 @@ core_metrics! {
     requests_refused: Counter => each "stoa_core_requests_refused_total";
     /// Messages sent to other cores.
     mail_sent: Counter => each "stoa_core_mail_sent_total";
+    /// Revisions that span several shards or Raft entries.
+    multi_part: Counter => each "stoa_core_multi_part_revisions_total";
     /// Raft entries proposed; the operations they carry are in stoa_core_batched_operations_total.
     batches: Counter => each "stoa_core_batches_total";
     /// Operations carried by proposed Raft entries.

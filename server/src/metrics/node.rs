@@ -86,6 +86,8 @@ node_metrics! {
     /// Milliseconds from the last contact with the previous leader until this member could assign
     /// revisions, at its latest takeover; 0 if there was none.
     fail_over_ms: Gauge => gauge "stoa_fail_over_milliseconds";
+    /// Unacknowledged revisions dropped at a change of leader.
+    void_revisions: Counter => counter "stoa_void_revisions_total";
     /// Checkpoints written.
     checkpoints: Counter => counter "stoa_checkpoints_total";
 }

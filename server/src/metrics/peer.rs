@@ -15,6 +15,8 @@ pub struct LinkCounters {
     pub received_bytes: Counter,
     /// Messages dropped because the link was down or its queue was full.
     pub sent_failures: Counter,
+    /// Frames that were corrupt or could not be decoded.
+    pub received_failures: Counter,
     /// Heartbeats that this member sent late while leader.
     pub late_heartbeats: Counter,
     /// Whether this core is connected to that member: 1 or 0.
@@ -29,6 +31,7 @@ impl Default for LinkCounters {
             sent_bytes: Counter::default(),
             received_bytes: Counter::default(),
             sent_failures: Counter::default(),
+            received_failures: Counter::default(),
             late_heartbeats: Counter::default(),
             is_connected: Gauge::default(),
             disconnected: Counter::default(),
@@ -41,6 +44,7 @@ impl Default for LinkCounters {
 #[derive(Debug)]
 pub struct LogState {
     pub shard: u16,
+    pub committed: u64,
     /// Number of entries retained for replication.
     pub kept: u64,
     /// Each peer's ID and the number of entries it lacks.
@@ -89,7 +93,7 @@ pub fn render(own: u64, cores: &[&PeerMetrics], page: &mut Page) {
 
 fn render_traffic(links: &Links, page: &mut Page) {
     type Pick = fn(&LinkCounters) -> &Counter;
-    let plain: [(&str, &str, &str, Pick); 3] = [
+    let plain: [(&str, &str, &str, Pick); 4] = [
         ("sent_bytes", "To", "Bytes sent to a member.", |link| {
             &link.sent_bytes
         }),
@@ -104,6 +108,12 @@ fn render_traffic(links: &Links, page: &mut Page) {
             "To",
             "Messages to a member that were dropped: there was no connection, or no room.",
             |link| &link.sent_failures,
+        ),
+        (
+            "received_failures",
+            "From",
+            "Messages from a member that were corrupt or could not be decoded.",
+            |link| &link.received_failures,
         ),
     ];
     for (what, label, help, pick) in plain {
@@ -156,16 +166,29 @@ fn render_connections(own: &str, links: &Links, page: &mut Page) {
 }
 
 fn render_logs(cores: &[&PeerMetrics], page: &mut Page) {
-    let mut kept = BTreeMap::new();
+    let (mut committed, mut kept) = (BTreeMap::new(), BTreeMap::new());
     let mut lacking = BTreeMap::new();
     for core in cores {
         let logs = core.logs.lock().unwrap_or_else(PoisonError::into_inner);
         for log in logs.iter() {
+            committed.insert(log.shard, log.committed);
             kept.insert(log.shard, log.kept);
             let members = log.lacking.iter();
             lacking.extend(members.map(|(member, entries)| ((*member, log.shard), *entries)));
         }
     }
+    let name = "stoa_log_committed_entries";
+    page.head(name, "Proposals committed in a shard's log.", "gauge");
+    for (shard, entries) in committed {
+        page.sample(name, &[("shard", &shard.to_string())], entries);
+    }
+    let name = "stoa_log_kept_limit_bytes";
+    page.head(
+        name,
+        "Bytes that each log keeps behind the checkpoint for lagging members.",
+        "gauge",
+    );
+    page.sample(name, &[], engine::limits::KEPT_LOG_BYTES);
     let name = "stoa_log_kept_entries";
     let help =
         "Entries of a shard's log that are kept. A member that lacks more copies a checkpoint.";

@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use runtime::seam::Time;
+use runtime::seam::{Duplex, Time};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
 use super::peeked::Begun;
@@ -50,8 +50,14 @@ where
             let pages = pages(front, &client);
             grpc::conn::serve(node.clone(), head, io, client, drain.clone(), pages).await
         }
-        (false, _) => http::serve::serve(front, head, io, client).await,
+        (false, _) => http::serve::serve(front, head, erase(io), client).await,
     }
+}
+
+/// Hides a stream's type, so that the servers are not compiled once for each kind of stream. Costs
+/// one indirect call per read or write; plain gRPC does without.
+fn erase<'a>(io: impl Duplex + 'a) -> Box<dyn Duplex + 'a> {
+    Box::new(io)
 }
 
 /// Returns the handler for non-gRPC HTTP/2 requests. As in etcd, they are served only over TLS.
@@ -69,7 +75,7 @@ where
         let (front, client) = (front.clone(), client.clone());
         Box::pin(async move {
             // The other end of the pipe sees any failure.
-            let _ = http::serve::serve(&front, &head, io, client).await;
+            let _ = http::serve::serve(&front, &head, erase(io), client).await;
         })
     }))
 }
@@ -89,12 +95,14 @@ where
     IO: AsyncRead + AsyncWrite + Unpin,
 {
     if !front.takes_plain {
-        return serve_tls(front, silent, tls, io, peer).await;
+        return serve_tls(front, silent, tls, erase(io), peer).await;
     }
     match hear(front, silent, io.read_u8()).await? {
         None => Ok(()),
-        Some(HANDSHAKE) => serve_tls(front, silent, tls, Begun::new(HANDSHAKE, io), peer).await,
-        Some(first) => serve(front, silent, Begun::new(first, io), peer.into()).await,
+        Some(HANDSHAKE) => {
+            serve_tls(front, silent, tls, erase(Begun::new(HANDSHAKE, io)), peer).await
+        }
+        Some(first) => serve(front, silent, erase(Begun::new(first, io)), peer.into()).await,
     }
 }
 
@@ -125,7 +133,7 @@ where
         // etcd serves these connections with Go's HTTP server, which does not limit pings.
         may_ping: front.traffic == Traffic::All,
     };
-    serve(front, silent, secured, client).await
+    serve(front, silent, erase(secured), client).await
 }
 
 /// Awaits a connection's first input within the handshake timeout. Returns `None` if the node

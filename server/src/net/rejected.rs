@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::tls::go_errors;
 
-/// Maximum lines per core per [`RATE_INTERVAL`], so that unauthenticated peers cannot fill the disk.
+/// Maximum lines per core per [`RATE_INTERVAL`], so that strangers cannot fill the disk.
 const LINES_MAX: u32 = 20;
 
 const RATE_INTERVAL: Duration = Duration::from_secs(1);

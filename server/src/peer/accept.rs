@@ -293,7 +293,7 @@ async fn serve_one(served: &Served, io: Stream, received: &[u8], hello: Hello) -
         Kind::Engine if !links.is_member(hello.from, hello.run) => {
             unheard.note(hello.from, &context.members());
         }
-        Kind::Engine => deliver_to_engine(core, hello.from, frame.payload),
+        Kind::Engine => deliver_to_engine(core, hello.from, frame.payload, &outbox),
         Kind::Call => calls.begin(frame),
         Kind::Reached => links.record_claim(&hello, &frame.payload),
         _ => drop(calls.running.remove(&frame.token)),
@@ -346,10 +346,13 @@ fn twice(member: u64, members: &Members) -> Status {
     Status::new(hello::DUPLICATE_MEMBER, why)
 }
 
-fn deliver_to_engine(core: &Rc<Core>, from: u64, payload: Bytes) {
+fn deliver_to_engine(core: &Rc<Core>, from: u64, payload: Bytes, outbox: &Outbox) {
     match peer_wire::decode(payload) {
         Some(message) => core.receive_peer(from, message),
-        None => tracing::warn!(member = format!("{from:x}"), "a message makes no sense"),
+        None => {
+            outbox.counters.received_failures.inc();
+            tracing::warn!(member = format!("{from:x}"), "a message cannot be decoded");
+        }
     }
 }
 

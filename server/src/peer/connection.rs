@@ -153,7 +153,10 @@ async fn read(
             match frame::take(&mut received) {
                 Ok(Some(frame)) => receive(frame),
                 Ok(None) => break,
-                Err(error) => return error,
+                Err(error) => {
+                    counters.received_failures.inc();
+                    return error;
+                }
             }
         }
         received.reserve(READ_BYTES);
@@ -181,5 +184,13 @@ mod tests {
         outbox.push_urgent(frame(&Bytes::from_static(b"heartbeat")));
         assert_eq!(outbox.next().unwrap()[0], "heartbeat");
         assert_eq!(outbox.next().unwrap()[0], large);
+    }
+
+    #[tokio::test]
+    async fn a_corrupt_frame_ends_the_connection_and_is_counted() {
+        let outbox = Outbox::new(Arc::default());
+        let garbage = BytesMut::from(&[0xff; 64][..]);
+        run(Box::new(tokio::io::empty()), garbage, &outbox, drop).await;
+        assert_eq!(outbox.counters.received_failures.get(), 1);
     }
 }

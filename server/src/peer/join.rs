@@ -48,7 +48,7 @@ struct Listed {
 
 /// One peer's view of the cluster.
 #[derive(Debug)]
-struct Cluster {
+pub struct Cluster {
     id: u64,
     shards: u16,
     level: u16,
@@ -195,7 +195,11 @@ fn exchange(mut stream: impl Read + Write, addr: SocketAddr) -> io::Result<Vec<u
     Ok(answer)
 }
 
-fn read_answer(answer: &[u8]) -> Result<Cluster, String> {
+/// Parses a peer's HTTP response to `GET /members`.
+///
+/// # Errors
+/// It is malformed, or does not come from a Stoa member.
+pub fn read_answer(answer: &[u8]) -> Result<Cluster, String> {
     let mut slots = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut head = httparse::Response::new(&mut slots);
     let parsed = head.parse(answer).map_err(|error| error.to_string())?;
@@ -231,11 +235,7 @@ fn find_own(config: &Config, cluster: &Cluster) -> Result<u64, String> {
         let others = config.others.values().map(urls_of);
         others.chain([own.clone()]).collect()
     };
-    let is_of = |urls: &BTreeSet<String>, member: &Listed| {
-        let listed: BTreeSet<String> = member.peer_urls.iter().cloned().collect();
-        listed == *urls || resolved(&listed) == resolved(urls)
-    };
-    let Some(found) = cluster.members.iter().find(|member| is_of(&own, member)) else {
+    let Some(found) = cluster.members.iter().find(|member| has_urls(&own, member)) else {
         let own: Vec<String> = own.into_iter().collect();
         return Err(format!(
             "no member of the cluster has the peer URLs {}; add it first: etcdctl member add {} \
@@ -245,7 +245,7 @@ fn find_own(config: &Config, cluster: &Cluster) -> Result<u64, String> {
             own.join(",")
         ));
     };
-    let unnamed = |member: &&Listed| !named.iter().any(|urls| is_of(urls, member));
+    let unnamed = |member: &&Listed| !named.iter().any(|urls| has_urls(urls, member));
     if let Some(member) = cluster.members.iter().find(unnamed) {
         return Err(format!(
             "--initial-cluster does not name member {:x}, which is reached at {}; it has to name \
@@ -264,6 +264,12 @@ fn find_own(config: &Config, cluster: &Cluster) -> Result<u64, String> {
     }
 }
 
+/// Whether `member` has these URLs, or others that resolve to the same addresses.
+fn has_urls(urls: &BTreeSet<String>, member: &Listed) -> bool {
+    let listed: BTreeSet<String> = member.peer_urls.iter().cloned().collect();
+    listed == *urls || resolved(urls).is_some_and(|own| resolved(&listed) == Some(own))
+}
+
 /// Resolves `urls`. `None` if one is invalid or none resolves.
 fn resolved(urls: &BTreeSet<String>) -> Option<BTreeSet<SocketAddr>> {
     let parsed = urls.iter().map(|url| Url::of_member(url).ok());
@@ -274,7 +280,7 @@ fn resolved(urls: &BTreeSet<String>) -> Option<BTreeSet<SocketAddr>> {
 
 #[cfg(test)]
 mod tests {
-    use super::read_answer;
+    use super::{has_urls, read_answer};
 
     #[test]
     fn a_list_is_read_and_what_is_none_is_refused() {
@@ -296,5 +302,15 @@ mod tests {
             let error = read_answer(answer.as_bytes()).expect_err("refused");
             assert!(error.contains(why), "{error}");
         }
+    }
+
+    /// Pods start before their DNS records exist. A match would give one the ID of another.
+    #[test]
+    fn two_names_that_do_not_resolve_are_different_members() {
+        let member = r#"{"id":1,"peerURLs":["http://a.invalid:2380"]}"#;
+        let member = serde_json::from_str(member).expect("a member");
+        let matches = |url: &str| has_urls(&[url.to_owned()].into(), &member);
+        assert!(matches("http://a.invalid:2380"));
+        assert!(!matches("http://b.invalid:2380"));
     }
 }

@@ -12,5 +12,5 @@ pub mod frame;
 pub mod hello;
 pub mod join;
 mod pages;
-mod refusal;
+pub mod refusal;
 mod stream;

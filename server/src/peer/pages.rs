@@ -33,8 +33,9 @@ const NEWEST_MAX: Duration = Duration::from_secs(1);
 /// Serves one request and closes the connection.
 pub async fn answer(mut io: Stream, core: &Core) -> io::Result<()> {
     let mut received = BytesMut::with_capacity(READ_BYTES);
+    let mut searched = 0;
     let path = loop {
-        match take_head(&mut received) {
+        match take_head(&mut received, &mut searched) {
             Ok(Some(head)) => break head.path,
             Ok(None) => {}
             Err(_) => return Err(io::ErrorKind::InvalidData.into()),

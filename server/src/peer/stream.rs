@@ -11,16 +11,13 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::{Either, select};
+use runtime::seam::Duplex;
 use runtime::tcp::CoalescedStream;
 use runtime::timer::Sleep;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 
 use crate::config::Url;
 use crate::tls::Tls;
-
-pub trait Duplex: AsyncRead + AsyncWrite + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
 
 pub type Stream = Box<dyn Duplex>;
 

@@ -80,10 +80,12 @@ pub fn revoked(file: &[u8]) -> Option<BTreeSet<Vec<u8>>> {
 
 /// Generates a key and a self-signed certificate for the given host names and addresses.
 pub fn make(cert: &Path, key: &Path, hosts: Vec<String>, years: u32) -> Result<(), String> {
+    let now = OffsetDateTime::now_utc();
+    let expiry = now.checked_add(Duration::days(365 * i64::from(years)));
+    let expiry = expiry.ok_or("--self-signed-cert-validity ends after 9999; give fewer years")?;
     let made = || -> Result<(String, String), rcgen::Error> {
         let mut params = CertificateParams::new(hosts)?;
-        params.not_before = OffsetDateTime::now_utc();
-        params.not_after = params.not_before + Duration::days(365 * i64::from(years));
+        (params.not_before, params.not_after) = (now, expiry);
         params
             .distinguished_name
             .push(DnType::OrganizationName, "etcd");

@@ -55,7 +55,7 @@ fn key(path: &Path) -> Result<PrivateKeyDer<'static>, String> {
 /// # Errors
 /// A file is missing, or the certificate and key are unusable or do not match.
 pub fn check_pair(cert: &Path, key_file: &Path) -> Result<(), String> {
-    let provider = ring::default_provider();
+    let provider = crypto::provider();
     let pair = CertifiedKey::from_der(certificates(cert)?, key(key_file)?, &provider);
     pair.map(drop)
         .map_err(|error| mismatch(&error, cert, key_file))
@@ -117,6 +117,7 @@ fn mismatch(error: &rustls::Error, cert: &Path, key: &Path) -> String {
         rustls::Error::InconsistentKeys(_) => {
             format!("{key} is not the key of the certificate {cert}")
         }
+        rustls::Error::General(why) => format!("{key}: {why}; give {}", crypto::SUPPORTED_KEYS),
         error => format!("{cert} and {key}: {error}"),
     }
 }
@@ -171,7 +172,7 @@ fn trust(config: &TlsConfig, provider: &CryptoProvider) -> Result<Trust, String>
 
 /// A provider limited to the requested suites. As in Go, TLS 1.3 suites are always enabled.
 fn provider(offer: &Offer) -> Result<Arc<CryptoProvider>, String> {
-    let mut provider = ring::default_provider();
+    let mut provider = crypto::provider();
     if offer.suites.is_empty() {
         return Ok(Arc::new(provider));
     }

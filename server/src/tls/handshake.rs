@@ -22,15 +22,15 @@ const WAITING_MAX: usize = 1 << 10;
 /// Bytes received from a client, and the connection to feed them to.
 struct Job {
     connection: ServerConnection,
-    came: Vec<u8>,
-    tell: oneshot::Sender<Step>,
+    received: Vec<u8>,
+    reply: oneshot::Sender<Step>,
 }
 
 struct Step {
     connection: ServerConnection,
     /// Bytes to send to the client, even if the handshake failed.
-    answer: Vec<u8>,
-    taken: io::Result<()>,
+    output: Vec<u8>,
+    result: io::Result<()>,
 }
 
 /// Performs the server side of the handshake on `io`.
@@ -44,23 +44,23 @@ where
     let new = ServerConnection::new(config.clone());
     let mut connection = new.map_err(io::Error::other)?;
     while connection.is_handshaking() {
-        let mut came = vec![0; READ];
-        let len = io.read(&mut came).await?;
+        let mut received = vec![0; READ];
+        let len = io.read(&mut received).await?;
         if len == 0 {
             return Err(ErrorKind::UnexpectedEof.into());
         }
-        came.truncate(len);
-        let (tell, told) = oneshot::channel();
+        received.truncate(len);
+        let (reply, stepped) = oneshot::channel();
         let job = Job {
             connection,
-            came,
-            tell,
+            received,
+            reply,
         };
         threads()?.add(job).await;
-        let step = told.await.map_err(io::Error::other)?;
-        io.write_all(&step.answer).await?;
+        let step = stepped.await.map_err(io::Error::other)?;
+        io.write_all(&step.output).await?;
         io.flush().await?;
-        step.taken?;
+        step.result?;
         connection = step.connection;
     }
     // This is the only way to wrap an established connection in a `TlsStream`.
@@ -78,23 +78,24 @@ fn threads() -> io::Result<&'static Workers<Job>> {
 }
 
 fn do_job(job: Job) {
-    if job.tell.is_canceled() {
+    if job.reply.is_canceled() {
         return;
     }
     let mut connection = job.connection;
-    let taken = take(&mut connection, &job.came);
-    let mut answer = Vec::new();
-    while connection.wants_write() && connection.write_tls(&mut answer).is_ok() {}
-    let _ = job.tell.send(Step {
+    let result = feed(&mut connection, &job.received);
+    let mut output = Vec::new();
+    while connection.wants_write() && connection.write_tls(&mut output).is_ok() {}
+    let _ = job.reply.send(Step {
         connection,
-        answer,
-        taken,
+        output,
+        result,
     });
 }
 
-fn take(connection: &mut ServerConnection, mut came: &[u8]) -> io::Result<()> {
-    while !came.is_empty() {
-        connection.read_tls(&mut came)?;
+/// Processes bytes from the client.
+pub(super) fn feed(connection: &mut ServerConnection, mut received: &[u8]) -> io::Result<()> {
+    // After a `close_notify` rustls consumes nothing more.
+    while !received.is_empty() && connection.read_tls(&mut received)? > 0 {
         let processed = connection.process_new_packets();
         processed.map_err(|e| io::Error::new(ErrorKind::InvalidData, e))?;
     }

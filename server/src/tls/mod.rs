@@ -220,7 +220,6 @@ fn ensure_self_signed(
     let (cert, key) = (&config.cert, &config.key);
     if let Err(why) = files::check_pair(cert, key) {
         if cert.exists() && key.exists() {
-            // For example, etcd's generated keys use a curve that is not supported here.
             for file in [cert, key] {
                 let former = file.with_extension("pem.former");
                 let moved = std::fs::rename(file, &former);

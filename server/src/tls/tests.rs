@@ -43,7 +43,10 @@ fn what_is_wrong_with_a_file_is_said_by_its_name() {
     )
     .unwrap();
     std::fs::write(path("text"), "text").unwrap();
+    let odd = ["BEGIN", "END"].map(|edge| format!("-----{edge} PRIVATE KEY-----\n"));
+    std::fs::write(path("odd"), odd.join("MAA=\n")).unwrap();
     for (flags, why) in [
+        ("--key-file DIR/odd", crypto::SUPPORTED_KEYS),
         (
             "--key-file DIR/other.pem",
             "other.pem is not the key of the certificate",
@@ -124,7 +127,10 @@ impl TimeProvider for At {
 }
 
 /// Completes a handshake and receives the session tickets that follow it.
-fn connect(server: &Arc<ServerConfig>, client: &Arc<ClientConfig>) -> HandshakeKind {
+fn connect(
+    server: &Arc<ServerConfig>,
+    client: &Arc<ClientConfig>,
+) -> (ServerConnection, ClientConnection) {
     let host = ServerName::try_from("localhost").unwrap();
     let mut client = ClientConnection::new(client.clone(), host).unwrap();
     let mut server = ServerConnection::new(server.clone()).unwrap();
@@ -148,7 +154,7 @@ fn connect(server: &Arc<ServerConfig>, client: &Arc<ClientConfig>) -> HandshakeK
             client.process_new_packets().unwrap();
         }
     }
-    server.handshake_kind().unwrap()
+    (server, client)
 }
 
 #[test]
@@ -186,7 +192,35 @@ fn a_session_is_resumed_until_the_certificate_of_the_client_expires() {
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
         let client = client.with_client_auth_cert(vec![own.der().clone()], key);
         let client = Arc::new(client.unwrap());
-        assert_eq!(connect(&server, &client), HandshakeKind::Full);
-        assert_eq!(connect(&server, &client), second);
+        for kind in [HandshakeKind::Full, second] {
+            assert_eq!(connect(&server, &client).0.handshake_kind(), Some(kind));
+        }
+    }
+}
+
+/// rustls consumes nothing after a `close_notify`. A worker that insisted would spin forever.
+#[test]
+fn bytes_after_a_close_notify_do_not_occupy_a_handshake_worker() {
+    let dir = made();
+    let tls = load(dir.path(), "--trusted-ca-file DIR/c.pem").unwrap();
+    let mut config = tls.config.clone();
+    config.client = Some((config.cert.clone(), config.key.clone()));
+    let (mut server, mut client) = connect(&tls.made().server, &files::client(&config).unwrap());
+    let mut wire = Vec::new();
+    client.send_close_notify();
+    client.write_tls(&mut wire).unwrap();
+    wire.resize(1 << 16, 0);
+    let (sender, fed) = flume::bounded(1);
+    std::thread::spawn(move || sender.send(handshake::feed(&mut server, &wire)));
+    assert!(fed.recv_timeout(testkit::limit::WAIT_TIMEOUT).is_ok());
+}
+
+#[test]
+fn a_validity_beyond_the_calendar_is_an_error() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("file");
+    for years in [10_000, u32::MAX] {
+        let error = certificate::make(&file, &file, Vec::new(), years).unwrap_err();
+        assert!(error.contains("--self-signed-cert-validity"), "{error}");
     }
 }

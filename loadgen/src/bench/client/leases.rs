@@ -14,6 +14,9 @@ use crate::client::{Channel, Status};
 const LOCK: &[u8] = b"stoa-loadgen-lock";
 const ELECTION: &[u8] = b"stoa-loadgen-election";
 
+/// Minimum TTL of the lease behind a lock or a campaign, in seconds.
+const SESSION_TTL: i64 = 600;
+
 impl Client {
     async fn grant(&self, channel: &Channel, ttl: i64) -> Result<i64, Status> {
         let request = pb::LeaseGrantRequest { ttl, id: 0 };
@@ -96,16 +99,17 @@ impl Client {
                 return Err(status);
             }
         }
-        match self.lease {
-            Some(lease) => Ok(lease),
-            None => {
-                let lease = self
-                    .grant(channel, self.shared.load.lease_ttl.max(600))
-                    .await?;
-                self.lease = Some(lease);
-                Ok(lease)
-            }
+        let ttl = self.shared.load.lease_ttl.max(SESSION_TTL);
+        // The lease holds no keys between operations, so a new one is as good as a renewal.
+        if self.session_began.elapsed().as_secs() > ttl.unsigned_abs() / 2 {
+            self.lease = None;
         }
+        if let Some(lease) = self.lease {
+            return Ok(lease);
+        }
+        self.session_began = Instant::now();
+        let lease = self.grant(channel, ttl).await?;
+        Ok(*self.lease.insert(lease))
     }
 
     pub(super) async fn lock(&mut self, channel: &Channel) -> Result<(), Status> {

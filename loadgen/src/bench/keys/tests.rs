@@ -58,3 +58,11 @@ fn keys_have_their_size_and_lie_in_their_range() {
         }
     }
 }
+
+#[test]
+fn zeta_is_close_to_its_sum() {
+    for n in [1, 2, 100, 101, 100_000] {
+        let sum: f64 = (1..=n).map(|i| (i as f64).powf(-THETA)).sum();
+        assert!((zeta(n) - sum).abs() < 1e-5, "{n}");
+    }
+}

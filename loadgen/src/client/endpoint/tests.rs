@@ -25,3 +25,26 @@ fn endpoints_are_read_as_etcdctl_reads_them() {
         assert!(error.contains("is no endpoint"), "{error}");
     }
 }
+
+#[test]
+fn a_password_in_an_endpoint_is_rejected_without_being_quoted() {
+    let error = Endpoint::parse("http://root:secret@db:2379").unwrap_err();
+    assert!(
+        error.contains("--user") && !error.contains("secret"),
+        "{error}"
+    );
+}
+
+#[tokio::test]
+async fn a_silent_tls_server_runs_into_the_dial_timeout() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let options = Options {
+        endpoints: vec![format!("https://{}", silent.local_addr().unwrap())],
+        insecure_skip_tls_verify: true,
+        dial_timeout: 100,
+        ..Options::default()
+    };
+    let connecting = crate::client::Channel::connect(&options, 0);
+    let ended = tokio::time::timeout(Duration::from_secs(60), connecting).await;
+    assert_eq!(ended.unwrap().err().unwrap().code, Status::UNAVAILABLE);
+}

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::Path;
 
+use crypto::P521Key;
 use ring::rand::SystemRandom;
 use ring::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _, RsaKeyPair};
 use ring::{hmac, signature::UnparsedPublicKey};
@@ -26,6 +27,7 @@ enum Method {
         /// The algorithm identifier that precedes a PKCS #8 private key (RFC 5958).
         &'static [u8],
     ),
+    P521,
     Edwards,
 }
 
@@ -60,11 +62,11 @@ impl Method {
                 let signing = &s::ECDSA_P384_SHA384_FIXED_SIGNING;
                 Self::Curve(signing, &s::ECDSA_P384_SHA384_FIXED, P384)
             }
+            "ES512" => Self::P521,
             "EdDSA" => Self::Edwards,
             _ => {
                 return Err(format!(
-                    "sign-method {name:?}: give HS, RS or PS with 256, 384 or 512, ES256, ES384 \
-                     or EdDSA"
+                    "sign-method {name:?}: give HS, RS, PS or ES with 256, 384 or 512, or EdDSA"
                 ));
             }
         })
@@ -72,7 +74,8 @@ impl Method {
 
     /// Builds a signer from the contents of a private key or secret file.
     fn signer(self, pem: &[u8]) -> Result<Signer, String> {
-        let rejected = |error: ring::error::KeyRejected| error.to_string();
+        let rejected =
+            |error: ring::error::KeyRejected| format!("{error}; give {}", crypto::SUPPORTED_KEYS);
         if let Self::Secret(algorithm) = self {
             if pem.trim_ascii().is_empty() {
                 return Err("it is empty, and so no secret".to_owned());
@@ -96,6 +99,9 @@ impl Method {
                 let pair = EcdsaKeyPair::from_pkcs8(signing, &der, &SystemRandom::new());
                 Signer::Curve(pair.map_err(rejected)?)
             }
+            (Self::P521, "EC PRIVATE KEY" | "PRIVATE KEY") => {
+                Signer::P521(P521Key::from_der(&der).ok_or("ES512 needs a key on P-521")?)
+            }
             (Self::Edwards, "PRIVATE KEY") => {
                 let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&der);
                 Signer::Edwards(pair.map_err(rejected)?)
@@ -104,13 +110,18 @@ impl Method {
         })
     }
 
-    fn verification(self) -> Option<&'static dyn signature::VerificationAlgorithm> {
-        match self {
-            Self::Secret(_) => None,
-            Self::Rsa(_, parameters) => Some(parameters),
-            Self::Curve(_, algorithm, _) => Some(algorithm),
-            Self::Edwards => Some(&signature::ED25519),
-        }
+    /// Checks a signature against a public key.
+    fn verify(self, public: &[u8], message: &[u8], signed: &[u8]) -> bool {
+        let algorithm: &dyn signature::VerificationAlgorithm = match self {
+            Self::Secret(_) => return false,
+            Self::P521 => return crypto::verify_es512(public, message, signed),
+            Self::Rsa(_, parameters) => parameters,
+            Self::Curve(_, algorithm, _) => algorithm,
+            Self::Edwards => &signature::ED25519,
+        };
+        UnparsedPublicKey::new(algorithm, public)
+            .verify(message, signed)
+            .is_ok()
     }
 }
 
@@ -155,6 +166,7 @@ enum Signer {
     Secret(hmac::Key),
     Rsa(RsaKeyPair, &'static dyn signature::RsaEncoding),
     Curve(EcdsaKeyPair),
+    P521(P521Key),
     Edwards(Ed25519KeyPair),
 }
 
@@ -164,6 +176,7 @@ impl Signer {
             Self::Secret(_) => Vec::new(),
             Self::Rsa(pair, _) => pair.public_key().as_ref().to_vec(),
             Self::Curve(pair) => pair.public_key().as_ref().to_vec(),
+            Self::P521(key) => key.public_point(),
             Self::Edwards(pair) => pair.public_key().as_ref().to_vec(),
         }
     }
@@ -227,6 +240,7 @@ impl Keys {
                 signature
             }
             Signer::Curve(pair) => pair.sign(&random, message).ok()?.as_ref().to_vec(),
+            Signer::P521(key) => key.sign_es512(message),
             Signer::Edwards(pair) => pair.sign(message).as_ref().to_vec(),
         })
     }
@@ -236,10 +250,6 @@ impl Keys {
         if let Some(Signer::Secret(key)) = &self.signer {
             return hmac::verify(key, message, signature).is_ok();
         }
-        let algorithm = self.method.verification();
-        algorithm.is_some_and(|algorithm| {
-            let key = UnparsedPublicKey::new(algorithm, &self.public);
-            key.verify(message, signature).is_ok()
-        })
+        self.method.verify(&self.public, message, signature)
     }
 }

@@ -53,7 +53,11 @@ fn every_method_takes_the_keys_that_openssl_makes() {
     openssl(dir, "rsa -in rsa.pem -traditional -out rsa1.pem");
     openssl(dir, "rsa -in rsa.pem -pubout -out rsa.pub");
     openssl(dir, "rsa -in rsa.pem -RSAPublicKey_out -out rsa1.pub");
-    for (curve, name) in [("prime256v1", "p256"), ("secp384r1", "p384")] {
+    for (curve, name) in [
+        ("prime256v1", "p256"),
+        ("secp384r1", "p384"),
+        ("secp521r1", "p521"),
+    ] {
         openssl(
             dir,
             &format!("ecparam -name {curve} -genkey -noout -out {name}.pem"),
@@ -80,6 +84,8 @@ fn every_method_takes_the_keys_that_openssl_makes() {
         ("ES256", Some("p256.pub"), "p256.pem"),
         ("ES256", Some("p256.pub"), "p256-8.pem"),
         ("ES384", Some("p384.pub"), "p384.pem"),
+        ("ES512", Some("p521.pub"), "p521.pem"),
+        ("ES512", Some("p521.pub"), "p521-8.pem"),
         ("EdDSA", Some("ed.pub"), "ed.pem"),
     ] {
         let own = jwt(config(dir, method, public, Some(private)));
@@ -87,6 +93,14 @@ fn every_method_takes_the_keys_that_openssl_makes() {
         let caller = own.caller_at(&token, 1059).expect("it holds");
         assert_eq!((&*caller.user, caller.revision), ("a user", Some(7)));
         assert_eq!(own.caller_at(&token, 1060), None, "{method}: it is over");
+        let forged = own.make_at("root", 7, 1000).expect("it can sign");
+        let [(claims, _), (_, signature)] =
+            [&forged, &token].map(|it| it.rsplit_once('.').unwrap());
+        assert_eq!(
+            own.caller_at(&format!("{claims}.{signature}"), 1000),
+            None,
+            "{method}"
+        );
         let Some(public) = public else { continue };
         // The public key alone can verify tokens but not issue them.
         let other = jwt(config(dir, method, Some(public), None));

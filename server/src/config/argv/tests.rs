@@ -140,7 +140,7 @@ fn defaults_of_etcd_pass_silently_and_the_rest_with_a_warning() {
     assert!(noted.values.is_empty());
     assert_eq!(settings("--snapshot-count 10000", &[]).notes.len(), 0);
     let noted = settings("--snapshot-count 100", &[]).notes;
-    assert!(noted[0].contains("bytes of the log"), "{noted:?}");
+    assert!(noted[0].contains("log size"), "{noted:?}");
 }
 
 #[test]

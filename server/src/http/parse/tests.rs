@@ -6,7 +6,7 @@ use testkit::random::Random;
 use super::*;
 
 fn head(text: &str) -> Result<Option<Head>, Refused> {
-    take_head(&mut BytesMut::from(text.as_bytes()))
+    take_head(&mut BytesMut::from(text.as_bytes()), &mut 0)
 }
 
 fn status(text: &str) -> u16 {
@@ -20,7 +20,7 @@ fn a_head_is_taken_when_complete_and_leaves_what_follows() {
         assert!(head(&text[..cut]).unwrap().is_none(), "{cut}");
     }
     let mut buf = BytesMut::from(text.as_bytes());
-    let head = take_head(&mut buf).unwrap().unwrap();
+    let head = take_head(&mut buf, &mut 0).unwrap().unwrap();
     assert_eq!((head.path.as_str(), head.query.as_str()), ("/a/b", "x=1&y"));
     assert_eq!((head.framing, head.keep_alive), (Framing::Length(3), true));
     assert_eq!(buf, "abcREST");
@@ -106,7 +106,7 @@ fn mutated_requests_never_panic_and_stay_within_bounds() {
     let mut taken = 0;
     for i in 0..30_000 {
         let mut buf = BytesMut::from(&random.mutate(seeds[i % 3])[..]);
-        if let Ok(Some(_)) = take_head(&mut buf) {
+        if let Ok(Some(_)) = take_head(&mut buf, &mut 0) {
             taken += 1;
         }
     }
@@ -114,4 +114,33 @@ fn mutated_requests_never_panic_and_stay_within_bounds() {
         taken > 1000,
         "{taken}: the mutations are too wild to test anything"
     );
+}
+
+/// httparse skips them, so each further one would have all of them parsed again.
+#[test]
+fn endless_blank_lines_before_a_request_are_rejected() {
+    let mut buf = BytesMut::from(&[b'\n'; SMALL_HEAD_BYTES + 1][..]);
+    let refused = take_head(&mut buf, &mut 0).unwrap_err();
+    assert_eq!(refused.status, StatusCode::BAD_REQUEST);
+}
+
+#[test]
+fn a_large_head_sent_byte_by_byte_is_searched_once() {
+    let text = format!(
+        "GET /x HTTP/1.1\r\nHost: h\r\nX: {}\r\n\r",
+        "x".repeat(2 * SMALL_HEAD_BYTES)
+    );
+    let (first, rest) = text.as_bytes().split_at(SMALL_HEAD_BYTES);
+    let (mut buf, mut searched) = (BytesMut::from(first), 0);
+    for byte in rest {
+        buf.extend_from_slice(&[*byte]);
+        assert!(take_head(&mut buf, &mut searched).unwrap().is_none());
+        assert_eq!(searched, buf.len());
+    }
+    buf.extend_from_slice(b"\n");
+    assert_eq!(
+        take_head(&mut buf, &mut searched).unwrap().unwrap().path,
+        "/x"
+    );
+    assert_eq!((buf.len(), searched), (0, 0));
 }

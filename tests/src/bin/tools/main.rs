@@ -1,5 +1,5 @@
-//! The programs of this crate, each a subcommand: `cargo run --release -p tests -- sim 1`. With
-//! `--help` each lists its flags.
+//! Test tools, one subcommand each, such as `cargo run --profile sim -p tests -- sim 1`. `--help`
+//! lists the flags of each.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod differ;

@@ -20,12 +20,12 @@ pub struct Args {
     /// Crashes at every STRIDE-th disk operation in the first life of each seed
     #[arg(long, value_name = "STRIDE")]
     every: Option<usize>,
-    /// 1: crashes at every disk operation of the second startup
+    /// Crashes at every disk operation of the second startup
     #[arg(long)]
-    every_boot: Option<u64>,
-    /// 1: kills only the process at crash points, instead of cutting the power
-    #[arg(long, default_value_t = 0)]
-    kill: u64,
+    every_boot: bool,
+    /// Kills only the process at crash points, instead of cutting the power
+    #[arg(long)]
+    kill: bool,
     /// Crashes at this disk operation of the first life
     #[arg(long, value_name = "OPERATION")]
     crash_at: Option<u64>,
@@ -44,7 +44,7 @@ impl Args {
         plan.service.clients = self.clients.unwrap_or(plan.service.clients);
         plan.service.requests = self.requests.unwrap_or(plan.service.requests);
         plan.crash_at = self.crash_at;
-        plan.kill = self.kill > 0;
+        plan.kill = self.kill;
         plan.crash_boot_at = self.crash_boot_at;
         plan.broken = self.broken;
         plan
@@ -57,9 +57,7 @@ pub fn run(args: &Args) -> bool {
     for seed in args.seed..args.seed + args.rounds {
         let plan = args.plan(seed);
         let done = match args.every {
-            _ if args.every_boot.is_some() => {
-                crash_every_boot(&plan).map(|runs| format!("{runs} crashes"))
-            }
+            _ if args.every_boot => crash_every_boot(&plan).map(|runs| format!("{runs} crashes")),
             Some(stride) => {
                 crash_everywhere(&plan, stride.max(1)).map(|runs| format!("{runs} crashes"))
             }
