@@ -48,13 +48,17 @@ const WAYS: [(&str, End); 2] = [
     ("SIGTERM", |target| target.stop().map(drop)),
 ];
 
-pub fn run(args: &Args) -> Result<(), Failure> {
+/// Stoa and etcd with default flags, each with its name.
+pub fn sides() -> Result<[(String, Kind); 2], Failure> {
     let etcd = peer::etcd().ok_or("no etcd found (set STOA_PEER_ETCD)")?;
-    let etcd_name = format!("etcd {}", etcd.version);
-    let sides = [
-        ("stoa", Kind::StoaByDefault),
-        (&etcd_name, Kind::EtcdAt(etcd.path)),
-    ];
+    Ok([
+        ("stoa".to_owned(), Kind::StoaByDefault),
+        (format!("etcd {}", etcd.version), Kind::EtcdAt(etcd.path)),
+    ])
+}
+
+pub fn run(args: &Args) -> Result<(), Failure> {
+    let sides = sides()?;
     println!(
         "| leader ended by | server | times | no write for, ms: median | worst | \
          when it is back, ms: median | worst | acknowledged |"
@@ -84,7 +88,7 @@ pub fn kills(kind: &Kind, rounds: u32) -> Result<Vec<Duration>, Failure> {
 }
 
 /// Formats the median and the maximum as two table cells.
-fn shown(times: impl Iterator<Item = Duration>) -> String {
+pub fn shown(times: impl Iterator<Item = Duration>) -> String {
     let spread = Spread::of(times.map(|time| time.as_secs_f64() * 1e3));
     spread.map_or("– | –".to_owned(), |spread| {
         format!("{:.0} | {:.0}", spread.median, spread.highest)
@@ -125,14 +129,14 @@ fn one_cluster(args: &Args, kind: &Kind, end: End) -> Result<(Vec<Outage>, usize
 }
 
 /// Waits for the member to catch up: a linearizable read needs all earlier commits.
-async fn catch_up(target: &Target) -> Result<(), Failure> {
+pub async fn catch_up(target: &Target) -> Result<(), Failure> {
     let client = Client::connect(target.addr()).await?;
     client.get("w/", "").await?;
     Ok(())
 }
 
 /// Returns the longest gap between consecutive responses that ends in `(from, to]`.
-fn longest(times: &[Instant], from: Instant, to: Instant) -> Duration {
+pub fn longest(times: &[Instant], from: Instant, to: Instant) -> Duration {
     let pairs = times.windows(2);
     let pairs = pairs.filter(|pair| pair[1] > from && pair[1] <= to);
     let waits = pairs.map(|pair| pair[1] - pair[0]);

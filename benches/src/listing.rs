@@ -62,13 +62,17 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         "{} keys of {} bytes, etcd {}",
         args.keys, args.value_size, etcd.version
     );
-    let sides: [(&str, Kind, &[Way]); 2] = [
+    let ways = [Way::Stream, Way::Pages, Way::Whole];
+    let lacks_stream = ["3.4.", "3.5.", "3.6."]
+        .iter()
+        .any(|old| etcd.version.starts_with(old));
+    let sides = [
+        ("stoa", Kind::StoaByDefault, &ways[..]),
         (
-            "stoa",
-            Kind::StoaByDefault,
-            &[Way::Stream, Way::Pages, Way::Whole],
+            "etcd",
+            Kind::EtcdAt(etcd.path),
+            &ways[usize::from(lacks_stream)..],
         ),
-        ("etcd", Kind::EtcdAt(etcd.path), &[Way::Pages, Way::Whole]),
     ];
     let mut all: Vec<(&str, Way, Vec<Cost>)> = Vec::new();
     for _ in 0..args.rounds {

@@ -6,6 +6,7 @@ mod abuse;
 mod fail_over;
 mod listing;
 mod new_member;
+mod partitions;
 mod profiles;
 mod shards;
 mod side_by_side;
@@ -28,6 +29,7 @@ enum Command {
     FailOver(fail_over::Args),
     Listing(listing::Args),
     NewMember(new_member::Args),
+    Partitions(partitions::Args),
     Profiles(profiles::Args),
     Shards(shards::Args),
     SideBySide(Box<side_by_side::args::Args>),
@@ -41,6 +43,7 @@ fn main() -> ExitCode {
         Command::FailOver(args) => ("fail_over", fail_over::run(&args)),
         Command::Listing(args) => ("listing", listing::run(&args)),
         Command::NewMember(args) => ("new_member", new_member::run(&args)),
+        Command::Partitions(args) => ("partitions", partitions::run(&args)),
         Command::Profiles(args) => {
             let tables = profiles::run(&args).map(|text| print!("{text}"));
             ("profiles", tables.map_err(Failure::from))

@@ -14,7 +14,6 @@ use loadgen::measured::histogram;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
 use testkit::client::{Client, run as wait};
-use testkit::peer;
 use testkit::target::{Kind, Launch, Target};
 use tokio::runtime::Builder;
 use tokio::task::{JoinSet, LocalSet};
@@ -65,12 +64,7 @@ struct Cost {
 }
 
 pub fn run(args: &Args) -> Result<(), Failure> {
-    let etcd = peer::etcd().ok_or("no etcd found (set STOA_PEER_ETCD)")?;
-    let etcd_name = format!("etcd {}", etcd.version);
-    let sides = [
-        ("stoa", Kind::StoaByDefault),
-        (&etcd_name, Kind::EtcdAt(etcd.path)),
-    ];
+    let sides = crate::fail_over::sides()?;
     let mut costs: [Vec<Cost>; 2] = Default::default();
     for _ in 0..args.rounds {
         for ((_, kind), costs) in sides.iter().zip(&mut costs) {

@@ -56,6 +56,7 @@ pub fn run(args: &Args) -> Result<String, String> {
         busy_cores: 0,
         nodes: 1,
         leader_only: false,
+        peer_delay: None,
     };
     let sides = sides(args)?;
     let only = LOADS.map(str::to_owned);

@@ -83,6 +83,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         busy_cores: 0,
         nodes,
         leader_only: false,
+        peer_delay: None,
     };
     let (cluster, alone) = (settings(3), settings(1));
     let (mut all, mut slow) = (Samples::new(), Samples::new());

@@ -284,9 +284,8 @@ fn ten_thousand_silent_connections_keep_nobody_out() {
     run(async { connect(&target).await.put_pair("k", "w").await.unwrap() });
     let grown_mb = (target.process().usage().unwrap().rss_bytes).saturating_sub(before) >> 20;
     assert!(grown_mb < 200, "it grew by {grown_mb} MB");
-    for mut stream in silent {
-        stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
-        let _ = stream.read_to_end(&mut Vec::new());
+    for stream in silent {
+        testkit::raw::wait_closed(stream).unwrap();
     }
     run(async { connect(&target).await.put_pair("k", "x").await.unwrap() });
 }

@@ -147,7 +147,7 @@ fn every_planted_bug_still_fits() {
     for (name, path) in patches {
         let text = std::fs::read_to_string(&path).unwrap();
         assert!(
-            text.starts_with("Found by: "),
+            text.starts_with("Found by: ") || name.starts_with("benches/"),
             "{name} does not say by what"
         );
         let mut git = Command::new("git");

@@ -2,22 +2,25 @@
 //! certificates are rotated.
 #![allow(clippy::unwrap_used)]
 
+mod curves;
 mod expiry;
 mod kubeadm;
 mod members;
 mod offer;
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
+use loadgen::client::{Channel, Options};
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose};
 use testkit::client::run;
 use testkit::limit::WAIT_TIMEOUT;
 use testkit::target::{Kind, Target};
 use tests::authority::{TestCa, TlsServer};
+use tests::history::all_keys;
 use tests::snapshots::{LEVEL, command, text, tools};
 
 /// Returns whether `etcdctl get` succeeds, using the certificate `name` if given.
@@ -162,11 +165,10 @@ fn a_certificate_is_made_where_that_is_asked_for() {
         assert!(gets(&etcdctl, &server, &authority, None), "{kind:?}");
         server.target.restart().unwrap();
         assert!(gets(&etcdctl, &server, &authority, None), "{kind:?}");
-        // Stoa cannot use a certificate that etcd generated, so it generates a new one.
+        // Clients that pinned etcd's certificate keep working when Stoa takes its place.
         server.target.stop().unwrap();
         server.target.become_kind(Kind::Stoa(1)).unwrap();
         server.target.restart().unwrap();
-        std::fs::copy(&made, authority.file("ca.pem")).unwrap();
         assert!(gets(&etcdctl, &server, &authority, None), "after {kind:?}");
     }
 }
@@ -192,14 +194,37 @@ fn authorities_and_lists_that_change_count_for_the_next_connections() {
         }
     };
     until(&first, true);
-    first.revoke(&[2]);
-    until(&first, false);
-    // Replace all files by rename, as certificate renewal tools do.
-    for name in ["crl.der", "ca.pem", "server.key", "server.pem"] {
-        std::fs::copy(second.file(name), first.file("new")).unwrap();
-        std::fs::rename(first.file("new"), first.file(name)).unwrap();
+    first.make("old", 3, &[]);
+    for name in ["old.pem", "old.key"] {
+        std::fs::copy(first.file(name), second.file(name)).unwrap();
     }
-    until(&second, true);
+    let options = Options {
+        endpoints: vec![server.url.clone()],
+        cacert: Some(first.file("ca.pem")),
+        cert: Some(first.file("old.pem")),
+        key: Some(first.file("old.key")),
+        dial_timeout: WAIT_TIMEOUT.as_millis() as u64,
+        ..Options::default()
+    };
+    run(tokio::task::LocalSet::new().run_until(async {
+        let established = Channel::connect(&options, 0).await.unwrap();
+        let mut watch = established.watch(all_keys(0)).unwrap();
+        assert!(watch.next().await.unwrap().unwrap().created);
+        first.revoke(&[2]);
+        until(&first, false);
+        // Replace all files by renaming, as renewal tools do.
+        for name in ["crl.der", "ca.pem", "server.key", "server.pem"] {
+            std::fs::copy(second.file(name), first.file("new")).unwrap();
+            std::fs::rename(first.file("new"), first.file(name)).unwrap();
+        }
+        until(&second, true);
+        assert!(
+            !gets(&etcdctl, &server, &second, Some("old")),
+            "the old CA is still trusted"
+        );
+        put(&server).await;
+        assert_eq!(watch.next().await.unwrap().unwrap().events.len(), 1);
+    }));
 }
 
 #[test]
@@ -211,6 +236,8 @@ fn connections_that_never_finish_their_handshake_end_and_keep_nobody_out() {
     let server = TlsServer::start(&Kind::Stoa(2), &authority, own).unwrap();
     run(put(&server));
     let addr = server.url.trim_start_matches("https://").to_owned();
+    let rss = || server.target.process().usage().unwrap().rss_bytes;
+    let before = rss();
     let mut silent: Vec<TcpStream> = Vec::new();
     for _ in 0..3000 {
         let mut stream = TcpStream::connect(&addr).unwrap();
@@ -219,10 +246,10 @@ fn connections_that_never_finish_their_handshake_end_and_keep_nobody_out() {
         silent.push(stream);
     }
     assert!(gets(&etcdctl, &server, &authority, None));
-    for mut stream in silent {
-        stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
-        // The server closes the connection, with or without an alert.
-        let _ = stream.read_to_end(&mut Vec::new());
+    let grown_mb = rss().saturating_sub(before) >> 20;
+    assert!(grown_mb < 200, "it grew by {grown_mb} MB");
+    for stream in silent {
+        testkit::raw::wait_closed(stream).unwrap();
     }
     assert!(gets(&etcdctl, &server, &authority, None));
 }

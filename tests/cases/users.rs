@@ -389,13 +389,23 @@ fn a_certificate_names_its_user() {
 /// A JWT is valid on every server that has the key, until users or roles change.
 #[test]
 fn signed_tokens_are_taken_as_in_etcd() {
+    exchange_tokens("HS256", b"a secret of the cluster");
+    let mut openssl = std::process::Command::new("openssl");
+    openssl.args(["ecparam", "-name", "secp521r1", "-genkey", "-noout"]);
+    exchange_tokens("ES512", &openssl.output().unwrap().stdout);
+}
+
+fn exchange_tokens(method: &str, private_key: &[u8]) {
     let Some([etcdctl, ..]) = tools(LEVEL) else {
         return;
     };
     let authority = TestCa::new();
     let key = authority.dir().join("secret");
-    std::fs::write(&key, "a secret of the cluster").unwrap();
-    let jwt = format!("jwt,sign-method=HS256,priv-key={},ttl=10m", key.display());
+    std::fs::write(&key, private_key).unwrap();
+    let jwt = format!(
+        "jwt,sign-method={method},priv-key={},ttl=10m",
+        key.display()
+    );
     let flags = ["--bcrypt-cost", "4", "--auth-token", &jwt];
     let servers = [Kind::Etcd, Kind::Stoa(2)].map(|kind| Target::start(kind, &flags).unwrap());
     let [Some(theirs), Some(ours)] = servers else {

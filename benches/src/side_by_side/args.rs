@@ -54,6 +54,9 @@ pub struct Args {
     /// Connect only to the leader
     #[arg(long)]
     pub leader_only: bool,
+    /// One-way delay between members, added by a proxy
+    #[arg(long, value_parser = span::parse)]
+    pub peer_delay: Option<Duration>,
     /// Number of Stoa shards, with one executor per CPU [default: Stoa's defaults for both]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     pub shards: Option<u16>,
@@ -138,6 +141,7 @@ impl Args {
                 busy_cores: self.busy_cores,
                 nodes: usize::from(self.nodes),
                 leader_only: self.leader_only,
+                peer_delay: self.peer_delay,
             },
         })
     }
@@ -162,6 +166,8 @@ impl Args {
             (!self.only.is_empty()).then(|| format!(" --only {}", self.only.join(","))),
             (self.nodes != 1).then(|| format!(" --nodes {}", self.nodes)),
             text(self.leader_only, " --leader-only"),
+            self.peer_delay
+                .map(|delay| format!(" --peer-delay {}us", delay.as_micros())),
             self.shards.map(|shards| format!(" --shards {shards}")),
             (self.seed != 1).then(|| format!(" --seed {}", self.seed)),
             text(self.etcd.is_some(), " --etcd PATH"),

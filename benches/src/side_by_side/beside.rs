@@ -132,8 +132,8 @@ pub fn spin_until_eof() {
     }
 }
 
-/// Entry point of the [`BackgroundWriter::start`] child. Writes until stdin closes, which includes the
-/// parent's death, then removes the file and returns the totals.
+/// Entry point of the [`BackgroundWriter::start`] child. Writes until stdin closes, which includes
+/// the parent's death, then removes the file and returns the totals.
 pub fn write(path: &Path) -> io::Result<Wrote> {
     let (tell, told) = channel::<()>();
     std::thread::spawn(move || {

@@ -57,6 +57,8 @@ pub struct Settings {
     pub nodes: usize,
     /// Whether requests go only to the leader.
     pub leader_only: bool,
+    /// One-way delay between members.
+    pub peer_delay: Option<Duration>,
 }
 
 impl Settings {
@@ -235,7 +237,7 @@ impl Turn<'_> {
             stop: Some(self.stop.flag()),
             is_bound: true,
             hosts: None,
-            peer_delay: None,
+            peer_delay: self.settings.peer_delay,
             peers_secured: false,
             no_io_uring: None,
         };

@@ -245,7 +245,7 @@ impl<A: Message + Default> Receiver<A> {
             }
             // An error before any message arrives as a trailers-only response.
             ended(&head.headers)?;
-            self.body = Some(body);
+            self.body = (!head.headers.contains_key("grpc-status")).then_some(body);
         }
         let Some(body) = self.body.as_mut() else {
             return Ok(None);
@@ -266,8 +266,8 @@ impl<A: Message + Default> Receiver<A> {
                 None => {
                     let trailers = body.trailers().await.map_err(Status::transport)?;
                     self.body = None;
-                    let none = HeaderMap::new();
-                    ended(trailers.as_ref().unwrap_or(&none))?;
+                    let trailers = trailers.filter(|it| it.contains_key("grpc-status"));
+                    ended(&trailers.ok_or_else(|| Status::transport("no grpc-status"))?)?;
                     return Ok(None);
                 }
             }

@@ -231,7 +231,7 @@ pub fn usage_of(who: &str) -> io::Result<Usage> {
     let pages = field(21)?;
     Ok(Usage {
         cpu_ns: ticks * 10_000_000,
-        rss_bytes: pages * 4096,
+        rss_bytes: pages * rustix::param::page_size() as u64,
     })
 }
 

@@ -216,3 +216,15 @@ impl Raw {
         Ok(())
     }
 }
+
+/// Discards input until the server closes or resets the connection.
+///
+/// # Errors
+/// The connection stays open for [`WAIT_TIMEOUT`].
+pub fn wait_closed(mut stream: TcpStream) -> io::Result<()> {
+    stream.set_read_timeout(Some(WAIT_TIMEOUT))?;
+    match io::copy(&mut stream, &mut io::sink()) {
+        Err(error) if error.kind() != io::ErrorKind::ConnectionReset => Err(error),
+        _ => Ok(()),
+    }
+}

@@ -13,6 +13,7 @@ use testkit::target::{Kind, Target};
 use testkit::volume::Volume;
 use tests::clients::Clients;
 use tests::damage::{files, flip_bit, written_end};
+use tests::snapshots::{LEVEL, restore_command, said, save_command, tools};
 
 use super::{TIMEOUT, UNAVAILABLE, WRITERS, answered, connect};
 
@@ -76,6 +77,52 @@ fn a_member_with_damaged_files_is_made_anew_from_the_others() {
     clients.more(100).unwrap();
     let told = clients.end().unwrap();
     run(told.check(&targets)).unwrap();
+}
+
+/// Forcing must not turn damaged data into the truth. The intact member carries on, and a snapshot
+/// of it restores all three.
+#[test]
+fn with_a_damaged_majority_only_the_intact_member_can_be_forced() {
+    let Some([etcdctl, ..]) = tools(LEVEL) else {
+        return;
+    };
+    let mut targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap().unwrap();
+    let clients = Clients::start(&targets, WRITERS, TIMEOUT);
+    clients.more(100).unwrap();
+    let log = clients.end().unwrap();
+    run(log.check(&targets)).unwrap();
+    for target in &targets {
+        run(async {
+            connect(target)
+                .await
+                .defragment(&pb::DefragmentRequest {})
+                .await
+        })
+        .unwrap();
+    }
+    for target in &mut targets {
+        target.kill();
+        target.set_extra(&["--force-new-cluster"]);
+    }
+    for (target, (what, pick)) in targets.iter_mut().zip(FILES).skip(1) {
+        flip_bit(&pick(target).0, 64, 80, &mut Random(1)).unwrap();
+        let (status, output) = target.refused().unwrap();
+        assert_eq!(status.code(), Some(CORRUPTION), "{what}: {output}");
+    }
+    targets[0].restart().unwrap();
+    run(log.check(&targets[..1])).unwrap();
+
+    let file = targets[0].home().join("saved.db");
+    said(save_command(&targets[0], &etcdctl, &file)).unwrap();
+    targets[0].kill();
+    for target in &mut targets {
+        std::fs::rename(target.data_dir().join("member"), target.home().join("old")).unwrap();
+        let stoa = testkit::node::stoa().unwrap();
+        said(restore_command(target, &stoa, &file, &["--shards=2"])).unwrap();
+        target.set_extra(&[]);
+    }
+    Target::restart_all(&mut targets).unwrap();
+    run(log.check(&targets)).unwrap();
 }
 
 /// A unique 1 MiB value.

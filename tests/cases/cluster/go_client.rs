@@ -1,13 +1,18 @@
-//! etcd's own Go client with three endpoints goes through fail-overs as it does with etcd.
+//! etcd's own Go client with three endpoints goes through faults as it does with etcd.
 #![allow(clippy::unwrap_used)]
 
 use std::io::{BufRead, BufReader, Write};
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
+use std::time::Duration;
 
 use testkit::client::run;
-use testkit::target::Target;
+use testkit::target::{Kind, Launch, Target};
+use tests::clients::Clients;
+use tests::partitions::{Cluster, FAULTS, Fault};
 
-use super::kinds;
+use super::{WRITERS, kinds};
 use crate::clients::{go_story, has};
 
 /// Errors that etcd's client sees during fail-overs.
@@ -25,43 +30,79 @@ const REFUSALS: [&str; 10] = [
     "etcdserver: requested lease not found",
 ];
 
+/// Runs the Go program, calling `inject` whenever it is ready for the next of `faults`.
+fn drive(program: &Path, endpoints: &str, faults: &[&str], mut inject: impl FnMut(&str)) {
+    let mut child = Command::new(program)
+        .arg(endpoints)
+        .args(faults)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut input = child.stdin.take().unwrap();
+    for line in BufReader::new(child.stdout.take().unwrap()).lines() {
+        let line = line.unwrap();
+        if let Some(why) = line.strip_prefix("refused: ") {
+            assert!(REFUSALS.contains(&why), "{why}");
+        } else {
+            inject(&line);
+            input.write_all(b"\n").unwrap();
+        }
+    }
+    assert!(child.wait().unwrap().success());
+}
+
+/// Built once, since the tests run concurrently. `None` if Go is not installed.
+static PROGRAM: LazyLock<Option<PathBuf>> =
+    LazyLock::new(|| has("go", &["version"]).then(|| go_story("failover")));
+
+fn endpoints(targets: &[Target]) -> String {
+    let endpoints: Vec<String> = targets.iter().map(|it| it.addr().to_string()).collect();
+    endpoints.join(",")
+}
+
 #[test]
 fn etcds_go_client_goes_through_fail_overs() {
-    if !has("go", &["version"]) {
-        return;
-    }
-    let program = go_story("failover");
+    let Some(program) = &*PROGRAM else { return };
     for kind in kinds() {
         let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
             return;
         };
-        let endpoints: Vec<String> = targets.iter().map(|it| it.addr().to_string()).collect();
-        let mut child = Command::new(&program)
-            .arg(endpoints.join(","))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut input = child.stdin.take().unwrap();
         let mut gone = 0;
-        for line in BufReader::new(child.stdout.take().unwrap()).lines() {
-            let line = line.unwrap();
-            match line.split_once(": ") {
-                Some(("refused", why)) => assert!(REFUSALS.contains(&why), "{kind:?}: {why}"),
-                _ => {
-                    if line == "start" {
-                        targets[gone].restart().unwrap();
-                    } else {
-                        gone = run(Target::leader(&targets));
-                        match line.as_str() {
-                            "kill" => targets[gone].kill(),
-                            _ => drop(targets[gone].stop().unwrap()),
-                        }
-                    }
-                    input.write_all(b"\n").unwrap();
-                }
+        let faults = ["kill", "start", "stop", "start", "kill", "start"];
+        drive(program, &endpoints(&targets), &faults, |fault| {
+            if fault == "start" {
+                return targets[gone].restart().unwrap();
             }
-        }
-        assert!(child.wait().unwrap().success(), "the story with {kind:?}");
+            gone = run(Target::leader(&targets));
+            match fault {
+                "kill" => targets[gone].kill(),
+                _ => drop(targets[gone].stop().unwrap()),
+            }
+        });
+    }
+}
+
+/// The client keeps sending every third request to a member that is cut off, so it makes too little
+/// progress to wait for. Each fault lasts until other clients have written past it.
+#[test]
+fn etcds_go_client_goes_through_partitions() {
+    let Some(program) = &*PROGRAM else { return };
+    let cuts = FAULTS
+        .iter()
+        .filter(|(_, fault)| matches!(fault, Fault::Cut(_)));
+    let (names, cuts): (Vec<_>, Vec<_>) = cuts.copied().unzip();
+    for kind in [Kind::Etcd, Kind::Stoa(2)] {
+        let Some(cluster) = Cluster::start(&kind, Launch::default()).unwrap() else {
+            return;
+        };
+        let mut cuts = cuts.iter();
+        drive(program, &endpoints(&cluster.members), &names, |_| {
+            cluster.inject(*cuts.next().unwrap()).unwrap();
+            let others = Clients::start(&cluster.members, WRITERS, Duration::from_secs(1));
+            others.more(50).unwrap();
+            cluster.heal().unwrap();
+            others.end().unwrap();
+        });
     }
 }

@@ -1,6 +1,6 @@
 //! Membership changes under client load: adding, removing and replacing members, learners, and
 //! recovery from quorum loss. etcd passes the same tests.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::unwrap_used, clippy::print_stderr)]
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -122,6 +122,21 @@ fn of_one(kind: &Kind, newcomers: usize) -> Option<Vec<Target>> {
     Some(targets)
 }
 
+/// For docs/performance.md. Not asserted, because it depends on the machine.
+fn print_pause(log: &ClientLog, targets: &[Target]) {
+    let pause = log
+        .times
+        .windows(2)
+        .map(|pair| pair[1] - pair[0])
+        .max()
+        .unwrap();
+    let server = if targets[0].is_stoa() { "stoa" } else { "etcd" };
+    eprintln!(
+        "{server} to {} members: writes paused for {pause:.0?}",
+        targets.len()
+    );
+}
+
 fn grow(targets: &mut Vec<Target>, size: usize) {
     let clients = Clients::start(targets, WRITERS, TIMEOUT);
     clients.more(50).unwrap();
@@ -133,6 +148,7 @@ fn grow(targets: &mut Vec<Target>, size: usize) {
         clients.more(100).unwrap();
     }
     let told = clients.end().unwrap();
+    print_pause(&told, targets);
     run(told.check(targets)).unwrap();
 }
 
@@ -148,6 +164,7 @@ fn shrink(targets: &mut Vec<Target>, size: usize) {
     }
     clients.more(50).unwrap();
     let told = clients.end().unwrap();
+    print_pause(&told, targets);
     run(told.check(targets)).unwrap();
     // The first member can also restart.
     targets[0].restart().unwrap();
@@ -291,6 +308,13 @@ fn learns(targets: &mut [Target]) -> Vec<(u32, String)> {
         all.push((refused.code, refused.message));
         let refused = near.get("k", "").await.unwrap_err();
         all.push((refused.code, refused.message));
+        // etcd issue 21610: a learner must not be able to remove itself.
+        let refused = near
+            .member_remove(&pb::MemberRemoveRequest { id: learner })
+            .await
+            .unwrap_err();
+        all.push((refused.code, refused.message));
+        assert_eq!(samples(targets[1].addr())["etcd_server_is_learner"], 1.0);
         let old = pb::RangeRequest {
             key: "k".into(),
             serializable: true,
@@ -337,6 +361,24 @@ fn changes_are_refused_and_learners_answer_as_with_etcd() {
     }
     let is_same = |two: &[(Kind, _)]| two[0].1 == two[1].1;
     assert!(stories.windows(2).all(is_same), "{stories:#?}");
+}
+
+#[test]
+fn max_learners_is_the_number_of_learners_that_may_be_added() {
+    for kind in [Kind::Etcd, Kind::Stoa(1)] {
+        let Some(first) = Target::start(kind, &["--max-learners", "2"]).unwrap() else {
+            continue;
+        };
+        let [one, two, three] = [(); 3].map(|()| {
+            let newcomer = Target::newcomer(&first).unwrap();
+            run(async { add(&connect(&first).await, &newcomer, true).await })
+        });
+        assert!(one.is_ok() && two.is_ok(), "{one:?} {two:?}");
+        assert_eq!(
+            three.unwrap_err().message,
+            "etcdserver: too many learner members in cluster"
+        );
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use testkit::client::{pb, run};
 use testkit::page::page;
 use testkit::target::{Kind, Target};
 
-use super::{connect, kinds, put};
+use super::{answered, connect, kinds, put};
 
 /// The labelled per-peer metrics.
 const NAMES: [&str; 7] = [
@@ -235,6 +235,11 @@ async fn lags(targets: &mut [Target], ids: &[String], gone: usize) {
         let samples = until_leader(targets, "behind", is_told).await;
         if let Some(entries) = lag(&samples, gone) {
             assert!(samples.sum(KEPT, None) >= entries);
+            assert!(samples.sum("stoa_log_committed_entries", None) >= 20.0);
+            assert_eq!(
+                samples.sum("stoa_log_kept_limit_bytes", None),
+                f64::from(64 << 20)
+            );
             return;
         }
         targets[gone].restart().unwrap();
@@ -242,4 +247,41 @@ async fn lags(targets: &mut [Target], ids: &[String], gone: usize) {
         until_leader(targets, "heard", is_heard).await;
         targets[gone].kill();
     }
+}
+
+#[test]
+fn members_with_different_timers_warn_and_fail_over() {
+    let mut targets = Target::prepare_cluster(&Kind::Stoa(2), 3).unwrap().unwrap();
+    for (target, timeout) in targets.iter_mut().zip(["1000", "1500", "3000"]) {
+        target.set_extra(&["--election-timeout", timeout]);
+    }
+    Target::restart_all(&mut targets).unwrap();
+    run(async {
+        // The shortest TTL depends on the timers, so it must not be worked out on each member.
+        let client = connect(&targets[0]).await;
+        let grant = pb::LeaseGrantRequest { id: 0, ttl: 1 };
+        let lease = answered(async || client.lease_grant(&grant).await).await;
+        let gone = Target::leader(&targets).await;
+        targets.remove(gone).kill();
+        let has_failed_over = |it: &Samples| {
+            it.sum("stoa_fail_over_milliseconds", None) > 0.0
+                && it.sum("stoa_unsettled_revisions", None) == 0.0
+        };
+        until_leader(&targets, "failed over", has_failed_over).await;
+        for target in &targets {
+            assert!(
+                target
+                    .process()
+                    .log_text()
+                    .contains("a member has other timers")
+            );
+            let client = connect(target).await;
+            let request = pb::LeaseTimeToLiveRequest {
+                id: lease.id,
+                keys: false,
+            };
+            let left = answered(async || client.lease_time_to_live(&request).await).await;
+            assert!(left.ttl == -1 || left.granted_ttl == lease.ttl, "{left:?}");
+        }
+    });
 }

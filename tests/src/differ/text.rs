@@ -57,6 +57,9 @@ fn cut_runs(text: &str) -> String {
         let run = bytes.iter().skip(at).take_while(|b| **b == byte).count();
         if run >= RUN && byte.is_ascii_lowercase() {
             out.push_str(&format!("<<{}*{run}>>", char::from(byte)));
+        } else if byte == b'<' {
+            // Escaped, or it could be read as the start of a run.
+            out.push_str(&"\\074".repeat(run));
         } else {
             // The text form escapes whatever is not ASCII.
             (0..run).for_each(|_| out.push(char::from(byte)));
@@ -90,7 +93,7 @@ mod tests {
         value.extend(b"\0\xff\"<<");
         let put = pb::PutRequest {
             key: Bytes::from_static(b"a\"\n\xc3\xa4\0"),
-            value: value[..100_003].to_vec().into(),
+            value: value.into(),
             lease: -5,
             prev_kv: true,
             ..Default::default()

@@ -1,8 +1,7 @@
-// Writes, watches and locks through all members of a cluster with etcd's own Go client, while
-// leaders go and come back. Started by tests/cases/cluster/go_client.rs, against real etcd, too, with
-// the endpoints as its argument. For each line that it prints before the last ones something is done
-// to the leader, and a line comes back. In the end it prints what its requests were refused with.
-// What does not hold panics.
+// Writes, watches and locks through all members of a cluster with etcd's Go client, during faults.
+// Run by tests/cases/cluster/go_client.rs with the endpoints and the names of the faults as
+// arguments. It prints each name and waits for a line that confirms the fault. At the end it prints
+// the errors that it received. Any violated guarantee panics.
 package main
 
 import (
@@ -60,7 +59,7 @@ func main() {
 	last := make(chan int64, 1)
 	go func() { seen <- watch(last) }()
 	answers := bufio.NewReader(os.Stdin)
-	for _, what := range []string{"kill", "start", "stop", "start", "kill", "start"} {
+	for _, what := range os.Args[2:] {
 		more(200)
 		fmt.Println(what)
 		must(answers.ReadString('\n'))

@@ -1,0 +1,87 @@
+//! Partitions and pauses the members of a cluster of three under load, alternating between Stoa and
+//! etcd, and prints how long writes stop. Fails unless every history is linearizable and complete.
+
+use std::time::{Duration, Instant};
+
+use loadgen::span;
+use testkit::client::run as wait;
+use testkit::target::{Kind, Launch};
+use tests::clients::Clients;
+use tests::partitions::{Cluster, FAULTS, Fault};
+
+use crate::Failure;
+use crate::fail_over::{catch_up, longest, shown, sides};
+
+const CLIENTS: u64 = 12;
+
+/// How long a client waits for a response before it tries another member.
+const CLIENT_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// Writes that prove progress: many more than can be in flight when a fault begins.
+const PROGRESS_WRITES: usize = 10 * CLIENTS as usize;
+
+/// Measures write outages under network partitions and paused members. Needs root.
+#[derive(clap::Args)]
+pub struct Args {
+    /// Runs per fault and server, each on a new cluster
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    rounds: u32,
+    /// Minimum duration of a fault
+    #[arg(long, default_value = "2500ms", value_parser = span::parse)]
+    hold: Duration,
+}
+
+pub fn run(args: &Args) -> Result<(), Failure> {
+    let sides = sides()?;
+    println!(
+        "| fault | server | outage, ms: median | worst | outage on healing: median | worst | \
+         all caught up after: median | worst |"
+    );
+    println!("|---|---|---|---|---|---|---|---|");
+    for (what, fault) in FAULTS {
+        let mut runs = [Vec::new(), Vec::new()];
+        for _ in 0..args.rounds {
+            for ((name, kind), runs) in sides.iter().zip(&mut runs) {
+                let run = measure(kind, fault, args.hold);
+                runs.push(run.map_err(|why| format!("{name}, {what}: {why}"))?);
+            }
+        }
+        for ((name, _), runs) in sides.iter().zip(runs) {
+            let cells = [0, 1, 2].map(|column| shown(runs.iter().map(|run| run[column])));
+            println!("| {what} | {name} | {} |", cells.join(" | "));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the longest write outage during the fault, the longest after it, and the time from
+/// healing until every member serves linearizable reads.
+fn measure(kind: &Kind, fault: Fault, hold: Duration) -> Result<[Duration; 3], Failure> {
+    let launch = Launch {
+        is_bound: true,
+        ..Launch::default()
+    };
+    let cluster = Cluster::start(kind, launch)?.ok_or("network namespaces need root")?;
+    let clients = Clients::start(&cluster.members, CLIENTS, CLIENT_TIMEOUT);
+    clients.more(PROGRESS_WRITES)?;
+    let injected = Instant::now();
+    cluster.inject(fault)?;
+    std::thread::sleep(hold);
+    clients.more(PROGRESS_WRITES)?;
+    let healed = Instant::now();
+    cluster.heal()?;
+    for member in &cluster.members {
+        // The first read on a deposed leader may fail with `leader changed`.
+        wait(catch_up(member)).or_else(|_| wait(catch_up(member)))?;
+    }
+    let caught_up = healed.elapsed();
+    clients.more(PROGRESS_WRITES)?;
+    let log = clients.end()?;
+    wait(log.check(&cluster.members))?;
+    let outage = |from, to| longest(&log.times, from, to);
+    Ok([
+        outage(injected, healed),
+        outage(healed, Instant::now()),
+        caught_up,
+    ])
+}

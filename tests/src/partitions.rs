@@ -1,0 +1,80 @@
+//! Network partitions and process pauses in a cluster of three, for `tests/cases/cluster/cuts.rs`
+//! and the `partitions` bench.
+
+use std::io;
+use std::sync::Arc;
+
+use testkit::client::run;
+use testkit::hosts::Hosts;
+use testkit::target::{Kind, Launch, Target};
+
+/// Members are numbered from the leader, which is 0.
+#[derive(Clone, Copy, Debug)]
+pub enum Fault {
+    /// Drops all packets from the first member of each pair to the second.
+    Cut(&'static [(usize, usize)]),
+    /// Sends SIGSTOP to a member.
+    Pause(usize),
+}
+
+/// Faults that leave a quorum connected, with their names.
+pub const FAULTS: [(&str, Fault); 8] = [
+    (
+        "leader isolated",
+        Fault::Cut(&[(0, 1), (1, 0), (0, 2), (2, 0)]),
+    ),
+    ("leader cannot send", Fault::Cut(&[(0, 1), (0, 2)])),
+    ("leader cannot receive", Fault::Cut(&[(1, 0), (2, 0)])),
+    (
+        "follower isolated",
+        Fault::Cut(&[(1, 0), (0, 1), (1, 2), (2, 1)]),
+    ),
+    (
+        "follower cut from the leader",
+        Fault::Cut(&[(1, 0), (0, 1)]),
+    ),
+    (
+        "followers cut from each other",
+        Fault::Cut(&[(1, 2), (2, 1)]),
+    ),
+    ("leader paused", Fault::Pause(0)),
+    ("follower paused", Fault::Pause(1)),
+];
+
+/// Three members, each in its own network namespace.
+pub struct Cluster {
+    pub members: Vec<Target>,
+    hosts: Arc<Hosts>,
+}
+
+impl Cluster {
+    /// Starts the members and moves the calling thread into their network. Returns `None` if the
+    /// server is not installed or namespaces are not allowed.
+    pub fn start(kind: &Kind, mut launch: Launch) -> io::Result<Option<Self>> {
+        let Some(hosts) = Hosts::new(3)? else {
+            return Ok(None);
+        };
+        launch.hosts = Some(hosts.clone());
+        let members = Target::cluster_as(kind, 3, &[], &launch)?;
+        Ok(members.map(|members| Self { members, hosts }))
+    }
+
+    /// Waits for a leader and applies `fault` until [`Cluster::heal`].
+    pub fn inject(&self, fault: Fault) -> io::Result<()> {
+        let leader = run(Target::leader(&self.members));
+        let host = |member| (leader + member) % self.members.len();
+        match fault {
+            Fault::Cut(pairs) => pairs
+                .iter()
+                .try_for_each(|&(from, to)| self.hosts.cut(host(from), host(to))),
+            Fault::Pause(member) => self.members[host(member)].process().signal(libc::SIGSTOP),
+        }
+    }
+
+    /// Ends all faults.
+    pub fn heal(&self) -> io::Result<()> {
+        self.hosts.heal()?;
+        let resume = |member: &Target| member.process().signal(libc::SIGCONT);
+        self.members.iter().try_for_each(resume)
+    }
+}
