@@ -121,6 +121,7 @@ pub fn read_vote(head: &FrameHead, payload: &[u8]) -> Option<(Vote, bool)> {
 /// - version u64
 /// - removed members: count u32, ids u64
 /// - levels, u16 each: the cluster's, the downgrade target, then one per member
+/// - only if there are any, the pending voters: count u32, ids u64
 ///
 /// Strings and lists have a u32 length prefix. Records from early versions end before the version
 /// or before the levels.
@@ -128,8 +129,7 @@ pub fn put_members(members: &Members) -> Bytes {
     let mut out = BytesMut::new();
     out.put_u32_le(members.voters.len() as u32);
     for voters in &members.voters {
-        out.put_u32_le(voters.len() as u32);
-        voters.iter().for_each(|id| out.put_u64_le(*id));
+        put_ids(&mut out, voters);
     }
     out.put_u32_le(members.peers.len() as u32);
     for (id, peer) in &members.peers {
@@ -141,11 +141,13 @@ pub fn put_members(members: &Members) -> Bytes {
         }
     }
     out.put_u64_le(members.version);
-    out.put_u32_le(members.removed.len() as u32);
-    members.removed.iter().for_each(|id| out.put_u64_le(*id));
+    put_ids(&mut out, &members.removed);
     let levels = members.peers.values().map(|peer| peer.level);
     let levels = [members.level, members.downgrade].into_iter().chain(levels);
     levels.for_each(|level| out.put_u16_le(level));
+    if !members.pending_voters.is_empty() {
+        put_ids(&mut out, &members.pending_voters);
+    }
     out.freeze()
 }
 
@@ -153,11 +155,7 @@ pub fn put_members(members: &Members) -> Bytes {
 pub fn read_members(mut from: Bytes) -> Option<Members> {
     let mut members = Members::default();
     for _ in 0..from.try_get_u32_le().ok()? {
-        let mut voters = BTreeSet::new();
-        for _ in 0..from.try_get_u32_le().ok()? {
-            voters.insert(from.try_get_u64_le().ok()?);
-        }
-        members.voters.push(voters);
+        members.voters.push(take_ids(&mut from)?);
     }
     for _ in 0..from.try_get_u32_le().ok()? {
         let id = from.try_get_u64_le().ok()?;
@@ -174,9 +172,7 @@ pub fn read_members(mut from: Bytes) -> Option<Members> {
     }
     if from.has_remaining() {
         members.version = from.try_get_u64_le().ok()?;
-        for _ in 0..from.try_get_u32_le().ok()? {
-            members.removed.insert(from.try_get_u64_le().ok()?);
-        }
+        members.removed = take_ids(&mut from)?;
     }
     if from.has_remaining() {
         members.level = from.try_get_u16_le().ok()?;
@@ -185,9 +181,26 @@ pub fn read_members(mut from: Bytes) -> Option<Members> {
             peer.level = from.try_get_u16_le().ok()?;
         }
     }
-    let mut voters = members.voters.iter().flatten();
+    if from.has_remaining() {
+        members.pending_voters = take_ids(&mut from).filter(|ids| !ids.is_empty())?;
+    }
+    let mut voters = members
+        .voters
+        .iter()
+        .flatten()
+        .chain(&members.pending_voters);
     let is_whole = voters.all(|id| members.peers.contains_key(id)) && !from.has_remaining();
     is_whole.then_some(members)
+}
+
+fn put_ids(out: &mut BytesMut, ids: &BTreeSet<u64>) {
+    out.put_u32_le(ids.len() as u32);
+    ids.iter().for_each(|id| out.put_u64_le(*id));
+}
+
+fn take_ids(from: &mut Bytes) -> Option<BTreeSet<u64>> {
+    let count = from.try_get_u32_le().ok()?;
+    (0..count).map(|_| from.try_get_u64_le().ok()).collect()
 }
 
 fn put_text(out: &mut BytesMut, text: &str) {

@@ -55,8 +55,11 @@ pub struct Members {
     pub version: u64,
     /// One voter set, or the old and the new set while a change is decided but not yet in force.
     pub voters: Vec<BTreeSet<u64>>,
-    /// All members by id. Those that are not voters are learners.
+    /// All members by id. Those that are not voters receive entries but count toward no quorum.
     pub peers: BTreeMap<u64, Peer>,
+    /// Members that were added as voters and have not caught up yet. Clients see them as voters;
+    /// the leader promotes each when it publishes its attributes.
+    pub pending_voters: BTreeSet<u64>,
     /// Ids of removed members, which may never rejoin.
     pub removed: BTreeSet<u64>,
     /// The level that all members support (see [`crate::level`]); 0 until it is known.
@@ -166,10 +169,17 @@ impl Members {
         }
     }
 
-    /// Whether this is a member that does not vote.
+    /// The voters as clients see them, including those that have not caught up yet.
+    pub fn listed_voters(&self) -> BTreeSet<u64> {
+        &self.last_voters() | &self.pending_voters
+    }
+
+    /// Whether this is a member that does not vote until an operator promotes it.
     pub fn is_learner(&self, member: u64) -> bool {
         let votes = |voters: &BTreeSet<u64>| voters.contains(&member);
-        self.peers.contains_key(&member) && !self.voters.last().is_some_and(votes)
+        self.peers.contains_key(&member)
+            && !self.voters.last().is_some_and(votes)
+            && !self.pending_voters.contains(&member)
     }
 
     /// Forces a cluster of only `member`. The version jumps past any that the others could reach.
@@ -181,6 +191,7 @@ impl Members {
             version: self.version + (1 << 32),
             voters: vec![BTreeSet::from([member])],
             peers: BTreeMap::from([(member, own)]),
+            pending_voters: BTreeSet::new(),
             ..self
         }
     }
@@ -195,4 +206,11 @@ pub struct Peer {
     pub client_urls: Vec<String>,
     /// The level of the member's release; 0 until the member reports it.
     pub level: u16,
+}
+
+impl Peer {
+    /// Whether the member has published its attributes, which it does once it has caught up.
+    pub fn has_served(&self) -> bool {
+        !self.client_urls.is_empty()
+    }
 }

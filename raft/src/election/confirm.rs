@@ -2,7 +2,7 @@
 
 use super::{Election, Role};
 use crate::message::Action;
-use crate::quorum;
+use crate::{NodeId, quorum};
 
 impl Election {
     /// Starts a heartbeat round and returns its number, or `None` if this node is not the leader.
@@ -16,6 +16,14 @@ impl Election {
         self.send_heartbeat(round, out);
         self.count_rounds(out);
         Some(round)
+    }
+
+    /// Whether this node leads and `voter` has responded to `round` or a later one.
+    pub fn has_confirmed(&self, voter: NodeId, round: u64) -> bool {
+        let Role::Leader(leader) = &self.role else {
+            return false;
+        };
+        voter == self.me || leader.peers.get(&voter).is_some_and(|peer| peer.1 >= round)
     }
 
     pub(super) fn count_rounds(&mut self, out: &mut Vec<Action>) {

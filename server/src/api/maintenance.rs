@@ -187,6 +187,10 @@ impl Api {
             return Err(Status::new(Code::FailedPrecondition, text));
         }
         let members = self.core.members().await?;
+        if members.pending_voters.contains(&request.target_id) {
+            // What etcd answers for a voter that has not caught up.
+            return Err(Status::new(Code::Unknown, TRANSFER_TIMED_OUT));
+        }
         if !members.last_voters().contains(&request.target_id) {
             let text = "etcdserver: bad leader transferee";
             return Err(Status::new(Code::FailedPrecondition, text));

@@ -21,6 +21,7 @@ fn members() -> Members {
     Members {
         voters: vec![BTreeSet::from([7])],
         peers: BTreeMap::from([(7, peer)]),
+        pending_voters: BTreeSet::new(),
         version: 3,
         removed: BTreeSet::from([5, 6]),
         level: 8,
@@ -34,6 +35,10 @@ fn entries_come_back_as_they_went() {
         Payload::Blank,
         Payload::Batch(Bytes::from_static(b"batch")),
         Payload::Members(members()),
+        Payload::Members(Members {
+            pending_voters: BTreeSet::from([7]),
+            ..members()
+        }),
     ];
     for payload in payloads {
         let entry = Entry { id: AT, payload };

@@ -17,9 +17,9 @@ use std::time::Duration;
 
 use crate::env::Env;
 use crate::error::Error;
-use crate::node::coordinator::state::{JoinReply, Joining};
+use crate::node::coordinator::state::Joining;
 use crate::node::core::Core;
-use crate::node::message::PeerMessage;
+use crate::node::message::{JoinReply, PeerMessage};
 use crate::node::startup::markers;
 
 /// Interval between queries to the peers.
@@ -77,7 +77,7 @@ impl<E: Env> Core<E> {
         if !told.values().any(|told| told.has_begun) {
             return self.finish_joining().await;
         }
-        if told.values().any(|told| told.knows_me) && !self.about().joins_existing {
+        if told.values().any(|told| told.has_served) && !self.about().joins_existing {
             let what = format!(
                 "the data directory is new, and member {:x} has served in cluster {:x} before: the \
                  others count on what it had; put its data back, or start it with \
@@ -88,18 +88,13 @@ impl<E: Env> Core<E> {
             self.context.stop(&Error::Identity(what));
             return self.context.check_running();
         }
-        let mut voters = self.context.members().last_voters();
-        voters.remove(&self.about().member);
-        let is_second = voters.len() == 1;
-        if is_second && !told.values().any(|told| told.knows_me) {
-            // With two voters every quorum includes the other one, which has all the data, and the
-            // cluster cannot make progress until this member votes.
-            return self.finish_joining().await;
-        }
         tracing::info!("the cluster has begun: this member votes when it has caught up");
-        // A vote cast before the data loss may still be in flight. Wait until no candidate can
-        // count it.
-        E::sleep(2 * Duration::from_millis(self.context.timing.election_ms)).await;
+        let find_it_new = told.values().filter(|told| told.is_newcomer).count();
+        if find_it_new + 1 < self.context.members().peers.len() {
+            // A vote cast before the data loss may still be in flight. Wait until no candidate can
+            // count it.
+            E::sleep(2 * Duration::from_millis(self.context.timing.election_ms)).await;
+        }
         leadership.joining.set(Joining::Recovers);
         Ok(())
     }
@@ -138,22 +133,21 @@ impl<E: Env> Core<E> {
     pub(super) fn reply_to_join_query(&self, member: u64) {
         let has_begun = self.group_0().is_some_and(|group| group.has_had_leader());
         let known = self.known_members().peers.remove(&member);
-        let known = known.unwrap_or_default();
-        let answer = PeerMessage::Begun {
+        let has_served = known.is_some_and(|known| known.has_served());
+        let newest = self.context.newest_members.borrow().clone();
+        let is_voter = newest.voters.iter().any(|voters| voters.contains(&member));
+        let reply = JoinReply {
             has_begun,
-            knows_you: !known.client_urls.is_empty(),
+            has_served,
+            is_newcomer: has_begun && !has_served && !is_voter,
         };
-        self.context.peers.send(member, answer);
+        self.context.peers.send(member, PeerMessage::Begun(reply));
     }
 
     /// Records a peer's reply to `AskBegun`.
-    pub(super) fn on_join_reply(&self, member: u64, has_begun: bool, knows_me: bool) {
+    pub(super) fn on_join_reply(&self, member: u64, reply: JoinReply) {
         if let Ok(leadership) = self.leadership() {
-            let told = JoinReply {
-                has_begun,
-                knows_me,
-            };
-            leadership.join_answers.borrow_mut().insert(member, told);
+            leadership.join_answers.borrow_mut().insert(member, reply);
         }
     }
 }

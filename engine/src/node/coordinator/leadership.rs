@@ -239,10 +239,7 @@ impl<E: Env> Core<E> {
     pub(crate) fn receive_for_node(self: &Rc<Self>, from: u64, message: PeerMessage) {
         match message {
             PeerMessage::AskBegun => self.reply_to_join_query(from),
-            PeerMessage::Begun {
-                has_begun,
-                knows_you,
-            } => self.on_join_reply(from, has_begun, knows_you),
+            PeerMessage::Begun(reply) => self.on_join_reply(from, reply),
             PeerMessage::AskMembers => {
                 let members = self.context.newest_members.borrow().clone();
                 self.send_members(from, &members);

@@ -98,7 +98,7 @@ impl<E: Env> Core<E> {
             let about = &self.about().peer;
             let is_known =
                 |own: &Peer| own.client_urls == about.client_urls && own.level == about.level;
-            if own().as_ref().is_some_and(is_known) {
+            if own().as_ref().is_some_and(is_known) && !self.awaits_vote() {
                 if let Ok(leadership) = self.leadership() {
                     leadership.is_published.set(true);
                     leadership.changed.notify();
@@ -119,6 +119,13 @@ impl<E: Env> Core<E> {
             }
             E::sleep(PUBLISH_EVERY).await;
         }
+    }
+
+    /// Whether this member's promotion is decided but not yet known to be in force. An operator who
+    /// sees it serve may stop another member at once.
+    fn awaits_vote(&self) -> bool {
+        let (own, members) = (self.about().member, self.context.newest_members.borrow());
+        !members.is_learner(own) && !members.raft_members().has_voter(own)
     }
 
     /// Core 0 task that asks known peers for the membership while no heartbeats arrive. The current
@@ -195,8 +202,8 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Returns the committed members plus those being added. Committing an addition may need the
-    /// new member, and would hang if the cores dropped it.
+    /// Returns the committed members plus those being added. The cores must not return to
+    /// single-member mode, or drop a member that a quorum may soon need.
     fn with_pending_members(&self, members: &Members) -> Members {
         let mut all = members.clone();
         let newest = self.context.newest_members.borrow().clone();

@@ -3,6 +3,10 @@
 //! as soon as it is appended. The next change waits until every log has an entry replicated to a
 //! quorum of the new voters. Errors and their precedence follow etcd (`etcdserver/server.go`,
 //! `membership/cluster.go`).
+//!
+//! A member cannot catch up without a quorum of the others (rule 12), so no change may make the
+//! quorum depend on a member that has yet to catch up. A new voter therefore stays pending until it
+//! has, and a removal needs a quorum of the remaining voters.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -27,6 +31,9 @@ const STEADY: Duration = Duration::from_secs(5);
 
 /// How long a change waits for the previous one to reach every log. Matches etcd's request timeout.
 const PRIOR_CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How often a removal checks which voters have responded.
+const RESPONSE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// To be promoted, a learner needs at least [`READY_PARTS`] / `ALL_PARTS` of the leader's entries.
 const ALL_PARTS: u64 = 10;
@@ -59,6 +66,9 @@ impl<E: Env> Core<E> {
         if after == *before {
             return Ok(Box::new(self.known_members()));
         }
+        if after.last_voters().len() < before.last_voters().len() {
+            self.check_remaining(&after).await?;
+        }
         let own = self.about().member;
         if after.removed.contains(&own) {
             // The leader does not remove itself; its successor does.
@@ -82,6 +92,7 @@ impl<E: Env> Core<E> {
             self.wait_taken_over().await?;
             let mut decided = Members {
                 voters: vec![before.last_voters(), after.last_voters()],
+                pending_voters: after.pending_voters,
                 ..Members::clone(&before)
             };
             decided.peers.extend(after.peers);
@@ -198,7 +209,7 @@ impl<E: Env> Core<E> {
     ) -> Result<(), Error> {
         if let ChangeMembers::Promote(member) = change {
             // Replication progress is irrelevant for a member that already votes.
-            if before.last_voters().contains(member) {
+            if before.listed_voters().contains(member) {
                 return Err(Error::NotLearner);
             }
             self.check_learner(*member).await?;
@@ -216,6 +227,31 @@ impl<E: Env> Core<E> {
             .filter(|id| peers.connected_for(**id) >= STEADY);
         let connected = 1 + steady.count();
         check_health(before, self.about().member, &heard, connected, change)
+    }
+
+    /// Checks that the voters that remain after a removal can elect a leader: a quorum of them must
+    /// respond to a new heartbeat, which only members that have caught up do. Without the strict
+    /// check, a member that has served before is trusted to come back.
+    async fn check_remaining(self: &Rc<Self>, after: &Members) -> Result<(), Error> {
+        let (term, voters) = (self.own_term(), after.last_voters());
+        let round = self.elect(|election, _, out| election.confirm(out));
+        let round = round.flatten().ok_or(Error::NoLeader)?;
+        let deadline = self.now_ms() + self.context.timing.election_ms;
+        let is_trusted =
+            |id| !self.limits.strict_reconfig && after.peers.get(&id).is_some_and(Peer::has_served);
+        while self.own_term() == term {
+            let election = &self.leadership()?.election;
+            let is_ready =
+                |id: &&u64| election.borrow().has_confirmed(**id, round) || is_trusted(**id);
+            if voters.iter().filter(is_ready).count() >= quorum(voters.len()) {
+                return Ok(());
+            }
+            if self.now_ms() > deadline {
+                return Err(Error::Unhealthy);
+            }
+            E::sleep(RESPONSE_POLL_INTERVAL).await;
+        }
+        Err(Error::NoLeader)
     }
 
     async fn check_learner(&self, member: u64) -> Result<(), Error> {
@@ -244,7 +280,7 @@ fn check_health(
     connected: usize,
     change: &ChangeMembers,
 ) -> Result<(), Error> {
-    let voters = members.last_voters();
+    let voters = members.listed_voters();
     let is_started = |id: &&u64| members.peers.get(id).is_some_and(|it| !it.name.is_empty());
     let started = |but: u64| {
         let others = voters.iter().filter(|id| **id != but);
@@ -317,12 +353,12 @@ fn changed(
             if is_taken(before, peer_urls, 0) {
                 return Err(Error::PeerUrlExists);
             }
-            let learners = before.peers.len() - voters.len();
+            let learners = before.peers.len() - before.listed_voters().len();
             if *is_learner && learners >= learners_max {
                 return Err(Error::TooManyLearners);
             }
             if !is_learner {
-                voters.insert(*member);
+                after.pending_voters.insert(*member);
             }
             let peer = Peer {
                 peer_urls: peer_urls.clone(),
@@ -333,13 +369,15 @@ fn changed(
         ChangeMembers::Remove(member) => {
             after.peers.remove(member).ok_or(Error::MemberNotFound)?;
             voters.remove(member);
+            after.pending_voters.remove(member);
             after.removed.insert(*member);
         }
         ChangeMembers::Promote(member) => {
             before.peers.get(member).ok_or(Error::MemberNotFound)?;
-            if !voters.insert(*member) {
+            if !before.is_learner(*member) {
                 return Err(Error::NotLearner);
             }
+            voters.insert(*member);
         }
         ChangeMembers::Move { member, peer_urls } => {
             let peer = after.peers.get_mut(member).ok_or(Error::MemberNotFound)?;
@@ -355,6 +393,7 @@ fn changed(
                 peer_urls: std::mem::take(&mut peer.peer_urls),
                 ..described.clone()
             };
+            voters.extend(after.pending_voters.take(member));
         }
         ChangeMembers::Downgrade(level) => {
             before.check_downgrade(*level)?;

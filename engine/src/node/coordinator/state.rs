@@ -17,7 +17,7 @@ use crate::group::types::{Members, Peer};
 use crate::ids::{LaneId, LeaseId, ShardId};
 use crate::lease::Table;
 use crate::node::coordinator::leader_change::LeaderChange;
-use crate::node::message::{HashKv, PeerMessage};
+use crate::node::message::{HashKv, JoinReply, PeerMessage};
 
 /// etcd's enum value for the NOSPACE alarm.
 pub const ALARM_NO_SPACE: u8 = 1;
@@ -142,13 +142,6 @@ pub(crate) enum Joining {
     Asks,
     /// Catching up on entries committed before it joined.
     Recovers,
-}
-
-/// A peer's reply to the join query.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct JoinReply {
-    pub(super) has_begun: bool,
-    pub(super) knows_me: bool,
 }
 
 /// Store-wide state. One per node, on core 0.

@@ -16,6 +16,11 @@ impl CoreContext {
         self.members.borrow().clone()
     }
 
+    /// The newest membership that this node knows of, committed or not. Core 0 only.
+    pub fn logged_members(&self) -> Arc<Members> {
+        self.newest_members.borrow().clone()
+    }
+
     /// Replaces this core's view of the membership.
     pub(crate) fn meet(&self, members: Arc<Members>) {
         self.is_alone.set(!members.has_others(self.member));

@@ -27,7 +27,7 @@ use crate::node::request::{
 };
 
 pub use to_node::*;
-pub use to_peer::{CheckpointFile, PeerMessage};
+pub use to_peer::{CheckpointFile, JoinReply, PeerMessage};
 pub use to_shard::*;
 
 /// A request to a shard, to a core, or to core 0 for the whole node.

@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use raft::{Ack, Message as Election, Position, Window};
 
-use super::{CheckpointFile, PeerMessage};
+use super::{CheckpointFile, JoinReply, PeerMessage};
 use crate::group::codec;
 use crate::group::message::LogMessage;
 use crate::group::types::{Entry, Members};
@@ -113,13 +113,11 @@ pub fn encode(message: &PeerMessage) -> Vec<Bytes> {
         }
         PeerMessage::AskMembers => out.open.put_u8(ASK_MEMBERS),
         PeerMessage::AskBegun => out.open.put_u8(ASK_BEGUN),
-        PeerMessage::Begun {
-            has_begun,
-            knows_you,
-        } => {
-            out.open.put_u8(BEGUN);
-            out.open
-                .put_u8(u8::from(*has_begun) | u8::from(*knows_you) << 1);
+        PeerMessage::Begun(reply) => {
+            let flags = u8::from(reply.has_begun)
+                | u8::from(reply.has_served) << 1
+                | u8::from(reply.is_newcomer) << 2;
+            out.open.put_slice(&[BEGUN, flags]);
         }
         PeerMessage::NeedsCheckpoint => out.open.put_u8(NEEDS_CHECKPOINT),
         PeerMessage::ReadCheckpoint {
@@ -250,11 +248,12 @@ pub fn decode(mut from: Bytes) -> Option<PeerMessage> {
         ASK_MEMBERS => PeerMessage::AskMembers,
         ASK_BEGUN => PeerMessage::AskBegun,
         BEGUN => {
-            let flags = from.try_get_u8().ok().filter(|flags| *flags < 4)?;
-            PeerMessage::Begun {
-                has_begun: flags & 1 == 1,
-                knows_you: flags & 2 == 2,
-            }
+            let flags = from.try_get_u8().ok().filter(|flags| *flags < 8)?;
+            PeerMessage::Begun(JoinReply {
+                has_begun: flags & 1 != 0,
+                has_served: flags & 2 != 0,
+                is_newcomer: flags & 4 != 0,
+            })
         }
         MEMBER => {
             let mut members = codec::read_members(std::mem::take(from))?;

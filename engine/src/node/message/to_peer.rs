@@ -49,12 +49,7 @@ pub enum PeerMessage {
     /// Asks whether the cluster has started.
     AskBegun,
     /// Reply to `AskBegun`.
-    Begun {
-        /// The cluster has had a leader.
-        has_begun: bool,
-        /// The receiver has served clients before.
-        knows_you: bool,
-    },
+    Begun(JoinReply),
     /// The receiver needs entries that the sender has only in its checkpoint.
     NeedsCheckpoint,
     /// Requests a part of the receiver's checkpoint.
@@ -105,4 +100,16 @@ impl PeerMessage {
             _ => None,
         }
     }
+}
+
+/// What a member knows of the cluster and of a member that joins with a new data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct JoinReply {
+    /// The cluster has had a leader.
+    pub has_begun: bool,
+    /// The joining member has served clients before.
+    pub has_served: bool,
+    /// The joining member has neither served nor been a voter. If all members say so, it has never
+    /// voted: a quorum of them would have logged its promotion.
+    pub is_newcomer: bool,
 }

@@ -34,10 +34,20 @@ fn add(member: u64, is_learner: bool) -> ChangeMembers {
 }
 
 #[test]
-fn a_member_that_is_added_votes_unless_it_learns() {
+fn an_added_member_votes_once_it_has_caught_up_unless_it_is_a_learner() {
     let after = changed(&members(3, false), &add(4, false), 1).expect("it can be added");
+    assert_eq!(after.last_voters(), set(&[1, 2, 3]));
+    assert!(!after.is_learner(4));
+    assert_eq!(
+        changed(&after, &ChangeMembers::Promote(4), 1),
+        Err(Error::NotLearner)
+    );
+    changed(&after, &add(5, true), 1).expect("a pending voter is not one of the learners");
+    let publish = ChangeMembers::Describe(4, after.peers[&1].clone());
+    let after = changed(&after, &publish, 1).expect("it is a member");
     assert_eq!(after.last_voters(), set(&[1, 2, 3, 4]));
     let after = changed(&members(3, false), &add(4, true), 1).expect("it can be added");
+    let after = changed(&after, &publish, 1).expect("it is a member");
     assert_eq!(after.last_voters(), set(&[1, 2, 3]));
     assert!(after.is_learner(4));
     let promoted = changed(&after, &ChangeMembers::Promote(4), 1).expect("it learns");

@@ -83,10 +83,11 @@ fn samples() -> Vec<PeerMessage> {
             index: 5,
         },
         PeerMessage::AskBegun,
-        PeerMessage::Begun {
+        PeerMessage::Begun(JoinReply {
             has_begun: true,
-            knows_you: false,
-        },
+            has_served: false,
+            is_newcomer: true,
+        }),
         PeerMessage::NeedsCheckpoint,
         PeerMessage::CheckpointPart {
             token: 9,
