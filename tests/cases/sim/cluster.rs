@@ -39,7 +39,7 @@ fn a_cluster_loses_and_invents_nothing_whatever_fails() {
 
 /// Seeds that exposed bugs which are now fixed.
 #[rustfmt::skip]
-const FIXED_SEEDS: [u64; 14] = [
+const FIXED_SEEDS: [u64; 16] = [
     // A member that had lost its data bootstrapped a new cluster with one that never had any.
     3249,
     // A member that had been alone waited for itself to lead.
@@ -66,12 +66,14 @@ const FIXED_SEEDS: [u64; 14] = [
     25003284,
     // A checkpoint named one epoch and covered the next one's fence in one log.
     25030911,
+    // A removal left two voters, one of which had never caught up.
+    25019684, 25013854,
 ];
 
 #[test]
 fn what_once_went_wrong_goes_well() {
     for seed in FIXED_SEEDS {
-        must_hold(&ClusterPlan::new(seed));
+        must_hold(&ClusterPlan::unpaced(seed));
     }
 }
 

@@ -8,12 +8,11 @@ use std::time::Duration;
 
 use engine::error::Error;
 use engine::keys::KeyRange;
-use engine::node::request::RangeRequest;
 use engine::watch::{CreateRequest, Kind};
 use testkit::random::Random;
 
 use crate::sim::client::Recorder;
-use crate::sim::exec;
+use crate::sim::invariants::same_state;
 use crate::sim::model::Watched;
 use crate::sim::node::SimCore;
 use crate::sim::tasks;
@@ -75,13 +74,9 @@ async fn states(
     let mut at = vec![oldest.min(settled), settled];
     at.extend((0..6).map(|_| random.between(oldest.min(settled) as u64, settled as u64) as i64));
     for revision in at {
-        let mut request = RangeRequest::all(KeyRange::From("\0".into()));
-        request.revision = revision;
-        let reply = core.range(&request).await;
+        let reply = core.range(&same_state::request(revision)).await;
         let reply = reply.map_err(|error| format!("a read at {revision} failed: {error}"))?;
-        let state = book.with(|model| model.state_at(revision));
-        exec::check_range(&request, &reply, &state)
-            .map_err(|error| format!("the state at {revision}: {error}"))?;
+        book.with(|model| model.check_state(revision, &reply))?;
     }
     refuses_compacted(core, book).await
 }
@@ -92,9 +87,7 @@ async fn refuses_compacted(core: &SimCore, book: &Recorder) -> Result<(), String
     if compacted < 2 {
         return Ok(());
     }
-    let mut request = RangeRequest::all(KeyRange::From("\0".into()));
-    request.revision = compacted - 1;
-    match core.range(&request).await {
+    match core.range(&same_state::request(compacted - 1)).await {
         Err(Error::Compacted) => Ok(()),
         other => Err(format!(
             "a read below the compaction at {compacted} gave {other:?}"

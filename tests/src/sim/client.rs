@@ -13,6 +13,7 @@ use engine::node::request::RangeRequest;
 use engine::watch::{CreateRequest, Kind};
 use testkit::random::Random;
 
+use crate::sim::invariants::linearizability::not_older;
 use crate::sim::model::{Model, Reply, Watched};
 use crate::sim::node::SimCore;
 use crate::sim::tasks;
@@ -112,16 +113,6 @@ pub async fn ask(cores: &[SimCore], at: usize, request: Request, book: &Recorder
     };
     book.check(checked);
     answered
-}
-
-/// A response must reflect everything acknowledged before its request began.
-pub fn not_older(revision: Option<i64>, seen: i64) -> Result<(), String> {
-    match revision {
-        Some(revision) if revision < seen => Err(format!(
-            "an answer of revision {revision} after one of {seen}"
-        )),
-        _ => Ok(()),
-    }
 }
 
 /// Sends a change and returns the response's revision, if it has one.

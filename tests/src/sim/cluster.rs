@@ -4,8 +4,6 @@
 //! explains all responses.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
-use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -19,82 +17,34 @@ use engine::node::request::RangeRequest;
 use testkit::random::Random;
 
 use crate::sim::audit;
-use crate::sim::client::{self, Recorder};
+use crate::sim::client::Recorder;
 use crate::sim::clock::SimClock;
 use crate::sim::executor::Executor;
+use crate::sim::invariants::healing::Deadline;
+use crate::sim::invariants::log_matching::Logs;
+use crate::sim::invariants::one_leader::Leaders;
 use crate::sim::network::{Member, Network, OUTSIDE};
 use crate::sim::node::{RESERVE_BYTES, Shape};
 use crate::sim::stream::Stream;
 use crate::sim::tasks::{self, JoinHandle, spawn_in};
-use crate::sim::workload::{Request, Workload};
 
 mod hosts;
 mod lives;
+mod load;
 mod members;
+mod plan;
 mod releases;
 mod summary;
 mod through;
 
+pub use plan::ClusterPlan;
 pub use summary::{ClusterSummary, summarize};
 
 /// Spare nodes that can join later.
 const SPARES: u64 = 3;
 
-/// Timeout, in virtual time, for clients, nodes and audits after healing.
-const TIMEOUT: Duration = Duration::from_secs(600);
-
-/// Steps between leader checks; shorter than any leader's tenure.
-const LEADERS_EVERY: u64 = 64;
-
-#[derive(Clone, Copy, Debug)]
-pub struct ClusterPlan {
-    pub seed: u64,
-    pub nodes: u64,
-    /// Number of faults to inject.
-    pub faults: u64,
-    pub clients: u64,
-    /// Requests of each client.
-    pub requests: u64,
-    /// Inject membership changes instead of disk losses. Both together could cost a quorum its
-    /// data, which no cluster survives.
-    pub reconfigures: bool,
-    /// New members join as learners and are promoted later.
-    pub learners: bool,
-    /// Inject process pauses and disk failures.
-    pub hosts_fail: bool,
-    /// Upgrade and downgrade members between this release and the next.
-    pub releases: bool,
-    /// Give each host its own clock offset and inject forward jumps.
-    pub clocks_jump: bool,
-    /// Send changes to any node, which forwards them to the leader.
-    pub asks_any: bool,
-    /// Fill disks, and free them again.
-    pub disks_fill: bool,
-    /// Flip bits in the logs and checkpoints of one member at a time. Like disk losses, this is
-    /// not combined with membership changes.
-    pub disks_rot: bool,
-}
-
-impl ClusterPlan {
-    pub fn new(seed: u64) -> Self {
-        Self {
-            seed,
-            nodes: [3, 3, 3, 5][seed as usize % 4],
-            faults: 8,
-            clients: 4,
-            requests: 130,
-            reconfigures: seed % 8 >= 4,
-            learners: seed % 7 == 5,
-            hosts_fail: seed % 5 == 2,
-            releases: seed % 3 == 1,
-            clocks_jump: matches!(seed % 11, 1 | 3 | 6 | 8),
-            // Multiples of 6 alone would never meet five nodes or a second release.
-            asks_any: seed.is_multiple_of(6) || seed.is_multiple_of(13),
-            disks_fill: matches!(seed % 17, 3 | 4 | 7),
-            disks_rot: seed % 8 < 4 && matches!(seed % 19, 1..=3),
-        }
-    }
-}
+/// Steps between checks of leaders and logs; shorter than any leader's tenure.
+const OBSERVE_EVERY: u64 = 64;
 
 /// A pending membership change; yields the change and the resulting members.
 type Changing = JoinHandle<(ChangeMembers, Result<Members, Error>)>;
@@ -111,8 +61,9 @@ struct Cluster {
     fate: RefCell<Random>,
     clocks: RefCell<Random>,
     summary: RefCell<ClusterSummary>,
-    /// The leader of each epoch.
-    epochs: RefCell<BTreeMap<u64, u64>>,
+    leaders: RefCell<Leaders>,
+    logs: RefCell<Logs>,
+    bursts: Rc<load::Bursts>,
     /// The membership change in flight, if any.
     changing: RefCell<Option<Changing>>,
     /// Fault injection has ended.
@@ -147,7 +98,7 @@ pub fn run(plan: &ClusterPlan) -> Result<ClusterSummary, String> {
         .for_each(|member| cluster.collect_counts(member));
     let mut summary = *cluster.summary.borrow();
     summary.trace = cluster.executor.trace();
-    summary.leaders = cluster.epochs.borrow().len() as u64;
+    summary.leaders = cluster.leaders.borrow().epochs();
     summary.answers = cluster.book.with(|model| model.answers());
     summary.revision = cluster.book.with(|model| model.shown_through());
     Ok(summary)
@@ -208,7 +159,9 @@ impl Cluster {
             fate: RefCell::new(fate),
             clocks: RefCell::new(Stream::Clocks.of(plan.seed)),
             summary: RefCell::default(),
-            epochs: RefCell::default(),
+            leaders: RefCell::default(),
+            logs: RefCell::default(),
+            bursts: Rc::default(),
             changing: RefCell::default(),
             is_healed: Cell::new(false),
             level: Cell::new(level::FIRST),
@@ -226,31 +179,22 @@ impl Cluster {
             self.set_clocks();
         }
         self.start_all();
-        drop(spawn_in(
-            OUTSIDE,
-            observe(self.net.clone(), self.book.clone()),
-        ));
-        let clients: Vec<JoinHandle<()>> = (0..plan.clients)
-            .map(|client| {
-                let random = Stream::Workload(1, client).of(plan.seed);
-                let work = Workload::new(random, client, 0, Vec::new(), 300);
-                let asking = run_client(self.net.clone(), work, self.book.clone(), *plan);
-                spawn_in(OUTSIDE, asking)
-            })
-            .collect();
+        let clients = self.start_load(plan);
         for _ in 0..plan.faults {
-            let time = self.fate.borrow_mut().between(1, 2500);
-            self.pass(Duration::from_millis(time))?;
+            self.pass_up_to(2500)?;
             self.end_change();
+            if plan.is_paced {
+                self.lead_up_to_fault(plan)?;
+            }
             if plan.hosts_fail && self.fate.borrow_mut().one_in(2) {
                 self.fail_host();
             } else {
-                self.fault(plan.reconfigures);
+                self.fault(plan);
             }
             if plan.disks_fill {
                 self.fill_disk();
             }
-            if plan.disks_rot {
+            if plan.disks_rot && !plan.reconfigures {
                 self.rot_disk();
             }
             if plan.releases {
@@ -269,6 +213,33 @@ impl Cluster {
         self.audit(plan.seed)
     }
 
+    /// Puts requests, a watcher and perhaps a membership change in flight.
+    fn lead_up_to_fault(&self, plan: &ClusterPlan) -> Result<(), String> {
+        // Faults add up, and a cluster without a leader has nothing in flight.
+        if self.net.choose(true).is_none() && !self.fate.borrow_mut().one_in(3) {
+            self.net.cut.borrow_mut().clear();
+            self.start_all();
+            self.pass_up_to(3500)?;
+        }
+        self.begin_burst(plan.seed);
+        self.pass_up_to(40)?;
+        if plan.reconfigures && self.changing.borrow().is_none() {
+            let member = self.any_member().id;
+            let kind = self.fate.borrow_mut().below(4);
+            if kind < 3 {
+                self.change_members(member, kind < 2);
+                self.pass_up_to(20)?;
+                self.end_change();
+            }
+        }
+        Ok(())
+    }
+
+    fn pass_up_to(&self, most_ms: u64) -> Result<(), String> {
+        let time = self.fate.borrow_mut().between(1, most_ms);
+        self.pass(Duration::from_millis(time))
+    }
+
     fn heal(&self) {
         self.net.cut.borrow_mut().clear();
         self.net.loss.set(10_000);
@@ -282,7 +253,7 @@ impl Cluster {
     }
 
     fn drive<T>(&self, what: &str, task: JoinHandle<T>) -> Result<T, String> {
-        let end = self.executor.now_ns() + TIMEOUT.as_nanos() as u64;
+        let deadline = Deadline::new(&self.executor);
         let step = || {
             let from = self.fate.borrow_mut().below(self.net.members.len() as u64) as usize;
             let (before, after) = self.net.members.split_at(from);
@@ -305,19 +276,14 @@ impl Cluster {
             if let Some(failure) = self.book.failure() {
                 return Err(failure);
             }
-            if self.executor.steps().is_multiple_of(LEADERS_EVERY) {
-                self.note_leaders();
+            if self.executor.steps().is_multiple_of(OBSERVE_EVERY) {
+                self.observe_nodes();
             }
             if let Some(output) = task.take() {
                 return Ok(output);
             }
-            if !self.executor.step(&step) {
-                return Err(format!("{what}: nothing will happen any more"));
-            }
-            if self.executor.now_ns() > end {
-                let (seconds, state) = (TIMEOUT.as_secs(), self.describe());
-                return Err(format!("{what}: no end in {seconds} s\n{state}"));
-            }
+            let stepped = deadline.step(&self.executor, &step);
+            stepped.map_err(|error| format!("{what}: {error}\n{}", self.describe()))?;
         }
     }
 
@@ -343,19 +309,17 @@ impl Cluster {
         })
     }
 
-    /// Checks that each epoch has one leader, and records the levels that the cluster had.
-    fn note_leaders(&self) {
+    /// Checks the leaders and the logs, and records the levels that the cluster had.
+    fn observe_nodes(&self) {
         for member in &self.net.members {
             for core in member.cores.borrow().iter().flat_map(|cores| cores.iter()) {
                 let order = &core.context().order;
+                let life = member.life.get();
+                self.book.check(self.logs.borrow_mut().observe(life, core));
                 if order.is_open() {
-                    let (epoch, id) = (order.epoch(), member.id);
-                    if let Some(other) = self.epochs.borrow_mut().insert(epoch, id)
-                        && other != id
-                    {
-                        self.book
-                            .check(Err(format!("nodes {other} and {id} led epoch {epoch}")));
-                    }
+                    let mut leaders = self.leaders.borrow_mut();
+                    self.book
+                        .check(leaders.observe(order.epoch(), member.id, life));
                     self.note_level(core.context().members().level());
                 }
             }
@@ -412,57 +376,15 @@ fn describe(member: &Member) -> String {
     let groups = cores.iter().flat_map(|core| core.owned());
     let groups: Vec<String> = groups.map(|shard| shard.describe()).collect();
     format!(
-        "node {}: term {}, leader {}, settled {} of {}, {}; {}",
+        "node {}: term {}, leader {}, settled {} of {}, {}, caught up: {}; {:?}; {}",
         member.id,
         order.term(),
         order.leader(),
         order.settled(),
         order.last(),
         if order.is_open() { "open" } else { "closed" },
+        order.is_whole(),
+        cores[0].context().logged_members(),
         groups.join("; ")
     )
-}
-
-/// Runs the observer, moving it to another node when its node dies.
-async fn observe(net: Rc<Network>, book: Recorder) {
-    loop {
-        match net.choose(false) {
-            Some((life, cores)) => {
-                let core = cores[cores.len() - 1].clone();
-                let observed = spawn_in(life, client::observe(core, book.clone())).await;
-                if observed.is_ok() {
-                    return;
-                }
-            }
-            None => tasks::sleep(Duration::from_millis(10)).await,
-        }
-    }
-}
-
-async fn run_client(net: Rc<Network>, mut work: Workload, book: Recorder, plan: ClusterPlan) {
-    for _ in 0..plan.requests {
-        tasks::sleep(Duration::from_nanos(work.pause_ns())).await;
-        let request = work.draw();
-        let is_read = matches!(
-            request,
-            Request::Range(_) | Request::ReadTxn(_) | Request::Checkpoint | Request::Defragment
-        );
-        if plan.asks_any && !is_read {
-            through::send_via_any(&net, request, &book).await;
-            continue;
-        }
-        let (life, cores) = loop {
-            match net.choose(!is_read) {
-                Some(found) => break found,
-                None => tasks::sleep(Duration::from_millis(10)).await,
-            }
-        };
-        let at = net.random.borrow_mut().below(cores.len() as u64) as usize;
-        let book = book.clone();
-        // If the node crashes meanwhile, the outcome is unknown.
-        let asked = spawn_in(life, async move {
-            client::ask(&cores, at, request, &book).await;
-        });
-        let _ = pin!(asked).await;
-    }
 }

@@ -7,7 +7,8 @@
 //! - `tasks`, `clock`: the engine's environment on that executor.
 //! - `node`: boots a node's cores and delivers messages between them.
 //! - `workload`, `client`: generate and send requests.
-//! - `model`, `exec`: check the responses.
+//! - `model`, `exec`: record the responses, and compute the expected ones.
+//! - `invariants`: the checks.
 //! - `audit`: compares a recovered node with the model.
 //! - `faults`: the classes of syncs that can be disabled.
 //! - `world`, `run`: the lives, crashes and audits of one run.
@@ -20,6 +21,7 @@ pub mod cluster;
 pub mod exec;
 pub mod executor;
 pub mod faults;
+pub mod invariants;
 pub mod model;
 pub mod network;
 pub mod node;

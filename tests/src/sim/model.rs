@@ -1,10 +1,7 @@
-//! Records the responses and events that clients received, and checks that one history explains
-//! them: every revision is one request applied atomically to the previous state. Clients record
-//! while the node runs; `audit` verifies after each recovery.
+//! Records the responses and events that clients received. `invariants` checks that one history
+//! explains them.
 
-mod check;
-
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use engine::event::{Event, KeyValue};
@@ -13,7 +10,7 @@ use engine::node::request::{
     DeleteReply, OpReply, PutReply, RangeReply, RangeRequest, TxnReply, TxnRequest,
 };
 
-use crate::sim::exec::{self, Change, Exec, State};
+use crate::sim::exec::State;
 use crate::sim::workload::Request;
 
 /// A response to a client.
@@ -26,7 +23,7 @@ pub enum Reply {
 
 /// A response that depends on one revision's state and changed nothing.
 #[derive(Clone, Debug)]
-enum ReadResult {
+pub(super) enum ReadResult {
     Range(RangeRequest, RangeReply),
     Txn(TxnRequest, TxnReply),
     DeletedNothing(KeyRange),
@@ -34,14 +31,14 @@ enum ReadResult {
 
 /// What is known of a lease.
 #[derive(Clone, Copy, Debug, Default)]
-struct Lease {
+pub(super) struct Lease {
     /// The grant was acknowledged.
-    granted: bool,
+    pub(super) granted: bool,
     /// A revoke was sent, or the lease may have expired.
-    may_be_gone: bool,
+    pub(super) may_be_gone: bool,
     /// The revoke was acknowledged.
-    revoked: bool,
-    ttl_s: i64,
+    pub(super) revoked: bool,
+    pub(super) ttl_s: i64,
 }
 
 /// What one watcher saw.
@@ -58,51 +55,24 @@ pub struct Watched {
 #[derive(Default)]
 pub struct Model {
     /// Versions of every key: revision, and the state since; `None` for a delete.
-    versions: BTreeMap<Bytes, Vec<(i64, Option<KeyValue>)>>,
+    pub(super) versions: BTreeMap<Bytes, Vec<(i64, Option<KeyValue>)>>,
     /// All revisions through this one are verified.
-    verified: i64,
-    state: State,
-    shown: BTreeMap<i64, Vec<Event>>,
-    shown_through: i64,
-    acked: BTreeMap<i64, (Request, Reply)>,
-    pending: BTreeMap<u64, Request>,
+    pub(super) verified: i64,
+    pub(super) state: State,
+    pub(super) shown: BTreeMap<i64, Vec<Event>>,
+    pub(super) shown_through: i64,
+    pub(super) acked: BTreeMap<i64, (Request, Reply)>,
+    pub(super) pending: BTreeMap<u64, Request>,
     next: u64,
-    looks: Vec<(i64, ReadResult)>,
-    watched: Vec<Watched>,
-    leases: BTreeMap<i64, Lease>,
+    pub(super) looks: Vec<(i64, ReadResult)>,
+    pub(super) watched: Vec<Watched>,
+    pub(super) leases: BTreeMap<i64, Lease>,
     /// The highest revision in any answer or watch response.
     promise: i64,
     compacted: i64,
     /// The highest requested compaction.
-    compacting: i64,
+    pub(super) compacting: i64,
     answers: u64,
-}
-
-/// A bipartite matching of revisions to the unacknowledged requests that could have produced them.
-#[derive(Default)]
-struct Matching {
-    /// The candidate requests for each revision.
-    fitting: BTreeMap<i64, Vec<u64>>,
-    /// The revision that each request is matched to.
-    taken: BTreeMap<u64, i64>,
-}
-
-impl Matching {
-    /// Finds an augmenting path for `revision`: an already matched request can be used if its
-    /// revision has another candidate. `seen` holds the visited requests.
-    fn find(&mut self, revision: i64, seen: &mut BTreeSet<u64>) -> bool {
-        for request in self.fitting[&revision].clone() {
-            if !seen.insert(request) {
-                continue;
-            }
-            let other = self.taken.get(&request).copied();
-            if other.is_none_or(|other| self.find(other, seen)) {
-                self.taken.insert(request, revision);
-                return true;
-            }
-        }
-        false
-    }
 }
 
 impl Model {
@@ -225,33 +195,12 @@ impl Model {
         self.compacted = self.compacted.max(revision);
     }
 
-    /// Records events from the observer, which watches all keys, and checks their order.
-    pub fn show(&mut self, events: &[Event]) -> Result<(), String> {
-        for event in events {
-            let at = event.revision.main;
-            if at < self.shown_through || at > self.shown_through + 1 {
-                let through = self.shown_through;
-                return Err(format!(
-                    "an event of {at} was shown after those of {through}"
-                ));
-            }
-            let of_revision = self.shown.entry(at).or_default();
-            if event.revision.sub != of_revision.len() as i64 {
-                return Err(format!("event {:?} was shown out of turn", event.revision));
-            }
-            of_revision.push(event.clone());
-            self.shown_through = at;
-            self.told(at);
-        }
-        Ok(())
-    }
-
     /// Stores a watcher's events for the next audit.
     pub fn watched(&mut self, watched: Watched) {
         self.watched.push(watched);
     }
 
-    fn told(&mut self, revision: i64) {
+    pub(super) fn told(&mut self, revision: i64) {
         self.answers += 1;
         self.promise = self.promise.max(revision);
     }
@@ -301,144 +250,6 @@ impl Model {
             .filter(|event| range.contains(&event.kv.key))
             .collect()
     }
-
-    /// Verifies every revision through `settled`, the settled revision of a quiescent node, which
-    /// the observer must have reached. Requests still pending after this must never take effect.
-    pub fn close(&mut self, settled: i64) -> Result<(), String> {
-        if settled < self.promise {
-            let promise = self.promise;
-            return Err(format!(
-                "revision {promise} was told or shown; {settled} is settled"
-            ));
-        }
-        if self.shown_through != settled {
-            let through = self.shown_through;
-            return Err(format!(
-                "{settled} is settled; a watcher was shown through {through}"
-            ));
-        }
-        let mut guesses = Matching::default();
-        for revision in self.verified + 1..=settled {
-            self.explain(revision, &mut guesses)
-                .map_err(|error| format!("revision {revision}: {error}"))?;
-            self.verified = revision;
-        }
-        if let Some((revision, (request, _))) = self.acked.first_key_value() {
-            return Err(format!("revision {revision} is lost: {request:?}"));
-        }
-        for (revision, look) in std::mem::take(&mut self.looks) {
-            self.check_read(revision, &look)
-                .map_err(|error| format!("at revision {revision}: {error}"))?;
-        }
-        for watched in std::mem::take(&mut self.watched) {
-            self.check_watched(&watched)?;
-        }
-        self.pending.clear();
-        Ok(())
-    }
-
-    fn explain(&mut self, revision: i64, guesses: &mut Matching) -> Result<(), String> {
-        let events = self.shown.get(&revision).cloned().unwrap_or_default();
-        if let Some((request, reply)) = self.acked.remove(&revision) {
-            let exec = self.run(&request, revision, Some(&reply));
-            let exec = exec.map_err(|error| format!("{request:?}: {error}"))?;
-            let ran = self.matches(&exec.changes, &events, revision);
-            ran.map_err(|error| format!("{request:?}: {error}"))?;
-            self.take(exec, revision);
-            return Ok(());
-        }
-        for (id, lease) in &self.leases {
-            if !lease.may_be_gone && lease.ttl_s > 1000 {
-                continue;
-            }
-            let Ok(exec) = self.run(&Request::Revoke(*id), revision, None) else {
-                continue;
-            };
-            if !exec.changes.is_empty() && self.matches(&exec.changes, &events, revision).is_ok() {
-                self.take(exec, revision);
-                return Ok(());
-            }
-        }
-        // All matching requests produce the same state.
-        let mut done = None;
-        let mut fitting = Vec::new();
-        for (number, request) in &self.pending {
-            let Ok(exec) = self.run(request, revision, None) else {
-                continue;
-            };
-            if !exec.changes.is_empty() && self.matches(&exec.changes, &events, revision).is_ok() {
-                fitting.push(*number);
-                done = Some(exec);
-            }
-        }
-        guesses.fitting.insert(revision, fitting);
-        if let Some(exec) = done.filter(|_| guesses.find(revision, &mut BTreeSet::new())) {
-            self.take(exec, revision);
-            return Ok(());
-        }
-        let keys: Vec<_> = events
-            .iter()
-            .map(|event| (&event.kv.key, event.delete))
-            .collect();
-        Err(format!("nobody asked for what it did: {keys:?}"))
-    }
-
-    fn run(&self, request: &Request, revision: i64, reply: Option<&Reply>) -> Result<Exec, String> {
-        let mut exec = Exec::new(self.state.clone(), revision);
-        match (request, reply) {
-            (Request::Put(put), reply) => {
-                let want = exec.put(put);
-                if let Some(Reply::Put(got)) = reply
-                    && got.prev != want.prev
-                {
-                    return Err(format!("prev is {:?}, not {:?}", got.prev, want.prev));
-                }
-            }
-            (Request::Delete(delete), reply) => {
-                let want = exec.delete(delete);
-                if let Some(Reply::Delete(got)) = reply {
-                    exec::check_delete(got, &want)?;
-                }
-            }
-            (Request::Txn(txn), Some(Reply::Txn(got))) => exec.txn(txn, Some(got))?,
-            (Request::Txn(txn), _) => exec.txn(txn, None)?,
-            (Request::Revoke(id), _) => exec.revoke(*id),
-            _ => return Err("it changes no key".to_owned()),
-        }
-        Ok(exec)
-    }
-
-    /// Checks that a revision's events equal `changes`.
-    fn matches(&self, changes: &[Change], events: &[Event], revision: i64) -> Result<(), String> {
-        if changes.len() != events.len() {
-            return Err(format!(
-                "{} changes, {} events",
-                changes.len(),
-                events.len()
-            ));
-        }
-        for ((key, after), event) in changes.iter().zip(events) {
-            let want = after.clone().unwrap_or(KeyValue {
-                key: key.clone(),
-                mod_revision: revision,
-                ..KeyValue::default()
-            });
-            if event.kv != want || event.delete != after.is_none() {
-                return Err(format!("shown {event:?}, should be {want:?}"));
-            }
-        }
-        Ok(())
-    }
-
-    fn take(&mut self, exec: Exec, revision: i64) {
-        for (key, _) in exec.changes {
-            let after = exec.state.get(&key).cloned();
-            let versions = self.versions.entry(key).or_default();
-            versions.retain(|(at, _)| *at != revision);
-            versions.push((revision, after));
-        }
-        self.state = exec.state;
-    }
 }
 
 fn changes_something(reply: &TxnReply) -> bool {
@@ -449,6 +260,3 @@ fn changes_something(reply: &TxnReply) -> bool {
         OpReply::Range(_) => false,
     })
 }
-
-#[cfg(test)]
-mod tests;

@@ -16,6 +16,9 @@ pub struct Args {
     /// Requests of each client
     #[arg(long)]
     requests: Option<u64>,
+    /// Changes the membership in every run, not just in half of them
+    #[arg(long)]
+    membership: bool,
     /// Stops starting new seeds after the first failure
     #[arg(long)]
     first: bool,
@@ -29,6 +32,7 @@ pub fn run(args: &Args) -> bool {
     let one = |seed| {
         let mut plan = ClusterPlan::new(seed);
         plan.requests = args.requests.unwrap_or(plan.requests);
+        plan.reconfigures |= args.membership;
         let ended = catch_unwind(|| simulate(&plan));
         let ended = ended.unwrap_or_else(|_| Err("it panicked, as said above".to_owned()));
         ended.inspect_err(|failure| {

@@ -49,7 +49,7 @@ impl Cluster {
         }
     }
 
-    fn any_member(&self) -> &Member {
+    pub(super) fn any_member(&self) -> &Member {
         let members: Vec<&Member> = self.members().collect();
         members[self.fate.borrow_mut().below(members.len() as u64) as usize]
     }

@@ -9,7 +9,7 @@ use engine::group::types::Peer;
 use engine::node::message::PeerMessage;
 use engine::node::startup::BootError;
 
-use super::Cluster;
+use super::{Cluster, ClusterPlan};
 use crate::sim::network::{Member, SimPeers};
 use crate::sim::node::{self, SimCore};
 use crate::sim::tasks::spawn_in;
@@ -105,9 +105,14 @@ impl Cluster {
         }
     }
 
-    /// The fault budget: a member's data may be damaged only while all others have theirs.
+    /// The fault budget: a member's data may be damaged only while all others have theirs, and are
+    /// a quorum without it, whatever becomes of a membership change that has begun.
     pub(super) fn can_lose(&self, member: &Member) -> bool {
-        self.members().all(|it| it.id == member.id || is_whole(it))
+        let mut others = self.members().filter(|it| it.id != member.id).peekable();
+        self.changing.borrow().is_none()
+            && others.peek().is_some()
+            && others.all(is_whole)
+            && self.members().all(has_voter_to_spare)
     }
 
     /// Starts a stopped member on an empty disk.
@@ -115,12 +120,15 @@ impl Cluster {
         member.is_wiped.set(true);
         member.is_rotten.set(false);
         member.joins.set(true);
+        member.named.take();
         *member.disk.borrow_mut() = MemoryDisk::new(seed);
         self.summary.borrow_mut().wiped += 1;
         self.start(member);
     }
 
-    pub(super) fn fault(&self, reconfigures: bool) {
+    pub(super) fn fault(&self, plan: &ClusterPlan) {
+        // A paced run changes the membership before each fault, not in its place.
+        let reconfigures = plan.reconfigures && !plan.is_paced;
         let mut fate = self.fate.borrow_mut();
         let members: Vec<&Member> = self.members().collect();
         let one = &members[fate.below(members.len() as u64) as usize];
@@ -128,7 +136,7 @@ impl Cluster {
         let is_changing = self.changing.borrow().is_some();
         match fate.below(14) {
             10.. if reconfigures && !is_changing => self.change_members(one.id, fate.one_in(2)),
-            10 if !reconfigures && self.can_lose(one) => {
+            kind @ 10..13 if (kind == 10 || plan.reconfigures) && self.can_lose(one) => {
                 if one.life.get() != 0 {
                     self.crash(one, true);
                 }
@@ -185,4 +193,12 @@ fn is_whole(member: &Member) -> bool {
     let cores = member.cores.borrow();
     let is_whole = |cores: &Rc<Vec<SimCore>>| cores[0].context().order.is_whole();
     !member.is_wiped.get() && !member.is_rotten.get() && cores.as_ref().is_some_and(is_whole)
+}
+
+/// Whether every voter set that a running member knows of has a quorum without any one voter.
+fn has_voter_to_spare(member: &Member) -> bool {
+    member.cores.borrow().as_ref().is_none_or(|cores| {
+        let members = cores[0].context().logged_members();
+        members.voters.iter().all(|voters| voters.len() >= 3)
+    })
 }

@@ -6,7 +6,8 @@ use engine::error::Error;
 use engine::group::types::Members;
 use engine::node::message::ChangeMembers;
 
-use super::{Cluster, TIMEOUT};
+use super::Cluster;
+use crate::sim::invariants::healing::Deadline;
 use crate::sim::network::{Member, OUTSIDE};
 use crate::sim::tasks::{JoinHandle, spawn_in};
 
@@ -67,9 +68,9 @@ impl Cluster {
     /// After healing, waits for stable membership. Starts members whose addition was never
     /// acknowledged.
     pub(super) fn settle_members(&self) -> Result<(), String> {
-        let end = self.executor.now_ns() + TIMEOUT.as_nanos() as u64;
+        let deadline = Deadline::new(&self.executor);
         loop {
-            if self.executor.now_ns() > end {
+            if deadline.check(&self.executor).is_err() {
                 return Err(format!("the members do not settle\n{}", self.describe()));
             }
             self.pass(Duration::from_secs(1))?;
@@ -91,7 +92,10 @@ impl Cluster {
                 self.start_added(member, &members);
             } else if self.members().any(goes) {
                 self.start_all();
-            } else if members.voters.len() == 1 && self.changing.borrow().is_none() {
+            } else if members.voters.len() == 1
+                && members.pending_voters.is_empty()
+                && self.changing.borrow().is_none()
+            {
                 return Ok(());
             }
         }

@@ -7,7 +7,8 @@ use std::time::Duration;
 use engine::keys::KeyRange;
 use engine::node::request::RangeRequest;
 
-use crate::sim::client::{self, Recorder, not_older};
+use crate::sim::client::{self, Recorder};
+use crate::sim::invariants::linearizability::not_older;
 use crate::sim::network::{Member, Network};
 use crate::sim::node::SimCore;
 use crate::sim::tasks::{self, spawn_in};

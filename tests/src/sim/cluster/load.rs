@@ -1,0 +1,129 @@
+//! The clients and watchers of a simulated cluster.
+
+use std::cell::Cell;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use engine::env::signal::Signal;
+
+use super::{Cluster, ClusterPlan, through};
+use crate::sim::client::{self, Recorder};
+use crate::sim::network::{Network, OUTSIDE};
+use crate::sim::stream::Stream;
+use crate::sim::tasks::{self, JoinHandle, spawn_in};
+use crate::sim::workload::{Request, Workload};
+
+/// Stretches a client's pauses so that its requests last about as long as the faults.
+const STEADY_STRETCH: u64 = 16;
+
+/// Counts the bursts of requests that have begun, one before each fault.
+#[derive(Default)]
+pub(super) struct Bursts {
+    begun: Cell<u64>,
+    changed: Signal,
+}
+
+/// When a client sends its requests.
+enum Pace {
+    /// With the workload's pauses, times this factor.
+    Steady(u64),
+    /// An equal share in each burst.
+    Bursts(Rc<Bursts>),
+}
+
+impl Cluster {
+    /// Starts the observer and the clients. Returns the clients.
+    pub(super) fn start_load(&self, plan: &ClusterPlan) -> Vec<JoinHandle<()>> {
+        drop(spawn_in(
+            OUTSIDE,
+            observe(self.net.clone(), self.book.clone()),
+        ));
+        let start = |client| {
+            let random = Stream::Workload(1, client).of(plan.seed);
+            let work = Workload::new(random, client, 0, Vec::new(), 300);
+            let pace = match client {
+                _ if !plan.is_paced => Pace::Steady(1),
+                0 => Pace::Steady(STEADY_STRETCH),
+                _ => Pace::Bursts(self.bursts.clone()),
+            };
+            let asking = run_client(self.net.clone(), work, pace, self.book.clone(), *plan);
+            spawn_in(OUTSIDE, asking)
+        };
+        (0..plan.clients).map(start).collect()
+    }
+
+    /// Releases the next burst of requests and starts a watcher on a random node.
+    pub(super) fn begin_burst(&self, seed: u64) {
+        let burst = self.bursts.begun.get() + 1;
+        self.bursts.begun.set(burst);
+        self.bursts.changed.notify();
+        if let Some((life, cores)) = self.net.choose(false) {
+            let core = cores[burst as usize % cores.len()].clone();
+            let random = Stream::Workload(2, burst).of(seed);
+            drop(spawn_in(
+                life,
+                client::watch_some(core, random, self.book.clone()),
+            ));
+        }
+    }
+}
+
+/// Runs the observer, moving it to another node when its node dies.
+async fn observe(net: Rc<Network>, book: Recorder) {
+    loop {
+        match net.choose(false) {
+            Some((life, cores)) => {
+                let core = cores[cores.len() - 1].clone();
+                let observed = spawn_in(life, client::observe(core, book.clone())).await;
+                if observed.is_ok() {
+                    return;
+                }
+            }
+            None => tasks::sleep(Duration::from_millis(10)).await,
+        }
+    }
+}
+
+async fn run_client(
+    net: Rc<Network>,
+    mut work: Workload,
+    pace: Pace,
+    book: Recorder,
+    plan: ClusterPlan,
+) {
+    for sent in 0..plan.requests {
+        let mut pause_ns = work.pause_ns();
+        match &pace {
+            Pace::Steady(stretch) => pause_ns *= stretch,
+            Pace::Bursts(bursts) => {
+                let burst = ((sent + 1) * plan.faults).div_ceil(plan.requests);
+                let has_begun = || (bursts.begun.get() >= burst).then_some(());
+                bursts.changed.until(has_begun).await;
+            }
+        }
+        tasks::sleep(Duration::from_nanos(pause_ns)).await;
+        let request = work.draw();
+        let is_read = matches!(
+            request,
+            Request::Range(_) | Request::ReadTxn(_) | Request::Checkpoint | Request::Defragment
+        );
+        if plan.asks_any && !is_read {
+            through::send_via_any(&net, request, &book).await;
+            continue;
+        }
+        let (life, cores) = loop {
+            match net.choose(!is_read) {
+                Some(found) => break found,
+                None => tasks::sleep(Duration::from_millis(10)).await,
+            }
+        };
+        let at = net.random.borrow_mut().below(cores.len() as u64) as usize;
+        let book = book.clone();
+        // If the node crashes meanwhile, the outcome is unknown.
+        let asked = spawn_in(life, async move {
+            client::ask(&cores, at, request, &book).await;
+        });
+        let _ = pin!(asked).await;
+    }
+}

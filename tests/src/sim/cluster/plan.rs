@@ -1,0 +1,65 @@
+//! Derives the size of a simulated cluster and its kinds of faults from a seed.
+
+#[derive(Clone, Copy, Debug)]
+pub struct ClusterPlan {
+    pub seed: u64,
+    pub nodes: u64,
+    /// Number of faults to inject.
+    pub faults: u64,
+    pub clients: u64,
+    /// Requests of each client.
+    pub requests: u64,
+    /// Spread requests, watchers and membership changes over the run, so that each fault hits some
+    /// in flight.
+    pub is_paced: bool,
+    /// Add, promote and remove members.
+    pub reconfigures: bool,
+    /// New members join as learners and are promoted later.
+    pub learners: bool,
+    /// Inject process pauses and disk failures.
+    pub hosts_fail: bool,
+    /// Upgrade and downgrade members between this release and the next.
+    pub releases: bool,
+    /// Give each host its own clock offset and inject forward jumps.
+    pub clocks_jump: bool,
+    /// Send changes to any node, which forwards them to the leader.
+    pub asks_any: bool,
+    /// Fill disks, and free them again.
+    pub disks_fill: bool,
+    /// Flip bits in the logs and checkpoints of one member at a time. Ignored if the membership
+    /// changes: the damage may surface after the cluster has become too small to repair it.
+    pub disks_rot: bool,
+}
+
+impl ClusterPlan {
+    pub fn new(seed: u64) -> Self {
+        let unpaced = Self::unpaced(seed);
+        Self {
+            is_paced: true,
+            nodes: if seed % 23 < 4 { 1 } else { unpaced.nodes },
+            learners: seed % 7 >= 4,
+            ..unpaced
+        }
+    }
+
+    /// Clients send as fast as they can, and later faults hit an idle cluster.
+    pub fn unpaced(seed: u64) -> Self {
+        Self {
+            seed,
+            is_paced: false,
+            nodes: [3, 3, 3, 5][seed as usize % 4],
+            faults: 8,
+            clients: 4,
+            requests: 130,
+            reconfigures: seed % 8 >= 4,
+            learners: seed % 7 == 5,
+            hosts_fail: seed % 5 == 2,
+            releases: seed % 3 == 1,
+            clocks_jump: matches!(seed % 11, 1 | 3 | 6 | 8),
+            // Multiples of 6 alone would never meet five nodes or a second release.
+            asks_any: seed.is_multiple_of(6) || seed.is_multiple_of(13),
+            disks_fill: matches!(seed % 17, 3 | 4 | 7),
+            disks_rot: seed % 8 < 4 && matches!(seed % 19, 1..=3),
+        }
+    }
+}

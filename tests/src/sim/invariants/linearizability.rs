@@ -1,0 +1,293 @@
+//! Histories are linearizable: every revision is one request applied atomically to the state before
+//! it, every read returns the state at its revision, and revisions respect real time. A request
+//! with an unknown outcome takes effect once or never.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use engine::event::{Event, KeyValue};
+
+use crate::sim::exec::{self, Change, Exec};
+use crate::sim::model::{Model, ReadResult, Reply};
+use crate::sim::workload::Request;
+
+/// A response must reflect everything acknowledged before its request began.
+pub fn not_older(revision: Option<i64>, seen: i64) -> Result<(), String> {
+    match revision {
+        Some(revision) if revision < seen => Err(format!(
+            "an answer of revision {revision} after one of {seen}"
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// A bipartite matching of revisions to the unacknowledged requests that could have produced them.
+#[derive(Default)]
+struct Matching {
+    /// The candidate requests for each revision.
+    fitting: BTreeMap<i64, Vec<u64>>,
+    /// The revision that each request is matched to.
+    taken: BTreeMap<u64, i64>,
+}
+
+impl Matching {
+    /// Finds an augmenting path for `revision`: an already matched request can be used if its
+    /// revision has another candidate. `seen` holds the visited requests.
+    fn find(&mut self, revision: i64, seen: &mut BTreeSet<u64>) -> bool {
+        for request in self.fitting[&revision].clone() {
+            if !seen.insert(request) {
+                continue;
+            }
+            let other = self.taken.get(&request).copied();
+            if other.is_none_or(|other| self.find(other, seen)) {
+                self.taken.insert(request, revision);
+                return true;
+            }
+        }
+        false
+    }
+}
+
+impl Model {
+    /// Finds the request behind each revision through `settled`, then checks the reads.
+    pub(super) fn linearize(&mut self, settled: i64) -> Result<(), String> {
+        let mut guesses = Matching::default();
+        for revision in self.verified + 1..=settled {
+            self.explain(revision, &mut guesses)
+                .map_err(|error| format!("revision {revision}: {error}"))?;
+            self.verified = revision;
+        }
+        if let Some((revision, (request, _))) = self.acked.first_key_value() {
+            return Err(format!("revision {revision} is lost: {request:?}"));
+        }
+        for (revision, look) in std::mem::take(&mut self.looks) {
+            self.check_read(revision, &look)
+                .map_err(|error| format!("at revision {revision}: {error}"))?;
+        }
+        self.pending.clear();
+        Ok(())
+    }
+
+    fn check_read(&self, revision: i64, look: &ReadResult) -> Result<(), String> {
+        let state = self.state_at(revision);
+        match look {
+            ReadResult::Range(request, reply) => exec::check_range(request, reply, &state)
+                .map_err(|error| format!("{request:?}: {error}")),
+            ReadResult::Txn(request, reply) => {
+                let mut exec = Exec::new(state, revision);
+                exec.txn(request, Some(reply))
+                    .map_err(|error| format!("{request:?}: {error}"))?;
+                match exec.changes.as_slice() {
+                    [] => Ok(()),
+                    _ => Err(format!("{request:?} was answered as if it changed nothing")),
+                }
+            }
+            ReadResult::DeletedNothing(range) => match exec::within(&state, range).first() {
+                None => Ok(()),
+                Some(kv) => Err(format!("a delete of {range:?} did not find {:?}", kv.key)),
+            },
+        }
+    }
+
+    fn explain(&mut self, revision: i64, guesses: &mut Matching) -> Result<(), String> {
+        let events = self.shown.get(&revision).cloned().unwrap_or_default();
+        if let Some((request, reply)) = self.acked.remove(&revision) {
+            let exec = self.run(&request, revision, Some(&reply));
+            let exec = exec.map_err(|error| format!("{request:?}: {error}"))?;
+            let ran = self.matches(&exec.changes, &events, revision);
+            ran.map_err(|error| format!("{request:?}: {error}"))?;
+            self.take(exec, revision);
+            return Ok(());
+        }
+        for (id, lease) in &self.leases {
+            if !lease.may_be_gone && lease.ttl_s > 1000 {
+                continue;
+            }
+            let Ok(exec) = self.run(&Request::Revoke(*id), revision, None) else {
+                continue;
+            };
+            if !exec.changes.is_empty() && self.matches(&exec.changes, &events, revision).is_ok() {
+                self.take(exec, revision);
+                return Ok(());
+            }
+        }
+        // All matching requests produce the same state.
+        let mut done = None;
+        let mut fitting = Vec::new();
+        for (number, request) in &self.pending {
+            let Ok(exec) = self.run(request, revision, None) else {
+                continue;
+            };
+            if !exec.changes.is_empty() && self.matches(&exec.changes, &events, revision).is_ok() {
+                fitting.push(*number);
+                done = Some(exec);
+            }
+        }
+        guesses.fitting.insert(revision, fitting);
+        if let Some(exec) = done.filter(|_| guesses.find(revision, &mut BTreeSet::new())) {
+            self.take(exec, revision);
+            return Ok(());
+        }
+        let keys: Vec<_> = events
+            .iter()
+            .map(|event| (&event.kv.key, event.delete))
+            .collect();
+        Err(format!("nobody asked for what it did: {keys:?}"))
+    }
+
+    fn run(&self, request: &Request, revision: i64, reply: Option<&Reply>) -> Result<Exec, String> {
+        let mut exec = Exec::new(self.state.clone(), revision);
+        match (request, reply) {
+            (Request::Put(put), reply) => {
+                let want = exec.put(put);
+                if let Some(Reply::Put(got)) = reply
+                    && got.prev != want.prev
+                {
+                    return Err(format!("prev is {:?}, not {:?}", got.prev, want.prev));
+                }
+            }
+            (Request::Delete(delete), reply) => {
+                let want = exec.delete(delete);
+                if let Some(Reply::Delete(got)) = reply {
+                    exec::check_delete(got, &want)?;
+                }
+            }
+            (Request::Txn(txn), Some(Reply::Txn(got))) => exec.txn(txn, Some(got))?,
+            (Request::Txn(txn), _) => exec.txn(txn, None)?,
+            (Request::Revoke(id), _) => exec.revoke(*id),
+            _ => return Err("it changes no key".to_owned()),
+        }
+        Ok(exec)
+    }
+
+    /// Checks that a revision's events equal `changes`.
+    fn matches(&self, changes: &[Change], events: &[Event], revision: i64) -> Result<(), String> {
+        if changes.len() != events.len() {
+            return Err(format!(
+                "{} changes, {} events",
+                changes.len(),
+                events.len()
+            ));
+        }
+        for ((key, after), event) in changes.iter().zip(events) {
+            let want = after.clone().unwrap_or(KeyValue {
+                key: key.clone(),
+                mod_revision: revision,
+                ..KeyValue::default()
+            });
+            if event.kv != want || event.delete != after.is_none() {
+                return Err(format!("shown {event:?}, should be {want:?}"));
+            }
+        }
+        Ok(())
+    }
+
+    fn take(&mut self, exec: Exec, revision: i64) {
+        for (key, _) in exec.changes {
+            let after = exec.state.get(&key).cloned();
+            let versions = self.versions.entry(key).or_default();
+            versions.retain(|(at, _)| *at != revision);
+            versions.push((revision, after));
+        }
+        self.state = exec.state;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use engine::keys::KeyRange;
+    use engine::node::request::{DeleteRequest, Op, RangeReply, RangeRequest, TxnRequest};
+
+    use super::*;
+    use crate::sim::invariants::examples::{acknowledged, assert_violation, created, put};
+
+    #[test]
+    fn what_was_acknowledged_and_shown_is_explained() {
+        let mut model = Model::new();
+        acknowledged(&mut model, "a", "1", 2);
+        model.show(&[created("a", "1", 2, 0)]).unwrap();
+        model.close(2).unwrap();
+        assert_eq!(model.state_at(2).len(), 1);
+        assert!(model.state_at(1).is_empty());
+    }
+
+    #[test]
+    fn a_revision_that_nobody_asked_for_is_invented() {
+        let mut model = Model::new();
+        model.show(&[created("a", "1", 2, 0)]).unwrap();
+        assert_violation(model.close(2), "nobody asked");
+    }
+
+    #[test]
+    fn another_value_than_the_acknowledged_is_detected() {
+        let mut model = Model::new();
+        acknowledged(&mut model, "a", "1", 2);
+        model.show(&[created("a", "2", 2, 0)]).unwrap();
+        assert_violation(model.close(2), "revision 2");
+    }
+
+    #[test]
+    fn an_unanswered_request_happens_once_or_not_at_all_and_not_later() {
+        let mut model = Model::new();
+        model.begin(&Request::Put(put("a", "1")));
+        model.show(&[created("a", "1", 2, 0)]).unwrap();
+        model.close(2).unwrap();
+        // A put that was sent once must not be applied twice.
+        let mut again = created("a", "1", 3, 0);
+        (again.kv.create_revision, again.kv.version) = (2, 2);
+        model.show(&[again]).unwrap();
+        assert_violation(model.close(3), "nobody asked");
+
+        let mut model = Model::new();
+        model.begin(&Request::Put(put("a", "1")));
+        model.close(1).unwrap();
+        model.show(&[created("a", "1", 2, 0)]).unwrap();
+        assert_violation(model.close(2), "nobody asked");
+    }
+
+    #[test]
+    fn half_a_transaction_is_detected() {
+        let mut model = Model::new();
+        model.begin(&Request::Txn(TxnRequest {
+            success: vec![Op::Put(put("a", "1")), Op::Put(put("b", "1"))],
+            ..TxnRequest::default()
+        }));
+        model.show(&[created("a", "1", 2, 0)]).unwrap();
+        assert_violation(model.close(2), "nobody asked");
+    }
+
+    #[test]
+    fn a_read_of_the_wrong_state_is_detected() {
+        let mut model = Model::new();
+        acknowledged(&mut model, "a", "1", 2);
+        model.show(&[created("a", "1", 2, 0)]).unwrap();
+        let range = RangeRequest::all(KeyRange::From("\0".into()));
+        let number = model.begin(&Request::Range(range.clone()));
+        let reply = RangeReply {
+            revision: 2,
+            ..RangeReply::default()
+        };
+        model.read(number, range, reply);
+        assert_violation(model.close(2), "count is 0, not 1");
+    }
+
+    #[test]
+    fn a_delete_that_missed_a_key_is_detected() {
+        let mut model = Model::new();
+        acknowledged(&mut model, "a", "1", 2);
+        model.show(&[created("a", "1", 2, 0)]).unwrap();
+        let range = KeyRange::One("a".into());
+        let number = model.begin(&Request::Delete(DeleteRequest {
+            range: range.clone(),
+            prev_kv: false,
+            stamp: 0,
+        }));
+        model.deleted_nothing(number, 2, range);
+        assert_violation(model.close(2), "did not find");
+    }
+
+    #[test]
+    fn a_stale_response_is_detected() {
+        not_older(Some(5), 5).unwrap();
+        assert_violation(not_older(Some(4), 5), "revision 4 after one of 5");
+    }
+}
