@@ -189,13 +189,17 @@ pub fn exit(reason: &Exit) -> ! {
     std::process::exit(i32::from(reason.code()))
 }
 
-/// Re-executes the server with the same arguments. Work in progress on other threads is lost, as in
-/// a power failure.
-pub fn reexec() -> ! {
+/// Re-executes the server with the same arguments and one more environment variable. Work in
+/// progress on other threads is lost, as in a power failure.
+pub fn reexec((variable, value): (&str, String)) -> ! {
     crate::log::flush(FLUSH_MAX);
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_default();
-    let error = Command::new("/proc/self/exe").arg0(name).args(args).exec();
+    let error = Command::new("/proc/self/exe")
+        .arg0(name)
+        .args(args)
+        .env(variable, value)
+        .exec();
     exit(&Exit::ExecutorsFailed(format!(
         "the server cannot start itself again: {error}"
     )))

@@ -68,6 +68,22 @@ async fn work(client: &Client) {
     client.defragment(&pb::DefragmentRequest {}).await.unwrap();
 }
 
+/// Sends a watch request that is larger than the server receives.
+async fn a_broken_stream_counts(client: &Client, addr: SocketAddr) {
+    let name = "etcd_network_server_stream_failures_total";
+    assert_eq!(samples(addr)[name], 0.0);
+    let (mut requests, mut responses) = client.watch().await.unwrap();
+    let watch = pb::WatchCreateRequest {
+        key: vec![b'k'; 3 << 20].into(),
+        ..Default::default()
+    };
+    requests.send(&create(watch)).unwrap();
+    assert!(responses.next_within(LIMIT).await.is_err());
+    let (_, text) = page(addr, "/metrics");
+    let line = format!("{name}{{API=\"watch\",Type=\"receive\"}} 1\n");
+    assert!(text.contains(&line), "{text}");
+}
+
 #[test]
 fn metrics_move_with_what_clients_do() {
     let target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
@@ -133,6 +149,7 @@ fn metrics_move_with_what_clients_do() {
         assert_eq!(puts, 20.0, "each put counts once");
         assert_eq!(after["etcd_debugging_mvcc_keys_total"], 15.0);
         assert_eq!(after["etcd_server_proposals_failed_total"], 0.0);
+        a_broken_stream_counts(&client, addr).await;
     });
 }
 

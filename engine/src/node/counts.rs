@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::error::Error;
 use crate::format::effects::Change;
+use crate::node::transfers::Transfers;
 
 /// Maximum seal durations buffered between reads. Further samples are dropped.
 const SEALS_MAX: usize = 1024;
@@ -45,6 +46,10 @@ pub struct Counts {
     pub voided: Cell<u64>,
     /// Whether a peer's checkpoint is being fetched or about to be installed; on core 0.
     pub is_installing: Cell<bool>,
+    /// Checkpoints that peers fetched from this member; on core 0.
+    pub(crate) checkpoints_sent: RefCell<Transfers>,
+    /// Checkpoints that this member fetched; on core 0.
+    pub checkpoints_received: RefCell<Transfers>,
     /// Proposals that failed.
     pub failed: Cell<u64>,
     /// Requests for the leader's revision that timed out.

@@ -28,6 +28,7 @@ pub mod route;
 pub mod shard;
 pub mod startup;
 pub(crate) mod task;
+pub mod transfers;
 pub(crate) mod txn;
 pub mod upkeep;
 pub(crate) mod watching;

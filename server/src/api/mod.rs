@@ -33,6 +33,7 @@ use proto::etcdserverpb as pb;
 
 use crate::Core;
 use crate::auth::Authenticator;
+use crate::grpc::status::UNDECODABLE;
 use crate::grpc::wire::{Header, HeaderBase};
 use crate::grpc::{Code, Cost, Inbound, Metadata, Method, Outbound, Reply, Service, Status};
 use crate::peer::dial::Links;
@@ -276,8 +277,7 @@ impl Api {
 }
 
 fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
-    // Same message as grpc-go.
-    let text = |error| format!("grpc: error unmarshalling request: {error}");
+    let text = |error| format!("{UNDECODABLE}: {error}");
     M::decode(message).map_err(|error| Status::new(Code::Internal, text(error)))
 }
 

@@ -21,7 +21,7 @@ use super::method::{Kind, Method};
 use super::receiving::Head;
 use super::reservation::{Reservation, ReservationRequest};
 use super::service::Service;
-use super::status::{Code, Status};
+use super::status::{Code, Status, UNDECODABLE};
 use super::stream::{self, Inbound, Outbound};
 use super::transport::Gone;
 use crate::metrics::Counters;
@@ -212,7 +212,7 @@ async fn streaming<S: Service, T: Time>(
     context.link.turn.begun();
     let outbound = Outbound::new(context.link.clone(), id, STREAM_QUEUED_BYTES);
     let inbound = Inbound::new(context.link.clone(), id);
-    let received = inbound.messages();
+    let received = inbound.received();
     let begun_ns = context.deadlines.now();
     let result = {
         let work = node.service.stream(method, inbound, outbound.clone(), meta);
@@ -220,8 +220,16 @@ async fn streaming<S: Service, T: Time>(
     };
     outbound.finish(result.as_ref().copied());
     let counters = node.counters.method(method);
-    counters.received.add(received.get());
+    counters.received.add(received.messages.get());
     counters.sent.add(outbound.messages());
+    // The service decodes requests here, but in etcd that is part of receiving them.
+    let is_garbled = matches!(&result, Err(status) if status.message.starts_with(UNDECODABLE));
+    if received.has_failed.get() || is_garbled {
+        counters.receive_failures.inc();
+    }
+    if outbound.has_failed() {
+        counters.send_failures.inc();
+    }
     if method.is_timed() {
         let took_ns = node.time.now_ns().saturating_sub(begun_ns);
         node.counters.took(method, result.is_ok(), took_ns);

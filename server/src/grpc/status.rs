@@ -51,6 +51,9 @@ codes! {
 /// Messages are truncated to this size, because they may echo long client input.
 const TEXT_BYTES_MAX: usize = 8 << 10;
 
+/// How grpc-go begins the error for a request that it cannot decode.
+pub const UNDECODABLE: &str = "grpc: error unmarshalling request";
+
 /// Characters that `grpc-message` percent-encodes, in addition to all non-ASCII ones.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 

@@ -20,7 +20,15 @@ pub use super::transport::Gone;
 pub struct Inbound {
     link: Rc<Transport>,
     id: u32,
-    messages: Rc<Cell<u64>>,
+    received: Rc<Received>,
+}
+
+/// What a call has received, for the metrics.
+#[derive(Debug, Default)]
+pub(super) struct Received {
+    pub messages: Cell<u64>,
+    /// Whether receiving failed although the client had not gone away.
+    pub has_failed: Cell<bool>,
 }
 
 impl Inbound {
@@ -28,13 +36,13 @@ impl Inbound {
         Self {
             link,
             id,
-            messages: Rc::default(),
+            received: Rc::default(),
         }
     }
 
-    /// Returns the counter of received messages, which outlives the stream.
-    pub(super) fn messages(&self) -> Rc<Cell<u64>> {
-        self.messages.clone()
+    /// Returns the record of received messages, which outlives the stream.
+    pub(super) fn received(&self) -> Rc<Received> {
+        self.received.clone()
     }
 
     /// Returns the next message, or `None` once the client has half-closed. Fails with Canceled if
@@ -59,8 +67,11 @@ impl Inbound {
     /// [`Inbound::next`] for hand-written futures.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
         let next = self.link.poll_message(self.id, cx);
-        if matches!(next, Poll::Ready(Ok(Some(_)))) {
-            self.messages.set(self.messages.get() + 1);
+        let received = &*self.received;
+        match &next {
+            Poll::Ready(Ok(Some(_))) => received.messages.set(received.messages.get() + 1),
+            Poll::Ready(Err(why)) if why.code != Code::Canceled => received.has_failed.set(true),
+            _ => {}
         }
         next
     }
@@ -76,6 +87,7 @@ struct Sending {
     id: u32,
     state: Cell<State>,
     meter: Rc<Meter>,
+    has_failed: Cell<bool>,
     messages: Cell<u64>,
 }
 
@@ -94,6 +106,7 @@ impl Outbound {
             link,
             id,
             state: Cell::new(State::Fresh),
+            has_failed: Cell::new(false),
             messages: Cell::new(0),
         }))
     }
@@ -126,6 +139,7 @@ impl Outbound {
     pub fn send_now(&self, reply: Reply) -> Result<(), Gone> {
         let sending = &*self.0;
         if let Err(status) = reply.check() {
+            sending.has_failed.set(true);
             self.finish(Err(&status));
             return Err(Gone);
         }
@@ -171,6 +185,11 @@ impl Outbound {
 
     pub(super) fn messages(&self) -> u64 {
         self.0.messages.get()
+    }
+
+    /// Whether sending failed although the client had not gone away.
+    pub(super) fn has_failed(&self) -> bool {
+        self.0.has_failed.get()
     }
 
     pub(super) fn finish(&self, result: Result<(), &Status>) {

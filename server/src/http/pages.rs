@@ -84,6 +84,8 @@ impl Pages {
             node.snapshots_applying
                 .set(counts.is_installing.get().into());
             node.set_promotions(counts.promotions.borrow().clone());
+            let received = counts.checkpoints_received.borrow().clone();
+            node.set_transfers(core.checkpoints_sent(), received);
             publish::note_compaction(core, &self.metrics, &self.compacted);
         }
     }

@@ -23,6 +23,10 @@ pub struct MethodCounters {
     pub started: Counter,
     pub received: Counter,
     pub sent: Counter,
+    /// Streams that ended because a request could not be received.
+    pub receive_failures: Counter,
+    /// Streams that ended because a response could not be sent.
+    pub send_failures: Counter,
     handled: [Counter; Code::ALL.len()],
     /// Latencies of failed and of successful calls. `None` for methods that are not timed.
     times: Option<[Histogram; 2]>,
@@ -93,6 +97,8 @@ impl Default for Counters {
                 started: Counter::default(),
                 received: Counter::default(),
                 sent: Counter::default(),
+                receive_failures: Counter::default(),
+                send_failures: Counter::default(),
                 handled: Default::default(),
                 times: Method::ALL[at].is_timed().then(timed),
             }),
@@ -189,9 +195,26 @@ pub fn render(cores: &[&Counters], page: &mut Page) {
             page.sample(name, &[code, name_of_method, service, kind], sum);
         }
     }
+    render_stream_failures(cores, page);
     render_handling(cores, page);
     render_times(cores, page);
     render_versions(cores, page);
+}
+
+fn render_stream_failures(cores: &[&Counters], page: &mut Page) {
+    let name = "etcd_network_server_stream_failures_total";
+    let help = "Streams that failed to receive or send, other than by being cancelled.";
+    page.head(name, help, "counter");
+    for (api, method) in [
+        ("lease-keepalive", Method::LeaseKeepAlive),
+        ("watch", Method::Watch),
+    ] {
+        let all = cores.iter().map(|core| core.method(method));
+        let receive: u64 = all.clone().map(|it| it.receive_failures.get()).sum();
+        let send: u64 = all.map(|it| it.send_failures.get()).sum();
+        page.sample(name, &[("API", api), ("Type", "receive")], receive);
+        page.sample(name, &[("API", api), ("Type", "send")], send);
+    }
 }
 
 fn render_handling(cores: &[&Counters], page: &mut Page) {

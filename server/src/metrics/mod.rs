@@ -14,6 +14,7 @@ pub mod node;
 mod page;
 pub mod peer;
 mod process;
+pub mod transfers;
 
 use std::sync::Arc;
 

@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
+use engine::node::transfers::Transfers;
+
 use super::cell::{Counter, Gauge};
 use super::page::Page;
+use super::transfers;
 use crate::config::{GATES, version};
 use crate::tls::expiry::DaysLeft;
 
@@ -22,6 +25,8 @@ macro_rules! node_metrics {
             alarms: Mutex<Vec<(u64, u8)>>,
             certificates: Mutex<[DaysLeft; 2]>,
             promotions: Mutex<BTreeMap<String, u64>>,
+            /// Checkpoints sent and received.
+            transfers: Mutex<(Transfers, Transfers)>,
         }
 
         impl NodeMetrics {
@@ -34,6 +39,7 @@ macro_rules! node_metrics {
                     alarms: Mutex::default(),
                     certificates: Mutex::default(),
                     promotions: Mutex::default(),
+                    transfers: Mutex::default(),
                 }
             }
 
@@ -198,6 +204,18 @@ impl NodeMetrics {
         }
     }
 
+    pub fn set_transfers(&self, sent: Transfers, received: Transfers) {
+        let both = self.transfers.lock();
+        *both.unwrap_or_else(PoisonError::into_inner) = (sent, received);
+    }
+
+    fn render_transfers(&self, page: &mut Page) {
+        let both = self.transfers.lock();
+        let both = both.unwrap_or_else(PoisonError::into_inner);
+        transfers::render("send", "To", &both.0, page);
+        transfers::render("receive", "From", &both.1, page);
+    }
+
     fn render_gates(&self, page: &mut Page) {
         let name = "etcd_server_feature_enabled";
         page.head(name, "Whether a feature of etcd is on: 1 or 0.", "gauge");
@@ -214,6 +232,7 @@ impl NodeMetrics {
         self.render_gates(page);
         self.render_certificates(page);
         self.render_promotions(page);
+        self.render_transfers(page);
         let cluster = format!("3.{}", self.level.get());
         let id = format!("{:x}", self.member_id);
         for (label, value, help) in [

@@ -38,16 +38,34 @@ impl Page {
 
     /// The samples of a histogram of seconds with one set of labels.
     pub fn buckets(&mut self, name: &str, labels: &[(&str, &str)], content: &Snapshot) {
+        self.buckets_of(
+            name,
+            labels,
+            content.bounds,
+            &content.counts,
+            content.sum_ns,
+        );
+    }
+
+    /// Like [`Page::buckets`], for any number of bounds. `counts` has one more element, for `+Inf`.
+    pub fn buckets_of(
+        &mut self,
+        name: &str,
+        labels: &[(&str, &str)],
+        bounds_ns: &[u64],
+        counts: &[u64],
+        sum_ns: u64,
+    ) {
         let bucket = format!("{name}_bucket");
-        let mut below = 0;
-        for (bound_ns, count) in content.bounds.iter().zip(content.counts) {
+        let mut below: u64 = 0;
+        for (bound_ns, count) in bounds_ns.iter().zip(counts) {
             below += count;
             let bound = seconds(*bound_ns);
             self.sample(&bucket, &[labels, &[("le", &bound)]].concat(), below);
         }
-        let all: u64 = content.counts.iter().sum();
+        let all: u64 = counts.iter().sum();
         self.sample(&bucket, &[labels, &[("le", "+Inf")]].concat(), all);
-        self.sample(&format!("{name}_sum"), labels, seconds(content.sum_ns));
+        self.sample(&format!("{name}_sum"), labels, seconds(sum_ns));
         self.sample(&format!("{name}_count"), labels, all);
     }
 

@@ -34,6 +34,7 @@ use crate::Core;
 use crate::config::Config;
 use crate::fatal::boot::boot_exit;
 use crate::fatal::{self, Exit};
+use crate::metrics::transfers;
 use crate::net::drain::Drain;
 use crate::peer::accept::{self as members, Accepted, Served};
 use crate::peer::backup_heartbeat::{self, Others};
@@ -188,6 +189,7 @@ async fn start(
     };
     drop(spawn_scheduled(members::serve(served, outside.accepted)));
     if id == CoreId(0) {
+        *core.context().counts.checkpoints_received.borrow_mut() = transfers::inherited();
         open_to_members(&core, common);
     }
     core.run();
@@ -316,7 +318,10 @@ async fn stop_when_broken(core: Rc<Core>, dir: PathBuf) {
         Error::Damaged(what) => fatal::exit(&Exit::Corruption(what)),
         Error::NoSpace => fatal::exit(&Exit::NoSpace("the log".to_owned())),
         Error::Stopped => {}
-        Error::Replaced => fatal::reexec(),
+        Error::Replaced => {
+            let received = context.counts.checkpoints_received.take();
+            fatal::reexec(transfers::variable(&received))
+        }
         Error::Removed => fatal::exit(&Exit::MemberRemoved),
         other => fatal::exit(&Exit::DiskFailed(format!("the log ended: {other}"))),
     }

@@ -3,9 +3,11 @@
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use testkit::client::{pb, run};
+use testkit::limit::WAIT_TIMEOUT;
+use testkit::page::samples;
 use testkit::random::Random;
 use testkit::target::{Kind, Target};
 use tests::damage::{files, flip_bit, written_end};
@@ -45,8 +47,8 @@ async fn write_much(targets: &[Target], all: &mut Acknowledged) {
     }
 }
 
-/// Checks that the member has all data and can form a quorum with one other member.
-async fn is_whole(targets: &mut [Target], at: usize, all: &mut Acknowledged) {
+/// Waits until the member has all data.
+async fn caught_up(target: &Target, all: &Acknowledged) {
     let whole = all.len() as i64;
     let count = pb::RangeRequest {
         key: "w/".into(),
@@ -59,9 +61,14 @@ async fn is_whole(targets: &mut [Target], at: usize, all: &mut Acknowledged) {
         let client = testkit::client::Client::connect(target.addr()).await.ok()?;
         client.range(&count).await.ok().map(|told| told.count)
     };
-    while counted(&targets[at]).await != Some(whole) {
+    while counted(target).await != Some(whole) {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+}
+
+/// Checks that the member has all data and can form a quorum with one other member.
+async fn is_whole(targets: &mut [Target], at: usize, all: &mut Acknowledged) {
+    caught_up(&targets[at], all).await;
     let other = (at + 1) % 3;
     targets[other].kill();
     let left = (at + 2) % 3;
@@ -76,6 +83,22 @@ fn has_copied(target: &Target) {
     let log = target.process().log_text();
     let copies = log.matches("the checkpoint of another member is in force");
     assert_eq!(copies.count(), 1, "{log}");
+}
+
+/// Scrapes until the members together report one completed transfer and none in progress.
+fn report_one_copy(targets: &[Target], direction: &str) {
+    let sum = |what: &str| -> f64 {
+        let name = format!("etcd_network_snapshot_{direction}_{what}");
+        let of = |target: &Target| samples(target.addr()).remove(&name);
+        targets.iter().filter_map(of).sum()
+    };
+    let begun = Instant::now();
+    while sum("success") == 0.0 || sum("inflights_total") > 0.0 {
+        assert!(begun.elapsed() < WAIT_TIMEOUT, "no {direction} ended");
+    }
+    assert_eq!(sum("success"), 1.0);
+    assert_eq!(sum("total_duration_seconds_count"), 1.0);
+    assert!(sum("total_duration_seconds_sum") > 0.0);
 }
 
 #[test]
@@ -122,6 +145,9 @@ fn a_member_that_lost_its_disk_copies_the_data_of_another() {
     run(async {
         let mut all = Acknowledged::new();
         let lost = lose_one_disk(&mut targets, &mut all).await;
+        caught_up(&targets[lost], &all).await;
+        report_one_copy(&targets[lost..=lost], "receive");
+        report_one_copy(&targets, "send");
         is_whole(&mut targets, lost, &mut all).await;
         has_copied(&targets[lost]);
     });

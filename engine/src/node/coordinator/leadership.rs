@@ -290,6 +290,7 @@ impl<E: Env> Core<E> {
                 file,
                 offset,
             } => self.send_checkpoint(from, token, generation, file, offset),
+            PeerMessage::CheckpointEnded { token, outcome } => self.end_send(from, token, outcome),
             PeerMessage::Log(..) => {}
         }
     }

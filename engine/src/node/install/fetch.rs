@@ -25,10 +25,14 @@ use crate::mvcc::checkpoint::CheckpointError;
 use crate::mvcc::pages;
 use crate::node::core::Core;
 use crate::node::message::{CheckpointFile, PeerMessage, ReadProgress};
+use crate::node::transfers::Outcome;
 
 /// Timeout and number of attempts for fetching one part.
 const PART_TIMEOUT: Duration = Duration::from_secs(2);
 const TRIES: usize = 15;
+
+/// How long the restart waits for the sender to acknowledge a completed copy.
+const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Attempts when another member also offers a checkpoint. The unresponsive one may have left the
 /// cluster.
@@ -165,7 +169,7 @@ impl<E: Env> Core<E> {
             "this member lacks what no log has any more: it copies a checkpoint"
         );
         self.context.counts.is_installing.set(true);
-        let copied = self.copy_checkpoint(from).await;
+        let copied = self.copy_and_count(from).await;
         self.context.counts.is_installing.set(copied.is_ok());
         match copied {
             Ok(settled) => {
@@ -186,11 +190,33 @@ impl<E: Env> Core<E> {
         }
     }
 
+    /// Fetches a member's checkpoint and records the outcome in the metrics of both members.
+    async fn copy_and_count(&self, from: u64) -> Result<i64, FetchError> {
+        // Block local checkpoints: they could release log entries needed to continue from the copy.
+        let _only = self.checkpoints.lock().await;
+        let clock = &self.context.clock;
+        let received = &self.context.counts.checkpoints_received;
+        received.borrow_mut().note_activity(from, clock.now_ns());
+        let copied = self.copy_checkpoint(from).await;
+        let outcome = match &copied {
+            Ok(_) => Outcome::Copied,
+            Err(FetchError::Known) => Outcome::Needless,
+            Err(_) => Outcome::Failed,
+        };
+        received.borrow_mut().end(from, outcome, clock.now_ns());
+        let report = |token: u64| PeerMessage::CheckpointEnded { token, outcome };
+        if copied.is_ok() {
+            // The restart would discard a report that is still queued.
+            self.ask_member(from, REPORT_TIMEOUT, report).await;
+        } else {
+            self.context.peers.send(from, report(0));
+        }
+        copied
+    }
+
     /// Fetches a member's checkpoint and returns its revision. If the member writes a new one
     /// meanwhile, switches to it and fetches only the difference.
     async fn copy_checkpoint(&self, from: u64) -> Result<i64, FetchError> {
-        // Block local checkpoints: they could release log entries needed to continue from the copy.
-        let _only = self.checkpoints.lock().await;
         adopt::clear(&self.disk, self.context.shards).await?;
         let copied = Copied::default();
         let (mut at_least, mut gone, mut run) = (0, None, None);

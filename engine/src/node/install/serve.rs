@@ -1,5 +1,6 @@
 //! Serves this member's checkpoint to a lagging peer.
 
+use std::cell::RefMut;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -9,6 +10,7 @@ use crate::env::{Disk, DiskFile, Env, OpenMode};
 use crate::mvcc::{checkpoint, pages};
 use crate::node::core::Core;
 use crate::node::message::{CheckpointFile, PeerMessage};
+use crate::node::transfers::{Outcome, Transfers};
 
 impl CheckpointFile {
     /// The file's path in checkpoint `generation`, relative to the disk root.
@@ -36,6 +38,7 @@ impl<E: Env> Core<E> {
         let Ok(leadership) = self.leadership() else {
             return;
         };
+        self.sends().note_activity(to, self.context.clock.now_ns());
         let (core, run) = (self.clone(), leadership.run);
         E::spawn(async move {
             let (generation, bytes) = core.read_checkpoint(generation, file, offset).await;
@@ -47,6 +50,33 @@ impl<E: Env> Core<E> {
             };
             core.context.peers.send(to, part);
         });
+    }
+
+    /// Counts the outcome that a peer reports, and acknowledges a completed copy.
+    pub(crate) fn end_send(&self, to: u64, token: u64, outcome: Outcome) {
+        self.sends().end(to, outcome, self.context.clock.now_ns());
+        if outcome == Outcome::Copied {
+            let empty = PeerMessage::CheckpointPart {
+                token,
+                generation: 0,
+                run: 0,
+                bytes: Bytes::new(),
+            };
+            self.context.peers.send(to, empty);
+        }
+    }
+
+    /// The transfers of this member's checkpoint to its peers. Core 0 only.
+    pub fn checkpoints_sent(&self) -> Transfers {
+        self.sends().clone()
+    }
+
+    /// A peer that dies reports nothing, so its transfer fails after a silence of [`HELD`].
+    fn sends(&self) -> RefMut<'_, Transfers> {
+        let now = self.context.clock.now_ns();
+        let mut sends = self.context.counts.checkpoints_sent.borrow_mut();
+        sends.fail_idle(now.saturating_sub(HELD.as_nanos() as u64));
+        sends
     }
 
     /// Writes a fresh checkpoint at the start of a transfer to minimize the log needed afterwards.

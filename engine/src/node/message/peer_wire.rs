@@ -18,6 +18,7 @@
 //! | 39 | checkpoint part | token, generation, run: u64; contents |
 //! | 40 | members | the membership, encoded as in the log |
 //! | 41 | ask members | |
+//! | 42 | checkpoint ended | token u64, outcome u8: 0 failed, 1 copied, 2 needless |
 //!
 //! Only `Voted` carries the log ends: a u64 term and a u64 length per log.
 //!
@@ -34,6 +35,7 @@ use crate::group::codec;
 use crate::group::message::LogMessage;
 use crate::group::types::{Entry, Members};
 use crate::ids::{GroupId, ShardId};
+use crate::node::transfers::Outcome;
 use crate::wal::FrameHead;
 
 /// Payloads of at least this size are referenced rather than copied.
@@ -53,6 +55,7 @@ const READ_CHECKPOINT: u8 = 38;
 const CHECKPOINT_PART: u8 = 39;
 const MEMBERS: u8 = 40;
 const ASK_MEMBERS: u8 = 41;
+const CHECKPOINT_ENDED: u8 = 42;
 
 /// Buffers to be sent in order.
 #[derive(Debug, Default)]
@@ -68,6 +71,13 @@ impl Pieces {
         }
         self.done.push(self.open.split().freeze());
         self.done.push(bytes);
+    }
+
+    fn put_head(&mut self, tag: u8, words: &[u64]) {
+        self.open.put_u8(tag);
+        for word in words {
+            self.open.put_u64_le(*word);
+        }
     }
 
     fn finish(mut self) -> Vec<Bytes> {
@@ -126,10 +136,7 @@ pub fn encode(message: &PeerMessage) -> Vec<Bytes> {
             file,
             offset,
         } => {
-            out.open.put_u8(READ_CHECKPOINT);
-            out.open.put_u64_le(*token);
-            out.open.put_u64_le(*generation);
-            out.open.put_u64_le(*offset);
+            out.put_head(READ_CHECKPOINT, &[*token, *generation, *offset]);
             put_file(&mut out.open, *file);
         }
         PeerMessage::CheckpointPart {
@@ -138,11 +145,12 @@ pub fn encode(message: &PeerMessage) -> Vec<Bytes> {
             run,
             bytes,
         } => {
-            out.open.put_u8(CHECKPOINT_PART);
-            out.open.put_u64_le(*token);
-            out.open.put_u64_le(*generation);
-            out.open.put_u64_le(*run);
+            out.put_head(CHECKPOINT_PART, &[*token, *generation, *run]);
             out.put(bytes.clone());
+        }
+        PeerMessage::CheckpointEnded { token, outcome } => {
+            out.put_head(CHECKPOINT_ENDED, &[*token]);
+            out.open.put_u8(*outcome as u8);
         }
     }
     out.finish()
@@ -266,6 +274,15 @@ pub fn decode(mut from: Bytes) -> Option<PeerMessage> {
             generation: word(from)?,
             offset: word(from)?,
             file: read_file(from)?,
+        },
+        CHECKPOINT_ENDED => PeerMessage::CheckpointEnded {
+            token: word(from)?,
+            outcome: match from.try_get_u8().ok()? {
+                0 => Outcome::Failed,
+                1 => Outcome::Copied,
+                2 => Outcome::Needless,
+                _ => return None,
+            },
         },
         CHECKPOINT_PART => PeerMessage::CheckpointPart {
             token: word(from)?,

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use crate::group::message::LogMessage;
 use crate::group::types::{Members, Peer};
 use crate::ids::ShardId;
+use crate::node::transfers::Outcome;
 
 /// A file of a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +64,13 @@ pub enum PeerMessage {
         /// Byte offset of the part in the file.
         offset: u64,
     },
-    /// Reply to `ReadCheckpoint`.
+    /// The sender has stopped reading the receiver's checkpoint. Only metrics depend on this.
+    CheckpointEnded {
+        /// Chosen by the sender and echoed in the reply, which only a completed copy gets.
+        token: u64,
+        outcome: Outcome,
+    },
+    /// Reply to `ReadCheckpoint` and, without contents, to `CheckpointEnded`.
     CheckpointPart {
         /// The request's token.
         token: u64,

@@ -96,6 +96,8 @@ fn samples() -> Vec<PeerMessage> {
             bytes: vec![7; 100].into(),
         },
     ]);
+    let outcomes = [Outcome::Failed, Outcome::Copied, Outcome::Needless];
+    all.extend(outcomes.map(|outcome| PeerMessage::CheckpointEnded { token: 9, outcome }));
     let files = [
         CheckpointFile::Manifest,
         CheckpointFile::Index(ShardId(2)),
