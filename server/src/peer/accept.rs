@@ -24,6 +24,7 @@ use runtime::tcp::CoalescedStream;
 use runtime::timer::Sleep;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::admission::Admission;
 use super::call_head::take_call_head;
 use super::connection::{self, Outbox};
 use super::dial::Links;
@@ -286,6 +287,7 @@ async fn serve_one(served: &Served, io: Stream, received: &[u8], hello: Hello) -
         api: Rc::new(api),
         outbox: outbox.clone(),
         running: BTreeMap::new(),
+        admission: Admission::default(),
     };
     let mut unheard = Unheard::default();
     let receive = |frame: Frame| match frame.kind {
@@ -294,7 +296,7 @@ async fn serve_one(served: &Served, io: Stream, received: &[u8], hello: Hello) -
             unheard.note(hello.from, &context.members());
         }
         Kind::Engine => deliver_to_engine(core, hello.from, frame.payload, &outbox),
-        Kind::Call => calls.begin(frame),
+        Kind::Call => calls.begin(frame, links.is_member(hello.from, hello.run)),
         Kind::Reached => links.record_claim(&hello, &frame.payload),
         _ => drop(calls.running.remove(&frame.token)),
     };
@@ -361,13 +363,27 @@ struct Calls {
     api: Rc<Api>,
     outbox: Rc<Outbox>,
     running: BTreeMap<u64, oneshot::Sender<()>>,
+    admission: Admission,
 }
 
 impl Calls {
-    fn begin(&mut self, frame: Frame) {
+    fn reject(&self, token: u64, why: &Status) {
+        let frame = frame::encode(Kind::Refusal, token, refuse(why));
+        self.outbox.answer(frame);
+    }
+
+    fn begin(&mut self, frame: Frame, is_member: bool) {
         let Frame {
             token, mut payload, ..
         } = frame;
+        let (bytes, unread) = (payload.len(), self.outbox.bytes());
+        let Some((method, credentials)) = take_call_head(&mut payload) else {
+            return self.reject(token, &Status::new(Code::Unimplemented, "an unknown call"));
+        };
+        let reservation = match self.admission.admit(method, bytes, is_member, unread) {
+            Ok(reservation) => reservation,
+            Err(error) => return self.reject(token, &Status::from(error)),
+        };
         // Prune finished calls periodically.
         if self.running.len().is_multiple_of(1024) {
             self.running.retain(|_, call| !call.is_canceled());
@@ -376,12 +392,9 @@ impl Calls {
         self.running.insert(token, sender);
         let (api, outbox) = (self.api.clone(), self.outbox.clone());
         drop(spawn_scheduled(async move {
-            let head = take_call_head(&mut payload);
-            let answer = async {
-                let unknown = || Status::new(Code::Unimplemented, "an unknown call");
-                let (method, credentials) = head.ok_or_else(unknown)?;
-                api.unary(method, payload, &Metadata::of(credentials)).await
-            };
+            let _reservation = reservation;
+            let meta = Metadata::of(credentials);
+            let answer = api.unary(method, payload, &meta);
             let answered = match select(pin!(answer), canceled).await {
                 Either::Left((answered, _)) => answered,
                 Either::Right(_) => return,

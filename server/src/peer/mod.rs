@@ -3,6 +3,7 @@
 //! and client calls forwarded to the leader.
 
 pub mod accept;
+mod admission;
 pub mod backup_heartbeat;
 pub mod call_head;
 mod claims;
