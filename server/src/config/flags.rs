@@ -34,6 +34,7 @@ pub type Origins = Vec<String>;
     args_override_self = true,
     after_help = "Flags take one or two dashes, as in etcd. Each can also be set in the \
                   environment: ETCD_ and its name in capitals (ETCD_DATA_DIR), not both.\n\
+                  --pre-vote=false is accepted and changes nothing: pre-vote is always on.\n\
                   --version prints the versions, --help this page."
 )]
 pub struct Flags {

@@ -265,6 +265,7 @@ fn help_lists_the_flags_and_version_both_versions() {
     for flag in ["--listen-client-urls", "--shards", "--tuning-profile"] {
         assert!(text("--help").contains(flag));
     }
+    assert!(text("--help").contains("--pre-vote=false"));
     let version = text("--version");
     assert!(version.starts_with("etcd Version: 3.7"), "{version}");
     assert!(version.contains(env!("CARGO_PKG_VERSION")));
