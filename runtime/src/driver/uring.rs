@@ -2,13 +2,14 @@
 //! fetches all completions.
 
 use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
 use std::time::Duration;
 
 use io_uring::squeue::{Entry, Flags};
 use io_uring::types::{Fd, FsyncFlags, SubmitArgs, Timespec};
-use io_uring::{IoUring, Probe, opcode};
+use io_uring::{IoUring, Probe, cqueue, opcode};
 
 use super::operation::Operation;
 
@@ -27,6 +28,8 @@ const IGNORED: u64 = u64::MAX - 1;
 /// A ring, usable only by the thread that created it.
 pub(super) struct Uring {
     ring: RefCell<IoUring>,
+    /// Completions that `push` took off the ring to make room, oldest first.
+    set_aside: RefCell<VecDeque<cqueue::Entry>>,
     /// Whether the kernel supports waking other rings with `MSG_RING`.
     messages: bool,
 }
@@ -50,6 +53,7 @@ impl Uring {
             && ring.params().is_feature_skip_cqe_on_success();
         Ok(Self {
             ring: RefCell::new(ring),
+            set_aside: RefCell::default(),
             messages,
         })
     }
@@ -82,6 +86,12 @@ impl Uring {
                 return;
             }
             self.enter(0, None);
+            let mut ring = self.ring.borrow_mut();
+            if ring.submission().is_full() {
+                // Old kernels submit nothing (`EBUSY`) while the completion queue overflows, and
+                // the executor cannot reap until this returns.
+                self.set_aside.borrow_mut().extend(ring.completion());
+            }
         }
     }
 
@@ -92,7 +102,7 @@ impl Uring {
     }
 
     pub(super) fn has_results(&self) -> bool {
-        !self.ring.borrow_mut().completion().is_empty()
+        !self.ring.borrow_mut().completion().is_empty() || !self.set_aside.borrow().is_empty()
     }
 
     /// Submits queued entries and waits up to `timeout` for `want` completions.
@@ -100,6 +110,8 @@ impl Uring {
         let ring = self.ring.borrow();
         let submitter = ring.submitter();
         let result = match timeout {
+            // The kernel does not know of these completions and would wait for more.
+            _ if !self.set_aside.borrow().is_empty() => submitter.submit(),
             None if want == 0 => submitter.submit(),
             None => submitter.submit_and_wait(want),
             Some(timeout) => {
@@ -118,7 +130,8 @@ impl Uring {
     /// Pops a completion: the operation's key and its result or negated errno.
     pub(super) fn result(&self) -> Option<(usize, i32)> {
         loop {
-            let completion = self.ring.borrow_mut().completion().next()?;
+            let older = self.set_aside.borrow_mut().pop_front();
+            let completion = older.or_else(|| self.ring.borrow_mut().completion().next())?;
             let data = completion.user_data();
             if data != MESSAGE && data != IGNORED {
                 return Some((data as usize, completion.result()));
