@@ -5,6 +5,8 @@
 //! never, since nodes reject earlier terms. A crash loses only unacknowledged data, so it is
 //! modelled only where it interrupts an operation.
 
+mod catch_up;
+
 use std::cell::RefCell;
 use std::collections::HashMap;
 
@@ -24,6 +26,8 @@ pub struct Cluster {
     pub metas: u8,
     /// Number of times a member may lose its data.
     pub losses: u8,
+    /// Whether nodes may install each other's checkpoints.
+    pub installs: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -64,6 +68,7 @@ pub enum Fault {
     NodesShowDifferentThings,
     AnsweredWriteLost,
     StaleRead,
+    TermsOutOfOrder,
 }
 
 /// A transition. The `usize` fields are node indexes, followed by a log index where needed.
@@ -81,6 +86,8 @@ pub enum Step {
     LoseData(usize),
     /// A node that lost its data has caught up with the leader.
     Rejoin(usize, usize),
+    /// A node restarts with another's checkpoint, which covers this many entries of each log.
+    Install(usize, [usize; 2]),
 }
 
 /// How far an election gets before the winner crashes.
@@ -349,19 +356,6 @@ impl Cluster {
         node.logs[log].push(Entry { term, what });
         state.metas -= 1;
     }
-
-    fn can_rejoin(&self, state: &State, leader: &Node, node: &Node) -> bool {
-        let Some(lead) = leader.leads.filter(|lead| lead.next > 0) else {
-            return false;
-        };
-        let has = |log: usize| {
-            same(&leader.logs[log], &node.logs[log]) >= usize::from(lead.committed[log])
-        };
-        let follows = |other: &&Node| other.is_whole && other.term <= leader.term;
-        node.term == leader.term
-            && BOTH.into_iter().all(has)
-            && state.nodes.iter().filter(follows).count() >= 2
-    }
 }
 
 impl Model for Cluster {
@@ -390,6 +384,9 @@ impl Model for Cluster {
     fn actions(&self, state: &State, steps: &mut Vec<Step>) {
         if state.fault.is_some() {
             return;
+        }
+        if self.installs {
+            self.offer_checkpoints(state, steps);
         }
         let pairs = (0..3).flat_map(|a| (0..3).map(move |b| (a, b)));
         for (one, other) in pairs.filter(|(a, b)| a != b) {
@@ -454,6 +451,7 @@ impl Model for Cluster {
                 state.losses -= 1;
             }
             Step::Rejoin(_, node) => state.nodes[node].is_whole = true,
+            Step::Install(node, covered) => self.install(&mut state, node, covered),
         }
         if state.fault.is_none() && self.reads_stale(&state) {
             state.fault = Some(Fault::StaleRead);

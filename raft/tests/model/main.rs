@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 mod cluster;
+mod levels;
 mod members;
 mod rules;
 mod shown;
@@ -23,6 +24,7 @@ const SMALL: Cluster = Cluster {
     pairs: 1,
     metas: 1,
     losses: 0,
+    installs: false,
 };
 
 fn search(bounds: Cluster) -> impl Checker<Cluster> {
@@ -75,6 +77,16 @@ fn all_that_can_happen_keeps_every_promise() {
     }
 }
 
+#[test]
+fn installing_checkpoints_keeps_every_promise() {
+    holds(Cluster {
+        pairs: 1,
+        losses: 1,
+        installs: true,
+        ..LEAST
+    });
+}
+
 /// Asserts that disabling one rule violates an invariant.
 fn breaks(without: Rule, bounds: Cluster) {
     let rules = Rules {
@@ -83,7 +95,8 @@ fn breaks(without: Rule, bounds: Cluster) {
     let bounds = Cluster { rules, ..bounds };
     let found = search(bounds).discovery("all promises are kept");
     let path = found.unwrap_or_else(|| panic!("{without:?} is not needed within {bounds:?}"));
-    println!("{:?}", path.last_state().fault.unwrap());
+    let fault = path.last_state().fault.unwrap();
+    println!("{fault:?} after {:?}", path.into_actions());
 }
 
 macro_rules! needed {
@@ -103,6 +116,7 @@ const LEAST: Cluster = Cluster {
     pairs: 0,
     metas: 0,
     losses: 0,
+    installs: false,
 };
 
 needed! {
@@ -115,6 +129,11 @@ needed! {
     without_rule_9_two_nodes_lead: OneLeaderATerm {},
     without_rule_10_a_restart_shows_what_is_void: CheckpointKeepsEpoch { writes: 3 },
     without_rule_12_a_majority_forgets: LostMemory { losses: 1 },
+    an_install_must_keep_later_entries: InstallKeepsLog { installs: true, writes: 1 },
+    an_install_must_drop_a_conflicting_log: InstallDropsConflicts { installs: true },
+    an_install_must_keep_the_vote: InstallKeepsVote { installs: true, writes: 1 },
+    an_install_must_not_end_recovery: CatchUpAfterInstall { installs: true, losses: 1, writes: 1 },
+    recovery_to_the_settled_revision_loses_commits: CatchUpInEveryLog { losses: 1 },
     without_complete_logs_commits_are_lost: CompleteLogs {},
     without_an_entry_of_its_own_a_majority_deceives: OwnTerm { terms: 4, writes: 1 },
 }

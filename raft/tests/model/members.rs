@@ -4,6 +4,10 @@
 //! Fences and barriers stand in for writes. A node's knowledge of the voters is modelled at its
 //! worst: a candidate may use any set that was ever activated and is not older than its log's,
 //! while a voter remembers only what its log says.
+//!
+//! Any node may lose its disk at any point of a change (rule 12). A learner that does so also
+//! stands for a new member. The leader may promote it at any time, since its view of a learner's
+//! progress can date from before the loss.
 
 use stateright::{Checker, Model, Property};
 
@@ -22,7 +26,7 @@ fn is_quorum(nodes: Nodes, voters: Nodes) -> bool {
     2 * (nodes & voters).count_ones() > voters.count_ones()
 }
 
-/// A part of the rule that can be disabled.
+/// A part of rule 11 or 12 that can be disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Clause {
     OneVoterAtATime,
@@ -30,6 +34,11 @@ enum Clause {
     DenyStaleCandidates,
     BarrierInEveryLog,
     LearnersDoNotCount,
+    NoVoteWhileRecovering,
+    NoAckWhileRecovering,
+    RecoverFromConfirmedLeader,
+    /// Without it, recovery ends at log 1's fence: a barrier has no revision to wait for.
+    RecoverEveryLog,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -48,6 +57,8 @@ struct Node {
     term: u8,
     logs: [Log; 2],
     lead: Option<Lead>,
+    /// True from a disk loss until the node has caught up.
+    recovers: bool,
 }
 
 impl Node {
@@ -84,6 +95,8 @@ struct Lead {
     version: usize,
     /// For each log, the other nodes that have acknowledged its last entry.
     acked: [Nodes; 2],
+    /// For each log, the commit count; 0 until this leader's fence is committed.
+    committed: [u8; 2],
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -94,21 +107,33 @@ struct State {
     committed: [Log; 2],
     /// The terms that had a leader, one bit each.
     led: u8,
+    losses: u8,
     violation: Option<&'static str>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    Elect { by: Nodes, version: usize, term: u8 },
-    Replicate { to: usize, log: usize },
+    Elect {
+        by: Nodes,
+        version: usize,
+        term: u8,
+    },
+    Replicate {
+        to: usize,
+        log: usize,
+    },
     Decide(Nodes),
     Activate(Nodes),
+    LoseDisk,
+    /// The leader brings this node up to date after a disk loss.
+    Recover(usize),
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Bounds {
     terms: u8,
     changes: usize,
+    losses: u8,
     without: Option<Clause>,
 }
 
@@ -136,7 +161,9 @@ impl Bounds {
             for by in (1..=ALL).filter(|by| by & !voters == 0 && by & 1 << at != 0) {
                 let denies = |voter: usize| state.nodes[voter].version() > version;
                 let is_denied = self.keeps(Clause::DenyStaleCandidates) && each(by).any(denies);
-                if is_quorum(by, voters) && !is_denied {
+                let abstains = self.keeps(Clause::NoVoteWhileRecovering)
+                    && each(by).any(|voter| state.nodes[voter].recovers);
+                if is_quorum(by, voters) && !is_denied && !abstains {
                     let last = each(by).map(|voter| state.nodes[voter].term).max().unwrap();
                     (last + 1..=self.terms).for_each(|term| add(Step::Elect { by, version, term }));
                 }
@@ -150,7 +177,9 @@ impl Bounds {
         for log in [0, 1] {
             let lacking = each(!(lead.acked[log] | 1 << at));
             for to in lacking.filter(|to| state.nodes[*to].term <= node.term) {
-                add(Step::Replicate { to, log });
+                if !state.nodes[to].recovers || !self.keeps(Clause::NoAckWhileRecovering) {
+                    add(Step::Replicate { to, log });
+                }
             }
         }
         let is_committed = |log| self.has_committed(state, at, log);
@@ -169,6 +198,48 @@ impl Bounds {
                 }
             }
         }
+    }
+
+    fn disk_steps(&self, state: &State, at: usize, add: &mut impl FnMut(Step)) {
+        let Some(lost) = state.nodes.iter().position(|node| node.recovers) else {
+            if state.losses < self.losses {
+                add(Step::LoseDisk);
+            }
+            return;
+        };
+        let leader = &state.nodes[at];
+        let Some(lead) = leader.lead else { return };
+        let heard = each(!(1 << lost)).filter(|node| state.nodes[*node].term <= leader.term);
+        let is_confirmed = is_quorum(
+            heard.map(|node| 1 << node).sum(),
+            state.voters[lead.version],
+        );
+        if !lead.committed.contains(&0)
+            && (is_confirmed || !self.keeps(Clause::RecoverFromConfirmedLeader))
+        {
+            add(Step::Recover(lost));
+        }
+    }
+
+    /// Gives `lost` the least that ends its recovery. One step is enough, because no other node
+    /// relies on it until then.
+    fn recover(&self, state: &mut State, at: usize, lost: usize) -> Option<()> {
+        let leader = &mut state.nodes[at];
+        let (term, mut logs, lead) = (leader.term, leader.logs.clone(), leader.lead.as_mut()?);
+        for log in [0, 1] {
+            lead.acked[log] &= !(1 << lost);
+            logs[log].truncate(lead.committed[log].into());
+        }
+        if !self.keeps(Clause::RecoverEveryLog) {
+            let fence = logs[1].iter().position(|entry| entry.0 == term)?;
+            logs[1].truncate(fence + 1);
+        }
+        state.nodes[lost] = Node {
+            term,
+            logs,
+            ..Node::default()
+        };
+        Some(())
     }
 }
 
@@ -190,6 +261,7 @@ impl State {
         self.nodes[at].lead = Some(Lead {
             version,
             acked: [0; 2],
+            committed: [0; 2],
         });
     }
 
@@ -198,10 +270,7 @@ impl State {
         node.append(0, Payload::Activate);
         node.append(1, Payload::Barrier);
         let version = node.version();
-        node.lead = Some(Lead {
-            version,
-            acked: [0; 2],
-        });
+        node.lead = node.lead.map(|lead| Lead { version, ..lead });
         match self.voters.get(version) {
             None => self.voters.push(voters),
             Some(known) if *known == voters => {}
@@ -227,6 +296,7 @@ impl Model for Bounds {
             let mut add = |step| steps.push((at, step));
             self.elections(state, at, &mut add);
             self.leader_steps(state, at, &mut add);
+            self.disk_steps(state, at, &mut add);
         }
     }
 
@@ -242,6 +312,14 @@ impl Model for Bounds {
             }
             Step::Decide(voters) => state.nodes[at].append(0, Payload::Decide(voters)),
             Step::Activate(voters) => state.activate(at, voters),
+            Step::LoseDisk => {
+                state.nodes[at] = Node {
+                    recovers: true,
+                    ..Node::default()
+                };
+                state.losses += 1;
+            }
+            Step::Recover(lost) => self.recover(&mut state, at, lost)?,
         }
         for log in [0, 1] {
             if self.has_committed(&state, at, log) {
@@ -251,6 +329,7 @@ impl Model for Bounds {
                 } else if !committed.starts_with(own) {
                     state.violation = Some("a committed entry was replaced");
                 }
+                state.nodes[at].lead.as_mut()?.committed[log] = own.len() as u8;
             }
         }
         Some(state)
@@ -264,10 +343,11 @@ impl Model for Bounds {
 }
 
 /// Returns a counterexample, if there is one within the bounds.
-fn search(terms: u8, changes: usize, without: Option<Clause>) -> Option<String> {
+fn search(terms: u8, changes: usize, losses: u8, without: Option<Clause>) -> Option<String> {
     let bounds = Bounds {
         terms,
         changes,
+        losses,
         without,
     };
     let checker = bounds.checker().spawn_bfs().join();
@@ -284,7 +364,7 @@ fn search(terms: u8, changes: usize, without: Option<Clause>) -> Option<String> 
 
 #[test]
 fn membership_changes_keep_one_leader_and_every_committed_entry() {
-    assert_eq!(search(2, 2, None), None);
+    assert_eq!(search(2, 2, 0, None), None);
 }
 
 #[test]
@@ -296,6 +376,24 @@ fn every_clause_of_rule_11_is_needed() {
         Clause::BarrierInEveryLog,
         Clause::LearnersDoNotCount,
     ] {
-        assert!(search(2, 2, Some(clause)).is_some(), "{clause:?}");
+        assert!(search(2, 2, 0, Some(clause)).is_some(), "{clause:?}");
+    }
+}
+
+#[test]
+fn disk_loss_during_a_change_keeps_one_leader_and_every_committed_entry() {
+    let is_full = std::env::var("STOA_MODEL").is_ok_and(|size| size == "full");
+    assert_eq!(search(2, if is_full { 2 } else { 1 }, 1, None), None);
+}
+
+#[test]
+fn every_safeguard_against_disk_loss_is_needed() {
+    for clause in [
+        Clause::NoVoteWhileRecovering,
+        Clause::NoAckWhileRecovering,
+        Clause::RecoverFromConfirmedLeader,
+        Clause::RecoverEveryLog,
+    ] {
+        assert!(search(2, 1, 1, Some(clause)).is_some(), "{clause:?}");
     }
 }

@@ -20,8 +20,18 @@ pub enum Rule {
     OneLeaderATerm,
     /// 10: a checkpoint records its epoch.
     CheckpointKeepsEpoch,
+    /// 10: a member that installs a checkpoint keeps its entries that follow it.
+    InstallKeepsLog,
+    /// 10: it drops them if its log conflicts with the checkpoint.
+    InstallDropsConflicts,
+    /// 10: it keeps its term and vote.
+    InstallKeepsVote,
     /// 12: a member that lost its data counts toward a quorum only after catching up.
     LostMemory,
+    /// 12: installing a checkpoint does not end the catch-up.
+    CatchUpAfterInstall,
+    /// 12: the catch-up includes entries that are committed but not yet settled.
+    CatchUpInEveryLog,
     /// The winner of an election completes its logs from its voters.
     CompleteLogs,
     /// A leader commits only when a quorum holds an entry of its own term.

@@ -124,26 +124,32 @@ fn settle(rules: Rules, parts: &mut Vec<Part>, values: &mut Vec<Value>) {
     }
 }
 
-/// Whether all prefixes of these committed logs yield the same history, including after a restart
-/// from a checkpoint.
-pub fn is_one_order(rules: Rules, logs: &[Log; 2]) -> bool {
-    let full = show(rules, [&logs[0], &logs[1]]);
+/// The checkpoint that a node would write after each pair of prefixes of these committed logs.
+pub fn checkpoints(rules: Rules, logs: &[Log; 2]) -> impl Iterator<Item = Shown> {
     let ends = (0..=logs[0].len()).flat_map(|a| (0..=logs[1].len()).map(move |b| [a, b]));
-    let is_same = |ends: [usize; 2]| {
-        let shown = show(rules, [&logs[0][..ends[0]], &logs[1][..ends[1]]]);
+    ends.map(move |ends| {
+        let mut shown = show(rules, [&logs[0][..ends[0]], &logs[1][..ends[1]]]);
         let is_above = |entry: &Entry| {
             matches!(entry.what, What::Part { revision, .. }
                 if usize::from(revision) > shown.values.len())
         };
         // A checkpoint replaces the applied entries before the first one above its revision.
-        let mut checkpoint = shown.clone();
-        for (log, applied) in logs.iter().zip(&mut checkpoint.applied) {
+        for (log, applied) in logs.iter().zip(&mut shown.applied) {
             let first = log[..*applied].iter().position(is_above);
             *applied = first.unwrap_or(*applied);
         }
-        !shown.is_baseless
-            && full.values.starts_with(&shown.values)
+        shown
+    })
+}
+
+/// Whether all prefixes of these committed logs yield the same history, including after a restart
+/// from a checkpoint.
+pub fn is_one_order(rules: Rules, logs: &[Log; 2]) -> bool {
+    let full = show(rules, [&logs[0], &logs[1]]);
+    let is_same = |checkpoint: Shown| {
+        !checkpoint.is_baseless
+            && full.values.starts_with(&checkpoint.values)
             && show_from(rules, checkpoint, [&logs[0], &logs[1]]).values == full.values
     };
-    !full.is_baseless && ends.into_iter().all(is_same)
+    !full.is_baseless && checkpoints(rules, logs).all(is_same)
 }
