@@ -274,6 +274,8 @@ impl Election {
         };
         self.term = term;
         match pending.then {
+            // Its own vote would not count.
+            Then::Campaign { .. } if !self.members.has_voter(self.me) => self.wait_for_leader(now),
             Then::Campaign { takes_over } => {
                 let ends = BTreeMap::from([(self.me, ends)]);
                 self.role = Role::Candidate { ends };

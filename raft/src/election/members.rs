@@ -6,8 +6,16 @@ use crate::members::Members;
 use crate::message::Action;
 
 impl Election {
-    /// Applies a new membership. A leader that is no longer a voter steps down.
+    /// Applies a new membership. A leader that is no longer a voter steps down. So does a
+    /// candidate whose voters change, because its votes so far were cast among the old ones.
     pub fn set_members(&mut self, now: u64, members: Members, out: &mut Vec<Action>) {
+        let is_candidate = matches!(
+            self.role,
+            Role::PreCandidate { .. } | Role::Candidate { .. }
+        );
+        if is_candidate && members.voters != self.members.voters {
+            self.step_down(now, out);
+        }
         self.members = members;
         let Role::Leader(leader) = &mut self.role else {
             return;
