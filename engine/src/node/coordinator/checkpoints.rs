@@ -108,6 +108,8 @@ impl<E: Env> Core<E> {
         let epoch = self.context.order.epoch();
         let settled = self.context.order.settled();
         self.context.order.begin_level();
+        // A downgrade that commits from now on does not change what this checkpoint needs.
+        let begun_at = self.context.members().level();
         let write = WriteCheckpoint {
             generation,
             settled,
@@ -119,7 +121,7 @@ impl<E: Env> Core<E> {
             let last = lanes.entry(part.end.lane).or_default();
             *last = part.end.max(*last);
         }
-        let needed = parts.iter().map(|part| part.level).max().unwrap_or(0);
+        let needed = parts.iter().map(|part| part.level).fold(begun_at, u16::max);
         self.context.take_metas();
         let meta = self.node_state()?.borrow().encode();
         let manifest = Manifest {

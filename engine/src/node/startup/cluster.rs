@@ -81,7 +81,11 @@ impl Cluster {
                 Payload::Blank => 0,
             })
         });
-        self.level = levels.max().unwrap_or(0).max(self.members.level());
+        // A downgrade in the log does not make an earlier checkpoint readable.
+        let of_checkpoint = manifest.map(|_| self.committed.level());
+        self.level = levels
+            .chain(of_checkpoint)
+            .fold(self.members.level(), u16::max);
         let (needed, has) = (self.level, options.level());
         match needed > has {
             true => Err(BootError::Outdated(Error::outdated(needed, has))),
