@@ -1,7 +1,11 @@
 //! The sender's view of replication to one receiver.
 
 /// Sending to a receiver pauses when this many entries are unacknowledged.
-pub const IN_FLIGHT: u64 = 256;
+const IN_FLIGHT_MAX: u64 = 256;
+
+/// The limit after a rejection. It doubles with each round trip, so a receiver that keeps dropping
+/// entries is not sent the same hundreds again and again.
+pub const IN_FLIGHT_MIN: u64 = 4;
 
 /// Replication progress of one receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -10,6 +14,8 @@ pub struct Progress {
     pub next: u64,
     /// Number of entries acknowledged as durable.
     pub has: u64,
+    /// The current limit on unacknowledged entries.
+    pub in_flight: u64,
     /// Whether `has` counts toward a quorum. False for a node that lost its disk, until it has
     /// recovered everything it may have acknowledged.
     pub counts: bool,
@@ -32,6 +38,7 @@ impl Progress {
         Self {
             next,
             has: 0,
+            in_flight: IN_FLIGHT_MAX,
             counts: false,
             parts: u64::MAX,
             told: 0,
@@ -39,6 +46,18 @@ impl Progress {
             probes: true,
             waits: false,
             heard: true,
+        }
+    }
+
+    /// Records that the first `len` entries are durable on the receiver.
+    pub fn acknowledge(&mut self, len: u64) {
+        self.in_flight = IN_FLIGHT_MAX.min(self.in_flight + len.saturating_sub(self.has));
+        self.has = self.has.max(len);
+        self.heard = true;
+        // A response to an older append does not prove that the logs match at `next`.
+        if len >= self.next {
+            self.next = len;
+            (self.probes, self.waits) = (false, false);
         }
     }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::members::Members;
-use crate::progress::{IN_FLIGHT, Progress};
+use crate::progress::{IN_FLIGHT_MIN, Progress};
 use crate::terms::{Position, Terms};
 use crate::{NodeId, quorum};
 
@@ -129,6 +129,11 @@ impl Replica {
     /// Number of committed entries.
     pub fn committed(&self) -> u64 {
         self.committed
+    }
+
+    /// Number of committed entries that are durable on this node.
+    pub fn durably_committed(&self) -> u64 {
+        self.committed.min(self.durable)
     }
 
     /// The current term.
@@ -301,7 +306,7 @@ impl Replica {
         if to.waits || (!to.probes && to.next == len && to.told == committed) {
             return Ok(None);
         }
-        if !to.probes && to.next.saturating_sub(to.has) >= IN_FLIGHT {
+        if !to.probes && to.next.saturating_sub(to.has) >= to.in_flight {
             return Ok(None);
         }
         // Probe the committed start of this log first. A receiver that asked for earlier entries
@@ -426,15 +431,9 @@ impl Replica {
             && had.len <= self.log.end().len
             && let Some(from) = self.receivers.get_mut(&receiver)
         {
-            from.has = from.has.max(had.len);
+            from.acknowledge(had.len);
             from.knows = from.knows.max(had.committed);
             from.counts |= had.counts;
-            from.heard = true;
-            // A response to an older append does not prove that the logs match at `next`.
-            if had.len >= from.next {
-                from.next = had.len;
-                (from.probes, from.waits) = (false, false);
-            }
         }
         self.count()
     }
@@ -455,6 +454,7 @@ impl Replica {
         }
         if after != 0 {
             from.parts = after;
+            from.in_flight = IN_FLIGHT_MIN;
         }
         from.next = retry.clamp(from.has, len);
         (from.probes, from.waits, from.heard) = (true, false, true);

@@ -224,8 +224,15 @@ impl<E: Env> Group<E> {
     }
 
     /// Resets the progress of a member that lost its disk, and with it acknowledged entries.
-    pub fn forget(&self, member: u64) {
+    /// Returns the number of committed entries, which it must have again before it counts.
+    pub fn forget(&self, member: u64) -> u64 {
         self.state.replica.borrow_mut().forget(member);
         self.replicate();
+        self.state.replica.borrow().committed()
+    }
+
+    /// Number of committed entries that are durable on this node.
+    pub fn durably_committed(&self) -> u64 {
+        self.state.replica.borrow().durably_committed()
     }
 }

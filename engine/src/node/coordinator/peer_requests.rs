@@ -14,7 +14,7 @@ use crate::env::Env;
 use crate::error::Error;
 use crate::node::coordinator::state::Joining;
 use crate::node::core::Core;
-use crate::node::message::{ForgetMember, PeerMessage};
+use crate::node::message::{ForgetMember, PeerMessage, ReadDurable};
 
 /// Retry timeout of a request for the leader's revision.
 const RETRY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -52,16 +52,22 @@ impl<E: Env> Core<E> {
         // `ForgetMember` only affects the current leadership, so the reply must come from the same
         // epoch.
         let epoch = order.epoch();
-        if !order.is_open() || recovers && self.ask_all(|| ForgetMember(to)).await.is_err() {
+        if !order.is_open() {
             return;
         }
-        if let Some((revision, index)) = self.confirmed_revision().await
+        let committed = match recovers {
+            true => self.ask_all(|| ForgetMember(to)).await,
+            false => Ok(Vec::new()),
+        };
+        if let Ok(committed) = committed
+            && let Some((revision, index)) = self.confirmed_revision().await
             && order.epoch() == epoch
         {
             let answer = PeerMessage::Revision {
                 token,
                 revision,
                 index,
+                committed,
             };
             self.context.peers.send(to, answer);
         }
@@ -157,7 +163,10 @@ impl<E: Env> Core<E> {
         let another = pin!(leadership.changed.until(is_another));
         let Either::Left((
             Some(PeerMessage::Revision {
-                revision, index, ..
+                revision,
+                index,
+                committed,
+                ..
             }),
             _,
         )) = select(answer, another).await
@@ -171,6 +180,25 @@ impl<E: Env> Core<E> {
         // Metas take effect once the revisions before them are settled locally.
         self.context.wait_settled(revision).await;
         self.context.take_metas();
+        if recovers {
+            self.wait_durable(&committed).await?;
+        }
         Some(revision)
+    }
+
+    /// Waits until each log has its `committed` entries on this node's disk. The settled revision
+    /// is not enough for a recovering member: it may have helped commit entries beyond it.
+    async fn wait_durable(&self, committed: &[u64]) -> Option<()> {
+        loop {
+            let durable = self.ask_all(|| ReadDurable).await.ok()?;
+            if durable
+                .iter()
+                .zip(committed)
+                .all(|(has, needs)| has >= needs)
+            {
+                return Some(());
+            }
+            E::sleep(APPLY_POLL_INTERVAL).await;
+        }
     }
 }

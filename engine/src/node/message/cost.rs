@@ -37,6 +37,7 @@ impl ShardRequest {
             | Self::LeadLog(_)
             | Self::Progress(_)
             | Self::ForgetMember(_)
+            | Self::ReadDurable(_)
             | Self::SetGroupMembers(_)
             | Self::WriteBarrier(_)
             | Self::Pause(_)

@@ -9,10 +9,10 @@
 //! | 18 | has | term u64, length u64, committed u64, counts u8 |
 //! | 19 | apart | term u64, after u64, retry u64 |
 //! | 32 | read revision | token u64, recovers u8 |
-//! | 33 | revision | token u64, revision i64, index u64 |
+//! | 33 | revision | token u64, revision i64, index u64; if recovering, a u64 commit count per log |
 //! | 34 | member | the sender only, in the log's membership encoding (`group/codec.rs`) |
 //! | 35 | ask begun | |
-//! | 36 | begun | flags u8: 1 if the cluster has started, 2 if the receiver is known |
+//! | 36 | begun | flags u8: 1 cluster has started, 2 receiver has served, 4 is a newcomer |
 //! | 37 | needs checkpoint | |
 //! | 38 | read checkpoint | token, generation, offset: u64; file: kind u8, shard u16, number u32 |
 //! | 39 | checkpoint part | token, generation, run: u64; contents |
@@ -115,11 +115,10 @@ pub fn encode(message: &PeerMessage) -> Vec<Bytes> {
             token,
             revision,
             index,
+            committed,
         } => {
-            out.open.put_u8(REVISION);
-            out.open.put_u64_le(*token);
-            out.open.put_i64_le(*revision);
-            out.open.put_u64_le(*index);
+            out.put_head(REVISION, &[*token, *revision as u64, *index]);
+            committed.iter().for_each(|len| out.open.put_u64_le(*len));
         }
         PeerMessage::AskMembers => out.open.put_u8(ASK_MEMBERS),
         PeerMessage::AskBegun => out.open.put_u8(ASK_BEGUN),
@@ -252,6 +251,7 @@ pub fn decode(mut from: Bytes) -> Option<PeerMessage> {
             token: word(from)?,
             revision: word(from)? as i64,
             index: word(from)?,
+            committed: std::iter::from_fn(|| word(from)).collect(),
         },
         ASK_MEMBERS => PeerMessage::AskMembers,
         ASK_BEGUN => PeerMessage::AskBegun,

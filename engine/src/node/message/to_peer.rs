@@ -46,6 +46,8 @@ pub enum PeerMessage {
         revision: i64,
         /// The last applied entry of group 0.
         index: u64,
+        /// For a recovering member, the number of committed entries in each log. Otherwise empty.
+        committed: Vec<u64>,
     },
     /// Asks whether the cluster has started.
     AskBegun,

@@ -128,9 +128,14 @@ pub struct SetGroupMembers(pub Arc<raft::Members>);
 #[derive(Clone, Debug)]
 pub struct WriteBarrier;
 
-/// Discards the acknowledgments of a member that has lost its data.
+/// Discards the acknowledgments of a member that has lost its data. Returns the number of
+/// committed entries.
 #[derive(Clone, Debug)]
 pub struct ForgetMember(pub u64);
+
+/// Gets the number of committed entries that are durable on this node.
+#[derive(Clone, Debug)]
+pub struct ReadDurable;
 
 /// Gets each member's entry count in the shard's log. A follower reports only its own applied
 /// count.

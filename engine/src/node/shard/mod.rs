@@ -230,10 +230,8 @@ impl<E: Env> Shard<E> {
             ShardRequest::FollowLeader(_)
             | ShardRequest::LeadLog(_)
             | ShardRequest::SetGroupMembers(_)
-            | ShardRequest::ForgetMember(_) => {
-                self.in_group(request);
-                Outcome::now(())
-            }
+            | ShardRequest::ForgetMember(_)
+            | ShardRequest::ReadDurable(_) => self.in_group(request),
             ShardRequest::Progress(ReadProgress) => Outcome::now(self.progress()),
             ShardRequest::HashKeeps(HashKeeps { at, compacting }) => {
                 Outcome::now(keeps_any(&self.store.borrow().index, *at, *compacting))

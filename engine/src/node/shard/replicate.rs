@@ -21,6 +21,7 @@ use crate::node::message::{
     FollowLeader, ForgetMember, Message, PeerMessage, SetGroupMembers, ShardRequest, Staged,
 };
 use crate::node::shard::Shard;
+use crate::node::shard::outcome::Outcome;
 
 /// After a batch of at least this many operations, the next waits `batch_delay` for more.
 const GROUP_COMMIT_MIN_OPS: usize = 4;
@@ -343,8 +344,10 @@ impl<E: Env> Shard<E> {
     }
 
     /// Forwards core 0's leadership and membership commands to the group.
-    pub(crate) fn in_group(&self, request: &ShardRequest) {
-        let Some(group) = self.group() else { return };
+    pub(crate) fn in_group(&self, request: &ShardRequest) -> Outcome {
+        let Some(group) = self.group() else {
+            return Outcome::now(());
+        };
         match request {
             ShardRequest::FollowLeader(FollowLeader { term, leader }) => {
                 group.follow(*term, *leader);
@@ -355,9 +358,13 @@ impl<E: Env> Shard<E> {
             ShardRequest::SetGroupMembers(SetGroupMembers(members)) => {
                 group.set_members((**members).clone())
             }
-            ShardRequest::ForgetMember(ForgetMember(member)) => group.forget(*member),
+            ShardRequest::ForgetMember(ForgetMember(member)) => {
+                return Outcome::now(group.forget(*member));
+            }
+            ShardRequest::ReadDurable(_) => return Outcome::now(group.durably_committed()),
             _ => {}
         }
+        Outcome::now(())
     }
 
     /// Resumes applying entries once enough has been sealed. If sealing made no progress, applies

@@ -81,6 +81,7 @@ fn samples() -> Vec<PeerMessage> {
             token: 8,
             revision: 77,
             index: 5,
+            committed: vec![6, 3],
         },
         PeerMessage::AskBegun,
         PeerMessage::Begun(JoinReply {
