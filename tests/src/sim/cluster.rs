@@ -23,7 +23,7 @@ use crate::sim::executor::Executor;
 use crate::sim::invariants::healing::Deadline;
 use crate::sim::invariants::log_matching::Logs;
 use crate::sim::invariants::one_leader::Leaders;
-use crate::sim::network::{Member, Network, OUTSIDE};
+use crate::sim::network::{CORES, Member, Network, OUTSIDE};
 use crate::sim::node::{RESERVE_BYTES, Shape};
 use crate::sim::stream::Stream;
 use crate::sim::tasks::{self, JoinHandle, spawn_in};
@@ -34,6 +34,8 @@ mod load;
 mod members;
 mod plan;
 mod releases;
+#[cfg(test)]
+mod scenarios;
 mod summary;
 mod through;
 
@@ -116,6 +118,7 @@ impl Cluster {
             level: Cell::new(level::FIRST),
             is_outdated: Cell::new(false),
             id,
+            inboxes: Default::default(),
             disk: RefCell::new(MemoryDisk::new(disks.bits())),
             clock: SimClock::default(),
             is_rotten: Cell::new(false),
@@ -129,7 +132,7 @@ impl Cluster {
         };
         let shape = Shape {
             shards: Some([1, 2, 3][fate.below(3) as usize]),
-            cores: 2,
+            cores: CORES as u16,
             lanes: u16::MAX,
             segment_bytes: 32 << 12,
             queue_bytes: engine::limits::WAL_QUEUE_BYTES,
@@ -147,6 +150,7 @@ impl Cluster {
                 members: (11..11 + plan.nodes + SPARES).map(member).collect(),
                 random: RefCell::new(Stream::Network.of(plan.seed)),
                 cut: RefCell::default(),
+                drops: RefCell::default(),
                 is_traced: std::env::var_os("STOA_SIM_MESSAGES").is_some(),
                 loss: Cell::new([20, 200, 2000][fate.below(3) as usize]),
                 last: RefCell::default(),
@@ -183,9 +187,7 @@ impl Cluster {
         for _ in 0..plan.faults {
             self.pass_up_to(2500)?;
             self.end_change();
-            if plan.is_paced {
-                self.lead_up_to_fault(plan)?;
-            }
+            self.lead_up_to_fault(plan)?;
             if plan.hosts_fail && self.fate.borrow_mut().one_in(2) {
                 self.fail_host();
             } else {
@@ -204,13 +206,17 @@ impl Cluster {
                 self.jump_clock();
             }
         }
+        self.heal_and_audit(clients, plan.seed)
+    }
+
+    fn heal_and_audit(&self, clients: Vec<JoinHandle<()>>, seed: u64) -> Result<(), String> {
         self.heal();
         self.start_all();
         self.settle_members()?;
         for client in clients {
             self.drive("a client", client)?;
         }
-        self.audit(plan.seed)
+        self.audit(seed)
     }
 
     /// Puts requests, a watcher and perhaps a membership change in flight.
@@ -242,6 +248,7 @@ impl Cluster {
 
     fn heal(&self) {
         self.net.cut.borrow_mut().clear();
+        self.net.drops.take();
         self.net.loss.set(10_000);
         self.repair_hosts();
         self.is_healed.set(true);

@@ -2,8 +2,10 @@
 //! partitions.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::future::poll_fn;
 use std::rc::Rc;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use engine::env::{MemoryDisk, Peers};
@@ -15,13 +17,27 @@ use testkit::random::Random;
 use crate::sim::clock::SimClock;
 use crate::sim::executor;
 use crate::sim::node::SimCore;
-use crate::sim::tasks::{self, spawn_in};
 
 /// The life of tasks outside any node: clients and the network.
 pub const OUTSIDE: u64 = 0;
 
+/// Cores of each member.
+pub const CORES: usize = 2;
+
+/// Messages on their way to one core. They may outlive the process that they were meant for.
+#[derive(Default)]
+pub struct Inbox {
+    /// Arrival time in nanoseconds, sender and message, ordered by arrival.
+    messages: VecDeque<(u64, u64, PeerMessage)>,
+    receiver: Option<Waker>,
+}
+
+/// Selects messages by their receiver and contents.
+pub type Filter = Box<dyn Fn(u64, &PeerMessage) -> bool>;
+
 pub struct Member {
     pub id: u64,
+    pub inboxes: [RefCell<Inbox>; CORES],
     pub disk: RefCell<MemoryDisk>,
     pub clock: SimClock,
     /// The member lost its disk and has not caught up since.
@@ -70,6 +86,8 @@ pub struct Network {
     pub random: RefCell<Random>,
     /// Partitioned links, as (from, to).
     pub cut: RefCell<BTreeSet<(u64, u64)>>,
+    /// Further messages to drop, in a scripted run.
+    pub drops: RefCell<Option<Filter>>,
     /// Print every message; set by `STOA_SIM_MESSAGES`.
     pub is_traced: bool,
     /// One in this many messages is dropped.
@@ -90,24 +108,34 @@ impl Peers<PeerMessage> for SimPeers {
     fn send(&self, to: u64, message: PeerMessage) {
         let (copies, is_lost) = {
             let mut random = self.net.random.borrow_mut();
-            let copies = 1 + u64::from(random.one_in(40));
+            let copies = 1 + usize::from(random.one_in(40));
             (copies, random.one_in(self.net.loss.get()))
         };
-        if is_lost || self.net.cut.borrow().contains(&(self.from, to)) {
+        let is_dropped = self
+            .net
+            .drops
+            .borrow()
+            .as_ref()
+            .is_some_and(|drops| drops(to, &message));
+        if is_lost || is_dropped || self.net.cut.borrow().contains(&(self.from, to)) {
             return;
         }
         if self.net.is_traced {
             let ms = executor::current().now_ns() / 1_000_000;
             eprintln!("{ms} ms: {} to {to}: {message:?}", self.from);
         }
-        for _ in 0..copies {
-            let delay = self.net.delay(self.from, to);
-            let (net, from, core, message) =
-                (self.net.clone(), self.from, self.core, message.clone());
-            drop(spawn_in(OUTSIDE, async move {
-                tasks::sleep(delay).await;
-                net.deliver(from, core, to, &message);
-            }));
+        let Some(member) = self.net.members.iter().find(|member| member.id == to) else {
+            return;
+        };
+        let mut inbox = member.inboxes[usize::from(self.core.0)].borrow_mut();
+        let executor = executor::current();
+        for message in std::iter::repeat_n(message, copies) {
+            let at = executor.now_ns() + self.net.delay(self.from, to).as_nanos() as u64;
+            let place = inbox.messages.partition_point(|other| other.0 <= at);
+            inbox.messages.insert(place, (at, self.from, message));
+            if let Some(receiver) = &inbox.receiver {
+                executor.add_timer(at, receiver.clone());
+            }
         }
     }
 }
@@ -129,13 +157,41 @@ impl Network {
         Duration::from_nanos(at - now)
     }
 
-    fn deliver(&self, from: u64, core: CoreId, to: u64, message: &PeerMessage) {
-        let Some(member) = self.members.iter().find(|member| member.id == to) else {
-            return;
-        };
-        let Some(cores) = member.cores.borrow().clone() else {
-            return;
-        };
+    /// Delivers the messages for `cores[at]` of a member that has just started, one per step,
+    /// forever. Those that arrived while it was down are lost.
+    pub async fn receive(self: Rc<Self>, cores: Rc<Vec<SimCore>>, at: usize) {
+        let id = cores[at].about().member;
+        let member = self.members.iter().find(|member| member.id == id);
+        let inbox = &member.expect("it is a member").inboxes[at];
+        let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+        let has_arrived = |time: u64| time <= executor::current().now_ns();
+        inbox.borrow_mut().messages.retain(|it| !has_arrived(it.0));
+        for (time, ..) in &inbox.borrow().messages {
+            executor::current().add_timer(*time, waker.clone());
+        }
+        inbox.borrow_mut().receiver = Some(waker);
+        poll_fn(|cx| {
+            let next = inbox
+                .borrow_mut()
+                .messages
+                .pop_front_if(|it| has_arrived(it.0));
+            if let Some((_, from, message)) = next {
+                self.deliver(from, &cores, at, &message);
+            }
+            if inbox
+                .borrow()
+                .messages
+                .front()
+                .is_some_and(|it| has_arrived(it.0))
+            {
+                cx.waker().wake_by_ref();
+            }
+            Poll::Pending
+        })
+        .await
+    }
+
+    fn deliver(&self, from: u64, cores: &[SimCore], at: usize, message: &PeerMessage) {
         let known = cores[0].context().members();
         if known.removed.contains(&from) {
             return self.reject_removed(from);
@@ -145,9 +201,7 @@ impl Network {
         }
         let bytes = peer_wire::encode(message).concat().into();
         let message = peer_wire::decode(bytes).expect("what was encoded is read back");
-        drop(spawn_in(member.life.get(), async move {
-            cores[usize::from(core.0) % cores.len()].receive_peer(from, message);
-        }));
+        cores[at].receive_peer(from, message);
     }
 
     /// Stops a removed member, which learns of its removal when it connects.

@@ -65,6 +65,9 @@ impl Cluster {
                 }
             };
             *member.cores.borrow_mut() = Some(cores.clone());
+            for at in 0..cores.len() {
+                drop(spawn_in(life, net.clone().receive(cores.clone(), at)));
+            }
             match cores[0].catch_up_with_cluster().await {
                 Ok(()) => {
                     member.serves.set(true);
@@ -127,15 +130,11 @@ impl Cluster {
     }
 
     pub(super) fn fault(&self, plan: &ClusterPlan) {
-        // A paced run changes the membership before each fault, not in its place.
-        let reconfigures = plan.reconfigures && !plan.is_paced;
         let mut fate = self.fate.borrow_mut();
         let members: Vec<&Member> = self.members().collect();
         let one = &members[fate.below(members.len() as u64) as usize];
         let other = &members[fate.below(members.len() as u64) as usize];
-        let is_changing = self.changing.borrow().is_some();
         match fate.below(14) {
-            10.. if reconfigures && !is_changing => self.change_members(one.id, fate.one_in(2)),
             kind @ 10..13 if (kind == 10 || plan.reconfigures) && self.can_lose(one) => {
                 if one.life.get() != 0 {
                     self.crash(one, true);

@@ -26,8 +26,8 @@ pub(super) struct Bursts {
 
 /// When a client sends its requests.
 enum Pace {
-    /// With the workload's pauses, times this factor.
-    Steady(u64),
+    /// Throughout the run.
+    Steady,
     /// An equal share in each burst.
     Bursts(Rc<Bursts>),
 }
@@ -43,8 +43,7 @@ impl Cluster {
             let random = Stream::Workload(1, client).of(plan.seed);
             let work = Workload::new(random, client, 0, Vec::new(), 300);
             let pace = match client {
-                _ if !plan.is_paced => Pace::Steady(1),
-                0 => Pace::Steady(STEADY_STRETCH),
+                0 => Pace::Steady,
                 _ => Pace::Bursts(self.bursts.clone()),
             };
             let asking = run_client(self.net.clone(), work, pace, self.book.clone(), *plan);
@@ -95,7 +94,7 @@ async fn run_client(
     for sent in 0..plan.requests {
         let mut pause_ns = work.pause_ns();
         match &pace {
-            Pace::Steady(stretch) => pause_ns *= stretch,
+            Pace::Steady => pause_ns *= STEADY_STRETCH,
             Pace::Bursts(bursts) => {
                 let burst = ((sent + 1) * plan.faults).div_ceil(plan.requests);
                 let has_begun = || (bursts.begun.get() >= burst).then_some(());

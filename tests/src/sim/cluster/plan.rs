@@ -9,9 +9,6 @@ pub struct ClusterPlan {
     pub clients: u64,
     /// Requests of each client.
     pub requests: u64,
-    /// Spread requests, watchers and membership changes over the run, so that each fault hits some
-    /// in flight.
-    pub is_paced: bool,
     /// Add, promote and remove members.
     pub reconfigures: bool,
     /// New members join as learners and are promoted later.
@@ -33,26 +30,17 @@ pub struct ClusterPlan {
 
 impl ClusterPlan {
     pub fn new(seed: u64) -> Self {
-        let unpaced = Self::unpaced(seed);
-        Self {
-            is_paced: true,
-            nodes: if seed % 23 < 4 { 1 } else { unpaced.nodes },
-            learners: seed % 7 >= 4,
-            ..unpaced
-        }
-    }
-
-    /// Clients send as fast as they can, and later faults hit an idle cluster.
-    pub fn unpaced(seed: u64) -> Self {
         Self {
             seed,
-            is_paced: false,
-            nodes: [3, 3, 3, 5][seed as usize % 4],
+            nodes: match seed % 23 {
+                0..4 => 1,
+                _ => [3, 3, 3, 5][seed as usize % 4],
+            },
             faults: 8,
             clients: 4,
             requests: 130,
             reconfigures: seed % 8 >= 4,
-            learners: seed % 7 == 5,
+            learners: seed % 7 >= 4,
             hosts_fail: seed % 5 == 2,
             releases: seed % 3 == 1,
             clocks_jump: matches!(seed % 11, 1 | 3 | 6 | 8),

@@ -1,0 +1,250 @@
+//! Scripted runs of situations that once went wrong. A seed does not keep a fault covered, because
+//! any change to the engine's messages or timers gives it another course.
+
+use engine::env::memory::OpKind;
+use engine::group::message::LogMessage;
+use engine::group::types::{Entry, Payload};
+use engine::node::message::PeerMessage;
+use engine::node::request::PutRequest;
+use engine::node::route::shard_of;
+
+use super::*;
+use crate::sim::client;
+use crate::sim::workload::Request;
+
+/// Runs `script` on `nodes` members with two shards, none started yet, under several schedules.
+/// Afterwards the cluster must heal and pass the audit.
+fn scenario(nodes: u64, script: impl Fn(&Cluster)) {
+    for seed in 0..4 {
+        let plan = ClusterPlan {
+            nodes,
+            clients: 0,
+            ..ClusterPlan::new(seed)
+        };
+        let mut cluster = Cluster::new(&plan);
+        cluster.shape.shards = Some(2);
+        cluster.kept_log_bytes = 1 << 10;
+        cluster.net.loss.set(u64::MAX);
+        let clients = cluster.start_load(&plan);
+        script(&cluster);
+        cluster.heal_and_audit(clients, seed).unwrap();
+    }
+}
+
+impl Cluster {
+    fn wait(&self, seconds: u64) {
+        self.pass(Duration::from_secs(seconds)).unwrap();
+    }
+
+    /// Waits for an election. Returns the members: the leader first, stopped ones last.
+    fn elected<const N: usize>(&self) -> [&Member; N] {
+        self.wait(10);
+        let (life, _) = self.net.choose(true).unwrap();
+        let mut members: Vec<&Member> = self.members().collect();
+        members.sort_by_key(|it| (it.life.get() != life, it.life.get() == 0));
+        std::array::from_fn(|at| members[at])
+    }
+
+    fn started<const N: usize>(&self) -> [&Member; N] {
+        self.start_all();
+        self.elected()
+    }
+
+    /// Sends a request to the leader. Returns its revision if that arrives within a second.
+    fn request(&self, request: Request) -> Option<i64> {
+        let ((life, cores), book) = (self.net.choose(true)?, self.book.clone());
+        let asked = spawn_in(
+            life,
+            async move { client::ask(&cores, 0, request, &book).await },
+        );
+        self.wait(1);
+        asked.take().flatten()
+    }
+
+    fn put(&self, shard: u16) -> Option<i64> {
+        let mut keys = (0..100).map(|number| format!("k{number:02}"));
+        let key = keys.find(|key| shard_of(key.as_bytes(), 2).0 == shard)?;
+        self.request(Request::Put(PutRequest {
+            key: key.into(),
+            value: vec![1; 4096].into(),
+            ..PutRequest::default()
+        }))
+    }
+
+    /// Adds a voter, and returns it along with the members to start it with.
+    fn add(&self) -> (&Member, Members) {
+        let spare = &self.net.members[self.members().count()];
+        self.change_members(spare.id, true);
+        self.wait(1);
+        (spare, self.changed().unwrap())
+    }
+
+    fn changed(&self) -> Result<Members, Error> {
+        self.drive("the change", self.changing.take().unwrap())
+            .unwrap()
+            .1
+    }
+
+    fn wipe(&self, member: &Member) {
+        self.crash(member, true);
+        self.replace_disk(member, 0);
+    }
+
+    fn drop_if(&self, drops: impl Fn(u64, &PeerMessage) -> bool + 'static) {
+        self.net.drops.replace(Some(Box::new(drops)));
+    }
+}
+
+#[test]
+fn a_wiped_member_regains_what_it_helped_commit_beyond_the_settled_revision() {
+    // The shard of a message that carries a put.
+    let put_in = |message: &PeerMessage| match message {
+        PeerMessage::Log(shard, LogMessage::Entries { entries, .. }) => {
+            let is_put = |it: &Entry| matches!(&it.payload, Payload::Batch(it) if it.len() > 4096);
+            entries.iter().any(is_put).then_some(shard.0)
+        }
+        _ => None,
+    };
+    scenario(3, |cluster| {
+        let [_, wiped, _] = cluster.started();
+        let id = wiped.id;
+        // The first put stays on the leader. The second commits, but cannot settle.
+        cluster.drop_if(move |to, it| put_in(it).is_some_and(|shard| shard == 0 || to != id));
+        assert_eq!((cluster.put(0), cluster.put(1)), (None, None));
+        cluster.drop_if(move |_, it| put_in(it).is_some());
+        cluster.wipe(wiped);
+        cluster.wait(10);
+        assert!(!wiped.serves.get(), "it votes without the second put");
+    });
+}
+
+#[test]
+fn a_removal_does_not_leave_the_quorum_to_a_member_that_has_not_caught_up() {
+    scenario(3, |cluster| {
+        let [_, wiped, other] = cluster.started();
+        // The leader has heard from both within its timeout.
+        cluster.wipe(wiped);
+        cluster.change_members(other.id, false);
+        assert_eq!(cluster.changed(), Err(Error::Unhealthy));
+    });
+}
+
+#[test]
+fn a_single_member_writes_until_its_second_has_caught_up_and_then_needs_it() {
+    scenario(1, |cluster| {
+        let [first] = cluster.started();
+        let (second, members) = cluster.add();
+        cluster.crash(first, true);
+        cluster.started::<1>();
+        assert!(cluster.put(0).is_some());
+        cluster.start_added(second, &members);
+        cluster.wait(10);
+        assert!(second.serves.get());
+        cluster.crash(second, true);
+        assert_eq!(cluster.put(0), None);
+    });
+}
+
+#[test]
+fn two_empty_members_do_not_bootstrap_while_the_one_with_the_data_is_down() {
+    scenario(3, |cluster| {
+        cluster.members().take(2).for_each(|it| cluster.start(it));
+        let [leader, wiped, late] = cluster.elected();
+        assert!(cluster.put(0).is_some());
+        cluster.crash(leader, true);
+        let disk = wiped.disk.borrow().clone();
+        cluster.wipe(wiped);
+        cluster.start(late);
+        cluster.wait(10);
+        assert!(cluster.net.choose(true).is_none());
+        cluster.crash(wiped, true);
+        wiped.disk.replace(disk);
+    });
+}
+
+#[test]
+fn a_member_that_starts_on_a_full_disk_catches_up_once_there_is_space() {
+    for free in [0, 64 << 10, 256 << 10] {
+        scenario(3, |cluster| {
+            let [_, full] = cluster.started();
+            cluster.crash(full, true);
+            (0..40).for_each(|_| assert!(cluster.put(0).is_some()));
+            full.disk.borrow().set_free_bytes(free);
+            cluster.summary.borrow_mut().filled += 1;
+            cluster.start(full);
+            cluster.wait(10);
+        });
+    }
+}
+
+#[test]
+fn a_member_whose_disk_fails_while_it_joins_exits() {
+    scenario(3, |cluster| {
+        // It waits for its peers, and then has to remove its marker file.
+        let first = &cluster.net.members[0];
+        cluster.start(first);
+        cluster.wait(5);
+        first.disk_fails.set(true);
+        first.disk.borrow().fail_next("", OpKind::SyncDir);
+        cluster.started::<1>();
+        assert_eq!(first.life.get(), 0);
+    });
+}
+
+#[test]
+fn a_checkpoint_is_copied_from_another_member_when_the_first_has_left() {
+    scenario(5, |cluster| {
+        let [source, wiped] = cluster.started();
+        for _ in 0..3 {
+            assert!(cluster.put(0).is_some() && cluster.put(1).is_some());
+            for member in cluster.members() {
+                let cores = cluster.net.serving(member.id).unwrap();
+                let written = async move { cores[0].checkpoint_now().await };
+                let written = cluster.drive("a checkpoint", spawn_in(member.life.get(), written));
+                written.unwrap().unwrap();
+            }
+        }
+        let id = source.id;
+        cluster.drop_if(move |to, it| to == id && matches!(it, PeerMessage::ReadCheckpoint { .. }));
+        cluster.wipe(wiped);
+        cluster.wait(5);
+        assert!(!wiped.serves.get());
+        cluster.crash(source, true);
+        cluster.wait(60);
+        assert!(wiped.serves.get());
+    });
+}
+
+#[test]
+fn a_member_that_was_removed_from_two_exits_when_it_starts_again() {
+    scenario(2, |cluster| {
+        let [_, removed] = cluster.started();
+        cluster.change_members(removed.id, false);
+        cluster.wait(5);
+        cluster.changed().unwrap();
+        assert!(!removed.is_member.replace(true));
+        cluster.started::<1>();
+        assert!(!removed.is_member.get());
+    });
+}
+
+#[test]
+fn a_leader_that_was_elected_without_a_new_members_entry_replicates_to_it() {
+    scenario(3, |cluster| {
+        let [leader, behind, _] = cluster.started();
+        let id = behind.id;
+        cluster.drop_if(move |to, it| to == id && matches!(it, PeerMessage::Log(..)));
+        let (added, members) = cluster.add();
+        let cores = cluster.net.serving(leader.id).unwrap();
+        let term = cores[0].context().order.term();
+        cluster.drop_if(move |to, it| {
+            matches!(it, PeerMessage::Log(_, LogMessage::Entries { term: of, .. }) if *of == term)
+                && to == id
+        });
+        drop(spawn_in(leader.life.get(), async move {
+            cores[0].hand_over(id).await
+        }));
+        assert_eq!(cluster.elected::<1>()[0].id, id);
+        cluster.start_added(added, &members);
+    });
+}
