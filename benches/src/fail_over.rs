@@ -122,8 +122,8 @@ fn one_cluster(args: &Args, kind: &Kind, end: End) -> Result<(Vec<Outage>, usize
     let told = clients.end()?;
     wait(told.check(&targets))?;
     let silence = |[ended, led, back]: [Instant; 3]| Outage {
-        without: longest(&told.times, ended, led),
-        back: longest(&told.times, led, back),
+        without: told.longest_pause(ended..led),
+        back: told.longest_pause(led..back),
     };
     Ok((spans.into_iter().map(silence).collect(), told.times.len()))
 }
@@ -133,12 +133,4 @@ pub async fn catch_up(target: &Target) -> Result<(), Failure> {
     let client = Client::connect(target.addr()).await?;
     client.get("w/", "").await?;
     Ok(())
-}
-
-/// Returns the longest gap between consecutive responses that ends in `(from, to]`.
-pub fn longest(times: &[Instant], from: Instant, to: Instant) -> Duration {
-    let pairs = times.windows(2);
-    let pairs = pairs.filter(|pair| pair[1] > from && pair[1] <= to);
-    let waits = pairs.map(|pair| pair[1] - pair[0]);
-    waits.max().unwrap_or_default()
 }

@@ -10,7 +10,7 @@ use tests::clients::Clients;
 use tests::partitions::{Cluster, FAULTS, Fault};
 
 use crate::Failure;
-use crate::fail_over::{catch_up, longest, shown, sides};
+use crate::fail_over::{catch_up, shown, sides};
 
 const CLIENTS: u64 = 12;
 
@@ -78,7 +78,7 @@ fn measure(kind: &Kind, fault: Fault, hold: Duration) -> Result<[Duration; 3], F
     clients.more(PROGRESS_WRITES)?;
     let log = clients.end()?;
     wait(log.check(&cluster.members))?;
-    let outage = |from, to| longest(&log.times, from, to);
+    let outage = |from: Instant, to: Instant| log.longest_pause(from..to);
     Ok([
         outage(injected, healed),
         outage(healed, Instant::now()),

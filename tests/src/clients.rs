@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::ops::RangeBounds;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
@@ -44,6 +45,13 @@ impl ClientLog {
     pub async fn check(&self, targets: &[Target]) -> Result<(), String> {
         let history = check(targets, &self.acknowledged).await?;
         linear::check(&history, &self.operations)
+    }
+
+    /// Returns the longest gap between consecutive acknowledged writes that ends within `span`.
+    pub fn longest_pause(&self, span: impl RangeBounds<Instant>) -> Duration {
+        let pairs = self.times.windows(2).filter(|pair| span.contains(&pair[1]));
+        let pauses = pairs.map(|pair| pair[1] - pair[0]);
+        pauses.max().unwrap_or_default()
     }
 }
 

@@ -1,19 +1,17 @@
-//! Membership changes under client load: adding, removing and replacing members, learners, and
-//! recovery from quorum loss. etcd passes the same tests.
+//! Membership changes under client load: adding, removing, moving and replacing members. etcd
+//! passes the same tests.
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use testkit::client::{Client, Status, pb, run};
 use testkit::limit::WAIT_TIMEOUT;
-use testkit::page::{page, samples};
+use testkit::page::samples;
 use testkit::skip::number;
 use testkit::target::{Kind, Target};
 use tests::clients::{ClientLog, Clients};
-use tests::snapshots::{LEVEL, restore_command, said, save_command, tools};
 
-use super::{TIMEOUT, WRITERS, ask, connect, kinds, put};
+use super::{TIMEOUT, WRITERS, connect, kinds, put};
 
 /// Transient errors that etcd returns for five seconds after a member starts, or during a change.
 const LATER: [&str; 3] = ["unhealthy cluster", "request timed out", "leader changed"];
@@ -53,7 +51,7 @@ pub(super) async fn add(
 }
 
 /// Adds the member at `at` to the running cluster and starts it.
-fn admit(targets: &mut [Target], at: usize) {
+pub(super) fn admit(targets: &mut [Target], at: usize) {
     run(async {
         let there = targets.iter().find(|target| target.is_running()).unwrap();
         add(&connect(there).await, &targets[at], false).await
@@ -88,7 +86,7 @@ pub(super) fn relocate(targets: &mut [Target], at: usize, change_url: impl FnOnc
     targets[at].restart().unwrap();
 }
 
-async fn id(target: &Target) -> u64 {
+pub(super) async fn id(target: &Target) -> u64 {
     let status = connect(target).await.status(&pb::StatusRequest {}).await;
     status.unwrap().header.unwrap().member_id
 }
@@ -113,7 +111,7 @@ fn remove(targets: &mut [Target], at: usize) {
     targets[at].kill();
 }
 
-fn of_one(kind: &Kind, newcomers: usize) -> Option<Vec<Target>> {
+pub(super) fn of_one(kind: &Kind, newcomers: usize) -> Option<Vec<Target>> {
     let mut targets = vec![Target::start(kind.clone(), &[]).unwrap()?];
     for _ in 0..newcomers {
         let newcomer = Target::newcomer(&targets[0]).unwrap();
@@ -124,12 +122,7 @@ fn of_one(kind: &Kind, newcomers: usize) -> Option<Vec<Target>> {
 
 /// For docs/performance.md. Not asserted, because it depends on the machine.
 fn print_pause(log: &ClientLog, targets: &[Target]) {
-    let pause = log
-        .times
-        .windows(2)
-        .map(|pair| pair[1] - pair[0])
-        .max()
-        .unwrap();
+    let pause = log.longest_pause(..);
     let server = if targets[0].is_stoa() { "stoa" } else { "etcd" };
     eprintln!(
         "{server} to {} members: writes paused for {pause:.0?}",
@@ -254,166 +247,6 @@ fn every_member_can_be_replaced() {
     }
 }
 
-/// Collects the errors for invalid membership changes.
-async fn refusals(targets: &[Target]) -> Vec<(u32, String)> {
-    let client = connect(&targets[0]).await;
-    let own = id(&targets[0]).await;
-    let mut all = Vec::new();
-    let mut note = |status: Option<Status>| {
-        let status = status.unwrap();
-        all.push((status.code, status.message));
-    };
-    note(add(&client, &targets[0], false).await.err());
-    for id in [own, 7] {
-        let promote = pb::MemberPromoteRequest { id };
-        let told = change::<pb::MemberPromoteResponse>(&client, "MemberPromote", &promote);
-        note(told.await.err());
-        let remove = pb::MemberRemoveRequest { id };
-        let told = change::<pb::MemberRemoveResponse>(&client, "MemberRemove", &remove);
-        note(told.await.err());
-    }
-    let nowhere = pb::MemberAddRequest {
-        peer_urls: vec!["h".to_owned()],
-        is_learner: false,
-    };
-    note(
-        change::<pb::MemberAddResponse>(&client, "MemberAdd", &nowhere)
-            .await
-            .err(),
-    );
-    all
-}
-
-/// Collects a learner's errors, and checks that it can be promoted only after catching up.
-fn learns(targets: &mut [Target]) -> Vec<(u32, String)> {
-    let mut all = Vec::new();
-    let learner = run(async {
-        let client = connect(&targets[0]).await;
-        put(&client, "k", "v").await;
-        let learner = add(&client, &targets[1], true).await.unwrap();
-        let second = add(&client, &targets[2], true).await.unwrap_err();
-        all.push((second.code, second.message));
-        let promote = pb::MemberPromoteRequest { id: learner };
-        let told = change::<pb::MemberPromoteResponse>(&client, "MemberPromote", &promote).await;
-        let early = told.unwrap_err();
-        all.push((early.code, early.message));
-        learner
-    });
-    start(targets, 1);
-    run(async {
-        let (client, near) = (connect(&targets[0]).await, connect(&targets[1]).await);
-        let status = near.status(&pb::StatusRequest {}).await.unwrap();
-        assert!(status.is_learner);
-        let refused = near.put_pair("k", "w").await.unwrap_err();
-        all.push((refused.code, refused.message));
-        let refused = near.get("k", "").await.unwrap_err();
-        all.push((refused.code, refused.message));
-        // etcd issue 21610: a learner must not be able to remove itself.
-        let refused = near
-            .member_remove(&pb::MemberRemoveRequest { id: learner })
-            .await
-            .unwrap_err();
-        all.push((refused.code, refused.message));
-        assert_eq!(samples(targets[1].addr())["etcd_server_is_learner"], 1.0);
-        let old = pb::RangeRequest {
-            key: "k".into(),
-            serializable: true,
-            ..Default::default()
-        };
-        while near.range(&old).await.unwrap().kvs.is_empty() {}
-        let promote = pb::MemberPromoteRequest { id: learner };
-        let path = "/etcdserverpb.Cluster/MemberPromote";
-        // Retry until the learner is in sync.
-        while client
-            .unary::<_, pb::MemberPromoteResponse>(path, &promote)
-            .await
-            .is_err()
-        {}
-        while near.put_pair("k", "w").await.is_err() {}
-        let list = pb::MemberListRequest { linearizable: true };
-        let told: pb::MemberListResponse = ask(&near, "Cluster/MemberList", &list).await;
-        assert!(told.members.iter().all(|member| !member.is_learner));
-    });
-    promotions_are_counted(&targets[0]);
-    all
-}
-
-fn promotions_are_counted(leader: &Target) {
-    let name = "etcd_server_learner_promote_successes";
-    while samples(leader.addr()).get(name) != Some(&1.0) {}
-    let (_, text) = page(leader.addr(), "/metrics").unwrap();
-    let reason = "can only promote a learner member which is in sync with leader";
-    let failed = "etcd_server_learner_promote_failures{Reason=";
-    let is_early = |line: &str| line.starts_with(failed) && line.contains(reason);
-    assert!(text.lines().any(is_early), "{text}");
-}
-
-#[test]
-fn changes_are_refused_and_learners_answer_as_with_etcd() {
-    let mut stories = Vec::new();
-    for kind in kinds() {
-        let Some(mut targets) = of_one(&kind, 2) else {
-            continue;
-        };
-        let mut story = run(refusals(&targets));
-        story.extend(learns(&mut targets));
-        stories.push((kind, story));
-    }
-    let is_same = |two: &[(Kind, _)]| two[0].1 == two[1].1;
-    assert!(stories.windows(2).all(is_same), "{stories:#?}");
-}
-
-#[test]
-fn max_learners_is_the_number_of_learners_that_may_be_added() {
-    for kind in [Kind::Etcd, Kind::Stoa(1)] {
-        let Some(first) = Target::start(kind, &["--max-learners", "2"]).unwrap() else {
-            continue;
-        };
-        let [one, two, three] = [(); 3].map(|()| {
-            let newcomer = Target::newcomer(&first).unwrap();
-            run(async { add(&connect(&first).await, &newcomer, true).await })
-        });
-        assert!(one.is_ok() && two.is_ok(), "{one:?} {two:?}");
-        assert_eq!(
-            three.unwrap_err().message,
-            "etcdserver: too many learner members in cluster"
-        );
-    }
-}
-
-#[test]
-fn a_cluster_that_lost_its_majority_goes_on_with_one_member() {
-    for kind in kinds() {
-        let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
-            continue;
-        };
-        let clients = Clients::start(&targets, WRITERS, TIMEOUT);
-        clients.more(100).unwrap();
-        let told = clients.end().unwrap();
-        // After this check every member has all the data, so any can seed the new cluster.
-        run(told.check(&targets)).unwrap();
-        targets.iter_mut().for_each(Target::kill);
-        targets[0].set_extra(&["--force-new-cluster"]);
-        targets[0].restart().unwrap();
-        targets[0].stop().unwrap();
-        targets[0].set_extra(&[]);
-        targets[0].restart().unwrap();
-        run(async {
-            told.check(&targets[..1]).await.unwrap();
-            put(&connect(&targets[0]).await, "k", "v").await;
-        });
-        if targets[0].is_stoa() {
-            // The old members must refuse to start, or they would fork the history.
-            let (status, output) = targets[1].refused().unwrap();
-            assert_eq!(status.code(), Some(24), "{output}");
-        }
-        let newcomer = Target::newcomer(&targets[0]).unwrap();
-        targets[2] = newcomer;
-        admit(&mut targets, 2);
-        run(async { put(&connect(&targets[2]).await, "k", "w").await });
-    }
-}
-
 #[test]
 fn a_member_that_was_away_finds_the_others_where_they_went() {
     for kind in kinds() {
@@ -434,73 +267,6 @@ fn a_member_that_was_away_finds_the_others_where_they_went() {
         targets[2].restart().unwrap();
         let told = clients.end().unwrap();
         run(told.check(&targets)).unwrap();
-    }
-}
-
-/// Writes to a server and saves a snapshot. Returns the client history and the snapshot's path.
-fn saved(target: &Target, etcdctl: &Path) -> (ClientLog, PathBuf) {
-    let clients = Clients::start(std::slice::from_ref(target), WRITERS, TIMEOUT);
-    clients.more(100).unwrap();
-    let told = clients.end().unwrap();
-    let file = target.home().join("saved.db");
-    said(save_command(target, etcdctl, &file)).unwrap();
-    (told, file)
-}
-
-/// Restored data is not in any log, so a new member has to copy it.
-#[test]
-fn a_restored_cluster_grows_and_its_new_members_have_all() {
-    let Some([etcdctl, etcdutl, _]) = tools(LEVEL) else {
-        return;
-    };
-    for kind in kinds() {
-        let Some(first) = Target::start(kind.clone(), &[]).unwrap() else {
-            continue;
-        };
-        let (told, file) = saved(&first, &etcdctl);
-        let mut targets = Target::prepare_cluster(&kind, 1).unwrap().unwrap();
-        let newcomer = Target::newcomer(&targets[0]).unwrap();
-        targets.push(newcomer);
-        let (program, more) = match &kind {
-            Kind::Stoa(shards) => (
-                testkit::node::stoa().unwrap(),
-                vec![format!("--shards={shards}")],
-            ),
-            _ => (etcdutl.clone(), Vec::new()),
-        };
-        let more: Vec<&str> = more.iter().map(String::as_str).collect();
-        said(restore_command(&targets[0], &program, &file, &more)).unwrap();
-        targets[0].restart().unwrap();
-        admit(&mut targets, 1);
-        run(told.check(&targets)).unwrap();
-        // Without the first member, the new one must serve from its own copy.
-        targets.swap_remove(0).kill();
-        targets[0].kill();
-        targets[0].set_extra(&["--force-new-cluster"]);
-        targets[0].restart().unwrap();
-        run(told.check(&targets)).unwrap();
-    }
-}
-
-#[test]
-fn one_file_restores_all_members_of_a_new_cluster() {
-    let Some([etcdctl, etcdutl, _]) = tools(LEVEL) else {
-        return;
-    };
-    for kind in [Kind::Etcd, Kind::Stoa(3)] {
-        let first = Target::start(kind.clone(), &[]).unwrap().unwrap();
-        let (told, file) = saved(&first, &etcdctl);
-        let mut targets = Target::prepare_cluster(&kind, 3).unwrap().unwrap();
-        for target in &targets {
-            let (program, more) = match target.is_stoa() {
-                true => (testkit::node::stoa().unwrap(), &["--shards", "3"][..]),
-                false => (etcdutl.clone(), &[][..]),
-            };
-            said(restore_command(target, &program, &file, more)).unwrap();
-        }
-        Target::restart_all(&mut targets).unwrap();
-        run(told.check(&targets)).unwrap();
-        run(async { put(&connect(&targets[1]).await, "k", "v").await });
     }
 }
 
