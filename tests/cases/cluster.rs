@@ -34,6 +34,7 @@ mod recovery;
 mod releases;
 mod secured;
 mod slow_disks;
+mod unstarted;
 
 /// Number of 1 MiB values that exceeds the maximum request size plus the peer send queue.
 const LARGE: usize = 130;
