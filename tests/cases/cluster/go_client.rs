@@ -1,4 +1,4 @@
-//! etcd's own Go client with three endpoints goes through faults as it does with etcd.
+//! etcd's own Go client goes through faults and changes the membership as it does with etcd.
 #![allow(clippy::unwrap_used)]
 
 use std::io::{BufRead, BufReader, Write};
@@ -12,6 +12,7 @@ use testkit::target::{Kind, Launch, Target};
 use tests::clients::Clients;
 use tests::partitions::{Cluster, FAULTS, Fault};
 
+use super::members::{of_one, start};
 use super::{WRITERS, kinds};
 use crate::clients::{go_story, has};
 
@@ -104,5 +105,50 @@ fn etcds_go_client_goes_through_partitions() {
             cluster.heal().unwrap();
             others.end().unwrap();
         });
+    }
+}
+
+/// Runs the Go program that adds and removes a second member, and returns its transcript.
+fn change_members(program: &Path, kind: &Kind) -> Option<Vec<String>> {
+    let mut targets = of_one(kind, 1)?;
+    let mut command = Command::new(program);
+    for target in &targets {
+        let named = target.named_url();
+        let (name, peer_url) = named.split_once('=').unwrap();
+        command.arg(name).arg(target.endpoint()).arg(peer_url);
+    }
+    // The client would log every expected refusal.
+    command.env("ETCD_CLIENT_DEBUG", "error");
+    command.stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    let mut input = child.stdin.take().unwrap();
+    let mut transcript = Vec::new();
+    for line in BufReader::new(child.stdout.take().unwrap()).lines() {
+        let line = line.unwrap();
+        if line == "start" {
+            start(&mut targets, 1);
+            input.write_all(b"\n").unwrap();
+        }
+        transcript.push(line);
+    }
+    let status = child.wait().unwrap();
+    assert!(status.success(), "{kind:?}: {transcript:#?}");
+    Some(transcript)
+}
+
+#[test]
+fn etcds_go_client_changes_the_members() {
+    if !has("go", &["version"]) {
+        return;
+    }
+    let program = go_story("members");
+    // Concurrently, because both wait five seconds before they remove a new member.
+    let (etcd, stoa) = std::thread::scope(|scope| {
+        let etcd = scope.spawn(|| change_members(&program, &Kind::Etcd));
+        let stoa = change_members(&program, &Kind::Stoa(2));
+        (etcd.join().unwrap(), stoa.unwrap())
+    });
+    if let Some(etcd) = etcd {
+        assert_eq!(etcd, stoa);
     }
 }
