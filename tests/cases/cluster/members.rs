@@ -11,7 +11,7 @@ use testkit::skip::number;
 use testkit::target::{Kind, Target};
 use tests::clients::{ClientLog, Clients};
 
-use super::{TIMEOUT, WRITERS, connect, kinds, put};
+use super::{TIMEOUT, WRITERS, connect, kinds, put, with_etcd_in_long_runs};
 
 /// Transient errors that etcd returns for five seconds after a member starts, or during a change.
 const LATER: [&str; 3] = ["unhealthy cluster", "request timed out", "leader changed"];
@@ -215,34 +215,43 @@ fn a_member_starts_again_with_the_flags_that_it_came_with() {
     run(async { put(&connect(&targets[1]).await, "k", "w").await });
 }
 
+/// Removes the oldest of three members through the next one, and adds a new one.
+fn replace_oldest(targets: &mut Vec<Target>, is_lost: bool) {
+    let gone = run(id(&targets[0]));
+    let clients = Clients::start(&targets[1..], WRITERS, TIMEOUT);
+    clients.more(50).unwrap();
+    if is_lost {
+        targets[0].kill();
+    }
+    let removed = run(async {
+        let request = pb::MemberRemoveRequest { id: gone };
+        let other = connect(&targets[1]).await;
+        change::<pb::MemberRemoveResponse>(&other, "MemberRemove", &request).await
+    });
+    if let Err(refused) = removed {
+        // An attempt that timed out took effect.
+        assert_eq!(refused.message, "etcdserver: member not found");
+    }
+    targets.remove(0);
+    let newcomer = Target::newcomer(&targets[0]).unwrap();
+    targets.push(newcomer);
+    admit(targets, 2);
+    clients.more(50).unwrap();
+    let told = clients.end().unwrap();
+    run(told.check(targets)).unwrap();
+}
+
 /// Replaces two members after they die, one at a time, and the third while it is running.
 #[test]
 fn every_member_can_be_replaced() {
-    let mut targets = Target::cluster(&Kind::StoaByDefault, 3, &[])
-        .unwrap()
-        .unwrap();
-    for _ in 0..number("STOA_CLUSTER_ROUNDS", 1) {
-        for is_lost in [true, true, false] {
-            // Remove the oldest member through the next one.
-            let gone = run(id(&targets[0]));
-            let clients = Clients::start(&targets[1..], WRITERS, TIMEOUT);
-            clients.more(50).unwrap();
-            if is_lost {
-                targets[0].kill();
+    for kind in with_etcd_in_long_runs(Kind::StoaByDefault) {
+        let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
+            continue;
+        };
+        for _ in 0..number("STOA_CLUSTER_ROUNDS", 1) {
+            for is_lost in [true, true, false] {
+                replace_oldest(&mut targets, is_lost);
             }
-            run(async {
-                let request = pb::MemberRemoveRequest { id: gone };
-                let other = connect(&targets[1]).await;
-                change::<pb::MemberRemoveResponse>(&other, "MemberRemove", &request).await
-            })
-            .unwrap();
-            targets.remove(0);
-            let newcomer = Target::newcomer(&targets[0]).unwrap();
-            targets.push(newcomer);
-            admit(&mut targets, 2);
-            clients.more(50).unwrap();
-            let told = clients.end().unwrap();
-            run(told.check(&targets)).unwrap();
         }
     }
 }

@@ -13,7 +13,7 @@ use testkit::target::{Kind, Target};
 use tests::clients::Clients;
 use tests::snapshots::{LEVEL, restore_command, said, save_command, tools};
 
-use super::{TIMEOUT, WRITERS, connect, put};
+use super::{TIMEOUT, WRITERS, connect, put, with_etcd_in_long_runs};
 
 /// The exit code for data that belongs to another member.
 const IDENTITY: i32 = 14;
@@ -26,13 +26,20 @@ fn has_to_end(targets: &[Target], of: usize, prepare: impl FnOnce(&Path)) {
     double.impersonate(&targets[of]);
     prepare(&double.data_dir());
     let (status, output) = double.refused().unwrap();
-    assert_eq!(status.code(), Some(IDENTITY), "{output}");
-    assert!(output.contains("another process is member"), "{output}");
+    if double.is_stoa() {
+        assert_eq!(status.code(), Some(IDENTITY), "{output}");
+        assert!(output.contains("another process is member"), "{output}");
+    } else {
+        // If the others answer too slowly, etcd starts anyway and then panics on its empty log.
+        let reasons = ["has already been bootstrapped", "is out of range"];
+        assert!(reasons.iter().any(|why| output.contains(why)), "{output}");
+    }
     clients.more(100).unwrap();
     let told = clients.end().unwrap();
     run(told.check(targets)).unwrap();
 }
 
+/// Stoa only: etcd admits the copy, which panics if its log is behind.
 #[test]
 fn a_copy_of_a_data_directory_has_no_vote() {
     let mut targets = Target::cluster(&Kind::StoaByDefault, 3, &[])
@@ -50,13 +57,16 @@ fn a_copy_of_a_data_directory_has_no_vote() {
 
 #[test]
 fn a_second_member_of_the_same_name_has_no_vote() {
-    let targets = Target::cluster(&Kind::StoaByDefault, 3, &[])
-        .unwrap()
-        .unwrap();
-    has_to_end(&targets, 2, |_| {});
+    for kind in with_etcd_in_long_runs(Kind::StoaByDefault) {
+        let Some(targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
+            continue;
+        };
+        has_to_end(&targets, 2, |_| {});
+    }
 }
 
 /// One member never started, another lost its data, and the only one with data is down.
+/// Stoa only: etcd does not support restarting a member without its data.
 #[test]
 fn members_without_data_do_not_begin_the_cluster_anew() {
     let mut targets = Target::prepare_cluster(&Kind::StoaByDefault, 3)
@@ -83,6 +93,8 @@ fn members_without_data_do_not_begin_the_cluster_anew() {
     }
 }
 
+/// Stoa only: etcd panics if the member is restored from the same snapshot, and may serve different
+/// data than the others if it is restored from another.
 #[test]
 fn a_member_that_is_restored_again_is_refused() {
     let Some([etcdctl, _, _]) = tools(LEVEL) else {

@@ -33,10 +33,12 @@ fn a_cluster_that_lost_its_majority_goes_on_with_one_member() {
             told.check(&targets[..1]).await.unwrap();
             put(&connect(&targets[0]).await, "k", "v").await;
         });
-        if targets[0].is_stoa() {
-            // The old members must refuse to start, or they would fork the history.
-            let (status, output) = targets[1].refused().unwrap();
-            assert_eq!(status.code(), Some(24), "{output}");
+        // The old members must refuse to start, or they would fork the history.
+        let (status, output) = targets[1].refused().unwrap();
+        match targets[1].is_stoa() {
+            true => assert_eq!(status.code(), Some(24), "{output}"),
+            // etcd's exit code varies.
+            false => assert!(output.contains("permanently removed"), "{output}"),
         }
         let newcomer = Target::newcomer(&targets[0]).unwrap();
         targets[2] = newcomer;

@@ -12,7 +12,7 @@ use testkit::target::{Kind, Target};
 use tests::clients::Clients;
 use tests::snapshots::{LEVEL, command, said, text, tools};
 
-use super::{TIMEOUT, WRITERS};
+use super::{TIMEOUT, WRITERS, with_etcd_in_long_runs};
 
 /// The level of this release, and of the next.
 const OWN: u16 = 7;
@@ -198,4 +198,53 @@ fn one_node_goes_to_the_next_release_and_back() {
     is_at(std::slice::from_ref(&target), OWN);
     restart_as(&mut target, OWN);
     is_at(std::slice::from_ref(&target), OWN);
+}
+
+/// Validates, enables and cancels a downgrade of a single member that is at `level`.
+fn check_downgrade_answers(etcdctl: &Path, target: &Target, level: u16) {
+    let answers = |typed: &str, expected: &str| {
+        let args: Vec<&str> = typed.split(' ').collect();
+        let mut asked = downgrade(etcdctl, target, &args);
+        let timeout = testkit::limit::WAIT_TIMEOUT.as_secs();
+        asked.arg(format!("--command-timeout={timeout}s"));
+        let told = text(&asked.output().unwrap());
+        let kind = &target.kind;
+        assert!(told.contains(expected), "{kind:?}, {typed}: {told}");
+    };
+    let success = |action: &str| format!("Downgrade {action} success, cluster version 3.{level}");
+    let malformed = "Error: etcdserver: wrong downgrade target version format";
+    let invalid = "Error: etcdserver: invalid downgrade target version";
+    let (members, previous) = (std::slice::from_ref(target), level - 1);
+
+    is_at(members, level);
+    answers("cancel", &success("cancel"));
+    answers("validate x", malformed);
+    answers("validate 3", malformed);
+    answers(&format!("validate 3.{}", level - 2), invalid);
+    answers(&format!("validate 3.{level}"), invalid);
+    answers(&format!("enable 3.{}", level + 1), invalid);
+    answers(&format!("validate 4.{previous}"), invalid);
+    answers(&format!("validate 3.{previous}.5"), &success("validate"));
+    // etcd changes its version in the background, so `enable` and `cancel` may report either one.
+    answers(&format!("enable 3.{previous}"), "Downgrade enable success");
+    is_at(members, previous);
+    answers(&format!("validate 3.{previous}"), invalid);
+    answers(&format!("enable 3.{previous}"), invalid);
+    answers("cancel", "Downgrade cancel success");
+    is_at(members, level);
+}
+
+/// Stoa emulates its next release, because this one has no predecessor to go back to.
+#[test]
+fn downgrades_are_answered_as_by_etcd() {
+    let Some(etcdctl) = etcdctl() else { return };
+    for kind in with_etcd_in_long_runs(Kind::Stoa(1)) {
+        let Some(mut target) = Target::prepare(kind, &[]).unwrap() else {
+            continue;
+        };
+        let level = if target.is_stoa() { NEXT } else { OWN };
+        target.play(level);
+        target.restart().unwrap();
+        check_downgrade_answers(&etcdctl, &target, level);
+    }
 }
