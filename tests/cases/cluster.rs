@@ -22,6 +22,7 @@ mod far_apart;
 mod faults;
 mod go_client;
 mod hand_over;
+mod interrupted;
 mod leaderless;
 mod learners;
 mod leases;

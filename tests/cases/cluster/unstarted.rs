@@ -29,7 +29,7 @@ fn assert_has(target: &Target, key: &str) {
 }
 
 /// Returns the members, all of which must be listed as voters.
-fn voters(target: &Target) -> Vec<pb::Member> {
+pub(super) fn voters(target: &Target) -> Vec<pb::Member> {
     let members = run(async {
         let client = connect(target).await;
         let request = pb::MemberListRequest { linearizable: true };

@@ -1,0 +1,102 @@
+//! The leader is killed during a membership change, under client load. Stoa only: etcd counts an
+//! added member before it has started, and so would have no quorum.
+#![allow(clippy::unwrap_used)]
+
+use std::pin::pin;
+use std::time::Instant;
+
+use futures::future::{Either, select};
+use prost::Message;
+use testkit::client::{pb, run};
+use testkit::limit::WAIT_TIMEOUT;
+use testkit::target::{Kind, Target};
+use tests::clients::Clients;
+
+use super::members::{change, id, start};
+use super::unstarted::voters;
+use super::{TIMEOUT, WRITERS, connect};
+
+/// Index of the member that is added and removed.
+const FOURTH: usize = 3;
+
+/// When the leader is killed, unless it responds first.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Moment {
+    /// One round trip after the request was sent.
+    Sent,
+    /// As soon as its own member list shows the change.
+    Listed,
+}
+
+/// Kills the leader during `call`, then repeats the call until there are `count` members.
+fn interrupt(
+    targets: &mut [Target],
+    clients: &Clients,
+    moment: Moment,
+    call: &str,
+    request: &impl Message,
+    count: usize,
+) {
+    clients.more(20).unwrap();
+    let leader = run(Target::leader(targets));
+    let is_acknowledged = run(async {
+        let client = connect(&targets[leader]).await;
+        let list = pb::MemberListRequest {
+            linearizable: false,
+        };
+        let due = pin!(async {
+            while let Ok(told) = client.member_list(&list).await {
+                if moment == Moment::Sent || told.members.len() == count {
+                    break;
+                }
+            }
+        });
+        let changed = pin!(change::<()>(&client, call, request));
+        let first = select(changed, due).await;
+        targets[leader].kill();
+        matches!(first, Either::Left((Ok(()), _)))
+    });
+    // The survivors are a quorum of both the old and the new members.
+    let went_on = clients.more(20);
+    went_on.unwrap_or_else(|why| panic!("{call}, {moment:?}: {why}"));
+    if leader != FOURTH {
+        targets[leader].restart().unwrap();
+    }
+    let begun = Instant::now();
+    while voters(&targets[0]).len() != count {
+        assert!(!is_acknowledged, "an acknowledged {call} was lost");
+        // The list decides: a retry is refused if an earlier attempt took effect.
+        let told = run(async { change::<()>(&connect(&targets[0]).await, call, request).await });
+        assert!(begun.elapsed() < WAIT_TIMEOUT, "{call}: {told:?}");
+    }
+    for target in &targets[..FOURTH] {
+        assert_eq!(voters(target).len(), count, "{call}, {moment:?}");
+    }
+}
+
+#[test]
+fn members_are_added_and_removed_while_the_leader_is_killed() {
+    // The strict check would refuse changes for five seconds after each restart.
+    let flags = ["--strict-reconfig-check=false"];
+    let mut targets = Target::cluster(&Kind::Stoa(2), 3, &flags).unwrap().unwrap();
+    let clients = Clients::start(&targets, WRITERS, TIMEOUT);
+    for moment in [Moment::Sent, Moment::Listed] {
+        let mut newcomer = Target::newcomer(&targets[0]).unwrap();
+        newcomer.set_extra(&[flags[0], "--initial-cluster-state=existing"]);
+        let add = pb::MemberAddRequest {
+            peer_urls: vec![newcomer.peer_url()],
+            is_learner: false,
+        };
+        targets.push(newcomer);
+        interrupt(&mut targets, &clients, moment, "MemberAdd", &add, 4);
+        start(&mut targets, FOURTH);
+        let remove = pb::MemberRemoveRequest {
+            id: run(id(&targets[FOURTH])),
+        };
+        interrupt(&mut targets, &clients, moment, "MemberRemove", &remove, 3);
+        targets.truncate(FOURTH);
+    }
+    clients.more(20).unwrap();
+    let told = clients.end().unwrap();
+    run(told.check(&targets)).unwrap();
+}
