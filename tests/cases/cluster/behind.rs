@@ -5,18 +5,28 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use testkit::client::{pb, run};
+use testkit::client::{Client, Receiver, Sender, create, pb, run};
 use testkit::limit::WAIT_TIMEOUT;
 use testkit::page::samples;
+use testkit::process::Process;
 use testkit::random::Random;
 use testkit::target::{Kind, Target};
 use tests::damage::{files, flip_bit, written_end};
+use tests::history::{History, all_keys};
 
-use super::{connect, put};
+use super::members::id;
+use super::{UNAVAILABLE, connect, put};
 
 /// Value size, and a count that exceeds what a log retains for lagging members.
 const VALUE_BYTES: usize = 1 << 20;
 const MANY: usize = 80;
+
+/// Logged, with the sender's id, when a copy begins.
+const COPYING: &str = "it copies a checkpoint";
+/// Logged when a copy has been installed.
+const INSTALLED: &str = "the checkpoint of another member is in force";
+
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 type Acknowledged = BTreeMap<i64, String>;
 
@@ -58,7 +68,7 @@ async fn caught_up(target: &Target, all: &Acknowledged) {
     };
     // The member may restart meanwhile.
     let counted = async |target: &Target| {
-        let client = testkit::client::Client::connect(target.addr()).await.ok()?;
+        let client = Client::connect(target.addr()).await.ok()?;
         client.range(&count).await.ok().map(|told| told.count)
     };
     while counted(target).await != Some(whole) {
@@ -81,7 +91,7 @@ async fn is_whole(targets: &mut [Target], at: usize, all: &mut Acknowledged) {
 /// Asserts exactly one checkpoint copy; repeating it would be costly with gigabytes.
 fn has_copied(target: &Target) {
     let log = target.process().log_text();
-    let copies = log.matches("the checkpoint of another member is in force");
+    let copies = log.matches(INSTALLED);
     assert_eq!(copies.count(), 1, "{log}");
 }
 
@@ -163,7 +173,7 @@ fn a_copy_ends_however_often_the_data_is_written_anew() {
         let lost = lose_one_disk(&mut targets, &mut all).await;
         let copied = || {
             let log = targets[lost].process().log_text();
-            log.contains("the checkpoint of another member is in force")
+            log.contains(INSTALLED)
         };
         let mut clients = Vec::new();
         for at in [(lost + 1) % 3, (lost + 2) % 3] {
@@ -207,5 +217,146 @@ fn a_member_that_lost_its_disk_copies_nothing_that_is_damaged() {
         lose_disk(&mut targets[0]);
         put_more(&targets[0], &mut all, 5).await;
         super::check(&targets[..2], &all).await.unwrap();
+    });
+}
+
+/// Starts a member that is behind and pauses it while it copies pages. Returns `None` if the copy
+/// ended first.
+fn pause_during_copy(target: &Target) -> Option<Process> {
+    let log = target.home().join("copy.log");
+    std::fs::write(&log, "").unwrap();
+    let mut process = Process::spawn(&mut target.command(), &log).unwrap();
+    // By then it has removed the files of an earlier copy.
+    process.wait_for_line(COPYING, 0, WAIT_TIMEOUT).unwrap();
+    let has = |suffix: &str| {
+        let found = files(&target.data_dir(), |name| name.ends_with(suffix));
+        found.is_ok_and(|found| !found.is_empty())
+    };
+    let begun = Instant::now();
+    while !has(".pages.incoming") && !process.log_text().contains(INSTALLED) {
+        assert!(begun.elapsed() < WAIT_TIMEOUT, "no pages were copied");
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    process.signal(libc::SIGSTOP).unwrap();
+    (has(".pages.incoming") && !has("MANIFEST.incoming")).then_some(process)
+}
+
+/// The receiver is killed during the first copy, and the sender during the second.
+#[test]
+fn a_copy_ends_although_its_receiver_and_then_its_sender_are_killed() {
+    let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap().unwrap();
+    let ids = [0, 1].map(|at: usize| format!("{:x}", run(id(&targets[at]))));
+    let mut all = Acknowledged::new();
+    targets[2].kill();
+    let mut receiver = loop {
+        run(write_much(&targets, &mut all));
+        let Some(mut first) = pause_during_copy(&targets[2]) else {
+            continue;
+        };
+        first.kill();
+        // The signal may have come too late to keep it from committing the copy.
+        let committed = files(&targets[2].data_dir(), |name| name == "MANIFEST.incoming");
+        if committed.unwrap().is_empty()
+            && let Some(second) = pause_during_copy(&targets[2])
+        {
+            break second;
+        }
+    };
+    let log = receiver.log_text();
+    let line = log.lines().rfind(|line| line.contains(COPYING)).unwrap();
+    let sender = ids.iter().position(|id| line.contains(id)).unwrap();
+    targets[sender].kill();
+    receiver.signal(libc::SIGCONT).unwrap();
+    receiver.wait_for_line(INSTALLED, 0, WAIT_TIMEOUT).unwrap();
+    run(async {
+        caught_up(&targets[2], &all).await;
+        // The sender stays down, so this write needs the receiver.
+        put_more(&targets[2], &mut all, 1).await;
+        super::check(&targets[2..], &all).await.unwrap();
+    });
+}
+
+type Watch = (Sender<pb::WatchRequest>, Receiver<pb::WatchResponse>);
+
+/// Watches all keys from revision `from`, waiting for the member to accept connections.
+async fn watch_from(target: &Target, from: i64) -> Watch {
+    loop {
+        if let Ok(client) = Client::connect(target.addr()).await
+            && let Ok((mut requests, responses)) = client.watch().await
+            && requests.send(&create(all_keys(from))).is_ok()
+        {
+            return (requests, responses);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Reads a watch of the whole history until it reaches revision `last` or reports the compaction at
+/// `last`, and checks that it has no gap. Resumes a broken stream as clientv3 does.
+async fn follow(target: &Target, mut watch: Watch, last: i64) {
+    let mut history = History::default();
+    while history.last() < last {
+        match watch.1.next().await {
+            Ok(Some(response)) if response.canceled => {
+                assert_eq!(response.compact_revision, last, "{response:?}");
+                break;
+            }
+            Ok(Some(response)) => history.add(&response).unwrap(),
+            Ok(None) | Err(_) => watch = watch_from(target, history.last().max(1) + 1).await,
+        }
+    }
+    history.dense(2, history.last()).unwrap();
+}
+
+/// Counts the committed and the retained entries. Both are 0 until the member first publishes them.
+fn log_entries(target: &Target) -> [f64; 2] {
+    let mut all = samples(target.addr());
+    let names = ["stoa_log_committed_entries", "stoa_log_kept_entries"];
+    names.map(|name| all.remove(name).unwrap_or(0.0))
+}
+
+/// Waits until the member has purged more than `entries` entries from its log.
+async fn until_purged(target: &Target, entries: f64) {
+    let begun = Instant::now();
+    loop {
+        let [committed, kept] = log_entries(target);
+        if committed - kept > entries {
+            return;
+        }
+        assert!(begun.elapsed() < WAIT_TIMEOUT, "the log was not purged");
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Unlike a dead member, a paused one keeps its connections open.
+#[test]
+fn a_paused_member_holds_nobody_up_and_its_watcher_sees_no_gap() {
+    let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap().unwrap();
+    let follower = (run(Target::leader(&targets)) + 1) % 3;
+    let paused = targets.remove(follower);
+    run(async {
+        let mut all = Acknowledged::new();
+        let mut watch = watch_from(&paused, 2).await;
+        assert!(watch.1.next().await.unwrap().unwrap().created);
+        put_more(&paused, &mut all, 1).await;
+        let [had, _] = log_entries(&paused);
+        paused.process().signal(libc::SIGSTOP).unwrap();
+        write_much(&targets, &mut all).await;
+        for target in &targets {
+            until_purged(target, had).await;
+        }
+        let last = *all.keys().next_back().unwrap();
+        let client = connect(&targets[0]).await;
+        // If a leader change loses the response, the retry finds the compaction done.
+        while let Err(status) = client.compact_at(last, false).await {
+            if status.message.contains("has been compacted") {
+                break;
+            }
+            assert_eq!(status.code, UNAVAILABLE, "{}", status.message);
+        }
+        paused.process().signal(libc::SIGCONT).unwrap();
+        let followed = tokio::time::timeout(WAIT_TIMEOUT, follow(&paused, watch, last)).await;
+        assert!(followed.is_ok(), "the watch stands still");
+        caught_up(&paused, &all).await;
     });
 }
