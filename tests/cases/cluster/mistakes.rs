@@ -17,6 +17,8 @@ use super::{TIMEOUT, WRITERS, connect, put, with_etcd_in_long_runs};
 
 /// The exit code for data that belongs to another member.
 const IDENTITY: i32 = 14;
+/// The exit code for wrong flags.
+const BAD_CONFIG: i32 = 10;
 
 /// Starts a duplicate of member `of` at another address, under client load, and expects it to exit.
 fn has_to_end(targets: &[Target], of: usize, prepare: impl FnOnce(&Path)) {
@@ -158,4 +160,70 @@ fn a_member_that_is_restored_again_is_refused() {
         let (status, output) = target.refused().unwrap();
         assert_eq!(status.code(), Some(IDENTITY), "{output}");
     }
+}
+
+/// Members 0 and 1 are running, 2 has never started, and 3 was never added.
+#[test]
+fn a_node_whose_flags_do_not_match_the_cluster_is_told_which() {
+    const JOIN: &str = "--initial-cluster-state=existing";
+    /// The node, the members that it names, its flags and what it is told.
+    type Case = (
+        usize,
+        &'static [usize],
+        &'static [&'static str],
+        &'static str,
+    );
+    const CASES: [Case; 5] = [
+        (
+            3,
+            &[0, 1, 2, 3],
+            &[JOIN],
+            "add it first: etcdctl member add",
+        ),
+        (
+            2,
+            &[0, 2],
+            &[JOIN],
+            "--initial-cluster does not name member",
+        ),
+        (
+            2,
+            &[0, 1, 2, 3],
+            &[JOIN],
+            "names 4 members, and the cluster has 3",
+        ),
+        (
+            2,
+            &[0, 1, 2],
+            &[JOIN, "--shards=2"],
+            "--shards is 2, and the cluster has 1",
+        ),
+        (
+            2,
+            &[0, 1, 2],
+            &["--initial-cluster-token=other"],
+            "--initial-cluster-token have to be the same",
+        ),
+    ];
+    let mut targets = Target::prepare_cluster(&Kind::Stoa(1), 3).unwrap().unwrap();
+    Target::restart_all(&mut targets[..2]).unwrap();
+    let stranger = Target::newcomer(&targets[0]).unwrap();
+    targets.push(stranger);
+    for (case, (at, named, flags, why)) in CASES.into_iter().enumerate() {
+        let members: Vec<String> = named.iter().map(|at| targets[*at].named_url()).collect();
+        targets[at].set_members(&members);
+        targets[at].set_extra(flags);
+        let log = targets[at].home().join(format!("{case}.log"));
+        let mut node = Process::spawn(&mut targets[at].command(), &log).unwrap();
+        node.wait_for_line(why, 0, WAIT_TIMEOUT).unwrap();
+        // A founding member keeps trying, because the mistake may be the others'.
+        if flags.contains(&JOIN) {
+            let status = node.wait_exit(WAIT_TIMEOUT).unwrap();
+            assert_eq!(status.code(), Some(BAD_CONFIG), "{why}");
+        }
+    }
+    std::fs::remove_dir_all(targets[2].data_dir()).unwrap();
+    targets[2].set_extra(&[JOIN]);
+    targets[2].restart().unwrap();
+    run(async { put(&connect(&targets[2]).await, "k", "v").await });
 }
