@@ -40,19 +40,29 @@ const FILES: [(&str, Pick); 3] = [
     ("the manifest", |target| (largest(target, "MANIFEST"), 64)),
 ];
 
+/// Waits until the member has all acknowledged writes, so that there is something to damage.
+async fn catch_up(target: &Target) {
+    let client = connect(target).await;
+    answered(async || client.get("w/", "").await).await;
+}
+
 #[test]
 fn a_member_with_damaged_files_is_made_anew_from_the_others() {
     let targets = Target::cluster(&Kind::Stoa(2), 3, &[]);
     let mut targets = targets.unwrap().unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
-    for (what, pick) in FILES {
+    // Each member in turn, beginning with the leader.
+    let first = run(Target::leader(&targets));
+    for (turn, (what, pick)) in FILES.into_iter().enumerate() {
+        let hit = (first + turn) % 3;
         clients.more(100).unwrap();
-        let hit = run(Target::leader(&targets));
+        run(catch_up(&targets[hit]));
         run(async {
             let client = connect(&targets[hit]).await;
             client.defragment(&pb::DefragmentRequest {}).await.unwrap();
         });
         clients.more(100).unwrap();
+        run(catch_up(&targets[hit]));
         targets[hit].kill();
         let (file, from) = pick(&targets[hit]);
         flip_bit(&file, from, from + 16, &mut Random(from)).unwrap();
