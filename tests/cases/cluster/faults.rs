@@ -2,11 +2,27 @@
 //! tests that do not involve cores.
 #![allow(clippy::unwrap_used)]
 
+use std::net::SocketAddr;
+
 use testkit::client::run;
+use testkit::page::page;
+use testkit::process::free_port;
 use testkit::target::{Kind, Target};
 use tests::clients::Clients;
 
 use super::{TIMEOUT, WRITERS};
+
+/// The other members know only the second URL, so the member must serve more than the first.
+fn restart_with_two_peer_urls(target: &mut Target) {
+    let spare = SocketAddr::new(target.addr().ip(), free_port().unwrap());
+    let urls = format!("http://{spare},{}", target.peer_url());
+    target.set_extra(&["--listen-peer-urls", &urls]);
+    target.restart().unwrap();
+    // On a busy machine the peer port may close a connection before the request is sent.
+    let members = (0..10).find_map(|_| page(spare, "/members").ok());
+    let (_, members) = members.unwrap();
+    assert!(members.contains(&target.peer_url()), "{members}");
+}
 
 #[test]
 fn five_members_go_on_without_two() {
@@ -22,7 +38,9 @@ fn five_members_go_on_without_two() {
             let gone = [(leads + first) % 5, (leads + 2) % 5];
             gone.iter().for_each(|at| targets[*at].kill());
             clients.more(100).unwrap();
-            gone.iter().for_each(|at| targets[*at].restart().unwrap());
+            for at in gone {
+                restart_with_two_peer_urls(&mut targets[at]);
+            }
         }
         clients.more(50).unwrap();
         let told = clients.end().unwrap();
