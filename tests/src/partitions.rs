@@ -15,10 +15,12 @@ pub enum Fault {
     Cut(&'static [(usize, usize)]),
     /// Sends SIGSTOP to a member.
     Pause(usize),
+    /// Drops one in so many packets to each member, at random.
+    Loss(u32),
 }
 
 /// Faults that leave a quorum connected, with their names.
-pub const FAULTS: [(&str, Fault); 8] = [
+pub const FAULTS: [(&str, Fault); 9] = [
     (
         "leader isolated",
         Fault::Cut(&[(0, 1), (1, 0), (0, 2), (2, 0)]),
@@ -39,6 +41,7 @@ pub const FAULTS: [(&str, Fault); 8] = [
     ),
     ("leader paused", Fault::Pause(0)),
     ("follower paused", Fault::Pause(1)),
+    ("5% of packets lost", Fault::Loss(20)),
 ];
 
 /// Three members, each in its own network namespace.
@@ -68,6 +71,9 @@ impl Cluster {
                 .iter()
                 .try_for_each(|&(from, to)| self.hosts.cut(host(from), host(to))),
             Fault::Pause(member) => self.members[host(member)].process().signal(libc::SIGSTOP),
+            Fault::Loss(one_in) => {
+                (0..self.members.len()).try_for_each(|at| self.hosts.lose(at, one_in))
+            }
         }
     }
 

@@ -107,9 +107,29 @@ impl Hosts {
         ip(&["-n", &self.name(from), "route", "replace", "blackhole", &to])
     }
 
-    /// Removes all partitions.
+    /// Drops one in `one_in` of the packets that reach `host`, at random. Uses a classic BPF filter
+    /// because small kernels lack netem.
+    pub fn lose(&self, host: usize, one_in: u32) -> io::Result<()> {
+        let limit = u32::MAX / one_in;
+        // Load a random number; return "drop" (2) if it is below the limit, else "pass" (0).
+        let program = format!("4,32 0 0 4294963256,53 1 0 {limit},6 0 0 2,6 0 0 0");
+        done(&mut self.ingress(host, "qdisc", "add"))?;
+        let mut filter = self.ingress(host, "filter", "add");
+        done(filter.args(["bpf", "da", "bytecode", &program]))
+    }
+
+    /// A `tc` command for the packets that reach `host`.
+    fn ingress(&self, host: usize, object: &str, verb: &str) -> Command {
+        let mut command = self.command(host, Path::new("tc"));
+        command.args([object, verb, "dev", "eth0", "ingress"]);
+        command
+    }
+
+    /// Ends all partitions and packet loss.
     pub fn heal(&self) -> io::Result<()> {
         (0..self.count).try_for_each(|host| {
+            // This fails if the host loses no packets.
+            let _ = done(&mut self.ingress(host, "qdisc", "del"));
             let name = self.name(host);
             ip(&["-n", &name, "route", "flush", "type", "blackhole"])
         })
