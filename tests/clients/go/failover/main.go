@@ -1,4 +1,4 @@
-// Writes, watches and locks through all members of a cluster with etcd's Go client, during faults.
+// Writes, watches, locks and campaigns through all members with etcd's Go client, during faults.
 // Run by tests/cases/cluster/go_client.rs with the endpoints and the names of the faults as
 // arguments. It prints each name and waits for a line that confirms the fault. At the end it prints
 // the errors that it received. Any violated guarantee panics.
@@ -25,6 +25,8 @@ import (
 const (
 	writers = 4
 	lockers = 2
+	// One leads through the faults while the other waits.
+	candidates = 2
 	// What never comes ends the story.
 	limit = 150 * time.Second
 	// How long one request may take.
@@ -54,6 +56,10 @@ func main() {
 	var entered, unknown atomic.Int64
 	for range lockers {
 		working.Go(func() { lock(&entered, &unknown) })
+	}
+	var led atomic.Bool
+	for range candidates {
+		working.Go(func() { campaign(&led) })
 	}
 	seen := make(chan map[int64]string)
 	last := make(chan int64, 1)
@@ -242,4 +248,56 @@ func enter(session *concurrency.Session, entered, unknown *atomic.Int64) bool {
 	}
 	entered.Add(1)
 	return mutex.Unlock(ctx) == nil
+}
+
+// Campaigns, and stays leader until its session is lost or the faults are over.
+func campaign(led *atomic.Bool) {
+	for !over.Load() || !led.Load() {
+		session, err := concurrency.NewSession(client, concurrency.WithTTL(5))
+		if err != nil {
+			refused(err)
+			continue
+		}
+		election := concurrency.NewElection(session, "election")
+		ctx, stop := context.WithTimeout(context.Background(), patience)
+		err = election.Campaign(ctx, "v")
+		stop()
+		if err != nil {
+			refused(err)
+		}
+		for err == nil && lead(election, led) && !over.Load() {
+			// Keeps the load low.
+			time.Sleep(50 * time.Millisecond)
+		}
+		session.Close()
+	}
+}
+
+// Writes under the fencing revision and checks that there is no other leader, earlier or later.
+// Returns false once the leadership is known to be lost.
+func lead(election *concurrency.Election, led *atomic.Bool) bool {
+	ctx, stop := context.WithTimeout(context.Background(), patience)
+	defer stop()
+	own := election.Rev()
+	fence := etcd.Compare(etcd.CreateRevision(election.Key()), "=", own)
+	done, err := client.Txn(ctx).If(fence).Then(
+		etcd.OpGet("election/", etcd.WithFirstCreate()...),
+		etcd.OpPut("leader", strconv.FormatInt(own, 10), etcd.WithPrevKV()),
+	).Commit()
+	if err != nil {
+		refused(err)
+		return true
+	}
+	if !done.Succeeded {
+		return false
+	}
+	if first := done.Responses[0].GetResponseRange().Kvs[0].CreateRevision; first != own {
+		panic(fmt.Sprintf("the candidate of revision %d leads beside that of %d", own, first))
+	}
+	before := done.Responses[1].GetResponsePut().PrevKv
+	if before != nil && must(strconv.ParseInt(string(before.Value), 10, 64)) > own {
+		panic(fmt.Sprintf("the leader of revision %d wrote after that of %s", own, before.Value))
+	}
+	led.Store(true)
+	return true
 }
