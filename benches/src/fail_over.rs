@@ -1,8 +1,7 @@
-//! Repeatedly terminates the leader of a three-member Stoa or etcd cluster under write load and
+//! Repeatedly replaces the leader of a three-member Stoa or etcd cluster under write load and
 //! prints how long writes were unavailable. Finally checks that no acknowledged write was lost, no
 //! watcher missed an event and the history is linearizable.
 
-use std::io;
 use std::time::{Duration, Instant};
 
 use loadgen::span;
@@ -14,10 +13,18 @@ use tests::clients::Clients;
 use crate::Failure;
 use crate::side_by_side::results::Spread;
 
-/// Times how long writes are interrupted when the leader of a cluster is killed or stopped.
+/// Times how long writes are interrupted when the leader of a cluster is killed, stopped or moved.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Number of fail-overs per signal
+    /// Ways to end a leadership, separated by commas
+    #[arg(
+        long,
+        value_enum,
+        value_delimiter = ',',
+        default_value = "kill,sigterm,move-leader"
+    )]
+    ways: Vec<Way>,
+    /// Number of fail-overs per way
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
     /// Number of writing clients; each may use any member
@@ -31,22 +38,29 @@ pub struct Args {
 
 /// The longest gaps between acknowledged writes during one fail-over.
 struct Outage {
-    /// From the signal until a new leader accepts writes.
+    /// From the signal or request until a new leader accepts writes.
     without: Duration,
     /// From then on until the member is back and has caught up.
     back: Duration,
 }
 
-/// Terminates a leader.
-type End = fn(&mut Target) -> io::Result<()>;
+/// How a leadership is ended.
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Way {
+    Kill,
+    Sigterm,
+    MoveLeader,
+}
 
-const WAYS: [(&str, End); 2] = [
-    ("kill -9", |target| {
-        target.kill();
-        Ok(())
-    }),
-    ("SIGTERM", |target| target.stop().map(drop)),
-];
+impl Way {
+    fn name(self) -> &'static str {
+        match self {
+            Way::Kill => "kill -9",
+            Way::Sigterm => "SIGTERM",
+            Way::MoveLeader => "move-leader",
+        }
+    }
+}
 
 /// Stoa and etcd with default flags, each with its name.
 pub fn sides() -> Result<[(String, Kind); 2], Failure> {
@@ -64,12 +78,12 @@ pub fn run(args: &Args) -> Result<(), Failure> {
          when it is back, ms: median | worst | acknowledged |"
     );
     println!("|---|---|---|---|---|---|---|---|");
-    for (way, end) in WAYS {
+    for &way in &args.ways {
         for (name, kind) in &sides {
-            let (silences, writes) = one_cluster(args, kind, end)?;
+            let (silences, writes) = one_cluster(args, kind, way)?;
             let without = shown(silences.iter().map(|silence| silence.without));
             let back = shown(silences.iter().map(|silence| silence.back));
-            let times = args.rounds;
+            let (way, times) = (way.name(), args.rounds);
             println!("| {way} | {name} | {times} | {without} | {back} | {writes} |");
         }
     }
@@ -79,11 +93,12 @@ pub fn run(args: &Args) -> Result<(), Failure> {
 /// Kills the leader of a three-member cluster `rounds` times and returns each write outage.
 pub fn kills(kind: &Kind, rounds: u32) -> Result<Vec<Duration>, Failure> {
     let args = Args {
+        ways: vec![Way::Kill],
         rounds,
         clients: 12,
         patience: Duration::from_millis(100),
     };
-    let (silences, _) = one_cluster(&args, kind, WAYS[0].1)?;
+    let (silences, _) = one_cluster(&args, kind, Way::Kill)?;
     Ok(silences.iter().map(|silence| silence.without).collect())
 }
 
@@ -96,7 +111,7 @@ pub fn shown(times: impl Iterator<Item = Duration>) -> String {
 }
 
 /// Returns one cluster's outages and its number of acknowledged writes.
-fn one_cluster(args: &Args, kind: &Kind, end: End) -> Result<(Vec<Outage>, usize), Failure> {
+fn one_cluster(args: &Args, kind: &Kind, way: Way) -> Result<(Vec<Outage>, usize), Failure> {
     let launch = Launch {
         is_bound: true,
         ..Launch::default()
@@ -111,10 +126,16 @@ fn one_cluster(args: &Args, kind: &Kind, end: End) -> Result<(Vec<Outage>, usize
         clients.more(some)?;
         let leader = wait(Target::leader(&targets));
         let ended = Instant::now();
-        end(&mut targets[leader])?;
+        match way {
+            Way::Kill => targets[leader].kill(),
+            Way::Sigterm => targets[leader].stop().map(drop)?,
+            Way::MoveLeader => wait(Target::move_leader(&targets)).map(drop)?,
+        }
         clients.more(some)?;
         let led = Instant::now();
-        targets[leader].restart()?;
+        if !targets[leader].is_running() {
+            targets[leader].restart()?;
+        }
         wait(catch_up(&targets[leader]))?;
         clients.more(some)?;
         spans.push([ended, led, Instant::now()]);

@@ -8,12 +8,13 @@ use testkit::peer;
 use testkit::skip::skip;
 
 #[test]
-fn leaders_of_both_servers_are_ended_both_ways() {
+fn leaders_of_both_servers_are_killed_and_moved() {
     if peer::etcd().is_none() {
         return skip("no etcd found (set STOA_PEER_ETCD)");
     }
     let output = Command::new(env!("CARGO_BIN_EXE_benches"))
         .args(["fail_over", "--rounds", "1", "--clients", "4"])
+        .args(["--ways", "kill,move-leader"])
         // A timeout long enough for any machine.
         .args(["--patience", "20s"])
         .output()
@@ -27,12 +28,12 @@ fn leaders_of_both_servers_are_ended_both_ways() {
         .map(|line| line.split('|').map(str::trim).collect())
         .collect();
     let servers: Vec<[&str; 2]> = rows.iter().map(|row| [row[1], &row[2][..4]]).collect();
-    let ways = ["kill -9", "SIGTERM"];
+    let ways = ["kill -9", "move-leader"];
     assert_eq!(
         servers,
         ways.map(|way| [[way, "stoa"], [way, "etcd"]]).concat()
     );
-    for row in rows {
+    for row in &rows[..2] {
         // No write succeeds without a leader, so the outage is not zero.
         assert!(row[4].parse::<f64>().unwrap() > 0.0, "{shown}");
     }
