@@ -1,6 +1,7 @@
 //! Adds a member to a Stoa or etcd server that holds gigabytes while clients keep writing. Prints
-//! the catch-up time and the impact on put latency.
+//! the catch-up time, the impact on put latency and the peak memory of both members.
 
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,6 +15,7 @@ use loadgen::measured::histogram;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
 use testkit::client::{Client, run as wait};
+use testkit::process::{Process, READY, peak_of, reset_peak};
 use testkit::target::{Kind, Launch, Target};
 use tokio::runtime::Builder;
 use tokio::task::{JoinSet, LocalSet};
@@ -47,6 +49,12 @@ const BEFORE: Duration = Duration::from_secs(10);
 /// A member has caught up once a write is visible on it this soon after the acknowledgement.
 const IN_STEP: Duration = Duration::from_millis(100);
 
+/// Timeout for a member's start, which includes the copy.
+const START_MAX: Duration = Duration::from_secs(3600);
+
+/// How often the new member's peak RSS is read while it starts.
+const SAMPLE_EVERY: Duration = Duration::from_millis(10);
+
 /// Concurrent requests during the preload.
 const FILLERS: u64 = 8;
 
@@ -61,6 +69,9 @@ struct Cost {
     in_step_s: f64,
     before: Histogram<u64>,
     meanwhile: Histogram<u64>,
+    /// Peak RSS in bytes while the new member catches up.
+    sender_peak: u64,
+    receiver_peak: u64,
 }
 
 pub fn run(args: &Args) -> Result<(), Failure> {
@@ -73,16 +84,17 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     }
     println!(
         "| server | MiB | in step after, s: median | worst | puts before, ms: p50 | p99 | \
-         puts meanwhile, ms: p50 | p99 | max |"
+         puts meanwhile, ms: p50 | p99 | max | peak RSS, MiB: sender | receiver |"
     );
-    println!("|---|---|---|---|---|---|---|---|---|");
+    println!("|---|---|---|---|---|---|---|---|---|---|---|");
     for ((name, _), costs) in sides.iter().zip(&costs) {
         let of = |figure: &dyn Fn(&Cost) -> f64| Spread::of(costs.iter().map(figure));
         let ms = |puts: &Histogram<u64>, at: f64| puts.value_at_quantile(at) as f64 / 1e6;
         let median = |figure: &dyn Fn(&Cost) -> f64| of(figure).map_or(f64::NAN, |it| it.median);
         let times = of(&|cost| cost.in_step_s).ok_or("nothing was measured")?;
         println!(
-            "| {name} | {} | {:.1} | {:.1} | {:.2} | {:.1} | {:.2} | {:.1} | {:.0} |",
+            "| {name} | {} | {:.1} | {:.1} | {:.2} | {:.1} | {:.2} | {:.1} | {:.0} | \
+             {:.0} | {:.0} |",
             args.mib,
             times.median,
             times.highest,
@@ -91,6 +103,8 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             median(&|cost| ms(&cost.meanwhile, 0.5)),
             median(&|cost| ms(&cost.meanwhile, 0.99)),
             median(&|cost| ms(&cost.meanwhile, 1.0)),
+            median(&|cost| (cost.sender_peak >> 20) as f64),
+            median(&|cost| (cost.receiver_peak >> 20) as f64),
         );
     }
     Ok(())
@@ -99,7 +113,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
 fn one_member(args: &Args, kind: &Kind) -> Result<Cost, Failure> {
     let launch = Launch {
         is_bound: true,
-        limit: Duration::from_secs(3600),
+        limit: START_MAX,
         ..Launch::default()
     };
     let quota = ((2 * u64::from(args.mib) + 1024) << 20).to_string();
@@ -117,16 +131,35 @@ fn one_member(args: &Args, kind: &Kind) -> Result<Cost, Failure> {
     let existing = ["--initial-cluster-state", "existing"];
     member.set_extra(&[&quota[..], &existing[..]].concat());
     let writers = Writers::start(first.addr(), args.rate);
+    reset_peak(first.process().pid())?;
     let begun = Instant::now();
     wait(add_learner(&first, &member))?;
-    member.restart()?;
+    let (receiver, start_peak) = start(&member)?;
     wait(keep_step(&first, &member))?;
     let in_step_s = begun.elapsed().as_secs_f64();
     Ok(Cost {
         in_step_s,
         before,
         meanwhile: writers.end()?,
+        sender_peak: peak_of(first.process().pid())?,
+        receiver_peak: start_peak.max(peak_of(receiver.pid())?),
     })
+}
+
+/// Starts the member and returns it with its peak RSS until it was ready. Stoa re-executes itself
+/// after a copy, which resets the kernel's figure, so one reading at the end would miss the copy.
+fn start(member: &Target) -> Result<(Process, u64), Failure> {
+    let mut process = Process::spawn(&mut member.command(), &member.log_path())?;
+    let begun = Instant::now();
+    let mut peak: u64 = 0;
+    while let Err(error) = process.wait_for_line(READY, 0, SAMPLE_EVERY) {
+        if error.kind() != ErrorKind::TimedOut || begun.elapsed() > START_MAX {
+            return Err(error.into());
+        }
+        // There is no figure during the re-execution.
+        peak = peak.max(peak_of(process.pid()).unwrap_or(0));
+    }
+    Ok((process, peak))
 }
 
 /// Preloads incompressible values under distinct keys.
