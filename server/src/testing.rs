@@ -88,7 +88,7 @@ impl Drop for Running<'_> {
 /// A mock service. Range echoes. Put parses its message as a decimal number and returns that many
 /// bytes. DeleteRange does the same after a delay and counts as large. Txn never responds. Compact
 /// fails. Watch echoes each message. Snapshot sends 64 KiB messages forever. LeaseKeepAlive neither
-/// reads nor sends.
+/// reads nor sends. Lock waits forever.
 #[derive(Clone, Debug, Default)]
 pub struct MockService(pub Rc<Seen>);
 
@@ -112,7 +112,7 @@ impl Service for MockService {
                 let n = std::str::from_utf8(&message).unwrap().parse().unwrap();
                 Ok(Reply::from_pieces([Bytes::from(vec![b'x'; n])]))
             }
-            Method::KvTxn => pending().await,
+            Method::KvTxn | Method::LockLock => pending().await,
             _ => Err(engine::error::Error::Compacted.into()),
         };
         running.1 = true;

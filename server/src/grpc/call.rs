@@ -78,16 +78,16 @@ impl<S, T: Time> Context<S, T> {
     }
 
     /// Polls `work` until it completes, the client goes away, the deadline passes or, if
-    /// `ends_with_drain`, the node starts draining.
+    /// it `is_open_ended`, the node starts draining or evicts its request.
     pub(super) async fn work<R>(
         &self,
         id: u32,
         meta: &Metadata,
-        ends_with_drain: bool,
+        is_open_ended: bool,
         mut work: Pin<&mut impl Future<Output = Result<R, Status>>>,
     ) -> Result<R, Status> {
         let mut deadline = Deadline::new(&self.deadlines, meta.deadline_ns);
-        let drain = ends_with_drain.then(|| self.drain.watch());
+        let drain = is_open_ended.then(|| self.drain.watch());
         poll_fn(|cx| {
             if self.is_turn_over(cx) {
                 return Poll::Pending;
@@ -97,6 +97,9 @@ impl<S, T: Time> Context<S, T> {
             }
             if self.link.poll_gone(id, cx).is_ready() {
                 return Poll::Ready(Err(Gone.into()));
+            }
+            if is_open_ended && let Some(status) = self.link.failure_of_holder(id) {
+                return Poll::Ready(Err(status));
             }
             if drain
                 .as_ref()
@@ -183,6 +186,9 @@ async fn answer<S: Service, T: Time>(
         answer: 0,
     };
     let mut room = wanted.find().await?;
+    if method.waits() {
+        link.keep_request(id, message.len())?;
+    }
     context.node.counters.method(method).received.inc();
     asked.request = message.clone();
     asked.begun_ns = context.deadlines.now();

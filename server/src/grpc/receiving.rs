@@ -74,7 +74,8 @@ pub(super) struct Receiving {
     /// Messages, and whether they are compressed.
     pub messages: VecDeque<(Bytes, bool)>,
     pub queued: usize,
-    /// Size of the last decompressed message, which the handler may still hold.
+    /// Size of a message that the handler may still hold: the last decompressed one, or the
+    /// request of a waiting call.
     pub plain: usize,
     pub owed: usize,
     /// This call's share of [`Held::bytes`].

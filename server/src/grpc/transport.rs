@@ -23,6 +23,10 @@ use super::usage::{Rank, Usage};
 /// that, compressed requests wait for the next turn and responses are sent uncompressed.
 const CODED_BYTES_MAX: usize = 1 << 20;
 
+/// A waiting call's uncompressed request is not charged up to this size. The limit on open calls
+/// bounds such requests, and an eviction leaves ordinary lock waiters in their queues.
+const UNCHARGED_BYTES_MAX: usize = 1 << 10;
+
 /// Response body for a request that is not a gRPC call.
 const NO_GRPC: &[u8] = b"This port serves gRPC: a call is a POST whose content-type begins with \
     application/grpc. Pages, and calls in JSON below /v3/, are served over HTTP/1.1.\n";
@@ -125,7 +129,7 @@ impl Transport {
     }
 
     /// Evicts buffered requests. Fails every call that has an incomplete or unconsumed message, is
-    /// waiting for a reservation, or is a stream that may still hold a decompressed message.
+    /// waiting for a reservation, or may hold a charged message indefinitely.
     pub fn evict_requests(&self) {
         self.held.evictions.set(self.held.evictions.get() + 1);
         let h2 = &mut *self.h2.borrow_mut();
@@ -193,6 +197,29 @@ impl Transport {
             false => plain,
         };
         plain.inspect_err(|status| call.failed = Some(status.clone()))
+    }
+
+    /// Charges the request of a call that may wait indefinitely, until the call ends.
+    pub fn keep_request(&self, id: u32, bytes: usize) -> Result<(), Status> {
+        if bytes <= UNCHARGED_BYTES_MAX {
+            return Ok(());
+        }
+        let h2 = &mut *self.h2.borrow_mut();
+        let call = h2.stream(id).ok_or_else(canceled)?;
+        call.plain = bytes;
+        call.account(&self.held);
+        match self.held.is_refused() {
+            true => Err(too_many()),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the error of a failed call whose handler holds a charged message. Only ending the
+    /// call frees that message.
+    pub fn failure_of_holder(&self, id: u32) -> Option<Status> {
+        let h2 = &mut *self.h2.borrow_mut();
+        let call = h2.stream(id).filter(|call| call.plain > 0)?;
+        call.failed.clone()
     }
 
     /// Discards the rest of a non-gRPC request's body.

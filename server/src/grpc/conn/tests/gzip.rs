@@ -119,3 +119,33 @@ fn compressed_messages_that_are_too_large_fail_their_call_and_hold_nothing() {
         );
     });
 }
+
+#[test]
+fn an_evicted_lock_call_ends_and_frees_its_request() {
+    const LOCK: &str = "/v3lockpb.Lock/Lock";
+    let name = vec![b'n'; 700_000];
+    for large in [gzipped(&name), framed(&name)] {
+        run(async {
+            let server = Server::new(Limits {
+                core_partial_bytes_max: 1 << 20,
+                ..Limits::default()
+            });
+            let client = server.client().await;
+            let [evicted, ordinary] = [large.clone(), framed(b"name")].map(|body| {
+                let client = client.clone();
+                tokio::task::spawn_local(async move { call(&client, LOCK, &[GZIP], body).await })
+            });
+            // The virtual clock advances only when every task is idle.
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            assert_eq!(server.seen.open.get(), 2);
+            let other = server.client().await;
+            let served = call(&other, RANGE, &[], framed(&name[..500_000])).await;
+            assert_eq!(served.unwrap().status(), ("0", ""));
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            assert_eq!(server.seen.open.get(), 1);
+            assert_eq!(server.node.shared.partial(), 0);
+            assert_eq!(evicted.await.unwrap().unwrap().status().0, "8");
+            assert!(!ordinary.is_finished());
+        });
+    }
+}
