@@ -13,6 +13,7 @@ const PUT_PREV_KV: u64 = 4;
 const DELETE_PREV_KV: u64 = 3;
 const TXN_COMPARE: u64 = 1;
 const COMPARE_RANGE_END: u64 = 64;
+const OP_RANGE: u64 = 1;
 const TTL_KEYS: u64 = 2;
 
 /// Maximum nesting depth to scan. Deeper transactions count as `Cost::Large`.
@@ -23,10 +24,21 @@ pub(super) fn of(method: Method, message: &[u8]) -> Cost {
         Method::KvRange => range(message),
         Method::KvPut => put(message),
         Method::KvDeleteRange => delete(message),
-        Method::KvTxn => txn(message, 0),
+        Method::KvTxn => txn(message, 0, &mut 0),
         Method::LeaseTimeToLive if fields(message).any(|f| f.is(TTL_KEYS)) => Cost::Large,
         Method::LeaseLeases => Cost::Large,
         _ => Cost::Small,
+    }
+}
+
+/// Whether the call is a range, or a transaction of nothing but compares and ranges.
+pub(super) fn is_read_only(method: Method, message: &[u8]) -> bool {
+    match method {
+        Method::KvRange => true,
+        Method::KvTxn => fields(message)
+            .filter(|field| field.number != TXN_COMPARE)
+            .all(|op| fields(op.bytes).all(|field| field.number == OP_RANGE)),
+        _ => false,
     }
 }
 
@@ -67,19 +79,19 @@ fn delete(message: &[u8]) -> Cost {
     }
 }
 
-fn txn(message: &[u8], depth: usize) -> Cost {
+/// `values` counts the operations that return values, at all depths together.
+fn txn(message: &[u8], depth: usize, values: &mut usize) -> Cost {
     if depth == DEPTH_MAX {
         return Cost::Large;
     }
     let mut most = Cost::Small;
-    let mut values = 0;
     for field in fields(message) {
         let cost = match field.number {
             TXN_COMPARE => compare(field.bytes),
-            _ => operation(field.bytes, depth),
+            _ => operation(field.bytes, depth, values),
         };
-        values += usize::from(cost == Cost::Value);
-        if cost == Cost::Large || values > VALUES_MAX {
+        *values += usize::from(cost == Cost::Value);
+        if cost == Cost::Large || *values > VALUES_MAX {
             return Cost::Large;
         }
         if cost == Cost::Value {
@@ -100,7 +112,7 @@ fn compare(message: &[u8]) -> Cost {
     }
 }
 
-fn operation(message: &[u8], depth: usize) -> Cost {
+fn operation(message: &[u8], depth: usize, values: &mut usize) -> Cost {
     let mut fields = fields(message);
     let Some(field) = fields.next() else {
         return Cost::Small;
@@ -110,10 +122,10 @@ fn operation(message: &[u8], depth: usize) -> Cost {
         return Cost::Large;
     }
     match field.number {
-        1 => range(field.bytes),
+        OP_RANGE => range(field.bytes),
         2 => put(field.bytes),
         3 => delete(field.bytes),
-        4 => txn(field.bytes, depth + 1),
+        4 => txn(field.bytes, depth + 1, values),
         _ => Cost::Small,
     }
 }

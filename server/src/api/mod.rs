@@ -185,6 +185,10 @@ impl Service for Api {
         cost::of(method, message)
     }
 
+    fn is_read_only(&self, method: Method, message: &[u8]) -> bool {
+        cost::is_read_only(method, message)
+    }
+
     async fn unary(
         &self,
         method: Method,

@@ -181,7 +181,7 @@ async fn answer<S: Service, T: Time>(
         link,
         id,
         cost: service.cost(method, &message),
-        is_read: method == Method::KvRange,
+        is_read: service.is_read_only(method, &message),
         request: message.len(),
         answer: 0,
     };

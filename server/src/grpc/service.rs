@@ -25,6 +25,12 @@ pub trait Service: 'static {
         Cost::Small
     }
 
+    /// Whether a unary call certainly changes nothing, so that it may be run again.
+    fn is_read_only(&self, method: Method, message: &[u8]) -> bool {
+        let _ = message;
+        method == Method::KvRange
+    }
+
     /// Whether authentication is enabled.
     fn is_auth_enabled(&self) -> bool {
         false

@@ -5,7 +5,7 @@ use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
 
-use super::of;
+use super::{is_read_only, of};
 use crate::grpc::{Cost, Method};
 
 fn range(key: &str, end: &str) -> pb::RangeRequest {
@@ -123,4 +123,27 @@ fn unusual_encodings_do_not_hide_a_large_read() {
         assert_eq!(pb::TxnRequest::decode(&hidden[..]), Ok(plain));
         assert_eq!(of(Method::KvTxn, &hidden), Cost::Large, "{suffix:x?}");
     }
+}
+
+#[test]
+fn nesting_does_not_hide_many_values() {
+    let few = Request::RequestTxn(txn(vec![Request::RequestRange(range("a", "")); 4]));
+    assert_eq!(cost_of_txn(&txn([few.clone()])), Cost::Value);
+    assert_eq!(cost_of_txn(&txn(vec![few; 4])), Cost::Large);
+}
+
+#[test]
+fn only_a_transaction_of_ranges_may_be_run_again() {
+    let read = Request::RequestRange(range("a", ""));
+    let reads = txn([read.clone(), read.clone()]).encode_to_vec();
+    assert!(is_read_only(Method::KvTxn, &reads));
+    assert!(!is_read_only(Method::KvPut, &reads));
+    let put = Request::RequestPut(pb::PutRequest::default());
+    let delete = Request::RequestDeleteRange(pb::DeleteRangeRequest::default());
+    for write in [Request::RequestTxn(txn([put.clone()])), put, delete] {
+        let mixed = txn([read.clone(), write]).encode_to_vec();
+        assert!(!is_read_only(Method::KvTxn, &mixed));
+    }
+    // One operation with a range and then a put decodes as the put.
+    assert!(!is_read_only(Method::KvTxn, &[0x1a, 4, 0x0a, 0, 0x12, 0]));
 }
