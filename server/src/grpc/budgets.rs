@@ -154,6 +154,16 @@ impl Shared {
         self.unread.get() > self.unread_max && self.has_queue()
     }
 
+    /// Whether unread responses are far over budget, given that a connection now has `unread`
+    /// bytes. It reports them only at the end of its turn.
+    pub(super) fn is_far_over_with(&self, usage: &Usage, unread: usize) -> bool {
+        self.is_far_over(self.unread.get() - usage.unread.get() + unread)
+    }
+
+    fn is_far_over(&self, unread: usize) -> bool {
+        unread > self.unread_max.saturating_mul(2)
+    }
+
     /// Counts an HTTP/1 response of `bytes` as unread until the guard is dropped.
     pub fn track_unread(self: &Rc<Self>, bytes: usize) -> UnreadGuard {
         self.unread.set(self.unread.get() + bytes);
@@ -252,7 +262,7 @@ impl Shared {
     /// budget.
     pub(super) fn clear(&self, now_ns: u64) {
         let unread = self.unread.get();
-        let is_far_over = unread > self.unread_max.saturating_mul(2);
+        let is_far_over = self.is_far_over(unread);
         let looked = self.looked.get();
         if !(self.is_contended() || is_far_over) || now_ns.saturating_sub(looked) < LOOK_EVERY_NS {
             return;

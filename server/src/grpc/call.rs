@@ -203,6 +203,11 @@ async fn answer<S: Service, T: Time>(
         asked.begun_ns = context.deadlines.now();
         reply = service.unary(method, asked.request.clone(), meta).await?;
     }
+    if room.overflows(reply.len(), context.node.limits.queued_bytes_max) {
+        room.learn(reply.len());
+        let text = "grpc: request was executed, but too many responses are unread to send its own";
+        return Err(Status::new(Code::ResourceExhausted, text));
+    }
     Ok((reply, room))
 }
 

@@ -189,6 +189,19 @@ impl Reservation {
         }
     }
 
+    /// Whether a write's response of `bytes` must be dropped. A write cannot be repeated, so this
+    /// is the last resort: the response exceeds its reservation, its connection has more than
+    /// `queued_max` unread, and the core is far over its budget.
+    pub fn overflows(&self, bytes: usize, queued_max: usize) -> bool {
+        match self {
+            Self::Value(value) if !value.is_read && bytes > value.bytes => {
+                let (link, unread) = (&value.link, value.link.unread());
+                unread > queued_max && link.shared.is_far_over_with(&link.usage, unread)
+            }
+            _ => false,
+        }
+    }
+
     pub fn learn(&self, bytes: usize) {
         match self {
             Self::Small => {}

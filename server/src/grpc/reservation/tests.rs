@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::grpc::{Cost, Inbound, Limits, Metadata, Method, Outbound, Reply, Service, Status};
+use crate::grpc::{
+    Code, Cost, Inbound, Limits, Metadata, Method, Outbound, Reply, Service, Status,
+};
 use crate::testing::*;
 
 /// Size of each response, in bytes.
@@ -52,5 +54,35 @@ fn a_read_that_waits_for_its_client_is_not_called_slow() {
             assert_eq!(answer(response).await.unwrap().message().len(), ANSWER);
         }
         assert_eq!(server.node.counters.slow.get(), 0);
+    });
+}
+
+/// Every write of the burst starts before the first response corrects the estimate.
+#[test]
+fn a_burst_of_writes_cannot_queue_more_than_twice_the_budget() {
+    const BUDGET: usize = 4 << 20;
+    run(async {
+        let limits = Limits {
+            core_unread_bytes_max: BUDGET,
+            ..Limits::default()
+        };
+        let server = Server::of(Large, limits);
+        let client = server.client().await;
+        let mut open = Vec::new();
+        for _ in 0..50 {
+            let mut ready = client.clone().ready().await.unwrap();
+            let (response, mut send) = ready.send_request(request(PUT, &[]), false).unwrap();
+            send.send_data(framed(b""), true).unwrap();
+            open.push(response);
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let unread = server.node.shared.unread();
+        assert!(unread < 2 * BUDGET + 2 * ANSWER, "{unread} are unread");
+        let puts = server.node.counters.method(Method::KvPut);
+        assert!(puts.handled(Code::ResourceExhausted) > 0);
+        let other = server.client().await;
+        let served = call(&other, PUT, &[], framed(b"")).await.unwrap();
+        assert_eq!(served.message().len(), ANSWER);
+        drop(open);
     });
 }
