@@ -327,3 +327,31 @@ fn a_change_reads_what_it_wrote_in_every_order() {
         });
     }
 }
+
+/// The compare gets a small permit, whose estimate omits the single keys that follow.
+#[test]
+fn a_read_only_transaction_that_outgrows_its_permit_is_answered_whole() {
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
+    let value = vec![b'v'; 1 << 20];
+    run(async {
+        let client = Client::connect(target.addr()).await.unwrap();
+        fill(&client, 3000).await;
+        client.put_pair("value", value.clone()).await.unwrap();
+        let one = pb::RangeRequest {
+            key: "value".into(),
+            ..Default::default()
+        };
+        let mut request = txn(vec![range_op(one); 8]);
+        request.compare.push(pb::Compare {
+            key: all().key,
+            range_end: all().range_end,
+            target_union: Some(pb::compare::TargetUnion::Version(1)),
+            ..Default::default()
+        });
+        let answer = client.txn(&request).await.unwrap();
+        let read = read_of(&answer);
+        assert_eq!(read.len(), 8);
+        assert!(read.iter().all(|range| range.kvs[0].value == value));
+        wait_for(target.addr(), "stoa_heavy_reads", |now| now == 0.0);
+    });
+}

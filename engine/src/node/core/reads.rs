@@ -9,7 +9,7 @@ use crate::event::KeyValue;
 use crate::format::kv_wire::KvFields;
 use crate::ids::ShardId;
 use crate::keys::KeyRange;
-use crate::limits::{READ_TURN_BYTES, READ_TURN_KEYS};
+use crate::limits::{HEAVY_BYTES, READ_TURN_BYTES, READ_TURN_KEYS};
 use crate::mvcc::read::{Ordered, Run, Sort, merge};
 use crate::node::check;
 use crate::node::core::{Core, estimate};
@@ -24,7 +24,7 @@ use crate::node::shard::read;
 use crate::node::txn::evaluate;
 use crate::node::txn::program;
 
-/// A read's result, or `Err` with its cost in bytes if it is heavy and has no permit.
+/// A read's result, or `Err` with its cost in bytes if it needs a permit, or a larger one.
 type Found<T> = Result<T, u64>;
 
 impl<E: Env> Core<E> {
@@ -39,8 +39,9 @@ impl<E: Env> Core<E> {
             return Ok(reply);
         }
         let bytes = |request: &RangeRequest| cost::alone(&request.range);
-        let read =
-            async |core: &Self, request: &_, is_heavy| core.try_range(request, is_heavy).await;
+        let read = async |core: &Self, request: &_, permit: Option<u64>| {
+            core.try_range(request, permit.is_some()).await
+        };
         // Boxed, so that the future of a call that only reads a key stays small.
         Box::pin(self.permitted(request.clone(), bytes, read)).await
     }
@@ -73,23 +74,31 @@ impl<E: Env> Core<E> {
     }
 
     /// Runs `read`, retrying with a permit if it turns out to be heavy. `bytes` returns the memory
-    /// that the request holds while waiting for the permit.
+    /// that the request holds while waiting for the permit. `read` is given the permit's size.
     async fn permitted<Q: 'static, R: 'static>(
         self: &Rc<Self>,
         request: Q,
         bytes: impl Fn(&Q) -> usize,
-        read: impl AsyncFn(&Self, &Q, bool) -> Result<Found<R>, Error> + 'static,
+        read: impl AsyncFn(&Self, &Q, Option<u64>) -> Result<Found<R>, Error> + 'static,
     ) -> Result<R, Error> {
-        let cost = match read(self, &request, false).await? {
+        let mut cost = match read(self, &request, None).await? {
             Ok(reply) => return Ok(reply),
             Err(cost) => cost,
         };
         let request_bytes = bytes(&request);
-        let work = move |core: Rc<Self>| async move {
-            let found = read(&core, &request, true).await?;
-            found.map_err(|_| Error::TooManyRequests)
-        };
-        self.heavy(cost, request_bytes, work).await
+        let shared = Rc::new((request, read));
+        loop {
+            let shared = shared.clone();
+            let work = move |core: Rc<Self>| async move {
+                let (request, read) = &*shared;
+                read(&core, request, Some(cost)).await
+            };
+            match self.heavy(cost, request_bytes, work).await? {
+                Ok(reply) => return Ok(reply),
+                // At least doubling keeps the retries few.
+                Err(more) => cost = more.max(cost.saturating_mul(2)),
+            }
+        }
     }
 
     async fn try_range(
@@ -206,23 +215,21 @@ impl<E: Env> Core<E> {
 
     /// Runs a read-only transaction, with all compares and reads at one settled revision.
     pub(crate) async fn read_txn(self: &Rc<Self>, request: TxnRequest) -> Result<TxnReply, Error> {
-        self.permitted(
-            request,
-            check::txn_bytes,
-            async |core, request, is_heavy| core.try_read_txn(request, is_heavy).await,
-        )
+        self.permitted(request, check::txn_bytes, async |core, request, permit| {
+            core.try_read_txn(request, permit).await
+        })
         .await
     }
 
     async fn try_read_txn(
         &self,
         request: &TxnRequest,
-        is_heavy: bool,
+        permit: Option<u64>,
     ) -> Result<Found<TxnReply>, Error> {
         loop {
             let is_serializable = program::is_serializable(request);
             let current = self.newest(is_serializable).await?;
-            match self.read_txn_at(request, current, is_heavy).await {
+            match self.read_txn_at(request, current, permit).await {
                 Err(Error::Compacted) if current < self.context.order.compacted() => {}
                 done => return done,
             }
@@ -233,8 +240,9 @@ impl<E: Env> Core<E> {
         &self,
         request: &TxnRequest,
         current: i64,
-        is_heavy: bool,
+        permit: Option<u64>,
     ) -> Result<Found<TxnReply>, Error> {
+        let is_heavy = permit.is_some();
         let mut succeeded = true;
         for compare in &request.compare {
             match self.compare_at(compare, current, is_heavy).await? {
@@ -269,9 +277,8 @@ impl<E: Env> Core<E> {
                     Err(more) => cost = Some(cost.unwrap_or(0) + more),
                 }
                 check_response_size(bytes)?;
-                if !is_heavy && bytes > READ_TURN_BYTES as u64 {
-                    // The small reads add up to a heavy one. Extrapolate the cost from the average
-                    // so far.
+                if outgrows(permit, bytes, branch.len() - done - 1) {
+                    // Extrapolate the cost from the average so far.
                     let all = (bytes + cost.unwrap_or(0)) / (done as u64 + 1);
                     return Ok(Err(all.saturating_mul(branch.len() as u64)));
                 }
@@ -299,6 +306,14 @@ impl<E: Env> Core<E> {
             evaluate::conclude_pairs(compare, pairs)
         }))
     }
+}
+
+/// Whether a transaction that has read `bytes`, with `reads_left` to go, must start again with a
+/// permit or a larger one. A permit's size is an estimate that omits small reads.
+fn outgrows(permit: Option<u64>, bytes: u64, reads_left: usize) -> bool {
+    // A permit for the whole budget already runs alone.
+    bytes > READ_TURN_BYTES as u64
+        && permit.is_none_or(|room| bytes > room && room < HEAVY_BYTES && reads_left > 0)
 }
 
 /// The read that evaluates `compare`.
@@ -338,5 +353,21 @@ fn pair(fields: KvFields<'_>) -> KeyValue {
         mod_revision: fields.mod_revision,
         version: fields.version,
         lease: fields.lease,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_permit_does_not_cover_a_large_transaction() {
+        let much = 2 * READ_TURN_BYTES as u64;
+        assert!(outgrows(None, much, 0));
+        assert!(outgrows(Some(1000), much, 1));
+        assert!(!outgrows(Some(1000), 2000, 1), "still a light read");
+        assert!(!outgrows(Some(1000), much, 0), "already complete");
+        assert!(!outgrows(Some(much), much, 1));
+        assert!(!outgrows(Some(HEAVY_BYTES), 2 * HEAVY_BYTES, 1));
     }
 }
