@@ -6,13 +6,14 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use testkit::client::{Client, frame, pb, run};
+use testkit::client::{Client, frame, pair, pb, put_op, range_op, run, txn};
 use testkit::limit::WAIT_TIMEOUT;
 use testkit::raw::{ACK, END_STREAM, Raw, kind, setting};
 use testkit::target::{Kind, Target};
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const PUT: &str = "/etcdserverpb.KV/Put";
+const TXN: &str = "/etcdserverpb.KV/Txn";
 
 /// Allowed memory growth under attack. Well above the server's limits, since building a response
 /// holds several copies of it.
@@ -187,6 +188,38 @@ fn one_large_value_asked_for_many_times_is_held_a_few_times() {
         }
         assert!(bytes > (CALLS as usize) << 20, "{bytes} bytes");
     }
+}
+
+/// The writes arrive together, before any response has shown the server how large they are.
+#[test]
+fn unread_answers_of_a_burst_of_writes_hold_no_copies_of_a_value() {
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
+    let addr = target.addr();
+    run(async { fill(&Client::connect(addr).await.unwrap(), 1).await });
+    let read = range_op(pb::RangeRequest {
+        key: "large/00".into(),
+        ..Default::default()
+    });
+    let mut ops = vec![read; 3];
+    ops.push(put_op(pair("written", "1")));
+    let body = frame(&txn(ops));
+    let mut burst: Vec<u8> = Vec::new();
+    for stream in (1..600).step_by(2) {
+        burst.extend(testkit::raw::open(stream, TXN));
+        burst.extend(testkit::raw::frame(kind::DATA, END_STREAM, stream, &body));
+    }
+    let before = rss_mb(&target);
+    let mut raw = Raw::connect(addr, &[(setting::INITIAL_WINDOW_SIZE, 0)]).unwrap();
+    raw.send(&burst).unwrap();
+    while raw.read().unwrap().kind != kind::HEADERS {}
+    // This put is ordered after every write of the burst that has started.
+    run(async {
+        let client = Client::connect(addr).await.unwrap();
+        client.put_pair("small", "1").await.unwrap();
+    });
+    let grown = rss_mb(&target).saturating_sub(before);
+    eprintln!("300 unread answers of 3 MB to writes: the server grew by {grown} MB");
+    assert!(grown < 100, "{grown} MB");
 }
 
 #[test]

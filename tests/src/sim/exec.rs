@@ -205,23 +205,22 @@ pub fn check_range(request: &RangeRequest, got: &RangeReply, state: &State) -> R
 /// Decodes the key-value pairs of a response.
 fn decode(reply: &RangeReply) -> Result<Vec<KeyValue>, String> {
     let mut pairs = Vec::new();
-    for piece in &reply.kvs {
-        let mut rest = piece.as_ref();
-        while !rest.is_empty() {
-            let bad = || "an entry cannot be read".to_owned();
-            let len = entry_len(rest).ok_or_else(bad)?;
-            let (entry, behind) = rest.split_at_checked(len).ok_or_else(bad)?;
-            let fields = KvFields::read_entry(entry).ok_or_else(bad)?;
-            pairs.push(KeyValue {
-                key: Bytes::copy_from_slice(fields.key),
-                value: Bytes::copy_from_slice(fields.value),
-                create_revision: fields.create_revision,
-                mod_revision: fields.mod_revision,
-                version: fields.version,
-                lease: fields.lease,
-            });
-            rest = behind;
-        }
+    let encoded: Vec<u8> = reply.kvs.concat();
+    let mut rest = encoded.as_slice();
+    while !rest.is_empty() {
+        let bad = || "an entry cannot be read".to_owned();
+        let len = entry_len(rest).ok_or_else(bad)?;
+        let (entry, behind) = rest.split_at_checked(len).ok_or_else(bad)?;
+        let fields = KvFields::read_entry(entry).ok_or_else(bad)?;
+        pairs.push(KeyValue {
+            key: Bytes::copy_from_slice(fields.key),
+            value: Bytes::copy_from_slice(fields.value),
+            create_revision: fields.create_revision,
+            mod_revision: fields.mod_revision,
+            version: fields.version,
+            lease: fields.lease,
+        });
+        rest = behind;
     }
     Ok(pairs)
 }

@@ -4,11 +4,17 @@
 use bytes::Bytes;
 
 use crate::event::KeyValue;
-use crate::format::kv_wire::KvFields;
+use crate::format::kv_wire::{KvFields, RANGE_KVS_TAG, write_varint};
+use crate::limits::PAGE_BYTES;
 use crate::node::request::{Order, RangeReply, RangeRequest, SortTarget};
 
 /// Placeholder for the transaction's own revision until it is assigned.
 pub const PENDING: i64 = i64::MAX;
+
+/// A response shares values of at least this size with the store. Many writes wait for the disk at
+/// once, and each would otherwise hold its own copy. Smaller values are copied, because a shared
+/// value keeps its whole page in memory.
+const SHARED_VALUE_BYTES: usize = PAGE_BYTES / 4;
 
 /// One operation's result on one shard.
 #[derive(Clone, Debug)]
@@ -135,10 +141,8 @@ fn sort(request: &RangeRequest, kvs: &mut [KeyValue]) {
 
 /// Encodes pairs as repeated field 2 of `RangeResponse`.
 fn encode(kvs: &[KeyValue], request: &RangeRequest) -> Vec<Bytes> {
-    if kvs.is_empty() {
-        return Vec::new();
-    }
-    let mut out = Vec::new();
+    let mut pieces = Vec::new();
+    let mut out: Vec<u8> = Vec::new();
     for kv in kvs {
         let fields = KvFields {
             key: &kv.key,
@@ -148,9 +152,21 @@ fn encode(kvs: &[KeyValue], request: &RangeRequest) -> Vec<Bytes> {
             value: if request.keys_only { &[] } else { &kv.value },
             lease: if request.is_keys_only() { 0 } else { kv.lease },
         };
-        fields.write_entry(&mut out);
+        if fields.value.len() < SHARED_VALUE_BYTES {
+            fields.write_entry(&mut out);
+            continue;
+        }
+        out.push(RANGE_KVS_TAG);
+        write_varint(&mut out, fields.encoded_len() as u64);
+        fields.write_before_value(&mut out);
+        pieces.push(Bytes::from(std::mem::take(&mut out)));
+        pieces.push(kv.value.clone());
+        fields.write_after_value(&mut out);
     }
-    vec![out.into()]
+    if !out.is_empty() {
+        pieces.push(Bytes::from(out));
+    }
+    pieces
 }
 
 #[cfg(test)]

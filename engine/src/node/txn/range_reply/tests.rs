@@ -74,3 +74,20 @@ fn a_target_without_an_order_ascends_and_a_key_without_one_stays() {
     );
     assert_eq!(sorted(None, SortTarget::Key), pairs());
 }
+
+#[test]
+fn large_values_are_shared_and_encoded_like_small_ones() {
+    let large = Bytes::from(vec![b'v'; SHARED_VALUE_BYTES]);
+    let mut kvs = pairs();
+    for (at, lease) in [(0, 0), (1, 7), (19, 7)] {
+        (kvs[at].value, kvs[at].lease) = (large.clone(), lease);
+    }
+    let mut copied = Vec::new();
+    for kv in &kvs {
+        KvFields::from(kv).write_entry(&mut copied);
+    }
+    let pieces = encode(&kvs, &RangeRequest::all(KeyRange::From(Bytes::new())));
+    assert_eq!(pieces.concat(), copied);
+    let shared = pieces.iter().filter(|it| it.as_ptr() == large.as_ptr());
+    assert_eq!(shared.count(), 3);
+}
