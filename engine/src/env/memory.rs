@@ -82,7 +82,7 @@ enum Op {
     Write {
         file: FileRef,
         offset: u64,
-        data: Rc<[u8]>,
+        data: Rc<Vec<u8>>,
         durable: bool,
     },
     Read {

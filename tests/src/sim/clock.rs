@@ -18,7 +18,7 @@ impl Env for SimEnv {
     type Disk = MemoryDisk;
 
     fn spawn(task: impl Future<Output = ()> + 'static) {
-        drop(tasks::spawn(task));
+        executor::current().spawn(task);
     }
 
     fn sleep(duration: Duration) -> impl Future<Output = ()> + 'static {

@@ -2,23 +2,44 @@
 //! volatile writes that may survive a crash.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 
 /// The unit of write atomicity.
 pub(super) const SECTOR_BYTES: usize = 512;
 
-/// A sector write that is not durable yet. Its bytes start at offset `at` of `data`.
-struct VolatileSector {
+/// Consecutive sectors of one write that are not durable yet.
+#[derive(Clone)]
+struct Extent {
     seq: u64,
-    data: Rc<[u8]>,
-    at: usize,
+    /// The whole write, and its offset in the file.
+    data: Rc<Vec<u8>>,
+    offset: usize,
+    /// The bytes of the file that this extent covers.
+    range: Range<usize>,
+}
+
+impl Extent {
+    fn part(&self, range: Range<usize>) -> Self {
+        Self {
+            range,
+            ..self.clone()
+        }
+    }
+
+    fn copy_to(&self, file: &mut Vec<u8>) {
+        let Range { start, end } = self.range;
+        file.resize(file.len().max(end), 0);
+        file[start..end].copy_from_slice(&self.data[start - self.offset..end - self.offset]);
+    }
 }
 
 #[derive(Default)]
 pub(super) struct Content {
     live: Vec<u8>,
     durable: Vec<u8>,
-    volatile: BTreeMap<usize, Vec<VolatileSector>>,
+    /// In the order of writing.
+    volatile: Vec<Extent>,
     lengths: Vec<(u64, usize)>,
     /// Set by a failed sync. Later syncs report success but make nothing durable.
     failed: bool,
@@ -40,7 +61,7 @@ impl Content {
         &mut self,
         seq: u64,
         offset: u64,
-        data: &Rc<[u8]>,
+        data: &Rc<Vec<u8>>,
         mut lands: impl FnMut() -> bool,
     ) {
         let start = offset as usize;
@@ -49,20 +70,20 @@ impl Content {
             self.live.resize(end, 0);
             self.lengths.push((seq, end));
         }
-        for at in (0..data.len()).step_by(SECTOR_BYTES) {
-            if lands() {
-                let sector = &data[at..at + SECTOR_BYTES];
-                self.live[start + at..start + at + SECTOR_BYTES].copy_from_slice(sector);
-                let landing = VolatileSector {
+        let lost = (start..end).step_by(SECTOR_BYTES).filter(|_| !lands());
+        let mut from = start;
+        for to in lost.chain([end]) {
+            if from < to {
+                let extent = Extent {
                     seq,
                     data: data.clone(),
-                    at,
+                    offset: start,
+                    range: from..to,
                 };
-                self.volatile
-                    .entry((start + at) / SECTOR_BYTES)
-                    .or_default()
-                    .push(landing);
+                extent.copy_to(&mut self.live);
+                self.volatile.push(extent);
             }
+            from = to + SECTOR_BYTES;
         }
     }
 
@@ -76,8 +97,15 @@ impl Content {
             self.durable.resize(end, 0);
         }
         self.durable[start..end].copy_from_slice(&self.live[start..end]);
-        for sector in start / SECTOR_BYTES..end / SECTOR_BYTES {
-            self.volatile.remove(&sector);
+        for extent in std::mem::take(&mut self.volatile) {
+            let Range {
+                start: from,
+                end: to,
+            } = extent.range;
+            let outside = [from..to.min(start), from.max(end)..to].into_iter();
+            let outside = outside.filter(|range| !range.is_empty());
+            self.volatile
+                .extend(outside.map(|range| extent.part(range)));
         }
     }
 
@@ -91,14 +119,9 @@ impl Content {
                 self.durable.resize(len, 0);
             }
         }
-        let durable = &mut self.durable;
-        self.volatile.retain(|sector, landings| {
-            if let Some(last) = landings.iter().rposition(|landing| landing.seq <= seq) {
-                put(durable, *sector, &landings[last]);
-                landings.drain(..=last);
-            }
-            !landings.is_empty()
-        });
+        for extent in self.volatile.extract_if(.., |extent| extent.seq <= seq) {
+            extent.copy_to(&mut self.durable);
+        }
     }
 
     /// Records a failed sync: volatile data can no longer become durable.
@@ -115,10 +138,18 @@ impl Content {
         };
         let full = self.live.len().max(len);
         self.durable.resize(full, 0);
-        for (sector, landings) in &self.volatile {
+        let mut sectors: BTreeMap<usize, Vec<&Extent>> = BTreeMap::new();
+        for extent in &self.volatile {
+            for at in extent.range.clone().step_by(SECTOR_BYTES) {
+                sectors.entry(at).or_default().push(extent);
+            }
+        }
+        for (at, landings) in sectors {
             match random.below(landings.len() as u64 + 1) as usize {
                 0 => {}
-                n => put(&mut self.durable, *sector, &landings[n - 1]),
+                n => landings[n - 1]
+                    .part(at..at + SECTOR_BYTES)
+                    .copy_to(&mut self.durable),
             }
         }
         self.durable.truncate(len);
@@ -139,15 +170,6 @@ impl Content {
         }
         at < self.live.len()
     }
-}
-
-fn put(bytes: &mut Vec<u8>, sector: usize, landing: &VolatileSector) {
-    let start = sector * SECTOR_BYTES;
-    if bytes.len() < start + SECTOR_BYTES {
-        bytes.resize(start + SECTOR_BYTES, 0);
-    }
-    bytes[start..start + SECTOR_BYTES]
-        .copy_from_slice(&landing.data[landing.at..landing.at + SECTOR_BYTES]);
 }
 
 /// A SplitMix64 generator, so that a seed always reproduces the same disk behavior.
