@@ -119,7 +119,8 @@ pub async fn replace<D: Disk>(
     synced.map_err(|error| Fault::fatal_io(dir, "sync of the directory", &error))
 }
 
-async fn write_new<D: Disk>(disk: &D, path: &str, image: &[u8]) -> Result<(), Fault> {
+/// Creates and syncs the file at `path`, but not its directory.
+pub(crate) async fn write_new<D: Disk>(disk: &D, path: &str, image: &[u8]) -> Result<(), Fault> {
     let opened = disk.open(path, OpenMode::CREATE).await;
     let file = opened.io_context("create", path)?;
     let mut buf = file.alloc(image.len());

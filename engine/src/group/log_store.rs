@@ -416,7 +416,7 @@ impl<E: Env> LogStore<E> {
     /// The entry at `index`, if it is in memory. Unapplied entries always are.
     pub fn cached(&self, index: u64) -> Option<Entry> {
         let log = self.log.borrow();
-        let at = log.positions(&(index..index + 1)).start;
+        let at = log.positions(&(index..index + 1)).next()?;
         log.slots.get(at)?.entry.clone()
     }
 

@@ -86,6 +86,15 @@ impl Members {
         self.peers.keys().any(|id| *id != own)
     }
 
+    /// Adds those of `peers` that are neither members nor removed. They do not become voters.
+    #[must_use]
+    pub fn with_peers(mut self, peers: &BTreeMap<u64, Peer>) -> Self {
+        for (id, peer) in peers.iter().filter(|(id, _)| !self.removed.contains(id)) {
+            self.peers.entry(*id).or_insert_with(|| peer.clone());
+        }
+        self
+    }
+
     /// The voters and learners currently in force.
     pub fn raft_members(&self) -> raft::Members {
         let voters = self.voters.first().cloned().unwrap_or_default();

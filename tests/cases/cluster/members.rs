@@ -11,7 +11,7 @@ use testkit::skip::number;
 use testkit::target::{Kind, Target};
 use tests::clients::{ClientLog, Clients};
 
-use super::{TIMEOUT, WRITERS, connect, kinds, put, with_etcd_in_long_runs};
+use super::{TIMEOUT, WRITERS, answered, connect, kinds, put, with_etcd_in_long_runs};
 
 /// Transient errors that etcd returns for five seconds after a member starts, or during a change.
 const LATER: [&str; 3] = ["unhealthy cluster", "request timed out", "leader changed"];
@@ -223,16 +223,21 @@ fn replace_oldest(targets: &mut Vec<Target>, is_lost: bool) {
     if is_lost {
         targets[0].kill();
     }
-    let removed = run(async {
+    run(answered(async || {
         let request = pb::MemberRemoveRequest { id: gone };
-        let other = connect(&targets[1]).await;
-        change::<pb::MemberRemoveResponse>(&other, "MemberRemove", &request).await
-    });
-    if let Err(refused) = removed {
-        // An attempt that timed out took effect.
-        assert_eq!(refused.message, "etcdserver: member not found");
-    }
+        // etcd has no timeout of its own for a change that is lost with the leader.
+        let other = connect(&targets[1]).await.with_timeout(TIMEOUT);
+        match change::<pb::MemberRemoveResponse>(&other, "MemberRemove", &request).await {
+            // An attempt that timed out took effect.
+            Err(refused) if refused.message == "etcdserver: member not found" => Ok(()),
+            told => told.map(drop),
+        }
+    }));
     targets.remove(0);
+    if !targets[0].is_stoa() {
+        // Wait for a leader, or the addition could be lost in the same way.
+        run(async { put(&connect(&targets[0]).await, "k", "v").await });
+    }
     let newcomer = Target::newcomer(&targets[0]).unwrap();
     targets.push(newcomer);
     admit(targets, 2);

@@ -238,7 +238,10 @@ impl Cluster {
                 self.end_change();
             }
         }
-        Ok(())
+        self.drive(
+            "writes",
+            spawn_in(OUTSIDE, load::writes_in_flight(self.net.clone())),
+        )
     }
 
     fn pass_up_to(&self, most_ms: u64) -> Result<(), String> {

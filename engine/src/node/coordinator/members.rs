@@ -205,16 +205,13 @@ impl<E: Env> Core<E> {
     /// Returns the committed members plus those being added. The cores must not return to
     /// single-member mode, or drop a member that a quorum may soon need.
     fn with_pending_members(&self, members: &Members) -> Members {
-        let mut all = members.clone();
-        let newest = self.context.newest_members.borrow().clone();
-        let adding = self.leadership().map(|it| it.adding.borrow().clone());
-        let coming = newest.peers.clone().into_iter();
-        for (member, peer) in coming.chain(adding.unwrap_or_default()) {
-            if !all.removed.contains(&member) {
-                all.peers.entry(member).or_insert(peer);
-            }
+        let all = members
+            .clone()
+            .with_peers(&self.context.logged_members().peers);
+        match self.leadership() {
+            Ok(it) => all.with_peers(&it.adding.borrow()).with_peers(&it.contacts),
+            Err(_) => all,
         }
-        all
     }
 
     /// Sends the membership to `member`.

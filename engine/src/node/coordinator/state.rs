@@ -63,6 +63,9 @@ pub struct Leadership {
     pub(super) changes_members: Mutex<()>,
     /// The members that will result from the addition in progress.
     pub(super) adding: RefCell<BTreeMap<u64, Peer>>,
+    /// The members at the time this one joined. It stays connected to them while it replays
+    /// memberships from before their time.
+    pub(super) contacts: BTreeMap<u64, Peer>,
     /// Serializes user and role changes.
     pub(super) changes_accounts: Mutex<()>,
     /// Sequence number of the last login this node proposed.
@@ -99,6 +102,7 @@ impl Leadership {
         shards: u16,
         epoch: u64,
         joining: Joining,
+        contacts: BTreeMap<u64, Peer>,
         token: u64,
     ) -> Self {
         Self {
@@ -116,6 +120,7 @@ impl Leadership {
             changes_members: Mutex::default(),
             changes_accounts: Mutex::default(),
             last_login: Cell::new(0),
+            contacts,
             adding: RefCell::default(),
             taken_over: Cell::new(None),
             is_led: Cell::new(false),

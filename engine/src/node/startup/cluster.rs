@@ -1,6 +1,9 @@
 //! Cluster state recovered at startup: the membership, the last vote, and the level required to
 //! read the data.
 
+use std::collections::BTreeMap;
+
+use crate::env::Disk;
 use crate::error::Error;
 use crate::format::checkpoint::Manifest;
 use crate::format::effects;
@@ -8,7 +11,7 @@ use crate::group::codec::{self, position};
 use crate::group::log_store::GroupLog;
 use crate::group::types::{Members, Payload, Peer};
 use crate::level;
-use crate::node::startup::{BootError, NodeOptions};
+use crate::node::startup::{BootError, NodeOptions, markers};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Cluster {
@@ -21,6 +24,8 @@ pub(crate) struct Cluster {
     pub vote: Option<u64>,
     /// The data directory is new.
     pub is_joining: bool,
+    /// The members at the time this one joined, if it has not caught up since.
+    pub contacts: BTreeMap<u64, Peer>,
     /// The level ([`crate::level`]) required to read the data.
     pub level: u16,
 }
@@ -32,11 +37,18 @@ impl Cluster {
         codec::read_members(group.membership.clone().into())
     }
 
-    pub(super) fn find(
+    pub(super) async fn recover<D: Disk>(
+        disk: &D,
         logs: &[GroupLog],
         manifest: Option<&Manifest>,
         options: &NodeOptions,
-    ) -> Self {
+    ) -> Result<Self, BootError> {
+        let is_joining = markers::is_marked(disk, markers::JOINING).await?;
+        let joined = match is_joining {
+            true => markers::joined(disk).await?,
+            false => None,
+        };
+        let contacts = joined.clone().unwrap_or_default().peers;
         // All groups share one term and vote because one node leads them all.
         let last = logs.iter().max_by_key(|log| log.term());
         let term = last.map_or(0, GroupLog::term);
@@ -49,16 +61,21 @@ impl Cluster {
         });
         let kept = Self::kept(manifest);
         let newer = |a: Members, b: Members| if b.version > a.version { b } else { a };
-        let committed = kept.clone().unwrap_or_else(|| options.first_members());
+        let committed = kept
+            .clone()
+            .or(joined)
+            .unwrap_or_else(|| options.first_members());
         let members = logged.take(1).chain(kept).reduce(newer);
-        Self {
-            members: members.unwrap_or_else(|| committed.clone()),
+        let members = members.unwrap_or_else(|| committed.clone());
+        Ok(Self {
+            members: members.with_peers(&contacts),
             committed,
             term,
             vote: vote.map(|vote| vote.member),
-            is_joining: false,
+            is_joining,
+            contacts,
             level: 0,
-        }
+        })
     }
 
     /// Computes the level required to read the membership and the entries to replay.
@@ -100,7 +117,7 @@ impl NodeOptions {
         self.peer.level.max(level::FIRST)
     }
 
-    fn first_members(&self) -> Members {
+    pub(super) fn first_members(&self) -> Members {
         let mut peers = self.others.clone();
         // Every member must write the same initial entry, so each publishes its level and client
         // URLs later.

@@ -6,7 +6,9 @@ use std::io::ErrorKind;
 
 use crate::env::{Disk, OpenMode};
 use crate::format::fault::Fault;
-use crate::format::superblock;
+use crate::format::{document, superblock};
+use crate::group::codec;
+use crate::group::types::Members;
 use crate::mvcc::{checkpoint, pages};
 use crate::node::options::WAL_DIR;
 use crate::node::startup::BootError;
@@ -16,8 +18,14 @@ use crate::wal;
 pub const INITIALIZING: &str = "INITIALIZING";
 
 /// The directory is new, and this member of a multi-member cluster does not yet know whether it has
-/// served before.
+/// served before. The file is empty unless [`mark_joining`] wrote it.
 pub const JOINING: &str = "JOINING";
+
+/// The payload is a membership, encoded as in the log.
+const JOINED: document::Kind = document::Kind {
+    magic: *b"STOAJOIN",
+    version: 1,
+};
 
 /// A snapshot restore has not finished. The contents are unusable.
 pub const RESTORING: &str = "RESTORING";
@@ -34,6 +42,33 @@ pub(crate) async fn mark<D: Disk>(disk: &D, name: &str) -> Result<(), Fault> {
         _ => {}
     }
     sync_root(disk).await
+}
+
+/// Creates the [`JOINING`] marker with the `members` of the existing cluster. Until it has caught
+/// up, the member has no other record of them: its flags lack their IDs, and its log may name only
+/// members that left long ago. Call it before creating the superblock, as it is not atomic.
+///
+/// # Errors
+/// The disk is full or failed.
+pub(super) async fn mark_joining<D: Disk>(disk: &D, members: &Members) -> Result<(), Fault> {
+    let image = JOINED.encode(&codec::put_members(members));
+    document::write_new(disk, JOINING, &image).await?;
+    sync_root(disk).await
+}
+
+/// Returns the members that [`mark_joining`] stored, if any.
+///
+/// # Errors
+/// The marker is damaged, or the disk failed.
+pub(super) async fn joined<D: Disk>(disk: &D) -> Result<Option<Members>, Fault> {
+    let image = document::read(disk, JOINING).await?;
+    let Some(image) = image.filter(|image| !image.is_empty()) else {
+        return Ok(None);
+    };
+    let members = codec::read_members(JOINED.decode(JOINING, &image)?.to_vec().into());
+    members
+        .map(Some)
+        .ok_or_else(|| Fault::corrupt(JOINING, 0, "the members"))
 }
 
 /// Durably removes a marker. Call only once the work it guards is durable.

@@ -224,8 +224,7 @@ pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeI
     }
     check_checkpoint(disk, manifest.as_deref(), &logs).await?;
     checkpoint::remove_others(disk, manifest.as_ref().map(|m| m.generation)).await?;
-    let mut cluster = Cluster::find(&logs, manifest.as_deref(), options);
-    cluster.is_joining = markers::is_marked(disk, markers::JOINING).await?;
+    let mut cluster = Cluster::recover(disk, &logs, manifest.as_deref(), options).await?;
     cluster.check_level(&logs, manifest.as_deref(), options)?;
     let is_restored = manifest.is_some() && cluster.term == 0;
     if options.is_reduced && (is_restored || !cluster.is_joining) {
@@ -305,7 +304,12 @@ async fn create<D: Disk>(disk: &D, options: &NodeOptions) -> Result<Superblock, 
     };
     markers::mark(disk, markers::INITIALIZING).await?;
     if !options.others.is_empty() {
-        markers::mark(disk, markers::JOINING).await?;
+        // An interrupted attempt may have left half a marker.
+        markers::unmark(disk, markers::JOINING).await?;
+        match options.joins_existing {
+            true => markers::mark_joining(disk, &options.first_members()).await?,
+            false => markers::mark(disk, markers::JOINING).await?,
+        }
     }
     put_superblock(disk, &superblock).await?;
     Ok(superblock)

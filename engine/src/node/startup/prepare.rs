@@ -140,7 +140,14 @@ fn leadership<E: Env>(
         false => Joining::Whole,
     };
     let token = outside.entropy.next_u64();
-    Leadership::new(election, superblock.shards, epoch, joining, token)
+    Leadership::new(
+        election,
+        superblock.shards,
+        epoch,
+        joining,
+        cluster.contacts.clone(),
+        token,
+    )
 }
 
 fn election<E: Env>(

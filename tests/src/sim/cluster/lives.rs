@@ -133,6 +133,14 @@ impl Cluster {
         let mut fate = self.fate.borrow_mut();
         let members: Vec<&Member> = self.members().collect();
         let one = &members[fate.below(members.len() as u64) as usize];
+        // Faults of the leader matter most.
+        let leader = self.net.choose(true).filter(|_| fate.one_in(3));
+        let leads = |it: &&&Member| {
+            leader
+                .as_ref()
+                .is_some_and(|(life, _)| *life == it.life.get())
+        };
+        let one = members.iter().find(leads).unwrap_or(one);
         let other = &members[fate.below(members.len() as u64) as usize];
         match fate.below(14) {
             kind @ 10..13 if (kind == 10 || plan.reconfigures) && self.can_lose(one) => {

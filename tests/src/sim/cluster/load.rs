@@ -126,3 +126,18 @@ async fn run_client(
         let _ = pin!(asked).await;
     }
 }
+
+/// Waits, for 10 ms at most, until a leader has several revisions in flight. A fault at such a
+/// moment can leave a gap in the order.
+pub(super) async fn writes_in_flight(net: Rc<Network>) {
+    for _ in 0..50 {
+        let Some((_, cores)) = net.choose(true) else {
+            return;
+        };
+        let order = &cores[0].context().order;
+        if order.last() > order.settled() + 1 {
+            return;
+        }
+        tasks::sleep(Duration::from_micros(200)).await;
+    }
+}

@@ -73,7 +73,8 @@ impl Cluster {
 
     /// Adds a voter, and returns it along with the members to start it with.
     fn add(&self) -> (&Member, Members) {
-        let spare = &self.net.members[self.members().count()];
+        let is_spare = |it: &&Member| !it.is_member.get() && !it.joins.get();
+        let spare = self.net.members.iter().find(is_spare).unwrap();
         self.change_members(spare.id, true);
         self.wait(1);
         (spare, self.changed().unwrap())
@@ -247,4 +248,34 @@ fn a_leader_that_was_elected_without_a_new_members_entry_replicates_to_it() {
         assert_eq!(cluster.elected::<1>()[0].id, id);
         cluster.start_added(added, &members);
     });
+}
+
+#[test]
+fn a_member_that_joins_after_the_founders_have_left_keeps_its_peers_through_a_restart() {
+    // It restarts with no entries, or with only the founders' membership.
+    for entries in [0, 1] {
+        scenario(1, |cluster| {
+            let [founder] = cluster.started();
+            let (second, members) = cluster.add();
+            cluster.start_added(second, &members);
+            // The first request only makes the founder hand over.
+            for _ in 0..2 {
+                cluster.wait(5);
+                cluster.change_members(founder.id, false);
+                let _ = cluster.changed();
+            }
+            cluster.wait(5);
+            assert!(!founder.is_member.get());
+            let (third, members) = cluster.add();
+            cluster.drop_if(move |_, it| {
+                matches!(it, PeerMessage::Log(_, LogMessage::Entries { window, .. })
+                    if window.end > entries)
+            });
+            cluster.start_added(third, &members);
+            cluster.wait(5);
+            cluster.crash(third, true);
+            // As with the real flags, from which the ID of an added member cannot be derived.
+            third.named.replace(Some(vec![99]));
+        });
+    }
 }
