@@ -56,6 +56,8 @@ enum Role {
 struct Leader {
     /// Per other voter: the time of its last response and the highest round it acknowledged.
     peers: BTreeMap<NodeId, (u64, u64)>,
+    /// Per learner: the highest round it acknowledged.
+    learners: BTreeMap<NodeId, u64>,
     round: u64,
     confirmed: u64,
     began: u64,
@@ -326,6 +328,7 @@ impl Election {
         let peers = peers.map(|peer| (peer, (now, 0))).collect();
         self.role = Role::Leader(Leader {
             peers,
+            learners: BTreeMap::new(),
             round: 1,
             confirmed: 0,
             began: now,
@@ -364,8 +367,7 @@ impl Election {
             {
                 out.push(Action::Inform(from));
             }
-            Message::PreVoted { .. } | Message::Voted { .. } | Message::Heard { .. }
-                if !is_voter => {}
+            Message::PreVoted { .. } | Message::Voted { .. } if !is_voter => {}
             Message::PreVote { term, reach, .. } => self.on_pre_vote(now, from, term, reach, out),
             Message::PreVoted { term } => self.on_pre_vote_granted(from, term, out),
             Message::Vote {
@@ -391,15 +393,7 @@ impl Election {
                 }
             }
             Message::Heartbeat { term, round } => self.on_heartbeat(now, from, term, round, out),
-            Message::Heard { term, round } => {
-                if let Role::Leader(leader) = &mut self.role
-                    && term == self.term
-                {
-                    let last = leader.peers.get(&from).map_or(0, |peer| peer.1);
-                    leader.peers.insert(from, (now, round.max(last)));
-                    self.count_rounds(out);
-                }
-            }
+            Message::Heard { term, round } => self.on_heard(now, from, term, round, out),
             Message::TakeOver { term } => {
                 if term == self.term && self.leader() == Some(from) && self.pending.is_none() {
                     self.campaign(true, out);

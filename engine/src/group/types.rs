@@ -111,7 +111,7 @@ impl Members {
         self.voters.last().cloned().unwrap_or_default()
     }
 
-    /// The membership after the pending voter change takes effect. A departing voter remains a
+    /// The membership after the decided voter change takes effect. A departing voter remains a
     /// member until then.
     #[must_use]
     pub fn enforced(mut self) -> Self {

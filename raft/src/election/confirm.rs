@@ -18,12 +18,36 @@ impl Election {
         Some(round)
     }
 
-    /// Whether this node leads and `voter` has responded to `round` or a later one.
-    pub fn has_confirmed(&self, voter: NodeId, round: u64) -> bool {
+    /// Whether this node leads and `member`, a voter or a learner, has responded to `round` or a
+    /// later one.
+    pub fn has_confirmed(&self, member: NodeId, round: u64) -> bool {
         let Role::Leader(leader) = &self.role else {
             return false;
         };
-        voter == self.me || leader.peers.get(&voter).is_some_and(|peer| peer.1 >= round)
+        let of_voter = leader.peers.get(&member).map(|peer| &peer.1);
+        member == self.me || of_voter.or(leader.learners.get(&member)) >= Some(&round)
+    }
+
+    pub(super) fn on_heard(
+        &mut self,
+        now: u64,
+        from: NodeId,
+        term: u64,
+        round: u64,
+        out: &mut Vec<Action>,
+    ) {
+        let leader = match &mut self.role {
+            Role::Leader(leader) if term == self.term => leader,
+            _ => return,
+        };
+        if self.members.has_voter(from) {
+            let last = leader.peers.get(&from).map_or(0, |peer| peer.1);
+            leader.peers.insert(from, (now, round.max(last)));
+            self.count_rounds(out);
+        } else if self.members.learners.contains(&from) {
+            let last = leader.learners.entry(from).or_default();
+            *last = round.max(*last);
+        }
     }
 
     pub(super) fn count_rounds(&mut self, out: &mut Vec<Action>) {

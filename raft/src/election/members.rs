@@ -25,6 +25,9 @@ impl Election {
         }
         let voters = &self.members.voters;
         leader.peers.retain(|peer, _| voters.contains(peer));
+        leader
+            .learners
+            .retain(|id, _| self.members.learners.contains(id));
         for peer in self.members.other_voters(self.me) {
             // A new voter may still be starting, so give it a full timeout.
             leader.peers.entry(peer).or_insert((now, 0));

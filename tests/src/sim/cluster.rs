@@ -58,7 +58,7 @@ struct Cluster {
     shape: Shape,
     kept_log_bytes: u64,
     /// New members join as learners.
-    learners: bool,
+    learners: Cell<bool>,
     lives: Cell<u64>,
     fate: RefCell<Random>,
     clocks: RefCell<Random>,
@@ -158,7 +158,7 @@ impl Cluster {
             book: Recorder::of_cluster(),
             shape,
             kept_log_bytes: [1 << 10, 1 << 30][fate.below(2) as usize],
-            learners: plan.learners,
+            learners: Cell::new(plan.learners),
             lives: Cell::new(OUTSIDE),
             fate: RefCell::new(fate),
             clocks: RefCell::new(Stream::Clocks.of(plan.seed)),
@@ -394,7 +394,7 @@ fn describe(member: &Member) -> String {
         order.last(),
         if order.is_open() { "open" } else { "closed" },
         order.is_whole(),
-        cores[0].context().logged_members(),
+        cores[0].context().latest_members(),
         groups.join("; ")
     )
 }

@@ -89,8 +89,10 @@ impl<E: Env> Core<E> {
             return self.context.check_running();
         }
         tracing::info!("the cluster has begun: this member votes when it has caught up");
-        let find_it_new = told.values().filter(|told| told.is_newcomer).count();
-        if find_it_new + 1 < self.context.members().peers.len() {
+        // A single peer may lag behind this member's promotion, so all of them must agree.
+        let agreeing = told.values().filter(|told| told.is_newcomer).count();
+        let may_have_voted = agreeing + 1 < self.context.members().peers.len();
+        if may_have_voted {
             // A vote cast before the data loss may still be in flight. Wait until no candidate can
             // count it.
             E::sleep(2 * Duration::from_millis(self.context.timing.election_ms)).await;

@@ -124,8 +124,9 @@ impl<E: Env> Core<E> {
     /// Whether this member's promotion is decided but not yet known to be in force. An operator who
     /// sees it serve may stop another member at once.
     fn awaits_vote(&self) -> bool {
-        let (own, members) = (self.about().member, self.context.newest_members.borrow());
-        !members.is_learner(own) && !members.raft_members().has_voter(own)
+        let own = self.about().member;
+        let in_force = self.context.latest_members().raft_members();
+        !self.known_members().is_learner(own) && !in_force.has_voter(own)
     }
 
     /// Core 0 task that asks known peers for the membership while no heartbeats arrive. The current
@@ -196,7 +197,7 @@ impl<E: Env> Core<E> {
             E::sleep(Duration::from_millis(self.context.timing.heartbeat_ms)).await;
         }
         if self.context.members().version <= members.version {
-            let members = Arc::new(self.with_pending_members(&members));
+            let members = Arc::new(self.with_expected_peers(&members));
             // Fails only if the node is stopping.
             let _ = self.ask_cores(|| UpdateMembers(members.clone())).await;
         }
@@ -204,12 +205,13 @@ impl<E: Env> Core<E> {
 
     /// Returns the committed members plus those being added. The cores must not return to
     /// single-member mode, or drop a member that a quorum may soon need.
-    fn with_pending_members(&self, members: &Members) -> Members {
+    fn with_expected_peers(&self, members: &Members) -> Members {
         let all = members
             .clone()
-            .with_peers(&self.context.logged_members().peers);
+            .with_peers(&self.context.latest_members().peers);
         match self.leadership() {
-            Ok(it) => all.with_peers(&it.adding.borrow()).with_peers(&it.contacts),
+            Ok(it) if !self.context.order.is_whole() => all.with_peers(&it.contacts),
+            Ok(it) => all.with_peers(&it.adding.borrow()),
             Err(_) => all,
         }
     }

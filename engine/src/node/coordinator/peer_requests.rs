@@ -189,6 +189,10 @@ impl<E: Env> Core<E> {
     /// Waits until each log has its `committed` entries on this node's disk. The settled revision
     /// is not enough for a recovering member: it may have helped commit entries beyond it.
     async fn wait_durable(&self, committed: &[u64]) -> Option<()> {
+        if committed.len() != usize::from(self.context.shards) {
+            E::sleep(RETRY_TIMEOUT).await;
+            return None;
+        }
         loop {
             let durable = self.ask_all(|| ReadDurable).await.ok()?;
             if durable

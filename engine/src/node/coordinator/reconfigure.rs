@@ -6,8 +6,9 @@
 //!
 //! A member cannot catch up without a quorum of the others (rule 12), so no change may make the
 //! quorum depend on a member that has yet to catch up. A new voter therefore stays pending until it
-//! has, and a removal needs a quorum of the remaining voters.
+//! has, and every voter change needs a response from a quorum of the new voters.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -32,7 +33,7 @@ const STEADY: Duration = Duration::from_secs(5);
 /// How long a change waits for the previous one to reach every log. Matches etcd's request timeout.
 const PRIOR_CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often a removal checks which voters have responded.
+/// How often a change checks which voters have responded.
 const RESPONSE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// To be promoted, a learner needs at least [`READY_PARTS`] / `ALL_PARTS` of the leader's entries.
@@ -66,8 +67,12 @@ impl<E: Env> Core<E> {
         if after == *before {
             return Ok(Box::new(self.known_members()));
         }
-        if after.last_voters().len() < before.last_voters().len() {
-            self.check_remaining(&after).await?;
+        let voters = after.last_voters();
+        if voters != before.last_voters() && !self.has_quorum_of(&voters).await? {
+            return Err(match change {
+                ChangeMembers::Promote(_) => Error::LearnerNotReady,
+                _ => Error::Unhealthy,
+            });
         }
         let own = self.about().member;
         if after.removed.contains(&own) {
@@ -82,7 +87,7 @@ impl<E: Env> Core<E> {
             self.leadership()?.adding.replace(after.peers.clone());
             self.ask_cores(|| UpdateMembers(met.clone())).await?;
         }
-        if after.last_voters() == before.last_voters() {
+        if voters == before.last_voters() {
             let is_one_more = after.peers.len() != before.peers.len();
             self.log_members(after).await?;
             if is_one_more {
@@ -91,7 +96,7 @@ impl<E: Env> Core<E> {
         } else {
             self.wait_taken_over().await?;
             let mut decided = Members {
-                voters: vec![before.last_voters(), after.last_voters()],
+                voters: vec![before.last_voters(), voters],
                 pending_voters: after.pending_voters,
                 ..Members::clone(&before)
             };
@@ -229,25 +234,21 @@ impl<E: Env> Core<E> {
         check_health(before, self.about().member, &heard, connected, change)
     }
 
-    /// Checks that the voters that remain after a removal can elect a leader: a quorum of them must
-    /// respond to a new heartbeat, which only members that have caught up do. Without the strict
-    /// check, a member that has served before is trusted to come back.
-    async fn check_remaining(self: &Rc<Self>, after: &Members) -> Result<(), Error> {
-        let (term, voters) = (self.own_term(), after.last_voters());
+    /// Whether a quorum of `voters` responds to a new heartbeat within an election timeout. Only
+    /// members that have caught up do; an earlier response may predate the loss of a disk.
+    async fn has_quorum_of(self: &Rc<Self>, voters: &BTreeSet<u64>) -> Result<bool, Error> {
+        let term = self.own_term();
         let round = self.elect(|election, _, out| election.confirm(out));
         let round = round.flatten().ok_or(Error::NoLeader)?;
         let deadline = self.now_ms() + self.context.timing.election_ms;
-        let is_trusted =
-            |id| !self.limits.strict_reconfig && after.peers.get(&id).is_some_and(Peer::has_served);
         while self.own_term() == term {
             let election = &self.leadership()?.election;
-            let is_ready =
-                |id: &&u64| election.borrow().has_confirmed(**id, round) || is_trusted(**id);
+            let is_ready = |id: &&u64| election.borrow().has_confirmed(**id, round);
             if voters.iter().filter(is_ready).count() >= quorum(voters.len()) {
-                return Ok(());
+                return Ok(true);
             }
             if self.now_ms() > deadline {
-                return Err(Error::Unhealthy);
+                return Ok(false);
             }
             E::sleep(RESPONSE_POLL_INTERVAL).await;
         }

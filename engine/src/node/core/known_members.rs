@@ -16,8 +16,9 @@ impl CoreContext {
         self.members.borrow().clone()
     }
 
-    /// The newest membership that this node knows of, committed or not. Core 0 only.
-    pub fn logged_members(&self) -> Arc<Members> {
+    /// The newest membership that this node has seen in its log or from a peer. Its voters are in
+    /// force, but the rest may never commit. Core 0 only.
+    pub fn latest_members(&self) -> Arc<Members> {
         self.newest_members.borrow().clone()
     }
 

@@ -205,7 +205,7 @@ fn is_whole(member: &Member) -> bool {
 /// Whether every voter set that a running member knows of has a quorum without any one voter.
 fn has_voter_to_spare(member: &Member) -> bool {
     member.cores.borrow().as_ref().is_none_or(|cores| {
-        let members = cores[0].context().logged_members();
+        let members = cores[0].context().latest_members();
         members.voters.iter().all(|voters| voters.len() >= 3)
     })
 }

@@ -29,7 +29,7 @@ impl Cluster {
             (None, Some(spare)) if adds => ChangeMembers::Add {
                 member: spare.id,
                 peer_urls: vec![spare.id.to_string()],
-                is_learner: self.learners,
+                is_learner: self.learners.get(),
             },
             _ if self.members().count() > 1 => ChangeMembers::Remove(member),
             _ => return,

@@ -19,6 +19,7 @@ fn scenario(nodes: u64, script: impl Fn(&Cluster)) {
         let plan = ClusterPlan {
             nodes,
             clients: 0,
+            learners: false,
             ..ClusterPlan::new(seed)
         };
         let mut cluster = Cluster::new(&plan);
@@ -71,13 +72,22 @@ impl Cluster {
         }))
     }
 
-    /// Adds a voter, and returns it along with the members to start it with.
+    /// Adds a member, and returns it along with the members to start it with.
     fn add(&self) -> (&Member, Members) {
         let is_spare = |it: &&Member| !it.is_member.get() && !it.joins.get();
         let spare = self.net.members.iter().find(is_spare).unwrap();
         self.change_members(spare.id, true);
         self.wait(1);
         (spare, self.changed().unwrap())
+    }
+
+    /// Adds and starts a learner.
+    fn add_learner(&self) -> &Member {
+        self.learners.set(true);
+        let (learner, members) = self.add();
+        self.start_added(learner, &members);
+        self.wait(5);
+        learner
     }
 
     fn changed(&self) -> Result<Members, Error> {
@@ -278,4 +288,31 @@ fn a_member_that_joins_after_the_founders_have_left_keeps_its_peers_through_a_re
             third.named.replace(Some(vec![99]));
         });
     }
+}
+
+#[test]
+fn a_wiped_learner_is_not_promoted_into_a_quorum_that_needs_it() {
+    scenario(1, |cluster| {
+        cluster.started::<1>();
+        let learner = cluster.add_learner();
+        cluster.wipe(learner);
+        cluster.change_members(learner.id, true);
+        assert_eq!(cluster.changed(), Err(Error::LearnerNotReady));
+    });
+}
+
+#[test]
+fn a_learner_serves_again_after_its_promotion_was_truncated() {
+    scenario(3, |cluster| {
+        let [leader] = cluster.started();
+        let learner = cluster.add_learner();
+        let id = learner.id;
+        cluster.drop_if(move |to, it| to != id && matches!(it, PeerMessage::Log(..)));
+        cluster.change_members(id, true);
+        cluster.wait(1);
+        cluster.crash(leader, true);
+        cluster.crash(learner, true);
+        cluster.net.drops.take();
+        cluster.wait(10);
+    });
 }

@@ -1,7 +1,5 @@
 //! Validation and results of membership changes.
 
-use std::collections::BTreeSet;
-
 use super::*;
 
 fn set(ids: &[u64]) -> BTreeSet<u64> {
