@@ -27,6 +27,8 @@ pub struct GroupLog {
     pub vote: Option<Vote>,
     /// A checkpoint covers the entries up to and including this one.
     pub purged: Option<LogId>,
+    /// The purge point that the frames record. A sole member's checkpoint may imply a later one.
+    pub purge_logged: Option<LogId>,
     /// The entries after `purged`.
     pub entries: VecDeque<Entry>,
     /// The log on disk does not match the checkpoint and must be reset.
@@ -48,7 +50,10 @@ impl GroupLog {
             },
             codec::TRUNCATED => self.truncate_after(Some(head.index)),
             codec::EMPTIED => self.truncate_after(None),
-            codec::PURGED => self.purge(at),
+            codec::PURGED => {
+                self.purge_logged = self.purge_logged.max(Some(at));
+                self.purge(at);
+            }
             codec::COMMITTED => {}
             _ => match codec::read_entry(head, payload) {
                 Some(entry) => return self.push(entry),

@@ -6,6 +6,7 @@ mod exchange;
 pub mod log_store;
 pub mod message;
 mod outgoing;
+mod owner;
 mod propose;
 pub mod types;
 
@@ -14,7 +15,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::channel::oneshot;
 use raft::{Position, Replica};
 use thiserror::Error as ThisError;
@@ -26,6 +26,8 @@ use crate::group::message::LogMessage;
 use crate::group::types::{Entry, LogId, Members, Payload, Vote};
 use crate::ids::GroupId;
 use crate::wal::{Lane, WalError};
+
+pub use owner::Owner;
 
 /// Applying yields to other tasks after this many entries or bytes.
 const APPLY_STEP: usize = 64;
@@ -61,47 +63,6 @@ impl Timing {
         let heartbeats = self.election_ms / self.heartbeat_ms.max(1) * 3 / 2;
         (heartbeats * self.heartbeat_ms).div_ceil(1000) as i64
     }
-}
-
-/// Callbacks from a group to the shard that owns it.
-pub trait Owner: 'static {
-    /// Builds the first entry that this node writes as the leader of `term`.
-    fn fence(&self, term: u64) -> Bytes;
-
-    /// Applies a committed batch. Returns `false` if the shard cannot accept it yet; the shard then
-    /// calls [`Group::apply`] once it can.
-    ///
-    /// # Errors
-    /// The batch is malformed or differs from what was proposed. The node must stop.
-    fn apply(&self, at: LogId, batch: Bytes) -> Result<bool, Error>;
-
-    /// Called when an entry without a batch is applied.
-    fn passed(&self, at: LogId);
-
-    /// Whether this node counts toward a quorum. After losing its disk it does not, until it has
-    /// regained every entry that it may have acknowledged.
-    fn counts(&self) -> bool;
-
-    /// Called when an entry is still not durable locally long after the others committed it.
-    fn on_slow_disk(&self);
-
-    /// Called when `member` needs entries that were purged after a checkpoint.
-    fn needs_checkpoint(&self, member: u64);
-
-    /// Called when a membership entry is appended, whether or not it is committed.
-    fn members_logged(&self, members: &Members);
-
-    /// Called with the committed membership when it changes.
-    fn members_committed(&self, members: &Members);
-
-    /// Sends a message to the same group of another member.
-    fn send(&self, member: u64, message: LogMessage);
-
-    /// Whether there is a large backlog of messages to `member`.
-    fn is_congested(&self, member: u64) -> bool;
-
-    /// Reports a fatal error. The node must stop.
-    fn fail(&self, error: Error);
 }
 
 /// A running group. Clones share it.
@@ -175,7 +136,11 @@ impl<E: Env> Group<E> {
         let is_new = terms.end().len == 0 && !start.joins;
         let covered = start.applied.map_or(0, |last| last.index + 1);
         let applied = terms.start().len.max(covered);
-        let anew = start.log.purged.filter(|_| start.log.needs_reset);
+        let needs_reset = start.log.needs_reset;
+        let unlogged = start
+            .log
+            .purged
+            .filter(|at| Some(*at) > start.log.purge_logged);
         let says_members = |entry: &&Entry| matches!(entry.payload, Payload::Members(_));
         let members_from = start.log.entries.iter().rev().find(says_members);
         let members_from = members_from.map_or(0, |entry| entry.id.index);
@@ -201,8 +166,12 @@ impl<E: Env> Group<E> {
         if is_new {
             group.found()?;
         }
-        if let Some(behind) = anew {
-            let begun = group.log.reset_after(behind);
+        // The next checkpoint will not say where this log begins, so the log must.
+        if let Some(last) = unlogged {
+            let begun = match needs_reset {
+                true => group.log.reset_after(last),
+                false => group.log.purge(last),
+            };
             begun.map_err(|error| GroupError::Log(group.id, error))?;
         }
         Ok(group)

@@ -4,7 +4,7 @@
 use engine::env::memory::OpKind;
 use engine::group::message::LogMessage;
 use engine::group::types::{Entry, Payload};
-use engine::node::message::PeerMessage;
+use engine::node::message::{CheckpointFile, PeerMessage};
 use engine::node::request::PutRequest;
 use engine::node::route::shard_of;
 
@@ -314,5 +314,35 @@ fn a_learner_serves_again_after_its_promotion_was_truncated() {
         cluster.crash(learner, true);
         cluster.net.drops.take();
         cluster.wait(10);
+    });
+}
+
+#[test]
+fn a_log_that_began_at_a_sole_members_checkpoint_is_readable_after_the_next_one() {
+    scenario(1, |cluster| {
+        let [founder] = cluster.started();
+        assert!(cluster.put(0).is_some());
+        // This makes it write a checkpoint now, and keep that one for the next transfer.
+        let read = PeerMessage::ReadCheckpoint {
+            token: 0,
+            generation: 0,
+            file: CheckpointFile::Manifest,
+            offset: 0,
+        };
+        let cores = cluster.net.serving(founder.id).unwrap();
+        drop(spawn_in(founder.life.get(), async move {
+            cores[0].receive_peer(99, read)
+        }));
+        cluster.wait(1);
+        let learner = cluster.add_learner();
+        // It stops between its own first checkpoint and the log write that follows.
+        learner.disk_fails.set(true);
+        learner.disk.borrow().fail_next("wal/", OpKind::Write);
+        let cores = cluster.net.serving(learner.id).unwrap();
+        drop(spawn_in(learner.life.get(), async move {
+            cores[0].checkpoint_now().await
+        }));
+        cluster.wait(1);
+        assert_eq!(learner.life.get(), 0);
     });
 }
