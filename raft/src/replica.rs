@@ -455,6 +455,9 @@ impl Replica {
         if after != 0 {
             from.parts = after;
             from.in_flight = IN_FLIGHT_MIN;
+        } else {
+            // The receiver may have restarted from an older copy of its data.
+            from.has = from.has.min(retry);
         }
         from.next = retry.clamp(from.has, len);
         (from.probes, from.waits, from.heard) = (true, false, true);
