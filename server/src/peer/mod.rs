@@ -12,6 +12,7 @@ pub mod dial;
 pub mod frame;
 pub mod hello;
 pub mod join;
+mod link;
 mod pages;
 pub mod refusal;
 mod stream;
