@@ -260,6 +260,9 @@ async fn serve_one(served: &Served, io: Stream, received: &[u8], hello: Hello) -
     let own = links.hello(core, hello.from);
     let context = core.context();
     if let Err(mut why) = hello.check(&own, &context.members()) {
+        if (hello.cluster, hello.to) == (own.cluster, own.from) {
+            core.stop_if_split_from(hello.from).await;
+        }
         if why.code == hello::DATA_MISMATCH && !context.order.is_whole() {
             // This node has not caught up either, so its rejection must not be fatal to the peer.
             why.code = Code::FailedPrecondition;

@@ -2,10 +2,10 @@
 //! refuses with a specific error and the cluster keeps a single history.
 #![allow(clippy::unwrap_used)]
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use testkit::client::run;
+use testkit::client::{pb, run};
 use testkit::limit::WAIT_TIMEOUT;
 use testkit::node::stoa;
 use testkit::process::Process;
@@ -13,6 +13,8 @@ use testkit::target::{Kind, Target};
 use tests::clients::Clients;
 use tests::snapshots::{LEVEL, restore_command, said, save_command, tools};
 
+use super::members::{admit, change, id, of_one};
+use super::unstarted::{assert_has, write};
 use super::{TIMEOUT, WRITERS, connect, put, with_etcd_in_long_runs};
 
 /// The exit code for data that belongs to another member.
@@ -41,6 +43,79 @@ fn has_to_end(targets: &[Target], of: usize, prepare: impl FnOnce(&Path)) {
     run(told.check(targets)).unwrap();
 }
 
+/// Stops `target`, copies its data directory and starts it again. Returns the copy.
+fn copy_data(target: &mut Target) -> PathBuf {
+    target.stop().unwrap();
+    let copy = target.home().join("copy");
+    let mut copying = Command::new("cp");
+    copying.arg("-r").arg(target.data_dir()).arg(&copy);
+    assert!(copying.status().unwrap().success());
+    target.restart().unwrap();
+    copy
+}
+
+/// Stoa only: etcd panics.
+#[test]
+fn a_follower_that_is_put_back_to_an_older_copy_catches_up() {
+    let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap().unwrap();
+    let follower = (run(Target::leader(&targets)) + 1) % 3;
+    let follower = &mut targets[follower];
+    let copy = copy_data(follower);
+    for key in ["a", "b", "c"] {
+        write(follower, key);
+    }
+    follower.kill();
+    std::fs::remove_dir_all(follower.data_dir()).unwrap();
+    std::fs::rename(copy, follower.data_dir()).unwrap();
+    follower.restart().unwrap();
+    assert_has(follower, "c");
+}
+
+/// The first control plane node of kubeadm keeps such flags. Stoa only: etcd rejoins by itself.
+#[test]
+fn a_wiped_founder_whose_flags_name_only_itself_is_refused() {
+    let mut targets = of_one(&Kind::Stoa(1), 2).unwrap();
+    admit(&mut targets[..2], 1);
+    admit(&mut targets, 2);
+    write(&targets[0], "k");
+    let all: Vec<String> = targets.iter().map(Target::named_url).collect();
+    targets[0].kill();
+    std::fs::remove_dir_all(targets[0].data_dir()).unwrap();
+    // The second start is refused before any member calls.
+    for is_called in [true, false] {
+        let (status, output) = targets[0].refused().unwrap();
+        assert_eq!(status.code(), Some(IDENTITY), "{output}");
+        assert!(output.contains("began a cluster of its own"), "{output}");
+        assert_eq!(output.contains("has called"), is_called, "{output}");
+        std::fs::remove_file(targets[0].home().join("refusal.log")).unwrap();
+    }
+    std::fs::remove_dir_all(targets[0].data_dir()).unwrap();
+    targets[0].set_members(&all);
+    targets[0].set_extra(&["--initial-cluster-state", "existing"]);
+    targets[0].restart().unwrap();
+    assert_has(&targets[0], "k");
+}
+
+#[test]
+fn a_mistyped_peer_url_can_be_corrected_in_a_cluster_of_two() {
+    for kind in with_etcd_in_long_runs(Kind::Stoa(2)) {
+        let Some(targets) = Target::cluster(&kind, 2, &[]).unwrap() else {
+            continue;
+        };
+        for url in ["http://127.0.0.1:1".to_owned(), targets[1].peer_url()] {
+            run(async {
+                let (id, peer_urls) = (id(&targets[1]).await, vec![url]);
+                let request = pb::MemberUpdateRequest { id, peer_urls };
+                let client = connect(&targets[0]).await;
+                change::<pb::MemberUpdateResponse>(&client, "MemberUpdate", &request)
+                    .await
+                    .unwrap();
+            });
+            write(&targets[1], "k");
+        }
+    }
+}
+
 /// Stoa only: etcd admits the copy, which panics if its log is behind.
 #[test]
 fn a_copy_of_a_data_directory_has_no_vote() {
@@ -48,12 +123,7 @@ fn a_copy_of_a_data_directory_has_no_vote() {
         .unwrap()
         .unwrap();
     run(async { put(&connect(&targets[1]).await, "k", "v").await });
-    targets[1].stop().unwrap();
-    let copy = targets[1].home().join("copy");
-    let mut copying = Command::new("cp");
-    copying.arg("-r").arg(targets[1].data_dir()).arg(&copy);
-    assert!(copying.status().unwrap().success());
-    targets[1].restart().unwrap();
+    let copy = copy_data(&mut targets[1]);
     has_to_end(&targets, 1, |dir| std::fs::rename(&copy, dir).unwrap());
 }
 

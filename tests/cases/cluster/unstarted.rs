@@ -12,7 +12,7 @@ use super::members::{add, change, of_one, start};
 use super::{answered, connect, put};
 
 /// Puts a key, and fails the test if the cluster never accepts it.
-fn write(target: &Target, key: &str) {
+pub(super) fn write(target: &Target, key: &str) {
     run(async {
         let client = connect(target).await;
         let written = tokio::time::timeout(WAIT_TIMEOUT, put(&client, key, "v")).await;
@@ -20,7 +20,7 @@ fn write(target: &Target, key: &str) {
     });
 }
 
-fn assert_has(target: &Target, key: &str) {
+pub(super) fn assert_has(target: &Target, key: &str) {
     run(async {
         let client = connect(target).await;
         let found = answered(async || client.get(key, "").await).await;

@@ -121,6 +121,24 @@ impl<E: Env> Core<E> {
         Ok(())
     }
 
+    /// Handles a connection from `member`, which has this cluster's ID and expects this member. If
+    /// this one has never had a peer, it is a founder that was wiped and started with its original
+    /// flags, which name nobody to ask. It then stops for good rather than serve a second history.
+    pub async fn stop_if_split_from(&self, member: u64) {
+        let members = self.context.members();
+        if !self.context.is_alone()
+            || !members.removed.is_empty()
+            || members.peers.contains_key(&member)
+        {
+            return;
+        }
+        if let Err(error) = markers::mark(&self.disk, markers::SPLIT).await {
+            tracing::warn!(%error, "the next start will not know of the other members");
+        }
+        let advice = format!("member {member:x} has called: {}", markers::SPLIT_ADVICE);
+        self.context.stop(&Error::Identity(advice));
+    }
+
     /// Whether to process an election message. A recovering member accepts only heartbeats.
     pub(super) fn accepts_election_message(&self, message: &raft::Message) -> bool {
         let joining = self.leadership().map(|it| it.joining.get());

@@ -27,6 +27,15 @@ const JOINED: document::Kind = document::Kind {
     version: 1,
 };
 
+/// This member began a cluster of its own and then learned that it belongs to an older one.
+pub const SPLIT: &str = "SPLIT";
+
+/// What the operator is told about [`SPLIT`].
+pub(crate) const SPLIT_ADVICE: &str = "this member began a cluster of its own, but other members \
+    expect it in theirs, which has the same ID: it has lost its data or was restored alone; to \
+    rejoin them, delete the data directory and start with --initial-cluster-state existing and all \
+    members in --initial-cluster; to keep this data, stop them and delete the file SPLIT in it";
+
 /// A snapshot restore has not finished. The contents are unusable.
 pub const RESTORING: &str = "RESTORING";
 

@@ -45,6 +45,9 @@ use crate::wal::{self, LaneImage, LaneOptions, LaneTail};
 /// Why a node did not start.
 #[derive(Clone, Debug, ThisError, PartialEq, Eq)]
 pub enum BootError {
+    /// See [`markers::SPLIT`].
+    #[error("{}", markers::SPLIT_ADVICE)]
+    Split,
     /// A failure in the data directory outside the log.
     #[error("{0}")]
     Fault(#[from] Fault),
@@ -181,6 +184,9 @@ pub struct CoreEnv<E: Env> {
 /// The data is damaged, unreadable or in a newer format.
 pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeImage, BootError> {
     markers::check_no_restore(disk).await?;
+    if markers::is_marked(disk, markers::SPLIT).await? {
+        return Err(BootError::Split);
+    }
     let superblock = match superblock::load(disk).await? {
         Some(found) => check_superblock(found, options)?,
         None => {
