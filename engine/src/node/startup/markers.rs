@@ -18,7 +18,7 @@ use crate::wal;
 pub const INITIALIZING: &str = "INITIALIZING";
 
 /// The directory is new, and this member of a multi-member cluster does not yet know whether it has
-/// served before. The file is empty unless [`mark_joining`] wrote it.
+/// served before. The file is empty unless `mark_joining` wrote it.
 pub const JOINING: &str = "JOINING";
 
 /// The payload is a membership, encoded as in the log.
