@@ -16,9 +16,9 @@ pub struct Progress {
     pub has: u64,
     /// The current limit on unacknowledged entries.
     pub in_flight: u64,
-    /// Whether `has` counts toward a quorum. False for a node that lost its disk, until it has
+    /// How many of those count toward a quorum. A node that lost its disk adds none until it has
     /// recovered everything it may have acknowledged.
-    pub counts: bool,
+    pub counted: u64,
     /// The position of the last append rejected for a log mismatch; `u64::MAX` if none.
     pub parts: u64,
     /// The commit count last sent (`told`) and the highest one acknowledged (`knows`).
@@ -39,7 +39,7 @@ impl Progress {
             next,
             has: 0,
             in_flight: IN_FLIGHT_MAX,
-            counts: false,
+            counted: 0,
             parts: u64::MAX,
             told: 0,
             knows: 0,
@@ -59,10 +59,5 @@ impl Progress {
             self.next = len;
             (self.probes, self.waits) = (false, false);
         }
-    }
-
-    /// Number of the receiver's entries that count toward a quorum.
-    pub fn counted(&self) -> u64 {
-        if self.counts { self.has } else { 0 }
     }
 }

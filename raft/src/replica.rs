@@ -271,7 +271,7 @@ impl Replica {
         }
         let has = |voter: &NodeId| match self.receivers.get(voter) {
             _ if *voter == self.me => self.durable,
-            receiver => receiver.map_or(0, Progress::counted),
+            receiver => receiver.map_or(0, |receiver| receiver.counted),
         };
         let mut all: Vec<u64> = self.members.voters.iter().map(has).collect();
         all.sort_unstable();
@@ -291,7 +291,7 @@ impl Replica {
 
     /// Per receiver, the number of entries that count toward a quorum.
     pub fn progress(&self) -> impl Iterator<Item = (NodeId, u64)> {
-        self.receivers.iter().map(|(id, to)| (*id, to.counted()))
+        self.receivers.iter().map(|(id, to)| (*id, to.counted))
     }
 
     /// Returns up to `most` entries to send to `receiver`. `None` if a probe or too many entries
@@ -433,7 +433,9 @@ impl Replica {
         {
             from.acknowledge(had.len);
             from.knows = from.knows.max(had.committed);
-            from.counts |= had.counts;
+            if had.counts {
+                from.counted = from.counted.max(had.len);
+            }
         }
         self.count()
     }
@@ -458,6 +460,7 @@ impl Replica {
         } else {
             // The receiver may have restarted from an older copy of its data.
             from.has = from.has.min(retry);
+            from.counted = from.counted.min(retry);
         }
         from.next = retry.clamp(from.has, len);
         (from.probes, from.waits, from.heard) = (true, false, true);
@@ -475,7 +478,7 @@ impl Replica {
     pub fn remind(&mut self, receiver: NodeId) {
         let (len, committed) = (self.log.end().len, self.committed);
         if let Some(to) = self.receivers.get_mut(&receiver) {
-            let lacks = to.waits || to.counted() < len || to.knows < committed;
+            let lacks = to.waits || to.counted < len || to.knows < committed;
             if lacks && !std::mem::take(&mut to.heard) {
                 if to.has > 0 {
                     to.next = to.has;
