@@ -15,11 +15,16 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 
 use super::frame::{self, Frame};
 use super::stream::Stream;
+use crate::grpc::limits::NODE_CALLS;
 use crate::metrics::peer::LinkCounters;
 
 /// Send queue limit per connection. If a stalled or slow peer exceeds it, engine messages are
 /// dropped and the engine retransmits them.
 const QUEUED_BYTES_MAX: usize = 64 << 20;
+
+/// A peer with this many unread responses keeps calling without reading: its calls are limited to
+/// half as many.
+const QUEUED_ANSWERS_MAX: usize = 2 * NODE_CALLS;
 
 /// A connection's send queue.
 pub struct Outbox {
@@ -28,6 +33,8 @@ pub struct Outbox {
     urgent: RefCell<VecDeque<VecDeque<Bytes>>>,
     frames: RefCell<VecDeque<VecDeque<Bytes>>>,
     bytes: Cell<usize>,
+    /// More than [`QUEUED_ANSWERS_MAX`] responses were queued, which ends the connection.
+    is_overrun: Cell<bool>,
     wanted: Notify,
     /// When the current connection was established; `None` while disconnected.
     connected_at: Cell<Option<Instant>>,
@@ -40,6 +47,7 @@ impl Outbox {
             urgent: RefCell::default(),
             frames: RefCell::default(),
             bytes: Cell::new(0),
+            is_overrun: Cell::new(false),
             wanted: Notify::default(),
             connected_at: Cell::new(None),
         }
@@ -87,6 +95,9 @@ impl Outbox {
     pub fn answer(&self, frame: VecDeque<Bytes>) {
         let bytes = frame.iter().map(Bytes::len).sum::<usize>();
         self.add(frame, self.bytes.get() + bytes);
+        if self.frames.borrow().len() > QUEUED_ANSWERS_MAX {
+            self.is_overrun.set(true);
+        }
     }
 
     fn add(&self, frame: VecDeque<Bytes>, all: usize) {
@@ -116,7 +127,7 @@ pub async fn run(
     receive: impl FnMut(Frame),
 ) -> io::Error {
     let (reader, writer) = tokio::io::split(io);
-    let reading = pin!(read(reader, received, &outbox.counters, receive));
+    let reading = pin!(read(reader, received, outbox, receive));
     let writing = pin!(write(writer, outbox));
     match select(reading, writing).await {
         Either::Left((error, _)) | Either::Right((error, _)) => error,
@@ -145,9 +156,10 @@ async fn write(mut io: WriteHalf<Stream>, outbox: &Outbox) -> io::Error {
 async fn read(
     mut io: ReadHalf<Stream>,
     mut received: BytesMut,
-    counters: &LinkCounters,
+    outbox: &Outbox,
     mut receive: impl FnMut(Frame),
 ) -> io::Error {
+    let counters = &outbox.counters;
     loop {
         loop {
             match frame::take(&mut received) {
@@ -158,6 +170,9 @@ async fn read(
                     return error;
                 }
             }
+        }
+        if outbox.is_overrun.get() {
+            return io::Error::other("it keeps calling and does not read the responses");
         }
         received.reserve(READ_BYTES);
         match io.read_buf(&mut received).await {
@@ -184,6 +199,16 @@ mod tests {
         outbox.push_urgent(frame(&Bytes::from_static(b"heartbeat")));
         assert_eq!(outbox.next().unwrap()[0], "heartbeat");
         assert_eq!(outbox.next().unwrap()[0], large);
+    }
+
+    #[tokio::test]
+    async fn a_peer_that_calls_without_reading_is_disconnected() {
+        let outbox = Outbox::new(Arc::default());
+        let call = Vec::from(frame::encode(frame::Kind::Call, 1, Vec::new())).concat();
+        let calls = BytesMut::from(&call.repeat(QUEUED_ANSWERS_MAX + 1)[..]);
+        let refuse = |_| outbox.answer(VecDeque::from([Bytes::from_static(b"no")]));
+        let ended = run(Box::new(tokio::io::empty()), calls, &outbox, refuse).await;
+        assert!(ended.to_string().contains("does not read"), "{ended}");
     }
 
     #[tokio::test]

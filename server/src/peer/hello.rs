@@ -39,7 +39,7 @@ pub const DATA_MISMATCH: Code = Code::DataLoss;
 pub const HELLO_BYTES: usize = 64;
 
 const MAGIC: &[u8; 8] = b"STOAPEER";
-const VERSION: u16 = 2;
+const VERSION: u16 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello {
