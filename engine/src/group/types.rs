@@ -8,6 +8,9 @@ use bytes::Bytes;
 use crate::error::Error;
 use crate::level;
 
+/// What `--force-new-cluster` adds to the membership's version: more than changes ever reach.
+const FORCED_VERSIONS: u64 = 1 << 32;
+
 /// Term and index of a log entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogId {
@@ -191,13 +194,18 @@ impl Members {
             && !self.pending_voters.contains(&member)
     }
 
+    /// Whether this membership or an earlier one came from [`Members::reduced_to`].
+    pub fn was_forced(&self) -> bool {
+        self.version >= FORCED_VERSIONS
+    }
+
     /// Forces a cluster of only `member`. The version jumps past any that the others could reach.
     #[must_use]
     pub fn reduced_to(mut self, member: u64) -> Self {
         let own = self.peers.remove(&member).unwrap_or_default();
         self.removed.extend(self.peers.keys());
         Self {
-            version: self.version + (1 << 32),
+            version: self.version + FORCED_VERSIONS,
             voters: vec![BTreeSet::from([member])],
             peers: BTreeMap::from([(member, own)]),
             pending_voters: BTreeSet::new(),

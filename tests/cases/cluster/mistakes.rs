@@ -73,7 +73,7 @@ fn a_follower_that_is_put_back_to_an_older_copy_catches_up() {
 
 /// The first control plane node of kubeadm keeps such flags. Stoa only: etcd rejoins by itself.
 #[test]
-fn a_wiped_founder_whose_flags_name_only_itself_is_refused() {
+fn a_wiped_founder_whose_flags_name_only_itself_is_refused_until_it_is_forced() {
     let mut targets = of_one(&Kind::Stoa(1), 2).unwrap();
     admit(&mut targets[..2], 1);
     admit(&mut targets, 2);
@@ -89,6 +89,19 @@ fn a_wiped_founder_whose_flags_name_only_itself_is_refused() {
         assert_eq!(output.contains("has called"), is_called, "{output}");
         std::fs::remove_file(targets[0].home().join("refusal.log")).unwrap();
     }
+    // The operator may choose this data, and then it stays chosen whoever calls.
+    for flags in [&["--force-new-cluster"][..], &[]] {
+        targets[0].set_extra(flags);
+        targets[0].restart().unwrap();
+        targets[1].kill();
+        let log = targets[1].home().join(format!("{}.log", flags.len()));
+        let mut former = Process::spawn(&mut targets[1].command(), &log).unwrap();
+        let rejected = former.wait_for_line("is no member of cluster", 0, WAIT_TIMEOUT);
+        rejected.unwrap();
+        write(&targets[0], "forced");
+    }
+    targets[0].kill();
+    targets[1].restart().unwrap();
     std::fs::remove_dir_all(targets[0].data_dir()).unwrap();
     targets[0].set_members(&all);
     targets[0].set_extra(&["--initial-cluster-state", "existing"]);

@@ -123,11 +123,13 @@ impl<E: Env> Core<E> {
 
     /// Handles a connection from `member`, which has this cluster's ID and expects this member. If
     /// this one has never had a peer, it is a founder that was wiped and started with its original
-    /// flags, which name nobody to ask. It then stops for good rather than serve a second history.
+    /// flags, which name nobody to ask, or one that was restored alone. It then stops rather than
+    /// serve a second history, until the operator chooses its data with `--force-new-cluster`.
     pub async fn stop_if_split_from(&self, member: u64) {
         let members = self.context.members();
         if !self.context.is_alone()
             || !members.removed.is_empty()
+            || members.was_forced()
             || members.peers.contains_key(&member)
         {
             return;
@@ -154,7 +156,7 @@ impl<E: Env> Core<E> {
         let has_begun = self.group_0().is_some_and(|group| group.has_had_leader());
         let known = self.known_members().peers.remove(&member);
         let has_served = known.is_some_and(|known| known.has_served());
-        let newest = self.context.newest_members.borrow().clone();
+        let newest = self.context.latest_members();
         let is_voter = newest.voters.iter().any(|voters| voters.contains(&member));
         let reply = JoinReply {
             has_begun,

@@ -34,7 +34,8 @@ pub const SPLIT: &str = "SPLIT";
 pub(crate) const SPLIT_ADVICE: &str = "this member began a cluster of its own, but other members \
     expect it in theirs, which has the same ID: it has lost its data or was restored alone; to \
     rejoin them, delete the data directory and start with --initial-cluster-state existing and all \
-    members in --initial-cluster; to keep this data, stop them and delete the file SPLIT in it";
+    members in --initial-cluster; to keep this data instead, stop them and start this one with \
+    --force-new-cluster";
 
 /// A snapshot restore has not finished. The contents are unusable.
 pub const RESTORING: &str = "RESTORING";
@@ -110,6 +111,20 @@ pub(crate) async fn check_no_restore<D: Disk>(disk: &D) -> Result<(), BootError>
          end; remove all that is in it, and restore again"
     );
     Err(BootError::Broken(what))
+}
+
+/// Checks that no former peer has stopped this member. `is_forced` overrules that for good.
+///
+/// # Errors
+/// The [`SPLIT`] marker exists, or the disk failed.
+pub(crate) async fn check_no_split<D: Disk>(disk: &D, is_forced: bool) -> Result<(), BootError> {
+    if is_forced {
+        unmark(disk, SPLIT).await?;
+    }
+    match is_marked(disk, SPLIT).await? {
+        true => Err(BootError::Split),
+        false => Ok(()),
+    }
 }
 
 /// Checks that a directory without a superblock is new or only partly initialized.

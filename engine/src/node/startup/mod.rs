@@ -184,9 +184,7 @@ pub struct CoreEnv<E: Env> {
 /// The data is damaged, unreadable or in a newer format.
 pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeImage, BootError> {
     markers::check_no_restore(disk).await?;
-    if markers::is_marked(disk, markers::SPLIT).await? {
-        return Err(BootError::Split);
-    }
+    markers::check_no_split(disk, options.is_reduced).await?;
     let superblock = match superblock::load(disk).await? {
         Some(found) => check_superblock(found, options)?,
         None => {
