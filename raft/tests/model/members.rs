@@ -124,6 +124,8 @@ enum Step {
     },
     Decide(Nodes),
     Activate(Nodes),
+    /// The voter that a decision leaves of two activates it without a leader.
+    ActivateAlone,
     LoseDisk,
     /// The leader brings this node up to date after a disk loss.
     Recover(usize),
@@ -271,6 +273,10 @@ impl State {
         node.append(1, Payload::Barrier);
         let version = node.version();
         node.lead = node.lead.map(|lead| Lead { version, ..lead });
+        self.note_voters(version, voters);
+    }
+
+    fn note_voters(&mut self, version: usize, voters: Nodes) {
         match self.voters.get(version) {
             None => self.voters.push(voters),
             Some(known) if *known == voters => {}
@@ -295,6 +301,9 @@ impl Model for Bounds {
         for at in each(ALL).filter(|_| state.violation.is_none()) {
             let mut add = |step| steps.push((at, step));
             self.elections(state, at, &mut add);
+            if state.nodes[at].pending() == Some(1 << at) && !state.nodes[at].recovers {
+                add(Step::ActivateAlone);
+            }
             self.leader_steps(state, at, &mut add);
             self.disk_steps(state, at, &mut add);
         }
@@ -312,6 +321,7 @@ impl Model for Bounds {
             }
             Step::Decide(voters) => state.nodes[at].append(0, Payload::Decide(voters)),
             Step::Activate(voters) => state.activate(at, voters),
+            Step::ActivateAlone => state.note_voters(before.nodes[at].version() + 1, 1 << at),
             Step::LoseDisk => {
                 state.nodes[at] = Node {
                     recovers: true,

@@ -38,6 +38,9 @@ impl<E: Env> Core<E> {
         let Ok(leadership) = self.leadership() else {
             return;
         };
+        if leadership.joining.get() == Joining::Whole {
+            self.finish_removal_of_other_voter();
+        }
         if let Err(error) = self.join_cluster().await {
             // Nothing retries the join. If the node is already stopping, the original error is
             // kept.
@@ -80,7 +83,7 @@ impl<E: Env> Core<E> {
         let mut actions = Vec::new();
         let (found, due) = {
             let mut election = leadership.election.borrow_mut();
-            let members = self.context.newest_members.borrow().clone();
+            let members = self.context.latest_members();
             if !Arc::ptr_eq(&members, &leadership.electing.borrow()) {
                 election.set_members(now, members.raft_members(), &mut actions);
                 leadership.electing.replace(members);
@@ -145,10 +148,7 @@ impl<E: Env> Core<E> {
                     self.tell(shard, lead);
                 }
             }
-            Action::Inform(member) => {
-                let members = self.context.newest_members.borrow().clone();
-                self.send_members(member, &members);
-            }
+            Action::Inform(member) => self.inform(member),
             Action::Rest => self.rest(),
             Action::Confirmed(round) => {
                 if let Ok(leadership) = self.leadership() {
@@ -240,10 +240,7 @@ impl<E: Env> Core<E> {
         match message {
             PeerMessage::AskBegun => self.reply_to_join_query(from),
             PeerMessage::Begun(reply) => self.on_join_reply(from, reply),
-            PeerMessage::AskMembers => {
-                let members = self.context.newest_members.borrow().clone();
-                self.send_members(from, &members);
-            }
+            PeerMessage::AskMembers => self.inform(from),
             PeerMessage::Election(message) if !self.accepts_election_message(&message) => {}
             PeerMessage::Election(message) => {
                 if let Ok(leadership) = self.leadership() {

@@ -216,8 +216,19 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Sends the membership to `member`.
-    pub(super) fn send_members(&self, member: u64, members: &Members) {
+    /// Tells `member` the voters in force. An uncommitted membership is sent only if it has newer
+    /// voters: its other changes may be truncated, and a member exits when told of its removal.
+    pub(super) fn inform(&self, member: u64) {
+        let latest = self.context.latest_members();
+        match self.group_0().map(|group| group.members()) {
+            Some(committed) if committed.version >= latest.version => {
+                self.send_members(member, &committed);
+            }
+            _ => self.send_members(member, &latest),
+        }
+    }
+
+    fn send_members(&self, member: u64, members: &Members) {
         let message = PeerMessage::Members(Box::new(members.clone()));
         self.context.peers.send(member, message);
     }

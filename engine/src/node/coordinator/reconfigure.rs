@@ -61,7 +61,7 @@ impl<E: Env> Core<E> {
         if !self.context.order.is_open() {
             return Err(Error::NoLeader);
         }
-        let before = self.context.newest_members.borrow().clone();
+        let before = self.context.latest_members();
         self.check_ready(&before, &change).await?;
         let after = changed(&before, &change, self.limits.learners_max)?;
         if after == *before {
@@ -125,6 +125,17 @@ impl<E: Env> Core<E> {
         noted.map_err(|error| Error::Storage(error.to_string()))?;
         self.take_part();
         Ok(())
+    }
+
+    /// At startup, puts in force a logged decision that leaves this node as the only voter of two.
+    /// The other may have exited on hearing of an activation that a crash then took from this log.
+    /// The decision cannot be undone, because every quorum of two includes this node.
+    pub(super) fn finish_removal_of_other_voter(&self) {
+        let members = self.context.latest_members();
+        if members.voters.len() > 1 && members.last_voters() == [self.about().member].into() {
+            let enforced = Members::clone(&members).enforced();
+            self.context.learn_members(&enforced);
+        }
     }
 
     /// Switches all groups led by this node to the newest membership. A background barrier records
@@ -331,6 +342,20 @@ fn is_taken(members: &Members, urls: &[String], but: u64) -> bool {
     taken.any(|url| urls.contains(url))
 }
 
+/// Checks that neither the ID nor a URL of a member to add is known.
+fn check_is_new(members: &Members, member: u64, peer_urls: &[String]) -> Result<(), Error> {
+    if members.removed.contains(&member) {
+        return Err(Error::MemberNotFound);
+    }
+    if members.peers.contains_key(&member) {
+        return Err(Error::MemberExists);
+    }
+    match is_taken(members, peer_urls, 0) {
+        true => Err(Error::PeerUrlExists),
+        false => Ok(()),
+    }
+}
+
 /// Returns the membership after `change`, with a single voter set.
 fn changed(
     before: &Members,
@@ -345,15 +370,7 @@ fn changed(
             peer_urls,
             is_learner,
         } => {
-            if before.removed.contains(member) {
-                return Err(Error::MemberNotFound);
-            }
-            if before.peers.contains_key(member) {
-                return Err(Error::MemberExists);
-            }
-            if is_taken(before, peer_urls, 0) {
-                return Err(Error::PeerUrlExists);
-            }
+            check_is_new(before, *member, peer_urls)?;
             let learners = before.peers.len() - before.listed_voters().len();
             if *is_learner && learners >= learners_max {
                 return Err(Error::TooManyLearners);

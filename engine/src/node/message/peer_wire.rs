@@ -9,7 +9,7 @@
 //! | 18 | has | term u64, length u64, committed u64, counts u8 |
 //! | 19 | apart | term u64, after u64, retry u64 |
 //! | 32 | read revision | token u64, recovers u8 |
-//! | 33 | revision | token u64, revision i64, index u64; if recovering, a u64 commit count per log |
+//! | 33 | revision | token u64, revision i64, index u64; if recovering, u64 commits per log |
 //! | 34 | member | the sender only, in the log's membership encoding (`group/codec.rs`) |
 //! | 35 | ask begun | |
 //! | 36 | begun | flags u8: 1 cluster has started, 2 receiver has served, 4 is a newcomer |
