@@ -36,6 +36,9 @@ fn a_cluster_loses_and_invents_nothing_whatever_fails() {
     assert!(sum(|run| run.promoted) > 0, "no learner was promoted");
     assert!(sum(|run| run.levels) > 0, "never another release");
     assert!(sum(|run| run.leaders) > count, "too few fail-overs");
+    for run in &runs {
+        assert!(run.requests >= 500 && run.faults() >= 3, "{run:?}");
+    }
     assert!(sum(|run| run.answers) > 100 * count, "too few answers");
 }
 

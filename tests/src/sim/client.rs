@@ -13,6 +13,7 @@ use engine::node::request::RangeRequest;
 use engine::watch::{CreateRequest, Kind};
 use testkit::random::Random;
 
+use crate::sim::executor;
 use crate::sim::invariants::linearizability::not_older;
 use crate::sim::model::{Model, Reply, Watched};
 use crate::sim::node::SimCore;
@@ -57,6 +58,12 @@ impl Recorder {
         if let Err(error) = checked {
             self.failure.borrow_mut().get_or_insert(error);
         }
+    }
+
+    /// Clears a failure that a scripted run expected.
+    #[cfg(test)]
+    pub fn forget_failure(&self) {
+        self.failure.take();
     }
 
     /// The first recorded failure.
@@ -124,6 +131,7 @@ async fn change(
     book: &Recorder,
 ) -> Result<Option<i64>, Error> {
     let core = &cores[at];
+    let sent_ns = executor::current().now_ns();
     match request {
         Request::Put(put) => {
             let reply = core.put(&put).await?;
@@ -153,6 +161,7 @@ async fn change(
         Request::Grant { id, ttl_s } => {
             let lease = core.lease_grant(id, ttl_s).await?;
             book.with(|model| model.granted(number, lease.id));
+            book.with(|model| model.extended(id, lease.ttl_s, lease.revision, sent_ns));
             Ok(None)
         }
         Request::Revoke(id) => {
@@ -161,7 +170,8 @@ async fn change(
             Ok(Some(revision))
         }
         Request::KeepAlive(id) => {
-            core.lease_keep_alive(id).await?;
+            let lease = core.lease_keep_alive(id).await?;
+            book.with(|model| model.extended(id, lease.ttl_s, lease.revision, sent_ns));
             book.with(|model| model.refused(number));
             Ok(None)
         }
@@ -249,6 +259,7 @@ pub async fn observe(core: SimCore, book: Recorder) {
             match response.kind {
                 Kind::Events { batch, .. } => {
                     book.check(book.with(|model| model.show(batch.events())));
+                    book.with(|model| model.shown_by(executor::current().now_ns()));
                 }
                 Kind::Created | Kind::Progress => {}
                 other => {

@@ -45,6 +45,9 @@ pub use summary::{ClusterSummary, summarize};
 /// Spare nodes that can join later.
 const SPARES: u64 = 3;
 
+/// Every run has at least this many faults.
+const FAULTS_MIN: u64 = 3;
+
 /// Steps between checks of leaders and logs; shorter than any leader's tenure.
 const OBSERVE_EVERY: u64 = 64;
 
@@ -59,6 +62,8 @@ struct Cluster {
     kept_log_bytes: u64,
     /// New members join as learners.
     learners: Cell<bool>,
+    /// The next member to start does so with `--force-new-cluster`.
+    forces: Cell<bool>,
     lives: Cell<u64>,
     fate: RefCell<Random>,
     clocks: RefCell<Random>,
@@ -101,6 +106,7 @@ pub fn run(plan: &ClusterPlan) -> Result<ClusterSummary, String> {
     let mut summary = *cluster.summary.borrow();
     summary.trace = cluster.executor.trace();
     summary.leaders = cluster.leaders.borrow().epochs();
+    summary.requests = cluster.book.with(|model| model.requests());
     summary.answers = cluster.book.with(|model| model.answers());
     summary.revision = cluster.book.with(|model| model.shown_through());
     Ok(summary)
@@ -144,6 +150,7 @@ impl Cluster {
             load_max: None,
             page_cache_bytes: 3 << 20,
         };
+        let book = Recorder::of_cluster();
         Self {
             executor,
             net: Rc::new(Network {
@@ -154,11 +161,14 @@ impl Cluster {
                 is_traced: std::env::var_os("STOA_SIM_MESSAGES").is_some(),
                 loss: Cell::new([20, 200, 2000][fate.below(3) as usize]),
                 last: RefCell::default(),
+                votes: RefCell::default(),
+                book: book.clone(),
             }),
-            book: Recorder::of_cluster(),
+            book,
             shape,
             kept_log_bytes: [1 << 10, 1 << 30][fate.below(2) as usize],
             learners: Cell::new(plan.learners),
+            forces: Cell::new(false),
             lives: Cell::new(OUTSIDE),
             fate: RefCell::new(fate),
             clocks: RefCell::new(Stream::Clocks.of(plan.seed)),
@@ -184,7 +194,11 @@ impl Cluster {
         }
         self.start_all();
         let clients = self.start_load(plan);
-        for _ in 0..plan.faults {
+        for round in 0.. {
+            // Some rounds only end earlier faults.
+            if round >= plan.faults && self.summary.borrow().faults() >= FAULTS_MIN {
+                break;
+            }
             self.pass_up_to(2500)?;
             self.end_change();
             self.lead_up_to_fault(plan)?;
@@ -319,13 +333,18 @@ impl Cluster {
         })
     }
 
-    /// Checks the leaders and the logs, and records the levels that the cluster had.
+    /// Checks the leaders, terms and logs, and records the levels that the cluster had.
     fn observe_nodes(&self) {
         for member in &self.net.members {
             for core in member.cores.borrow().iter().flat_map(|cores| cores.iter()) {
                 let order = &core.context().order;
                 let life = member.life.get();
                 self.book.check(self.logs.borrow_mut().observe(life, core));
+                // The term is 0 until the election has started.
+                if order.term() != 0 {
+                    let votes = self.net.votes.borrow();
+                    self.book.check(votes.observe(member.id, order.term()));
+                }
                 if order.is_open() {
                     let mut leaders = self.leaders.borrow_mut();
                     self.book

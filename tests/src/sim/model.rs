@@ -30,7 +30,7 @@ pub(super) enum ReadResult {
 }
 
 /// What is known of a lease.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Lease {
     /// The grant was acknowledged.
     pub(super) granted: bool,
@@ -39,6 +39,9 @@ pub(super) struct Lease {
     /// The revoke was acknowledged.
     pub(super) revoked: bool,
     pub(super) ttl_s: i64,
+    /// For the grant and each renewal: the response's revision, and the virtual time in nanoseconds
+    /// before which no later revision may expire the lease.
+    pub(super) terms: Vec<(i64, u64)>,
 }
 
 /// What one watcher saw.
@@ -61,6 +64,10 @@ pub struct Model {
     pub(super) state: State,
     pub(super) shown: BTreeMap<i64, Vec<Event>>,
     pub(super) shown_through: i64,
+    /// The virtual time, in nanoseconds, at which the observer had seen through a revision.
+    pub(super) shown_at: BTreeMap<i64, u64>,
+    /// A clock has jumped, so leases may expire at any time.
+    pub(super) has_clock_jumped: bool,
     pub(super) acked: BTreeMap<i64, (Request, Reply)>,
     pub(super) pending: BTreeMap<u64, Request>,
     next: u64,
@@ -224,6 +231,11 @@ impl Model {
     pub fn leases(&self) -> Vec<i64> {
         let alive = self.leases.iter().filter(|(_, lease)| !lease.revoked);
         alive.map(|(id, _)| *id).collect()
+    }
+
+    /// Number of requests that reached a node.
+    pub fn requests(&self) -> u64 {
+        self.next
     }
 
     pub fn answers(&self) -> u64 {

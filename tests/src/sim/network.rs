@@ -14,8 +14,10 @@ use engine::ids::CoreId;
 use engine::node::message::{PeerMessage, peer_wire};
 use testkit::random::Random;
 
+use crate::sim::client::Recorder;
 use crate::sim::clock::SimClock;
 use crate::sim::executor;
+use crate::sim::invariants::votes::Votes;
 use crate::sim::node::SimCore;
 
 /// The life of tasks outside any node: clients and the network.
@@ -94,6 +96,9 @@ pub struct Network {
     pub loss: Cell<u64>,
     /// Arrival time of the last message on each link, in nanoseconds.
     pub last: RefCell<BTreeMap<(u64, u64), u64>>,
+    pub votes: RefCell<Votes>,
+    /// Receives violations of `votes`.
+    pub book: Recorder,
 }
 
 /// One core's transport to the other members.
@@ -106,6 +111,8 @@ pub struct SimPeers {
 impl Peers<PeerMessage> for SimPeers {
     #[allow(clippy::print_stderr)]
     fn send(&self, to: u64, message: PeerMessage) {
+        let kept = self.net.votes.borrow_mut().sent(self.from, to, &message);
+        self.net.book.check(kept);
         let (copies, is_lost) = {
             let mut random = self.net.random.borrow_mut();
             let copies = 1 + usize::from(random.one_in(40));

@@ -6,6 +6,7 @@ use engine::env::memory::OpKind;
 use engine::error::Error;
 
 use super::Cluster;
+use crate::sim::model::Model;
 use crate::sim::network::Member;
 
 /// Disk operations that may fail. File syncs are excluded: no server can detect data that is still
@@ -101,6 +102,7 @@ impl Cluster {
         let most_ms = [50, 1_500, 100_000][clocks.below(3) as usize];
         let ahead = Duration::from_millis(clocks.below(most_ms));
         self.net.members[member].clock.jump(ahead);
+        self.book.with(Model::clock_jumped);
         self.summary.borrow_mut().jumps += 1;
     }
 

@@ -41,6 +41,7 @@ impl Cluster {
         let (disk, book) = (member.disk.borrow().clone(), self.book.clone());
         let clock = member.clock.clone();
         options.joins_existing = member.joins.get();
+        options.is_reduced = self.forces.take();
         options.limits.kept_log_bytes = self.kept_log_bytes;
         drop(spawn_in(life, async move {
             let peers = |core| -> Rc<dyn Peers<PeerMessage>> {
@@ -120,6 +121,7 @@ impl Cluster {
 
     /// Starts a stopped member on an empty disk.
     pub(super) fn replace_disk(&self, member: &Member, seed: u64) {
+        self.net.votes.borrow_mut().forget(member.id);
         member.is_wiped.set(true);
         member.is_rotten.set(false);
         member.joins.set(true);

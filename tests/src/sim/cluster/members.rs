@@ -92,6 +92,11 @@ impl Cluster {
                 self.start_added(member, &members);
             } else if self.members().any(goes) {
                 self.start_all();
+                // Nobody can tell one whose peers have all left too, so the operator stops it.
+                let is_lost = |member: &&Member| goes(member) && knows_none_of(member, &members);
+                self.members()
+                    .filter(is_lost)
+                    .for_each(|it| self.retire(it));
             } else if members.voters.len() == 1
                 && members.pending_voters.is_empty()
                 && self.changing.borrow().is_none()
@@ -105,11 +110,24 @@ impl Cluster {
     pub(super) fn end_removed(&self) {
         for member in &self.net.members {
             if member.stopped().contains(&Error::Removed) {
-                self.end(member, false);
-                self.summary.borrow_mut().left += 1;
-                member.is_member.set(false);
-                member.joins.set(true);
+                self.retire(member);
             }
         }
     }
+
+    /// Stops a member for good.
+    pub(super) fn retire(&self, member: &Member) {
+        self.end(member, false);
+        self.summary.borrow_mut().left += 1;
+        member.is_member.set(false);
+        member.joins.set(true);
+    }
+}
+
+/// Whether a running member has none of `members` for a peer.
+fn knows_none_of(member: &Member, members: &Members) -> bool {
+    member.cores.borrow().as_ref().is_some_and(|cores| {
+        let known = cores[0].context().members();
+        !known.peers.keys().any(|id| members.peers.contains_key(id))
+    })
 }

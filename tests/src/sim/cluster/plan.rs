@@ -4,7 +4,7 @@
 pub struct ClusterPlan {
     pub seed: u64,
     pub nodes: u64,
-    /// Number of faults to inject.
+    /// Rounds of faults.
     pub faults: u64,
     pub clients: u64,
     /// Requests of each client.

@@ -12,6 +12,8 @@ use super::*;
 use crate::sim::client;
 use crate::sim::workload::Request;
 
+mod mistakes;
+
 /// Runs `script` on `nodes` members with two shards, none started yet, under several schedules.
 /// Afterwards the cluster must heal and pass the audit.
 fn scenario(nodes: u64, script: impl Fn(&Cluster)) {
@@ -236,6 +238,44 @@ fn a_member_that_was_removed_from_two_exits_when_it_starts_again() {
         assert!(!removed.is_member.replace(true));
         cluster.started::<1>();
         assert!(!removed.is_member.get());
+    });
+}
+
+/// The other member exits as soon as it hears of the activation, which a crash may still take from
+/// the leader's log.
+#[test]
+fn the_survivor_of_two_needs_only_the_decision_to_remove_the_other() {
+    scenario(2, |cluster| {
+        let [survivor, removed] = cluster.started();
+        cluster.drop_if(|_, it| matches!(it, PeerMessage::Log(_, LogMessage::Has { .. })));
+        cluster.change_members(removed.id, false);
+        cluster.wait(1);
+        cluster.retire(removed);
+        cluster.crash(survivor, true);
+        cluster.start(survivor);
+        cluster.wait(10);
+        assert!(cluster.put(0).is_some());
+    });
+}
+
+#[test]
+fn a_removal_that_was_truncated_sends_nobody_away() {
+    scenario(3, |cluster| {
+        let [leader] = cluster.started();
+        let (added, members) = cluster.add();
+        let links = cluster
+            .members()
+            .flat_map(|it| [(leader.id, it.id), (it.id, leader.id)]);
+        cluster.net.cut.replace(links.collect());
+        cluster.change_members(added.id, false);
+        cluster.wait(10);
+        // It hears no leader, so it asks everybody for the members.
+        let id = added.id;
+        cluster.net.cut.take();
+        cluster.drop_if(move |to, it| to == id && matches!(it, PeerMessage::Election(_)));
+        cluster.start_added(added, &members);
+        cluster.wait(10);
+        assert!(added.is_member.get());
     });
 }
 

@@ -32,8 +32,17 @@ pub struct ClusterSummary {
     /// Revisions dropped as void, counted on each node that had them.
     pub voids: u64,
     pub multi_part: u64,
+    /// Client requests that reached a node.
+    pub requests: u64,
     pub answers: u64,
     pub revision: i64,
+}
+
+impl ClusterSummary {
+    /// Number of crashes, partitions, pauses and stalled or failed disks.
+    pub fn faults(&self) -> u64 {
+        self.crashes + self.cuts + self.pauses + self.failed
+    }
 }
 
 /// Sums the statistics of many runs into one line.
@@ -57,10 +66,18 @@ pub fn summarize(runs: &[ClusterSummary]) -> String {
         ("leaders", |run| run.leaders),
         ("void revisions", |run| run.voids),
         ("multi-part revisions", |run| run.multi_part),
+        ("requests", |run| run.requests),
         ("answers", |run| run.answers),
     ];
     let total =
         |(name, count): &(&str, Count)| format!("{} {name}", runs.iter().map(count).sum::<u64>());
     let totals: Vec<String> = counts.iter().map(total).collect();
-    format!("{} runs: {}", runs.len(), totals.join(", "))
+    let fewest = |count: Count| runs.iter().map(count).min().unwrap_or(0);
+    format!(
+        "{} runs, each with at least {} requests and {} faults: {}",
+        runs.len(),
+        fewest(|run| run.requests),
+        fewest(ClusterSummary::faults),
+        totals.join(", ")
+    )
 }

@@ -99,7 +99,7 @@ impl Model {
             return Ok(());
         }
         for (id, lease) in &self.leases {
-            if !lease.may_be_gone && lease.ttl_s > 1000 {
+            if !self.may_end(lease, revision) {
                 continue;
             }
             let Ok(exec) = self.run(&Request::Revoke(*id), revision, None) else {
