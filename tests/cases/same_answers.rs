@@ -161,13 +161,15 @@ fn users_may_do_what_they_may_in_etcd() {
     assert!(missing.is_none() || !is_fixed, "never met: {missing:?}");
 }
 
-/// Sends every request through a follower.
+/// Sends every request through one member of a cluster whose leaders are moved and killed.
 #[test]
 fn a_follower_answers_as_etcd() {
     let Some(etcd) = Entrant::etcd("3.7.") else {
         return skip("no etcd 3.7 found");
     };
-    same(vec![etcd, Entrant::Follower(2)], 3_000, 1_000);
+    if let Some(report) = same(vec![etcd, Entrant::Follower(2)], 3_000, 1_000) {
+        assert!(report.seen.contains_key("a killed leader"));
+    }
 }
 
 /// Older versions may differ only in the known ways.

@@ -45,7 +45,7 @@ pub struct Watched {
 /// Several servers that are sent the same steps.
 pub struct Contest {
     /// Each entrant's servers; requests go to the first.
-    targets: Vec<Vec<Target>>,
+    pub(super) targets: Vec<Vec<Target>>,
     /// One per entrant; responses are compared with the first's.
     pub sessions: Vec<Session>,
     pub known: Known,
@@ -189,6 +189,7 @@ impl Contest {
                 self.unobserve();
                 Outcome::word("nobody follows")
             }
+            Step::Interrupted(call) => self.interrupt(call).await,
             Step::Lead => self.move_leaders().await,
             Step::Restart { kill } => self.restart(*kill).await,
             Step::As(user) => {

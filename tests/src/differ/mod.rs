@@ -7,6 +7,7 @@
 //! no etcd.
 
 pub mod contest;
+mod contest_kills;
 mod contest_watches;
 pub mod golden;
 pub mod known;

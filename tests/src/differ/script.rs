@@ -18,6 +18,9 @@ mod watch;
 /// Average steps between leadership transfers.
 const LEAD_EVERY: u64 = 150;
 
+/// Average writes between killed leaders.
+const KILL_EVERY: u64 = 500;
+
 pub struct Script {
     pub(super) random: Random,
     /// Omit requests that cannot be sent to any etcd (see `known`).
@@ -52,6 +55,17 @@ impl Script {
     }
 
     pub fn next(&mut self, known: Known) -> Step {
+        match self.draw(known) {
+            Step::Call(call @ (Call::Put(_) | Call::Delete(_) | Call::Txn(_)))
+                if self.has_clusters && !self.has_users && self.random.one_in(KILL_EVERY) =>
+            {
+                Step::Interrupted(call)
+            }
+            step => step,
+        }
+    }
+
+    fn draw(&mut self, known: Known) -> Step {
         if let Some(step) = self.user_step() {
             return step;
         }

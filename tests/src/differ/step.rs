@@ -143,6 +143,8 @@ pub enum Step {
     Unobserve,
     /// Transfers leadership in every cluster.
     Lead,
+    /// A write during which the leader of every cluster is killed.
+    Interrupted(Call),
     /// Restarts the servers.
     Restart {
         /// Use SIGKILL instead of SIGTERM.
@@ -168,6 +170,7 @@ impl fmt::Display for Step {
             Step::Observe(name) => write!(f, "observe {}", text::request(OBSERVE, name)),
             Step::Unobserve => f.write_str("unobserve"),
             Step::Lead => f.write_str("lead"),
+            Step::Interrupted(call) => write!(f, "interrupted {}", Step::Call(call.clone())),
             Step::As(user) => write!(f, "as {user}"),
             Step::Restart { kill } => f.write_str(if *kill {
                 "restart kill"
@@ -198,6 +201,10 @@ impl std::str::FromStr for Step {
             "observe" => Step::Observe(text::parse(OBSERVE, rest)?),
             "unobserve" => Step::Unobserve,
             "lead" => Step::Lead,
+            "interrupted" => {
+                let call = Call::parse(first, second);
+                Step::Interrupted(call.ok_or_else(|| format!("{line:.80}: not a request"))??)
+            }
             "as" => Step::As(first.to_owned()),
             "restart" => Step::Restart {
                 kill: first == "kill",
