@@ -136,10 +136,15 @@ impl Cache {
             record.measured.borrow_mut().listed += objects.len() as u64;
         }
         self.counts.borrow_mut().lists += 1;
+        self.fill(objects, revision);
+        Ok(())
+    }
+
+    /// Replaces the contents with a list at `revision`.
+    pub fn fill(&self, objects: Objects, revision: i64) {
         self.objects.replace(objects);
         self.revision.set(revision);
         self.listed_at.set(Some(Instant::now()));
-        Ok(())
     }
 
     /// Watches from the cache's revision. Returns `Ok` if that was compacted and a relist is

@@ -24,12 +24,13 @@ pub async fn check(cluster: &Cluster) -> Result<Vec<Checked>, Status> {
     let mut found = Vec::new();
     for resource in Resource::ALL {
         let line = cluster.front(0).line(resource).clone();
-        let (listed, _) = cache::list(&line, resource, &Cell::new(false)).await?;
+        let list = async || cache::list(&line, resource, &Cell::new(false)).await;
+        let mut listed = list().await?;
         for (number, apiserver) in cluster.apiservers.iter().enumerate() {
             let Some(cache) = apiserver.cache(resource) else {
                 continue;
             };
-            let difference = settle(&cache, &listed).await;
+            let difference = settle(&cache, &mut listed, &list).await?;
             found.push(Checked {
                 apiserver: number,
                 resource: resource.name(),
@@ -42,17 +43,27 @@ pub async fn check(cluster: &Cluster) -> Result<Vec<Checked>, Status> {
     Ok(found)
 }
 
-/// Waits until the cache matches the list. Returns the difference on timeout.
-async fn settle(cache: &Cache, listed: &Objects) -> Option<String> {
+/// Waits until the cache matches a list. Returns the difference on timeout.
+///
+/// Writes may still arrive, after Ctrl-C or a timeout. If they carry the cache past `listed`, that
+/// is replaced by a new `list`.
+async fn settle(
+    cache: &Cache,
+    listed: &mut (Objects, i64),
+    list: &impl AsyncFn() -> Result<(Objects, i64), Status>,
+) -> Result<Option<String>, Status> {
     let began = Instant::now();
     loop {
         let is_listed = cache.is_listed();
-        let difference = difference(&cache.objects.borrow(), listed);
+        let difference = difference(&cache.objects.borrow(), &listed.0);
         if difference.is_none() && is_listed {
-            return None;
+            return Ok(None);
         }
         if began.elapsed() > PATIENCE {
-            return Some(difference.unwrap_or_else(|| "it was never filled".to_owned()));
+            return Ok(difference.or_else(|| Some("it was never filled".to_owned())));
+        }
+        if cache.revision.get() > listed.1 {
+            *listed = list().await?;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -87,6 +98,16 @@ mod tests {
     fn map(pairs: &[(&str, Seen)]) -> Objects {
         let hashed = |(key, seen): &(&str, Seen)| (hash(key.as_bytes()), *seen);
         pairs.iter().map(hashed).collect()
+    }
+
+    #[tokio::test]
+    async fn a_write_after_the_list_is_no_difference() {
+        let newer = || map(&[("a", (3, 8))]);
+        let cache = Cache::new(Resource::Pods, false, &Default::default());
+        cache.fill(newer(), 3);
+        let mut listed = (map(&[("a", (2, 7))]), 2);
+        let list = async || Ok((newer(), 3));
+        assert_eq!(settle(&cache, &mut listed, &list).await.ok(), Some(None));
     }
 
     #[test]
