@@ -4,6 +4,7 @@
 
 mod abuse;
 mod fail_over;
+mod idle;
 mod listing;
 mod new_member;
 mod partitions;
@@ -27,6 +28,7 @@ type Failure = Box<dyn std::error::Error>;
 enum Command {
     Abuse(abuse::Args),
     FailOver(fail_over::Args),
+    Idle(idle::Args),
     Listing(listing::Args),
     NewMember(new_member::Args),
     Partitions(partitions::Args),
@@ -41,6 +43,7 @@ fn main() -> ExitCode {
     let (name, ended) = match Command::parse() {
         Command::Abuse(args) => ("abuse", abuse::run(&args)),
         Command::FailOver(args) => ("fail_over", fail_over::run(&args)),
+        Command::Idle(args) => ("idle", idle::run(&args)),
         Command::Listing(args) => ("listing", listing::run(&args)),
         Command::NewMember(args) => ("new_member", new_member::run(&args)),
         Command::Partitions(args) => ("partitions", partitions::run(&args)),

@@ -204,19 +204,6 @@ fn signals_without_a_meaning_change_nothing_in_etcd() {
     survives_signals(Kind::Etcd);
 }
 
-/// Voluntary context switches of all the process's threads.
-fn sleeps(pid: u32) -> u64 {
-    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
-    let status = |thread: std::fs::DirEntry| {
-        let text = std::fs::read_to_string(thread.path().join("status")).unwrap_or_default();
-        let line = text
-            .lines()
-            .find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
-        line.map_or(0, |count| count.trim().parse::<u64>().unwrap())
-    };
-    threads.map(|thread| status(thread.unwrap())).sum()
-}
-
 /// Maximum wake-ups per second of an idle node. etcd 3.7.3 has about 120.
 const WAKES_MAX: f64 = 50.0;
 
@@ -229,14 +216,15 @@ fn an_idle_node_hardly_wakes() {
         let client = Client::connect(target.addr()).await.unwrap();
         client.put_pair("k", "v").await.unwrap();
     });
-    let pid = target.process().pid();
+    let wake_ups = || target.process().activity().unwrap().wake_ups;
     // Retry until startup work, such as preallocating segments, has finished. A busy machine only
     // lowers the rate.
     let mut fewest = f64::MAX;
     for _ in 0..20 {
-        let (before, began) = (sleeps(pid), Instant::now());
+        let (before, began) = (wake_ups(), Instant::now());
         std::thread::sleep(Duration::from_secs(2));
-        fewest = fewest.min((sleeps(pid) - before) as f64 / began.elapsed().as_secs_f64());
+        fewest =
+            fewest.min(wake_ups().saturating_sub(before) as f64 / began.elapsed().as_secs_f64());
         if fewest <= WAKES_MAX {
             return;
         }

@@ -6,7 +6,7 @@ use loadgen::bench::run::Outcome;
 use loadgen::report::Latency;
 use serde::Serialize;
 
-use super::workload::{ALL, Disk, Figure, Goal, Workload};
+use super::workload::{ALL, Disk, Figure, Goal, Setup, Workload};
 
 /// The median, minimum and maximum of a metric over the rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
@@ -47,7 +47,7 @@ pub type Round = [Option<Sample>; SIDES_MAX];
 
 #[derive(Debug, Default)]
 pub struct Results {
-    pub busy_cores: u16,
+    pub setup: Setup,
     rounds: BTreeMap<(Disk, usize), Vec<Round>>,
 }
 
@@ -55,7 +55,7 @@ pub struct Results {
 pub struct Measured<'a> {
     pub disk: Disk,
     pub workload: &'static Workload,
-    pub busy_cores: u16,
+    pub setup: Setup,
     pub rounds: &'a [Round],
 }
 
@@ -87,7 +87,7 @@ impl Results {
         of_disk.map(move |((_, number), rounds)| Measured {
             disk,
             workload: &ALL[*number],
-            busy_cores: self.busy_cores,
+            setup: self.setup,
             rounds,
         })
     }
@@ -112,7 +112,7 @@ impl Measured<'_> {
     }
 
     pub fn bars(&self) -> impl Iterator<Item = Goal> + '_ {
-        self.workload.bars_on(self.disk, self.busy_cores > 0)
+        self.workload.bars_on(self.disk, self.setup)
     }
 
     pub fn judged(&self) -> impl Iterator<Item = Judged> + '_ {

@@ -19,7 +19,7 @@ use tokio::task::LocalSet;
 
 use super::beside::{BackgroundWriter, BusyCores, Wrote};
 use super::results::{Results, Sample};
-use super::workload::{Disk, KEYS, RANGE_KEYS, VALUE_BYTES, Workload};
+use super::workload::{Disk, KEYS, RANGE_KEYS, Setup, VALUE_BYTES, Workload};
 use crate::{connect, options};
 
 /// Startup timeouts. Creating the files takes much longer on a throttled disk.
@@ -105,7 +105,11 @@ fn failed(what: impl ToString) -> Early {
 
 pub fn all(plan: &Plan, stop: Stop) -> Ended {
     let mut ended = Ended::default();
-    ended.results.busy_cores = plan.settings.busy_cores;
+    ended.results.setup = match (plan.settings.busy_cores, plan.settings.nodes) {
+        (0, 1) => Setup::OneNode,
+        (0, _) => Setup::Cluster,
+        _ => Setup::BusyHost,
+    };
     ended.early = rounds(plan, stop, &mut ended).err();
     ended
 }

@@ -23,7 +23,7 @@ pub struct Workload {
     pub conns: usize,
     /// Number of clients, each with one request in flight, multiplexed over the connections.
     pub clients: usize,
-    /// Stoa's goals relative to etcd.
+    /// A single node's goals relative to etcd.
     pub bars: &'static [Goal],
 }
 
@@ -94,6 +94,28 @@ const BUSY_HOST: &[Goal] = &[
     Goal(Disk::Plain, Figure::P50, 1.0),
     Goal(Disk::Plain, Figure::P99, 1.0),
 ];
+
+/// Goals of a cluster, by workload, with the CPU of all members summed.
+const CLUSTER: &[(&str, Goal)] = &[
+    ("put-1", Goal(Disk::Plain, Figure::P50, 1.0)),
+    ("put-64", Goal(Disk::Plain, Figure::Throughput, 3.0)),
+    ("put-64", Goal(Disk::Plain, Figure::P99, 0.5)),
+    ("put-64", Goal(Disk::Plain, Figure::ServerCpu, 0.2)),
+    ("put-512", Goal(Disk::Plain, Figure::Throughput, 3.0)),
+    ("put-512", Goal(Disk::Plain, Figure::P99, 0.5)),
+    ("put-512", Goal(Disk::Plain, Figure::ServerCpu, 0.2)),
+    ("get-64", Goal(Disk::Plain, Figure::Throughput, 5.0)),
+];
+
+/// What runs on the machine, which decides the goals.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Setup {
+    #[default]
+    OneNode,
+    Cluster,
+    /// Busy loops run alongside the servers.
+    BusyHost,
+}
 
 pub const ALL: &[Workload] = &[
     Workload {
@@ -171,14 +193,18 @@ pub const ALL: &[Workload] = &[
 ];
 
 impl Workload {
-    /// The goals on `disk`. `is_host_busy` means that busy loops run alongside the servers.
-    pub fn bars_on(&self, disk: Disk, is_host_busy: bool) -> impl Iterator<Item = Goal> + '_ {
-        let bars = match (is_host_busy, self.operation) {
-            (false, _) => self.bars,
-            (true, Operation::Put) => BUSY_HOST,
-            (true, _) => &[],
+    /// The goals on `disk`.
+    pub fn bars_on(&self, disk: Disk, setup: Setup) -> impl Iterator<Item = Goal> + '_ {
+        let bars = match (setup, self.operation) {
+            (Setup::OneNode, _) => self.bars.to_vec(),
+            (Setup::Cluster, _) => {
+                let own = CLUSTER.iter().filter(|(name, _)| *name == self.name);
+                own.map(|(_, goal)| *goal).collect()
+            }
+            (Setup::BusyHost, Operation::Put) => BUSY_HOST.to_vec(),
+            (Setup::BusyHost, _) => Vec::new(),
         };
-        bars.iter().copied().filter(move |bar| bar.0 == disk)
+        bars.into_iter().filter(move |bar| bar.0 == disk)
     }
 
     /// Rounds the connection count up to a multiple of `nodes`, unless it is 1.

@@ -34,6 +34,15 @@ pub struct Usage {
     pub rss_bytes: u64,
 }
 
+/// What the threads that a process has now have done since they started.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Activity {
+    /// Time on a CPU, in nanoseconds. Exact, unlike [`Usage::cpu_ns`].
+    pub cpu_ns: u64,
+    /// Voluntary context switches.
+    pub wake_ups: u64,
+}
+
 /// Server ports. They lie outside Linux's ephemeral range, so a stopped server's port is still free
 /// at its restart. None contains etcd's default ports as a substring, so tests can replace those in
 /// text.
@@ -191,6 +200,23 @@ impl Process {
     /// Processor time and memory right now.
     pub fn usage(&self) -> io::Result<Usage> {
         usage_of(&self.pid().to_string())
+    }
+
+    /// Sums the scheduler's counters over all threads.
+    pub fn activity(&self) -> io::Result<Activity> {
+        let mut all = Activity::default();
+        for thread in fs::read_dir(format!("/proc/{}/task", self.pid()))? {
+            let path = thread?.path();
+            // A thread that has just ended counts as nothing.
+            let number_after = |file: &str, label: &str| {
+                let text = fs::read_to_string(path.join(file)).ok()?;
+                let rest = text.lines().find_map(|line| line.strip_prefix(label))?;
+                rest.split_whitespace().next()?.parse::<u64>().ok()
+            };
+            all.cpu_ns += number_after("schedstat", "").unwrap_or(0);
+            all.wake_ups += number_after("status", "voluntary_ctxt_switches:").unwrap_or(0);
+        }
+        Ok(all)
     }
 }
 

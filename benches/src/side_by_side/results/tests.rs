@@ -93,7 +93,7 @@ fn bars_are_judged_in_their_direction_and_on_their_disk() {
 #[test]
 fn a_busy_host_has_bars_of_its_own() {
     let mut results = put_64(Disk::Plain, &[[(90.0, 30.0), (100.0, 100.0)]; 3]);
-    results.busy_cores = 2;
+    results.setup = Setup::BusyHost;
     let measured = results.on(Disk::Plain).next().unwrap();
     let judged = measured.judged().map(|j| (j.bar.1, j.is_reached));
     assert_eq!(
