@@ -118,7 +118,7 @@ fn one_cluster(args: &Args, kind: &Kind, way: Way) -> Result<(Vec<Outage>, usize
     };
     let targets = Target::cluster_as(kind, 3, &[], &launch)?;
     let mut targets = targets.ok_or("the server is not here")?;
-    let clients = Clients::start(&targets, args.clients.into(), args.patience);
+    let clients = Clients::start(&targets, args.clients.into(), args.patience).at_full_speed();
     // Well above the one response per client that may be in flight when the leader exits.
     let some = usize::from(args.clients) * 10;
     let mut spans = Vec::new();

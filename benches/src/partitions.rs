@@ -62,7 +62,7 @@ fn measure(kind: &Kind, fault: Fault, hold: Duration) -> Result<[Duration; 3], F
         ..Launch::default()
     };
     let cluster = Cluster::start(kind, launch)?.ok_or("network namespaces need root")?;
-    let clients = Clients::start(&cluster.members, CLIENTS, CLIENT_TIMEOUT);
+    let clients = Clients::start(&cluster.members, CLIENTS, CLIENT_TIMEOUT).at_full_speed();
     clients.more(PROGRESS_WRITES)?;
     let injected = Instant::now();
     cluster.inject(fault)?;

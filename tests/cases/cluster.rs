@@ -51,10 +51,14 @@ fn kinds() -> [Kind; 3] {
     [Kind::Etcd, Kind::Stoa(1), Kind::Stoa(4)]
 }
 
-/// `stoa`, and also etcd if `STOA_CLUSTER_ROUNDS` is set. For tests that take long with etcd.
+/// Whether `STOA_CLUSTER_ROUNDS` is set.
+fn is_long_run() -> bool {
+    number("STOA_CLUSTER_ROUNDS", 0) > 0
+}
+
+/// `stoa`, and also etcd in a long run. For tests that take long with etcd.
 fn with_etcd_in_long_runs(stoa: Kind) -> impl Iterator<Item = Kind> {
-    let is_long = number("STOA_CLUSTER_ROUNDS", 0) > 0;
-    std::iter::once(stoa).chain(is_long.then_some(Kind::Etcd))
+    std::iter::once(stoa).chain(is_long_run().then_some(Kind::Etcd))
 }
 
 async fn connect(target: &Target) -> Client {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::RangeBounds;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -24,6 +24,13 @@ const SHARED: u64 = 4;
 
 /// Delay before reconnecting.
 const PAUSE: Duration = Duration::from_millis(5);
+
+/// Think time while no test waits for writes. At full speed, every wait for an election or a start
+/// would take all the machine's CPU time from other tests.
+const THINK: Duration = Duration::from_millis(50);
+
+/// Writes at full speed after [`Clients::more`] returns, so that the next fault hits some.
+const RUN_ON: usize = 30;
 
 /// The recorded history of client requests and responses.
 #[derive(Clone, Debug, Default)]
@@ -61,6 +68,8 @@ struct Shared {
     patience: Duration,
     told: Mutex<ClientLog>,
     news: Condvar,
+    /// The number of acknowledged writes up to which clients send without think time.
+    busy_until: AtomicUsize,
     is_over: AtomicBool,
     /// The revision that watchers must reach; `i64::MAX` until the writers stop.
     last: AtomicI64,
@@ -87,12 +96,20 @@ impl Clients {
             patience,
             told: Mutex::new(told),
             news: Condvar::new(),
+            busy_until: AtomicUsize::new(0),
             is_over: AtomicBool::new(false),
             last: AtomicI64::new(i64::MAX),
         });
         let theirs = shared.clone();
         let thread = std::thread::spawn(move || run(theirs.all(writers)));
         Clients { shared, thread }
+    }
+
+    /// Keeps the clients at full speed throughout, to measure pauses in their writes.
+    #[must_use]
+    pub fn at_full_speed(self) -> Clients {
+        self.shared.busy_until.store(usize::MAX, Ordering::Relaxed);
+        self
     }
 
     /// Waits for `count` more acknowledged writes.
@@ -102,6 +119,8 @@ impl Clients {
     pub fn more(&self, count: usize) -> Result<(), String> {
         let told = self.shared.told();
         let goal = told.times.len() + count;
+        let busy_until = &self.shared.busy_until;
+        busy_until.fetch_max(goal + RUN_ON, Ordering::Relaxed);
         let waited = self
             .shared
             .news
@@ -125,6 +144,10 @@ impl Clients {
         ended.map_err(|_| "the clients panicked")??;
         Ok(std::mem::take(&mut *self.shared.told()))
     }
+}
+
+fn shared_key(number: u64) -> String {
+    format!("r/{number}")
 }
 
 impl Shared {
@@ -157,7 +180,11 @@ impl Shared {
         while !is_over() {
             if let Ok(client) = Client::connect(random.pick(&self.addrs)).await {
                 let client = client.with_timeout(self.patience);
-                while !is_over() && self.ask(&client, &mut random).await? {}
+                while !is_over() && self.ask(&client, &mut random).await? {
+                    if self.told().times.len() >= self.busy_until.load(Ordering::Relaxed) {
+                        tokio::time::sleep(THINK).await;
+                    }
+                }
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -171,14 +198,16 @@ impl Shared {
             told.next += 1;
             told.next
         };
-        let shared = format!("r/{}", random.below(SHARED));
-        match random.below(8) {
+        let shared = shared_key(random.below(SHARED));
+        match random.below(10) {
             0 | 1 => Ok(self.read(client, shared).await.is_some()),
             2 => match self.read(client, shared.clone()).await {
                 Some(over) => self.put(client, shared, number, Some(over)).await,
                 None => Ok(false),
             },
             3 => self.put(client, shared, number, None).await,
+            4 => Ok(self.put_all(client, number).await),
+            5 => Ok(self.read_all(client).await),
             _ => self.put(client, format!("w/{number}"), number, None).await,
         }
     }
@@ -193,6 +222,36 @@ impl Shared {
         let revision = answer.header.unwrap_or_default().revision;
         self.note(began, true, &key, OpKind::Read { found, revision });
         Some(over)
+    }
+
+    /// Reads all shared keys in one range. Returns whether it got a response.
+    async fn read_all(&self, client: &Client) -> bool {
+        let began = Instant::now();
+        let Ok(answer) = client.get("r/", "r0").await else {
+            return false;
+        };
+        let revision = answer.header.unwrap_or_default().revision;
+        for key in (0..SHARED).map(shared_key) {
+            let found = answer.kvs.iter().find(|kv| kv.key == key);
+            let found = found.map(|kv| (kv.value.clone(), kv.mod_revision));
+            self.note(began, true, &key, OpKind::Read { found, revision });
+        }
+        true
+    }
+
+    /// Puts all shared keys in one transaction, which spans shards. Returns whether it got a
+    /// response.
+    async fn put_all(&self, client: &Client, number: u64) -> bool {
+        let began = Instant::now();
+        let of = |at| (shared_key(at).into(), format!("{number}.{at}").into());
+        let pairs: Vec<(Bytes, Bytes)> = (0..SHARED).map(of).collect();
+        let puts = pairs.iter().cloned();
+        let puts = puts.map(|(key, value)| put_op(pair(key, value)));
+        let answer = client.txn(&txn(puts.collect())).await.ok();
+        let revision = answer.map(|answer| answer.header.unwrap_or_default().revision);
+        let what = OpKind::PutAll { pairs, revision };
+        self.note(began, revision.is_some(), "r/", what);
+        revision.is_some()
     }
 
     /// Puts a key, conditional on mod revision `over` if given. Returns whether it got a response.

@@ -27,6 +27,11 @@ pub enum OpKind {
         over: Option<i64>,
         revision: Option<i64>,
     },
+    /// A transaction that puts these keys and values. `revision` is `None` if unacknowledged.
+    PutAll {
+        pairs: Vec<(Bytes, Bytes)>,
+        revision: Option<i64>,
+    },
     /// A failed conditional put: at `revision` the key's mod revision was not `over`.
     Refused { over: i64, revision: i64 },
     /// At `revision` the key had this value and mod revision.
@@ -85,6 +90,18 @@ impl<'a> Store<'a> {
                         && over.is_none_or(|over| mod_revision(at - 1) == over)
                 };
                 match is_told && found.is_none_or(is_right) {
+                    true => Ok(found.map(|at| (at, true))),
+                    false => wrong(),
+                }
+            }
+            OpKind::PutAll { pairs, revision } => {
+                let place = |(_, value): &(Bytes, Bytes)| self.values.get(&value[..]).copied();
+                let found = revision.or_else(|| pairs.iter().find_map(place));
+                let is_whole = |at: i64| {
+                    let mut pairs = pairs.iter();
+                    pairs.all(|(key, value)| self.at(key, at) == Some((value, at)))
+                };
+                match found.is_none_or(is_whole) {
                     true => Ok(found.map(|at| (at, true))),
                     false => wrong(),
                 }

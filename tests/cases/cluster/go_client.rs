@@ -17,7 +17,7 @@ use super::{WRITERS, kinds};
 use crate::clients::{go_story, has};
 
 /// Errors that etcd's client sees during fail-overs.
-const REFUSALS: [&str; 10] = [
+const REFUSALS: [&str; 11] = [
     "connection error",
     "context deadline exceeded",
     "error reading from server",
@@ -29,6 +29,7 @@ const REFUSALS: [&str; 10] = [
     "etcdserver: server stopped",
     // The lock session's 5 s TTL may expire on a busy machine.
     "etcdserver: requested lease not found",
+    "mutex: session is expired",
 ];
 
 /// Runs the Go program, calling `inject` whenever it is ready for the next of `faults`.

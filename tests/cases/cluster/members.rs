@@ -11,7 +11,7 @@ use testkit::skip::number;
 use testkit::target::{Kind, Target};
 use tests::clients::{ClientLog, Clients};
 
-use super::{TIMEOUT, WRITERS, answered, connect, kinds, put, with_etcd_in_long_runs};
+use super::{TIMEOUT, WRITERS, answered, connect, is_long_run, kinds, put, with_etcd_in_long_runs};
 
 /// Transient errors that etcd returns for five seconds after a member starts, or during a change.
 const LATER: [&str; 3] = ["unhealthy cluster", "request timed out", "leader changed"];
@@ -130,8 +130,17 @@ fn print_pause(log: &ClientLog, targets: &[Target]) {
     );
 }
 
-fn grow(targets: &mut Vec<Target>, size: usize) {
+/// Clients of all `targets`. In long runs they have no think time, which would count as a pause.
+fn timed_clients(targets: &[Target]) -> Clients {
     let clients = Clients::start(targets, WRITERS, TIMEOUT);
+    match is_long_run() {
+        true => clients.at_full_speed(),
+        false => clients,
+    }
+}
+
+fn grow(targets: &mut Vec<Target>, size: usize) {
+    let clients = timed_clients(targets);
     clients.more(50).unwrap();
     while targets.len() < size {
         let newcomer = Target::newcomer(&targets[0]).unwrap();
@@ -146,7 +155,7 @@ fn grow(targets: &mut Vec<Target>, size: usize) {
 }
 
 fn shrink(targets: &mut Vec<Target>, size: usize) {
-    let clients = Clients::start(&targets[..1], WRITERS, TIMEOUT);
+    let clients = timed_clients(&targets[..1]);
     while targets.len() > size {
         clients.more(50).unwrap();
         // Remove the leader first, unless it is the member that stays.

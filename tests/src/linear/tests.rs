@@ -122,3 +122,19 @@ fn what_no_store_can_answer_is_found() {
     twice.revisions.insert(5, again);
     assert!(check(&twice, &[]).is_err());
 }
+
+#[test]
+fn half_a_transaction_is_detected() {
+    let both = |revision| OpKind::PutAll {
+        pairs: vec![("j".into(), "x".into()), ("k".into(), "b".into())],
+        revision,
+    };
+    let mut whole = history();
+    let changes = whole.revisions.get_mut(&3).unwrap();
+    changes.push(("j".into(), Some("x".into())));
+    for revision in [None, Some(3)] {
+        let operations = [asked(0, None, both(revision))];
+        check(&whole, &operations).unwrap();
+        assert!(check(&history(), &operations).is_err());
+    }
+}

@@ -31,6 +31,9 @@ const (
 	limit = 150 * time.Second
 	// How long one request may take.
 	patience = 10 * time.Second
+	// Think time while nobody waits for puts, and the puts at full speed that a fault runs into.
+	think = 50 * time.Millisecond
+	runOn = 30
 )
 
 var (
@@ -40,6 +43,8 @@ var (
 	mutex    sync.Mutex
 	acked    = map[int64]string{}
 	refusals = map[string]int{}
+	// The number of acknowledged puts up to which nobody has think time.
+	busyUntil atomic.Int64
 )
 
 func main() {
@@ -110,14 +115,24 @@ func must[T any](value T, err error) T {
 	return value
 }
 
+// The number of acknowledged puts.
+func length() int {
+	mutex.Lock()
+	defer mutex.Unlock()
+	return len(acked)
+}
+
+// Leaves the CPU to other tests during elections and restarts.
+func pace() {
+	if int64(length()) >= busyUntil.Load() {
+		time.Sleep(think)
+	}
+}
+
 // Waits for so many more puts.
 func more(count int) {
-	length := func() int {
-		mutex.Lock()
-		defer mutex.Unlock()
-		return len(acked)
-	}
 	goal, end := length()+count, time.Now().Add(limit)
+	busyUntil.Store(int64(goal + runOn))
 	for length() < goal {
 		if time.Now().After(end) {
 			panic(fmt.Sprintf("%d puts were never answered: %v", goal-length(), refusals))
@@ -151,6 +166,7 @@ func get(key string) (*etcd.GetResponse, error) {
 
 func write(writer int) {
 	for number := 0; !over.Load(); number++ {
+		pace()
 		key := fmt.Sprintf("w/%d/%d", writer, number)
 		ctx, stop := context.WithTimeout(context.Background(), patience)
 		put, err := client.Put(ctx, key, "v")
@@ -214,6 +230,7 @@ func lock(entered, unknown *atomic.Int64) {
 			continue
 		}
 		for !over.Load() && enter(session, entered, unknown) {
+			pace()
 		}
 		session.Close()
 	}
