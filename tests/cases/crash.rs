@@ -373,7 +373,7 @@ fn a_crash_in_a_checkpoint_loses_nothing() {
 fn four_cores_keep_what_they_acknowledged() {
     crash_with(
         Kind::Stoa(4),
-        &["--cores", "4", "--tuning-profile", "nvme-plp"],
+        &["--cores", "4", "--tuning-profile", "virtio"],
         false,
     );
 }

@@ -77,6 +77,12 @@ impl Cluster {
         }
     }
 
+    /// Cuts all links of `members[at]` until [`Cluster::heal`].
+    pub fn isolate(&self, at: usize) -> io::Result<()> {
+        let mut others = (0..self.members.len()).filter(|other| *other != at);
+        others.try_for_each(|other| self.hosts.cut(at, other).and(self.hosts.cut(other, at)))
+    }
+
     /// Ends all faults.
     pub fn heal(&self) -> io::Result<()> {
         self.hosts.heal()?;

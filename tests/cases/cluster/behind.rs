@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use engine::node::route::shard_of;
 use testkit::client::{Client, Receiver, Sender, create, pb, run};
 use testkit::limit::WAIT_TIMEOUT;
 use testkit::page::samples;
@@ -21,6 +22,9 @@ use super::{UNAVAILABLE, connect, put};
 const VALUE_BYTES: usize = 1 << 20;
 const MANY: usize = 80;
 
+/// Large values go to the first of this many shards, since the retention limit is per log.
+const SHARDS: u16 = 3;
+
 /// Logged, with the sender's id, when a copy begins.
 const COPYING: &str = "it copies a checkpoint";
 /// Logged when a copy has been installed.
@@ -30,11 +34,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 type Acknowledged = BTreeMap<i64, String>;
 
-async fn put_more(target: &Target, all: &mut Acknowledged, count: usize) {
+/// Puts `count` large values, and small ones for the other shards in between.
+async fn put_more(target: &Target, all: &mut Acknowledged, mut count: usize) {
     let client = connect(target).await;
-    for _ in 0..count {
+    while count > 0 {
         let key = format!("w/{}", all.len());
-        let value = vec![b'v'; VALUE_BYTES];
+        let is_large = shard_of(key.as_bytes(), SHARDS).0 == 0;
+        count -= usize::from(is_large);
+        let value = vec![b'v'; if is_large { VALUE_BYTES } else { 100 }];
         let told = put(&client, key.clone(), value).await;
         all.insert(told.header.unwrap().revision, key);
     }
@@ -113,8 +120,7 @@ fn report_one_copy(targets: &[Target], direction: &str) {
 
 #[test]
 fn a_member_that_was_away_for_long_is_brought_up_to_date() {
-    // One shard, since the retention limit is per log.
-    for kind in [Kind::Etcd, Kind::Stoa(1)] {
+    for kind in [Kind::Etcd, Kind::Stoa(SHARDS)] {
         let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
             return;
         };
@@ -151,7 +157,9 @@ async fn lose_one_disk(targets: &mut [Target], all: &mut Acknowledged) -> usize 
 
 #[test]
 fn a_member_that_lost_its_disk_copies_the_data_of_another() {
-    let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap().unwrap();
+    let mut targets = Target::cluster(&Kind::Stoa(SHARDS), 3, &[])
+        .unwrap()
+        .unwrap();
     run(async {
         let mut all = Acknowledged::new();
         let lost = lose_one_disk(&mut targets, &mut all).await;
@@ -167,7 +175,9 @@ fn a_member_that_lost_its_disk_copies_the_data_of_another() {
 /// checkpoint continuously.
 #[test]
 fn a_copy_ends_however_often_the_data_is_written_anew() {
-    let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap().unwrap();
+    let mut targets = Target::cluster(&Kind::Stoa(SHARDS), 3, &[])
+        .unwrap()
+        .unwrap();
     run(async {
         let mut all = Acknowledged::new();
         let lost = lose_one_disk(&mut targets, &mut all).await;
@@ -244,7 +254,9 @@ fn pause_during_copy(target: &Target) -> Option<Process> {
 /// The receiver is killed during the first copy, and the sender during the second.
 #[test]
 fn a_copy_ends_although_its_receiver_and_then_its_sender_are_killed() {
-    let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap().unwrap();
+    let mut targets = Target::cluster(&Kind::Stoa(SHARDS), 3, &[])
+        .unwrap()
+        .unwrap();
     let ids = [0, 1].map(|at: usize| format!("{:x}", run(id(&targets[at]))));
     let mut all = Acknowledged::new();
     targets[2].kill();

@@ -4,12 +4,12 @@
 
 use std::time::Duration;
 
-use testkit::client::run;
-use testkit::target::{Kind, Launch};
+use testkit::client::{pb, run};
+use testkit::target::{Kind, Launch, Target};
 use tests::clients::Clients;
 use tests::partitions::{Cluster, FAULTS};
 
-use super::WRITERS;
+use super::{WRITERS, answered, connect, put};
 
 /// Timeout after which a client abandons a partitioned member.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -39,4 +39,31 @@ fn stoa_goes_on_whatever_is_cut() {
 #[test]
 fn etcd_goes_on_whatever_is_cut() {
     goes_on_whatever_is_cut(&Kind::Etcd);
+}
+
+#[test]
+fn a_member_that_is_behind_hashes_only_the_revisions_that_it_has() {
+    for kind in [Kind::Etcd, Kind::Stoa(2)] {
+        let Some(cluster) = Cluster::start(&kind, Launch::default()).unwrap() else {
+            return;
+        };
+        let follower = (run(Target::leader(&cluster.members)) + 1) % 3;
+        let [behind, other] = [follower, (follower + 1) % 3].map(|at| &cluster.members[at]);
+        let write = |target| run(async { put(&connect(target).await, "k", "v").await });
+        let hash = |target, revision| {
+            let request = pb::HashKvRequest { revision };
+            let told = run(async { connect(target).await.hash_kv(&request).await });
+            told.map(|told| (told.hash, told.hash_revision))
+        };
+        let shared = write(behind).header.unwrap().revision;
+        cluster.isolate(follower).unwrap();
+        let missed = write(other).header.unwrap().revision;
+        let refused = hash(behind, missed).unwrap_err();
+        let text = "etcdserver: mvcc: required revision is a future revision";
+        assert_eq!((refused.code, &*refused.message), (11, text), "{kind:?}");
+        assert_eq!(hash(behind, 0).unwrap(), hash(other, shared).unwrap());
+        cluster.heal().unwrap();
+        run(answered(async || connect(behind).await.get("k", "").await));
+        assert_eq!(hash(behind, missed).unwrap(), hash(other, missed).unwrap());
+    }
 }

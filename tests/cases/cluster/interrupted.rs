@@ -1,4 +1,4 @@
-//! The leader is killed during a membership change, under client load. Stoa only: etcd counts an
+//! A member is killed during a membership change, under client load. Stoa only: etcd counts an
 //! added member before it has started, and so would have no quorum.
 #![allow(clippy::unwrap_used)]
 
@@ -12,9 +12,9 @@ use testkit::limit::WAIT_TIMEOUT;
 use testkit::target::{Kind, Target};
 use tests::clients::Clients;
 
-use super::members::{change, id, start};
+use super::members::{add, change, id, start};
 use super::unstarted::voters;
-use super::{TIMEOUT, WRITERS, connect};
+use super::{TIMEOUT, WRITERS, answered, connect};
 
 /// Index of the member that is added and removed.
 const FOURTH: usize = 3;
@@ -99,4 +99,64 @@ fn members_are_added_and_removed_while_the_leader_is_killed() {
     clients.more(20).unwrap();
     let told = clients.end().unwrap();
     run(told.check(&targets)).unwrap();
+}
+
+/// The member that relays the call is killed, or the leader. Retries finish the change.
+#[test]
+fn a_learner_is_moved_and_promoted_while_members_are_killed() {
+    let flags = ["--strict-reconfig-check=false"];
+    let mut targets = Target::cluster(&Kind::Stoa(2), 3, &flags).unwrap().unwrap();
+    let clients = Clients::start(&targets, WRITERS, TIMEOUT);
+    let mut learner = Target::newcomer(&targets[0]).unwrap();
+    learner.set_extra(&[flags[0], "--initial-cluster-state=existing"]);
+    let id = run(async { add(&connect(&targets[0]).await, &learner, true).await }).unwrap();
+    learner.move_peers().unwrap();
+    let peer_urls = vec![learner.peer_url()];
+    targets.push(learner);
+    let update = pb::MemberUpdateRequest { id, peer_urls };
+    finish_despite_kill(&mut targets, 1, "MemberUpdate", &update, |member| {
+        member.id != id || member.peer_urls == update.peer_urls
+    });
+    start(&mut targets, FOURTH);
+    clients.more(20).unwrap();
+    let promote = pb::MemberPromoteRequest { id };
+    finish_despite_kill(&mut targets, 0, "MemberPromote", &promote, |member| {
+        !member.is_learner
+    });
+    clients.more(20).unwrap();
+    let told = clients.end().unwrap();
+    run(told.check(&targets)).unwrap();
+}
+
+/// Sends `call` to a follower and kills the founder `victim` places after the leader, then repeats
+/// the call until every listed member `is_right`.
+fn finish_despite_kill(
+    targets: &mut [Target],
+    victim: usize,
+    call: &str,
+    request: &impl Message,
+    is_right: impl Fn(&pb::Member) -> bool,
+) {
+    let leader = run(Target::leader(&targets[..FOURTH]));
+    let [relay, victim] = [1, victim].map(|after| (leader + after) % FOURTH);
+    let list = pb::MemberListRequest { linearizable: true };
+    let is_acknowledged = run(async {
+        let client = connect(&targets[relay]).await;
+        let changed = pin!(change::<()>(&client, call, request));
+        let round_trip = pin!(client.member_list(&list));
+        let first = select(changed, round_trip).await;
+        targets[victim].kill();
+        matches!(first, Either::Left((Ok(()), _)))
+    });
+    targets[victim].restart().unwrap();
+    let begun = Instant::now();
+    run(async {
+        let client = connect(&targets[relay]).await;
+        let members = async || answered(async || client.member_list(&list).await).await;
+        while !members().await.members.iter().all(&is_right) {
+            assert!(!is_acknowledged, "an acknowledged {call} was lost");
+            let told = change::<()>(&client, call, request).await;
+            assert!(begun.elapsed() < WAIT_TIMEOUT, "{call}: {told:?}");
+        }
+    });
 }

@@ -1,7 +1,7 @@
 //! Tests that IDs match those a real etcd printed for the same flags.
 #![allow(clippy::unwrap_used)]
 
-use super::{InitialCluster, check_self, member_id};
+use super::{InitialCluster, added_id, check_self, member_id};
 use crate::config::urls::{Url, parse_list};
 use engine::ids::{ClusterId, MemberId};
 
@@ -24,6 +24,12 @@ fn ids_are_those_of_etcd_3_5() {
         0x5485_ed9a_2f08_260c
     );
     assert_eq!(foo.cluster_id("tok1").0, 0xf68a_727a_1795_3d73);
+}
+
+#[test]
+fn the_id_of_an_added_member_is_that_of_etcd_3_7() {
+    let urls = ["http://10.0.0.2:2380", "http://10.0.0.1:2380"].map(str::to_owned);
+    assert_eq!(added_id(&urls, 1_798_223_128), 0x3a47_50fc_0c40_8509);
 }
 
 #[test]
