@@ -88,9 +88,14 @@ impl Api {
         message: Bytes,
         meta: &Metadata,
     ) -> Result<Reply, Status> {
-        let epoch = self.core.context().order.epoch();
+        let order = &self.core.context().order;
+        let (epoch, was_open) = (order.epoch(), order.is_open());
         let answer = self.answer(method, message.clone(), meta).await;
         if answer.as_ref().is_err_and(depends_on_store) && self.is_for_leader(method, &message)? {
+            // A new leader enters its epoch before its cores know the leases.
+            if !was_open {
+                return Err(Error::NoLeader.into());
+            }
             self.core.confirm_refusal(epoch).await?;
         }
         answer

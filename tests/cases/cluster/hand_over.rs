@@ -78,6 +78,38 @@ fn a_leader_that_hands_over_fails_no_request() {
     assert!(targets.iter().any(says_why));
 }
 
+/// Followers forward calls as soon as they know the new leader, which may not be ready for them.
+#[test]
+fn a_new_leader_never_denies_a_lease_that_its_predecessor_granted() {
+    let patient = ["--election-timeout", "5000"];
+    let targets = Target::cluster(&Kind::Stoa(2), 3, &patient);
+    let targets = targets.unwrap().unwrap();
+    run(async {
+        let mut clients = Vec::new();
+        for target in &targets {
+            clients.push(connect(target).await);
+        }
+        for id in 1..=MOVES as i64 {
+            let grant = pb::LeaseGrantRequest { id, ttl: 3600 };
+            clients[0].lease_grant(&grant).await.unwrap();
+            let is_moved = Cell::new(false);
+            let attach = async |client: &Client| {
+                let mut put = pair("k", "v");
+                put.lease = id;
+                while !is_moved.get() {
+                    client.put(&put).await.unwrap();
+                }
+            };
+            let attaching = futures::future::join_all(clients.iter().cycle().take(60).map(attach));
+            let moving = async {
+                Target::move_leader(&targets).await.unwrap();
+                is_moved.set(true);
+            };
+            futures::join!(attaching, moving);
+        }
+    });
+}
+
 /// A member that has just died may be as up to date as the live ones.
 #[test]
 fn a_leader_that_stops_hands_over_to_one_that_is_there() {
