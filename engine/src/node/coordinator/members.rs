@@ -122,11 +122,13 @@ impl<E: Env> Core<E> {
     }
 
     /// Whether this member's promotion is decided but not yet known to be in force. An operator who
-    /// sees it serve may stop another member at once.
+    /// sees it serve may stop another member at once, and a core that still takes it for a learner
+    /// would reject clients.
     fn awaits_vote(&self) -> bool {
         let own = self.about().member;
         let in_force = self.context.latest_members().raft_members();
-        !self.known_members().is_learner(own) && !in_force.has_voter(own)
+        let is_known = in_force.has_voter(own) && !self.context.members().is_learner(own);
+        !self.known_members().is_learner(own) && !is_known
     }
 
     /// Core 0 task that asks known peers for the membership while no heartbeats arrive. The current
@@ -192,10 +194,18 @@ impl<E: Env> Core<E> {
         if members.removed.contains(&self.about().member) {
             return self.context.stop(&Error::Removed);
         }
+        let Ok(leadership) = self.leadership() else {
+            return;
+        };
+        if leadership.for_cores.borrow().version <= members.version {
+            leadership.for_cores.replace(members);
+        }
         if !gone.is_empty() {
             // Give the notification time to go out before the connection is closed.
             E::sleep(Duration::from_millis(self.context.timing.heartbeat_ms)).await;
         }
+        // A later membership may have committed during the wait, and must not be overwritten.
+        let members = leadership.for_cores.borrow().clone();
         if self.context.members().version <= members.version {
             let members = Arc::new(self.with_expected_peers(&members));
             // Fails only if the node is stopping.

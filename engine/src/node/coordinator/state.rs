@@ -63,6 +63,8 @@ pub struct Leadership {
     pub(super) changes_members: Mutex<()>,
     /// The members that will result from the addition in progress.
     pub(super) adding: RefCell<BTreeMap<u64, Peer>>,
+    /// The newest committed membership, which the cores may not have yet.
+    pub(super) for_cores: RefCell<Arc<Members>>,
     /// The members at the time this one joined. It stays connected to them while it replays
     /// memberships from before their time.
     pub(super) contacts: BTreeMap<u64, Peer>,
@@ -122,6 +124,7 @@ impl Leadership {
             last_login: Cell::new(0),
             contacts,
             adding: RefCell::default(),
+            for_cores: RefCell::default(),
             taken_over: Cell::new(None),
             is_led: Cell::new(false),
             last_reported: RefCell::default(),

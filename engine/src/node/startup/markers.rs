@@ -113,7 +113,7 @@ pub(crate) async fn check_no_restore<D: Disk>(disk: &D) -> Result<(), BootError>
     Err(BootError::Broken(what))
 }
 
-/// Checks that no former peer has stopped this member. `is_forced` overrules that for good.
+/// Checks that no former peer has stopped this member. `is_forced` overrules that.
 ///
 /// # Errors
 /// The [`SPLIT`] marker exists, or the disk failed.
