@@ -53,6 +53,11 @@ fn same_by(
     Some(report)
 }
 
+/// Whether the seed and the length are the default ones, whose coverage is known.
+fn is_fixed() -> bool {
+    std::env::vars().all(|(name, _)| !name.starts_with("STOA_SAME_"))
+}
+
 /// Outcomes that a long run must cover.
 const MET: &[&str] = &[
     "(11) etcdserver: mvcc: required revision has been compacted",
@@ -122,8 +127,7 @@ fn stoa_answers_as_etcd_3_7() {
     let missing = MET.iter().filter(|what| !report.seen.contains_key(**what));
     let missing: Vec<_> = missing.collect();
     // Another seed or length may not cover everything.
-    let is_fixed = std::env::vars().all(|(name, _)| !name.starts_with("STOA_SAME_"));
-    assert!(missing.is_empty() || !is_fixed, "never met: {missing:?}");
+    assert!(missing.is_empty() || !is_fixed(), "never met: {missing:?}");
 }
 
 /// Outcomes that a run with users must cover.
@@ -157,8 +161,7 @@ fn users_may_do_what_they_may_in_etcd() {
     };
     let mut missing = MET_BY_USERS.iter();
     let missing = missing.find(|what| !report.seen.contains_key(**what));
-    let is_fixed = std::env::vars().all(|(name, _)| !name.starts_with("STOA_SAME_"));
-    assert!(missing.is_none() || !is_fixed, "never met: {missing:?}");
+    assert!(missing.is_none() || !is_fixed(), "never met: {missing:?}");
 }
 
 /// Sends every request through one member of a cluster whose leaders are moved and killed.
@@ -168,7 +171,7 @@ fn a_follower_answers_as_etcd() {
         return skip("no etcd 3.7 found");
     };
     if let Some(report) = same(vec![etcd, Entrant::Follower(2)], 3_000, 1_000) {
-        assert!(report.seen.contains_key("a killed leader"));
+        assert!(report.seen.contains_key("a killed leader") || !is_fixed());
     }
 }
 

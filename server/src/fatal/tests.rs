@@ -141,7 +141,8 @@ fn a_data_directory_is_held_by_one_and_free_after_it() {
         "{refused}"
     );
     drop(held);
-    lock::take(&data, Duration::ZERO).unwrap();
+    // A process that another test is just starting shares the lock until it has called exec.
+    lock::take(&data, testkit::limit::WAIT_TIMEOUT).unwrap();
 }
 
 #[test]

@@ -116,7 +116,19 @@ impl Cluster {
         self.changing.borrow().is_none()
             && others.peek().is_some()
             && others.all(is_whole)
-            && self.members().all(has_voter_to_spare)
+            && self.members().all(|it| self.has_voter_to_spare(it))
+    }
+
+    /// Whether every voter set that a running member knows of has a quorum without any one voter.
+    /// Voters that have left do not count: a restart can make a member forget their removal.
+    fn has_voter_to_spare(&self, member: &Member) -> bool {
+        member.cores.borrow().as_ref().is_none_or(|cores| {
+            let members = cores[0].context().latest_members();
+            members.voters.iter().all(|voters| {
+                let there = self.members().filter(|it| voters.contains(&it.id));
+                there.count() > raft::quorum(voters.len())
+            })
+        })
     }
 
     /// Starts a stopped member on an empty disk.
@@ -202,12 +214,4 @@ fn is_whole(member: &Member) -> bool {
     let cores = member.cores.borrow();
     let is_whole = |cores: &Rc<Vec<SimCore>>| cores[0].context().order.is_whole();
     !member.is_wiped.get() && !member.is_rotten.get() && cores.as_ref().is_some_and(is_whole)
-}
-
-/// Whether every voter set that a running member knows of has a quorum without any one voter.
-fn has_voter_to_spare(member: &Member) -> bool {
-    member.cores.borrow().as_ref().is_none_or(|cores| {
-        let members = cores[0].context().latest_members();
-        members.voters.iter().all(|voters| voters.len() >= 3)
-    })
 }
