@@ -245,7 +245,9 @@ fn replace_oldest(targets: &mut Vec<Target>, is_lost: bool) {
     targets.remove(0);
     if !targets[0].is_stoa() {
         // Wait for a leader, or the addition could be lost in the same way.
-        run(async { put(&connect(&targets[0]).await, "k", "v").await });
+        run(answered(async || {
+            connect(&targets[0]).await.get("k", "").await
+        }));
     }
     let newcomer = Target::newcomer(&targets[0]).unwrap();
     targets.push(newcomer);
