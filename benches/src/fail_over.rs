@@ -112,10 +112,7 @@ pub fn shown(times: impl Iterator<Item = Duration>) -> String {
 
 /// Returns one cluster's outages and its number of acknowledged writes.
 fn one_cluster(args: &Args, kind: &Kind, way: Way) -> Result<(Vec<Outage>, usize), Failure> {
-    let launch = Launch {
-        is_bound: true,
-        ..Launch::default()
-    };
+    let launch = Launch::bound();
     let targets = Target::cluster_as(kind, 3, &[], &launch)?;
     let mut targets = targets.ok_or("the server is not here")?;
     let clients = Clients::start(&targets, args.clients.into(), args.patience).at_full_speed();

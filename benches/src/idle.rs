@@ -55,10 +55,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
 
 /// Starts the members and writes one key.
 fn start(kind: &Kind, members: usize, flags: &[&str]) -> Result<Vec<Target>, Failure> {
-    let launch = Launch {
-        is_bound: true,
-        ..Launch::default()
-    };
+    let launch = Launch::bound();
     let targets = Target::cluster_as(kind, members, flags, &launch)?;
     let targets = targets.ok_or("the server is not here")?;
     let client = async {

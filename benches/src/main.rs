@@ -3,7 +3,9 @@
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod abuse;
+mod bad_disks;
 mod fail_over;
+mod hand_offs;
 mod idle;
 mod listing;
 mod new_member;
@@ -27,7 +29,9 @@ type Failure = Box<dyn std::error::Error>;
 #[command(name = "benches", rename_all = "snake_case")]
 enum Command {
     Abuse(abuse::Args),
+    BadDisks(bad_disks::Args),
     FailOver(fail_over::Args),
+    HandOffs(hand_offs::Args),
     Idle(idle::Args),
     Listing(listing::Args),
     NewMember(new_member::Args),
@@ -42,7 +46,9 @@ fn main() -> ExitCode {
     loadgen::report::begin();
     let (name, ended) = match Command::parse() {
         Command::Abuse(args) => ("abuse", abuse::run(&args)),
+        Command::BadDisks(args) => ("bad_disks", bad_disks::run(&args)),
         Command::FailOver(args) => ("fail_over", fail_over::run(&args)),
+        Command::HandOffs(args) => ("hand_offs", hand_offs::run(&args)),
         Command::Idle(args) => ("idle", idle::run(&args)),
         Command::Listing(args) => ("listing", listing::run(&args)),
         Command::NewMember(args) => ("new_member", new_member::run(&args)),

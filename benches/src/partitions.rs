@@ -57,10 +57,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
 /// Returns the longest write outage during the fault, the longest after it, and the time from
 /// healing until every member serves linearizable reads.
 fn measure(kind: &Kind, fault: Fault, hold: Duration) -> Result<[Duration; 3], Failure> {
-    let launch = Launch {
-        is_bound: true,
-        ..Launch::default()
-    };
+    let launch = Launch::bound();
     let cluster = Cluster::start(kind, launch)?.ok_or("network namespaces need root")?;
     let clients = Clients::start(&cluster.members, CLIENTS, CLIENT_TIMEOUT).at_full_speed();
     clients.more(PROGRESS_WRITES)?;

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use loadgen::progress::Stop;
 use loadgen::span;
-use testkit::target::disk_dir;
 use tuning::Profile;
 
 use crate::side_by_side::args::stoa;
@@ -48,15 +47,8 @@ type Samples = BTreeMap<(Disk, &'static str, usize), Vec<Sample>>;
 pub fn run(args: &Args) -> Result<String, String> {
     let settings = Settings {
         rounds: args.rounds as usize,
-        duration: args.duration,
-        warm_up: args.warm_up,
-        seed: 1,
-        dir: disk_dir(),
         throttle: args.throttle,
-        busy_cores: 0,
-        nodes: 1,
-        leader_only: false,
-        peer_delay: None,
+        ..Settings::plain(1, args.duration, args.warm_up)
     };
     let sides = sides(args)?;
     let only = LOADS.map(str::to_owned);

@@ -17,8 +17,8 @@ use crate::Failure;
 use crate::fail_over;
 use crate::side_by_side::args::stoa;
 use crate::side_by_side::results::{Sample, Spread};
-use crate::side_by_side::run::{Early, Settings, Side, Turn};
-use crate::side_by_side::workload::{ALL, Disk, Figure, Workload};
+use crate::side_by_side::run::{Settings, Side, Turn};
+use crate::side_by_side::workload::{Disk, Figure, Workload};
 
 /// Measures CPU cost, the impact of one slow log and fail-over time by shard count.
 #[derive(Debug, clap::Args)]
@@ -70,20 +70,10 @@ type Samples = BTreeMap<(u16, &'static str), Vec<Sample>>;
 pub fn run(args: &Args) -> Result<(), Failure> {
     args.outputs.check()?;
     let stop = Stop::listen()?;
-    let named = |name: &str| ALL.iter().find(|load| load.name == name);
-    let puts = named("put-64").ok_or("there is no such load")?;
-    let gets = named("get-64").ok_or("there is no such load")?;
+    let [lone, puts, gets] = ["put-1", "put-64", "get-64"].map(Workload::named);
     let settings = |nodes| Settings {
         rounds: args.rounds as usize,
-        duration: args.duration,
-        warm_up: WARM_UP,
-        seed: 1,
-        dir: disk_dir(),
-        throttle: args.slow_writes,
-        busy_cores: 0,
-        nodes,
-        leader_only: false,
-        peer_delay: None,
+        ..Settings::plain(nodes, args.duration, WARM_UP)
     };
     let (cluster, alone) = (settings(3), settings(1));
     let (mut all, mut slow) = (Samples::new(), Samples::new());
@@ -98,12 +88,11 @@ pub fn run(args: &Args) -> Result<(), Failure> {
                 side: &side,
             };
             let told = into(&mut all, *shards);
-            let taken = turn(&cluster).take(&[puts, gets], told, &mut Vec::new());
-            taken.map_err(why)?;
+            let loads = [lone, puts, per_shard(puts, *shards), gets];
+            turn(&cluster).take(&loads, told, &mut Vec::new())?;
             let server = SlowLog::start(*shards, args.slow_writes)?;
             let target = std::slice::from_ref(&server.target);
-            let asked = turn(&alone).ask(&[puts], target, &mut into(&mut slow, *shards));
-            asked.map_err(why)?;
+            turn(&alone).ask(&[puts], target, &mut into(&mut slow, *shards))?;
         }
     }
     let interrupted = interruptions(args)?;
@@ -119,11 +108,14 @@ fn into(samples: &mut Samples, shards: u16) -> impl FnMut(&'static Workload, Sam
     }
 }
 
-fn why(early: Early) -> String {
-    match early {
-        Early::Stopped => "ended before all was measured".to_owned(),
-        Early::Failed(why) => why,
-    }
+/// `load` once for each shard, which keeps the size of a shard's batches.
+fn per_shard(load: &Workload, shards: u16) -> &'static Workload {
+    Box::leak(Box::new(Workload {
+        name: "put-64-per-shard",
+        clients: load.clients * usize::from(shards),
+        conns: load.conns * usize::from(shards),
+        ..*load
+    }))
 }
 
 fn side(shards: u16) -> Result<Side, String> {
@@ -144,9 +136,8 @@ impl SlowLog {
     fn start(shards: u16, writes: u32) -> Result<Self, Failure> {
         let disk = LoopDisk::mount(&disk_dir(), SLOW_DISK_MIB)?;
         let launch = Launch {
-            is_bound: true,
             throttle: Some(Arc::new(Throttle::new(&disk.path(), writes)?)),
-            ..Launch::default()
+            ..Launch::bound()
         };
         let target = Target::prepare_as(Kind::Stoa(shards), &[], launch)?;
         let mut target = target.ok_or("the server is not here")?;

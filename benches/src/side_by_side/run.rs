@@ -12,7 +12,7 @@ use loadgen::progress::{Progress, Stop};
 use loadgen::report::number;
 use proto::etcdserverpb as pb;
 use serde::Serialize;
-use testkit::target::{Kind, Launch, Target};
+use testkit::target::{Kind, Launch, Target, disk_dir};
 use testkit::throttle::Throttle;
 use tokio::runtime::Runtime;
 use tokio::task::LocalSet;
@@ -20,7 +20,7 @@ use tokio::task::LocalSet;
 use super::beside::{BackgroundWriter, BusyCores, Wrote};
 use super::results::{Results, Sample};
 use super::workload::{Disk, KEYS, RANGE_KEYS, Setup, VALUE_BYTES, Workload};
-use crate::{connect, options};
+use crate::{Failure, connect, options};
 
 /// Startup timeouts. Creating the files takes much longer on a throttled disk.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -62,6 +62,22 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// One round on an otherwise idle machine, with requests to all of `nodes` members.
+    pub fn plain(nodes: usize, duration: Duration, warm_up: Duration) -> Self {
+        Self {
+            rounds: 1,
+            duration,
+            warm_up,
+            seed: 1,
+            dir: disk_dir(),
+            throttle: u32::MAX,
+            busy_cores: 0,
+            nodes,
+            leader_only: false,
+            peer_delay: None,
+        }
+    }
+
     /// Number of members that receive requests.
     pub fn asked(&self) -> usize {
         match self.leader_only {
@@ -90,6 +106,15 @@ pub struct ServerRun {
 pub enum Early {
     Stopped,
     Failed(String),
+}
+
+impl From<Early> for Failure {
+    fn from(early: Early) -> Self {
+        match early {
+            Early::Stopped => "ended before all was measured".into(),
+            Early::Failed(why) => why.into(),
+        }
+    }
 }
 
 #[derive(Debug, Default)]

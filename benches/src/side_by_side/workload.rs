@@ -193,6 +193,13 @@ pub const ALL: &[Workload] = &[
 ];
 
 impl Workload {
+    /// # Panics
+    /// If `name` is not in [`ALL`].
+    pub fn named(name: &str) -> &'static Self {
+        let found = ALL.iter().find(|load| load.name == name);
+        found.expect("the program names only its own loads")
+    }
+
     /// The goals on `disk`.
     pub fn bars_on(&self, disk: Disk, setup: Setup) -> impl Iterator<Item = Goal> + '_ {
         let bars = match (setup, self.operation) {

@@ -82,6 +82,16 @@ impl Default for Launch {
     }
 }
 
+impl Launch {
+    /// The defaults for programs other than tests; see [`Launch::is_bound`].
+    pub fn bound() -> Launch {
+        Launch {
+            is_bound: true,
+            ..Launch::default()
+        }
+    }
+}
+
 /// A server and its data directory, which is removed on drop.
 pub struct Target {
     pub kind: Kind,
