@@ -107,7 +107,7 @@ pub fn peer_frames(bytes: &[u8]) {
         _ => bytes,
     };
     let mut received = BytesMut::from(rest);
-    while let Ok(Some(frame)) = frame::take(&mut received) {
+    while let Ok(Some(frame)) = frame::take(&mut received, true) {
         peer_messages(&frame.payload);
     }
 }

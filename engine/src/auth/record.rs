@@ -101,6 +101,8 @@ fn named<T>(all: Vec<(String, T)>) -> BTreeMap<String, Arc<T>> {
 
 #[cfg(test)]
 mod tests {
+    use testkit::mutate;
+
     use super::*;
     use crate::auth::{Permission, ROOT};
 
@@ -129,11 +131,21 @@ mod tests {
             // Records in the log are not aligned.
             let logged = [b"x", &record.encode()[..]].concat();
             assert_eq!(Record::decode(&logged[1..]), Some(record));
+            mutate::feed(number, 2_000, &[&logged[1..]], |bytes| {
+                if let Some(read) = Record::decode(bytes) {
+                    assert_eq!(Record::decode(&read.encode()), Some(read));
+                }
+            });
         }
         accounts.number = 5;
         let saved = accounts.encode(7);
         assert_eq!(Accounts::decode(&saved), Some((accounts, 7)));
         assert_eq!(Accounts::decode(&saved[..saved.len() - 1]), None);
         assert_eq!(Record::decode(b"no record"), None);
+        mutate::feed(0, 5_000, &[&saved], |bytes| {
+            if let Some(read) = Accounts::decode(bytes) {
+                assert_eq!(Accounts::decode(&read.0.encode(read.1)), Some(read));
+            }
+        });
     }
 }

@@ -258,3 +258,27 @@ impl Api {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_header_of_a_leaders_response_is_found_and_other_bytes_do_no_harm() {
+        let header = Some(pb::ResponseHeader {
+            cluster_id: u64::MAX,
+            member_id: u64::MAX,
+            revision: -1,
+            raft_term: u64::MAX,
+        });
+        let good = pb::PutResponse {
+            header,
+            prev_kv: None,
+        };
+        let of = |bytes: &[u8]| header_of(&Reply::from_pieces([Bytes::copy_from_slice(bytes)]));
+        assert_eq!(of(&good.encode_to_vec()), header);
+        testkit::mutate::feed(3, 10_000, &[&good.encode_to_vec()], |bytes| {
+            let _ = of(bytes);
+        });
+    }
+}

@@ -303,12 +303,8 @@ async fn serve_one(served: &Served, io: Stream, received: &[u8], hello: Hello) -
         Kind::Reached => links.record_claim(&hello, &frame.payload),
         _ => drop(calls.running.remove(&frame.token)),
     };
-    let running = pin!(connection::run(
-        io,
-        BytesMut::from(received),
-        &outbox,
-        receive
-    ));
+    let received = BytesMut::from(received);
+    let running = pin!(connection::run(io, received, false, &outbox, receive));
     let is_gone = || (!context.members().peers.contains_key(&hello.from)).then_some(());
     match select(running, pin!(context.members_changed.until(is_gone))).await {
         Either::Left((error, _)) => error,

@@ -168,7 +168,7 @@ mod tests {
         assert_eq!(Hello::decode(&greeting), Ok(OWN));
         let mut received = BytesMut::new();
         let frame = loop {
-            if let Some(frame) = frame::take(&mut received).expect("sound") {
+            if let Some(frame) = frame::take(&mut received, false).expect("sound") {
                 break frame;
             }
             let mut byte = [0];

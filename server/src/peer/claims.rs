@@ -95,4 +95,14 @@ mod tests {
         assert!(claims.take(&again, b""));
         assert_eq!(places(true).len(), 1);
     }
+
+    #[test]
+    fn any_claim_is_taken_once() {
+        let claims = Claims(Mutex::default());
+        let good = b"http://a.example:1\nhttps://[::1]:2380\nunix://socket:0";
+        testkit::mutate::feed(2, 10_000, &[good], |said| {
+            claims.take(&OWN, said);
+            assert!(!claims.take(&OWN, said));
+        });
+    }
 }

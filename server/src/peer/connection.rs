@@ -120,14 +120,16 @@ impl Outbox {
 }
 
 /// Sends queued frames and passes incoming ones to `receive` until the connection fails.
+/// `awaits_answers` is as in [`frame::take`].
 pub async fn run(
     io: Stream,
     received: BytesMut,
+    awaits_answers: bool,
     outbox: &Outbox,
     receive: impl FnMut(Frame),
 ) -> io::Error {
     let (reader, writer) = tokio::io::split(io);
-    let reading = pin!(read(reader, received, outbox, receive));
+    let reading = pin!(read(reader, received, awaits_answers, outbox, receive));
     let writing = pin!(write(writer, outbox));
     match select(reading, writing).await {
         Either::Left((error, _)) | Either::Right((error, _)) => error,
@@ -156,13 +158,14 @@ async fn write(mut io: WriteHalf<Stream>, outbox: &Outbox) -> io::Error {
 async fn read(
     mut io: ReadHalf<Stream>,
     mut received: BytesMut,
+    awaits_answers: bool,
     outbox: &Outbox,
     mut receive: impl FnMut(Frame),
 ) -> io::Error {
     let counters = &outbox.counters;
     loop {
         loop {
-            match frame::take(&mut received) {
+            match frame::take(&mut received, awaits_answers) {
                 Ok(Some(frame)) => receive(frame),
                 Ok(None) => break,
                 Err(error) => {
@@ -207,7 +210,7 @@ mod tests {
         let call = Vec::from(frame::encode(frame::Kind::Call, 1, Vec::new())).concat();
         let calls = BytesMut::from(&call.repeat(QUEUED_ANSWERS_MAX + 1)[..]);
         let refuse = |_| outbox.answer(VecDeque::from([Bytes::from_static(b"no")]));
-        let ended = run(Box::new(tokio::io::empty()), calls, &outbox, refuse).await;
+        let ended = run(Box::new(tokio::io::empty()), calls, false, &outbox, refuse).await;
         assert!(ended.to_string().contains("does not read"), "{ended}");
     }
 
@@ -215,7 +218,7 @@ mod tests {
     async fn a_corrupt_frame_ends_the_connection_and_is_counted() {
         let outbox = Outbox::new(Arc::default());
         let garbage = BytesMut::from(&[0xff; 64][..]);
-        run(Box::new(tokio::io::empty()), garbage, &outbox, drop).await;
+        run(Box::new(tokio::io::empty()), garbage, false, &outbox, drop).await;
         assert_eq!(outbox.counters.received_failures.get(), 1);
     }
 }

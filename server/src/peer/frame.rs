@@ -80,11 +80,12 @@ pub fn encode(kind: Kind, token: u64, payload: Vec<Bytes>) -> VecDeque<Bytes> {
     pieces
 }
 
-/// Removes the next frame from `received`. `None` if it is incomplete.
+/// Removes the next frame from `received`. `None` if it is incomplete. Only the side that dialed
+/// `awaits_answers`, once it is accepted; for the other, no frame may be as long as a response.
 ///
 /// # Errors
 /// The frame is malformed, and the connection must be closed.
-pub fn take(received: &mut BytesMut) -> io::Result<Option<Frame>> {
+pub fn take(received: &mut BytesMut, awaits_answers: bool) -> io::Result<Option<Frame>> {
     let bad = |what: &str| Err(io::Error::new(io::ErrorKind::InvalidData, what.to_owned()));
     let Some(mut head) = received.get(..HEAD_BYTES) else {
         return Ok(None);
@@ -99,7 +100,7 @@ pub fn take(received: &mut BytesMut) -> io::Result<Option<Frame>> {
         return bad("a frame of an unknown kind");
     };
     let most = match kind {
-        Kind::Answer => RESPONSE_BYTES_MAX as usize,
+        Kind::Answer if awaits_answers => RESPONSE_BYTES_MAX as usize,
         _ => PAYLOAD_BYTES_MAX,
     };
     if len > most {
@@ -151,7 +152,7 @@ mod tests {
         let mut found = Vec::new();
         for byte in all {
             received.put_u8(byte);
-            found.extend(take(&mut received).expect("sound"));
+            found.extend(take(&mut received, true).expect("sound"));
         }
         let expected = [(Kind::Engine, 0, "abcd"), (Kind::Cancel, TOKEN_MAX, "")];
         let expected = expected.map(|(kind, token, payload)| Frame {
@@ -163,14 +164,15 @@ mod tests {
     }
 
     #[test]
-    fn answers_may_be_longer_than_requests() {
-        let begun = |kind| {
+    fn only_awaited_answers_may_be_longer_than_requests() {
+        let begun = |kind, awaits_answers| {
             let mut received = sent(&[(kind, 1, vec![])]);
             received[..4].copy_from_slice(&(PAYLOAD_BYTES_MAX as u32 + 1).to_le_bytes());
-            take(&mut received)
+            take(&mut received, awaits_answers)
         };
-        assert!(matches!(begun(Kind::Answer), Ok(None)));
-        assert!(begun(Kind::Call).is_err() && begun(Kind::Engine).is_err());
+        assert!(matches!(begun(Kind::Answer, true), Ok(None)));
+        assert!(begun(Kind::Answer, false).is_err());
+        assert!(begun(Kind::Call, true).is_err() && begun(Kind::Engine, true).is_err());
     }
 
     #[test]
@@ -179,7 +181,7 @@ mod tests {
         for at in 0..whole.len() {
             let mut received = whole.clone();
             received[at] ^= 1;
-            let found = take(&mut received);
+            let found = take(&mut received, true);
             assert!(!matches!(found, Ok(Some(_))), "byte {at}");
         }
     }

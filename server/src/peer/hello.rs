@@ -212,6 +212,21 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn any_fields_under_a_right_checksum_are_judged() {
+        let mut members = Members::default();
+        members.peers.insert(OWN.from, Default::default());
+        testkit::mutate::feed(1, 10_000, &[&OWN.encode()], |bytes| {
+            let mut sealed = bytes.to_vec();
+            sealed.resize(HELLO_BYTES - 4, 0);
+            sealed.put_u32_le(crc32c::crc32c(&sealed));
+            if let Ok(hello) = Hello::decode(&sealed.try_into().expect("its length")) {
+                assert_eq!(Hello::decode(&hello.encode()), Ok(hello));
+                let _ = hello.check(&OWN, &members);
+            }
+        });
+    }
+
+    #[test]
     fn a_member_that_does_not_fit_is_told_why() {
         let theirs = Hello {
             from: OWN.to,

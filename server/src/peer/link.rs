@@ -212,7 +212,7 @@ impl Link {
                     self.set_process(Some(process));
                     self.send(Kind::Reached, 0, vec![claims::own(&self.core)]);
                     let receive = |frame| self.answered(frame);
-                    let running = pin!(connection::run(io, received, &self.outbox, receive));
+                    let running = pin!(connection::run(io, received, true, &self.outbox, receive));
                     let error = match select(running, pin!(self.measure())).await {
                         Either::Left((error, _)) => error,
                         Either::Right((never, _)) => match never {},
@@ -317,7 +317,7 @@ impl Link {
         io.flush().await?;
         let mut received = BytesMut::with_capacity(READ_BYTES);
         loop {
-            if let Some(mut answer) = frame::take(&mut received)? {
+            if let Some(mut answer) = frame::take(&mut received, false)? {
                 if answer.kind == Kind::Answer {
                     let process = answer.payload.try_get_u64_le();
                     self.refused_since.set(None);

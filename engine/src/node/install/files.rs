@@ -195,3 +195,6 @@ impl Rewriter for PageRewriter {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;
