@@ -6,7 +6,6 @@ use super::propose::Durable;
 use super::{ENTRIES_SENT, Group, GroupError, LogMessage};
 use crate::env::Env;
 use crate::error::Error;
-use crate::group::log_store;
 use crate::group::types::{Entry, LogId};
 
 impl<E: Env> Group<E> {
@@ -114,7 +113,7 @@ impl<E: Env> Group<E> {
         }
         let mut last = None;
         for entry in entries {
-            let end = log_store::behind(entry.id);
+            let end = entry.id.end();
             let written = self.append_to_log(entry)?;
             last = Some(Durable { end, written });
         }

@@ -8,155 +8,18 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use futures::channel::oneshot;
-use raft::{Position, Terms};
 
 use crate::env::Env;
 use crate::error::Class;
 use crate::group::codec;
 use crate::group::outgoing::{Outgoing, Put};
+use crate::group::recovered::GroupLog;
 use crate::group::types::{Entry, LogId, Payload, Vote};
 use crate::ids::GroupId;
 use crate::wal::{Done, FrameHead, FrameLocation, Lane, Lsn, WalError};
 
 /// Size of a group's entry cache above which applied entries are evicted.
 const CACHE_BYTES: usize = 4 << 20;
-
-/// One group's log as recovered from all lanes.
-#[derive(Debug, Default)]
-pub struct GroupLog {
-    pub vote: Option<Vote>,
-    /// A checkpoint covers the entries up to and including this one.
-    pub purged: Option<LogId>,
-    /// The purge point that the frames record. A sole member's checkpoint may imply a later one.
-    pub purge_logged: Option<LogId>,
-    /// The entries after `purged`.
-    pub entries: VecDeque<Entry>,
-    /// The log on disk does not match the checkpoint and must be reset.
-    pub needs_reset: bool,
-}
-
-impl GroupLog {
-    /// Replays one of the group's frames, in write order. Returns `false` if the frame is malformed
-    /// or leaves a gap in the log.
-    pub fn take(&mut self, head: &FrameHead, payload: bytes::Bytes) -> bool {
-        let at = LogId {
-            term: head.term,
-            index: head.index,
-        };
-        match head.kind {
-            codec::VOTE => match codec::read_vote(head, &payload) {
-                Some((vote, won)) => self.vote(vote, won),
-                None => return false,
-            },
-            codec::TRUNCATED => self.truncate_after(Some(head.index)),
-            codec::EMPTIED => self.truncate_after(None),
-            codec::PURGED => {
-                self.purge_logged = self.purge_logged.max(Some(at));
-                self.purge(at);
-            }
-            codec::COMMITTED => {}
-            _ => match codec::read_entry(head, payload) {
-                Some(entry) => return self.push(entry),
-                None => return false,
-            },
-        }
-        true
-    }
-
-    /// A member votes once per term, so the first vote of a term is kept, unless a later record
-    /// names the term's winner.
-    fn vote(&mut self, vote: Vote, won: bool) {
-        let is_later = |known: Vote| vote.term > known.term || (vote.term == known.term && won);
-        if self.vote.is_none_or(is_later) {
-            self.vote = Some(vote);
-        }
-    }
-
-    /// The highest term in the vote or the log.
-    pub fn term(&self) -> u64 {
-        let last = self.entries.back().map(|entry| entry.id).or(self.purged);
-        let voted = self.vote.map_or(0, |vote| vote.term);
-        last.map_or(0, |last| last.term).max(voted)
-    }
-
-    pub fn terms(&self) -> Terms {
-        let mut terms = Terms::new(self.purged.map_or_else(Position::default, behind));
-        self.entries
-            .iter()
-            .for_each(|entry| terms.push(entry.id.term));
-        terms
-    }
-
-    /// Replaces the entries from `entry`'s index onward. Returns `false` if that leaves a gap.
-    fn push(&mut self, entry: Entry) -> bool {
-        let index = entry.id.index;
-        if self.purged.is_some_and(|purged| index <= purged.index) {
-            return true;
-        }
-        while self
-            .entries
-            .back()
-            .is_some_and(|last| last.id.index >= index)
-        {
-            self.entries.pop_back();
-        }
-        let joins = self
-            .entries
-            .back()
-            .is_none_or(|last| last.id.index + 1 == index);
-        self.entries.push_back(entry);
-        joins
-    }
-
-    fn truncate_after(&mut self, index: Option<u64>) {
-        while let Some(last) = self.entries.back()
-            && index.is_none_or(|index| last.id.index > index)
-        {
-            self.entries.pop_back();
-        }
-    }
-
-    /// Drops the entries up to and including `at`, which a checkpoint covers.
-    pub fn purge(&mut self, at: LogId) {
-        self.purged = self.purged.max(Some(at));
-        while self
-            .entries
-            .front()
-            .is_some_and(|first| first.id.index <= at.index)
-        {
-            self.entries.pop_front();
-        }
-    }
-
-    /// Reconciles the log with a checkpoint ending at `last`. A checkpoint from another member may
-    /// be ahead of the log or conflict with an uncommitted entry; the log is then reset.
-    pub fn join(&mut self, last: LogId) {
-        let is_purged = self.purged.is_some_and(|at| at.index >= last.index);
-        let first = self.entries.front().map_or(0, |first| first.id.index);
-        let at = last.index.checked_sub(first).map(|at| at as usize);
-        let at = at.and_then(|at| self.entries.get(at));
-        if !is_purged && at.is_none_or(|entry| entry.id != last) {
-            self.entries.clear();
-            self.purged = Some(last);
-            self.needs_reset = true;
-        }
-    }
-
-    /// The first entry's index, if there is a gap between the purged prefix and that entry.
-    pub fn gap(&self) -> Option<u64> {
-        let first = self.entries.front()?.id.index;
-        let after = self.purged.map_or(0, |purged| purged.index + 1);
-        (first > after).then_some(first)
-    }
-}
-
-/// The end position of a log whose last entry is `last`.
-pub fn behind(last: LogId) -> Position {
-    Position {
-        term: last.term,
-        len: last.index + 1,
-    }
-}
 
 /// The log store of one group. Clones share it.
 pub struct LogStore<E: Env> {
@@ -258,6 +121,14 @@ impl<E: Env> LogStore<E> {
         let next = Some(self.lane().next());
         let front = log.slots.front();
         front.map_or(next, |slot| if slot.waits { next } else { slot.lsn })
+    }
+
+    /// The last entry that was recovered at startup, unless it is purged.
+    pub fn last_recovered(&self) -> Option<LogId> {
+        let log = self.log.borrow();
+        let is_recovered = |slot: &&Slot| slot.lsn.is_none() && !slot.waits;
+        let last = log.slots.iter().take_while(is_recovered).last();
+        last.map(|slot| slot.id)
     }
 
     /// Appends a frame after all earlier ones of the group. Returns `None` if it had to be queued.
@@ -493,6 +364,3 @@ impl Log {
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

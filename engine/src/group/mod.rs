@@ -8,6 +8,7 @@ pub mod message;
 mod outgoing;
 mod owner;
 mod propose;
+pub mod recovered;
 pub mod types;
 
 use std::cell::{Cell, RefCell};
@@ -21,8 +22,9 @@ use thiserror::Error as ThisError;
 
 use crate::env::Env;
 use crate::error::Error;
-use crate::group::log_store::{GroupLog, LogStore};
+use crate::group::log_store::LogStore;
 use crate::group::message::LogMessage;
+use crate::group::recovered::GroupLog;
 use crate::group::types::{Entry, LogId, Members, Payload, Vote};
 use crate::ids::GroupId;
 use crate::wal::{Lane, WalError};
@@ -117,7 +119,8 @@ pub struct Start<E: Env> {
     pub log: GroupLog,
     /// The last entry that the checkpoint covers.
     pub applied: Option<LogId>,
-    /// The newest membership in the log or checkpoint, or else the initial one.
+    /// The newest membership in the log or checkpoint, or else the initial one, less the removals
+    /// that may never commit.
     pub members: Members,
     /// The checkpoint's membership, or else the initial one.
     pub members_committed: Members,
@@ -375,9 +378,18 @@ impl<E: Env> Group<E> {
         &self.log
     }
 
-    /// The latest committed membership, or the one loaded at startup if that is newer.
+    /// The latest committed membership, or [`Start::members`] until the log has caught up with it.
     pub fn members(&self) -> Members {
         self.state.members.borrow().clone()
+    }
+
+    /// The membership for a checkpoint: the latest committed one, unless newer voters are in force.
+    pub fn lasting_members(&self) -> Members {
+        let committed = self.state.members_committed.borrow();
+        match self.state.members.borrow().version > committed.version {
+            true => self.members(),
+            false => committed.clone(),
+        }
     }
 
     /// The voters and learners in effect.

@@ -2,7 +2,8 @@
 //! own queue is full or its next segment is not ready, so that neither fails the log. The log store
 //! drains it by calling [`Outgoing::next`] from a separate task.
 //!
-//! Its size is bounded by what a group proposes: one batch at a time, plus a few votes and markers.
+//! A leader queues one batch at a time, plus a few votes and markers. A follower queues at most the
+//! entries that its leader sends ahead of an acknowledgement.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

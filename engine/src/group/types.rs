@@ -20,6 +20,16 @@ pub struct LogId {
     pub index: u64,
 }
 
+impl LogId {
+    /// The end position of a log whose last entry is this one.
+    pub fn end(self) -> raft::Position {
+        raft::Position {
+            term: self.term,
+            len: self.index + 1,
+        }
+    }
+}
+
 impl fmt::Display for LogId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.term, self.index)
@@ -94,6 +104,19 @@ impl Members {
     pub fn with_peers(mut self, peers: &BTreeMap<u64, Peer>) -> Self {
         for (id, peer) in peers.iter().filter(|(id, _)| !self.removed.contains(id)) {
             self.peers.entry(*id).or_insert_with(|| peer.clone());
+        }
+        self
+    }
+
+    /// Undoes the removals since `earlier` that may never commit, because a member exits when told
+    /// of its removal. That of a voter stays: it is logged only after its decision has committed.
+    #[must_use]
+    pub fn without_removals_since(mut self, earlier: &Self) -> Self {
+        let was_voter = |id| earlier.voters.iter().any(|voters| voters.contains(&id));
+        let is_doubtful = |id: &u64| !earlier.removed.contains(id) && !was_voter(*id);
+        for id in self.removed.extract_if(.., is_doubtful) {
+            let peer = earlier.peers.get(&id).cloned();
+            self.peers.extend(peer.map(|peer| (id, peer)));
         }
         self
     }

@@ -155,11 +155,10 @@ async fn leases(core: &SimCore, book: &Recorder) -> Result<bool, String> {
     let (_, ids) = core.leases().await.map_err(failed)?;
     let mut found = BTreeMap::new();
     for id in ids {
-        let lease = core.lease_time_to_live(id, true).await.map_err(failed)?;
-        if lease.ttl_s >= 0 {
-            found.insert(id, lease.keys);
-        }
+        found.insert(id, core.lease_keys(id).await.map_err(failed)?);
     }
+    let (_, left) = core.leases().await.map_err(failed)?;
+    found.retain(|id, _| left.contains(id));
     // Keys are detached from a lease before their deletion has settled.
     if core.context().order.last() != settled {
         return Ok(false);

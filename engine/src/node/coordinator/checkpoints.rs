@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::env::Env;
+use crate::env::{Disk, Env};
 use crate::error::{Class, Error};
 use crate::format::checkpoint::{LogEnd, Manifest};
 use crate::ids::LaneId;
@@ -12,6 +12,7 @@ use crate::limits::CHECKPOINT_WAL_BYTES;
 use crate::mvcc::checkpoint;
 use crate::node::coordinator::state::Checkpoints;
 use crate::node::core::Core;
+use crate::node::core::context::CoreContext;
 use crate::node::counts;
 use crate::node::message::{ReleaseCheckpoint, ReleaseLog, Reply, Responder, WriteCheckpoint};
 use crate::wal::{self, Lane};
@@ -209,14 +210,8 @@ impl<E: Env> Core<E> {
     /// with nearly empty segments.
     pub(crate) fn note_log(&self) {
         let Some(lane) = &self.lane else { return };
-        let kept = match self.context.is_alone() {
-            true => 0,
-            // Doubled to allow for as much again from an earlier run.
-            false => 2 * self.limits.kept_log_bytes,
-        };
-        let spared = SEGMENTS_SPARED * lane.segment_bytes() + kept;
-        let held = lane.held_bytes().saturating_sub(spared);
-        let bytes = lane.bytes_since(self.released.get()).max(held);
+        let excess = self.context.excess_log_bytes(lane);
+        let bytes = lane.bytes_since(self.released.get()).max(excess);
         self.context
             .order
             .set_log_bytes(self.context.core, bytes as i64);
@@ -235,11 +230,21 @@ impl<E: Env> Core<E> {
     }
 }
 
+impl CoreContext {
+    /// Disk space that `lane` takes beyond a few segments and the log retained for other members.
+    pub(crate) fn excess_log_bytes<D: Disk>(&self, lane: &Lane<D>) -> u64 {
+        let kept = match self.is_alone() {
+            true => 0,
+            // Doubled to allow for as much again from an earlier run.
+            false => 2 * self.kept_log_bytes,
+        };
+        let spared = SEGMENTS_SPARED * lane.segment_bytes() + kept;
+        lane.held_bytes().saturating_sub(spared)
+    }
+}
+
 /// Runs a lane until it is stopped or fails; a failed log stops the node.
-pub async fn run_lane<E: Env>(
-    lane: Lane<E::Disk>,
-    context: Rc<crate::node::core::context::CoreContext>,
-) {
+pub async fn run_lane<E: Env>(lane: Lane<E::Disk>, context: Rc<CoreContext>) {
     match lane.run().await {
         Ok(()) | Err(wal::WalError::Stopped) => {}
         // Only happens if overwriting preallocated space can fail, as on copy-on-write file

@@ -181,7 +181,7 @@ impl<E: Env> Core<E> {
 
     /// Propagates a committed membership change to all cores. Any node still connected to a removed
     /// member notifies it.
-    pub(crate) async fn members_committed(self: Rc<Self>, members: Arc<Members>) {
+    pub(crate) fn members_committed(self: &Rc<Self>, members: Arc<Members>) {
         if let Err(error) = members.check_level(self.context.level) {
             return self.context.stop(&error);
         }
@@ -200,11 +200,18 @@ impl<E: Env> Core<E> {
         if leadership.for_cores.borrow().version <= members.version {
             leadership.for_cores.replace(members);
         }
-        if !gone.is_empty() {
-            // Give the notification time to go out before the connection is closed.
+        E::spawn(self.clone().update_cores(!gone.is_empty()));
+    }
+
+    /// Sends the latest committed membership to all cores. If a member `has_left`, first gives its
+    /// notification time to go out, since the cores close its connections.
+    async fn update_cores(self: Rc<Self>, has_left: bool) {
+        if has_left {
             E::sleep(Duration::from_millis(self.context.timing.heartbeat_ms)).await;
         }
-        // A later membership may have committed during the wait, and must not be overwritten.
+        let Ok(leadership) = self.leadership() else {
+            return;
+        };
         let members = leadership.for_cores.borrow().clone();
         if self.context.members().version <= members.version {
             let members = Arc::new(self.with_expected_peers(&members));
@@ -227,15 +234,15 @@ impl<E: Env> Core<E> {
     }
 
     /// Tells `member` the voters in force. An uncommitted membership is sent only if it has newer
-    /// voters: its other changes may be truncated, and a member exits when told of its removal.
+    /// voters, and without the removals that may be truncated.
     pub(super) fn inform(&self, member: u64) {
         let latest = self.context.latest_members();
-        match self.group_0().map(|group| group.members()) {
-            Some(committed) if committed.version >= latest.version => {
-                self.send_members(member, &committed);
-            }
-            _ => self.send_members(member, &latest),
-        }
+        let members = match self.group_0().map(|group| group.members()) {
+            Some(applied) if applied.version >= latest.version => applied,
+            Some(applied) => Members::clone(&latest).without_removals_since(&applied),
+            None => return,
+        };
+        self.send_members(member, &members);
     }
 
     fn send_members(&self, member: u64, members: &Members) {
@@ -251,7 +258,7 @@ impl<E: Env> Core<E> {
         }
         if members.version > newest {
             self.context.learn_members(&members);
-            E::spawn(self.clone().members_committed(Arc::new(members)));
+            self.members_committed(Arc::new(members));
             // An empty step makes the election pick up the new voters.
             self.elect(|_, _, _| ());
         }

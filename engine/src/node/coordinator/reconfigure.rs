@@ -162,7 +162,10 @@ impl<E: Env> Core<E> {
     /// Records that every log has an entry replicated to a quorum of the voters of `version`.
     pub(super) fn taken_over(&self, version: u64) {
         if let Ok(leadership) = self.leadership() {
-            leadership.taken_over.set(Some(version));
+            // The barriers of two versions may be reported in either order.
+            leadership
+                .taken_over
+                .update(|known| known.max(Some(version)));
             leadership.changed.notify();
         }
     }
@@ -194,7 +197,7 @@ impl<E: Env> Core<E> {
         if group.raft_members() == members.raft_members() {
             self.taken_over(members.version);
         } else {
-            // A learner was added by an entry that this node lacked when it was elected.
+            // A learner came or went by an entry that this node had not applied when elected.
             self.take_part();
         }
         if members.voters.len() > 1 {
@@ -207,7 +210,7 @@ impl<E: Env> Core<E> {
             let core = self.clone();
             E::spawn(async move {
                 if core.ask_all(|| WriteBarrier).await.is_ok()
-                    && let Err(error) = markers::unmark(&core.disk, markers::JOINING).await
+                    && let Err(error) = markers::unmark_forced(&core.disk).await
                 {
                     core.context.stop(&Error::Storage(error.to_string()));
                 }

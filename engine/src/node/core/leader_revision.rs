@@ -142,7 +142,11 @@ impl CoreContext {
     ///
     /// # Errors
     /// This node lost leadership. Nothing was written, so retrying on the next leader is safe.
-    async fn confirm_read<E: Env>(self: &Rc<Self>, revision: i64, epoch: u64) -> Result<(), Error> {
+    pub(super) async fn confirm_read<E: Env>(
+        self: &Rc<Self>,
+        revision: i64,
+        epoch: u64,
+    ) -> Result<(), Error> {
         self.leader_revision::<E>().await?;
         if !self.order.is_open() || self.order.epoch() != epoch {
             return Err(Error::NoLeader);

@@ -258,7 +258,7 @@ impl<E: Env> Core<E> {
             Message::Leads { shard, term } => self.leads_group(shard, term),
             Message::Reached { shard, epoch } => self.reached_epoch(shard, epoch),
             Message::Abdicate => self.abdicate(),
-            Message::Members(members) => E::spawn(self.clone().members_committed(members)),
+            Message::Members(members) => self.members_committed(members),
             Message::Compacted(revision) => self.follow_compaction(revision),
         }
     }

@@ -52,12 +52,18 @@ impl<E: Env> Core<E> {
     /// set.
     ///
     /// # Errors
-    /// This node is not the leader.
+    /// This node is not the leader, or cannot confirm that it still is.
     pub async fn lease_time_to_live(&self, id: i64, keys: bool) -> Result<Lease, Error> {
+        let epoch = self.context.order.epoch();
         let mut lease = self.ask_node(LeaseTimeLeft(id)).await?;
+        let mut read_at = lease.revision;
         if keys && lease.ttl_s >= 0 {
             lease.keys = self.lease_keys(id).await?;
+            // Keys are attached before their put has settled.
+            read_at = self.context.order.last();
         }
+        // A successor may have granted, renewed or revoked the lease.
+        self.context.confirm_read::<E>(read_at, epoch).await?;
         Ok(lease)
     }
 

@@ -2,19 +2,21 @@
 //! read the data.
 
 use std::collections::BTreeMap;
+use std::iter::once;
 
 use crate::env::Disk;
 use crate::error::Error;
 use crate::format::checkpoint::Manifest;
 use crate::format::effects;
 use crate::group::codec::{self, position};
-use crate::group::log_store::GroupLog;
-use crate::group::types::{Members, Payload, Peer};
+use crate::group::recovered::GroupLog;
+use crate::group::types::{Entry, Members, Payload, Peer};
 use crate::level;
 use crate::node::startup::{BootError, NodeOptions, markers};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Cluster {
+    /// The newest membership, less the removals that are not known to be committed.
     pub members: Members,
     /// The membership as of the checkpoint.
     pub committed: Members,
@@ -54,19 +56,17 @@ impl Cluster {
         let term = last.map_or(0, GroupLog::term);
         let vote = last.and_then(|log| log.vote);
         let vote = vote.filter(|vote| vote.term == term && vote.member != 0);
-        let logged = logs[0].entries.iter().rev();
-        let logged = logged.filter_map(|entry| match &entry.payload {
-            Payload::Members(members) => Some(members.clone()),
-            Payload::Batch(_) | Payload::Blank => None,
-        });
+        let logged = logs[0].entries.iter().rev().filter_map(members_in);
         let kept = Self::kept(manifest);
         let newer = |a: Members, b: Members| if b.version > a.version { b } else { a };
         let committed = kept
             .clone()
             .or(joined)
             .unwrap_or_else(|| options.first_members());
-        let members = logged.take(1).chain(kept).reduce(newer);
+        let members = logged.take(1).cloned().chain(kept).reduce(newer);
         let members = members.unwrap_or_else(|| committed.clone());
+        let replayed = replayed(&logs[0], 0, manifest).filter_map(members_in);
+        let members = without_doubtful_removals(members, once(&committed).chain(replayed));
         Ok(Self {
             members: members.with_peers(&contacts),
             committed,
@@ -89,10 +89,7 @@ impl Cluster {
         options: &NodeOptions,
     ) -> Result<(), BootError> {
         let levels = logs.iter().enumerate().flat_map(|(group, log)| {
-            let covered = manifest.and_then(|manifest| manifest.groups.get(group));
-            let covered = covered.and_then(|group| group.last.as_ref()).map(position);
-            let replayed = log.entries.iter().filter(move |it| Some(it.id) > covered);
-            replayed.map(|entry| match &entry.payload {
+            replayed(log, group, manifest).map(|entry| match &entry.payload {
                 Payload::Batch(batch) => effects::level_of(batch),
                 Payload::Members(members) => members.level(),
                 Payload::Blank => 0,
@@ -108,6 +105,36 @@ impl Cluster {
             true => Err(BootError::Outdated(Error::outdated(needed, has))),
             false => Ok(()),
         }
+    }
+}
+
+/// The entries in the `log` of `group` that the checkpoint does not cover.
+fn replayed<'a>(
+    log: &'a GroupLog,
+    group: usize,
+    manifest: Option<&Manifest>,
+) -> impl DoubleEndedIterator<Item = &'a Entry> + use<'a> {
+    let covered = manifest.and_then(|manifest| manifest.groups.get(group));
+    let covered = covered.and_then(|group| group.last.as_ref()).map(position);
+    log.entries.iter().filter(move |it| Some(it.id) > covered)
+}
+
+/// Undoes the removals in `newest` that may never commit. `history` has the memberships that led to
+/// it, oldest first. The voters change only after all before has committed, so those of an older
+/// version do not matter.
+fn without_doubtful_removals<'a>(
+    newest: Members,
+    history: impl DoubleEndedIterator<Item = &'a Members>,
+) -> Members {
+    let version = newest.version;
+    let earlier = history.rev().filter(|it| it.version == version);
+    earlier.fold(newest, Members::without_removals_since)
+}
+
+fn members_in(entry: &Entry) -> Option<&Members> {
+    match &entry.payload {
+        Payload::Members(members) => Some(members),
+        Payload::Batch(_) | Payload::Blank => None,
     }
 }
 

@@ -93,6 +93,16 @@ pub(crate) async fn unmark<D: Disk>(disk: &D, name: &str) -> Result<(), Fault> {
     sync_root(disk).await
 }
 
+/// Removes the markers that `--force-new-cluster` overrules. Call only once the forced membership
+/// is durable, or a start without the flag could serve with the former one.
+///
+/// # Errors
+/// The disk failed.
+pub(crate) async fn unmark_forced<D: Disk>(disk: &D) -> Result<(), Fault> {
+    unmark(disk, JOINING).await?;
+    unmark(disk, SPLIT).await
+}
+
 async fn sync_root<D: Disk>(disk: &D) -> Result<(), Fault> {
     let synced = disk.sync_dir("").await;
     synced.map_err(|e| Fault::io("", "sync of the directory", &e))
@@ -113,14 +123,11 @@ pub(crate) async fn check_no_restore<D: Disk>(disk: &D) -> Result<(), BootError>
     Err(BootError::Broken(what))
 }
 
-/// Checks that no former peer has stopped this member. `is_forced` overrules that.
+/// Checks that no former peer has stopped this member.
 ///
 /// # Errors
 /// The [`SPLIT`] marker exists, or the disk failed.
-pub(crate) async fn check_no_split<D: Disk>(disk: &D, is_forced: bool) -> Result<(), BootError> {
-    if is_forced {
-        unmark(disk, SPLIT).await?;
-    }
+pub(crate) async fn check_no_split<D: Disk>(disk: &D) -> Result<(), BootError> {
     match is_marked(disk, SPLIT).await? {
         true => Err(BootError::Split),
         false => Ok(()),

@@ -29,7 +29,7 @@ use crate::format::identity::Identity;
 use crate::format::superblock::{self, Superblock};
 use crate::group::Timing;
 use crate::group::codec::position;
-use crate::group::log_store::GroupLog;
+use crate::group::recovered::GroupLog;
 use crate::group::types::Peer;
 use crate::ids::{CoreId, GroupId, LaneId, ShardId};
 use crate::mvcc::{checkpoint, pages};
@@ -184,7 +184,9 @@ pub struct CoreEnv<E: Env> {
 /// The data is damaged, unreadable or in a newer format.
 pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeImage, BootError> {
     markers::check_no_restore(disk).await?;
-    markers::check_no_split(disk, options.is_reduced).await?;
+    if !options.is_reduced {
+        markers::check_no_split(disk).await?;
+    }
     let superblock = match superblock::load(disk).await? {
         Some(found) => check_superblock(found, options)?,
         None => {

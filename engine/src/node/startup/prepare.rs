@@ -15,7 +15,7 @@ use crate::format::checkpoint::{IndexHead, Manifest, ShardImage};
 use crate::format::identity::Identity;
 use crate::format::superblock::Superblock;
 use crate::group::codec::position;
-use crate::group::log_store::GroupLog;
+use crate::group::recovered::GroupLog;
 use crate::group::types::{LogId, Peer};
 use crate::group::{Group, Start};
 use crate::ids::{CoreId, LaneId, ShardId};

@@ -6,8 +6,8 @@ use std::rc::Rc;
 use crate::env::Env;
 use crate::error::{Class, Error};
 use crate::format::checkpoint::{GroupImage, IndexHead, LogPosition, ShardImage};
-use crate::group::codec;
 use crate::group::types::LogId;
+use crate::group::{Group, codec};
 use crate::limits::STEP_KEYS;
 use crate::mvcc::Key;
 use crate::mvcc::checkpoint::{CheckpointError, IndexWriter};
@@ -32,7 +32,7 @@ impl<E: Env> Shard<E> {
         let group = self.group().ok_or(Error::Stopped)?;
         let lane = group.log().lane().clone();
         let last = self.upkeep.covered(settled, epoch);
-        let membership = codec::put_members(&group.members()).to_vec();
+        let membership = codec::put_members(&group.lasting_members()).to_vec();
         if let Err(error) = self.seal_all(settled).await {
             return Err(self.page_error(&error));
         }
@@ -111,10 +111,7 @@ impl<E: Env> Shard<E> {
         let group = self.group().ok_or(Error::Stopped)?;
         let storage = |error: String| Error::Storage(error);
         let lane = group.log().lane().clone();
-        let covered = self.upkeep.to_purge(lane.next(), |lsn| {
-            self.context.is_alone() || lane.bytes_since(lsn) >= self.context.kept_log_bytes
-        });
-        if let Some(at) = covered {
+        if let Some(at) = self.purge_point(&group) {
             let purged = group.checkpointed(at);
             purged.map_err(|e| storage(e.to_string()))?;
         }
@@ -138,6 +135,21 @@ impl<E: Env> Shard<E> {
         }
         self.account();
         Ok(())
+    }
+
+    /// Returns the entry to purge through, now that a checkpoint is durable. A cluster retains
+    /// covered entries for lagging members.
+    fn purge_point(&self, group: &Group<E>) -> Option<LogId> {
+        let (context, lane) = (&self.context, group.log().lane());
+        let is_far = |lsn| context.is_alone() || lane.bytes_since(lsn) >= context.kept_log_bytes;
+        let retained_enough = self.upkeep.to_purge(lane.next(), is_far);
+        // A recovered entry holds all segments of earlier runs, however empty, and each start adds
+        // one. A quiet member would never log enough to release them.
+        let recovered = match context.excess_log_bytes(lane) {
+            0 => None,
+            _ => group.log().last_recovered().min(self.upkeep.covered.get()),
+        };
+        retained_enough.max(recovered)
     }
 
     /// A full disk is recoverable. Any other error stops the node.

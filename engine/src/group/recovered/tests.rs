@@ -2,7 +2,8 @@
 #![allow(clippy::unwrap_used)]
 
 use super::*;
-use crate::wal::FrameHead;
+use crate::group::types::Payload;
+use crate::ids::GroupId;
 
 const GROUP: GroupId = GroupId(3);
 
