@@ -12,7 +12,7 @@ use testkit::process::{Process, free_port};
 use testkit::target::{Kind, Target};
 use tests::history::all_keys;
 
-use super::{connect, kinds, put};
+use super::{answered, connect, kinds, put};
 
 /// The gRPC code and message for each request; code 0 is success.
 type Story = BTreeMap<&'static str, (u32, String)>;
@@ -228,6 +228,29 @@ fn what_a_leader_cannot_commit_is_answered_all_the_same() {
             }
         });
     }
+}
+
+/// Without the deadline the follower would wait five seconds for the leader and report a timeout.
+#[test]
+fn a_forwarded_write_ends_at_its_deadline_and_is_never_repeated() {
+    let targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap().unwrap();
+    run(async {
+        let leader = Target::leader(&targets).await;
+        let client = connect(&targets[(leader + 1) % 3]).await;
+        put(&client, "other", "v").await;
+        let signal = |signal| {
+            for paused in [leader, (leader + 2) % 3] {
+                targets[paused].process().signal(signal).unwrap();
+            }
+        };
+        signal(libc::SIGSTOP);
+        let hurried = client.clone().with_metadata(&[("grpc-timeout", "100m")]);
+        assert_eq!(told(hurried.put_pair("k", "v").await).0, 4);
+        signal(libc::SIGCONT);
+        put(&client, "other", "w").await;
+        let found = answered(async || client.get("k", "").await).await;
+        assert!(found.kvs.iter().all(|kv| kv.version == 1), "{found:?}");
+    });
 }
 
 /// Monitoring must be able to see that there is no leader.

@@ -59,7 +59,7 @@ struct Cluster {
     net: Rc<Network>,
     book: Recorder,
     shape: Shape,
-    kept_log_bytes: u64,
+    kept_log_bytes: Cell<u64>,
     /// New members join as learners.
     learners: Cell<bool>,
     /// The next member to start does so with `--force-new-cluster`.
@@ -132,6 +132,7 @@ impl Cluster {
             disk_hangs: Cell::new(false),
             disk_fails: Cell::new(false),
             has_failed: Cell::new(false),
+            needs_power_cycle: Cell::new(false),
             life: Cell::new(0),
             cores: RefCell::default(),
             serves: Cell::new(false),
@@ -142,7 +143,7 @@ impl Cluster {
             lanes: u16::MAX,
             segment_bytes: 32 << 12,
             queue_bytes: engine::limits::WAL_QUEUE_BYTES,
-            durable_writes: true,
+            durable_writes: plan.seed % 5 < 3,
             checkpoint_bytes: [32, 256][fate.below(2) as usize] << 10,
             seal_bytes: [2 << 10, 1 << 30][fate.below(2) as usize],
             staged_bytes_max: [u64::MAX, 4 << 10][usize::from(plan.seed % 7 == 3)],
@@ -166,7 +167,7 @@ impl Cluster {
             }),
             book,
             shape,
-            kept_log_bytes: [1 << 10, 1 << 30][fate.below(2) as usize],
+            kept_log_bytes: Cell::new([1 << 10, 1 << 30][fate.below(2) as usize]),
             learners: Cell::new(plan.learners),
             forces: Cell::new(false),
             lives: Cell::new(OUTSIDE),
@@ -246,11 +247,12 @@ impl Cluster {
         if plan.reconfigures && self.changing.borrow().is_none() {
             let member = self.any_member().id;
             let kind = self.fate.borrow_mut().below(4);
-            if kind < 3 {
-                self.change_members(member, kind < 2);
-                self.pass_up_to(20)?;
-                self.end_change();
+            match kind {
+                0..3 => self.change_members(member, kind < 2),
+                _ => self.update_member(member),
             }
+            self.pass_up_to(20)?;
+            self.end_change();
         }
         self.drive(
             "writes",

@@ -60,6 +60,9 @@ pub struct Member {
     /// A disk failure is armed or has occurred; and whether it prevented startup.
     pub disk_fails: Cell<bool>,
     pub has_failed: Cell<bool>,
+    /// A sync may have failed, so every exit is a power cut: no server can detect data that is
+    /// still readable after its fsync failed.
+    pub needs_power_cycle: Cell<bool>,
     /// The current life; 0 if not running.
     pub life: Cell<u64>,
     pub cores: RefCell<Option<Rc<Vec<SimCore>>>>,

@@ -9,9 +9,11 @@ use super::Cluster;
 use crate::sim::model::Model;
 use crate::sim::network::Member;
 
-/// Disk operations that may fail. File syncs are excluded: no server can detect data that is still
-/// readable after its fsync failed.
-const FAILURES: [(&str, OpKind); 7] = [
+/// Disk operations that may fail.
+const FAILURES: [(&str, OpKind); 10] = [
+    ("wal/", OpKind::Sync),
+    ("pages/", OpKind::Sync),
+    ("checkpoint/", OpKind::Sync),
     ("wal/", OpKind::Write),
     ("wal/", OpKind::Open),
     ("wal/", OpKind::Read),
@@ -44,6 +46,9 @@ impl Cluster {
             3 | 4 => {
                 let (path, kind) = FAILURES[fate.below(FAILURES.len() as u64) as usize];
                 member.disk_fails.set(true);
+                if kind == OpKind::Sync {
+                    member.needs_power_cycle.set(true);
+                }
                 member.disk.borrow().fail_next(path, kind);
             }
             _ => self.resume_hosts(),

@@ -42,7 +42,7 @@ impl Cluster {
         let clock = member.clock.clone();
         options.joins_existing = member.joins.get();
         options.is_reduced = self.forces.take();
-        options.limits.kept_log_bytes = self.kept_log_bytes;
+        options.limits.kept_log_bytes = self.kept_log_bytes.get();
         drop(spawn_in(life, async move {
             let peers = |core| -> Rc<dyn Peers<PeerMessage>> {
                 let (from, net) = (id, net.clone());
@@ -93,7 +93,7 @@ impl Cluster {
         member.cores.borrow_mut().take();
         member.serves.set(false);
         let disk = member.disk.borrow();
-        if power {
+        if power || member.needs_power_cycle.get() {
             disk.crash();
         } else {
             while disk.step() {}

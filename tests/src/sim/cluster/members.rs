@@ -1,5 +1,6 @@
 //! Membership changes in a simulated cluster.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use engine::error::Error;
@@ -9,12 +10,13 @@ use engine::node::message::ChangeMembers;
 use super::Cluster;
 use crate::sim::invariants::healing::Deadline;
 use crate::sim::network::{Member, OUTSIDE};
+use crate::sim::node::SimCore;
 use crate::sim::tasks::{JoinHandle, spawn_in};
 
 impl Cluster {
     /// Asks the leader to add a spare, promote a learner or remove `member`.
     pub(super) fn change_members(&self, member: u64, adds: bool) {
-        let Some((life, cores)) = self.net.choose(true) else {
+        let Some(leader) = self.net.choose(true) else {
             return;
         };
         let spare = self
@@ -22,7 +24,7 @@ impl Cluster {
             .members
             .iter()
             .find(|it| !it.is_member.get() && !it.joins.get());
-        let known = cores[0].context().members();
+        let known = leader.1[0].context().members();
         let learner = known.peers.keys().find(|id| known.is_learner(**id));
         let change = match (learner, spare) {
             (Some(learner), _) if adds => ChangeMembers::Promote(*learner),
@@ -34,6 +36,18 @@ impl Cluster {
             _ if self.members().count() > 1 => ChangeMembers::Remove(member),
             _ => return,
         };
+        self.begin_change(leader, change);
+    }
+
+    /// Asks the leader to give `member` another peer URL. Simulated messages find it by its ID.
+    pub(super) fn update_member(&self, member: u64) {
+        let peer_urls = vec![format!("{member} at step {}", self.executor.steps())];
+        if let Some(leader) = self.net.choose(true) {
+            self.begin_change(leader, ChangeMembers::Move { member, peer_urls });
+        }
+    }
+
+    fn begin_change(&self, (life, cores): (u64, Rc<Vec<SimCore>>), change: ChangeMembers) {
         let asked = change.clone();
         // If the node crashes meanwhile, the outcome is unknown.
         let told = spawn_in(life, async move { cores[0].change_members(asked).await });

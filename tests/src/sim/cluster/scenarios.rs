@@ -12,6 +12,7 @@ use super::*;
 use crate::sim::client;
 use crate::sim::workload::Request;
 
+mod bounds;
 mod mistakes;
 
 /// Runs `script` on `nodes` members with two shards, none started yet, under several schedules.
@@ -26,7 +27,7 @@ fn scenario(nodes: u64, script: impl Fn(&Cluster)) {
         };
         let mut cluster = Cluster::new(&plan);
         cluster.shape.shards = Some(2);
-        cluster.kept_log_bytes = 1 << 10;
+        cluster.kept_log_bytes.set(1 << 10);
         cluster.net.loss.set(u64::MAX);
         let clients = cluster.start_load(&plan);
         script(&cluster);
@@ -98,9 +99,29 @@ impl Cluster {
             .1
     }
 
+    /// Makes every member purge the start of its logs, so that an empty one needs a checkpoint.
+    fn purge_logs(&self) {
+        for _ in 0..3 {
+            assert!(self.put(0).is_some() && self.put(1).is_some());
+            for member in self.members() {
+                let cores = self.net.serving(member.id).unwrap();
+                let written = async move { cores[0].checkpoint_now().await };
+                let written = self.drive("a checkpoint", spawn_in(member.life.get(), written));
+                written.unwrap().unwrap();
+            }
+        }
+    }
+
     fn wipe(&self, member: &Member) {
         self.crash(member, true);
         self.replace_disk(member, 0);
+    }
+
+    fn isolate(&self, member: &Member) {
+        let links = |it: &Member| [(member.id, it.id), (it.id, member.id)];
+        self.net
+            .cut
+            .replace(self.members().flat_map(links).collect());
     }
 
     fn drop_if(&self, drops: impl Fn(u64, &PeerMessage) -> bool + 'static) {
@@ -139,6 +160,18 @@ fn a_removal_does_not_leave_the_quorum_to_a_member_that_has_not_caught_up() {
         cluster.wipe(wiped);
         cluster.change_members(other.id, false);
         assert_eq!(cluster.changed(), Err(Error::Unhealthy));
+    });
+}
+
+#[test]
+fn a_leader_that_is_cut_off_does_not_say_how_long_a_lease_lives() {
+    scenario(3, |cluster| {
+        let [leader] = cluster.started();
+        let cores = cluster.net.serving(leader.id).unwrap();
+        cluster.isolate(leader);
+        let asked = async move { cores[0].lease_time_to_live(7, false).await };
+        let told = cluster.drive("the call", spawn_in(leader.life.get(), asked));
+        assert!(told.unwrap().is_err());
     });
 }
 
@@ -208,15 +241,7 @@ fn a_member_whose_disk_fails_while_it_joins_exits() {
 fn a_checkpoint_is_copied_from_another_member_when_the_first_has_left() {
     scenario(5, |cluster| {
         let [source, wiped] = cluster.started();
-        for _ in 0..3 {
-            assert!(cluster.put(0).is_some() && cluster.put(1).is_some());
-            for member in cluster.members() {
-                let cores = cluster.net.serving(member.id).unwrap();
-                let written = async move { cores[0].checkpoint_now().await };
-                let written = cluster.drive("a checkpoint", spawn_in(member.life.get(), written));
-                written.unwrap().unwrap();
-            }
-        }
+        cluster.purge_logs();
         let id = source.id;
         cluster.drop_if(move |to, it| to == id && matches!(it, PeerMessage::ReadCheckpoint { .. }));
         cluster.wipe(wiped);
@@ -263,10 +288,7 @@ fn a_removal_that_was_truncated_sends_nobody_away() {
     scenario(3, |cluster| {
         let [leader] = cluster.started();
         let (added, members) = cluster.add();
-        let links = cluster
-            .members()
-            .flat_map(|it| [(leader.id, it.id), (it.id, leader.id)]);
-        cluster.net.cut.replace(links.collect());
+        cluster.isolate(leader);
         cluster.change_members(added.id, false);
         cluster.wait(10);
         // It hears no leader, so it asks everybody for the members.
@@ -276,6 +298,28 @@ fn a_removal_that_was_truncated_sends_nobody_away() {
         cluster.start_added(added, &members);
         cluster.wait(10);
         assert!(added.is_member.get());
+    });
+}
+
+#[test]
+fn a_restarted_leader_does_not_take_a_removal_in_its_log_for_committed() {
+    scenario(3, |cluster| {
+        let [leader] = cluster.started();
+        let learner = cluster.add_learner();
+        cluster.drop_if(|_, it| matches!(it, PeerMessage::Log(..)));
+        cluster.change_members(learner.id, false);
+        cluster.wait(1);
+        cluster.crash(leader, true);
+        cluster.net.drops.take();
+        cluster.wait(10);
+        // Neither hears the successor, so the learner asks everybody for the members.
+        let ids = [leader.id, learner.id];
+        cluster.drop_if(move |to, it| {
+            ids.contains(&to) && matches!(it, PeerMessage::Election(_) | PeerMessage::Log(..))
+        });
+        cluster.start(leader);
+        cluster.wait(10);
+        assert!(learner.is_member.get());
     });
 }
 
@@ -297,6 +341,33 @@ fn a_leader_that_was_elected_without_a_new_members_entry_replicates_to_it() {
         }));
         assert_eq!(cluster.elected::<1>()[0].id, id);
         cluster.start_added(added, &members);
+    });
+}
+
+/// It writes one barrier for the new member and one for the removal, which may end in either order.
+#[test]
+fn a_leader_that_finds_an_addition_and_a_removal_in_its_log_can_change_voters_again() {
+    scenario(3, |cluster| {
+        let [leader, behind, other] = cluster.started();
+        let cores = cluster.net.serving(leader.id).unwrap();
+        let (id, term) = (behind.id, cores[0].context().order.term());
+        cluster.drop_if(move |to, it| to == id && matches!(it, PeerMessage::Log(..)));
+        let (added, members) = cluster.add();
+        // The decision reaches the other member, but cannot commit in this term.
+        cluster.drop_if(move |to, it| match it {
+            PeerMessage::Log(_, LogMessage::Entries { term: of, .. }) => *of == term && to == id,
+            PeerMessage::Log(_, LogMessage::Has { term: of, .. }) => *of == term,
+            _ => false,
+        });
+        cluster.change_members(other.id, false);
+        cluster.pass(Duration::from_millis(100)).unwrap();
+        drop(spawn_in(leader.life.get(), async move {
+            cores[0].hand_over(id).await
+        }));
+        assert_eq!(cluster.elected::<1>()[0].id, id);
+        cluster.start_added(added, &members);
+        cluster.wait(10);
+        assert!(added.serves.get());
     });
 }
 

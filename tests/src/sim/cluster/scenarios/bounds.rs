@@ -1,0 +1,68 @@
+//! Logs and memory stay bounded when a member restarts again and again, or hangs.
+
+use engine::group::Group;
+
+use super::*;
+use crate::sim::clock::SimEnv;
+
+/// A running member's Raft group 0.
+fn group_0(member: &Member) -> Group<SimEnv> {
+    let cores = member.cores.borrow().clone().unwrap();
+    cores[0].owned().next().unwrap().group().unwrap()
+}
+
+/// Each start opens a new segment, and a quiet cluster never logs enough to purge the old ones.
+#[test]
+fn a_member_that_restarts_again_and_again_does_not_fill_its_disk() {
+    scenario(3, |cluster| {
+        cluster.kept_log_bytes.set(256 << 10);
+        let [_, follower] = cluster.started();
+        for _ in 0..24 {
+            assert!(cluster.put(0).is_some());
+            cluster.crash(follower, true);
+            cluster.start(follower);
+            cluster.wait(3);
+        }
+        let mut files = follower.disk.borrow().contents();
+        files.retain(|(path, _)| path.starts_with("wal/lane-00000/"));
+        assert!(files.len() <= 16, "{} segments", files.len());
+    });
+}
+
+#[test]
+fn a_member_that_hangs_while_it_copies_a_checkpoint_does_not_block_the_purge() {
+    const PUTS: u64 = 200;
+    scenario(3, |cluster| {
+        let [leader, wiped, other] = cluster.started();
+        cluster.purge_logs();
+        cluster.drop_if(|_, it| {
+            matches!(it, PeerMessage::ReadCheckpoint { file, .. }
+                if *file != CheckpointFile::Manifest)
+        });
+        cluster.wipe(wiped);
+        cluster.wait(5);
+        let cores = wiped.cores.borrow().clone().unwrap();
+        assert!(cores[0].context().counts.is_installing.get());
+        cluster.executor.pause(wiped.life.get());
+        (0..PUTS).for_each(|_| assert!(cluster.put(0).is_some()));
+        for member in [leader, other] {
+            let kept = group_0(member).kept();
+            assert!(kept < PUTS / 2, "member {} keeps {kept}", member.id);
+        }
+    });
+}
+
+#[test]
+fn a_follower_whose_disk_hangs_is_sent_a_bounded_number_of_entries() {
+    scenario(3, |cluster| {
+        // Or the leader would soon have nothing left to send.
+        cluster.kept_log_bytes.set(1 << 30);
+        let [_, follower] = cluster.started();
+        follower.disk_hangs.set(true);
+        let bytes_after = |puts| {
+            (0..puts).for_each(|_| assert!(cluster.put(0).is_some()));
+            group_0(follower).log().cached_bytes()
+        };
+        assert_eq!(bytes_after(270), bytes_after(30));
+    });
+}
