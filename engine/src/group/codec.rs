@@ -121,7 +121,8 @@ pub fn read_vote(head: &FrameHead, payload: &[u8]) -> Option<(Vote, bool)> {
 /// - version u64
 /// - removed members: count u32, ids u64
 /// - levels, u16 each: the cluster's, the downgrade target, then one per member
-/// - only if there are any, the pending voters: count u32, ids u64
+/// - only if there are any or a lineage follows, the pending voters: count u32, ids u64
+/// - only if it is known, the lineage u64
 ///
 /// Strings and lists have a u32 length prefix. Records from early versions end before the version
 /// or before the levels.
@@ -145,8 +146,11 @@ pub fn put_members(members: &Members) -> Bytes {
     let levels = members.peers.values().map(|peer| peer.level);
     let levels = [members.level, members.downgrade].into_iter().chain(levels);
     levels.for_each(|level| out.put_u16_le(level));
-    if !members.pending_voters.is_empty() {
+    if !members.pending_voters.is_empty() || members.lineage != 0 {
         put_ids(&mut out, &members.pending_voters);
+    }
+    if members.lineage != 0 {
+        out.put_u64_le(members.lineage);
     }
     out.freeze()
 }
@@ -182,7 +186,10 @@ pub fn read_members(mut from: Bytes) -> Option<Members> {
         }
     }
     if from.has_remaining() {
-        members.pending_voters = take_ids(&mut from).filter(|ids| !ids.is_empty())?;
+        members.pending_voters = take_ids(&mut from)?;
+        if from.has_remaining() || members.pending_voters.is_empty() {
+            members.lineage = from.try_get_u64_le().ok()?;
+        }
     }
     let mut voters = members
         .voters

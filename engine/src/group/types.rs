@@ -79,6 +79,9 @@ pub struct Members {
     pub level: u16,
     /// The target level of a downgrade in progress; 0 if there is none.
     pub downgrade: u16,
+    /// A random number from the cluster's first change of any member; 0 before that. It tells apart
+    /// clusters that were begun with the same flags, which gives them the same IDs.
+    pub lineage: u64,
 }
 
 impl Members {

@@ -30,9 +30,9 @@ use super::connection::{self, Outbox};
 use super::dial::Links;
 use super::frame::{self, Frame, Kind};
 use super::hello::{self, HELLO_BYTES, Hello};
-use super::pages;
 use super::refusal::refuse;
 use super::stream::{self, GREETING_MAX, PREFACE_BYTES, Stream, within};
+use super::{introduction, pages};
 use crate::Core;
 use crate::api::Api;
 use crate::auth::Authenticator;
@@ -133,7 +133,7 @@ async fn greet(mut io: CoalescedStream, own: &Core) -> io::Result<Option<Accepte
         }
         Err(why) => {
             let why = Status::new(Code::FailedPrecondition, why);
-            Err(reject_connection(Box::new(io), &why).await)
+            Err(reject_connection(&mut (Box::new(io) as Stream), &why).await)
         }
     }
 }
@@ -160,7 +160,7 @@ async fn greet_secured(
     if bytes[0] != HANDSHAKE {
         let why = "members talk by TLS here: give the URL of this one as https://";
         let why = Status::new(Code::FailedPrecondition, why);
-        return Err(reject_connection(Box::new(io), &why).await);
+        return Err(reject_connection(&mut (Box::new(io) as Stream), &why).await);
     }
     let io = tls_handshake(io, peer, tls).await?;
     pages::answer(io, own).await.map(|()| None)
@@ -176,8 +176,8 @@ async fn tls_handshake(
     Ok(Box::new(io))
 }
 
-/// Sends the reason for rejecting a connection, then closes it.
-async fn reject_connection(mut io: Stream, why: &Status) -> io::Error {
+/// Sends the reason for rejecting a connection, then closes its sending side.
+async fn reject_connection(io: &mut Stream, why: &Status) -> io::Error {
     for piece in frame::encode(Kind::Refusal, 0, refuse(why)) {
         // The peer may already have disconnected.
         let _ = io.write_all(&piece).await;
@@ -244,33 +244,48 @@ impl Served {
             io.read_exact(&mut bytes).await?;
             Ok((io, bytes))
         };
-        let (io, bytes) = within(GREETING_MAX, meeting).await?;
+        let (mut io, bytes) = within(GREETING_MAX, meeting).await?;
         match Hello::decode(&bytes) {
             Ok(hello) => Ok((io, hello)),
             Err(why) => {
                 let why = Status::new(Code::FailedPrecondition, why);
-                Err(reject_connection(io, &why).await)
+                Err(reject_connection(&mut io, &why).await)
             }
         }
     }
 }
 
-async fn serve_one(served: &Served, io: Stream, received: &[u8], hello: Hello) -> io::Error {
+/// Rejects a peer whose `hello` does not match this core's `own`, for the reason `why`.
+async fn reject_peer(
+    core: &Rc<Core>,
+    mut io: Stream,
+    (hello, own): (Hello, Hello),
+    mut why: Status,
+) -> io::Error {
+    if (hello.cluster, hello.to) == (own.cluster, own.from) {
+        core.stop_if_split_from(hello.from).await;
+    }
+    if why.code == hello::DATA_MISMATCH && !core.context().order.is_whole() {
+        // This node has not caught up either, so its rejection must not be fatal to the peer.
+        why.code = Code::FailedPrecondition;
+    }
+    let error = reject_connection(&mut io, &why).await;
+    if why.code == hello::STRANGER && core.wants_introductions() {
+        // It will call again.
+        let _ = introduction::receive(core, io).await;
+    }
+    error
+}
+
+async fn serve_one(served: &Served, mut io: Stream, received: &[u8], hello: Hello) -> io::Error {
     let (core, links) = (&served.core, &served.links);
     let own = links.hello(core, hello.from);
     let context = core.context();
-    if let Err(mut why) = hello.check(&own, &context.members()) {
-        if (hello.cluster, hello.to) == (own.cluster, own.from) {
-            core.stop_if_split_from(hello.from).await;
-        }
-        if why.code == hello::DATA_MISMATCH && !context.order.is_whole() {
-            // This node has not caught up either, so its rejection must not be fatal to the peer.
-            why.code = Code::FailedPrecondition;
-        }
-        return reject_connection(io, &why).await;
+    if let Err(why) = hello.check(&own, &context.members()) {
+        return reject_peer(core, io, (hello, own), why).await;
     }
     if links.is_duplicate(hello.from, hello.run).await {
-        return reject_connection(io, &twice(hello.from, &context.members())).await;
+        return reject_connection(&mut io, &twice(hello.from, &context.members())).await;
     }
     if !hello.has_timers_of(&own) {
         tracing::warn!(

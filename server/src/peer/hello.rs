@@ -36,10 +36,13 @@ pub const DUPLICATE_MEMBER: Code = Code::AlreadyExists;
 /// Rejection code: the sender has no data, or different data than the cluster.
 pub const DATA_MISMATCH: Code = Code::DataLoss;
 
+/// Rejection code: the sender is not known as a member. It answers with an introduction.
+pub const STRANGER: Code = Code::PermissionDenied;
+
 pub const HELLO_BYTES: usize = 64;
 
 const MAGIC: &[u8; 8] = b"STOAPEER";
-const VERSION: u16 = 3;
+const VERSION: u16 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello {
@@ -160,10 +163,8 @@ impl Hello {
             return Err(Status::new(REMOVED, why));
         }
         if !members.peers.contains_key(&self.from) {
-            return refused(format!(
-                "{:x} is no member of cluster {:x}",
-                self.from, own.cluster
-            ));
+            let why = format!("{:x} is no member of cluster {:x}", self.from, own.cluster);
+            return Err(Status::new(STRANGER, why));
         }
         if let Err(why) = members.check_level(self.level) {
             return Err(Status::new(OUTDATED, why.to_string()));

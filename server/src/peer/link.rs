@@ -23,6 +23,7 @@ use super::claims::{self, CLAIMS, Candidate};
 use super::connection::{self, Outbox};
 use super::frame::{self, Frame, Kind};
 use super::hello::{self, Hello};
+use super::introduction;
 use super::refusal::{self, refusal};
 use super::stream::{self, GREETING_MAX, Stream, within};
 use crate::Core;
@@ -325,6 +326,10 @@ impl Link {
                 }
                 let refusal = refusal(&mut answer.payload);
                 self.handle_refusal(&refusal);
+                if refusal.code == hello::STRANGER {
+                    // The refusal is the error worth logging.
+                    let _ = introduction::send(&self.core, &mut io).await;
+                }
                 return Err(io::Error::other(refusal.message));
             }
             if io.read_buf(&mut received).await? == 0 {

@@ -11,6 +11,7 @@ mod connection;
 pub mod dial;
 pub mod frame;
 pub mod hello;
+mod introduction;
 pub mod join;
 mod link;
 mod pages;

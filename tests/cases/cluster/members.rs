@@ -295,6 +295,36 @@ fn a_member_that_was_away_finds_the_others_where_they_went() {
     }
 }
 
+/// Nobody is left who could tell it of the new members, and it is needed for their quorum.
+#[test]
+fn a_member_that_was_away_while_all_others_were_replaced_finds_their_successors() {
+    let flags = ["--strict-reconfig-check=false"];
+    let mut targets = Target::cluster(&Kind::Stoa(2), 3, &flags).unwrap().unwrap();
+    let mut away = targets.remove(2);
+    away.kill();
+    for at in [2, 3] {
+        let mut newcomer = Target::newcomer(&targets[0]).unwrap();
+        newcomer.set_extra(&[flags[0], "--initial-cluster-state=existing"]);
+        run(async { add(&connect(&targets[0]).await, &newcomer, false).await }).unwrap();
+        targets.push(newcomer);
+        let members = targets.iter().chain([&away]).map(Target::named_url);
+        let members: Vec<String> = members.collect();
+        targets[at].set_members(&members);
+        targets[at].restart().unwrap();
+    }
+    targets.rotate_left(2);
+    for at in [3, 2] {
+        remove(&mut targets, at);
+    }
+    run(async { put(&connect(&targets[0]).await, "k", "v").await });
+    targets[1].kill();
+    away.restart().unwrap();
+    run(async {
+        let client = connect(&away).await;
+        assert_eq!(answered(async || client.get("k", "").await).await.count, 1);
+    });
+}
+
 /// Host decommissioning scripts do this.
 #[test]
 fn a_member_that_has_just_stopped_is_removed_at_once() {

@@ -207,11 +207,19 @@ impl Network {
             return self.reject_removed(from);
         }
         if !known.peers.contains_key(&from) {
-            return;
+            return self.introduce(from, &cores[0]);
         }
         let bytes = peer_wire::encode(message).concat().into();
         let message = peer_wire::decode(bytes).expect("what was encoded is read back");
         cores[at].receive_peer(from, message);
+    }
+
+    /// Passes on the membership that a stranger sends when it is refused.
+    fn introduce(&self, id: u64, to: &SimCore) {
+        let member = self.members.iter().find(|member| member.id == id);
+        if let Some(cores) = member.and_then(|member| member.cores.borrow().clone()) {
+            to.receive_introduction((*cores[0].context().members()).clone());
+        }
     }
 
     /// Stops a removed member, which learns of its removal when it connects.

@@ -22,6 +22,7 @@ fn members() -> Members {
         voters: vec![BTreeSet::from([7])],
         peers: BTreeMap::from([(7, peer)]),
         pending_voters: BTreeSet::new(),
+        lineage: 0,
         version: 3,
         removed: BTreeSet::from([5, 6]),
         level: 8,
@@ -37,6 +38,10 @@ fn entries_come_back_as_they_went() {
         Payload::Members(members()),
         Payload::Members(Members {
             pending_voters: BTreeSet::from([7]),
+            ..members()
+        }),
+        Payload::Members(Members {
+            lineage: 5,
             ..members()
         }),
     ];

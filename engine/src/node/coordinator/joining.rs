@@ -32,31 +32,29 @@ impl<E: Env> Core<E> {
         if leadership.joining.get() == Joining::Whole {
             return Ok(());
         }
-        let members = self.context.members();
-        let others: Vec<u64> = {
-            let all = members.peers.keys().copied();
-            all.filter(|id| *id != self.about().member).collect()
-        };
-        let quorum = others.len().div_ceil(2);
-        let is_restored = self.group_0().is_some_and(|group| group.is_restored());
-        let waits = self.about().joins_existing && !others.is_empty() && !is_restored;
+        let waits = self.joins_empty() && !self.context.is_alone();
         let begun_ns = self.context.clock.now_ns();
         let patience = Duration::from_millis(self.context.timing.election_ms).as_nanos() as u64;
         let mut is_warned = false;
         let told = loop {
             self.context.check_running()?;
-            for other in &others {
+            // They may be replaced meanwhile.
+            let mut others = self.context.members().peers.clone();
+            others.remove(&self.about().member);
+            for other in others.keys() {
                 self.context.peers.send(*other, PeerMessage::AskBegun);
             }
             E::sleep(ASK_EVERY).await;
-            let told = leadership.join_answers.borrow().clone();
+            let mut told = leadership.join_answers.borrow().clone();
+            told.retain(|member, told| told.has_begun || others.contains_key(member));
+            let quorum = others.len().div_ceil(2);
             let is_late = self.context.clock.now_ns() - begun_ns > patience;
             let is_known = told.values().any(|told| told.has_begun);
             let is_enough = match waits {
                 // The peers may be empty too, and together they would bootstrap the cluster again.
                 true => is_known,
                 false => {
-                    told.len() == others.len() || (told.len() >= quorum && (is_late || is_known))
+                    told.len() >= others.len() || (told.len() >= quorum && (is_late || is_known))
                 }
             };
             if is_enough {
@@ -70,6 +68,12 @@ impl<E: Env> Core<E> {
             }
         };
         self.decide_join_state(&told).await
+    }
+
+    /// Whether this member was told to get its data from an existing cluster, not from a restore.
+    pub(super) fn joins_empty(&self) -> bool {
+        let is_restored = self.group_0().is_some_and(|group| group.is_restored());
+        self.about().joins_existing && !is_restored
     }
 
     async fn decide_join_state(&self, told: &BTreeMap<u64, JoinReply>) -> Result<(), Error> {

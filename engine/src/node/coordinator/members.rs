@@ -11,6 +11,7 @@ use futures::future::select;
 use crate::env::Env;
 use crate::error::Error;
 use crate::group::types::{Members, Peer};
+use crate::node::coordinator::state::Leadership;
 use crate::node::core::Core;
 use crate::node::message::{ChangeMembers, PeerMessage, ReadMembers, UpdateMembers};
 
@@ -143,7 +144,9 @@ impl<E: Env> Core<E> {
             let has_others = || (!context.is_alone()).then_some(());
             context.members_changed.until(has_others).await;
             E::sleep(every).await;
-            if !leadership.is_led.replace(false) && !context.order.is_open() {
+            let is_lost = !leadership.is_led.replace(false) && !context.order.is_open();
+            leadership.is_lost.set(is_lost);
+            if is_lost {
                 for member in context.members().raft_members().beside(self.about().member) {
                     context.peers.send(member, PeerMessage::AskMembers);
                 }
@@ -248,6 +251,26 @@ impl<E: Env> Core<E> {
     fn send_members(&self, member: u64, members: &Members) {
         let message = PeerMessage::Members(Box::new(members.clone()));
         self.context.peers.send(member, message);
+    }
+
+    /// Whether this node has long been without a leader, so that all the members it knows may have
+    /// been replaced. Always false except on core 0.
+    pub fn wants_introductions(&self) -> bool {
+        let is_lost = |it: &Leadership| it.is_lost.get() && !it.is_led.get();
+        self.leadership().is_ok_and(is_lost) && !self.context.order.is_open()
+    }
+
+    /// Handles the membership of a caller that this node does not know as a member. It is believed
+    /// only if it has this node's [`Members::lineage`], or if this node joins without any data.
+    pub fn receive_introduction(self: &Rc<Self>, members: Members) {
+        let is_kin = match self.context.latest_members().lineage {
+            0 => self.joins_empty() && !self.context.order.is_whole(),
+            own => own == members.lineage,
+        };
+        if is_kin && self.wants_introductions() && members.peers.contains_key(&self.about().member)
+        {
+            self.on_members_received(members);
+        }
     }
 
     /// Handles a membership received from a peer.

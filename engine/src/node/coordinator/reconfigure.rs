@@ -63,9 +63,12 @@ impl<E: Env> Core<E> {
         }
         let before = self.context.latest_members();
         self.check_ready(&before, &change).await?;
-        let after = changed(&before, &change, self.limits.learners_max)?;
+        let mut after = changed(&before, &change, self.limits.learners_max)?;
         if after == *before {
             return Ok(Box::new(self.known_members()));
+        }
+        if after.lineage == 0 {
+            after.lineage = self.context.entropy.next_u64().max(1);
         }
         let voters = after.last_voters();
         if voters != before.last_voters() && !self.has_quorum_of(&voters).await? {
@@ -98,6 +101,7 @@ impl<E: Env> Core<E> {
             let mut decided = Members {
                 voters: vec![before.last_voters(), voters],
                 pending_voters: after.pending_voters,
+                lineage: after.lineage,
                 ..Members::clone(&before)
             };
             decided.peers.extend(after.peers);

@@ -77,6 +77,8 @@ pub struct Leadership {
     pub(super) taken_over: Cell<Option<u64>>,
     /// A heartbeat has arrived since the last check.
     pub(super) is_led: Cell<bool>,
+    /// The last such check found no leader.
+    pub(super) is_lost: Cell<bool>,
     /// The attributes each peer last published.
     pub(super) last_reported: RefCell<BTreeMap<u64, Peer>>,
     /// This member's attributes are in the replicated log.
@@ -127,6 +129,7 @@ impl Leadership {
             for_cores: RefCell::default(),
             taken_over: Cell::new(None),
             is_led: Cell::new(false),
+            is_lost: Cell::new(false),
             last_reported: RefCell::default(),
             is_published: Cell::new(false),
             electing: RefCell::default(),

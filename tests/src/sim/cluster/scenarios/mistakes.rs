@@ -67,6 +67,31 @@ fn a_wiped_member_whose_flags_still_say_new_is_refused() {
     });
 }
 
+/// Founders that were wiped and begun anew have the IDs of their former cluster, whose later
+/// members may still call.
+#[test]
+fn a_member_without_a_leader_believes_only_strangers_of_its_own_lineage() {
+    scenario(3, |cluster| {
+        let [first, second, lost] = cluster.started();
+        cluster.crash(first, true);
+        cluster.crash(second, true);
+        cluster.wait(10);
+        let cores = cluster.net.serving(lost.id).unwrap();
+        let introduced = spawn_in(lost.life.get(), async move {
+            let own = cores[0].context().latest_members();
+            let theirs = Members {
+                version: own.version + 1,
+                lineage: own.lineage ^ 2,
+                ..Members::clone(&own)
+            };
+            assert!(cores[0].wants_introductions() && own.lineage != 0);
+            cores[0].receive_introduction(theirs);
+            cores[0].context().latest_members() == own
+        });
+        assert!(cluster.drive("the introduction", introduced).unwrap());
+    });
+}
+
 #[test]
 fn a_forced_survivor_leads_alone_and_sends_the_former_members_away() {
     scenario(3, |cluster| {

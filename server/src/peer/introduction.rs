@@ -1,0 +1,46 @@
+//! A member that was away while all the others were replaced knows nobody who could tell it of
+//! their successors. So a member that is refused as a stranger sends its membership before it hangs
+//! up, and the engine decides whether to believe it.
+
+use std::io;
+use std::rc::Rc;
+
+use bytes::BytesMut;
+use engine::group::types::Members;
+use engine::node::message::{PeerMessage, peer_wire};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::frame::{self, Kind};
+use super::stream::{GREETING_MAX, Stream, within};
+use crate::Core;
+
+/// Bytes that are read from a stranger at most.
+const BYTES_MAX: u64 = 1 << 20;
+
+/// Sends this node's membership on a connection that was refused.
+///
+/// # Errors
+/// The connection has failed.
+pub async fn send(core: &Core, io: &mut Stream) -> io::Result<()> {
+    let members = Box::new(Members::clone(&core.context().members()));
+    let payload = peer_wire::encode(&PeerMessage::Members(members));
+    for piece in frame::encode(Kind::Engine, 0, payload) {
+        io.write_all(&piece).await?;
+    }
+    io.shutdown().await
+}
+
+/// Reads the membership of a stranger that has been refused, and passes it to the engine.
+///
+/// # Errors
+/// The connection has failed, or the frame is malformed or late.
+pub async fn receive(core: &Rc<Core>, io: Stream) -> io::Result<()> {
+    let mut bytes = Vec::new();
+    within(GREETING_MAX, io.take(BYTES_MAX).read_to_end(&mut bytes)).await?;
+    let frame = frame::take(&mut BytesMut::from(&bytes[..]), false)?;
+    if let Some(PeerMessage::Members(members)) = frame.and_then(|it| peer_wire::decode(it.payload))
+    {
+        core.receive_introduction(*members);
+    }
+    Ok(())
+}
