@@ -75,10 +75,13 @@ fn reads_of_much_run_few_at_once_and_others_are_answered() {
                 Ok::<_, Status>((request, answer, hash.hash))
             }));
         }
+        let mut gets = 0;
         while reads.iter().any(|read| !read.is_finished()) {
             let found = client.get("other", "").await.unwrap();
             assert_eq!(found.kvs.len(), 1);
+            gets += 1;
         }
+        assert!(gets > 0, "others wait for reads of much");
         let mut hashes = Vec::new();
         for read in reads {
             let (request, answer, hash) = read.await.unwrap().unwrap();
