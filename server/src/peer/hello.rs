@@ -4,7 +4,7 @@
 //! | offset | bytes | field |
 //! |---|---|---|
 //! | 0 | 8 | `STOAPEER` |
-//! | 8 | 2 | framing version, 2 |
+//! | 8 | 2 | framing version, 4 |
 //! | 10 | 2 | target core |
 //! | 12 | 2 | number of shards |
 //! | 14 | 2 | the sender's release level (see [`engine::level`]) |
