@@ -68,7 +68,7 @@ impl<E: Env> Core<E> {
     pub async fn checkpoint_now(&self) -> Result<(), Error> {
         let mut state = self.checkpoints.lock().await;
         // Log replay is incomplete until the node has caught up.
-        if !self.context.order.is_ready() {
+        if !self.context.order.is_ready() || state.is_replaced {
             return Err(Error::NoLeader);
         }
         self.context.order.turn_checkpoint();

@@ -36,6 +36,8 @@ pub struct Checkpoints {
     pub in_force: Option<u64>,
     /// Until this time another member needs the current checkpoint and the log after it.
     pub held_until_ns: u64,
+    /// Another member's checkpoint will be installed at the next start, so none may be written.
+    pub is_replaced: bool,
     /// Lanes of a former configuration, to be removed once nothing in them is needed.
     pub foreign: Vec<LaneId>,
 }

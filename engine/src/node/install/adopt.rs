@@ -3,7 +3,7 @@
 //! exists, the next start renames all the files, resuming if it was interrupted.
 
 use crate::env::{Disk, none_if_missing};
-use crate::format::checkpoint::{GroupImage, Manifest};
+use crate::format::checkpoint::Manifest;
 use crate::format::document;
 use crate::format::fault::{Fault, IoContext, join};
 use crate::format::identity::Identity;
@@ -55,20 +55,6 @@ pub(super) async fn remove_parts<D: Disk>(
         }
     }
     Ok(())
-}
-
-/// Whether this member's log can continue from `manifest`: no group has released entries that the
-/// checkpoint does not cover.
-pub(super) async fn is_newer<D: Disk>(
-    disk: &D,
-    owner: Identity,
-    manifest: &Manifest,
-) -> Result<bool, CheckpointError> {
-    let own = checkpoint::load_manifest(disk, owner).await?;
-    let own = own.map(|own| own.groups).unwrap_or_default();
-    let len = |group: &GroupImage| group.last.map_or(0, |last| last.index + 1);
-    let mut both = own.iter().zip(&manifest.groups);
-    Ok(both.all(|(own, other)| len(own) <= len(other)))
 }
 
 /// Commits a fetch: fsyncs the directories, then writes the manifest. All files must already be

@@ -12,6 +12,7 @@ use futures::stream::{self, StreamExt};
 use thiserror::Error as ThisError;
 
 use super::files::{IncomingFile, IndexRewriter, PageRewriter, Rewriter};
+use super::merge::{covered_len, merge};
 use super::{PART_BYTES, adopt};
 use crate::env::Env;
 use crate::error::{Class, Error};
@@ -21,7 +22,7 @@ use crate::format::identity::Identity;
 use crate::format::page::PageLocation;
 use crate::ids::ShardId;
 use crate::limits::{BLOCK_BYTES, DOCUMENT_BYTES_MAX};
-use crate::mvcc::checkpoint::CheckpointError;
+use crate::mvcc::checkpoint::{CheckpointError, load_manifest};
 use crate::mvcc::pages;
 use crate::node::core::Core;
 use crate::node::message::{CheckpointFile, PeerMessage, ReadProgress};
@@ -58,8 +59,6 @@ enum FetchError {
     Unreadable,
     #[error("it is of another cluster, or of another number of shards")]
     Foreign,
-    #[error("it is older than this member's own")]
-    Older,
     #[error("this member has all that is in it")]
     Known,
     #[error(transparent)]
@@ -192,8 +191,6 @@ impl<E: Env> Core<E> {
 
     /// Fetches a member's checkpoint and records the outcome in the metrics of both members.
     async fn copy_and_count(&self, from: u64) -> Result<i64, FetchError> {
-        // Block local checkpoints: they could release log entries needed to continue from the copy.
-        let _only = self.checkpoints.lock().await;
         let clock = &self.context.clock;
         let received = &self.context.counts.checkpoints_received;
         received.borrow_mut().note_activity(from, clock.now_ns());
@@ -219,9 +216,9 @@ impl<E: Env> Core<E> {
     async fn copy_checkpoint(&self, from: u64) -> Result<i64, FetchError> {
         adopt::clear(&self.disk, self.context.shards).await?;
         let copied = Copied::default();
-        let (mut at_least, mut gone, mut run) = (0, None, None);
+        let (mut gone, mut run) = (None, None);
         loop {
-            let (version, image) = self.fetch_manifest(from, at_least).await?;
+            let (version, image) = self.fetch_manifest(from).await?;
             if gone == Some(version) {
                 return Err(FetchError::Unreadable);
             }
@@ -230,13 +227,12 @@ impl<E: Env> Core<E> {
             }
             match self.copy(from, version, &image, &copied).await {
                 Err(FetchError::Gone) => gone = Some(version),
-                // The peer's checkpoint is stale. Request a newer one.
-                Err(FetchError::Older) if at_least == 0 => at_least = version.generation + 1,
                 done => return done,
             }
         }
     }
 
+    /// Merges the checkpoint with the manifest `image` into the local one, for the next start.
     async fn copy(
         &self,
         from: u64,
@@ -244,44 +240,64 @@ impl<E: Env> Core<E> {
         image: &[u8],
         copied: &Copied,
     ) -> Result<i64, FetchError> {
-        let shards = self.context.shards;
         let path = CheckpointFile::Manifest.path(version.generation);
-        let mut manifest = Manifest::decode(&path, image)?;
-        let identity = Identity::new(manifest.cluster, manifest.member);
-        let is_own = manifest.cluster == self.about.cluster && manifest.member == from;
-        if !is_own || manifest.shards.len() != usize::from(shards) {
+        let mut theirs = Manifest::decode(&path, image)?;
+        let is_expected = theirs.cluster == self.about.cluster && theirs.member == from;
+        if !is_expected || theirs.shards.len() != usize::from(self.context.shards) {
             return Err(FetchError::Foreign);
         }
-        let owner = Identity::new(self.about.cluster, self.about.member);
-        if !adopt::is_newer(&self.disk, owner, &manifest).await? {
-            return Err(FetchError::Older);
-        }
-        if !self.lacks(&manifest).await {
+        if !self.lacks(&theirs).await {
             // The peer's view of this member's progress is out of date.
             return Err(FetchError::Known);
         }
-        // Remove leftovers from an earlier attempt.
-        let is_kept = |path: &str| copied.borrow().contains_key(path);
-        adopt::remove_parts(&self.disk, shards, is_kept).await?;
-        let source = Source {
-            member: from,
-            version,
-            settled: manifest.settled,
-            identity,
-            owner,
-            copied,
+        // A local checkpoint could purge entries that the merged one does not cover. The lock also
+        // delays members that copy from this one, but those are at earlier revisions and this one
+        // waits only for a later one, so no two wait for each other.
+        let mut state = self.checkpoints.lock().await;
+        let owner = Identity::new(self.about.cluster, self.about.member);
+        let merged = match load_manifest(&self.disk, owner).await? {
+            Some(own) if own.settled >= theirs.settled => {
+                adopt::remove_parts(&self.disk, self.context.shards, |_| false).await?;
+                merge(own, theirs)
+            }
+            own => {
+                let source = Source {
+                    member: from,
+                    version,
+                    settled: theirs.settled,
+                    identity: Identity::new(theirs.cluster, theirs.member),
+                    owner,
+                    copied,
+                };
+                self.fetch_files(&source, &mut theirs).await?;
+                own.into_iter().fold(theirs, merge)
+            }
         };
+        adopt::complete(&self.disk, &merged).await?;
+        state.is_replaced = true;
+        Ok(merged.settled)
+    }
+
+    /// Copies the files of a checkpoint, and changes its `manifest` to describe the copies.
+    async fn fetch_files(
+        &self,
+        source: &Source<'_>,
+        manifest: &mut Manifest,
+    ) -> Result<(), FetchError> {
+        let shards = self.context.shards;
+        // Remove leftovers from an earlier attempt.
+        let is_kept = |path: &str| source.copied.borrow().contains_key(path);
+        adopt::remove_parts(&self.disk, shards, is_kept).await?;
         let mut named = BTreeSet::new();
         for shard in self.all_shards() {
             let image = &mut manifest.shards[usize::from(shard.0)];
-            image.index_checksum = self.fetch_shard(&source, shard, *image, &mut named).await?;
+            image.index_checksum = self.fetch_shard(source, shard, *image, &mut named).await?;
         }
         adopt::remove_parts(&self.disk, shards, |path| named.contains(path)).await?;
         manifest.member = self.about.member;
         // These positions refer to the peer's log.
         manifest.lanes.clear();
-        adopt::complete(&self.disk, &manifest).await?;
-        Ok(manifest.settled)
+        Ok(())
     }
 
     /// Whether the checkpoint covers entries of any log that this member has not applied.
@@ -289,10 +305,7 @@ impl<E: Env> Core<E> {
         let progress = self.ask_all(|| ReadProgress).await.unwrap_or_default();
         let own = |progress: &BTreeMap<u64, u64>| progress.get(&self.about.member).copied();
         let mut groups = progress.iter().map(own).zip(&manifest.groups);
-        groups.any(|(own, group)| {
-            let len = group.last.map_or(0, |last| last.index + 1);
-            own.unwrap_or(0) < len
-        })
+        groups.any(|(own, group)| own.unwrap_or(0) < covered_len(group))
     }
 
     /// Whether a member other than `asked` has offered its checkpoint.
@@ -301,13 +314,9 @@ impl<E: Env> Core<E> {
         next.is_some_and(|next| next != asked)
     }
 
-    /// Fetches the manifest of a checkpoint of `generation` or later.
-    async fn fetch_manifest(
-        &self,
-        from: u64,
-        mut generation: u64,
-    ) -> Result<(Version, Vec<u8>), FetchError> {
-        let (mut image, mut begun) = (Vec::new(), None);
+    /// Fetches the manifest of a member's current checkpoint.
+    async fn fetch_manifest(&self, from: u64) -> Result<(Version, Vec<u8>), FetchError> {
+        let (mut image, mut begun, mut generation) = (Vec::new(), None, 0);
         loop {
             let offset = image.len() as u64;
             let file = CheckpointFile::Manifest;

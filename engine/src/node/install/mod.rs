@@ -5,8 +5,10 @@
 //! 2. `fetch` copies the peer's checkpoint file by file, next to the local one. The peer keeps
 //!    running and defers new checkpoints unless its log grows too long or it needs disk space
 //!    (`serve`). If it does write one, only the difference is copied. Every file records its owner,
-//!    so `files` verifies and rewrites each.
-//! 3. The node stops with [`Error::Replaced`](crate::error::Error::Replaced) and is restarted.
+//!    so `files` verifies and rewrites each. No file is needed if the local checkpoint has all the
+//!    peer's revisions.
+//! 3. `merge` makes one manifest of the two, which covers what either did.
+//! 4. The node stops with [`Error::Replaced`](crate::error::Error::Replaced) and is restarted.
 //!    Startup renames the files (`adopt`) before reading anything.
 //!
 //! The member keeps its own log, so no vote or acknowledged entry is lost.
@@ -16,6 +18,7 @@ use std::time::Duration;
 pub(crate) mod adopt;
 pub(crate) mod fetch;
 mod files;
+mod merge;
 pub(crate) mod serve;
 
 /// How long new checkpoints are deferred after the last part was sent. The receiver restarts and

@@ -25,8 +25,7 @@ impl CheckpointFile {
 
 impl<E: Env> Core<E> {
     /// Sends a peer one part of the current checkpoint, or an empty reply if `generation` is no
-    /// longer current. For the first part of the manifest, `generation` is only a lower bound. Core
-    /// 0 only.
+    /// longer current. The first part of the manifest is sent whatever its generation. Core 0 only.
     pub(crate) fn send_checkpoint(
         self: &Rc<Self>,
         to: u64,
@@ -80,15 +79,15 @@ impl<E: Env> Core<E> {
     }
 
     /// Writes a fresh checkpoint at the start of a transfer to minimize the log needed afterwards.
-    /// During another transfer, does so only if the current generation is below `at_least`.
-    async fn renew_checkpoint(&self, at_least: u64) {
+    /// Keeps the current one during another transfer.
+    async fn renew_checkpoint(&self) {
         let now = self.context.clock.now_ns();
-        let will_do = {
+        let is_held = {
             let mut state = self.checkpoints.lock().await;
             let until = std::mem::replace(&mut state.held_until_ns, now + HELD.as_nanos() as u64);
-            until > now && state.in_force.unwrap_or(0) >= at_least
+            until > now
         };
-        if !will_do && let Err(error) = self.checkpoint_now().await {
+        if !is_held && let Err(error) = self.checkpoint_now().await {
             tracing::warn!(%error, "the former checkpoint is sent to another member");
         }
     }
@@ -101,13 +100,12 @@ impl<E: Env> Core<E> {
     ) -> (u64, Bytes) {
         let begins = (file, offset) == (CheckpointFile::Manifest, 0);
         if begins {
-            self.renew_checkpoint(wanted).await;
+            self.renew_checkpoint().await;
         }
         // Hold the lock: a concurrent checkpoint could delete these files.
         let mut state = self.checkpoints.lock().await;
         let in_force = state.in_force.unwrap_or(0);
-        let will_do = wanted == in_force || begins && wanted < in_force;
-        if in_force == 0 || !will_do {
+        if in_force == 0 || (!begins && wanted != in_force) {
             return (0, Bytes::new());
         }
         state.held_until_ns = self.context.clock.now_ns() + HELD.as_nanos() as u64;

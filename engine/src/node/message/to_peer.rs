@@ -59,8 +59,7 @@ pub enum PeerMessage {
     ReadCheckpoint {
         /// Chosen by the sender and echoed in the reply.
         token: u64,
-        /// Checkpoint generation. A lower bound for the first part of the manifest, where 0 accepts
-        /// any.
+        /// Checkpoint generation. Ignored for the first part of the manifest.
         generation: u64,
         file: CheckpointFile,
         /// Byte offset of the part in the file.

@@ -13,6 +13,7 @@ use crate::sim::client;
 use crate::sim::workload::Request;
 
 mod bounds;
+mod checkpoints;
 mod mistakes;
 
 /// Runs `script` on `nodes` members with two shards, none started yet, under several schedules.
@@ -103,13 +104,15 @@ impl Cluster {
     fn purge_logs(&self) {
         for _ in 0..3 {
             assert!(self.put(0).is_some() && self.put(1).is_some());
-            for member in self.members() {
-                let cores = self.net.serving(member.id).unwrap();
-                let written = async move { cores[0].checkpoint_now().await };
-                let written = self.drive("a checkpoint", spawn_in(member.life.get(), written));
-                written.unwrap().unwrap();
-            }
+            self.members().for_each(|member| self.checkpoint(member));
         }
+    }
+
+    fn checkpoint(&self, member: &Member) {
+        let cores = self.net.serving(member.id).unwrap();
+        let written = async move { cores[0].checkpoint_now().await };
+        let written = self.drive("a checkpoint", spawn_in(member.life.get(), written));
+        written.unwrap().unwrap();
     }
 
     fn wipe(&self, member: &Member) {

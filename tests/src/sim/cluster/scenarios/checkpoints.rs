@@ -1,0 +1,83 @@
+//! A member needs another's checkpoint although its own covers more of some log.
+
+use super::*;
+
+impl Cluster {
+    /// Drops the entries of shard `shard` that are sent to `member`, for each pair in `missed`, and
+    /// all offers of a checkpoint.
+    fn withhold(&self, missed: &[(&Member, u16)]) {
+        let missed: Vec<(u64, u16)> = missed.iter().map(|(it, shard)| (it.id, *shard)).collect();
+        self.drop_if(move |to, message| match message {
+            PeerMessage::Log(shard, LogMessage::Entries { .. }) => missed.contains(&(to, shard.0)),
+            message => matches!(message, PeerMessage::NeedsCheckpoint),
+        });
+    }
+
+    /// Grants leases, which adds entries without a revision to log 0, and makes `member` purge them.
+    fn grant_and_purge(&self, member: &Member) {
+        for id in 1..=4 {
+            self.request(Request::Grant { id, ttl_s: 100_000 });
+            self.checkpoint(member);
+        }
+    }
+
+    /// Writes to shard 1 and makes `member` purge those entries.
+    fn put_and_purge(&self, member: &Member) {
+        for _ in 0..4 {
+            assert!(self.put(1).is_some());
+            self.checkpoint(member);
+        }
+    }
+
+    /// Ends the faults of the network, and checks that the running members take writes again.
+    fn recovers(&self) {
+        self.net.drops.take();
+        self.wait(10);
+        assert!(self.put(0).is_some(), "{}", self.describe());
+    }
+}
+
+/// A restarted member writes no checkpoint before a quorum serves, so it cannot offer a newer one.
+#[test]
+fn a_member_completes_its_log_from_a_checkpoint_at_an_earlier_revision() {
+    scenario(3, |cluster| {
+        let [leader, behind, third] = cluster.started();
+        cluster.withhold(&[(behind, 0)]);
+        cluster.grant_and_purge(leader);
+        assert!(cluster.put(1).is_some());
+        cluster.checkpoint(behind);
+        cluster.crash(third, true);
+        cluster.crash(leader, true);
+        cluster.start(leader);
+        cluster.recovers();
+    });
+}
+
+#[test]
+fn a_member_copies_a_checkpoint_that_covers_less_of_one_log_than_its_own() {
+    scenario(3, |cluster| {
+        let [leader, behind, third] = cluster.started();
+        cluster.withhold(&[(behind, 1)]);
+        cluster.put_and_purge(leader);
+        cluster.update_member(third.id);
+        cluster.changed().unwrap();
+        cluster.wait(1);
+        cluster.checkpoint(behind);
+        cluster.crash(third, true);
+        cluster.crash(leader, true);
+        cluster.start(leader);
+        cluster.recovers();
+    });
+}
+
+#[test]
+fn two_members_that_need_each_others_checkpoints_do_not_wait_for_each_other() {
+    scenario(3, |cluster| {
+        let [leader, one, other] = cluster.started();
+        cluster.withhold(&[(one, 0), (other, 1)]);
+        cluster.grant_and_purge(other);
+        cluster.put_and_purge(one);
+        cluster.crash(leader, true);
+        cluster.recovers();
+    });
+}
