@@ -35,8 +35,8 @@ pub enum Offered {
         /// Number of offered entries already in the log.
         known: usize,
     },
-    /// The logs do not match before these entries. The sender should retry from this index.
-    Apart(u64),
+    /// The logs do not match before these entries, nor beyond this position of the receiver's.
+    Apart(Position),
     /// Wrong term or unexpected sender. The caller sends no response.
     Ignored,
 }
@@ -201,8 +201,8 @@ impl Replica {
     /// Becomes leader. The log now holds every entry committed in an earlier term.
     fn begin(&mut self, ends: &BTreeMap<NodeId, Position>) {
         self.role = Role::Leading;
-        let own = self.log.end().len;
-        let next = |other: &NodeId| ends.get(other).map_or(own, |end| end.len.min(own));
+        let own = self.log.end();
+        let next = |other: &NodeId| self.log.match_bound(*ends.get(other).unwrap_or(&own));
         let others = self.members.beside(self.me);
         self.receivers = others
             .map(|other| (other, Progress::from(next(&other))))
@@ -242,7 +242,7 @@ impl Replica {
     pub fn serve(&mut self, term: u64, winner: NodeId, end: Position) {
         let is_voter = matches!(self.role, Role::Sealed | Role::Following { .. });
         if term == self.term && is_voter {
-            let next = end.len.min(self.log.end().len);
+            let next = self.log.match_bound(end);
             self.receivers.insert(winner, Progress::from(next));
         }
     }
@@ -309,8 +309,8 @@ impl Replica {
         if !to.probes && to.next.saturating_sub(to.has) >= to.in_flight {
             return Ok(None);
         }
-        // Probe the committed start of this log first. A receiver that asked for earlier entries
-        // may still match there: it backs up a whole term at a time and its commit count can lag.
+        // Probe the start of this log first. A receiver that asked for earlier entries may have
+        // installed a checkpoint since.
         let start = self.log.start().len;
         if to.next < start && to.parts != start {
             to.next = start;
@@ -352,11 +352,8 @@ impl Replica {
         // Entries covered by a checkpoint are committed, so they match on every node.
         if after.len > start && self.log.at(after.len) != Some(after) {
             self.check_open(after.len - 1)?;
-            let retry = match self.log.term_of(after.len - 1) {
-                Some(_) => self.log.run_begin(after.len - 1),
-                None => self.log.end().len,
-            };
-            return Ok(Offered::Apart(retry.max(self.committed)));
+            let retry = self.log.at(self.log.match_bound(after).max(self.committed));
+            return Ok(Offered::Apart(retry.unwrap_or(self.log.end())));
         }
         // A leader that appends has finished fetching from this node.
         if matches!(self.role, Role::Following { .. }) {
@@ -441,12 +438,12 @@ impl Replica {
     }
 
     /// Handles a rejected append: the log of `receiver` does not match at `after`, so sending
-    /// resumes from `retry`. An `after` of 0 means the receiver has just started accepting entries.
+    /// resumes at or before `retry`. An `after` of 0 means the receiver has just started accepting
+    /// entries.
     ///
     /// When messages are reordered, every append that arrives early is rejected. Stale rejections
     /// are ignored, or each would cause all later entries to be resent.
-    pub fn apart(&mut self, receiver: NodeId, term: u64, after: u64, retry: u64) {
-        let len = self.log.end().len;
+    pub fn apart(&mut self, receiver: NodeId, term: u64, after: u64, retry: Position) {
         let Some(from) = self.receivers.get_mut(&receiver) else {
             return;
         };
@@ -459,10 +456,10 @@ impl Replica {
             from.in_flight = IN_FLIGHT_MIN;
         } else {
             // The receiver may have restarted from an older copy of its data.
-            from.has = from.has.min(retry);
-            from.counted = from.counted.min(retry);
+            from.has = from.has.min(retry.len);
+            from.counted = from.counted.min(retry.len);
         }
-        from.next = retry.clamp(from.has, len);
+        from.next = self.log.match_bound(retry).max(from.has);
         (from.probes, from.waits, from.heard) = (true, false, true);
     }
 

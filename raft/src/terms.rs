@@ -59,9 +59,15 @@ impl Terms {
         is_known.then(|| self.runs[self.run_of(index)].1)
     }
 
-    /// The first retained index with the same term as the entry at `index`, which must be retained.
-    pub fn run_begin(&self, index: u64) -> u64 {
-        self.runs[self.run_of(index)].0
+    /// An upper bound on the prefix that this log shares with one that ends at `other`: no entry of
+    /// a later term is in both. Below the start if even the checkpoint has such an entry.
+    pub fn match_bound(&self, other: Position) -> u64 {
+        let later = self.runs.iter().find(|(_, term)| *term > other.term);
+        let len = match self.start.term > other.term {
+            true => self.start.len.saturating_sub(1),
+            false => later.map_or(self.len, |(first, _)| *first),
+        };
+        len.min(other.len)
     }
 
     fn run_of(&self, index: u64) -> usize {
@@ -143,6 +149,7 @@ mod tests {
         log.push(4);
         assert_eq!(log.end(), Position { term: 4, len: 4 });
         assert_eq!(log.term_of(2), Some(3));
-        assert_eq!(log.run_begin(2), 2);
+        let bound = |term| log.match_bound(Position { term, len: 9 });
+        assert_eq!([2, 3, 4].map(bound), [1, 3, 4]);
     }
 }

@@ -13,7 +13,7 @@ fn an_acknowledgement_beyond_the_log_is_ignored() {
         counts: true,
     };
     leader.acknowledged(2, 1, ack);
-    leader.apart(2, 1, 0, 0);
+    leader.apart(2, 1, 0, Position::default());
     let end = leader.propose().expect("it leads");
     assert!(!leader.flushed(end), "committed with one copy");
 }

@@ -20,7 +20,7 @@ fn what_a_recovering_follower_acknowledges_does_not_count_although_it_counted_be
     assert!(leader.acknowledged(2, 1, ack(1, true)));
 
     // The follower returns empty, and an acknowledgement from before arrives late.
-    leader.apart(2, 1, 0, 0);
+    leader.apart(2, 1, 0, Position::default());
     leader.acknowledged(2, 1, ack(1, true));
     let second = leader.propose().expect("it leads");
     leader.flushed(second);

@@ -27,7 +27,7 @@ pub enum LogMessage {
         term: u64,
         /// The log length that the rejected entries were to follow; 0 if none were received.
         after: u64,
-        /// The index from which to resend.
-        retry: u64,
+        /// The last position of the sender's log at which the logs may match.
+        retry: Position,
     },
 }

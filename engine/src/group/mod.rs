@@ -215,14 +215,14 @@ impl<E: Env> Group<E> {
         self.announce();
     }
 
-    /// Sends this log's length to a leader that has sent nothing yet, as its starting point.
+    /// Sends this log's end to a leader that has sent nothing yet, as its starting point.
     fn announce(&self) {
         let (leader, message) = {
             let replica = self.state.replica.borrow();
             let Some(leader) = replica.unheard_leader() else {
                 return;
             };
-            let (term, retry) = (replica.term(), replica.log().end().len);
+            let (term, retry) = (replica.term(), replica.log().end());
             let after = 0;
             (leader, LogMessage::Apart { term, after, retry })
         };

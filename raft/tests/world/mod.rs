@@ -38,7 +38,7 @@ pub enum LogMessage {
     Apart {
         term: u64,
         after: u64,
-        retry: u64,
+        retry: Position,
     },
 }
 

@@ -238,7 +238,7 @@ impl Node {
             }
             Some(Order::Follow(term, leader)) => {
                 log.replica.follow(term, leader);
-                let (after, retry) = (0, log.entries.len() as u64);
+                let (after, retry) = (0, log.replica.log().end());
                 let message = LogMessage::Apart { term, after, retry };
                 sent.push((leader, Packet::Log(at, message)));
             }

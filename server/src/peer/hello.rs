@@ -4,7 +4,7 @@
 //! | offset | bytes | field |
 //! |---|---|---|
 //! | 0 | 8 | `STOAPEER` |
-//! | 8 | 2 | framing version, 4 |
+//! | 8 | 2 | framing version, 5 |
 //! | 10 | 2 | target core |
 //! | 12 | 2 | number of shards |
 //! | 14 | 2 | the sender's release level (see [`engine::level`]) |
@@ -42,7 +42,7 @@ pub const STRANGER: Code = Code::PermissionDenied;
 pub const HELLO_BYTES: usize = 64;
 
 const MAGIC: &[u8; 8] = b"STOAPEER";
-const VERSION: u16 = 4;
+const VERSION: u16 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello {

@@ -216,7 +216,7 @@ fn put_log(out: &mut Pieces, shard: ShardId, message: &LogMessage) {
         }
         LogMessage::Apart { after, retry, .. } => {
             out.open.put_u64_le(*after);
-            out.open.put_u64_le(*retry);
+            put_position(&mut out.open, *retry);
         }
         LogMessage::Entries {
             window, entries, ..
@@ -373,7 +373,7 @@ fn read_log(tag: u8, group: GroupId, from: &mut Bytes) -> Option<LogMessage> {
         APART => LogMessage::Apart {
             term,
             after: word(from)?,
-            retry: word(from)?,
+            retry: position(from)?,
         },
         _ => {
             let (after, committed) = (position(from)?, word(from)?);

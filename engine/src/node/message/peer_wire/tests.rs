@@ -65,7 +65,7 @@ fn samples() -> Vec<PeerMessage> {
         log(LogMessage::Apart {
             term: 7,
             after: 5,
-            retry: 1,
+            retry: Position { term: 2, len: 1 },
         }),
         PeerMessage::Member(Box::new(Peer {
             name: "m1".to_owned(),
