@@ -3,6 +3,7 @@
 //! exists, the next start renames all the files, resuming if it was interrupted.
 
 use crate::env::{Disk, none_if_missing};
+use crate::error::Class;
 use crate::format::checkpoint::Manifest;
 use crate::format::document;
 use crate::format::fault::{Fault, IoContext, join};
@@ -10,6 +11,7 @@ use crate::format::identity::Identity;
 use crate::format::superblock::Superblock;
 use crate::mvcc::checkpoint::CheckpointError;
 use crate::mvcc::{checkpoint, pages};
+use crate::node::upkeep::reserve;
 
 /// Suffix of fetched files that are not installed yet.
 pub(super) const INCOMING: &str = ".incoming";
@@ -92,7 +94,14 @@ pub(crate) async fn adopt<D: Disk>(
         }
         sync(disk, &dir).await?;
     }
-    checkpoint::commit(disk, &manifest).await?;
+    match checkpoint::commit(disk, &manifest).await {
+        // Otherwise every start would fail here, before it gets to use the reserve.
+        Err(error) if error.class() != Class::Fatal => {
+            reserve::spend(disk).await?;
+            checkpoint::commit(disk, &manifest).await?;
+        }
+        committed => committed?,
+    }
     document::remove_leftover(disk, checkpoint::DIR, MANIFEST).await?;
     sync(disk, checkpoint::DIR).await?;
     tracing::info!(

@@ -81,3 +81,24 @@ fn two_members_that_need_each_others_checkpoints_do_not_wait_for_each_other() {
         cluster.recovers();
     });
 }
+
+#[test]
+fn a_member_installs_a_checkpoint_although_its_disk_has_filled_since_the_copy() {
+    scenario(3, |cluster| {
+        let [leader, behind, _] = cluster.started();
+        cluster.withhold(&[(behind, 0)]);
+        cluster.grant_and_purge(leader);
+        cluster.checkpoint(behind);
+        let disk = behind.disk.borrow().clone();
+        cluster.summary.borrow_mut().filled += 1;
+        cluster.drop_if(move |_, it| {
+            if let PeerMessage::CheckpointEnded { .. } = it {
+                disk.set_free_bytes(0);
+            }
+            false
+        });
+        cluster.wait(10);
+        assert_eq!(cluster.summary.borrow().replaced, 1);
+        assert_ne!(behind.life.get(), 0, "it did not start");
+    });
+}
