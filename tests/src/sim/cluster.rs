@@ -138,7 +138,7 @@ impl Cluster {
             serves: Cell::new(false),
         };
         let shape = Shape {
-            shards: Some([1, 2, 3][fate.below(3) as usize]),
+            shards: Some(1 + fate.below(4) as u16),
             cores: CORES as u16,
             lanes: u16::MAX,
             segment_bytes: 32 << 12,
@@ -158,6 +158,7 @@ impl Cluster {
                 members: (11..11 + plan.nodes + SPARES).map(member).collect(),
                 random: RefCell::new(Stream::Network.of(plan.seed)),
                 cut: RefCell::default(),
+                starved: RefCell::default(),
                 drops: RefCell::default(),
                 is_traced: std::env::var_os("STOA_SIM_MESSAGES").is_some(),
                 loss: Cell::new([20, 200, 2000][fate.below(3) as usize]),
@@ -208,6 +209,9 @@ impl Cluster {
             } else {
                 self.fault(plan);
             }
+            if plan.logs_lag {
+                self.starve_log();
+            }
             if plan.disks_fill {
                 self.fill_disk();
             }
@@ -234,11 +238,12 @@ impl Cluster {
         self.audit(seed)
     }
 
-    /// Puts requests, a watcher and perhaps a membership change in flight.
+    /// Puts requests, a watcher and perhaps a change of members or of the leader in flight.
     fn lead_up_to_fault(&self, plan: &ClusterPlan) -> Result<(), String> {
         // Faults add up, and a cluster without a leader has nothing in flight.
         if self.net.choose(true).is_none() && !self.fate.borrow_mut().one_in(3) {
             self.net.cut.borrow_mut().clear();
+            self.net.starved.take();
             self.start_all();
             self.pass_up_to(3500)?;
         }
@@ -254,10 +259,13 @@ impl Cluster {
             self.pass_up_to(20)?;
             self.end_change();
         }
-        self.drive(
-            "writes",
-            spawn_in(OUTSIDE, load::writes_in_flight(self.net.clone())),
-        )
+        let writes = spawn_in(OUTSIDE, load::writes_in_flight(self.net.clone()));
+        self.drive("writes", writes)?;
+        if self.fate.borrow_mut().one_in(6) {
+            self.move_leader();
+            self.pass_up_to(4)?;
+        }
+        Ok(())
     }
 
     fn pass_up_to(&self, most_ms: u64) -> Result<(), String> {
@@ -267,6 +275,7 @@ impl Cluster {
 
     fn heal(&self) {
         self.net.cut.borrow_mut().clear();
+        self.net.starved.take();
         self.net.drops.take();
         self.net.loss.set(10_000);
         self.repair_hosts();

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use engine::env::{MemoryDisk, Peers};
 use engine::error::Error;
-use engine::ids::CoreId;
+use engine::ids::{CoreId, ShardId};
 use engine::node::message::{PeerMessage, peer_wire};
 use testkit::random::Random;
 
@@ -91,6 +91,8 @@ pub struct Network {
     pub random: RefCell<Random>,
     /// Partitioned links, as (from, to).
     pub cut: RefCell<BTreeSet<(u64, u64)>>,
+    /// Members that get no messages of one shard's log, as when one core's connection is stuck.
+    pub starved: RefCell<BTreeSet<(u64, ShardId)>>,
     /// Further messages to drop, in a scripted run.
     pub drops: RefCell<Option<Filter>>,
     /// Print every message; set by `STOA_SIM_MESSAGES`.
@@ -121,13 +123,7 @@ impl Peers<PeerMessage> for SimPeers {
             let copies = 1 + usize::from(random.one_in(40));
             (copies, random.one_in(self.net.loss.get()))
         };
-        let is_dropped = self
-            .net
-            .drops
-            .borrow()
-            .as_ref()
-            .is_some_and(|drops| drops(to, &message));
-        if is_lost || is_dropped || self.net.cut.borrow().contains(&(self.from, to)) {
+        if is_lost || self.net.blocks(self.from, to, &message) {
             return;
         }
         if self.net.is_traced {
@@ -151,6 +147,15 @@ impl Peers<PeerMessage> for SimPeers {
 }
 
 impl Network {
+    /// Whether a fault keeps `message` from its receiver.
+    fn blocks(&self, from: u64, to: u64, message: &PeerMessage) -> bool {
+        let is_starved = |shard| self.starved.borrow().contains(&(to, shard));
+        let drops = self.drops.borrow();
+        self.cut.borrow().contains(&(from, to))
+            || matches!(message, PeerMessage::Log(shard, _) if is_starved(*shard))
+            || drops.as_ref().is_some_and(|drops| drops(to, message))
+    }
+
     /// Picks the next message's latency. Most messages stay in order, as on one connection; a few
     /// may overtake, as after a reconnect.
     pub fn delay(&self, from: u64, to: u64) -> Duration {
@@ -216,19 +221,21 @@ impl Network {
 
     /// Passes on the membership that a stranger sends when it is refused.
     fn introduce(&self, id: u64, to: &SimCore) {
-        let member = self.members.iter().find(|member| member.id == id);
-        if let Some(cores) = member.and_then(|member| member.cores.borrow().clone()) {
+        if let Some(cores) = self.running(id) {
             to.receive_introduction((*cores[0].context().members()).clone());
         }
     }
 
     /// Stops a removed member, which learns of its removal when it connects.
     fn reject_removed(&self, id: u64) {
-        let member = self.members.iter().find(|member| member.id == id);
-        let cores = member.and_then(|member| member.cores.borrow().clone());
-        for core in cores.iter().flat_map(|cores| cores.iter()) {
+        for core in self.running(id).iter().flat_map(|cores| cores.iter()) {
             core.context().stop(&Error::Removed);
         }
+    }
+
+    fn running(&self, id: u64) -> Option<Rc<Vec<SimCore>>> {
+        let member = self.members.iter().find(|member| member.id == id)?;
+        member.cores.borrow().clone()
     }
 
     pub fn serving(&self, id: u64) -> Option<Rc<Vec<SimCore>>> {

@@ -6,6 +6,7 @@ use engine::env::{MemoryDisk, Peers};
 use engine::error::Error;
 use engine::format::identity::Identity;
 use engine::group::types::Peer;
+use engine::ids::ShardId;
 use engine::node::message::PeerMessage;
 use engine::node::startup::BootError;
 
@@ -183,6 +184,21 @@ impl Cluster {
             7 | 8 => self.net.cut.borrow_mut().clear(),
             _ => self.start_all(),
         }
+    }
+
+    /// Lets one log of a member fall behind its others, or lets all catch up.
+    pub(super) fn starve_log(&self) {
+        let member = self.any_member().id;
+        let mut fate = self.fate.borrow_mut();
+        let shard = ShardId(fate.below(self.shape.shards.unwrap_or(1).into()) as u16);
+        let mut starved = self.net.starved.borrow_mut();
+        if fate.one_in(4) {
+            starved.clear();
+        }
+        // With more than one for each log, a cluster of three would commit nothing.
+        starved.retain(|(_, other)| *other != shard);
+        starved.insert((member, shard));
+        self.summary.borrow_mut().starved += 1;
     }
 
     /// Restarts the members that have copied another's checkpoint.

@@ -47,6 +47,19 @@ impl Cluster {
         }
     }
 
+    /// Asks the leader to hand over to a random voter. Instead of itself it picks the successor, as
+    /// it does when it shuts down.
+    pub(super) fn move_leader(&self) {
+        let Some((life, cores)) = self.net.choose(true) else {
+            return;
+        };
+        let voters = cores[0].context().latest_members().raft_members().voters;
+        let to = self.fate.borrow_mut().pick(&voters);
+        let to = if to == cores[0].about().member { 0 } else { to };
+        self.summary.borrow_mut().transfers += 1;
+        drop(spawn_in(life, async move { cores[0].hand_over(to).await }));
+    }
+
     fn begin_change(&self, (life, cores): (u64, Rc<Vec<SimCore>>), change: ChangeMembers) {
         let asked = change.clone();
         // If the node crashes meanwhile, the outcome is unknown.

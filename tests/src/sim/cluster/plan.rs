@@ -21,6 +21,8 @@ pub struct ClusterPlan {
     pub clocks_jump: bool,
     /// Send changes to any node, which forwards them to the leader.
     pub asks_any: bool,
+    /// Hold up single logs of single members.
+    pub logs_lag: bool,
     /// Fill disks, and free them again.
     pub disks_fill: bool,
     /// Flip bits in the logs and checkpoints of one member at a time. Ignored if the membership
@@ -46,6 +48,7 @@ impl ClusterPlan {
             clocks_jump: matches!(seed % 11, 1 | 3 | 6 | 8),
             // Multiples of 6 alone would never meet five nodes or a second release.
             asks_any: seed.is_multiple_of(6) || seed.is_multiple_of(13),
+            logs_lag: seed % 29 % 3 == 1,
             disks_fill: matches!(seed % 17, 3 | 4 | 7),
             disks_rot: seed % 8 < 4 && matches!(seed % 19, 1..=3),
         }

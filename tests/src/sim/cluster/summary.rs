@@ -7,6 +7,8 @@ pub struct ClusterSummary {
     pub trace: u64,
     pub crashes: u64,
     pub cuts: u64,
+    /// Logs of single members that were kept from advancing.
+    pub starved: u64,
     /// Disks that were lost.
     pub wiped: u64,
     /// Process pauses and disk stalls.
@@ -24,6 +26,8 @@ pub struct ClusterSummary {
     /// Cluster level changes, and members that were too old for the level.
     pub levels: u64,
     pub outdated: u64,
+    /// Leadership transfers that were requested.
+    pub transfers: u64,
     /// Terms in which a leader assigned revisions.
     pub leaders: u64,
     /// Disks that were filled, and bits that were flipped on one.
@@ -51,6 +55,7 @@ pub fn summarize(runs: &[ClusterSummary]) -> String {
     let counts: &[(&str, Count)] = &[
         ("crashes", |run| run.crashes),
         ("cuts", |run| run.cuts),
+        ("logs starved", |run| run.starved),
         ("disks lost", |run| run.wiped),
         ("disks failed", |run| run.failed),
         ("disks filled", |run| run.filled),
@@ -63,6 +68,7 @@ pub fn summarize(runs: &[ClusterSummary]) -> String {
         ("left", |run| run.left),
         ("other levels", |run| run.levels),
         ("outdated", |run| run.outdated),
+        ("transfers", |run| run.transfers),
         ("leaders", |run| run.leaders),
         ("void revisions", |run| run.voids),
         ("multi-part revisions", |run| run.multi_part),
