@@ -14,16 +14,11 @@ use testkit::volume::Volume;
 use tests::clients::Clients;
 
 use crate::Failure;
-use crate::fail_over::{catch_up, shown, sides};
+use crate::fail_over::{CLIENTS, PROGRESS_WRITES, alternate, catch_up_all, shown, sides};
 use crate::side_by_side::results::Spread;
-
-const CLIENTS: u64 = 12;
 
 /// How long a client waits for a response before it tries another member.
 const CLIENT_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Writes that prove progress: many more than can be in flight when a fault begins.
-const PROGRESS_WRITES: usize = 10 * CLIENTS as usize;
 
 /// Size of a volume that is filled: etcd preallocates 128 MB of log.
 const VOLUME_MIB: u64 = 160;
@@ -73,13 +68,8 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     );
     println!("|---|---|---|---|---|---|---|");
     for (what, fault, hits_leader) in FAULTS {
-        let mut runs = [Vec::new(), Vec::new()];
-        for _ in 0..args.rounds {
-            for ((name, kind), runs) in sides.iter().zip(&mut runs) {
-                let run = measure(kind, fault, hits_leader, args.hold);
-                runs.push(run.map_err(|why| format!("{name}, {what}: {why}"))?);
-            }
-        }
+        let measure = |kind: &Kind| measure(kind, fault, hits_leader, args.hold);
+        let runs = alternate(&sides, args.rounds, what, measure)?;
         for ((name, _), runs) in sides.iter().zip(runs) {
             let outage = shown(runs.iter().map(|run| run.outage));
             let rate = Spread::of(runs.iter().map(|run| run.writes_per_second));
@@ -123,10 +113,7 @@ fn measure(
     if has_exited {
         targets[0].restart()?;
     }
-    for member in &targets {
-        // The first read on a deposed leader may fail with `leader changed`.
-        wait(catch_up(member)).or_else(|_| wait(catch_up(member)))?;
-    }
+    catch_up_all(&targets)?;
     clients.more(PROGRESS_WRITES)?;
     let log = clients.end()?;
     wait(log.check(&targets))?;

@@ -13,6 +13,12 @@ use tests::clients::Clients;
 use crate::Failure;
 use crate::side_by_side::results::Spread;
 
+/// Number of writing clients in the benches of faults.
+pub const CLIENTS: u64 = 12;
+
+/// Writes that prove progress: many more than can be in flight when a fault begins.
+pub const PROGRESS_WRITES: usize = 10 * CLIENTS as usize;
+
 /// Times how long writes are interrupted when the leader of a cluster is killed, stopped or moved.
 #[derive(clap::Args)]
 pub struct Args {
@@ -69,6 +75,22 @@ pub fn sides() -> Result<[(String, Kind); 2], Failure> {
         ("stoa".to_owned(), Kind::StoaByDefault),
         (format!("etcd {}", etcd.version), Kind::EtcdAt(etcd.path)),
     ])
+}
+
+/// Measures `what` on both `sides` in turns, `rounds` times. Returns each side's results.
+pub fn alternate<T>(
+    sides: &[(String, Kind); 2],
+    rounds: u32,
+    what: &str,
+    measure: impl Fn(&Kind) -> Result<T, Failure>,
+) -> Result<[Vec<T>; 2], Failure> {
+    let mut runs = [Vec::new(), Vec::new()];
+    for _ in 0..rounds {
+        for ((name, kind), runs) in sides.iter().zip(&mut runs) {
+            runs.push(measure(kind).map_err(|why| format!("{name}, {what}: {why}"))?);
+        }
+    }
+    Ok(runs)
 }
 
 pub fn run(args: &Args) -> Result<(), Failure> {
@@ -147,8 +169,15 @@ fn one_cluster(args: &Args, kind: &Kind, way: Way) -> Result<(Vec<Outage>, usize
 }
 
 /// Waits for the member to catch up: a linearizable read needs all earlier commits.
-pub async fn catch_up(target: &Target) -> Result<(), Failure> {
+async fn catch_up(target: &Target) -> Result<(), Failure> {
     let client = Client::connect(target.addr()).await?;
     client.get("w/", "").await?;
     Ok(())
+}
+
+/// Waits for all members to catch up after a fault.
+pub fn catch_up_all(members: &[Target]) -> Result<(), Failure> {
+    // The first read on a deposed leader may fail with `leader changed`.
+    let twice = |member| wait(catch_up(member)).or_else(|_| wait(catch_up(member)));
+    members.iter().try_for_each(twice)
 }

@@ -112,9 +112,8 @@ pub fn run(args: &Args) -> Result<(), Failure> {
 
 fn one_member(args: &Args, kind: &Kind) -> Result<Cost, Failure> {
     let launch = Launch {
-        is_bound: true,
         limit: START_MAX,
-        ..Launch::default()
+        ..Launch::bound()
     };
     let quota = ((2 * u64::from(args.mib) + 1024) << 20).to_string();
     let quota = ["--quota-backend-bytes", &quota];

@@ -10,15 +10,10 @@ use tests::clients::Clients;
 use tests::partitions::{Cluster, FAULTS, Fault};
 
 use crate::Failure;
-use crate::fail_over::{catch_up, shown, sides};
-
-const CLIENTS: u64 = 12;
+use crate::fail_over::{CLIENTS, PROGRESS_WRITES, alternate, catch_up_all, shown, sides};
 
 /// How long a client waits for a response before it tries another member.
 const CLIENT_TIMEOUT: Duration = Duration::from_millis(100);
-
-/// Writes that prove progress: many more than can be in flight when a fault begins.
-const PROGRESS_WRITES: usize = 10 * CLIENTS as usize;
 
 /// Measures write outages under network partitions and paused members. Needs root.
 #[derive(clap::Args)]
@@ -39,13 +34,8 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     );
     println!("|---|---|---|---|---|---|---|---|");
     for (what, fault) in FAULTS {
-        let mut runs = [Vec::new(), Vec::new()];
-        for _ in 0..args.rounds {
-            for ((name, kind), runs) in sides.iter().zip(&mut runs) {
-                let run = measure(kind, fault, args.hold);
-                runs.push(run.map_err(|why| format!("{name}, {what}: {why}"))?);
-            }
-        }
+        let measure = |kind: &Kind| measure(kind, fault, args.hold);
+        let runs = alternate(&sides, args.rounds, what, measure)?;
         for ((name, _), runs) in sides.iter().zip(runs) {
             let cells = [0, 1, 2].map(|column| shown(runs.iter().map(|run| run[column])));
             println!("| {what} | {name} | {} |", cells.join(" | "));
@@ -58,7 +48,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
 /// healing until every member serves linearizable reads.
 fn measure(kind: &Kind, fault: Fault, hold: Duration) -> Result<[Duration; 3], Failure> {
     let launch = Launch::bound();
-    let cluster = Cluster::start(kind, launch)?.ok_or("network namespaces need root")?;
+    let cluster = Cluster::start(kind, 3, launch)?.ok_or("network namespaces need root")?;
     let clients = Clients::start(&cluster.members, CLIENTS, CLIENT_TIMEOUT).at_full_speed();
     clients.more(PROGRESS_WRITES)?;
     let injected = Instant::now();
@@ -67,10 +57,7 @@ fn measure(kind: &Kind, fault: Fault, hold: Duration) -> Result<[Duration; 3], F
     clients.more(PROGRESS_WRITES)?;
     let healed = Instant::now();
     cluster.heal()?;
-    for member in &cluster.members {
-        // The first read on a deposed leader may fail with `leader changed`.
-        wait(catch_up(member)).or_else(|_| wait(catch_up(member)))?;
-    }
+    catch_up_all(&cluster.members)?;
     let caught_up = healed.elapsed();
     clients.more(PROGRESS_WRITES)?;
     let log = clients.end()?;

@@ -1,4 +1,4 @@
-//! Network partitions and process pauses in a cluster of three, for `tests/cases/cluster/cuts.rs`
+//! Network partitions and process pauses in a cluster, for `tests/cases/cluster/cuts.rs`
 //! and the `partitions` bench.
 
 use std::io;
@@ -19,7 +19,7 @@ pub enum Fault {
     Loss(u32),
 }
 
-/// Faults that leave a quorum connected, with their names.
+/// Faults that leave a quorum of three members connected, with their names.
 pub const FAULTS: [(&str, Fault); 9] = [
     (
         "leader isolated",
@@ -44,21 +44,21 @@ pub const FAULTS: [(&str, Fault); 9] = [
     ("5% of packets lost", Fault::Loss(20)),
 ];
 
-/// Three members, each in its own network namespace.
+/// Members that each run in their own network namespace.
 pub struct Cluster {
     pub members: Vec<Target>,
     hosts: Arc<Hosts>,
 }
 
 impl Cluster {
-    /// Starts the members and moves the calling thread into their network. Returns `None` if the
+    /// Starts `size` members and moves the calling thread into their network. Returns `None` if the
     /// server is not installed or namespaces are not allowed.
-    pub fn start(kind: &Kind, mut launch: Launch) -> io::Result<Option<Self>> {
-        let Some(hosts) = Hosts::new(3)? else {
+    pub fn start(kind: &Kind, size: usize, mut launch: Launch) -> io::Result<Option<Self>> {
+        let Some(hosts) = Hosts::new(size)? else {
             return Ok(None);
         };
         launch.hosts = Some(hosts.clone());
-        let members = Target::cluster_as(kind, 3, &[], &launch)?;
+        let members = Target::cluster_as(kind, size, &[], &launch)?;
         Ok(members.map(|members| Self { members, hosts }))
     }
 

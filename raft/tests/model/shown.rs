@@ -1,5 +1,7 @@
 //! The visible state after applying a prefix of each log, as defined in `docs/striped-log.md`.
 
+use std::collections::BTreeSet;
+
 use crate::rules::{Rule, Rules};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -31,7 +33,7 @@ pub type Log = Vec<Entry>;
 pub type Value = (u8, u8);
 
 /// A node's visible state.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Shown {
     /// One value per revision, starting at revision 1.
     pub values: Vec<Value>,
@@ -142,8 +144,17 @@ pub fn checkpoints(rules: Rules, logs: &[Log; 2]) -> impl Iterator<Item = Shown>
     })
 }
 
+/// Merges two nodes' checkpoints, of which `base` is at the later revision.
+fn merged(base: &Shown, other: &Shown) -> Shown {
+    Shown {
+        epoch: base.epoch.max(other.epoch),
+        applied: [0, 1].map(|log| base.applied[log].max(other.applied[log])),
+        ..base.clone()
+    }
+}
+
 /// Whether all prefixes of these committed logs yield the same history, including after a restart
-/// from a checkpoint.
+/// from a checkpoint or from two merged ones.
 pub fn is_one_order(rules: Rules, logs: &[Log; 2]) -> bool {
     let full = show(rules, [&logs[0], &logs[1]]);
     let is_same = |checkpoint: Shown| {
@@ -151,5 +162,12 @@ pub fn is_one_order(rules: Rules, logs: &[Log; 2]) -> bool {
             && full.values.starts_with(&checkpoint.values)
             && show_from(rules, checkpoint, [&logs[0], &logs[1]]).values == full.values
     };
-    !full.is_baseless && checkpoints(rules, logs).all(is_same)
+    let written: BTreeSet<Shown> = checkpoints(rules, logs).collect();
+    let mut all = BTreeSet::new();
+    for base in &written {
+        let is_earlier = |other: &&Shown| other.values.len() <= base.values.len();
+        // Among them is `base` itself.
+        all.extend(written.iter().filter(is_earlier).map(|it| merged(base, it)));
+    }
+    !full.is_baseless && all.into_iter().all(is_same)
 }

@@ -1,4 +1,4 @@
-//! Three members on separate hosts go through network partitions of every shape and process pauses
+//! Members on separate hosts go through network partitions of many shapes and process pauses
 //! while clients use all of them. etcd passes the same tests.
 #![allow(clippy::unwrap_used)]
 
@@ -7,19 +7,35 @@ use std::time::Duration;
 use testkit::client::{pb, run};
 use testkit::target::{Kind, Launch, Target};
 use tests::clients::Clients;
-use tests::partitions::{Cluster, FAULTS};
+use tests::partitions::{Cluster, FAULTS, Fault};
 
-use super::{WRITERS, answered, connect, put};
+use super::{WRITERS, answered, connect, put, with_etcd_in_long_runs};
 
 /// Timeout after which a client abandons a partitioned member.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-fn goes_on_whatever_is_cut(kind: &Kind) {
-    let Some(cluster) = Cluster::start(kind, Launch::default()).unwrap() else {
+/// Faults of five members. A cut in one direction is enough to break a connection.
+const FAULTS_OF_FIVE: [(&str, Fault); 3] = [
+    (
+        "leader among two",
+        Fault::Cut(&[(0, 2), (0, 3), (0, 4), (1, 2), (1, 3), (1, 4)]),
+    ),
+    (
+        "leader among three",
+        Fault::Cut(&[(3, 0), (3, 1), (3, 2), (4, 0), (4, 1), (4, 2)]),
+    ),
+    (
+        "one member links two pairs",
+        Fault::Cut(&[(0, 3), (0, 4), (1, 3), (1, 4)]),
+    ),
+];
+
+fn goes_on_despite(kind: &Kind, size: usize, faults: &[(&str, Fault)]) {
+    let Some(cluster) = Cluster::start(kind, size, Launch::default()).unwrap() else {
         return;
     };
     let clients = Clients::start(&cluster.members, WRITERS, TIMEOUT);
-    for (what, fault) in FAULTS {
+    for &(what, fault) in faults {
         clients.more(50).unwrap();
         cluster.inject(fault).unwrap();
         let went_on = clients.more(200);
@@ -33,18 +49,25 @@ fn goes_on_whatever_is_cut(kind: &Kind) {
 
 #[test]
 fn stoa_goes_on_whatever_is_cut() {
-    goes_on_whatever_is_cut(&Kind::Stoa(4));
+    goes_on_despite(&Kind::Stoa(4), 3, &FAULTS);
 }
 
 #[test]
 fn etcd_goes_on_whatever_is_cut() {
-    goes_on_whatever_is_cut(&Kind::Etcd);
+    goes_on_despite(&Kind::Etcd, 3, &FAULTS);
+}
+
+#[test]
+fn five_members_go_on_when_they_are_split() {
+    for kind in with_etcd_in_long_runs(Kind::Stoa(2)) {
+        goes_on_despite(&kind, 5, &FAULTS_OF_FIVE);
+    }
 }
 
 #[test]
 fn a_member_that_is_behind_hashes_only_the_revisions_that_it_has() {
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
-        let Some(cluster) = Cluster::start(&kind, Launch::default()).unwrap() else {
+        let Some(cluster) = Cluster::start(&kind, 3, Launch::default()).unwrap() else {
             return;
         };
         let follower = (run(Target::leader(&cluster.members)) + 1) % 3;

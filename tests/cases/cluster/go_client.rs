@@ -95,7 +95,7 @@ fn etcds_go_client_goes_through_partitions() {
         .filter(|(_, fault)| matches!(fault, Fault::Cut(_)));
     let (names, cuts): (Vec<_>, Vec<_>) = cuts.copied().unzip();
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
-        let Some(cluster) = Cluster::start(&kind, Launch::default()).unwrap() else {
+        let Some(cluster) = Cluster::start(&kind, 3, Launch::default()).unwrap() else {
             return;
         };
         let mut cuts = cuts.iter();

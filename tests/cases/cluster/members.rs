@@ -8,7 +8,7 @@ use testkit::client::{Client, Status, pb, run};
 use testkit::limit::WAIT_TIMEOUT;
 use testkit::page::samples;
 use testkit::skip::number;
-use testkit::target::{Kind, Target};
+use testkit::target::{Kind, Launch, Target};
 use tests::clients::{ClientLog, Clients};
 
 use super::{TIMEOUT, WRITERS, answered, connect, is_long_run, kinds, put, with_etcd_in_long_runs};
@@ -298,13 +298,18 @@ fn a_member_that_was_away_finds_the_others_where_they_went() {
 /// Nobody is left who could tell it of the new members, and it is needed for their quorum.
 #[test]
 fn a_member_that_was_away_while_all_others_were_replaced_finds_their_successors() {
-    let flags = ["--strict-reconfig-check=false"];
-    let mut targets = Target::cluster(&Kind::Stoa(2), 3, &flags).unwrap().unwrap();
+    finds_successors(&[], &Launch::default());
+}
+
+pub(super) fn finds_successors(flags: &[&str], launch: &Launch) {
+    let flags = [flags, &["--strict-reconfig-check=false"]].concat();
+    let targets = Target::cluster_as(&Kind::Stoa(2), 3, &flags, launch);
+    let mut targets = targets.unwrap().unwrap();
     let mut away = targets.remove(2);
     away.kill();
     for at in [2, 3] {
         let mut newcomer = Target::newcomer(&targets[0]).unwrap();
-        newcomer.set_extra(&[flags[0], "--initial-cluster-state=existing"]);
+        newcomer.set_extra(&[&flags[..], &["--initial-cluster-state=existing"]].concat());
         run(async { add(&connect(&targets[0]).await, &newcomer, false).await }).unwrap();
         targets.push(newcomer);
         let members = targets.iter().chain([&away]).map(Target::named_url);

@@ -262,9 +262,11 @@ fn members_with_different_timers_warn_and_fail_over() {
         let grant = pb::LeaseGrantRequest { id: 0, ttl: 1 };
         let lease = answered(async || client.lease_grant(&grant).await).await;
         let gone = Target::leader(&targets).await;
+        let epoch = samples(targets[gone].addr())["stoa_epoch"];
         targets.remove(gone).kill();
         let has_failed_over = |it: &Samples| {
             it.sum("stoa_fail_over_milliseconds", None) > 0.0
+                && it.sum("stoa_epoch", None) > epoch
                 && it.sum("stoa_unsettled_revisions", None) == 0.0
         };
         until_leader(&targets, "failed over", has_failed_over).await;

@@ -10,7 +10,7 @@ use testkit::target::{Kind, Launch, Target};
 use tests::authority::TestCa;
 use tests::clients::Clients;
 
-use super::members::{add, relocate, start};
+use super::members::{add, finds_successors, relocate, start};
 use super::{TIMEOUT, WRITERS, connect, put};
 
 fn secured() -> Launch {
@@ -98,6 +98,13 @@ fn members_make_their_certificates_where_that_is_asked_for() {
         // As in etcd, members cannot verify each other's auto-generated certificates.
         goes_on(&kind, &["--peer-auto-tls", "--peer-client-cert-auth"]);
     }
+}
+
+#[test]
+fn a_member_that_was_away_finds_the_successors_of_all_others_over_tls() {
+    let authority = TestCa::new();
+    authority.make("member", 1, &["127.0.0.1"]);
+    finds_successors(&words(&flags(&authority, "member", "")), &secured());
 }
 
 /// Every member needs its certificate before its own listener switches to TLS.

@@ -16,6 +16,8 @@ use crate::env::{Disk, OpenMode};
 use crate::error::Class;
 use crate::ids::{ClusterId, GroupId, LaneId, MemberId};
 
+mod full_disk;
+
 pub(in super::super) const ME: Identity = Identity {
     cluster: ClusterId(0xc1),
     member: MemberId(0xa1),
@@ -247,92 +249,6 @@ fn a_failed_write_or_sync_stops_the_lane_for_good() {
 }
 
 #[test]
-fn a_full_disk_refuses_before_queueing_and_recovers() {
-    let disk = MemoryDisk::new(6);
-    let (lane, _) = disk.run(open(&disk, small(4))).unwrap().unwrap();
-    disk.set_free_bytes(4 * 4096 + 100);
-    settle(&disk, &lane);
-    assert_eq!((lane.stats().ready, lane.stats().starved), (1, true));
-    let mut index = 0;
-    let refused = loop {
-        match lane.append(head(index + 1), &[&payload(index + 1, 3900)], None) {
-            Ok(_) => index += 1,
-            Err(error) => break error,
-        }
-        settle(&disk, &lane);
-    };
-    assert_eq!(
-        (refused.clone(), refused.class()),
-        (WalError::NoSpace, Class::Retry)
-    );
-    assert_eq!(index, 6, "two segments of three blocks take six");
-    assert_eq!(lane.next(), Lsn(7));
-    settle(&disk, &lane);
-    assert_eq!(lane.durable(), Lsn(6));
-    disk.set_free_bytes(100 * 4096);
-    let refused = lane.append(head(7), &[&payload(7, 3900)], None);
-    assert_eq!(refused.unwrap_err(), WalError::NoSpace);
-    settle(&disk, &lane);
-    assert_eq!(lane.stats().ready, 2, "the refusal did not retry");
-    lane.append(head(7), &[&payload(7, 3900)], None).unwrap();
-    settle(&disk, &lane);
-    assert_eq!(lane.durable(), Lsn(7));
-    assert_eq!(lane.stats().ready, 2);
-}
-
-/// A lane on a disk with `free_blocks` free blocks, seven of which it must leave free.
-fn beside_others(free_blocks: u64) -> (MemoryDisk, Lane<MemoryDisk>) {
-    let disk = MemoryDisk::new(6);
-    let (lane, _) = disk.run(open(&disk, small(4))).unwrap().unwrap();
-    disk.set_free_bytes(free_blocks * 4096);
-    lane.leave_free(|| 7 * 4096);
-    (disk, lane)
-}
-
-#[test]
-fn files_for_later_leave_free_what_others_need() {
-    let (disk, lane) = beside_others(10);
-    settle(&disk, &lane);
-    assert_eq!((lane.stats().ready, lane.stats().starved), (0, true));
-    lane.leave_free(|| 6 * 4096);
-    lane.retry_space();
-    settle(&disk, &lane);
-    assert_eq!((lane.stats().ready, lane.stats().starved), (1, true));
-}
-
-/// Otherwise a checkpoint that needs these frames written would deadlock.
-#[test]
-fn a_segment_that_frames_wait_for_takes_what_is_free() {
-    let (disk, lane) = beside_others(10);
-    for index in 1..=4 {
-        lane.append(head(index), &[&payload(index, 3900)], None)
-            .unwrap();
-    }
-    settle(&disk, &lane);
-    assert_eq!((lane.stats().starved, lane.durable()), (true, Lsn(3)));
-    lane.retry_space();
-    settle(&disk, &lane);
-    assert_eq!(lane.durable(), Lsn(4));
-}
-
-#[test]
-fn a_checkpoint_gets_a_segment_of_what_is_kept_for_others() {
-    let (disk, lane) = beside_others(6);
-    settle(&disk, &lane);
-    assert_eq!((lane.stats().ready, lane.stats().starved), (0, true));
-    for _ in 0..2 {
-        // The second attempt finds no space, but must still return.
-        let (making, running) = (lane.clone(), lane.clone());
-        let made = async move {
-            let (making, running) = (pin!(making.make_room()), pin!(running.run()));
-            matches!(select(making, running).await, Either::Left(_))
-        };
-        assert!(disk.run(made).unwrap());
-        assert_eq!(lane.stats().ready, 1);
-    }
-}
-
-#[test]
 fn what_does_not_fit_is_refused() {
     test(1, async |disk| {
         let (lane, _) = open(&disk, small(4)).await.unwrap();
@@ -492,18 +408,6 @@ fn options_and_eras_that_cannot_be_are_refused() {
         make(2, tail, small(8)).await.unwrap();
         assert!(disk.open("wal/lane-00003/x", OpenMode::READ).await.is_err());
     });
-}
-
-/// A file system that is out of inodes still reports free blocks.
-#[test]
-fn a_segment_that_cannot_be_created_is_a_full_disk_and_no_failure() {
-    let disk = MemoryDisk::new(6);
-    let (lane, _) = disk.run(open(&disk, small(4))).unwrap().unwrap();
-    let next = super::super::names::filling("wal/lane-00003", 2);
-    disk.fail_next_as(&next, OpKind::Open, std::io::ErrorKind::StorageFull);
-    settle(&disk, &lane);
-    assert!(lane.stats().starved);
-    lane.append(head(1), &[b"x"], None).unwrap();
 }
 
 #[test]
