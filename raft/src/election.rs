@@ -375,17 +375,21 @@ impl Election {
                 takes_over,
                 members,
             } => self.on_vote_request(now, from, term, (takes_over, members), out),
-            Message::Voted { term, ends } => {
+            Message::Voted { term, .. } if term != self.term => {}
+            Message::Voted { term, ends } => match &mut self.role {
                 // Ignore late votes: the sender may since have lost its disk and joined the quorum
                 // of another leader.
-                if let Role::Candidate { ends: votes } = &mut self.role
-                    && term == self.term
-                    && now < self.due
-                {
+                Role::Candidate { ends: votes } if now < self.due => {
                     votes.insert(from, ends);
                     self.count_votes(now, out);
                 }
-            }
+                // The sender dropped the first heartbeat while it was writing its vote.
+                Role::Leader(Leader { round, .. }) => {
+                    let round = *round;
+                    out.push(Action::Send(from, Message::Heartbeat { term, round }));
+                }
+                _ => {}
+            },
             Message::Refused { term } => {
                 self.seen = self.seen.max(term);
                 if term > self.term && self.pending.is_none() {

@@ -4,8 +4,8 @@
 const IN_FLIGHT_MAX: u64 = 256;
 
 /// The limit after a rejection. It doubles with each round trip, so a receiver that keeps dropping
-/// entries is not sent the same hundreds again and again.
-pub const IN_FLIGHT_MIN: u64 = 4;
+/// entries is not sent the same hundreds again and again. A lone message cannot be overtaken.
+pub const IN_FLIGHT_MIN: u64 = 1;
 
 /// Replication progress of one receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -238,12 +238,12 @@ impl Replica {
     }
 
     /// Starts sending entries to `winner`, which this node voted for in `term` and whose log ends
-    /// at `end`.
+    /// at `end`. A repeated request changes nothing, since the entries may still be on their way.
     pub fn serve(&mut self, term: u64, winner: NodeId, end: Position) {
         let is_voter = matches!(self.role, Role::Sealed | Role::Following { .. });
         if term == self.term && is_voter {
-            let next = self.log.match_bound(end);
-            self.receivers.insert(winner, Progress::from(next));
+            let progress = Progress::from(self.log.match_bound(end));
+            self.receivers.entry(winner).or_insert(progress);
         }
     }
 
@@ -294,6 +294,11 @@ impl Replica {
         self.receivers.iter().map(|(id, to)| (*id, to.counted))
     }
 
+    /// Per receiver, the number of entries that it has stored, whether or not they count.
+    pub fn replicated(&self) -> impl Iterator<Item = (NodeId, u64)> {
+        self.receivers.iter().map(|(id, to)| (*id, to.has))
+    }
+
     /// Returns up to `most` entries to send to `receiver`. `None` if a probe or too many entries
     /// are in flight, or if all entries and the commit count have been sent.
     ///
@@ -320,11 +325,9 @@ impl Replica {
             to.waits = true;
             return Err(Purged);
         };
-        let end = len.min(to.next + most);
-        to.waits = to.probes;
-        if !to.probes {
-            to.next = end;
-        }
+        // Probes are repeated, so they carry no entries.
+        let end = len.min(to.next + if to.probes { 0 } else { most });
+        (to.next, to.waits) = (end, to.probes);
         to.told = committed;
         Ok(Some(Window {
             after,

@@ -1,9 +1,9 @@
-//! Membership changes that reach a candidate during its election.
+//! Membership changes and late votes that reach a candidate.
 
-use raft::{Election, Members, Message, Position, Timing};
+use raft::{Action, Election, Members, Message, Position, Timing};
 
-/// Node 1 of six voters wins the pre-vote, `change` runs, and then `voters` vote for it.
-fn is_elected(change: impl FnOnce(&mut Election, u64), voters: &[u64]) -> bool {
+/// Node 1 of six voters after winning the pre-vote, and the time.
+fn candidate() -> (Election, u64) {
     let timing = Timing {
         heartbeat: 10,
         election: 100,
@@ -14,6 +14,12 @@ fn is_elected(change: impl FnOnce(&mut Election, u64), voters: &[u64]) -> bool {
     for from in [2, 3, 6] {
         election.receive(now, from, Message::PreVoted { term: 2 }, &mut Vec::new());
     }
+    (election, now)
+}
+
+/// Whether the candidate wins if `change` runs and then `voters` vote for it.
+fn is_elected(change: impl FnOnce(&mut Election, u64), voters: &[u64]) -> bool {
+    let (mut election, now) = candidate();
     change(&mut election, now);
     voters
         .iter()
@@ -55,5 +61,18 @@ fn a_removed_candidate_does_not_count_its_own_vote() {
     assert!(!is_elected(
         |election, now| remove(election, now, 1),
         &[1, 2, 3]
+    ));
+}
+
+/// It dropped the first heartbeat while its vote was being written, and a quorum may need it.
+#[test]
+fn a_voter_that_answers_after_the_election_hears_of_the_winner_at_once() {
+    let (mut election, now) = candidate();
+    (1..=4).for_each(|from| vote(&mut election, now, from));
+    let (term, ends, mut out) = (2, vec![Position::default()], Vec::new());
+    election.receive(now, 5, Message::Voted { term, ends }, &mut out);
+    assert!(matches!(
+        out[..],
+        [Action::Send(5, Message::Heartbeat { term: 2, .. })]
     ));
 }

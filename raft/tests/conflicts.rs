@@ -1,7 +1,7 @@
 //! Two logs that differ only at their ends are reconciled without sending what both have. A winner
 //! that had to read a whole term again could miss its deadline in every election.
 
-use raft::{Ack, Members, Offered, Replica, Terms};
+use raft::{Ack, Members, Offered, Position, Replica, Terms};
 
 const TERM: u64 = 9;
 
@@ -53,7 +53,7 @@ fn a_winner_fetches_only_what_follows_the_common_prefix() {
         assert_eq!(winner.lead(TERM, ends.into()), Some(1));
         voter.serve(TERM, 2, winner.log().end());
         let messages = replicate(&mut voter, &mut winner);
-        assert!(messages <= 5 && winner.leads(), "{messages} for {older:?}");
+        assert!(messages <= 6 && winner.leads(), "{messages} for {older:?}");
     }
 }
 
@@ -64,6 +64,34 @@ fn a_follower_is_sent_only_what_follows_the_common_prefix() {
         leader.lead(TERM, [].into());
         follower.follow(TERM, 1);
         let messages = replicate(&mut leader, &mut follower);
-        assert!(messages <= 5, "{messages} for {older:?}");
+        assert!(messages <= 6, "{messages} for {older:?}");
     }
+}
+
+/// Both sides repeat themselves at every heartbeat, while an entry may take seconds to send.
+#[test]
+fn repeated_requests_queue_no_further_copies_of_entries() {
+    let end = Position { term: 1, len: 1 };
+    let queued = |sender: &mut Replica| {
+        let windows = std::iter::from_fn(|| sender.window(2, 1).expect("nothing is purged"));
+        windows.map(|it| it.end - it.after.len).sum::<u64>()
+    };
+    let ack = Ack {
+        len: 1,
+        committed: 0,
+        counts: true,
+    };
+    let mut voter = replica(1, &[(1, 10)]);
+    let mut leader = voter.clone();
+    leader.lead(TERM, [].into());
+    let (mut fetched, mut probed) = (0, 0);
+    for _ in 0..5 {
+        voter.serve(TERM, 2, end);
+        fetched += queued(&mut voter);
+        voter.acknowledged(2, TERM, ack);
+        fetched += queued(&mut voter);
+        leader.apart(2, TERM, 0, end);
+        probed += queued(&mut leader);
+    }
+    assert_eq!((fetched, probed), (9, 0));
 }
