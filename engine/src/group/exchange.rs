@@ -1,5 +1,7 @@
 //! Log replication: sends and handles the messages between the replicas of a group.
 
+use std::collections::BTreeMap;
+
 use raft::{Ack, Offered, Window};
 
 use super::propose::Durable;
@@ -228,6 +230,13 @@ impl<E: Env> Group<E> {
         self.state.replica.borrow_mut().forget(member);
         self.replicate();
         self.state.replica.borrow().committed()
+    }
+
+    /// Number of stored entries by member, with this node's as `own`. Empty unless it leads.
+    pub fn replicated(&self, own: u64) -> BTreeMap<u64, u64> {
+        let replica = self.state.replica.borrow();
+        let all = replica.replicated().chain([(own, replica.log().end().len)]);
+        all.filter(|_| replica.leads()).collect()
     }
 
     /// Number of committed entries that are durable on this node.

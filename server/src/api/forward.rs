@@ -19,8 +19,10 @@ use crate::peer::dial::Links;
 /// A call waits this long plus two election timeouts for a leader, as in etcd.
 const LEADER_MAX: Duration = Duration::from_secs(5);
 
-/// Retry interval while no leader is reachable.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+/// The retry interval while no leader is reachable doubles between these. A leadership transfer
+/// takes a few milliseconds.
+const LOOK_AGAIN_MIN: Duration = Duration::from_millis(1);
+const LOOK_AGAIN_MAX: Duration = Duration::from_millis(20);
 
 /// A response header is four varint fields of at most 11 bytes each, plus its tag and length.
 const HEADER_BYTES_MAX: usize = 48;
@@ -144,6 +146,7 @@ impl Api {
         let order = &context.order;
         let patience = LEADER_MAX + 2 * Duration::from_millis(context.timing.election_ms);
         let mut late = pin!(self.core.sleep(patience));
+        let mut interval = LOOK_AGAIN_MIN;
         loop {
             if order.is_open() {
                 match self.answer_leading(method, message.clone(), meta).await {
@@ -171,7 +174,8 @@ impl Api {
                     Either::Right((error, _)) => return Err(error.into()),
                 }
             }
-            let again = pin!(self.core.sleep(LOOK_AGAIN));
+            let again = pin!(self.core.sleep(interval));
+            interval = LOOK_AGAIN_MAX.min(2 * interval);
             if let Either::Right(_) = select(again, late.as_mut()).await {
                 return Err(self.leader_timeout_status(method));
             }

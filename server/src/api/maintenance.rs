@@ -202,7 +202,7 @@ impl Api {
                 Error::Timeout => Status::new(Code::Unknown, TRANSFER_TIMED_OUT),
                 other => other.into(),
             })?;
-            if self.core.context().order.leader() == 0 {
+            if self.core.context().order.leader() != request.target_id {
                 return Err(Status::new(Code::Unknown, TRANSFER_TIMED_OUT));
             }
         }

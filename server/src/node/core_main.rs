@@ -95,14 +95,30 @@ pub(super) async fn run(id: CoreId, input: Input) {
     let _ = handle.serving.send(());
     // The sender is dropped only when the process exits.
     let _ = handle.stop.recv_async().await;
-    if id == CoreId(0) && !core.context().is_alone() && core.context().order.is_open() {
-        // Transfer leadership so that the peers need not wait for an election timeout.
-        let handed = core.hand_over(0).await;
-        let _ = handed.inspect_err(|error| tracing::warn!(%error, "nobody took over"));
+    if id == CoreId(0) {
+        give_up_lead(&core).await;
     }
     drain.begin();
     drain_clients(&drain, &handle).await;
     core.stop().await;
+}
+
+/// Transfers leadership, if this node has it, so that the peers need not wait for an election
+/// timeout.
+async fn give_up_lead(core: &Core) {
+    let context = core.context();
+    if context.is_alone() || context.order.leader() != core.about().member {
+        return;
+    }
+    // The call also fails if another transfer was faster.
+    if let Err(error) = core.hand_over(0).await
+        && context.order.leader() == core.about().member
+    {
+        return tracing::warn!(%error, "nobody took over");
+    }
+    // The successor may need this node for the quorum of its first entries.
+    let late = core.sleep(Duration::from_millis(context.timing.election_ms));
+    select(pin!(core.catch_up_with_leader()), pin!(late)).await;
 }
 
 /// Waits until all cores have drained, since any core's last requests may need this core's shards.

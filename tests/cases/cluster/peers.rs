@@ -262,7 +262,7 @@ fn members_with_different_timers_warn_and_fail_over() {
         let grant = pb::LeaseGrantRequest { id: 0, ttl: 1 };
         let lease = answered(async || client.lease_grant(&grant).await).await;
         let gone = Target::leader(&targets).await;
-        let epoch = samples(targets[gone].addr())["stoa_epoch"];
+        let epoch = Samples::of(&targets[gone]).sum("stoa_epoch", None);
         targets.remove(gone).kill();
         let has_failed_over = |it: &Samples| {
             it.sum("stoa_fail_over_milliseconds", None) > 0.0

@@ -11,17 +11,20 @@ use crate::ids::LaneId;
 use crate::limits::CHECKPOINT_WAL_BYTES;
 use crate::mvcc::checkpoint;
 use crate::node::coordinator::state::Checkpoints;
+use crate::node::coordinator::transfer::summed;
 use crate::node::core::Core;
 use crate::node::core::context::CoreContext;
 use crate::node::counts;
-use crate::node::message::{ReleaseCheckpoint, ReleaseLog, Reply, Responder, WriteCheckpoint};
+use crate::node::message::{
+    ReadReplicated, ReleaseCheckpoint, ReleaseLog, Reply, Responder, WriteCheckpoint,
+};
 use crate::wal::{self, Lane};
 
 /// How often to check whether a checkpoint is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Multiplier on the log size threshold while another member is copying the last checkpoint.
-/// Bounded because startup reads the whole log into memory.
+/// Multiplier on the log size threshold while another member is copying the last checkpoint or the
+/// log after it. Bounded because startup reads the whole log into memory.
 const HELD_TIMES: u64 = 16;
 
 /// Segments per lane whose disk usage does not count toward the checkpoint threshold, however empty
@@ -31,6 +34,7 @@ const SEGMENTS_SPARED: u64 = 3;
 impl<E: Env> Core<E> {
     /// Core 0 task that checkpoints once the log has grown enough.
     pub async fn checkpoint_when_due(self: Rc<Self>) {
+        let mut replicated = BTreeMap::new();
         loop {
             E::sleep(POLL_INTERVAL).await;
             if self.context.stopped().is_some() {
@@ -44,6 +48,9 @@ impl<E: Env> Core<E> {
                 self.refill_reserve().await;
                 state.held_until_ns > self.context.clock.now_ns()
             };
+            if is_held && self.is_member_catching_up(&mut replicated).await {
+                self.hold_checkpoint(&mut *self.checkpoints.lock().await);
+            }
             let times = if is_held { HELD_TIMES } else { 1 };
             let most = self.limits.checkpoint_bytes.saturating_mul(times);
             let is_long = self.context.order.log_bytes() as u64 > most;
@@ -52,6 +59,10 @@ impl<E: Env> Core<E> {
             if !is_long && !is_newer && !self.may_free() {
                 continue;
             }
+            if is_held && is_long {
+                // A member that is slow for good must not keep the log this long for good.
+                self.checkpoints.lock().await.held_until_ns = 0;
+            }
             let began_ns = self.context.clock.now_ns();
             let made = self.checkpoint_now().await;
             self.note_tried(began_ns, &made);
@@ -59,6 +70,19 @@ impl<E: Env> Core<E> {
                 tracing::warn!(%error, "a checkpoint was not made; the former one stays");
             }
         }
+    }
+
+    /// Whether a member has advanced since the last poll, but not to where the logs ended then.
+    /// `replicated` holds that poll's entry counts and is updated.
+    async fn is_member_catching_up(&self, replicated: &mut BTreeMap<u64, u64>) -> bool {
+        let now = summed(self.ask_all(|| ReadReplicated).await.unwrap_or_default());
+        let before = std::mem::replace(replicated, now);
+        let end = before.get(&self.about.member).copied().unwrap_or(0);
+        let is_on_its_way = |(member, had): (&u64, &u64)| {
+            let has = replicated.get(member);
+            has.is_some_and(|has| had < has && *has < end)
+        };
+        before.iter().any(is_on_its_way)
     }
 
     /// Writes a checkpoint, using the space reserve if the disk is full.

@@ -2,7 +2,7 @@
 //! `raft`) and dispatches the resulting actions to the shards. `epochs` prepares a new leader to
 //! assign revisions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -18,8 +18,7 @@ use crate::ids::ShardId;
 use crate::node::coordinator::state::{Joining, Leadership};
 use crate::node::core::Core;
 use crate::node::message::{
-    EndLeadership, FollowLeader, LeadLog, NoteLeader, PeerMessage, ReadProgress, SealLog,
-    TransferLeadership,
+    EndLeadership, FollowLeader, LeadLog, NoteLeader, PeerMessage, SealLog,
 };
 
 impl<E: Env> Core<E> {
@@ -290,89 +289,6 @@ impl<E: Env> Core<E> {
             PeerMessage::CheckpointEnded { token, outcome } => self.end_send(from, token, outcome),
             PeerMessage::Log(..) => {}
         }
-    }
-
-    /// Transfers leadership to `to`, or to the member with the most complete logs if `to` is 0.
-    /// Returns once this node follows the new leader, or after an election timeout. In-flight
-    /// requests complete first; new requests wait for the next leader.
-    ///
-    /// # Errors
-    /// This node is not the leader, or the target did not take over. In the latter case this node
-    /// remains leader.
-    pub async fn hand_over(&self, to: u64) -> Result<(), Error> {
-        self.ask_node(TransferLeadership { to }).await
-    }
-
-    /// Starts a leadership transfer without waiting, because this node must stop. In-flight
-    /// requests get no response.
-    pub(crate) fn abdicate(self: &Rc<Self>) {
-        let has = self.group_0().map(|group| group.progress());
-        if let Some(to) = self.successor(&has.unwrap_or_default())
-            && self.own_term().is_some()
-        {
-            tracing::warn!(to = format!("{to:x}"), "another member is asked to lead");
-            self.elect(|election, _, out| election.hand_over(to, out));
-        }
-    }
-
-    /// Picks the transfer target from `has` (entry count by member): the voter with the most
-    /// entries, preferring reachable voters.
-    fn successor(self: &Rc<Self>, has: &BTreeMap<u64, u64>) -> Option<u64> {
-        let voters = self.context.newest_members.borrow().last_voters();
-        let heard = self.elect(|election, now, _| election.heard(now));
-        let heard = heard.unwrap_or_default();
-        let is_there = |member: &u64| {
-            heard.contains(member) && !self.context.peers.connected_for(*member).is_zero()
-        };
-        let others = has.iter().filter(|(member, _)| voters.contains(member));
-        let others = others.filter(|(member, _)| **member != self.about.member);
-        let next = others.max_by_key(|(member, len)| (is_there(member), **len));
-        next.map(|(member, _)| *member)
-    }
-
-    pub(super) async fn do_transfer(self: &Rc<Self>, to: u64) -> Result<(), Error> {
-        let order = &self.context.order;
-        let term = self.own_term().ok_or(Error::NoLeader)?;
-        let patience = Duration::from_millis(self.context.timing.election_ms);
-        // Wait for a new leader to open the order, or `order.open()` below could open it too early.
-        let changed = &self.leadership()?.changed;
-        let has_begun = || (order.is_open() || self.own_term() != Some(term)).then_some(());
-        select(pin!(changed.until(has_begun)), pin!(E::sleep(patience))).await;
-        if !order.is_open() {
-            return Err(match self.own_term() {
-                Some(_) => Error::Timeout,
-                None => Error::NoLeader,
-            });
-        }
-        let mut has: BTreeMap<u64, u64> = BTreeMap::new();
-        for (member, len) in self.ask_all(|| ReadProgress).await?.into_iter().flatten() {
-            *has.entry(member).or_default() += len;
-        }
-        let to = match to {
-            0 => self.successor(&has).ok_or(Error::NoLeader)?,
-            to => to,
-        };
-        order.end();
-        // As in etcd, this node must know the new leader by the time the call returns.
-        let is_over = || (self.own_term() != Some(term) && order.leader() != 0).then_some(());
-        let handing = async {
-            self.context.wait_settled(order.last()).await;
-            self.elect(|election, _, out| election.hand_over(to, out));
-            if let Ok(leadership) = self.leadership() {
-                leadership.changed.until(is_over).await;
-            }
-        };
-        select(pin!(handing), pin!(E::sleep(patience))).await;
-        if self.own_term() != Some(term) {
-            return Ok(());
-        }
-        order.open();
-        self.notify_leader_change();
-        if let Ok(leadership) = self.leadership() {
-            leadership.change.keeps_lead();
-            leadership.changed.notify();
-        }
-        Err(Error::Timeout)
     }
 
     /// Records that a checkpoint at `revision` has replaced the earlier log entries.

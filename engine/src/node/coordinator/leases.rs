@@ -122,7 +122,8 @@ impl<E: Env> Core<E> {
             }
             self.extend_leases_after_stall(began_ns);
             // Let queued revokes drain first, or the same leases would be queued repeatedly.
-            if self.deletes_waiting() >= EXPIRE_MAX {
+            // During a leadership transfer, renewals are waiting.
+            if self.deletes_waiting() >= EXPIRE_MAX || !self.context.order.is_open() {
                 continue;
             }
             let now = self.context.clock.now_ns();

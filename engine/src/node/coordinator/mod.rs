@@ -17,6 +17,7 @@ mod peer_requests;
 pub(crate) mod queue;
 mod reconfigure;
 pub(crate) mod state;
+mod transfer;
 
 use std::cell::RefCell;
 use std::rc::Rc;

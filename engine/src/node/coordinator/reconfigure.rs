@@ -254,7 +254,10 @@ impl<E: Env> Core<E> {
 
     /// Whether a quorum of `voters` responds to a new heartbeat within an election timeout. Only
     /// members that have caught up do; an earlier response may predate the loss of a disk.
-    async fn has_quorum_of(self: &Rc<Self>, voters: &BTreeSet<u64>) -> Result<bool, Error> {
+    pub(super) async fn has_quorum_of(
+        self: &Rc<Self>,
+        voters: &BTreeSet<u64>,
+    ) -> Result<bool, Error> {
         let term = self.own_term();
         let round = self.elect(|election, _, out| election.confirm(out));
         let round = round.flatten().ok_or(Error::NoLeader)?;

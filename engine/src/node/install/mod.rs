@@ -21,8 +21,8 @@ mod files;
 mod merge;
 pub(crate) mod serve;
 
-/// How long new checkpoints are deferred after the last part was sent. The receiver restarts and
-/// then needs the log that follows this checkpoint.
+/// How long new checkpoints are deferred after the receiver's last progress. It restarts after the
+/// copy and then needs the log that follows this checkpoint.
 const HELD: Duration = Duration::from_secs(30);
 
 /// Size of one transferred part. Client writes queue behind each part being written to disk.

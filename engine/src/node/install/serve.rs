@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::{HELD, PART_BYTES};
 use crate::env::{Disk, DiskFile, Env, OpenMode};
 use crate::mvcc::{checkpoint, pages};
+use crate::node::coordinator::state::Checkpoints;
 use crate::node::core::Core;
 use crate::node::message::{CheckpointFile, PeerMessage};
 use crate::node::transfers::{Outcome, Transfers};
@@ -78,13 +79,19 @@ impl<E: Env> Core<E> {
         sends
     }
 
+    /// Defers the next checkpoint, and with it the purge, for [`HELD`] from now.
+    pub(crate) fn hold_checkpoint(&self, state: &mut Checkpoints) {
+        state.held_until_ns = self.context.clock.now_ns() + HELD.as_nanos() as u64;
+    }
+
     /// Writes a fresh checkpoint at the start of a transfer to minimize the log needed afterwards.
     /// Keeps the current one during another transfer.
     async fn renew_checkpoint(&self) {
         let now = self.context.clock.now_ns();
         let is_held = {
             let mut state = self.checkpoints.lock().await;
-            let until = std::mem::replace(&mut state.held_until_ns, now + HELD.as_nanos() as u64);
+            let until = state.held_until_ns;
+            self.hold_checkpoint(&mut state);
             until > now
         };
         if !is_held && let Err(error) = self.checkpoint_now().await {
@@ -108,7 +115,7 @@ impl<E: Env> Core<E> {
         if in_force == 0 || (!begins && wanted != in_force) {
             return (0, Bytes::new());
         }
-        state.held_until_ns = self.context.clock.now_ns() + HELD.as_nanos() as u64;
+        self.hold_checkpoint(&mut state);
         let path = file.path(in_force);
         let read = async {
             let opened = self.disk.open(&path, OpenMode::READ).await?;

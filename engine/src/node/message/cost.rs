@@ -38,6 +38,7 @@ impl ShardRequest {
             | Self::Progress(_)
             | Self::ForgetMember(_)
             | Self::ReadDurable(_)
+            | Self::ReadReplicated(_)
             | Self::SetGroupMembers(_)
             | Self::WriteBarrier(_)
             | Self::Pause(_)

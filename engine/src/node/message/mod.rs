@@ -104,6 +104,7 @@ requests! {
     Progress(ReadProgress) -> BTreeMap<u64, u64>,
     ForgetMember(ForgetMember) -> u64,
     ReadDurable(ReadDurable) -> u64,
+    ReadReplicated(ReadReplicated) -> BTreeMap<u64, u64>,
     SetGroupMembers(SetGroupMembers) -> (),
     WriteBarrier(WriteBarrier) -> (),
     Pause(PauseShard) -> Permitted<Verdicts>,

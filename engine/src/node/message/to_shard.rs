@@ -137,6 +137,11 @@ pub struct ForgetMember(pub u64);
 #[derive(Clone, Debug)]
 pub struct ReadDurable;
 
+/// Gets the number of entries that each member has stored, the leader included. Unlike
+/// [`ReadProgress`] it counts those of a recovering member. Empty on a follower.
+#[derive(Clone, Debug)]
+pub struct ReadReplicated;
+
 /// Gets each member's entry count in the shard's log. A follower reports only its own applied
 /// count.
 #[derive(Clone, Debug)]

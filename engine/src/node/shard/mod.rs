@@ -231,6 +231,7 @@ impl<E: Env> Shard<E> {
             | ShardRequest::LeadLog(_)
             | ShardRequest::SetGroupMembers(_)
             | ShardRequest::ForgetMember(_)
+            | ShardRequest::ReadReplicated(_)
             | ShardRequest::ReadDurable(_) => self.in_group(request),
             ShardRequest::Progress(ReadProgress) => Outcome::now(self.progress()),
             ShardRequest::HashKeeps(HashKeeps { at, compacting }) => {

@@ -362,6 +362,9 @@ impl<E: Env> Shard<E> {
                 return Outcome::now(group.forget(*member));
             }
             ShardRequest::ReadDurable(_) => return Outcome::now(group.durably_committed()),
+            ShardRequest::ReadReplicated(_) => {
+                return Outcome::now(group.replicated(self.identity.member.0));
+            }
             _ => {}
         }
         Outcome::now(())

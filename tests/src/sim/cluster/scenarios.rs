@@ -2,19 +2,24 @@
 //! any change to the engine's messages or timers gives it another course.
 
 use engine::env::memory::OpKind;
+use engine::group::Group;
 use engine::group::message::LogMessage;
 use engine::group::types::{Entry, Payload};
 use engine::node::message::{CheckpointFile, PeerMessage};
 use engine::node::request::PutRequest;
 use engine::node::route::shard_of;
+use raft::Message;
 
 use super::*;
 use crate::sim::client;
+use crate::sim::clock::SimEnv;
+use crate::sim::node::SimCore;
 use crate::sim::workload::Request;
 
 mod bounds;
 mod checkpoints;
 mod mistakes;
+mod transfers;
 
 /// Runs `script` on `nodes` members with two shards, none started yet, under several schedules.
 /// Afterwards the cluster must heal and pass the audit.
@@ -34,6 +39,19 @@ fn scenario(nodes: u64, script: impl Fn(&Cluster)) {
         script(&cluster);
         cluster.heal_and_audit(clients, seed).unwrap();
     }
+}
+
+/// A running member's Raft group 0.
+fn group_0(member: &Member) -> Group<SimEnv> {
+    let cores = member.cores.borrow().clone().unwrap();
+    cores[0].owned().next().unwrap().group().unwrap()
+}
+
+/// Makes `to` campaign although it lags, as it may when it wins an ordinary election.
+fn force_transfer(leader: &SimCore, to: u64) {
+    let term = leader.context().order.term();
+    let take_over = PeerMessage::Election(Message::TakeOver { term });
+    leader.context().peers.send(to, take_over);
 }
 
 impl Cluster {
@@ -125,6 +143,16 @@ impl Cluster {
         self.net
             .cut
             .replace(self.members().flat_map(links).collect());
+    }
+
+    /// Drops the entries of shard `shard` that are sent to `member`, for each pair in `missed`, and
+    /// all offers of a checkpoint.
+    fn withhold(&self, missed: &[(&Member, u16)]) {
+        let missed: Vec<(u64, u16)> = missed.iter().map(|(it, shard)| (it.id, *shard)).collect();
+        self.drop_if(move |to, message| match message {
+            PeerMessage::Log(shard, LogMessage::Entries { .. }) => missed.contains(&(to, shard.0)),
+            message => matches!(message, PeerMessage::NeedsCheckpoint),
+        });
     }
 
     fn drop_if(&self, drops: impl Fn(u64, &PeerMessage) -> bool + 'static) {
@@ -339,9 +367,7 @@ fn a_leader_that_was_elected_without_a_new_members_entry_replicates_to_it() {
             matches!(it, PeerMessage::Log(_, LogMessage::Entries { term: of, .. }) if *of == term)
                 && to == id
         });
-        drop(spawn_in(leader.life.get(), async move {
-            cores[0].hand_over(id).await
-        }));
+        force_transfer(&cores[0], id);
         assert_eq!(cluster.elected::<1>()[0].id, id);
         cluster.start_added(added, &members);
     });
@@ -364,9 +390,7 @@ fn a_leader_that_finds_an_addition_and_a_removal_in_its_log_can_change_voters_ag
         });
         cluster.change_members(other.id, false);
         cluster.pass(Duration::from_millis(100)).unwrap();
-        drop(spawn_in(leader.life.get(), async move {
-            cores[0].hand_over(id).await
-        }));
+        force_transfer(&cores[0], id);
         assert_eq!(cluster.elected::<1>()[0].id, id);
         cluster.start_added(added, &members);
         cluster.wait(10);

@@ -1,15 +1,6 @@
 //! Logs and memory stay bounded when a member restarts again and again, or hangs.
 
-use engine::group::Group;
-
 use super::*;
-use crate::sim::clock::SimEnv;
-
-/// A running member's Raft group 0.
-fn group_0(member: &Member) -> Group<SimEnv> {
-    let cores = member.cores.borrow().clone().unwrap();
-    cores[0].owned().next().unwrap().group().unwrap()
-}
 
 /// Each start opens a new segment, and a quiet cluster never logs enough to purge the old ones.
 #[test]

@@ -1,18 +1,10 @@
 //! A member needs another's checkpoint although its own covers more of some log.
 
+use engine::ids::ShardId;
+
 use super::*;
 
 impl Cluster {
-    /// Drops the entries of shard `shard` that are sent to `member`, for each pair in `missed`, and
-    /// all offers of a checkpoint.
-    fn withhold(&self, missed: &[(&Member, u16)]) {
-        let missed: Vec<(u64, u16)> = missed.iter().map(|(it, shard)| (it.id, *shard)).collect();
-        self.drop_if(move |to, message| match message {
-            PeerMessage::Log(shard, LogMessage::Entries { .. }) => missed.contains(&(to, shard.0)),
-            message => matches!(message, PeerMessage::NeedsCheckpoint),
-        });
-    }
-
     /// Grants leases, which adds entries without a revision to log 0, and makes `member` purge them.
     fn grant_and_purge(&self, member: &Member) {
         for id in 1..=4 {
@@ -100,5 +92,27 @@ fn a_member_installs_a_checkpoint_although_its_disk_has_filled_since_the_copy() 
         cluster.wait(10);
         assert_eq!(cluster.summary.borrow().replaced, 1);
         assert_ne!(behind.life.get(), 0, "it did not start");
+    });
+}
+
+/// Otherwise it would copy one checkpoint after another for as long as the load lasts.
+#[test]
+fn the_log_after_a_copied_checkpoint_is_kept_while_its_receiver_works_through_it() {
+    scenario(3, |cluster| {
+        let [leader, slow, _] = cluster.started();
+        cluster.purge_logs();
+        cluster.wipe(slow);
+        cluster.wait(5);
+        let allowed = Rc::new(Cell::new(group_0(leader).status().0));
+        let (id, limit) = (slow.id, allowed.clone());
+        cluster.drop_if(move |to, it| {
+            matches!(it, PeerMessage::Log(ShardId(0), LogMessage::Entries { window, .. })
+                if to == id && window.end > window.after.len.max(limit.get()))
+        });
+        for _ in 0..15 {
+            (0..3).for_each(|_| assert!(cluster.put(0).is_some()));
+            allowed.update(|len| len + 1);
+        }
+        assert_eq!(cluster.summary.borrow().replaced, 1);
     });
 }

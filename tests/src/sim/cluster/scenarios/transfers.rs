@@ -1,0 +1,74 @@
+//! Leadership transfers that cannot succeed leave the cluster as it was.
+
+use super::*;
+
+impl Cluster {
+    /// Starts a transfer from `leader` to `to`.
+    fn transfer(&self, leader: &Member, to: &Member) -> JoinHandle<Result<(), Error>> {
+        let (cores, to) = (self.net.serving(leader.id).unwrap(), to.id);
+        spawn_in(
+            leader.life.get(),
+            async move { cores[0].hand_over(to).await },
+        )
+    }
+
+    /// Checks that `leader` takes writes throughout a transfer to `to`, which times out.
+    fn assert_transfer_is_harmless(&self, leader: &Member, to: &Member) {
+        let cores = self.net.serving(leader.id).unwrap();
+        let transfer = self.transfer(leader, to);
+        for _ in 0..30 {
+            self.pass(Duration::from_millis(100)).unwrap();
+            assert!(cores[0].context().order.is_open());
+        }
+        assert_eq!(transfer.take(), Some(Err(Error::Timeout)));
+    }
+}
+
+#[test]
+fn a_transfer_to_a_dead_member_holds_up_no_write() {
+    scenario(3, |cluster| {
+        let [leader, dead, _] = cluster.started();
+        cluster.crash(dead, true);
+        cluster.assert_transfer_is_harmless(leader, dead);
+    });
+}
+
+/// It would win the election and then be unable to complete its logs in time.
+#[test]
+fn a_member_that_lags_is_not_made_leader() {
+    scenario(3, |cluster| {
+        let [leader, behind, _] = cluster.started();
+        cluster.withhold(&[(behind, 1)]);
+        assert!(cluster.put(1).is_some());
+        cluster.assert_transfer_is_harmless(leader, behind);
+    });
+}
+
+/// Renewals wait while the leader waits for its successor.
+#[test]
+fn a_transfer_that_fails_late_does_not_count_against_leases() {
+    scenario(3, |cluster| {
+        let [leader, deaf, _] = cluster.started();
+        cluster.drop_if(|_, it| matches!(it, PeerMessage::Election(Message::TakeOver { .. })));
+        cluster.request(Request::Grant { id: 1, ttl_s: 2 });
+        cluster.pass(Duration::from_millis(500)).unwrap();
+        drop(cluster.transfer(leader, deaf));
+        cluster.pass(Duration::from_millis(100)).unwrap();
+        let cores = cluster.net.serving(leader.id).unwrap();
+        let renewal = async move { cores[0].lease_keep_alive(1).await };
+        let renewed = cluster.drive("a renewal", spawn_in(leader.life.get(), renewal));
+        assert_eq!(renewed.unwrap().unwrap().ttl_s, 2);
+    });
+}
+
+#[test]
+fn of_two_transfers_at_once_only_one_succeeds() {
+    scenario(3, |cluster| {
+        let [leader, one, other] = cluster.started();
+        let transfers = [one, other].map(|to| cluster.transfer(leader, to));
+        cluster.wait(3);
+        let has_succeeded = transfers.map(|it| it.take() == Some(Ok(())));
+        let [elected] = cluster.elected();
+        assert_eq!(has_succeeded, [one, other].map(|it| it.id == elected.id));
+    });
+}
