@@ -1,8 +1,8 @@
 //! Merges two members' checkpoints (docs/striped-log.md, "Checkpoints of other members").
 //!
 //! Checkpoints are not totally ordered: the one at the earlier revision may cover more of some log.
-//! A member cannot give up what its own covers, because it may have purged those entries. Nor can it
-//! wait for a better offer, because a restarted peer writes no checkpoint until a quorum serves.
+//! A member cannot give up what its own covers, because it may have purged those entries. Nor can
+//! it wait for a better offer, because a restarted peer writes no checkpoint until a quorum serves.
 
 use crate::format::checkpoint::{GroupImage, Manifest};
 
@@ -11,9 +11,9 @@ pub(super) fn covered_len(group: &GroupImage) -> u64 {
     group.last.map_or(0, |last| last.index + 1)
 }
 
-/// Returns `base` extended by the entries that `other` covers. `base` provides the keys and must not
-/// be at an earlier revision. The extra entries then hold only revisions that it has, void ones, and
-/// changes without a revision, whose result is in the manifest that covers more of group 0's log.
+/// Returns `base` extended by the entries that `other` covers. `base` provides the keys and must
+/// not be at an earlier revision. The extra entries then hold only revisions that it has, void
+/// ones, and changes without a revision, whose result is in the manifest that covers more of log 0.
 pub(super) fn merge(mut base: Manifest, other: Manifest) -> Manifest {
     assert!(base.settled >= other.settled, "the keys are the newer ones");
     // At the same revision, only one of the two may have entered the next epoch.

@@ -5,7 +5,7 @@ use engine::ids::ShardId;
 use super::*;
 
 impl Cluster {
-    /// Grants leases, which adds entries without a revision to log 0, and makes `member` purge them.
+    /// Adds entries without a revision to log 0 and makes `member` purge them.
     fn grant_and_purge(&self, member: &Member) {
         for id in 1..=4 {
             self.request(Request::Grant { id, ttl_s: 100_000 });
