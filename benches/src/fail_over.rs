@@ -117,7 +117,7 @@ pub fn kills(kind: &Kind, rounds: u32) -> Result<Vec<Duration>, Failure> {
     let args = Args {
         ways: vec![Way::Kill],
         rounds,
-        clients: 12,
+        clients: CLIENTS as u16,
         patience: Duration::from_millis(100),
     };
     let (silences, _) = one_cluster(&args, kind, Way::Kill)?;

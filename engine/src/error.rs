@@ -78,7 +78,7 @@ pub enum Error {
     LeaderChanged,
     #[error("etcdserver: server stopped")]
     Stopped,
-    /// Another member's checkpoint replaces this node's data. The node must restart.
+    /// Another member's checkpoint was merged with this node's, which must restart to install it.
     #[error("etcdserver: server stopped")]
     Replaced,
     /// No response within the proposal timeout.

@@ -349,7 +349,7 @@ impl Election {
         }
     }
 
-    /// Transfers leadership to `to`, whose logs must be up to date.
+    /// Transfers leadership to `to`, whose logs should be up to date.
     pub fn hand_over(&mut self, to: NodeId, out: &mut Vec<Action>) {
         if matches!(self.role, Role::Leader(_)) {
             out.push(Action::Send(to, Message::TakeOver { term: self.term }));
@@ -383,7 +383,7 @@ impl Election {
                     votes.insert(from, ends);
                     self.count_votes(now, out);
                 }
-                // The sender dropped the first heartbeat while it was writing its vote.
+                // The sender may have dropped the first heartbeat while writing its vote.
                 Role::Leader(Leader { round, .. }) => {
                     let round = *round;
                     out.push(Action::Send(from, Message::Heartbeat { term, round }));

@@ -16,7 +16,7 @@ pub struct Progress {
     pub has: u64,
     /// The current limit on unacknowledged entries.
     pub in_flight: u64,
-    /// How many of those count toward a quorum. A node that lost its disk adds none until it has
+    /// How many of `has` count toward a quorum. A node that lost its disk adds none until it has
     /// recovered everything it may have acknowledged.
     pub counted: u64,
     /// The position of the last append rejected for a log mismatch; `u64::MAX` if none.

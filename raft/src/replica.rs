@@ -35,7 +35,7 @@ pub enum Offered {
         /// Number of offered entries already in the log.
         known: usize,
     },
-    /// The logs do not match before these entries, nor beyond this position of the receiver's.
+    /// The logs do not match before these entries. They can match at most up to this position.
     Apart(Position),
     /// Wrong term or unexpected sender. The caller sends no response.
     Ignored,
@@ -156,7 +156,7 @@ impl Replica {
     }
 
     /// Follows `leader`, if the replica is sealed for `term`. Entries sent earlier were ignored;
-    /// calling [`Replica::apart`] on the leader with this log's end makes it resend from there.
+    /// calling [`Replica::apart`] on the leader with this log's end makes it probe from there.
     pub fn follow(&mut self, term: u64, leader: NodeId) {
         if term == self.term && self.role == Role::Sealed && leader != self.me {
             self.role = Role::Following { leader, same: 0 };

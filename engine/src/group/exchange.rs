@@ -232,10 +232,12 @@ impl<E: Env> Group<E> {
         self.state.replica.borrow().committed()
     }
 
-    /// Number of stored entries by member, with this node's as `own`. Empty unless it leads.
-    pub fn replicated(&self, own: u64) -> BTreeMap<u64, u64> {
+    /// Number of stored entries by member, including this one, `own_id`. Empty unless it leads.
+    pub fn replicated(&self, own_id: u64) -> BTreeMap<u64, u64> {
         let replica = self.state.replica.borrow();
-        let all = replica.replicated().chain([(own, replica.log().end().len)]);
+        let all = replica
+            .replicated()
+            .chain([(own_id, replica.log().end().len)]);
         all.filter(|_| replica.leads()).collect()
     }
 

@@ -13,7 +13,7 @@ pub enum LogMessage {
         /// The end of the winner's log.
         end: Position,
     },
-    /// Like Raft's AppendEntries. Without entries, it only carries the commit index.
+    /// Like Raft's AppendEntries. Without entries, it is a probe or only carries the commit index.
     Entries {
         term: u64,
         /// The position that the entries follow, and the number of committed entries.

@@ -48,12 +48,12 @@ fn goes_on_despite(kind: &Kind, size: usize, faults: &[(&str, Fault)]) {
 }
 
 #[test]
-fn stoa_goes_on_whatever_is_cut() {
+fn stoa_goes_on_while_a_quorum_is_connected() {
     goes_on_despite(&Kind::Stoa(4), 3, &FAULTS);
 }
 
 #[test]
-fn etcd_goes_on_whatever_is_cut() {
+fn etcd_goes_on_while_a_quorum_is_connected() {
     goes_on_despite(&Kind::Etcd, 3, &FAULTS);
 }
 

@@ -11,7 +11,7 @@ use crate::ids::LaneId;
 use crate::limits::CHECKPOINT_WAL_BYTES;
 use crate::mvcc::checkpoint;
 use crate::node::coordinator::state::Checkpoints;
-use crate::node::coordinator::transfer::summed;
+use crate::node::coordinator::transfer::sum_over_logs;
 use crate::node::core::Core;
 use crate::node::core::context::CoreContext;
 use crate::node::counts;
@@ -60,7 +60,7 @@ impl<E: Env> Core<E> {
                 continue;
             }
             if is_held && is_long {
-                // A member that is slow for good must not keep the log this long for good.
+                // A member that never catches up must not hold the log forever.
                 self.checkpoints.lock().await.held_until_ns = 0;
             }
             let began_ns = self.context.clock.now_ns();
@@ -75,7 +75,7 @@ impl<E: Env> Core<E> {
     /// Whether a member has advanced since the last poll, but not to where the logs ended then.
     /// `replicated` holds that poll's entry counts and is updated.
     async fn is_member_catching_up(&self, replicated: &mut BTreeMap<u64, u64>) -> bool {
-        let now = summed(self.ask_all(|| ReadReplicated).await.unwrap_or_default());
+        let now = sum_over_logs(self.ask_all(|| ReadReplicated).await.unwrap_or_default());
         let before = std::mem::replace(replicated, now);
         let end = before.get(&self.about.member).copied().unwrap_or(0);
         let is_on_its_way = |(member, had): (&u64, &u64)| {
@@ -89,10 +89,11 @@ impl<E: Env> Core<E> {
     ///
     /// # Errors
     /// The disk is full (the previous checkpoint stays current) or has failed (the node stops).
+    /// `NoLeader` if the node has not caught up or is about to install a copied checkpoint.
     pub async fn checkpoint_now(&self) -> Result<(), Error> {
         let mut state = self.checkpoints.lock().await;
         // Log replay is incomplete until the node has caught up.
-        if !self.context.order.is_ready() || state.is_replaced {
+        if !self.context.order.is_ready() || state.is_install_pending {
             return Err(Error::NoLeader);
         }
         self.context.order.turn_checkpoint();

@@ -122,7 +122,7 @@ impl<E: Env> Core<E> {
             }
             self.extend_leases_after_stall(began_ns);
             // Let queued revokes drain first, or the same leases would be queued repeatedly.
-            // During a leadership transfer, renewals are waiting.
+            // Expire nothing while the order is closed: renewals wait during a transfer.
             if self.deletes_waiting() >= EXPIRE_MAX || !self.context.order.is_open() {
                 continue;
             }

@@ -37,7 +37,7 @@ pub struct Checkpoints {
     /// Until this time another member needs the current checkpoint and the log after it.
     pub held_until_ns: u64,
     /// Another member's checkpoint will be installed at the next start, so none may be written.
-    pub is_replaced: bool,
+    pub is_install_pending: bool,
     /// Lanes of a former configuration, to be removed once nothing in them is needed.
     pub foreign: Vec<LaneId>,
 }

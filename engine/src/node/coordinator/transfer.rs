@@ -1,5 +1,6 @@
 //! Leadership transfer, run by the leader's core 0. Writes stop only once the successor has shown
 //! that it is alive and in step, and it is told to campaign only once it has every entry.
+//! [`Core::abdicate`] waits for neither.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -18,13 +19,12 @@ const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 impl<E: Env> Core<E> {
     /// Transfers leadership to `to`, or to the member with the most complete logs if `to` is 0.
-    /// Returns once this node follows the new leader. In-flight requests complete first; new
-    /// requests wait for the next leader. The target has an election timeout for each step:
-    /// catching up, storing the last entries, and taking over.
+    /// In-flight requests complete first; new requests wait for the next leader. The target has an
+    /// election timeout for each step: catching up, storing the last entries, and taking over. `Ok`
+    /// means that this node no longer leads; its successor may be another member, or not known yet.
     ///
     /// # Errors
-    /// This node is not the leader, or the target did not take over. In the latter case this node
-    /// remains leader.
+    /// This node is not the leader, or it still is when the time is up.
     pub async fn hand_over(&self, to: u64) -> Result<(), Error> {
         self.ask_node(TransferLeadership { to }).await
     }
@@ -101,7 +101,7 @@ impl<E: Env> Core<E> {
         self.wait_open(term).await?;
         let to = match to {
             0 => {
-                let has = summed(self.ask_all(|| ReadProgress).await?);
+                let has = sum_over_logs(self.ask_all(|| ReadProgress).await?);
                 self.successor(&has).ok_or(Error::NoLeader)?
             }
             to => to,
@@ -147,7 +147,7 @@ impl<E: Env> Core<E> {
 }
 
 /// Adds up each member's entries over all logs.
-pub(super) fn summed(logs: Vec<BTreeMap<u64, u64>>) -> BTreeMap<u64, u64> {
+pub(super) fn sum_over_logs(logs: Vec<BTreeMap<u64, u64>>) -> BTreeMap<u64, u64> {
     let mut sums = BTreeMap::new();
     for (member, len) in logs.into_iter().flatten() {
         *sums.entry(member).or_default() += len;

@@ -1,4 +1,4 @@
-//! Installs a checkpoint fetched from another member. Its files are written next to the current
+//! Installs a merged checkpoint. Its fetched files, if any, are written next to the current
 //! checkpoint under temporary names. The manifest is written last and is the commit point: if it
 //! exists, the next start renames all the files, resuming if it was interrupted.
 

@@ -211,8 +211,8 @@ impl<E: Env> Core<E> {
         copied
     }
 
-    /// Fetches a member's checkpoint and returns its revision. If the member writes a new one
-    /// meanwhile, switches to it and fetches only the difference.
+    /// Fetches a member's checkpoint and returns the revision of the merged one. If the member
+    /// writes a new one meanwhile, switches to it and fetches only the difference.
     async fn copy_checkpoint(&self, from: u64) -> Result<i64, FetchError> {
         adopt::clear(&self.disk, self.context.shards).await?;
         let copied = Copied::default();
@@ -274,7 +274,7 @@ impl<E: Env> Core<E> {
             }
         };
         adopt::complete(&self.disk, &merged).await?;
-        state.is_replaced = true;
+        state.is_install_pending = true;
         Ok(merged.settled)
     }
 

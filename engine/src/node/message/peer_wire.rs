@@ -7,7 +7,7 @@
 //! | 16 | fetch | term u64, log end: term u64, length u64 |
 //! | 17 | entries | term u64, preceding position: term u64, length u64; committed u64; entries |
 //! | 18 | has | term u64, length u64, committed u64, counts u8 |
-//! | 19 | apart | term u64, after u64, retry u64 |
+//! | 19 | apart | term u64, after u64, retry position: term u64, length u64 |
 //! | 32 | read revision | token u64, recovers u8 |
 //! | 33 | revision | token u64, revision i64, index u64; if recovering, u64 commits per log |
 //! | 34 | member | the sender only, in the log's membership encoding (`group/codec.rs`) |

@@ -142,8 +142,8 @@ pub struct ReadDurable;
 #[derive(Clone, Debug)]
 pub struct ReadReplicated;
 
-/// Gets each member's entry count in the shard's log. A follower reports only its own applied
-/// count.
+/// Gets the number of each member's entries that count toward a quorum. A follower reports only its
+/// own applied count.
 #[derive(Clone, Debug)]
 pub struct ReadProgress;
 

@@ -105,7 +105,7 @@ pub async fn prepare<E: Env>(
             generation,
             in_force: manifest.map(|manifest| manifest.generation),
             held_until_ns: 0,
-            is_replaced: false,
+            is_install_pending: false,
             foreign,
         },
         leadership,

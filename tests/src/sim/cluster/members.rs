@@ -47,8 +47,8 @@ impl Cluster {
         }
     }
 
-    /// Asks the leader to hand over to a random voter. Instead of itself it picks the successor, as
-    /// it does when it shuts down.
+    /// Asks the leader to hand over to a random voter. If that is the leader itself, it picks its
+    /// own successor, as on shutdown.
     pub(super) fn move_leader(&self) {
         let Some((life, cores)) = self.net.choose(true) else {
             return;

@@ -17,7 +17,7 @@ use crate::sim::workload::Request;
 /// Maximum wait for a change to become visible; a partitioned node may take longer.
 const SHOWN_MAX: Duration = Duration::from_secs(5);
 
-/// Retry interval while no leader is reachable.
+/// Retry interval while no leader is reachable: the longest that the server uses.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 /// The receiving node and the node that it believes is the leader.

@@ -1,4 +1,4 @@
-//! A member needs another's checkpoint although its own covers more of some log.
+//! Copying, merging and installing another member's checkpoint.
 
 use engine::ids::ShardId;
 
@@ -21,11 +21,12 @@ impl Cluster {
         }
     }
 
-    /// Ends the faults of the network, and checks that the running members take writes again.
-    fn recovers(&self) {
+    /// Ends the faults of the network, and checks that a copied checkpoint restores the service.
+    fn assert_recovers(&self) {
         self.net.drops.take();
         self.wait(10);
         assert!(self.put(0).is_some(), "{}", self.describe());
+        assert!(self.summary.borrow().replaced > 0);
     }
 }
 
@@ -41,7 +42,7 @@ fn a_member_completes_its_log_from_a_checkpoint_at_an_earlier_revision() {
         cluster.crash(third, true);
         cluster.crash(leader, true);
         cluster.start(leader);
-        cluster.recovers();
+        cluster.assert_recovers();
     });
 }
 
@@ -58,7 +59,7 @@ fn a_member_copies_a_checkpoint_that_covers_less_of_one_log_than_its_own() {
         cluster.crash(third, true);
         cluster.crash(leader, true);
         cluster.start(leader);
-        cluster.recovers();
+        cluster.assert_recovers();
     });
 }
 
@@ -70,7 +71,7 @@ fn two_members_that_need_each_others_checkpoints_do_not_wait_for_each_other() {
         cluster.grant_and_purge(other);
         cluster.put_and_purge(one);
         cluster.crash(leader, true);
-        cluster.recovers();
+        cluster.assert_recovers();
     });
 }
 

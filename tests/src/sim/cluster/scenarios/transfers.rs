@@ -1,4 +1,4 @@
-//! Leadership transfers that cannot succeed leave the cluster as it was.
+//! Leadership transfers that fail or compete.
 
 use super::*;
 
@@ -12,7 +12,7 @@ impl Cluster {
         )
     }
 
-    /// Checks that `leader` takes writes throughout a transfer to `to`, which times out.
+    /// Checks that `leader` keeps the order open throughout a transfer to `to`, which times out.
     fn assert_transfer_is_harmless(&self, leader: &Member, to: &Member) {
         let cores = self.net.serving(leader.id).unwrap();
         let transfer = self.transfer(leader, to);
@@ -52,12 +52,14 @@ fn a_transfer_that_fails_late_does_not_count_against_leases() {
         cluster.drop_if(|_, it| matches!(it, PeerMessage::Election(Message::TakeOver { .. })));
         cluster.request(Request::Grant { id: 1, ttl_s: 2 });
         cluster.pass(Duration::from_millis(500)).unwrap();
-        drop(cluster.transfer(leader, deaf));
+        let transfer = cluster.transfer(leader, deaf);
         cluster.pass(Duration::from_millis(100)).unwrap();
         let cores = cluster.net.serving(leader.id).unwrap();
+        assert!(!cores[0].context().order.is_open());
         let renewal = async move { cores[0].lease_keep_alive(1).await };
         let renewed = cluster.drive("a renewal", spawn_in(leader.life.get(), renewal));
         assert_eq!(renewed.unwrap().unwrap().ttl_s, 2);
+        assert_eq!(transfer.take(), Some(Err(Error::Timeout)));
     });
 }
 
@@ -69,6 +71,7 @@ fn of_two_transfers_at_once_only_one_succeeds() {
         cluster.wait(3);
         let has_succeeded = transfers.map(|it| it.take() == Some(Ok(())));
         let [elected] = cluster.elected();
+        assert_ne!(elected.id, leader.id);
         assert_eq!(has_succeeded, [one, other].map(|it| it.id == elected.id));
     });
 }
