@@ -150,7 +150,28 @@ impl<E: Env> Core<E> {
                 for member in context.members().raft_members().beside(self.about().member) {
                     context.peers.send(member, PeerMessage::AskMembers);
                 }
+                self.admit_logged_members().await;
             }
+        }
+    }
+
+    /// Makes the cores accept members that are in the log but not applied yet. One of them may
+    /// lead, and applying may have to wait for its entries in another log.
+    async fn admit_logged_members(&self) {
+        let Ok(leadership) = self.leadership() else {
+            return;
+        };
+        let (known, committed) = (
+            self.context.members(),
+            leadership.for_cores.borrow().clone(),
+        );
+        // The cores may be about to get the committed membership, which this must not undo.
+        let is_newer = !committed.peers.is_empty() && committed.version >= known.version;
+        let all = self.with_expected_peers(if is_newer { &committed } else { &known });
+        if all.peers.keys().any(|id| !known.peers.contains_key(id)) {
+            let all = Arc::new(all);
+            // Fails only if the node is stopping.
+            let _ = self.ask_cores(|| UpdateMembers(all.clone())).await;
         }
     }
 

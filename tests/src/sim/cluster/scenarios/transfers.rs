@@ -1,4 +1,4 @@
-//! Leadership transfers that fail or compete.
+//! Leadership transfers that fail, compete or go to a new member.
 
 use super::*;
 
@@ -73,5 +73,26 @@ fn of_two_transfers_at_once_only_one_succeeds() {
         let [elected] = cluster.elected();
         assert_ne!(elected.id, leader.id);
         assert_eq!(has_succeeded, [one, other].map(|it| it.id == elected.id));
+    });
+}
+
+/// It cannot apply the addition before its other log has reached the fence in front of it.
+#[test]
+fn a_member_follows_a_leader_whose_addition_it_has_logged_but_not_applied() {
+    scenario(3, |cluster| {
+        let [first, behind, second] = cluster.started();
+        cluster.withhold(&[(behind, 1)]);
+        drop(cluster.transfer(first, second));
+        cluster.wait(10);
+        let (added, members) = cluster.add();
+        cluster.start_added(added, &members);
+        cluster.wait(10);
+        drop(cluster.transfer(second, added));
+        assert_eq!(cluster.elected::<1>()[0].id, added.id);
+        let revision = cluster.put(1).unwrap();
+        cluster.net.drops.take();
+        cluster.wait(10);
+        let cores = cluster.net.serving(behind.id).unwrap();
+        assert_eq!(cores[0].context().order.settled(), revision);
     });
 }
