@@ -62,6 +62,10 @@ impl<E: Env> Core<E> {
             return Err(Error::NoLeader);
         }
         let before = self.context.latest_members();
+        if before.voters.len() > 1 {
+            // A change built on a decision would log its voters without activating them.
+            return Err(Error::Unhealthy);
+        }
         self.check_ready(&before, &change).await?;
         let mut after = changed(&before, &change, self.limits.learners_max)?;
         if after == *before {

@@ -54,7 +54,9 @@ impl<E: Env> Core<E> {
 
 impl CoreContext {
     /// Waits for a change without a revision to commit. After losing leadership the wait is bounded
-    /// by etcd's timeout, because the outcome is unknown until there is a quorum again.
+    /// by etcd's timeout, because the outcome is unknown until there is a quorum again. A leader
+    /// keeps waiting even while a transfer has closed the order: if that fails, nobody but the
+    /// caller would finish the change.
     ///
     /// # Errors
     /// Timed out. The change may or may not commit.
@@ -63,10 +65,11 @@ impl CoreContext {
         mut change: impl Future<Output = Result<T, X>> + Unpin,
     ) -> Result<Result<T, X>, Error> {
         let patience = OUTCOME_TIMEOUT + 2 * Duration::from_millis(self.timing.election_ms);
+        let leads = || self.order.leader() == self.member && self.stopped().is_none();
         loop {
             match select(change, pin!(E::sleep(patience))).await {
                 Either::Left((ended, _)) => return Ok(ended),
-                Either::Right(((), waiting)) if self.order.is_open() => change = waiting,
+                Either::Right(((), waiting)) if leads() => change = waiting,
                 Either::Right(_) => return Err(Error::Timeout),
             }
         }
