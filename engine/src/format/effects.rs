@@ -141,7 +141,8 @@ pub enum Record {
     },
     /// A change without a revision, to be applied once `after` is settled.
     Meta {
-        /// The settled revision at which the leader evaluated the change.
+        /// The settled revision at which the leader evaluated the change. For a revoke it is the
+        /// revision that deletes the keys, or the latest one; if that is void, so is the revoke.
         after: i64,
         meta: Meta,
     },

@@ -206,3 +206,41 @@ async fn answered_or_refused(client: &Client, revoke: &pb::LeaseRevokeRequest) -
         }
     }
 }
+
+/// A lock's holder keeps renewing its lease. If that outlived the key, the lock had two holders.
+#[test]
+fn leases_and_their_keys_end_together_when_the_leader_is_killed() {
+    for (kind, size) in [(Kind::Etcd, 3), (Kind::Stoa(1), 1), (Kind::Stoa(3), 3)] {
+        let Some(mut targets) = Target::cluster(&kind, size, &[]).unwrap() else {
+            return;
+        };
+        let leases = run(async {
+            let leads = Target::leader(&targets).await;
+            let client = connect(&targets[leads]).await;
+            let mut leases = Vec::new();
+            for key in (0..100).map(|number| format!("lock/{number}")) {
+                leases.push((grant(&client, 600, &[&key]).await, key));
+            }
+            let (mut watch, mut events) = client.watch().await.unwrap();
+            watch.send(&create(all_keys(0))).unwrap();
+            assert!(events.next().await.unwrap().unwrap().created);
+            let revoke = async |id| client.lease_revoke(&pb::LeaseRevokeRequest { id }).await;
+            let revokes = futures::future::join_all(leases.iter().map(|it| revoke(it.0)));
+            let kill = async {
+                events.next().await.unwrap().unwrap();
+                targets[leads].kill();
+            };
+            tokio::join!(kill, revokes);
+            leases
+        });
+        Target::restart_all(&mut targets).unwrap();
+        run(async {
+            let client = connect(&targets[0]).await;
+            for (lease, key) in leases {
+                let found = answered(async || client.get(key.clone(), "").await).await;
+                let is_renewed = renew(&client, lease).await > 0;
+                assert_eq!(is_renewed, found.count == 1, "{kind:?}: {key}");
+            }
+        });
+    }
+}

@@ -18,6 +18,9 @@ use crate::node::message::{GrantLease, Lease, PublishLeases, Request, Responder,
 const EXPIRE_MAX: usize = 500;
 const EXPIRE_EVERY: Duration = Duration::from_millis(500);
 
+/// Poll interval while waiting for the revoke of a lease.
+const REVOKE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
 /// A wake-up this late counts as a stall. Shorter delays are too small to cost a client its lease.
 const STALL_NS: u64 = 250_000_000;
 
@@ -66,6 +69,7 @@ impl<E: Env> Core<E> {
         let revision = self.context.leader_revision::<E>().await?;
         let now = self.context.clock.now_ns();
         loop {
+            self.wait_for_revoke(id).await?;
             let renewal = self
                 .node_state()?
                 .borrow_mut()
@@ -80,7 +84,7 @@ impl<E: Env> Core<E> {
                 Renewal::NotLeader => return Err(Error::NoLeader),
                 // As in etcd, delay the response until the expired lease is revoked.
                 Renewal::Expired => {
-                    E::sleep(Duration::from_millis(20)).await;
+                    E::sleep(REVOKE_POLL_INTERVAL).await;
                     continue;
                 }
             };
@@ -88,7 +92,30 @@ impl<E: Env> Core<E> {
         }
     }
 
-    pub(super) fn time_left(&self, id: i64) -> Result<Lease, Error> {
+    pub(super) fn is_revoking(&self, id: i64) -> bool {
+        self.node_state()
+            .is_ok_and(|state| state.borrow().revoking.contains(&id))
+    }
+
+    /// Waits until a revoke of the lease that is in flight has been applied. The shards have
+    /// already deleted its keys.
+    ///
+    /// # Errors
+    /// This node lost leadership meanwhile, so the lease may still exist.
+    pub(super) async fn wait_for_revoke(&self, id: i64) -> Result<(), Error> {
+        let (order, epoch) = (&self.context.order, self.context.order.epoch());
+        while self.is_revoking(id) {
+            E::sleep(REVOKE_POLL_INTERVAL).await;
+            self.context.check_running()?;
+            if self.own_term().is_none() || order.epoch() != epoch {
+                return Err(Error::NoLeader);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn time_left(&self, id: i64) -> Result<Lease, Error> {
+        self.wait_for_revoke(id).await?;
         let revision = self.context.order.settled();
         let now = self.context.clock.now_ns();
         let found = self

@@ -52,6 +52,8 @@ impl<E: Env> Core<E> {
 
     /// Handles a node-wide request on core 0 and replies to `responder`.
     pub(crate) fn serve_node(self: &Rc<Self>, request: NodeRequest, responder: Responder) {
+        // The caller may have seen a revision that another core has only just settled.
+        self.context.take_metas();
         match request {
             NodeRequest::BeginHeavy(begin) => self.context.heavy_begin(begin.cost, responder),
             NodeRequest::EndHeavy(EndHeavy(cost)) => self.context.heavy_end(cost),
@@ -82,7 +84,7 @@ impl<E: Env> Core<E> {
                 self.answer_later(responder, async move |core| core.renew_lease(id).await);
             }
             NodeRequest::LeaseTimeLeft(LeaseTimeLeft(id)) => {
-                self.answer(responder, self.time_left(id))
+                self.answer_later(responder, async move |core| core.time_left(id).await);
             }
             NodeRequest::ListLeases(ListLeases) => self.answer(responder, self.lease_ids()),
             NodeRequest::Compact(compact) => {
@@ -186,11 +188,12 @@ impl<E: Env> Core<E> {
 
     /// Captures the revision, leases and alarms atomically, without yielding.
     fn node_snapshot(&self) -> Result<NodeSnapshot, Error> {
+        let revision = self.context.take_metas();
         let node_state = self.node_state()?.borrow();
         let now = self.context.clock.now_ns();
         let granted = |id: LeaseId| Some((id.0, node_state.leases.remaining(id, now)?.granted_s));
         Ok(NodeSnapshot {
-            revision: self.context.order.settled(),
+            revision,
             leases: node_state
                 .leases
                 .list()

@@ -4,7 +4,6 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::channel::oneshot;
 use futures::future::join_all;
@@ -30,9 +29,6 @@ use crate::node::txn::evaluate;
 use crate::node::txn::program::{self, Branch, FlatOp, Plan};
 use crate::node::txn::range_reply::Part;
 
-/// Poll interval while waiting for a concurrent revoke of the same lease.
-const REVOKED_EVERY: Duration = Duration::from_millis(20);
-
 /// Parameters of a running multi-shard operation.
 struct Work {
     shards: Vec<ShardId>,
@@ -45,9 +41,26 @@ struct Work {
     epoch: u64,
 }
 
-/// The revision that must settle before responding, the response, and whether the operation changed
-/// anything. If it did, sending the parts has already resumed the shards.
-type Ended = (i64, Answer, bool);
+/// How an operation ended, with the revision that must settle before responding.
+enum Ended {
+    /// The shards are still paused. In the other cases, sending the parts has resumed them.
+    Unchanged(i64, Answer),
+    Changed(i64, Answer),
+    /// The receiver resolves once the lease is removed.
+    Revoked(i64, oneshot::Receiver<()>),
+}
+
+impl Ended {
+    fn of(is_changed: bool, revision: i64, answer: Answer) -> Self {
+        match is_changed {
+            true => Self::Changed(revision, answer),
+            false => Self::Unchanged(revision, answer),
+        }
+    }
+}
+
+/// A lease to remove together with an operation's changes, and who waits for that.
+type Revoked = (i64, oneshot::Sender<()>);
 
 impl<E: Env> Core<E> {
     /// Core 0 task that runs multi-shard operations one at a time.
@@ -83,69 +96,30 @@ impl<E: Env> Core<E> {
             MultiShardOp::Revoke(revoke) => Some(revoke.id),
             MultiShardOp::Txn(_) | MultiShardOp::Delete(_) => None,
         };
+        let context = &self.context;
         match self.try_multi_shard(op, room).await {
-            Ok((revision, answer, false)) => {
-                let context = &self.context;
+            Ok(Ended::Unchanged(revision, answer)) => {
                 context.respond_unchanged::<E>(revision, responder, answer);
             }
-            Ok((revision, answer, true)) => match revoked {
-                None => self.context.respond_at(revision, responder, answer),
-                Some(lease) => {
-                    counts::add(&self.context.counts.leases_revoked, 1);
-                    self.respond_revoked(lease, revision, responder);
-                }
-            },
+            Ok(Ended::Changed(revision, answer)) => context.respond_at(revision, responder, answer),
+            Ok(Ended::Revoked(revision, removed)) => {
+                counts::add(&context.counts.leases_revoked, 1);
+                self.answer_later(responder, async move |core| {
+                    core.context.settled(revision).await?;
+                    let removed = core.context.committed::<E, _, _>(removed).await?;
+                    removed.map(|()| revision).map_err(|_| Error::LeaderChanged)
+                });
+            }
             Err(error) => match revoked.filter(|lease| self.is_revoking(*lease)) {
-                Some(lease) => self.respond_when_revoked(lease, responder),
-                None => self.context.respond(responder, Err(error)),
+                Some(lease) if !matches!(responder, Responder::Nobody) => {
+                    self.answer_later(responder, async move |core| {
+                        core.wait_for_revoke(lease).await?;
+                        Err::<i64, _>(Error::LeaseNotFound)
+                    });
+                }
+                _ => context.respond(responder, Err(error)),
             },
         }
-    }
-
-    fn is_revoking(&self, lease: i64) -> bool {
-        self.node_state()
-            .is_ok_and(|state| state.borrow().revoking.contains(&lease))
-    }
-
-    /// Responds with `LeaseNotFound` once a concurrent revoke of the lease completes.
-    fn respond_when_revoked(self: &Rc<Self>, lease: i64, responder: Responder) {
-        if let Responder::Nobody = responder {
-            return;
-        }
-        let (core, epoch) = (self.clone(), self.context.order.epoch());
-        E::spawn(async move {
-            while core.is_revoking(lease) && core.context.stopped().is_none() {
-                E::sleep(REVOKED_EVERY).await;
-            }
-            let order = &core.context.order;
-            let answer = match order.is_open() && order.epoch() == epoch {
-                true => Error::LeaseNotFound,
-                // Leadership was lost, so the lease may still exist.
-                false => Error::NoLeader,
-            };
-            core.context.respond(responder, Err(answer));
-        });
-    }
-
-    /// Completes a revoke in the background: responds once the key deletion has settled and the
-    /// lease removal is committed.
-    fn respond_revoked(&self, id: i64, revision: i64, responder: Responder) {
-        let context = self.context.clone();
-        let Some(group_0) = self.shard(ShardId(0)).cloned() else {
-            return context.respond(responder, Err(Error::NoLeader));
-        };
-        E::spawn(async move {
-            // Propose only after the deletion has settled (docs/design.md, rule 8). Otherwise a
-            // checkpoint in between, followed by a crash, would leave the keys without their lease.
-            if let Err(error) = context.settled(revision).await {
-                return context.respond(responder, Err(error));
-            }
-            let (done, committed) = oneshot::channel();
-            group_0.propose_meta(revision, Meta::Revoke { id }, Some(done));
-            let committed = context.committed::<E, _, _>(committed).await;
-            let answer = committed.and_then(|it| it.map_err(|_| Error::LeaderChanged));
-            context.respond(responder, answer.map(|()| revision.erase()));
-        });
     }
 
     async fn try_multi_shard(&self, op: MultiShardOp, room: u64) -> Result<Ended, Error> {
@@ -174,7 +148,7 @@ impl<E: Env> Core<E> {
             Ok(verdicts) => self.run_paused(&work, op, Permitted::all(verdicts)).await,
             Err(error) => Err(error),
         };
-        if done.as_ref().map_or(true, |(_, _, committed)| !committed) {
+        if matches!(done, Err(_) | Ok(Ended::Unchanged(..))) {
             // Shards never reject a resume: one that missed it would stay paused forever.
             self.ask_each(&work, || ResumeShard).await?;
         }
@@ -207,9 +181,10 @@ impl<E: Env> Core<E> {
                 let plans = Permitted::all(plans).map_err(|_| Error::TooManyRequests)?;
                 let plans: Result<Vec<Plan>, _> = plans.into_iter().collect();
                 let plans = plans.map_err(|(_, error)| error)?;
-                let (revision, _, _, done) = self.commit_parts(work, plans, Some(lease))?;
+                let (done, removed) = oneshot::channel();
+                let (revision, ..) = self.commit_parts(work, plans, Some((lease, done)))?;
                 self.node_state()?.borrow_mut().revoking.insert(lease);
-                Ok((revision, revision.erase(), done))
+                Ok(Ended::Revoked(revision, removed))
             }
         }
     }
@@ -222,7 +197,7 @@ impl<E: Env> Core<E> {
     ) -> Result<Ended, Error> {
         let again = |txn, bytes| {
             let answer = Changed::<Box<TxnRequest>, Box<TxnReply>>::NeedsPermit(txn, bytes);
-            Ok((0, answer.erase(), false))
+            Ok(Ended::Unchanged(0, answer.erase()))
         };
         let verdicts = match verdicts {
             Ok(verdicts) => conclude(&work.compares, &verdicts),
@@ -237,7 +212,7 @@ impl<E: Env> Core<E> {
         let (revision, parts, changed, done) = self.commit_parts(work, plans, None)?;
         let reply = answer_txn(&branch, &flat, parts, &changed, revision);
         let answer = Changed::<Box<TxnRequest>, _>::Done(Box::new(reply));
-        Ok((revision, answer.erase(), done))
+        Ok(Ended::of(done, revision, answer.erase()))
     }
 
     async fn delete_paused(&self, work: &Work, request: DeleteRequest) -> Result<Ended, Error> {
@@ -246,14 +221,14 @@ impl<E: Env> Core<E> {
             Ok(plans) => plans,
             Err(bytes) => {
                 let answer = Changed::<_, DeleteReply>::NeedsPermit(request, bytes);
-                return Ok((0, answer.erase(), false));
+                return Ok(Ended::Unchanged(0, answer.erase()));
             }
         };
         let (revision, parts, _, done) = self.commit_parts(work, plans, None)?;
         let parts = parts.into_iter().map(|(_, part)| part).collect();
         let reply = program::delete_reply(parts, revision, revision);
         let answer = Changed::<DeleteRequest, _>::Done(reply);
-        Ok((revision, answer.erase(), done))
+        Ok(Ended::of(done, revision, answer.erase()))
     }
 
     /// Plans `ops` on every shard involved. The inner `Err` holds the bytes required if that needs
@@ -297,12 +272,15 @@ impl<E: Env> Core<E> {
 
     /// Takes the revision and sends each shard its part. Nothing may await or fail once the
     /// revision is taken. If nothing changes, the shards stay paused.
+    ///
+    /// A revoked lease's removal goes into log 0 ahead of a part of the revision, so the deletion
+    /// of its keys cannot settle without it (docs/design.md, rule 8).
     #[allow(clippy::type_complexity)]
     fn commit_parts(
         &self,
         work: &Work,
         mut plans: Vec<Plan>,
-        revoked: Option<i64>,
+        revoked: Option<Revoked>,
     ) -> Result<(i64, Vec<(usize, Part)>, Vec<usize>, bool), Error> {
         self.context.check_stamp(work.stamp)?;
         if self.context.order.epoch() != work.epoch {
@@ -323,7 +301,10 @@ impl<E: Env> Core<E> {
         self.context.admit(bytes, self.limits.quota_bytes)?;
         let revision = if changed.is_empty() { order.last() } else { 0 };
         let cuts_of = |plan: &Plan| head::cuts(plan.changes.iter().map(|c| &c.change));
-        let cuts: Vec<Vec<Cut>> = plans.iter().map(cuts_of).collect();
+        let mut cuts: Vec<Vec<Cut>> = plans.iter().map(cuts_of).collect();
+        if revoked.is_some() && !changed.is_empty() && cuts[0].is_empty() {
+            cuts[0].push(Cut::EMPTY_PART);
+        }
         let parts = cuts.iter().flatten().map(|cut| cut.parts).sum();
         let revision = if parts > 0 {
             order.take(parts)
@@ -331,6 +312,10 @@ impl<E: Env> Core<E> {
             revision
         };
         program::number(&mut plans.iter_mut().collect::<Vec<_>>(), revision);
+        let revoked = revoked.map(|(id, done)| {
+            self.propose_meta(revision, Meta::Revoke { id }, Some(done));
+            id
+        });
         let mut part = 0;
         for ((shard, plan), cuts) in work.shards.iter().zip(&mut plans).zip(cuts) {
             let mut changes = plan.changes.drain(..).map(|planned| planned.change);

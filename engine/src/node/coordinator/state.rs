@@ -17,7 +17,7 @@ use crate::group::types::{Members, Peer};
 use crate::ids::{LaneId, LeaseId, ShardId};
 use crate::lease::Table;
 use crate::node::coordinator::leader_change::LeaderChange;
-use crate::node::message::{HashKv, JoinReply, PeerMessage};
+use crate::node::message::{HashKv, JoinReply, PeerMessage, PendingMeta};
 
 /// etcd's enum value for the NOSPACE alarm.
 pub const ALARM_NO_SPACE: u8 = 1;
@@ -168,8 +168,8 @@ pub struct NodeState {
     pub granting: BTreeSet<i64>,
     /// In-flight revokes. Prevents a second revoke, which could hit a new lease with the same id.
     pub revoking: BTreeSet<i64>,
-    /// Committed metas, each with the revision that must settle before it is applied.
-    pub coming: VecDeque<(i64, Meta)>,
+    /// Committed metas, ordered by the revision that must settle before they are applied.
+    pub coming: VecDeque<PendingMeta>,
     /// Hashes of the latest compactions by revision. Not persisted, as in etcd.
     pub hashes: BTreeMap<i64, HashKv>,
     /// Users and roles.

@@ -381,7 +381,7 @@ impl CoreContext {
         let front = self.waiters.borrow().front().map(|waiter| waiter.revision);
         let event = self.watching.next_unsettled();
         let state = self.node_state.as_ref();
-        let meta = state.and_then(|state| state.borrow().coming.front().map(|(after, _)| *after));
+        let meta = state.and_then(|state| state.borrow().coming.front().map(|it| it.after));
         let next = [front, event, meta].into_iter().flatten().min();
         self.order.wait_for(self.core.0.into(), next);
         if next.is_some_and(|revision| revision <= self.order.settled())
@@ -417,6 +417,8 @@ impl CoreContext {
         }
         if self.interest() != Interest::None {
             self.watching.take_events(epoch, events);
+            // Another core may settle them with a part that has no events.
+            self.publish();
         }
     }
 

@@ -3,53 +3,65 @@
 
 use std::sync::Arc;
 
-use futures::channel::oneshot;
-
 use crate::auth::Record;
 use crate::error::{AuthError, Error};
 use crate::format::effects::Meta;
 use crate::node::coordinator::state::NodeState;
 use crate::node::core::context::CoreContext;
-use crate::node::message::Message;
+use crate::node::message::{Message, PendingMeta};
 
 impl CoreContext {
-    /// Queues a committed meta that this process did not propose. It is applied once `after` is
-    /// settled.
-    pub fn follow_meta(&self, after: i64, meta: Meta) {
+    /// Queues a committed meta and applies it as soon as its revision is settled. Only a revoke is
+    /// logged before that, and later metas do not wait for it.
+    pub fn meta_committed(&self, pending: PendingMeta) {
         if let Some(state) = &self.node_state {
-            state.borrow_mut().coming.push_back((after, meta));
+            let coming = &mut state.borrow_mut().coming;
+            let place = coming.partition_point(|other| other.after <= pending.after);
+            coming.insert(place, pending);
         }
         self.take_metas();
         self.publish();
     }
 
-    /// Applies the queued metas whose revision has settled.
-    pub(crate) fn take_metas(&self) {
-        let Some(state) = &self.node_state else {
-            return;
-        };
+    /// Applies the queued metas whose revision has settled, and returns the settled revision that
+    /// the node's state then belongs to.
+    pub(crate) fn take_metas(&self) -> i64 {
         let settled = self.order.settled();
-        let counts = |(after, _): &mut (i64, Meta)| *after <= settled;
-        while let Some((_, meta)) = { state.borrow_mut().coming.pop_front_if(counts) } {
-            if let (Meta::Compact { revision }, true) = (&meta, self.order.is_ready()) {
-                self.send(self.core, Message::Compacted(*revision));
-            }
-            self.meta_committed(meta, None);
-            let state = state.borrow();
-            self.order.set_no_space(state.no_space());
-            self.order.set_corrupt(state.corrupt());
+        let Some(state) = &self.node_state else {
+            return settled;
+        };
+        let is_due = |pending: &mut PendingMeta| pending.after <= settled;
+        while let Some(pending) = { state.borrow_mut().coming.pop_front_if(is_due) } {
+            self.apply_meta(pending, &mut state.borrow_mut());
         }
+        settled
     }
 
-    /// Applies a committed meta and signals `done`.
-    pub fn meta_committed(&self, meta: Meta, done: Option<oneshot::Sender<()>>) {
-        if let Some(node_state) = &self.node_state {
-            let now = self.clock.now_ns();
-            match meta {
-                Meta::Auth(record) => self.auth_committed(&record, &mut node_state.borrow_mut()),
-                other => node_state.borrow_mut().commit(other, now),
-            }
+    /// Drops the metas whose revision is void. Called between epochs.
+    pub(super) fn drop_void_metas(&self) {
+        self.take_metas();
+        if let Some(state) = &self.node_state {
+            state.borrow_mut().coming.clear();
         }
+        self.publish();
+    }
+
+    fn apply_meta(&self, pending: PendingMeta, state: &mut NodeState) {
+        let PendingMeta { meta, done, .. } = pending;
+        let done = done.filter(|done| !done.is_canceled());
+        // A proposer that is still waiting passes its compaction on to the shards itself.
+        if let Meta::Compact { revision } = meta
+            && done.is_none()
+            && self.order.is_ready()
+        {
+            self.send(self.core, Message::Compacted(revision));
+        }
+        match meta {
+            Meta::Auth(record) => self.auth_committed(&record, state),
+            other => state.commit(other, self.clock.now_ns()),
+        }
+        self.order.set_no_space(state.no_space());
+        self.order.set_corrupt(state.corrupt());
         if let Some(done) = done {
             let _ = done.send(());
         }

@@ -294,6 +294,7 @@ impl<E: Env> Core<E> {
             }
             CoreRequest::DropVoid(DropVoid(settled)) => {
                 self.owned().for_each(|shard| shard.drop_void(settled));
+                self.context.drop_void_metas();
                 self.context.fail_waiting();
             }
             CoreRequest::EnterEpoch(EnterEpoch(epoch)) => {

@@ -55,10 +55,15 @@ impl<E: Env> Core<E> {
     /// This node is not the leader, or cannot confirm that it still is.
     pub async fn lease_time_to_live(&self, id: i64, keys: bool) -> Result<Lease, Error> {
         let epoch = self.context.order.epoch();
+        // The keys first: if a revoke has deleted them, the lease is then found to be gone too.
+        let attached = match keys {
+            true => self.lease_keys(id).await?,
+            false => Vec::new(),
+        };
         let mut lease = self.ask_node(LeaseTimeLeft(id)).await?;
         let mut read_at = lease.revision;
         if keys && lease.ttl_s >= 0 {
-            lease.keys = self.lease_keys(id).await?;
+            lease.keys = attached;
             // Keys are attached before their put has settled.
             read_at = self.context.order.last();
         }

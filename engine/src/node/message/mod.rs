@@ -320,11 +320,18 @@ pub enum Staged {
         events: Vec<Event>,
     },
     /// A change without a revision.
-    Meta {
-        meta: Meta,
-        /// Signaled on commit.
-        done: Option<oneshot::Sender<()>>,
-    },
+    Meta(PendingMeta),
+}
+
+/// A change without a revision that has not been applied yet.
+#[derive(Debug)]
+pub struct PendingMeta {
+    /// It is applied once it has committed and this revision is settled, and is void if this
+    /// revision is.
+    pub after: i64,
+    pub meta: Meta,
+    /// Signaled when it has been applied. Only its proposer has one.
+    pub done: Option<oneshot::Sender<()>>,
 }
 
 /// The reads of a transaction, shared between shards.

@@ -10,7 +10,7 @@ use crate::event::Event;
 use crate::format::effects::{BatchWriter, Change, Meta, Put, change_bytes, put_bytes};
 use crate::ids::Revision;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, VALUE_PIECE_BYTES};
-use crate::node::message::Staged;
+use crate::node::message::{PendingMeta, Staged};
 
 /// Upper bound on the encoding overhead of one piece of a large value, in bytes.
 const VALUE_PIECE_HEAD: usize = 64;
@@ -76,10 +76,11 @@ impl Head {
         self.wake();
     }
 
-    /// Adds a change without a revision. `done` is signaled on commit.
+    /// Adds a change without a revision. `done` is signaled once it is applied.
     pub fn meta(&mut self, after: i64, meta: Meta, done: Option<oneshot::Sender<()>>) {
         self.batch(meta.encoded_len()).meta(after, &meta);
-        self.staged.push_back(Staged::Meta { meta, done });
+        let pending = PendingMeta { after, meta, done };
+        self.staged.push_back(Staged::Meta(pending));
         self.wake();
     }
 
@@ -167,6 +168,14 @@ pub struct Cut {
     pub changes: usize,
     /// Number of transaction parts: 1, except for a large put.
     pub parts: u32,
+}
+
+impl Cut {
+    /// A part without changes. Its revision settles only once this shard's log has reached it.
+    pub const EMPTY_PART: Self = Self {
+        changes: 0,
+        parts: 1,
+    };
 }
 
 /// Splits `changes` into runs that each fit a batch, with an oversized change in a run of its own.

@@ -18,7 +18,8 @@ use crate::ids::{CoreId, Epoch, ShardId};
 use crate::limits::UNSETTLED_MAX;
 use crate::node::counts;
 use crate::node::message::{
-    FollowLeader, ForgetMember, Message, PeerMessage, SetGroupMembers, ShardRequest, Staged,
+    FollowLeader, ForgetMember, Message, PeerMessage, PendingMeta, SetGroupMembers, ShardRequest,
+    Staged,
 };
 use crate::node::shard::Shard;
 use crate::node::shard::outcome::Outcome;
@@ -216,6 +217,7 @@ impl<E: Env> Shard<E> {
     fn show(&self, records: u32, log_id: LogId) {
         let mut events = Vec::new();
         let mut revisions = Vec::with_capacity(records as usize);
+        let mut after = None;
         for _ in 0..records {
             let staged = self.head.borrow_mut().next_committed();
             match staged {
@@ -226,11 +228,15 @@ impl<E: Env> Shard<E> {
                     events.append(&mut shown);
                     revisions.push(revision.main);
                 }
-                Some(Staged::Meta { meta, done }) => self.context.meta_committed(meta, done),
+                Some(Staged::Meta(pending)) => {
+                    after = after.max(Some(pending.after));
+                    self.context.meta_committed(pending);
+                }
                 None => {}
             }
         }
-        self.upkeep.logged(log_id, revisions.last().copied());
+        let last = revisions.last().copied().max(after);
+        self.upkeep.logged(log_id, last);
         let order = &self.context.order;
         self.settle(events, revisions, |revision| {
             order.part_committed(*revision)
@@ -278,7 +284,9 @@ impl<E: Env> Shard<E> {
                 }
                 Record::Meta { after, meta } => {
                     last = last.max(Some(after));
-                    self.context.follow_meta(after, meta);
+                    let done = None;
+                    self.context
+                        .meta_committed(PendingMeta { after, meta, done });
                     continue;
                 }
                 Record::Fence { .. } => continue,
