@@ -42,6 +42,7 @@ impl<E: Env> Clone for LogStore<E> {
 struct Log {
     vote: Option<Vote>,
     purged: Option<LogId>,
+    has_moved: bool,
     slots: VecDeque<Slot>,
     cached_bytes: usize,
     /// Eviction cursor: all earlier slots that can be read back have been evicted.
@@ -78,6 +79,7 @@ impl<E: Env> LogStore<E> {
         let log = Log {
             vote: found.vote,
             purged: found.purged,
+            has_moved: found.lanes.iter().any(|id| id.0 != lane.end().lane),
             slots: found.entries.into_iter().map(slot).collect(),
             cached_bytes: 0,
             evicted: 0,
@@ -121,6 +123,11 @@ impl<E: Env> LogStore<E> {
         let next = Some(self.lane().next());
         let front = log.slots.front();
         front.map_or(next, |slot| if slot.waits { next } else { slot.lsn })
+    }
+
+    /// Whether another lane held frames of this group at startup.
+    pub fn has_moved(&self) -> bool {
+        self.log.borrow().has_moved
     }
 
     /// The last entry that was recovered at startup, unless it is purged.

@@ -1,11 +1,12 @@
 //! Rebuilds one group's log from its frames at startup.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use raft::{Position, Terms};
 
 use crate::group::codec;
 use crate::group::types::{Entry, LogId, Vote};
+use crate::ids::LaneId;
 use crate::wal::FrameHead;
 
 /// One group's log as recovered from all lanes.
@@ -20,11 +21,13 @@ pub struct GroupLog {
     pub entries: VecDeque<Entry>,
     /// The log on disk does not match the checkpoint and must be reset.
     pub needs_reset: bool,
+    /// The lanes that hold its frames. A shard changes lanes when the number of cores does.
+    pub lanes: BTreeSet<LaneId>,
 }
 
 impl GroupLog {
-    /// Replays one of the group's frames, in write order. Returns `false` if the frame is malformed
-    /// or leaves a gap in the log.
+    /// Replays one of the group's frames, in write order. Returns `false` if the frame is
+    /// malformed.
     pub fn take(&mut self, head: &FrameHead, payload: bytes::Bytes) -> bool {
         let at = LogId {
             term: head.term,
@@ -43,7 +46,7 @@ impl GroupLog {
             }
             codec::COMMITTED => {}
             _ => match codec::read_entry(head, payload) {
-                Some(entry) => return self.push(entry),
+                Some(entry) => self.push(entry),
                 None => return false,
             },
         }
@@ -74,11 +77,13 @@ impl GroupLog {
         terms
     }
 
-    /// Replaces the entries from `entry`'s index onward. Returns `false` if that leaves a gap.
-    fn push(&mut self, entry: Entry) -> bool {
+    /// Replaces the entries from `entry`'s index onward, and all of them if that leaves a gap: one
+    /// lane may keep a group's old frames after another has released later ones.
+    /// [`GroupLog::gap`] finds out whether any of the missing entries is needed.
+    fn push(&mut self, entry: Entry) {
         let index = entry.id.index;
         if self.purged.is_some_and(|purged| index <= purged.index) {
-            return true;
+            return;
         }
         while self
             .entries
@@ -87,12 +92,14 @@ impl GroupLog {
         {
             self.entries.pop_back();
         }
-        let joins = self
+        if self
             .entries
             .back()
-            .is_none_or(|last| last.id.index + 1 == index);
+            .is_some_and(|last| last.id.index + 1 != index)
+        {
+            self.entries.clear();
+        }
         self.entries.push_back(entry);
-        joins
     }
 
     fn truncate_after(&mut self, index: Option<u64>) {
@@ -103,36 +110,37 @@ impl GroupLog {
         }
     }
 
-    /// Drops the entries up to and including `at`, which a checkpoint covers.
+    /// Drops the entries up to and including `at`, which a checkpoint covers. Later ones of an
+    /// older term go too: they were truncated, by a frame that another lane has released.
     pub fn purge(&mut self, at: LogId) {
         self.purged = self.purged.max(Some(at));
-        while self
-            .entries
-            .front()
-            .is_some_and(|first| first.id.index <= at.index)
-        {
-            self.entries.pop_front();
-        }
+        let goes = |first: &mut Entry| first.id.index <= at.index || first.id.term < at.term;
+        while self.entries.pop_front_if(goes).is_some() {}
     }
 
     /// Reconciles the log with a checkpoint ending at `last`. A checkpoint from another member may
     /// be ahead of the log or conflict with an uncommitted entry; the log is then reset.
+    /// [`GroupLog::gap`] must have found nothing missing.
     pub fn join(&mut self, last: LogId) {
         let is_purged = self.purged.is_some_and(|at| at.index >= last.index);
         let first = self.entries.front().map_or(0, |first| first.id.index);
         let at = last.index.checked_sub(first).map(|at| at as usize);
         let at = at.and_then(|at| self.entries.get(at));
-        if !is_purged && at.is_none_or(|entry| entry.id != last) {
+        let continues = at.map_or(first == last.index + 1, |entry| entry.id == last);
+        if !is_purged && !continues {
             self.entries.clear();
             self.purged = Some(last);
             self.needs_reset = true;
+        } else if self.gap(None).is_some() {
+            self.purge(last);
         }
     }
 
-    /// The first entry's index, if there is a gap between the purged prefix and that entry.
-    pub fn gap(&self) -> Option<u64> {
+    /// The first entry's index, if entries before it are missing that are neither purged nor
+    /// `covered` by the checkpoint.
+    pub fn gap(&self, covered: Option<LogId>) -> Option<u64> {
         let first = self.entries.front()?.id.index;
-        let after = self.purged.map_or(0, |purged| purged.index + 1);
+        let after = self.purged.max(covered).map_or(0, |last| last.index + 1);
         (first > after).then_some(first)
     }
 }

@@ -76,3 +76,39 @@ fn a_log_begins_anew_only_where_the_checkpoint_does_not_go_on_from_it() {
     purged.join(id(1, 1));
     assert_eq!((purged.entries.len(), purged.needs_reset), (1, false));
 }
+
+fn replayed(frames: impl IntoIterator<Item = FrameHead>) -> GroupLog {
+    let mut log = GroupLog::default();
+    frames.into_iter().for_each(|head| take(&mut log, head));
+    log
+}
+
+fn indexes(log: &GroupLog) -> Vec<u64> {
+    log.entries.iter().map(|entry| entry.id.index).collect()
+}
+
+#[test]
+fn a_gap_is_closed_if_the_checkpoint_covers_it() {
+    let id = |index| LogId { term: 1, index };
+    for kept in [vec![13, 14], vec![0, 1, 13, 14]] {
+        let log = || replayed(kept.iter().map(|index| blank(1, *index)));
+        assert_eq!(log().gap(None), Some(13));
+        assert_eq!(log().gap(Some(id(11))), Some(13));
+        for (last, left) in [(12, vec![13, 14]), (13, vec![14]), (14, vec![])] {
+            let mut log = log();
+            assert_eq!(log.gap(Some(id(last))), None);
+            log.join(id(last));
+            assert_eq!((indexes(&log), log.purged), (left, Some(id(last))));
+            assert!(!log.needs_reset);
+        }
+    }
+}
+
+#[test]
+fn truncated_entries_do_not_return_when_only_their_lane_is_left() {
+    let purged = codec::head(GROUP, codec::PURGED, LogId { term: 2, index: 2 });
+    let stale = || (0..5).map(|index| blank(1, index));
+    assert!(replayed(stale().chain([purged])).entries.is_empty());
+    let log = replayed(stale().chain([blank(2, 3), purged]));
+    assert_eq!(indexes(&log), [3]);
+}

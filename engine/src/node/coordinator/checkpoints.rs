@@ -180,11 +180,15 @@ impl<E: Env> Core<E> {
 
     /// Releases the files and log covered by a checkpoint that is now durable.
     async fn release(&self, generation: u64, foreign: &mut Vec<LaneId>) -> Result<(), Error> {
-        self.ask_all(|| ReleaseCheckpoint(generation)).await?;
+        let needs_other_lanes = self.ask_all(|| ReleaseCheckpoint(generation)).await?;
         if self.context.order.is_reserve_released() {
             // Refill the reserve before the log can take the freed space: the next checkpoint has
             // priority.
             self.refill_reserve().await;
+        }
+        // A lane knows only what its present shards need.
+        if needs_other_lanes.contains(&true) {
+            return Ok(());
         }
         let released = self.ask_cores(|| ReleaseLog).await?;
         if released.into_iter().all(|all| all) {

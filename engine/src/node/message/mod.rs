@@ -124,7 +124,7 @@ requests! {
     Compact(CompactShard) -> (),
     Defragment(DefragmentShard) -> (),
     WriteCheckpoint(WriteCheckpoint) -> Box<ShardPart>,
-    ReleaseCheckpoint(ReleaseCheckpoint) -> (),
+    ReleaseCheckpoint(ReleaseCheckpoint) -> bool,
 }
 
 requests! {

@@ -275,6 +275,7 @@ pub struct ShardPart {
     pub level: u16,
 }
 
-/// Releases the data covered by this checkpoint generation, which is now durable.
+/// Releases the data covered by this checkpoint generation, which is now durable. Replies true if
+/// the shard still needs frames from a lane that it has left.
 #[derive(Clone, Debug)]
 pub struct ReleaseCheckpoint(pub u64);

@@ -59,7 +59,8 @@ impl<E: Env> Shard<E> {
                 Box::new(part).erase()
             }
             ShardRequest::ReleaseCheckpoint(ReleaseCheckpoint(generation)) => {
-                self.release(generation).await?.erase()
+                self.release(generation).await?;
+                self.needs_other_lanes().erase()
             }
             ShardRequest::SealLog(SealLog(vote)) => {
                 let group = self.group().ok_or(Error::Stopped)?;

@@ -30,7 +30,7 @@ use crate::format::superblock::{self, Superblock};
 use crate::group::Timing;
 use crate::group::codec::position;
 use crate::group::recovered::GroupLog;
-use crate::group::types::Peer;
+use crate::group::types::{LogId, Peer};
 use crate::ids::{CoreId, GroupId, LaneId, ShardId};
 use crate::mvcc::{checkpoint, pages};
 use crate::node::install;
@@ -218,12 +218,7 @@ pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeI
     let mut logs = empty_logs(superblock.shards, manifest.as_deref(), options);
     let tails = images.iter().map(|image| image.tail.clone()).collect();
     gather(images, &mut logs)?;
-    let groups = manifest.iter().flat_map(|manifest| &manifest.groups);
-    for (log, group) in logs.iter_mut().zip(groups) {
-        if let Some(last) = &group.last {
-            log.join(position(last));
-        }
-    }
+    join_checkpoint(&mut logs, manifest.as_deref())?;
     // Log written after a checkpoint is released only once every group has logged its vote again.
     if manifest.is_none() || logs.iter().any(|log| log.vote.is_none()) {
         begins?;
@@ -361,22 +356,37 @@ fn gather(images: Vec<LaneImage>, logs: &mut [GroupLog]) -> Result<(), BootError
             );
             return Err(BootError::Broken(what));
         };
+        log.lanes.insert(lane);
         if !log.take(&frame.head, frame.payload) {
             let what = format!(
-                "{place}: frame {} of group {group} does not follow",
+                "{place}: frame {} of group {group} is malformed",
                 frame.lsn.0
             );
             return Err(BootError::Broken(what));
         }
     }
-    for (group, log) in logs.iter().enumerate() {
-        if let Some(first) = log.gap() {
+    Ok(())
+}
+
+/// Makes each log continue from the checkpoint.
+fn join_checkpoint(logs: &mut [GroupLog], manifest: Option<&Manifest>) -> Result<(), BootError> {
+    for (group, log) in logs.iter_mut().enumerate() {
+        let covered = covered(manifest, group);
+        if let Some(first) = log.gap(covered) {
             let group = GroupId(group as u16);
             let what = format!("group {group}: the log begins at {first}, after a gap");
             return Err(BootError::Broken(what));
         }
+        if let Some(last) = covered {
+            log.join(last);
+        }
     }
     Ok(())
+}
+
+/// The last entry of `group` that the checkpoint covers.
+fn covered(manifest: Option<&Manifest>, group: usize) -> Option<LogId> {
+    manifest?.groups.get(group)?.last.as_ref().map(position)
 }
 
 /// Checks that the manifest is the latest one. The log marks entries as purged only once their
@@ -387,11 +397,7 @@ async fn check_checkpoint<D: Disk>(
     manifest: Option<&Manifest>,
     logs: &[GroupLog],
 ) -> Result<(), BootError> {
-    let covered = |group: usize| {
-        let groups = manifest.and_then(|manifest| manifest.groups.get(group));
-        groups.and_then(|group| group.last.as_ref()).map(position)
-    };
-    let is_older = |(group, log): (usize, &GroupLog)| log.purged > covered(group);
+    let is_older = |(group, log): (usize, &GroupLog)| log.purged > covered(manifest, group);
     let is_empty = || logs.iter().all(|log| log.entries.is_empty());
     let found = match manifest {
         _ if logs.iter().enumerate().any(is_older) => Some("the log".to_owned()),

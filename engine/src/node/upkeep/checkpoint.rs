@@ -144,12 +144,19 @@ impl<E: Env> Shard<E> {
         let is_far = |lsn| context.is_alone() || lane.bytes_since(lsn) >= context.kept_log_bytes;
         let retained_enough = self.upkeep.to_purge(lane.next(), is_far);
         // A recovered entry holds all segments of earlier runs, however empty, and each start adds
-        // one. A quiet member would never log enough to release them.
-        let recovered = match context.excess_log_bytes(lane) {
-            0 => None,
-            _ => group.log().last_recovered().min(self.upkeep.covered.get()),
+        // one. A quiet member would never log enough to release them. If the shard has moved, the
+        // entry holds up every lane.
+        let recovered = match context.excess_log_bytes(lane) > 0 || group.log().has_moved() {
+            true => group.log().last_recovered().min(self.upkeep.covered.get()),
+            false => None,
         };
         retained_enough.max(recovered)
+    }
+
+    /// Whether this shard still needs frames, its vote perhaps, from a lane that it has left.
+    pub(crate) fn needs_other_lanes(&self) -> bool {
+        let has_moved = self.group().is_some_and(|group| group.log().has_moved());
+        has_moved && self.needed.get().is_none()
     }
 
     /// A full disk is recoverable. Any other error stops the node.
