@@ -34,6 +34,9 @@ fn a_cluster_loses_and_invents_nothing_whatever_fails() {
     assert!(sum(|run| run.multi_part) > 0, "no multi-part revision");
     assert!(sum(|run| run.voids) > 0, "no void revision");
     assert!(sum(|run| run.promoted) > 0, "no learner was promoted");
+    assert!(sum(|run| run.stalled) > 0, "no change of voters stalled");
+    assert!(sum(|run| run.resized) > 0, "never other cores");
+    assert!(sum(|run| run.recycled) > 0, "no segment was recycled");
     assert!(sum(|run| run.levels) > 0, "never another release");
     assert!(sum(|run| run.leaders) > count, "too few fail-overs");
     for run in &runs {

@@ -23,7 +23,8 @@ use crate::sim::executor::Executor;
 use crate::sim::invariants::healing::Deadline;
 use crate::sim::invariants::log_matching::Logs;
 use crate::sim::invariants::one_leader::Leaders;
-use crate::sim::network::{CORES, Member, Network, OUTSIDE};
+use crate::sim::invariants::voters::{self, Voters};
+use crate::sim::network::{Member, Network, OUTSIDE};
 use crate::sim::node::{RESERVE_BYTES, Shape};
 use crate::sim::stream::Stream;
 use crate::sim::tasks::{self, JoinHandle, spawn_in};
@@ -36,6 +37,7 @@ mod plan;
 mod releases;
 #[cfg(test)]
 mod scenarios;
+mod stalls;
 mod summary;
 mod through;
 
@@ -70,6 +72,7 @@ struct Cluster {
     summary: RefCell<ClusterSummary>,
     leaders: RefCell<Leaders>,
     logs: RefCell<Logs>,
+    voters: RefCell<Voters>,
     bursts: Rc<load::Bursts>,
     /// The membership change in flight, if any.
     changing: RefCell<Option<Changing>>,
@@ -124,6 +127,7 @@ impl Cluster {
             level: Cell::new(level::FIRST),
             is_outdated: Cell::new(false),
             id,
+            executors: Cell::new((2, 2)),
             inboxes: Default::default(),
             disk: RefCell::new(MemoryDisk::new(disks.bits())),
             clock: SimClock::default(),
@@ -139,7 +143,7 @@ impl Cluster {
         };
         let shape = Shape {
             shards: Some(1 + fate.below(4) as u16),
-            cores: CORES as u16,
+            cores: 2,
             lanes: u16::MAX,
             segment_bytes: 32 << 12,
             queue_bytes: engine::limits::WAL_QUEUE_BYTES,
@@ -177,6 +181,7 @@ impl Cluster {
             summary: RefCell::default(),
             leaders: RefCell::default(),
             logs: RefCell::default(),
+            voters: RefCell::default(),
             bursts: Rc::default(),
             changing: RefCell::default(),
             is_healed: Cell::new(false),
@@ -209,6 +214,9 @@ impl Cluster {
             } else {
                 self.fault(plan);
             }
+            if plan.resizes {
+                self.resize_host();
+            }
             if plan.logs_lag {
                 self.starve_log();
             }
@@ -235,7 +243,9 @@ impl Cluster {
         for client in clients {
             self.drive("a client", client)?;
         }
-        self.audit(seed)
+        self.audit(seed)?;
+        let leader = self.net.choose(true);
+        leader.map_or(Ok(()), |(_, cores)| voters::check_quiet(&cores))
     }
 
     /// Puts requests, a watcher and perhaps a change of members or of the leader in flight.
@@ -246,6 +256,12 @@ impl Cluster {
             self.net.starved.take();
             self.start_all();
             self.pass_up_to(3500)?;
+        }
+        let may_change = plan.reconfigures && self.changing.borrow().is_none();
+        if may_change && self.fate.borrow_mut().one_in(12) {
+            self.stall_change_of_voters()?;
+            self.pass_up_to(500)?;
+            self.end_change();
         }
         self.begin_burst(plan.seed);
         self.pass_up_to(40)?;
@@ -344,9 +360,14 @@ impl Cluster {
         })
     }
 
-    /// Checks the leaders, terms and logs, and records the levels that the cluster had.
+    /// Checks the leaders, voters, terms and logs, and records the levels that the cluster had.
     fn observe_nodes(&self) {
         for member in &self.net.members {
+            if let Some(cores) = &*member.cores.borrow()
+                && cores[0].context().order.is_open()
+            {
+                self.book.check(self.voters.borrow_mut().observe(cores));
+            }
             for core in member.cores.borrow().iter().flat_map(|cores| cores.iter()) {
                 let order = &core.context().order;
                 let life = member.life.get();

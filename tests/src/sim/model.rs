@@ -38,6 +38,10 @@ pub(super) struct Lease {
     pub(super) may_be_gone: bool,
     /// The revoke was acknowledged.
     pub(super) revoked: bool,
+    /// The revision that deleted its keys, if nothing but its end explains that revision.
+    pub(super) ended_at: Option<i64>,
+    /// The highest revision in a response that granted or renewed it.
+    pub(super) alive_at: i64,
     pub(super) ttl_s: i64,
     /// For the grant and each renewal: the response's revision, and the virtual time in nanoseconds
     /// before which no later revision may expire the lease.

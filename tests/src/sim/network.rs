@@ -23,10 +23,10 @@ use crate::sim::node::SimCore;
 /// The life of tasks outside any node: clients and the network.
 pub const OUTSIDE: u64 = 0;
 
-/// Cores of each member.
-pub const CORES: usize = 2;
+/// The most cores that a member has.
+pub const CORES_MAX: usize = 3;
 
-/// Messages on their way to one core. They may outlive the process that they were meant for.
+/// Messages on their way to a member. They may outlive the process that they were meant for.
 #[derive(Default)]
 pub struct Inbox {
     /// Arrival time in nanoseconds, sender and message, ordered by arrival.
@@ -39,7 +39,10 @@ pub type Filter = Box<dyn Fn(u64, &PeerMessage) -> bool>;
 
 pub struct Member {
     pub id: u64,
-    pub inboxes: [RefCell<Inbox>; CORES],
+    /// The number of cores at its next start, and of those that write a log.
+    pub executors: Cell<(u16, u16)>,
+    /// By the sender's core.
+    pub inboxes: [RefCell<Inbox>; CORES_MAX],
     pub disk: RefCell<MemoryDisk>,
     pub clock: SimClock,
     /// The member lost its disk and has not caught up since.
@@ -172,10 +175,10 @@ impl Network {
         Duration::from_nanos(at - now)
     }
 
-    /// Delivers the messages for `cores[at]` of a member that has just started, one per step,
+    /// Delivers the messages in inbox `at` of a member that has just started, one per step,
     /// forever. Those that arrived while it was down are lost.
     pub async fn receive(self: Rc<Self>, cores: Rc<Vec<SimCore>>, at: usize) {
-        let id = cores[at].about().member;
+        let id = cores[0].about().member;
         let member = self.members.iter().find(|member| member.id == id);
         let inbox = &member.expect("it is a member").inboxes[at];
         let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
@@ -216,7 +219,7 @@ impl Network {
         }
         let bytes = peer_wire::encode(message).concat().into();
         let message = peer_wire::decode(bytes).expect("what was encoded is read back");
-        cores[at].receive_peer(from, message);
+        cores[at % cores.len()].receive_peer(from, message);
     }
 
     /// Passes on the membership that a stranger sends when it is refused.

@@ -1,4 +1,5 @@
-//! Host faults: a process pauses, a clock jumps, or a disk stalls, fails, fills or rots.
+//! Host faults: a process pauses, a clock jumps, the number of cores changes, or a disk stalls,
+//! fails, fills or rots.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use engine::error::Error;
 
 use super::Cluster;
 use crate::sim::model::Model;
-use crate::sim::network::Member;
+use crate::sim::network::{CORES_MAX, Member};
 
 /// Disk operations that may fail.
 const FAILURES: [(&str, OpKind); 10] = [
@@ -58,6 +59,20 @@ impl Cluster {
     pub(super) fn any_member(&self) -> &Member {
         let members: Vec<&Member> = self.members().collect();
         members[self.fate.borrow_mut().below(members.len() as u64) as usize]
+    }
+
+    /// Gives a random member another number of cores and lanes, now or at its next start.
+    pub(super) fn resize_host(&self) {
+        let member = self.any_member();
+        let mut fate = self.fate.borrow_mut();
+        let cores = fate.between(1, CORES_MAX as u64);
+        let lanes = fate.between(1, cores);
+        member.executors.set((cores as u16, lanes as u16));
+        self.summary.borrow_mut().resized += 1;
+        if member.life.get() != 0 && fate.one_in(2) {
+            self.crash(member, fate.one_in(2));
+            self.start(member);
+        }
     }
 
     /// Leaves a random member's disk little or no space, or frees it.

@@ -11,7 +11,7 @@ use engine::node::message::PeerMessage;
 use engine::node::startup::BootError;
 
 use super::{Cluster, ClusterPlan};
-use crate::sim::network::{Member, SimPeers};
+use crate::sim::network::{CORES_MAX, Member, SimPeers};
 use crate::sim::node::{self, SimCore};
 use crate::sim::tasks::spawn_in;
 
@@ -27,6 +27,7 @@ impl Cluster {
         member.life.set(life);
         let (id, net) = (member.id, self.net.clone());
         let mut options = node::options(&self.shape);
+        (options.cores, options.lanes) = member.executors.get();
         options.identity = Identity::new(7, id);
         let all = member.named.borrow().clone();
         let all = all.unwrap_or_else(|| self.members().map(|other| other.id).collect());
@@ -67,7 +68,7 @@ impl Cluster {
                 }
             };
             *member.cores.borrow_mut() = Some(cores.clone());
-            for at in 0..cores.len() {
+            for at in 0..CORES_MAX {
                 drop(spawn_in(life, net.clone().receive(cores.clone(), at)));
             }
             match cores[0].catch_up_with_cluster().await {
@@ -106,6 +107,7 @@ impl Cluster {
         let mut summary = self.summary.borrow_mut();
         for core in member.cores.borrow().iter().flat_map(|cores| cores.iter()) {
             summary.voids += core.context().counts.voided.get();
+            summary.recycled += core.lane().map_or(0, |lane| lane.stats().recycled);
             summary.multi_part += core.context().counts.multi_part.get();
         }
     }

@@ -60,7 +60,11 @@ impl Cluster {
         drop(spawn_in(life, async move { cores[0].hand_over(to).await }));
     }
 
-    fn begin_change(&self, (life, cores): (u64, Rc<Vec<SimCore>>), change: ChangeMembers) {
+    pub(super) fn begin_change(
+        &self,
+        (life, cores): (u64, Rc<Vec<SimCore>>),
+        change: ChangeMembers,
+    ) {
         let asked = change.clone();
         // If the node crashes meanwhile, the outcome is unknown.
         let told = spawn_in(life, async move { cores[0].change_members(asked).await });

@@ -23,6 +23,8 @@ pub struct ClusterPlan {
     pub asks_any: bool,
     /// Hold up single logs of single members.
     pub logs_lag: bool,
+    /// Restart members with other numbers of cores and lanes.
+    pub resizes: bool,
     /// Fill disks, and free them again.
     pub disks_fill: bool,
     /// Flip bits in the logs and checkpoints of one member at a time. Ignored if the membership
@@ -49,6 +51,7 @@ impl ClusterPlan {
             // Multiples of 6 alone would never meet five nodes or a second release.
             asks_any: seed.is_multiple_of(6) || seed.is_multiple_of(13),
             logs_lag: seed % 29 % 3 == 1,
+            resizes: seed % 31 % 3 == 1,
             disks_fill: matches!(seed % 17, 3 | 4 | 7),
             disks_rot: seed % 8 < 4 && matches!(seed % 19, 1..=3),
         }

@@ -18,7 +18,10 @@ use crate::sim::workload::Request;
 
 mod bounds;
 mod checkpoints;
+mod leases;
 mod mistakes;
+mod resizes;
+mod stalls;
 mod transfers;
 
 /// Runs `script` on `nodes` members with two shards, none started yet, under several schedules.
@@ -75,21 +78,28 @@ impl Cluster {
 
     /// Sends a request to the leader. Returns its revision if that arrives within a second.
     fn request(&self, request: Request) -> Option<i64> {
-        let ((life, cores), book) = (self.net.choose(true)?, self.book.clone());
-        let asked = spawn_in(
-            life,
-            async move { client::ask(&cores, 0, request, &book).await },
-        );
+        let asked = self.begin_request(request)?;
         self.wait(1);
         asked.take().flatten()
     }
 
+    fn begin_request(&self, request: Request) -> Option<JoinHandle<Option<i64>>> {
+        let ((life, cores), book) = (self.net.choose(true)?, self.book.clone());
+        let asked = async move { client::ask(&cores, 0, request, &book).await };
+        Some(spawn_in(life, asked))
+    }
+
     fn put(&self, shard: u16) -> Option<i64> {
+        self.put_with_lease(shard, 0)
+    }
+
+    fn put_with_lease(&self, shard: u16, lease: i64) -> Option<i64> {
         let mut keys = (0..100).map(|number| format!("k{number:02}"));
         let key = keys.find(|key| shard_of(key.as_bytes(), 2).0 == shard)?;
         self.request(Request::Put(PutRequest {
             key: key.into(),
             value: vec![1; 4096].into(),
+            lease,
             ..PutRequest::default()
         }))
     }

@@ -19,6 +19,11 @@ pub struct ClusterSummary {
     pub failed: u64,
     /// Members that had to copy another's checkpoint.
     pub replaced: u64,
+    /// Hosts that got another number of cores, and WAL segments that were recycled.
+    pub resized: u64,
+    pub recycled: u64,
+    /// Changes of voters that were held up across a failing leadership transfer.
+    pub stalled: u64,
     /// Members added, promoted and removed.
     pub joined: u64,
     pub promoted: u64,
@@ -63,6 +68,9 @@ pub fn summarize(runs: &[ClusterSummary]) -> String {
         ("pauses", |run| run.pauses),
         ("clocks jumped", |run| run.jumps),
         ("checkpoints copied", |run| run.replaced),
+        ("hosts resized", |run| run.resized),
+        ("segments recycled", |run| run.recycled),
+        ("changes stalled", |run| run.stalled),
         ("joined", |run| run.joined),
         ("promoted", |run| run.promoted),
         ("left", |run| run.left),

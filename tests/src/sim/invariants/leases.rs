@@ -1,5 +1,5 @@
-//! A granted lease exists until it is revoked or expires, its keys never expire early, a revoked
-//! one never returns, and each has exactly the keys that were attached to it.
+//! A granted lease exists until it is revoked or expires, its keys never expire early, it ends
+//! together with them and never returns, and each has exactly the keys that were attached to it.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +14,9 @@ impl Model {
         if let Some(lease) = self.leases.get_mut(&id) {
             let until_ns = sent_ns + ttl_s as u64 * 1_000_000_000;
             lease.terms.push((revision, until_ns));
+            if ttl_s > 0 {
+                lease.alive_at = lease.alive_at.max(revision);
+            }
         }
     }
 
@@ -47,6 +50,11 @@ impl Model {
             }
             if lease.revoked && is_there {
                 return Err(format!("lease {id} was revoked and is there"));
+            }
+            if let Some(end) = lease.ended_at
+                && (is_there || lease.alive_at >= end)
+            {
+                return Err(format!("lease {id} outlives its keys, deleted at {end}"));
             }
         }
         for (id, keys) in found {
@@ -88,23 +96,40 @@ mod tests {
     use crate::sim::invariants::examples::{assert_violation, created, put};
     use crate::sim::workload::Request;
 
+    /// Lease 5 of two seconds gets a key at revision 2, which is deleted at 3.
+    fn with_deleted_key() -> Model {
+        let mut model = Model::new();
+        let number = model.begin(&Request::Grant { id: 5, ttl_s: 2 });
+        model.granted(number, 5);
+        let mut attached = put("a", "1");
+        attached.lease = 5;
+        model.begin(&Request::Put(attached));
+        let mut event = created("a", "1", 2, 0);
+        event.kv.lease = 5;
+        model.show(&[event]).unwrap();
+        let mut event = created("a", "", 3, 0);
+        (event.delete, event.kv.create_revision, event.kv.version) = (true, 0, 0);
+        model.show(&[event]).unwrap();
+        model
+    }
+
+    #[test]
+    fn a_lease_that_outlives_its_keys_is_detected() {
+        let mut model = with_deleted_key();
+        model.close(3).unwrap();
+        let there = BTreeMap::from([(5, Vec::new())]);
+        assert_violation(model.check_leases(&there), "outlives its keys");
+        model.check_leases(&BTreeMap::new()).unwrap();
+        model.extended(5, 2, 3, 0);
+        assert_violation(model.check_leases(&BTreeMap::new()), "outlives its keys");
+    }
+
     #[test]
     fn keys_that_expire_before_the_renewed_deadline_are_detected() {
         const SECOND_NS: u64 = 1_000_000_000;
         let expire_at = |seconds| {
-            let mut model = Model::new();
-            let number = model.begin(&Request::Grant { id: 5, ttl_s: 2 });
-            model.granted(number, 5);
-            let mut attached = put("a", "1");
-            attached.lease = 5;
-            model.begin(&Request::Put(attached));
-            let mut event = created("a", "1", 2, 0);
-            event.kv.lease = 5;
-            model.show(&[event]).unwrap();
+            let mut model = with_deleted_key();
             model.extended(5, 2, 2, 10 * SECOND_NS);
-            let mut event = created("a", "", 3, 0);
-            (event.delete, event.kv.create_revision, event.kv.version) = (true, 0, 0);
-            model.show(&[event]).unwrap();
             model.shown_by(seconds * SECOND_NS);
             model.close(3)
         };

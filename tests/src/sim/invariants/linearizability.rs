@@ -98,29 +98,31 @@ impl Model {
             self.take(exec, revision);
             return Ok(());
         }
-        for (id, lease) in &self.leases {
-            if !self.may_end(lease, revision) {
-                continue;
-            }
-            let Ok(exec) = self.run(&Request::Revoke(*id), revision, None) else {
-                continue;
-            };
-            if !exec.changes.is_empty() && self.matches(&exec.changes, &events, revision).is_ok() {
-                self.take(exec, revision);
-                return Ok(());
-            }
-        }
+        let fits = |request: &Request| {
+            let exec = self.run(request, revision, None).ok()?;
+            let is_shown = self.matches(&exec.changes, &events, revision).is_ok();
+            (is_shown && !exec.changes.is_empty()).then_some(exec)
+        };
         // All matching requests produce the same state.
         let mut done = None;
         let mut fitting = Vec::new();
         for (number, request) in &self.pending {
-            let Ok(exec) = self.run(request, revision, None) else {
-                continue;
-            };
-            if !exec.changes.is_empty() && self.matches(&exec.changes, &events, revision).is_ok() {
+            if let Some(exec) = fits(request) {
                 fitting.push(*number);
                 done = Some(exec);
             }
+        }
+        let mut ending = self.leases.iter().filter(|it| self.may_end(it.1, revision));
+        let ended = ending.find_map(|(id, _)| Some((*id, fits(&Request::Revoke(*id))?)));
+        if let Some((id, exec)) = ended {
+            let is_revoke = |number| matches!(self.pending[number], Request::Revoke(_));
+            if let Some(lease) = self.leases.get_mut(&id)
+                && fitting.iter().all(is_revoke)
+            {
+                lease.ended_at.get_or_insert(revision);
+            }
+            self.take(exec, revision);
+            return Ok(());
         }
         guesses.fitting.insert(revision, fitting);
         if let Some(exec) = done.filter(|_| guesses.find(revision, &mut BTreeSet::new())) {

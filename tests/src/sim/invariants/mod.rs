@@ -7,6 +7,7 @@ pub mod linearizability;
 pub mod log_matching;
 pub mod one_leader;
 pub mod same_state;
+pub mod voters;
 pub mod votes;
 pub mod watches;
 

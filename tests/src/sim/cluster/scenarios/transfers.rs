@@ -4,7 +4,7 @@ use super::*;
 
 impl Cluster {
     /// Starts a transfer from `leader` to `to`.
-    fn transfer(&self, leader: &Member, to: &Member) -> JoinHandle<Result<(), Error>> {
+    pub(super) fn transfer(&self, leader: &Member, to: &Member) -> JoinHandle<Result<(), Error>> {
         let (cores, to) = (self.net.serving(leader.id).unwrap(), to.id);
         spawn_in(
             leader.life.get(),

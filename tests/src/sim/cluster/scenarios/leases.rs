@@ -1,0 +1,87 @@
+//! A lease and its keys end together or not at all, whenever the leader fails.
+
+use super::*;
+
+const LEASE: i64 = 1;
+
+impl Cluster {
+    /// Grants [`LEASE`] and attaches a key of shard 1. Returns the put's revision.
+    fn lease_a_key(&self) -> i64 {
+        let (id, ttl_s) = (LEASE, 100_000);
+        self.request(Request::Grant { id, ttl_s });
+        self.put_with_lease(1, LEASE).unwrap()
+    }
+
+    /// The lease's keys as the leader reports them, or `None` if it does not exist.
+    fn leased_keys(&self) -> Option<usize> {
+        let (life, cores) = self.net.choose(true).unwrap();
+        let asked = async move { cores[0].lease_time_to_live(LEASE, true).await };
+        let told = self.drive("the call", spawn_in(life, asked));
+        let told = told.unwrap().unwrap();
+        (told.ttl_s >= 0).then_some(told.keys.len())
+    }
+}
+
+#[test]
+fn a_lease_is_gone_if_its_leader_dies_as_soon_as_its_keys_are() {
+    for nodes in [1, 3] {
+        scenario(nodes, |cluster| {
+            let [leader] = cluster.started();
+            let before = cluster.lease_a_key();
+            drop(cluster.begin_request(Request::Revoke(LEASE)));
+            let cores = cluster.net.serving(leader.id).unwrap();
+            while cores[0].revision() == before {
+                cluster.pass(Duration::from_micros(5)).unwrap();
+            }
+            cluster.isolate(leader);
+            cluster.crash(leader, true);
+            cluster.net.cut.take();
+            cluster.started::<1>();
+            assert_eq!(cluster.leased_keys(), None);
+        });
+    }
+}
+
+#[test]
+fn a_lease_stays_if_the_deletion_of_its_keys_is_void() {
+    scenario(3, |cluster| {
+        let [leader, one, other] = cluster.started();
+        cluster.lease_a_key();
+        cluster.withhold(&[(one, 1), (other, 1)]);
+        assert_eq!(cluster.request(Request::Revoke(LEASE)), None);
+        // A later change without a revision does not depend on the revoke.
+        cluster.request(Request::Grant { id: 2, ttl_s: 5000 });
+        cluster.checkpoint(one);
+        cluster.crash(leader, true);
+        cluster.net.drops.take();
+        cluster.elected::<1>();
+        // This put takes the revision that the revoke had.
+        assert!(cluster.put(0).is_some());
+        cluster.checkpoint(other);
+        assert_eq!(cluster.leased_keys(), Some(1));
+        cluster.crash(one, true);
+        cluster.crash(other, true);
+        cluster.started::<3>();
+        assert_eq!(cluster.leased_keys(), Some(1));
+    });
+}
+
+#[test]
+fn a_lease_that_is_being_revoked_is_not_renewed_or_shown_without_its_keys() {
+    scenario(3, |cluster| {
+        let [leader, one, other] = cluster.started();
+        cluster.lease_a_key();
+        cluster.withhold(&[(one, 0), (other, 0)]);
+        assert_eq!(cluster.request(Request::Revoke(LEASE)), None);
+        let cores = cluster.net.serving(leader.id).unwrap();
+        let asked = spawn_in(leader.life.get(), async move {
+            let renewed = cores[0].lease_keep_alive(LEASE);
+            let left = cores[0].lease_time_to_live(LEASE, true);
+            let (renewed, left) = futures::join!(renewed, left);
+            (renewed.unwrap().ttl_s, left.unwrap().ttl_s)
+        });
+        cluster.wait(1);
+        cluster.net.drops.take();
+        assert_eq!(cluster.drive("the calls", asked), Ok((0, -1)));
+    });
+}
