@@ -324,7 +324,8 @@ impl Accounts {
     pub(super) fn ranges(&self, user: &User, kind: PermissionKind) -> Ranges {
         let roles = user.roles.iter().filter_map(|role| self.roles.get(role));
         let permissions = roles.flat_map(|role| &role.permissions);
-        let permissions = permissions.filter(|permission| permission.permits(kind));
+        // etcd 3.4 stores invalid permissions, which reach here by import. They grant nothing.
+        let permissions = permissions.filter(|it| it.permits(kind) && it.is_valid());
         permissions.map(Permission::range).collect()
     }
 }
