@@ -7,6 +7,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level};
 
+use crate::fatal::Exit;
+
 /// Lines are truncated to about this size, since a logged key or value can be arbitrarily large.
 pub const LINE_BYTES_MAX: usize = 8 << 10;
 
@@ -49,9 +51,14 @@ impl Fields {
         fields
     }
 
-    /// The exit event is logged as `fatal`, as in etcd; `tracing` has no such level.
+    /// Only the exit of a removed member is logged as `fatal`. Bitnami's start script deletes the
+    /// data directory when it sees that level.
     fn level(&self, head: &Head<'_>) -> String {
-        match self.others.iter().any(|(name, _)| *name == EXIT_CODE) {
+        let is_removal = |(name, value): &(&str, Value)| {
+            let removed = || Exit::MemberRemoved.code().to_string();
+            *name == EXIT_CODE && matches!(value, Value::Bare(code) if *code == removed())
+        };
+        match self.others.iter().any(is_removal) {
             true => "fatal".to_owned(),
             false => head.level(),
         }

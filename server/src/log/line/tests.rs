@@ -79,10 +79,15 @@ fn dates_are_right_around_leap_days_and_new_years() {
     }
 }
 
-/// Container images and alerts match on the `fatal` level.
 #[test]
-fn the_last_line_of_a_process_is_fatal() {
-    let others = vec![("exit_code", Value::Bare("10".to_owned()))];
-    let line = String::from_utf8(json(&head(), &fields("over", others))).unwrap();
-    assert!(line.starts_with("{\"level\":\"fatal\","), "{line}");
+fn only_the_exit_of_a_removed_member_is_fatal() {
+    for (code, is_fatal) in [("10", false), ("13", false), ("21", false), ("24", true)] {
+        let others = vec![("exit_code", Value::Bare(code.to_owned()))];
+        let line = String::from_utf8(json(&head(), &fields("over", others))).unwrap();
+        assert_eq!(
+            line.starts_with("{\"level\":\"fatal\","),
+            is_fatal,
+            "{line}"
+        );
+    }
 }
