@@ -4,9 +4,13 @@
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
 mod cut;
+mod mismatch;
+mod mistakes;
+mod permissions;
 mod sight;
 mod take_over;
 mod terminal;
+mod terms;
 mod writes;
 
 use std::path::{Path, PathBuf};

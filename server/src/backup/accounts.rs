@@ -47,6 +47,15 @@ fn name(bytes: &[u8]) -> Option<String> {
     String::from_utf8(bytes.to_vec()).ok().filter(|_| is_short)
 }
 
+/// The reason and the remedy for a user or role that cannot be added.
+pub fn unreadable(kind: &str, name: &[u8]) -> String {
+    format!(
+        "the {kind} \"{}\" is damaged, or has a name that is not UTF-8 or is longer than \
+         {NAME_BYTES_MAX} bytes; delete it in etcd first",
+        name[..name.len().min(100)].escape_ascii()
+    )
+}
+
 /// Adds an entry of `authUsers`. `None` if it is malformed.
 pub fn add_user(
     users: &mut BTreeMap<String, Arc<User>>,

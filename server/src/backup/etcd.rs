@@ -21,7 +21,8 @@
 //! `cluster` bucket: etcd sets its own after a restore, and older versions that could otherwise
 //! read the file would reject it for that key alone.
 
-use std::io;
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
 use engine::ids::Revision;
@@ -42,6 +43,26 @@ pub fn wal_guard() -> Vec<u8> {
     let mut record = (text.len() as u64).to_le_bytes().to_vec();
     record.extend(text.as_bytes());
     record
+}
+
+/// Scripts written for etcd check these directories to decide whether a member has run before.
+/// Tools that open etcd's files inside them still do not work.
+const OF_ETCD: [&str; 2] = ["member/snap", "member/wal"];
+
+/// Creates etcd's directory layout and the WAL guard file.
+pub fn create_layout(dir: &Path, wal: Option<&Path>) {
+    let own_log = dir.join(OF_ETCD[1]);
+    for part in OF_ETCD {
+        let mut made = std::fs::DirBuilder::new();
+        // Best effort: the server does not need these, and a full disk is reported elsewhere.
+        let _ = made.recursive(true).mode(0o700).create(dir.join(part));
+    }
+    for log in [&*own_log].into_iter().chain(wal) {
+        let mut made = std::fs::File::options();
+        let made = made.write(true).create_new(true).mode(0o600);
+        let written = made.open(log.join(WAL_GUARD));
+        let _ = written.and_then(|mut file| file.write_all(&wal_guard()));
+    }
 }
 
 /// Whether `path` is the guard file.
@@ -73,24 +94,27 @@ pub const BUCKETS: [&[u8]; 10] = [
     AUTH,
     AUTH_ROLES,
     AUTH_USERS,
-    b"cluster",
+    CLUSTER,
     KEY,
     LEASE,
     MEMBERS,
-    b"members_removed",
+    MEMBERS_REMOVED,
     META,
 ];
 pub const ALARM: &[u8] = b"alarm";
 pub const AUTH: &[u8] = b"auth";
 pub const AUTH_USERS: &[u8] = b"authUsers";
 pub const AUTH_ROLES: &[u8] = b"authRoles";
+pub const CLUSTER: &[u8] = b"cluster";
 pub const KEY: &[u8] = b"key";
 pub const LEASE: &[u8] = b"lease";
 pub const MEMBERS: &[u8] = b"members";
+pub const MEMBERS_REMOVED: &[u8] = b"members_removed";
 pub const META: &[u8] = b"meta";
 
 pub const AUTH_ENABLED: &[u8] = b"authEnabled";
 pub const AUTH_REVISION: &[u8] = b"authRevision";
+pub const CLUSTER_VERSION: &[u8] = b"clusterVersion";
 pub const CONSISTENT_INDEX: &[u8] = b"consistent_index";
 pub const TERM: &[u8] = b"term";
 pub const CONF_STATE: &[u8] = b"confState";

@@ -28,12 +28,16 @@ const WITHOUT_EFFECT: [u32; 14] = [
     1, 2, 3, 11, 100, 1012, 1013, 1102, 1106, 1107, 1202, 1300, 1301, 1302,
 ];
 
-/// The one field of `etcdserverpb.InternalRaftRequest` that needs decoding.
+/// The fields of `etcdserverpb.InternalRaftRequest` that need decoding.
 #[derive(Clone, PartialEq, Message)]
 struct Request {
     /// Activates, deactivates or lists alarms.
     #[prost(message, optional, tag = "10")]
     alarm: Option<pb::AlarmRequest>,
+    #[prost(message, optional, tag = "1100")]
+    user_add: Option<pb::AuthUserAddRequest>,
+    #[prost(message, optional, tag = "1103")]
+    password_change: Option<pb::AuthUserChangePasswordRequest>,
 }
 
 /// `walpb.Record`.
@@ -146,6 +150,14 @@ impl Voting {
 pub struct EtcdLog {
     pub member: u64,
     pub cluster: u64,
+    /// The highest term that the member has seen.
+    pub term: u64,
+    /// The highest index that the member knows to be committed.
+    pub committed: u64,
+    /// The WAL was made by restoring a snapshot for one member, and no member has changed since.
+    pub is_restored_alone: bool,
+    /// Users whose password is logged in plain text, which each member hashed for itself.
+    pub hashed_locally: BTreeSet<String>,
     /// Number of entries after the applied index that change the store.
     pub unapplied: usize,
     /// The membership at the applied index. `None` if the retained WAL does not determine it.
@@ -212,7 +224,10 @@ impl Reader {
             }
             ENTRY => self.add(&Entry::decode(data).map_err(|_| damaged())?)?,
             STATE => match Entry::decode(data) {
-                Ok(state) if state.data.is_empty() => self.committed = state.index,
+                Ok(state) if state.data.is_empty() => {
+                    self.log.term = self.log.term.max(state.kind);
+                    self.committed = state.index;
+                }
                 _ => return Err(damaged()),
             },
             SNAPSHOT => {
@@ -239,6 +254,7 @@ impl Reader {
             self.first = entry.index - 1;
         }
         self.end = self.end.max(entry.index);
+        self.log.term = self.log.term.max(entry.term);
         self.unapplied.split_off(&entry.index);
         self.changes.split_off(&entry.index);
         if entry.index > self.applied && entry.has_effect() {
@@ -248,8 +264,24 @@ impl Reader {
             let change = MemberChange::decode(&entry.data[..]);
             let change = change.map_err(|_| "a change of members makes no sense".to_owned())?;
             self.changes.insert(entry.index, change);
+        } else if let Ok(request) = Request::decode(&entry.data[..]) {
+            self.note_password(request);
         }
         Ok(())
+    }
+
+    fn note_password(&mut self, request: Request) {
+        let users = &mut self.log.hashed_locally;
+        // Adding a user with a hash proves nothing: it fails if the user exists.
+        if let Some(add) = request.user_add.filter(|it| it.hashed_password.is_empty()) {
+            users.insert(add.name);
+        }
+        if let Some(change) = request.password_change {
+            match change.hashed_password.is_empty() {
+                true => users.insert(change.name),
+                false => users.remove(&change.name),
+            };
+        }
     }
 
     fn end(mut self) -> Result<EtcdLog, String> {
@@ -283,6 +315,11 @@ impl Reader {
             self.log.voting = Some(voting);
         }
         self.log.unapplied = self.unapplied.len();
+        self.log.committed = self.committed.max(self.applied);
+        // A restore writes an entry for each member, and a snapshot at the last of them.
+        self.log.is_restored_alone = self.snapshots.contains_key(&1)
+            && self.first == 0
+            && self.changes.keys().all(|index| *index == 1);
         Ok(self.log)
     }
 }

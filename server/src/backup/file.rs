@@ -19,8 +19,6 @@ const SECTOR_BYTES: u64 = 512;
 pub struct SnapshotFile {
     path: PathBuf,
     database: Database<File>,
-    /// The SHA-256 of the database, if it was verified.
-    hash: Option<Hash>,
 }
 
 type Hash = [u8; HASH_BYTES as usize];
@@ -40,10 +38,9 @@ impl SnapshotFile {
         if has_hash {
             len -= HASH_BYTES;
         }
-        let mut hash = None;
         if !skip_hash {
             match has_hash {
-                true => hash = Some(check_hash(&file, len).map_err(bad)?),
+                true => check_hash(&file, len).map_err(bad)?,
                 false if need_hash => {
                     let what = "it has no hash: it is cut, or was not made by `snapshot save`; \
                                 a database that was copied is taken with --skip-hash-check";
@@ -54,20 +51,7 @@ impl SnapshotFile {
         }
         let database = Database::open(file, len).map_err(|error| bad(error.to_string()))?;
         let path = path.to_owned();
-        Ok(Self {
-            path,
-            database,
-            hash,
-        })
-    }
-
-    /// The SHA-256 of the database.
-    pub fn hash(&self) -> Result<Hash, Exit> {
-        if let Some(hash) = self.hash {
-            return Ok(hash);
-        }
-        let hashed = File::open(&self.path).and_then(|file| hash(&file, self.bytes()));
-        hashed.map_err(|error| self.bad(&error))
+        Ok(Self { path, database })
     }
 
     pub fn bytes(&self) -> u64 {
@@ -126,13 +110,13 @@ impl Pairs<'_> {
 const HASH_STEP: usize = 1 << 20;
 
 /// Verifies the first `len` bytes against the hash that follows them.
-fn check_hash(mut file: &File, len: u64) -> Result<Hash, String> {
+fn check_hash(mut file: &File, len: u64) -> Result<(), String> {
     let found = hash(file, len).map_err(|error| error.to_string())?;
     let mut expected = Hash::default();
     let read = file.read_exact(&mut expected);
     read.map_err(|error| error.to_string())?;
     if found == expected {
-        return Ok(found);
+        return Ok(());
     }
     Err("its SHA-256 is another than the one behind it: it is damaged".to_owned())
 }

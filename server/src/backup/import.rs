@@ -9,19 +9,16 @@ use std::time::Instant;
 use bytes::Buf;
 use engine::group::types::{Members, Peer};
 use engine::node::startup::restore::RestoreEnd;
-use prost::Message;
-use proto::authpb::User;
 use serde::Deserialize;
-use sha2::{Digest, Sha256};
 
-use super::etcd;
 use super::etcd_dir::EtcdDir;
 use super::etcd_log::{self, EtcdLog};
 use super::file::SnapshotFile;
+use super::fingerprint::Fingerprint;
 use super::records::{self, Start};
+use super::{etcd, etcd_peers, restored_alone, term};
 use crate::config::Config;
 use crate::fatal::Exit;
-use crate::peer::join;
 use crate::shutdown::Signals;
 use crate::tls::Tls;
 
@@ -46,7 +43,7 @@ impl Member {
 
 /// Imports etcd's data from the data directory, if there is any. Returns the locked database file;
 /// an etcd started there blocks while it is open. A stop signal during the import exits the
-/// process, and the next start redoes the import.
+/// process, and the next start redoes the import. Also refuses a restore that the flags do not fit.
 pub fn run(config: &Config, tls: Option<&Tls>, signals: &Signals) -> Result<Option<File>, Exit> {
     let found = EtcdDir {
         dir: &config.data_dir,
@@ -72,6 +69,7 @@ pub fn run(config: &Config, tls: Option<&Tls>, signals: &Signals) -> Result<Opti
         found.check_new()?;
     }
     found.end().map_err(failed)?;
+    restored_alone::check_store(config)?;
     Ok(held)
 }
 
@@ -83,21 +81,25 @@ fn take_over(config: &Config, tls: Option<&Tls>, found: &EtcdDir<'_>) -> Result<
     let bytes = database.metadata().map_or(0, |about| about.len());
     tracing::info!(file = %path.display(), bytes, "taking over the data of etcd");
     let file = SnapshotFile::open(&path, true, false)?;
-    let log = read_log(&file, found)?;
-    let members = read_members(&file, &log, config.flags.force_new_cluster)?;
+    let (log, mut members) = read_cluster(config, tls, &file, found)?;
     let count = members.peers.len();
-    let others = members.peers.iter().filter(|(id, _)| **id != log.member);
-    if let Some(url) = join::find_etcd(others.flat_map(|(_, peer)| &peer.peer_urls), tls) {
-        return Err(found.refused(&format!(
-            "it is of a cluster whose other members run etcd still, such as {url}, and members of \
-             both kinds do not understand each other: stop all of them, then start all with this \
-             server"
-        )));
+    check_applied(&log, count > 1 || config.flags.force_new_cluster, found)?;
+    if log.is_restored_alone {
+        restored_alone::check_flags(config)?;
     }
-    let end = records::read_end(&file)?;
+    if count == 1 && restored_alone::expects_others(config) {
+        // The flags are older than this membership, which sets it apart from a restored one.
+        members.version += 1;
+    }
+    let mut end = records::read_end(&file)?;
+    end.term = end.term.max(log.term);
+    // etcd's tools reset the term to 1 when they restore a snapshot.
+    if log.term <= 1 || config.flags.force_new_cluster {
+        end.term = end.term.max(term::above_all_earlier());
+    }
     let cluster = match count {
         1 => log.cluster,
-        _ => shared_id(&file, log.cluster, &members, &end)?,
+        _ => shared_id(&file, &log, &members, &end)?,
     };
     let start = Start {
         superblock: records::superblock((cluster, log.member), config.flags.shards, count),
@@ -109,6 +111,7 @@ fn take_over(config: &Config, tls: Option<&Tls>, found: &EtcdDir<'_>) -> Result<
     tracing::info!(
         revision = end.revision,
         members = count,
+        etcd_commit_index = log.committed,
         cluster_id = format!("{cluster:x}"),
         took = ?begun.elapsed(),
         "took over the data of etcd"
@@ -116,12 +119,44 @@ fn take_over(config: &Config, tls: Option<&Tls>, found: &EtcdDir<'_>) -> Result<
     Ok(database)
 }
 
-/// Reads etcd's WAL. Fails if it has changes that the database lacks.
+/// Reads etcd's WAL and membership, and checks that no other member runs etcd. That is reported
+/// before any fault in the data, whose remedies assume that all members have stopped.
+fn read_cluster(
+    config: &Config,
+    tls: Option<&Tls>,
+    file: &SnapshotFile,
+    found: &EtcdDir<'_>,
+) -> Result<(EtcdLog, Members), Exit> {
+    let is_forced = config.flags.force_new_cluster;
+    let read = read_log(file, found).and_then(|log| {
+        let members = read_members(file, &log, is_forced, found);
+        if members.is_err() {
+            // The members may be among the changes that the database lacks.
+            check_applied(&log, restored_alone::expects_others(config), found)?;
+        }
+        Ok((log, members?))
+    });
+    let (mut others, assume_stopped) = match &read {
+        Ok((_, members)) => (members.peers.clone(), config.flags.assume_etcd_stopped),
+        Err(Exit::MemberRemoved) => return read,
+        Err(_) if is_forced => return read,
+        // The flags may be stale, so only an answer from etcd counts.
+        Err(_) => (config.others.clone(), true),
+    };
+    if let Ok((log, _)) = &read {
+        others.remove(&log.member);
+    }
+    let urls = others.values().flat_map(|peer| &peer.peer_urls);
+    let urls: Vec<&str> = urls.map(String::as_str).collect();
+    etcd_peers::check_stopped(&urls, tls, assume_stopped).map_err(|why| found.refused(&why))?;
+    read
+}
+
 fn read_log(file: &SnapshotFile, found: &EtcdDir<'_>) -> Result<EtcdLog, Exit> {
     let applied = file.value(etcd::META, etcd::CONSISTENT_INDEX)?;
     let applied = applied.map_or(0, |bytes| (&bytes[..]).try_get_u64().unwrap_or(0));
     let dir = found.log();
-    let log = etcd_log::read(&dir, applied).map_err(|why| {
+    etcd_log::read(&dir, applied).map_err(|why| {
         let what = format!(
             "etcd's log in {} cannot be read, which may have more than this database: {why}; if \
              --wal-dir is the one that etcd had, have etcd start and stop once more, or take the \
@@ -129,22 +164,42 @@ fn read_log(file: &SnapshotFile, found: &EtcdDir<'_>) -> Result<EtcdLog, Exit> {
             dir.display()
         );
         found.refused(&what)
-    })?;
-    if log.unapplied > 0 {
-        let what = format!(
-            "etcd's log has {} changes that are not in this database, as after a crash, and with \
-             3.4 after any stop whose last change was no put; have etcd start, put any key, and \
-             stop, or, where the other members go on, start with nothing and \
-             --initial-cluster-state existing",
-            log.unapplied
-        );
-        return Err(found.refused(&what));
+    })
+}
+
+/// Fails if etcd's WAL has changes that the database lacks. Those above the commit index count too:
+/// the leader may have acknowledged them before this member learned of it.
+fn check_applied(log: &EtcdLog, has_others: bool, found: &EtcdDir<'_>) -> Result<(), Exit> {
+    if log.unapplied == 0 {
+        return Ok(());
     }
-    Ok(log)
+    let remedy = match has_others {
+        false => "Start etcd, put any key, and stop it; then start Stoa again".to_owned(),
+        true => format!(
+            "If the others serve as a Stoa cluster, move this data away and start with \
+             --initial-cluster-state existing. Otherwise stop the clients, start etcd on all \
+             members, put any key, and stop all of them. If etcd cannot get a quorum, take the \
+             member with the highest commit index (here {}): start etcd there with \
+             --force-new-cluster, put any key, stop it, start Stoa, and add the others as new \
+             members (docs/moving.md)",
+            log.committed
+        ),
+    };
+    Err(found.refused(&format!(
+        "etcd's log has {} changes that are not in this database, as after a crash or a stop \
+         during writes, and with 3.4 after any stop whose last change was no put. Nothing was \
+         changed. {remedy}",
+        log.unapplied
+    )))
 }
 
 /// Combines the membership from the WAL with the names and URLs from the database.
-fn read_members(file: &SnapshotFile, log: &EtcdLog, is_reduced: bool) -> Result<Members, Exit> {
+fn read_members(
+    file: &SnapshotFile,
+    log: &EtcdLog,
+    is_reduced: bool,
+    found: &EtcdDir<'_>,
+) -> Result<Members, Exit> {
     let mut all = BTreeMap::new();
     let mut pairs = file.bucket(etcd::MEMBERS)?;
     while let Some((_, value)) = pairs.as_mut().map_or(Ok(None), |pairs| pairs.next())? {
@@ -169,7 +224,15 @@ fn read_members(file: &SnapshotFile, log: &EtcdLog, is_reduced: bool) -> Result<
         }
     }
     if !all.contains_key(&log.member) {
-        return Err(Exit::MemberRemoved);
+        let id = format!("{:x}", log.member);
+        return Err(match file.value(etcd::MEMBERS_REMOVED, id.as_bytes())? {
+            Some(_) => Exit::MemberRemoved,
+            None => found.refused(&format!(
+                "it does not list this member, {id}, as when etcd was stopped while it joined. \
+                 Nothing was changed. Migrate the other members, then move this data away and \
+                 start with --initial-cluster-state existing"
+            )),
+        });
     }
     if is_reduced {
         all.retain(|id, _| *id == log.member);
@@ -192,47 +255,18 @@ fn read_members(file: &SnapshotFile, log: &EtcdLog, is_reduced: bool) -> Result<
     ))
 }
 
-/// Derives the cluster ID from the store's contents, so that members with different data (say,
-/// stopped at different revisions) cannot form a cluster. Records up to the compaction revision are
-/// excluded, because members differ in how many of them they have removed.
+/// The cluster ID that members with the same data share.
 fn shared_id(
     file: &SnapshotFile,
-    id: u64,
+    log: &EtcdLog,
     members: &Members,
     end: &RestoreEnd,
 ) -> Result<u64, Exit> {
-    let mut hash = Sha256::new();
-    hash.update(id.to_le_bytes());
-    hash.update(format!("{:?}", members.voters));
-    for (id, peer) in &members.peers {
-        hash.update(format!("{id} {:?}", peer.peer_urls));
-    }
-    hash.update(format!(
-        "{} {:?} {:?}",
-        end.compacted, end.leases, end.alarms
-    ));
-    let mut pairs = file.bucket(etcd::KEY)?;
-    while let Some((key, value)) = pairs.as_mut().map_or(Ok(None), |pairs| pairs.next())? {
-        let revision = etcd::read_revision(key);
-        if revision.is_some_and(|(revision, _)| revision.main > end.compacted) {
-            hash.update(key);
-            hash.update(value.len().to_le_bytes());
-            hash.update(value);
-        }
-    }
-    for name in [etcd::AUTH, etcd::AUTH_USERS, etcd::AUTH_ROLES] {
-        let mut pairs = file.bucket(name)?;
-        while let Some((key, value)) = pairs.as_mut().map_or(Ok(None), |pairs| pairs.next())? {
-            hash.update(key);
-            if name == etcd::AUTH_USERS {
-                // In 3.4 each member hashed passwords independently, so the hashes differ.
-                let mut user = User::decode(value).map_err(|error| file.bad(&error))?;
-                user.password.clear();
-                hash.update(user.encode_to_vec());
-            } else {
-                hash.update(value);
-            }
-        }
-    }
-    Ok((&hash.finalize()[..]).get_u64_le())
+    // Up to 3.4, each member hashed a password with a salt of its own.
+    let version = file.value(etcd::CLUSTER, etcd::CLUSTER_VERSION)?;
+    let is_old = version.is_some_and(|it| it.starts_with(b"3.3.") || it.starts_with(b"3.4."));
+    let is_hashed_locally = |user: &str| is_old || log.hashed_locally.contains(user);
+    let fingerprint = Fingerprint::of(file, members, end, is_hashed_locally)?;
+    tracing::info!(%fingerprint, "only members with this fingerprint form the cluster");
+    Ok(fingerprint.cluster_id(log.cluster, 0))
 }

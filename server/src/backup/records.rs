@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use engine::auth::Accounts;
 use engine::format::kv_wire::KvFields;
 use engine::format::superblock::Superblock;
@@ -142,13 +142,16 @@ fn record(key: &[u8], value: &[u8]) -> Option<(i64, Option<RestoreRecord>)> {
     Some((revision.main, Some(record)))
 }
 
-/// Reads the compaction revision, leases, alarms and accounts.
+/// Reads the term, compaction revision, leases, alarms and accounts.
 pub fn read_end(file: &SnapshotFile) -> Result<RestoreEnd, Exit> {
     let mut end = RestoreEnd {
         compacted: -1,
         accounts: read_accounts(file)?,
         ..RestoreEnd::default()
     };
+    if let Some(term) = file.value(etcd::META, etcd::TERM)? {
+        end.term = (&term[..]).try_get_u64().unwrap_or(0);
+    }
     // A scheduled compaction counts as finished, since etcd would finish it at startup.
     for name in [etcd::SCHEDULED, etcd::FINISHED] {
         let Some(value) = file.value(etcd::META, name)? else {
@@ -196,13 +199,13 @@ fn read_accounts(file: &SnapshotFile) -> Result<Accounts, Exit> {
     if let Some(mut users) = file.bucket(etcd::AUTH_USERS)? {
         while let Some(pair) = users.next()? {
             let added = accounts::add_user(&mut found.users, pair);
-            added.ok_or_else(|| file.bad(&"a user makes no sense"))?;
+            added.ok_or_else(|| file.bad(&accounts::unreadable("user", pair.0)))?;
         }
     }
     if let Some(mut roles) = file.bucket(etcd::AUTH_ROLES)? {
         while let Some(pair) = roles.next()? {
             let added = accounts::add_role(&mut found.roles, pair);
-            added.ok_or_else(|| file.bad(&"a role makes no sense"))?;
+            added.ok_or_else(|| file.bad(&accounts::unreadable("role", pair.0)))?;
         }
     }
     Ok(found)

@@ -6,17 +6,17 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{PathBuf, absolute};
 use std::time::Duration;
 
-use bytes::Buf;
 use clap::Args;
 use engine::format::superblock::Superblock;
 use engine::group::types::{Members, Peer};
 use engine::ids::MemberId;
 use engine::node::startup::markers::RESTORING;
-use sha2::{Digest, Sha256};
 
 use super::file::SnapshotFile;
+use super::fingerprint::Fingerprint;
 use super::records::{self, Start};
 use super::relocate::settle;
+use super::{etcd, term};
 use crate::config::number::parse_bool;
 use crate::config::{InitialCluster, Url, identity, urls};
 use crate::fatal::Exit;
@@ -85,9 +85,11 @@ pub fn run(args: &RestoreArgs) -> Result<String, Exit> {
     let dir = TargetDir::new(dir.unwrap_or_else(|| format!("{}.stoa", args.name).into()))?;
     let wal = args.wal_dir.clone().map(TargetDir::new).transpose()?;
     let file = SnapshotFile::open(&args.file, args.skip_hash_check, true)?;
-    let end = records::read_end(&file)?;
+    let mut end = records::read_end(&file)?;
+    end.term = end.term.max(term::above_all_earlier());
     if members.peers.len() > 1 {
-        superblock.cluster = restored_id(superblock.cluster, &file, args)?;
+        let fingerprint = Fingerprint::of(&file, &members, &end, |_| false)?;
+        superblock.cluster = fingerprint.cluster_id(superblock.cluster, args.bump_revision);
     }
     // Lock before creating or removing anything: another restore may have started here.
     let _lock = dir.take()?;
@@ -103,6 +105,7 @@ pub fn run(args: &RestoreArgs) -> Result<String, Exit> {
     let written = records::write(&file, start, &dir.path, wal_path);
     let written = written.and_then(|end| {
         settle(&dir.path, wal_path)?;
+        etcd::create_layout(&dir.path, wal_path);
         Ok(end)
     });
     match written {
@@ -195,16 +198,6 @@ impl TargetDir {
             let _ = fs::remove_dir(&self.path);
         }
     }
-}
-
-/// Mixes the snapshot's hash into the cluster ID, so that members restored from different data
-/// cannot form a cluster even with matching flags.
-fn restored_id(id: u64, file: &SnapshotFile, args: &RestoreArgs) -> Result<u64, Exit> {
-    let mut hash = Sha256::new();
-    hash.update(id.to_le_bytes());
-    hash.update(file.hash()?);
-    hash.update(args.bump_revision.to_le_bytes());
-    Ok((&hash.finalize()[..]).get_u64_le())
 }
 
 /// Derives the node's identity and the membership by the same rules as the server's flags.

@@ -31,7 +31,7 @@ pub struct Settings {
 const CONFIG_FILE: &str = "config-file";
 
 /// Supported boolean flags, which mean `true` when given without a value.
-const SWITCHES: [&str; 11] = [
+const SWITCHES: [&str; 12] = [
     "discovery-insecure-transport",
     "discovery-insecure-skip-tls-verify",
     "enable-log-rotation",
@@ -43,6 +43,7 @@ const SWITCHES: [&str; 11] = [
     "enable-grpc-gateway",
     "strict-reconfig-check",
     "force-new-cluster",
+    "assume-etcd-stopped",
 ];
 
 /// Flags for which an empty value means the default, as in etcd. Scripts pass empty values when a

@@ -135,6 +135,10 @@ pub struct Flags {
     #[arg(long, value_parser = go_bool, value_name = "BOOL",
           action = ArgAction::Set, default_value = "false")]
     pub force_new_cluster: bool,
+    /// Import etcd's data although some members cannot be asked whether they still run etcd.
+    #[arg(long, value_parser = go_bool, value_name = "BOOL",
+          action = ArgAction::Set, default_value = "false")]
+    pub assume_etcd_stopped: bool,
     /// Data size in bytes at which writes are rejected; 0 means 2 GiB, negative means no limit.
     #[arg(long, value_name = "BYTES", value_parser = go_int::<i64>, default_value = "0")]
     pub quota_backend_bytes: i64,

@@ -34,8 +34,8 @@ use runtime::watchdog::{self, WatchdogConfig};
 use startup_barrier::StartupBarrier;
 use tuning::Profile;
 
-use crate::backup::import;
 use crate::backup::relocate::settle;
+use crate::backup::{etcd, import};
 use crate::config::{ClusterState, Config, PinCores};
 use crate::discovery;
 use crate::fatal::lock::{self, DataDirLock};
@@ -65,9 +65,9 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     let places = Endpoints::new(&config)?;
     let peer_addresses = endpoints::of_members(&config)?;
     let _etcd = import::run(&config, peer_tls.as_deref(), &signals)?;
-    settle(&config.data_dir, config.wal_dir.as_deref())?;
-    volume::create_etcd_layout(&config.data_dir, config.wal_dir.as_deref());
     join_cluster(&mut config, peer_tls.as_deref(), &signals)?;
+    settle(&config.data_dir, config.wal_dir.as_deref())?;
+    volume::guard_if_filled(&config.data_dir, config.wal_dir.as_deref());
     let log_dir = config.wal_dir.as_deref();
     let tuned = tuned::find(&config.data_dir, log_dir, config.tuning.as_ref())?;
     let tuning = tuned.profile;
@@ -111,13 +111,19 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     stop_on_signal(signals, barrier.stopper(), common.clone(), serves.clone())?;
     barrier.wait_ready(|| {
         serves.store(true, SeqCst);
-        tracing::info!("{READY}");
-        let _ = shutdown::notify(shutdown::SERVING);
+        announce_ready(&common.config);
     });
     wait_for_cores(&running)?;
     drop(watchdog);
     common.places.leave();
     fatal::exit_cleanly()
+}
+
+/// Marks the data directory as Stoa's, then tells the log and the supervisor that the node serves.
+fn announce_ready(config: &Config) {
+    etcd::create_layout(&config.data_dir, config.wal_dir.as_deref());
+    tracing::info!("{READY}");
+    let _ = shutdown::notify(shutdown::SERVING);
 }
 
 /// On the first signal, stops the cores, or exits at once if the node is not serving yet.

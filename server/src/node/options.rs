@@ -53,6 +53,7 @@ pub(super) fn node_options(config: &Config, profile: &Profile, cores: u16) -> No
         learners: config.learners.clone(),
         joins_existing: flags.initial_cluster_state == ClusterState::Existing,
         is_reduced: flags.force_new_cluster,
+        reduced_term: crate::backup::term::above_all_earlier(),
         shards: flags.shards,
         new_shards,
         cores,

@@ -1,8 +1,6 @@
 //! Startup checks of the data directory, run before anything is created in it. They catch an
 //! unmounted volume, which looks like a new directory.
 
-use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
 use engine::mvcc::{checkpoint, pages};
@@ -17,23 +15,14 @@ use crate::store_dir;
 /// What initialization creates before the superblock. Any other files may be unrelated.
 const PARTS: [&str; 4] = [WAL_DIR, checkpoint::DIR, pages::DIR, RESTORING];
 
-/// Scripts written for etcd check these directories to decide whether a member has run before.
-/// Tools that open etcd's files inside them still do not work.
-const OF_ETCD: [&str; 2] = ["member/snap", "member/wal"];
-
-/// Creates etcd's directory layout and the WAL guard file.
-pub(super) fn create_etcd_layout(dir: &Path, wal: Option<&Path>) {
-    let own_log = dir.join(OF_ETCD[1]);
-    for part in OF_ETCD {
-        let mut made = std::fs::DirBuilder::new();
-        // Best effort: the server does not need these, and a full disk is reported elsewhere.
-        let _ = made.recursive(true).mode(0o700).create(dir.join(part));
-    }
-    for log in [&*own_log].into_iter().chain(wal) {
-        let mut made = std::fs::File::options();
-        let made = made.write(true).create_new(true).mode(0o600);
-        let written = made.open(log.join(etcd::WAL_GUARD));
-        let _ = written.and_then(|mut file| file.write_all(&etcd::wal_guard()));
+/// Keeps etcd from starting on a store that has a checkpoint, as after an import. Any other store
+/// gets the guard file when it serves, so that etcd can still start after a refusal.
+pub(super) fn guard_if_filled(dir: &Path, wal: Option<&Path>) {
+    if store_dir::of(dir)
+        .join(checkpoint::manifest_path())
+        .exists()
+    {
+        etcd::create_layout(dir, wal);
     }
 }
 

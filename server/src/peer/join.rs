@@ -134,29 +134,6 @@ fn ask(others: &BTreeMap<u64, Peer>, tls: Option<&Tls>) -> Result<Vec<Cluster>, 
     }
 }
 
-/// Returns a peer URL that is served by etcd, if any. URLs that fail other than by refusing the
-/// connection are retried.
-pub fn find_etcd<'a>(urls: impl Iterator<Item = &'a String>, tls: Option<&Tls>) -> Option<&'a str> {
-    let begun = Instant::now();
-    let mut unsure: Vec<&String> = urls.collect();
-    while !unsure.is_empty() && begun.elapsed() < PATIENCE {
-        let mut left = Vec::new();
-        for url in unsure {
-            match ask_one(url, tls) {
-                Err(error) if error.to_string() == NOT_OURS => return Some(url),
-                Err(error) if error.kind() != io::ErrorKind::ConnectionRefused => {
-                    tracing::info!(url, %error, "it is not known whether etcd runs there");
-                    left.push(url);
-                }
-                Ok(_) | Err(_) => {}
-            }
-        }
-        unsure = left;
-        std::thread::sleep(RETRY);
-    }
-    None
-}
-
 fn ask_one(url: &str, tls: Option<&Tls>) -> io::Result<Cluster> {
     let parsed = Url::of_member(url).map_err(io::Error::other)?;
     let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);

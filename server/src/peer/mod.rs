@@ -14,6 +14,6 @@ pub mod hello;
 mod introduction;
 pub mod join;
 mod link;
-mod pages;
+pub(crate) mod pages;
 pub mod refusal;
 mod stream;

@@ -15,7 +15,7 @@ use super::writes::write;
 use super::{check_it_lives, start};
 
 /// A stopped server whose data directory is a copy of `of`'s.
-fn heir(of: &Target, kind: Kind, extra: &[&str]) -> Target {
+pub fn heir(of: &Target, kind: Kind, extra: &[&str]) -> Target {
     let heir = Target::prepare(kind, extra).unwrap().unwrap();
     let mut copy = Command::new("cp");
     copy.arg("-a").arg(of.data_dir()).arg(heir.data_dir());

@@ -120,6 +120,7 @@ pub fn options(shape: &Shape) -> NodeOptions {
         learners: Default::default(),
         joins_existing: false,
         is_reduced: false,
+        reduced_term: 0,
         shards: shape.shards,
         new_shards: shape.cores,
         cores: shape.cores,

@@ -110,6 +110,8 @@ pub struct NodeOptions {
     pub joins_existing: bool,
     /// `--force-new-cluster`: this member is the only one from now on.
     pub is_reduced: bool,
+    /// With `is_reduced`, the lowest term to continue from, since the others may be ahead.
+    pub reduced_term: u64,
     /// Requested shard count. `None` accepts the data directory's.
     pub shards: Option<u16>,
     /// Shard count for a new data directory if `shards` is `None`.
@@ -227,9 +229,10 @@ pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeI
     checkpoint::remove_others(disk, manifest.as_ref().map(|m| m.generation)).await?;
     let mut cluster = Cluster::recover(disk, &logs, manifest.as_deref(), options).await?;
     cluster.check_level(&logs, manifest.as_deref(), options)?;
-    let is_restored = manifest.is_some() && cluster.term == 0;
+    let is_restored = manifest.is_some() && logs.iter().all(|log| log.terms().end().term == 0);
     if options.is_reduced && (is_restored || !cluster.is_joining) {
         cluster.members = cluster.members.reduced_to(superblock.member);
+        cluster.term = cluster.term.max(options.reduced_term);
         // There are no peers left to query. The marker stays until the new membership is in the
         // log.
         cluster.is_joining = false;

@@ -17,9 +17,9 @@ use crate::format::checkpoint::{GroupImage, IndexHead, LogEnd, LogPosition, Mani
 use crate::format::effects::Meta;
 use crate::format::fault::Fault;
 use crate::format::frame::{ALIGN, HEAD_BYTES};
-use crate::format::superblock::Superblock;
+use crate::format::superblock::{self, Superblock};
 use crate::group::codec::{self, position};
-use crate::group::types::Members;
+use crate::group::types::{Members, Vote};
 use crate::ids::{GroupId, LaneId, LeaseId, Revision, ShardId};
 use crate::limits::{BLOCK_BYTES, STEP_KEYS};
 use crate::mvcc::checkpoint::{self, IndexWriter};
@@ -28,9 +28,10 @@ use crate::mvcc::{Index, Key, Value, Version};
 use crate::node::coordinator::state::{ALARM_CORRUPT, ALARM_NO_SPACE, NodeState};
 use crate::node::options::WAL_DIR;
 use crate::node::route::shard_of;
+use crate::node::startup::cluster::Cluster;
 use crate::node::startup::markers::{self, RESTORING};
 use crate::node::startup::{self, BootError};
-use crate::wal::{Lane, LaneOptions};
+use crate::wal::{self, Lane, LaneOptions};
 
 /// Maximum value bytes buffered before sealing, across all shards.
 const PENDING_BYTES: usize = 64 << 20;
@@ -43,6 +44,9 @@ const CACHE_BYTES: usize = 1 << 20;
 
 /// Caps the restored log index so that sums of log lengths cannot overflow.
 const INDEX_MAX: i64 = 1 << 48;
+
+/// Caps the restored term so that elections cannot overflow it.
+const TERM_MAX: u64 = 1 << 62;
 
 /// Revisions that a restored store must have left: 35 years at a million writes a second.
 const REVISIONS_LEFT_MIN: i64 = 1 << 50;
@@ -79,6 +83,8 @@ pub struct RestoreEnd {
     pub revision: i64,
     /// The compaction revision, -1 for none.
     pub compacted: i64,
+    /// The first election is for a later term than this. 0 for none.
+    pub term: u64,
     /// Lease ids with their granted TTLs in seconds.
     pub leases: Vec<(i64, i64)>,
     /// Alarms: member and kind.
@@ -191,7 +197,7 @@ impl<D: Disk> Restore<D> {
             node: 0,
             index: end.revision.min(INDEX_MAX) as u64,
         };
-        let lane = self.begin_log(&covered).await?;
+        let lane = self.begin_log(&covered, end.term.min(TERM_MAX)).await?;
         let mut images = Vec::new();
         for shard in 0..self.superblock.shards {
             let part = &mut self.shards[usize::from(shard)];
@@ -232,10 +238,11 @@ impl<D: Disk> Restore<D> {
     }
 
     /// Writes the log that a checkpoint requires. It has no entries, only each group's purge
-    /// position.
-    async fn begin_log(&self, covered: &LogPosition) -> Result<LogEnd, BootError> {
+    /// position and `term`.
+    async fn begin_log(&self, covered: &LogPosition, term: u64) -> Result<LogEnd, BootError> {
         let (disk, identity) = (self.disk.clone(), self.superblock.identity());
-        let bytes = usize::from(self.superblock.shards) * (HEAD_BYTES + ALIGN);
+        let group_bytes = 2 * (HEAD_BYTES + ALIGN) + codec::VOTE_BYTES;
+        let bytes = usize::from(self.superblock.shards) * group_bytes;
         // Use a minimal segment, since the node creates its own at startup.
         let options = LaneOptions {
             segment_bytes: (2 * BLOCK_BYTES + 2 * bytes.next_multiple_of(BLOCK_BYTES)) as u64,
@@ -249,6 +256,12 @@ impl<D: Disk> Restore<D> {
                 &[],
                 None,
             )?;
+            if term > 0 {
+                // With a vote for itself, the member elects nobody in this term.
+                let member = self.superblock.member;
+                let (head, payload) = codec::vote_frame(group, Vote { term, member });
+                lane.append(head, &[&payload], None)?;
+            }
         }
         let end = lane.end();
         let stopped = async {
@@ -331,6 +344,28 @@ impl<D: Disk> Part<D> {
             next_file: self.pages.next_file(),
         })
     }
+}
+
+/// Whether the store was restored for a single member and has logged no entry since. Changes
+/// nothing on the disk.
+///
+/// # Errors
+/// The data is damaged or unreadable.
+pub async fn is_unused_and_alone<D: Disk>(disk: &D) -> Result<bool, BootError> {
+    let Some(superblock) = superblock::load(disk).await? else {
+        return Ok(false);
+    };
+    let identity = superblock.identity();
+    let manifest = checkpoint::load_manifest(disk, identity).await?;
+    let members = Cluster::kept(manifest.as_ref());
+    let is_alone = members.is_some_and(|it| it.peers.len() == 1 && it.version == 0);
+    let mut groups = manifest.iter().flat_map(|manifest| &manifest.groups);
+    if !is_alone || !groups.all(|group| group.last.is_some_and(|last| last.term == 0)) {
+        return Ok(false);
+    }
+    let lanes = wal::recover(disk, WAL_DIR, identity).await?;
+    let mut frames = lanes.iter().flat_map(|lane| &lane.frames);
+    Ok(!frames.any(|frame| codec::is_entry(frame.head.kind)))
 }
 
 fn io(dir: &str, error: &std::io::Error) -> Fault {

@@ -128,6 +128,7 @@ fn options() -> NodeOptions {
         learners: Default::default(),
         joins_existing: false,
         is_reduced: false,
+        reduced_term: 0,
         shards: None,
         new_shards: 1,
         cores: 1,

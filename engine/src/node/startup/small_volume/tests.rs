@@ -15,6 +15,7 @@ fn fitted(bytes: u64, lanes: u16) -> NodeOptions {
         learners: Default::default(),
         joins_existing: false,
         is_reduced: false,
+        reduced_term: 0,
         shards: None,
         new_shards: 2,
         cores: 2,

@@ -1,0 +1,181 @@
+//! Checks before an import that no other member still runs etcd. Such a member could go on taking
+//! writes, and would lose its quorum as its peers are converted. Used by `import`.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::time::{Duration, Instant};
+
+use crate::config::Url;
+use crate::peer::pages::SHARDS_HEADER;
+use crate::tls::Tls;
+
+/// How long to keep asking peers that give no clear answer.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// The timeout of each socket operation.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+
+const RETRY: Duration = Duration::from_millis(100);
+
+/// Limits on the head of a response.
+const HEAD_BYTES_MAX: usize = 16 << 10;
+const HEADERS_MAX: usize = 64;
+
+/// What is behind a peer URL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Found {
+    /// The host refuses the connection.
+    Nothing,
+    Stoa,
+    Etcd,
+    /// No answer that rules etcd out, and why.
+    Unknown(String),
+}
+
+/// Checks that etcd runs at none of `urls`. With `assume_stopped`, only an answer from etcd counts.
+///
+/// # Errors
+/// The reason and the remedy, if etcd runs or may run at one of them.
+pub fn check_stopped(urls: &[&str], tls: Option<&Tls>, assume_stopped: bool) -> Result<(), String> {
+    let begun = Instant::now();
+    loop {
+        // Every round asks all, since a supervisor may have started etcd again.
+        let mut unknown = Vec::new();
+        for url in urls {
+            match ask(url, tls) {
+                Found::Nothing | Found::Stoa => {}
+                Found::Unknown(why) => unknown.push(format!("{url} ({why})")),
+                Found::Etcd => {
+                    return Err(format!(
+                        "the member at {url} still runs etcd, and Stoa and etcd cannot share a \
+                         cluster. Nothing was changed: start etcd here again, so that the cluster \
+                         keeps its quorum. To migrate the members, stop all of them, then start \
+                         Stoa on each (docs/moving.md)"
+                    ));
+                }
+            }
+        }
+        if unknown.is_empty() || assume_stopped {
+            return Ok(());
+        }
+        if begun.elapsed() > PATIENCE {
+            return Err(format!(
+                "cannot tell whether etcd still runs at {}. Nothing was changed. To migrate the \
+                 members, stop all of them, then start Stoa on each; if you have checked that etcd \
+                 runs on none, add --assume-etcd-stopped (docs/moving.md)",
+                unknown.join(", ")
+            ));
+        }
+        std::thread::sleep(RETRY);
+    }
+}
+
+fn ask(url: &str, tls: Option<&Tls>) -> Found {
+    let url = match Url::of_member(url) {
+        Ok(url) => url,
+        Err(why) => return Found::Unknown(why),
+    };
+    let mut answers = Vec::new();
+    let mut why = "its name does not resolve".to_owned();
+    for addr in url.addresses() {
+        match TcpStream::connect_timeout(&addr, ANSWER_MAX) {
+            Ok(stream) => answers.push(ask_at(stream, &url, addr, tls).unwrap_or_else(unknown)),
+            Err(error) if error.kind() == ErrorKind::ConnectionRefused => {
+                answers.push(Found::Nothing);
+            }
+            // The name may have an address of a family that this host does not use.
+            Err(error) if addr.is_ipv6() && has_no_route(&error) => why = error.to_string(),
+            Err(error) => answers.push(unknown(error)),
+        }
+    }
+    let weight = |found: &Found| match found {
+        Found::Nothing => 0,
+        Found::Unknown(_) => 1,
+        Found::Stoa => 2,
+        Found::Etcd => 3,
+    };
+    let found = answers.into_iter().max_by_key(weight);
+    found.unwrap_or(Found::Unknown(why))
+}
+
+fn has_no_route(error: &io::Error) -> bool {
+    let number = error.raw_os_error().unwrap_or_default();
+    [libc::EAFNOSUPPORT, libc::EADDRNOTAVAIL, libc::ENETUNREACH].contains(&number)
+}
+
+fn unknown(error: io::Error) -> Found {
+    Found::Unknown(match error.kind() {
+        ErrorKind::WouldBlock | ErrorKind::TimedOut => "it does not answer".to_owned(),
+        _ => error.to_string(),
+    })
+}
+
+fn ask_at(stream: TcpStream, url: &Url, addr: SocketAddr, tls: Option<&Tls>) -> io::Result<Found> {
+    stream.set_read_timeout(Some(ANSWER_MAX))?;
+    stream.set_write_timeout(Some(ANSWER_MAX))?;
+    match (url.is_tls(), tls) {
+        (false, _) => exchange(stream, addr),
+        (true, Some(tls)) => exchange(tls.connect_blocking(stream, url.host())?, addr),
+        (true, None) => Err(io::Error::other(
+            "it uses TLS: give --peer-cert-file and --peer-key-file",
+        )),
+    }
+}
+
+/// Asks for the version, which both servers tell without a quorum. Reads only the head of the
+/// response, because the peer may keep the connection open.
+fn exchange(mut stream: impl Read + Write, addr: SocketAddr) -> io::Result<Found> {
+    let request = format!("GET /version HTTP/1.1\r\nHost: {addr}\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes())?;
+    stream.flush()?;
+    let begun = Instant::now();
+    let (mut answer, mut len) = (vec![0; HEAD_BYTES_MAX], 0);
+    while begun.elapsed() < PATIENCE {
+        match stream.read(&mut answer[len..])? {
+            0 => break,
+            more => len += more,
+        }
+        if let Some(found) = read_head(&answer[..len]) {
+            return Ok(found);
+        }
+    }
+    Err(io::Error::other(
+        "it accepts the connection and gives no answer",
+    ))
+}
+
+/// `None` while the head is incomplete.
+fn read_head(answer: &[u8]) -> Option<Found> {
+    let mut slots = [httparse::EMPTY_HEADER; HEADERS_MAX];
+    let mut head = httparse::Response::new(&mut slots);
+    match head.parse(answer) {
+        Ok(httparse::Status::Complete(_)) => {}
+        Ok(httparse::Status::Partial) => return None,
+        Err(_) => return Some(Found::Unknown("its answer is not HTTP".to_owned())),
+    }
+    let is_ours = |header: &httparse::Header| header.name.eq_ignore_ascii_case(SHARDS_HEADER);
+    Some(match head.code.unwrap_or_default() {
+        _ if head.headers.iter().any(is_ours) => Found::Stoa,
+        200 => Found::Etcd,
+        code => Found::Unknown(format!("it answers with status {code}")),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_answer_from_stoa_rules_etcd_out() {
+        let found = |answer: &str| read_head(answer.as_bytes());
+        let ours = format!("HTTP/1.1 200 OK\r\n{SHARDS_HEADER}: 4\r\n\r\n");
+        assert_eq!(found(&ours), Some(Found::Stoa));
+        assert_eq!(found(&ours[..ours.len() - 2]), None);
+        assert_eq!(found("HTTP/1.1 200 OK\r\n\r\n"), Some(Found::Etcd));
+        for answer in ["HTTP/1.1 502 Bad Gateway\r\n\r\n", "\x15\x03\x01"] {
+            assert!(matches!(found(answer), Some(Found::Unknown(_))), "{answer}");
+        }
+        let unix = ask("unix://member:2380", None);
+        assert!(matches!(unix, Found::Unknown(_)), "{unix:?}");
+    }
+}
