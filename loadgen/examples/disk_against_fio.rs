@@ -142,7 +142,18 @@ fn compare(args: &Args) -> io::Result<ExitCode> {
 fn our_turn(work: &WorkDir, case: &Case, seconds: u64, stop: Stop) -> io::Result<Turn> {
     let length = Duration::from_secs(seconds);
     let zero = Instant::now();
-    let measured = measure::run(work, case, &Stretch { zero, length, stop })?;
+    // fio gets the same file, so it must have its full size.
+    let setup = Duration::from_secs(3600);
+    let measured = measure::run(
+        work,
+        case,
+        &Stretch {
+            zero,
+            length,
+            setup,
+            stop,
+        },
+    )?;
     let us = |quantile| measured.quantile(quantile).as_secs_f64() * 1e6;
     Ok(Turn {
         per_second: measured.per_second(),

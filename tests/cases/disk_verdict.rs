@@ -88,14 +88,24 @@ fn a_throttled_disk_is_unfit_and_the_exit_code_and_the_profile_follow() {
     let (output, _, plain) = qualify(Command::new(&program), dir.path(), "5s");
     // The plain disk's verdict depends on the machine and its load, so check only that the exit
     // code matches. The thresholds have their own tests.
-    let code = if plain["verdict"] == "unfit" { 3 } else { 0 };
+    let code = match plain["verdict"].as_str() {
+        Some("unfit") => 3,
+        Some(_) => 0,
+        None => 5,
+    };
     let reason = &plain["reason"];
     assert_eq!(output.status.code(), Some(code), "{plain:#}: {reason}");
     assert!(is_empty(dir.path()), "left something behind");
 
     let (output, _, slow) = qualify(throttle.command(&program), dir.path(), "5s");
-    assert_eq!(output.status.code(), Some(3), "{}", slow["reason"]);
-    assert_eq!(slow["verdict"], "unfit", "{}", slow["reason"]);
+    // Beside other tests, the host may be too busy for a verdict. It is never a good one.
+    let reason = slow["reason"].as_str().unwrap();
+    let (code, verdict) = match reason.contains("busy") || reason.contains("too few") {
+        true => (5, Value::Null),
+        false => (3, Value::from("unfit")),
+    };
+    assert_eq!(output.status.code(), Some(code), "{reason}");
+    assert_eq!(slow["verdict"], verdict, "{reason}");
     assert!(is_empty(dir.path()), "left something behind");
     // Same device description, very different measurements.
     assert_eq!(slow["device"], plain["device"]);
@@ -114,6 +124,78 @@ fn a_throttled_disk_is_unfit_and_the_exit_code_and_the_profile_follow() {
         "{}",
         slow["timeouts"]
     );
+}
+
+/// The kernel's limit sets the pace here, not the machine: filling the files to their full size
+/// takes more than a minute.
+#[test]
+fn a_very_slow_disk_is_inconclusive_within_about_the_duration() {
+    let _alone = alone();
+    let dir = dir_on_disk();
+    let throttle = match Throttle::new(dir.path(), 10) {
+        Ok(throttle) => throttle,
+        Err(why) => return skip(&why),
+    };
+    let mut command = throttle.command(&loadgen().unwrap());
+    command.args(["disk", "--duration", "2s", "--json", "-", "--dir"]);
+    let output = command.arg(dir.path()).output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    // Ten writes a second, for the duration and the case that is under way at its end.
+    let writes = throttle.writes().unwrap();
+    assert!(writes < 100, "{writes} writes: {said}");
+    assert_eq!(output.status.code(), Some(5), "{said}");
+    assert!(said.contains("inconclusive"), "{said}");
+    assert!(is_empty(dir.path()), "left something behind");
+}
+
+/// An overlay whose upper directory is in `home`, unmounted on drop.
+struct Overlay(std::path::PathBuf);
+
+impl Overlay {
+    fn mount(home: &Path, more: &str) -> Option<Overlay> {
+        let [lower, upper, work, merged] = ["lower", "upper", "work", "merged"].map(|name| {
+            fs::create_dir(home.join(name)).unwrap();
+            home.join(name).display().to_string()
+        });
+        let options = format!("lowerdir={lower},upperdir={upper},workdir={work}{more}");
+        let mut mount = Command::new("mount");
+        mount.args(["-t", "overlay", "-o", &options, "none", &merged]);
+        let mounted = testkit::process::done(&mut mount);
+        let mounted = mounted.inspect_err(|why| skip(&format!("no overlay: {why}")));
+        mounted.ok().map(|()| Overlay(merged.into()))
+    }
+}
+
+impl Drop for Overlay {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg("-l").arg(&self.0).status();
+    }
+}
+
+#[test]
+fn an_overlay_that_is_volatile_or_on_memory_is_named_as_the_cause() {
+    let _alone = alone();
+    let (disk, Some(memory)) = (dir_on_disk(), Volume::mount(1600).unwrap()) else {
+        return;
+    };
+    for (home, more, name) in [
+        (disk.path(), ",volatile", "no-barriers"),
+        (memory.path(), "", "in-memory"),
+    ] {
+        let Some(overlay) = Overlay::mount(home, more) else {
+            return;
+        };
+        let mut command = Command::new(loadgen().unwrap());
+        command.args(["disk", "--duration", "2s", "--json", "-", "--dir"]);
+        let output = command.arg(&overlay.0).output().unwrap();
+        let json: Value = serde_json::from_slice(&output.stdout).unwrap();
+        let findings = json["disks"][0]["findings"].as_array().unwrap();
+        assert!(
+            findings.iter().any(|one| one["name"] == name),
+            "{findings:?}"
+        );
+        assert_eq!(output.status.code(), Some(3));
+    }
 }
 
 #[test]
@@ -198,12 +280,19 @@ fn promised_records_are_checked_with_what_the_observer_heard() {
             .output()
             .unwrap()
     };
+    // A link under the record file's name must not lead the writer into another file.
+    let (records, other) = (
+        dir.path().join("stoa-power-cut.records"),
+        dir.path().join("other"),
+    );
+    fs::write(&other, "theirs").unwrap();
+    std::os::unix::fs::symlink(&other, &records).unwrap();
     let wrote = run("power-cut", &["--records", "200"]);
     assert!(wrote.status.success(), "{wrote:?}");
+    assert_eq!(fs::metadata(&other).unwrap().len(), 6);
     let verified = run("power-cut-verify", &[]);
     assert_eq!(verified.status.code(), Some(0), "{verified:?}");
     // Simulate a disk that lost a whole run in the power cut and holds the previous one.
-    let records = dir.path().join("stoa-power-cut.records");
     let before = fs::read(&records).unwrap();
     assert!(run("power-cut", &["--records", "200"]).status.success());
     let later = fs::read(&records).unwrap();
@@ -256,17 +345,17 @@ fn a_wrong_command_line_is_answered_in_one_line() {
             .output()
             .unwrap()
     };
+    let home = dir_on_disk();
+    let (file, missing) = (home.path().join("file"), home.path().join("no/such"));
+    fs::write(&file, "").unwrap();
+    let [dir, file, missing] = [home.path(), &file, &missing].map(|path| path.to_str().unwrap());
     for (args, code, says) in [
         (&[][..], 2, "give --dir"),
-        (&["--dir", "/nowhere/at/all"][..], 1, "/nowhere/at/all"),
-        (&["--dir", "/tmp", "--duration", "1s"][..], 2, "give 5s"),
-        (&["--dir", "/proc"][..], 1, "/proc"),
+        (&["--dir", missing][..], 1, missing),
+        (&["--dir", dir, "--duration", "1s"][..], 2, "give 5s"),
+        (&["--dir", file][..], 1, file),
         // A bad output path fails before the measurement starts.
-        (
-            &["--dir", "/tmp", "--profile-out", "/nowhere/at/all/p"][..],
-            1,
-            "/nowhere/at/all/p",
-        ),
+        (&["--dir", dir, "--profile-out", missing][..], 1, missing),
     ] {
         let output = run(args);
         let said = String::from_utf8_lossy(&output.stderr).into_owned();

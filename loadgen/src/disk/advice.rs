@@ -4,7 +4,7 @@
 use std::io;
 use std::path::Path;
 
-use tuning::{DeviceInfo, DurableWrites, Lanes, Profile, Raft};
+use tuning::{DurableWrites, Lanes, Profile, Raft};
 
 use super::case::{Case, Pattern};
 use super::plan::GROUPED;
@@ -27,15 +27,7 @@ pub struct Advice {
 /// Selects and adjusts a profile, applying `timeouts` if given. Returns `None` if durable writes
 /// were not measured.
 pub fn advise(results: &Results, timeouts: Option<Timeouts>) -> Option<Advice> {
-    let patterns = [Pattern::DirectDsync, Pattern::OverwriteFdatasync];
-    let durable = patterns
-        .iter()
-        .find_map(|pattern| results.alone(*pattern))?;
-    let told = DeviceInfo {
-        rotational: results.device.rotational,
-        is_virtual: results.device.kind.is_virtual(),
-    };
-    let choice = Profile::choose(durable.durable(), told);
+    let choice = results.server_profile()?;
     let mut advice = Advice {
         name: choice.name,
         profile: Profile::built_in(choice.name)?,

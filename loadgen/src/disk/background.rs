@@ -9,7 +9,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use super::files::{self, WorkDir};
-use crate::progress::Stop;
+use super::recorder::Stretch;
 
 const WRITE_BYTES: usize = 256 << 10;
 pub const BURST_BYTES: u64 = 8 << 20;
@@ -27,9 +27,9 @@ impl Checkpoint {
     /// Prepares a file in `work` and starts the writer thread.
     ///
     /// # Errors
-    /// The file cannot be written, or `Interrupted` if `stop` is set.
-    pub fn start(work: &WorkDir, stop: Stop) -> io::Result<Checkpoint> {
-        let path = work.written(NAME, FILE_BYTES, stop)?;
+    /// The file cannot be written, or `Interrupted` if the run is stopped.
+    pub fn start(work: &WorkDir, stretch: &Stretch) -> io::Result<Checkpoint> {
+        let (path, bytes) = work.written(NAME, FILE_BYTES, stretch.setup, stretch.stop)?;
         let file = files::open_direct_if_possible(&path)?;
         let end = Arc::new(AtomicBool::new(false));
         let ends = end.clone();
@@ -40,7 +40,7 @@ impl Checkpoint {
                 let began = Instant::now();
                 let until = at + BURST_BYTES;
                 while at < until && !ends.load(Ordering::Relaxed) {
-                    file.write_all_at(&piece, at % FILE_BYTES)?;
+                    file.write_all_at(&piece, at % bytes)?;
                     at += WRITE_BYTES as u64;
                 }
                 file.sync_data()?;

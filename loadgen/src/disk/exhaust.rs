@@ -63,7 +63,7 @@ impl fmt::Display for Exhaustion {
 /// ends early if its rate drops.
 pub fn run(work: &WorkDir, limit: Duration, stop: Stop) -> io::Result<Vec<Exhaustion>> {
     let mut found = Vec::new();
-    let path = work.written("direct-0", FILE_BYTES, stop)?;
+    let (path, bytes) = work.written("exhaust", FILE_BYTES, limit / 20, stop)?;
     let flags = libc::O_DIRECT | libc::O_DSYNC;
     let file = files::open(&path, OpenOptions::new().write(true), flags)?;
     let small = Phase {
@@ -71,10 +71,14 @@ pub fn run(work: &WorkDir, limit: Duration, stop: Stop) -> io::Result<Vec<Exhaus
         block: 4096,
         is_synced: true,
         depth: 4,
-        region: FILE_BYTES,
+        region: bytes,
     };
     found.extend(small.run(&file, limit / 2, stop)?);
-    let region = (files::free_bytes(work.path())? / 2).min(REGION_MOST);
+    let room = files::free_bytes(work.path())?.saturating_sub(files::SPARE_BYTES);
+    let region = (room / 2).min(REGION_MOST);
+    if region < FILE_BYTES {
+        return Ok(found);
+    }
     let file = files::open_direct_if_possible(&work.path().join("region"))?;
     files::reserve(&file, region)?;
     let large = Phase {
@@ -109,7 +113,12 @@ impl Phase {
         let is_after = |at: f64| zero.elapsed().as_secs_f64() > at + AFTER.as_secs_f64();
         while zero.elapsed() < limit && !stop.is_set() && !fell.is_some_and(is_after) {
             let length = PIECE.min(limit.saturating_sub(zero.elapsed()));
-            let stretch = Stretch { length, zero, stop };
+            let stretch = Stretch {
+                length,
+                zero,
+                setup: Duration::ZERO,
+                stop,
+            };
             let (block, depth) = (self.block, self.depth);
             let piece = uring::run(file, Shape::Write, block, depth, &mut places, &stretch)?;
             count += piece.count;

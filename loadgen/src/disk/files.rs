@@ -5,12 +5,16 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use runtime::buffer::DirectBuf;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 
 use crate::progress::Stop;
+
+/// Free space that a run leaves to the volume's other users.
+pub const SPARE_BYTES: u64 = 256 << 20;
 
 /// Write size for prefilling a file.
 const FILL_BYTES: usize = 1 << 20;
@@ -37,27 +41,35 @@ impl WorkDir {
         self.0.path()
     }
 
-    /// Returns a fully written and synced file of at least `bytes` (a multiple of 1 MiB), creating
-    /// it if necessary.
+    /// Returns a fully written and synced file and its size, creating it if necessary. A new file
+    /// has `bytes` (a multiple of 1 MiB), or as many MiB as the disk takes within `limit`.
     ///
     /// # Errors
     /// The file cannot be written, or `Interrupted` if `stop` is set.
-    pub fn written(&self, name: &str, bytes: u64, stop: Stop) -> io::Result<PathBuf> {
+    pub fn written(
+        &self,
+        name: &str,
+        bytes: u64,
+        limit: Duration,
+        stop: Stop,
+    ) -> io::Result<(PathBuf, u64)> {
         let path = self.path().join(name);
-        if fs::metadata(&path).is_ok_and(|found| found.len() >= bytes) {
-            return Ok(path);
-        }
         let file = open_direct_if_possible(&path)?;
-        let piece = random(FILL_BYTES);
-        for at in (0..bytes).step_by(FILL_BYTES) {
-            if stop.is_set() {
-                return Err(io::ErrorKind::Interrupted.into());
+        if file.metadata()?.len() == 0 {
+            let (piece, began) = (random(FILL_BYTES), Instant::now());
+            for at in (0..bytes).step_by(FILL_BYTES) {
+                if stop.is_set() {
+                    return Err(io::ErrorKind::Interrupted.into());
+                }
+                file.write_all_at(&piece, at)?;
+                if began.elapsed() >= limit {
+                    break;
+                }
             }
-            file.write_all_at(&piece, at)?;
+            file.sync_all()?;
+            self.sync()?;
         }
-        file.sync_all()?;
-        self.sync()?;
-        Ok(path)
+        Ok((path, file.metadata()?.len().min(bytes)))
     }
 
     /// Fsyncs the directory, making file creations and removals durable.

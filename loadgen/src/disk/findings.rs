@@ -196,7 +196,7 @@ fn throttled(results: &Results) -> Option<Finding> {
 
 /// Flags samples so small that p99 is just the maximum.
 fn few(results: &Results) -> Option<Finding> {
-    let patterns = [Pattern::Etcd, Pattern::Wal, Pattern::DirectDsync].map(Case::new);
+    let patterns = [Pattern::Etcd, results.server_log(), Pattern::DirectDsync].map(Case::new);
     let stream = Case::new(Pattern::SequentialWrite).block(128 << 10);
     let cases = patterns.into_iter().chain([stream.depth(8)]);
     let counts = cases.filter_map(|case| results.get(case));
@@ -211,12 +211,17 @@ fn few(results: &Results) -> Option<Finding> {
 }
 
 fn mount(device: &Device) -> Option<Finding> {
-    let options = device.mount_options.as_deref()?;
-    let dangerous = ["nobarrier", "barrier=0", "volatile", "fsync_mode=nobarrier"];
-    let found = options
-        .split(',')
-        .find(|option| dangerous.contains(option))?;
-    let text = format!("mounted with {found}: a sync does not flush the device's cache");
+    let dangerous = [
+        "nobarrier",
+        "barrier=0",
+        "volatile",
+        "fsync=volatile",
+        "fsync_mode=nobarrier",
+        "nostrictsync",
+    ];
+    let mut options = device.all_mount_options().flat_map(|all| all.split(','));
+    let found = options.find(|option| dangerous.contains(option))?;
+    let text = format!("mounted with {found}: a sync does not make a write durable");
     Some(finding("no-barriers", Severity::Unfit, text))
 }
 

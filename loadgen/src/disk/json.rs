@@ -45,6 +45,7 @@ fn disk(disk: &Judged) -> Value {
     json!({
         "dir": results.dir.display().to_string(),
         "verdict": disk.class(),
+        "inconclusive": disk.class().is_none(),
         "reason": disk.reason(),
         "complete": !results.is_partial && !results.is_late,
         "device": results.device,
@@ -56,6 +57,7 @@ fn disk(disk: &Judged) -> Value {
         "left_out": results.left_out,
         "etcd": judgement(disk.etcd.as_ref()),
         "stoa": judgement(disk.stoa.as_ref()),
+        "stoa_pattern": results.server_log().name(),
         "findings": disk.findings,
         "stalls": disk.stalls,
         "timeouts": disk.timeouts,

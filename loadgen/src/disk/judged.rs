@@ -22,7 +22,7 @@ pub struct Judged {
 impl Judged {
     pub fn new(results: Results) -> Judged {
         let stalls = stalls::find(results.measurements.iter().chain(&results.again));
-        let tail = results.tail(&[Pattern::Etcd, Pattern::Wal]);
+        let tail = results.tail(&[Pattern::Etcd, results.server_log()]);
         let timeouts = tail.map(|(p999, longest)| timeouts::derive(p999, longest));
         Judged {
             etcd: verdict::by_etcd(&results),
@@ -36,17 +36,30 @@ impl Judged {
     }
 
     /// The lower of the etcd and Stoa classes, or unfit if acknowledged writes may be lost. `None`
-    /// if inconclusive: one bad metric is enough to fail a disk, but an interrupted run cannot pass
-    /// it with metrics missing.
+    /// if inconclusive: one bad metric that is beyond doubt is enough to fail a disk, but a run
+    /// that was cut short cannot pass it with metrics missing.
     pub fn class(&self) -> Option<Class> {
-        let is_unfit = |finding: &Finding| finding.gravity == Severity::Unfit;
-        if self.findings.iter().any(is_unfit) {
+        if self.is_below(Class::Small) {
             return Some(Class::Unfit);
         }
         let judged = self.etcd.iter().chain(&self.stoa);
         let class = judged.map(|judgement| judgement.class).min()?;
-        let is_known = class == Class::Unfit || !self.results.is_partial || self.has_all();
-        is_known.then_some(class)
+        let is_cut = self.results.is_partial || self.results.is_late;
+        (class > Class::Unfit && (!is_cut || self.has_all())).then_some(class)
+    }
+
+    /// Whether the disk is of class `least` or better. `None` if inconclusive.
+    pub fn meets(&self, least: Class) -> Option<bool> {
+        match self.class() {
+            Some(class) if class >= least => Some(true),
+            _ => self.is_below(least).then_some(false),
+        }
+    }
+
+    fn is_below(&self, class: Class) -> bool {
+        let is_unfit = |finding: &Finding| finding.gravity == Severity::Unfit;
+        let mut judged = self.etcd.iter().chain(&self.stoa);
+        self.findings.iter().any(is_unfit) || judged.any(|one| one.is_below(class))
     }
 
     fn has_all(&self) -> bool {
@@ -76,22 +89,16 @@ impl Judged {
         if let Some(finding) = loss {
             return finding.text.clone();
         }
-        if self.class().is_none() {
-            return "too little was measured for a verdict".to_owned();
-        }
         let judged = self.etcd.iter().map(|one| ("etcd", one));
         let judged = judged.chain(self.stoa.iter().map(|one| ("Stoa", one)));
         let numbers = judged.flat_map(|(server, one)| one.numbers.iter().map(move |n| (server, n)));
-        let Some((server, number)) = numbers.min_by_key(|(_, number)| number.class) else {
-            return "too little was measured for a verdict".to_owned();
+        let weakest = numbers.min_by_key(|(_, number)| (number.class, number.doubt.is_some()));
+        let weakest = weakest.filter(|(_, n)| n.class == Class::Unfit || self.class().is_some());
+        let Some((server, number)) = weakest else {
+            return "too little was measured for a verdict; give a longer --duration".to_owned();
         };
         let (what, measured, unit) = (number.what, number.measured, number.unit);
-        let better = [Class::Small, Class::Medium, Class::Large, Class::Xlarge];
-        let next = better
-            .iter()
-            .zip(number.needed)
-            .find(|(class, _)| **class > number.class);
-        let Some((next, needed)) = next else {
+        let Some((next, needed)) = number.missed() else {
             return format!(
                 "every number is good enough for one, such as {what} ({server}) with \
                  {measured:.0} {unit}"
@@ -102,10 +109,14 @@ impl Judged {
         } else {
             "at least"
         };
+        let doubt = number
+            .doubt
+            .map(|doubt| format!(", but {}", doubt.remedy()));
         format!(
             "{what} ({server}) is {measured:.1} {unit}, and {} cluster needs {bound} \
-             {needed:.0}",
-            next.with_article()
+             {needed:.0}{}",
+            next.with_article(),
+            doubt.unwrap_or_default()
         )
     }
 }

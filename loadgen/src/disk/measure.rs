@@ -17,7 +17,6 @@ use super::priority::Watch;
 use super::recorder::{Recorder, Stretch};
 use super::uring::{self, Shape};
 use super::{etcd, wal};
-use crate::progress::Stop;
 
 /// Fixed seed for random offsets, so that every run uses the same sequence.
 pub const SEED: u64 = 1;
@@ -88,12 +87,15 @@ impl Measurement {
 pub fn run(work: &WorkDir, case: &Case, stretch: &Stretch) -> io::Result<Measurement> {
     let beside = case
         .background
-        .then(|| Checkpoint::start(work, stretch.stop))
+        .then(|| Checkpoint::start(work, stretch))
         .transpose()?;
     let recorder = match case.pattern {
         Pattern::Wal | Pattern::WalWriteSync => {
             let root = tempfile::tempdir_in(work.path())?;
-            wal::run(root.path(), case, stretch)?
+            // A lane fills two segments, which should take as long as filling one file.
+            let name = file_name(case.pattern, 0);
+            let (_, bytes) = work.written(&name, FILE_BYTES, stretch.setup, stretch.stop)?;
+            wal::run(root.path(), case, bytes / 2, stretch)?
         }
         _ => run_threads(work, case, stretch)?,
     };
@@ -115,9 +117,7 @@ fn run_threads(work: &WorkDir, case: &Case, stretch: &Stretch) -> io::Result<Rec
     let names: Vec<String> = (0..case.logs)
         .map(|log| file_name(case.pattern, log))
         .collect();
-    let files = names
-        .iter()
-        .map(|name| prepare(work, case, name, stretch.stop));
+    let files = names.iter().map(|name| prepare(work, case, name, stretch));
     let files: Vec<(File, u64)> = files.collect::<io::Result<_>>()?;
     let barrier = Arc::new(Barrier::new(case.logs));
     let drive = |(file, bytes): (File, u64)| {
@@ -173,16 +173,23 @@ fn tidy(work: &WorkDir, case: &Case, name: &str) {
 }
 
 /// Opens one log's file as the pattern requires. Also returns the size of the region to use.
-fn prepare(work: &WorkDir, case: &Case, name: &str, stop: Stop) -> io::Result<(File, u64)> {
-    let bytes = match case.pattern {
+fn prepare(work: &WorkDir, case: &Case, name: &str, stretch: &Stretch) -> io::Result<(File, u64)> {
+    let mut bytes = match case.pattern {
         Pattern::BufferedUnsynced => UNSYNCED_BYTES,
-        Pattern::AppendFdatasync => APPEND_BYTES / case.logs as u64,
+        Pattern::AppendFdatasync => {
+            let room = files::free_bytes(work.path())?.saturating_sub(files::SPARE_BYTES);
+            APPEND_BYTES.min(room / 2) / case.logs as u64
+        }
         _ if case.logs > 1 => LOG_BYTES,
         _ => FILE_BYTES,
     };
     let (mut read, mut write) = (OpenOptions::new(), OpenOptions::new());
     let (read, write) = (read.read(true), write.write(true));
-    let written = || work.written(name, bytes, stop);
+    let mut written = || {
+        let (path, size) = work.written(name, bytes, stretch.setup, stretch.stop)?;
+        bytes = size;
+        io::Result::Ok(path)
+    };
     let file = match case.pattern {
         Pattern::Etcd | Pattern::Wal | Pattern::WalWriteSync => File::open(work.path()),
         Pattern::AppendFdatasync => files::open(&work.empty(name)?, write, 0),

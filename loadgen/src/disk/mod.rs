@@ -8,6 +8,7 @@
 mod advice;
 mod background;
 pub mod case;
+mod doubt;
 mod etcd;
 mod exhaust;
 pub mod files;
@@ -180,14 +181,15 @@ fn qualify(args: &Args) -> io::Result<ExitCode> {
         }
     }
     if let Some(least) = args.require {
-        let below = disks.iter();
-        let below = below.filter(|disk| disk.class().is_some_and(|class| class < least));
-        below.for_each(|disk| {
+        for disk in &disks {
             let dir = disk.results.dir.display();
-            complain(&io::Error::other(format!(
-                "{dir} is below --require {least}"
-            )));
-        });
+            let text = match disk.meets(least) {
+                Some(true) => continue,
+                Some(false) => format!("{dir} is below --require {least}"),
+                None => format!("whether {dir} meets --require {least} is inconclusive"),
+            };
+            complain(&io::Error::other(text));
+        }
     }
     Ok(exit_code(&disks, args.require))
 }
@@ -206,11 +208,11 @@ fn write_profile(path: &std::path::Path, disks: &[Judged]) -> io::Result<()> {
 /// The worst disk determines the exit code.
 fn exit_code(disks: &[Judged], require: Option<Class>) -> ExitCode {
     let least = require.unwrap_or(Class::Small).max(Class::Small);
-    let classes: Vec<Option<Class>> = disks.iter().map(Judged::class).collect();
-    if classes.iter().flatten().any(|class| *class < least) {
+    let met: Vec<Option<bool>> = disks.iter().map(|disk| disk.meets(least)).collect();
+    if met.contains(&Some(false)) {
         return ExitCode::from(EXIT_UNFIT);
     }
-    match classes.iter().any(Option::is_none) {
+    match met.contains(&None) {
         true => ExitCode::from(EXIT_NO_VERDICT),
         false => ExitCode::SUCCESS,
     }

@@ -10,7 +10,7 @@ const MORE: Duration = Duration::from_secs(20);
 /// Minimum budget for every size at every depth, with and without a background checkpoint.
 const FULL: Duration = Duration::from_secs(45);
 /// Fraction of the budget spent measuring. The rest is for preparing files.
-const MEASURED: f64 = 0.85;
+pub const MEASURED: f64 = 0.85;
 /// Fraction of the measuring time spent on repeated cases.
 const AGAIN: f64 = 0.25;
 /// Minimum time per case. Less would give too few samples on a slow disk.
@@ -33,7 +33,7 @@ pub const GROUPED: usize = 64;
 pub struct Plan {
     /// The cases, the essential ones first.
     pub cases: Vec<Case>,
-    /// Number of leading cases that the verdict depends on. These are never skipped.
+    /// Number of leading cases that the verdict depends on. These are skipped last.
     pub essential: usize,
     pub left_out: Vec<String>,
     /// Key cases, repeated during the run and at its end because a disk may slow down.
@@ -90,6 +90,11 @@ impl Plan {
         }
     }
 
+    /// The planned time of one repetition of all cases in [`Plan::again`].
+    pub fn repeat_time(&self) -> Duration {
+        self.again.iter().map(|case| self.time_again(case)).sum()
+    }
+
     /// Duration of one repetition of a case in [`Plan::again`].
     pub fn time_again(&self, case: &Case) -> Duration {
         (self.again_unit * case.weight).max(SHORTEST)
@@ -103,29 +108,30 @@ impl Plan {
 /// The cases that the verdict, the profile and the findings depend on.
 fn essential() -> Vec<Case> {
     let one = Case::new;
-    let mut cases = vec![
+    vec![
         one(Pattern::OverwriteFdatasync).weight(6),
         one(Pattern::DirectDsync).weight(6),
+        one(Pattern::DirectDsyncPwrite).weight(3),
         one(Pattern::Etcd).weight(6),
         one(Pattern::Etcd).depth(GROUPED).weight(4),
-        one(Pattern::Wal).weight(6),
+        one(Pattern::Wal).weight(5),
+        one(Pattern::WalWriteSync).weight(5),
+        // From here on, the server's way of writing is known.
         one(Pattern::Wal).depth(GROUPED).weight(4),
-        one(Pattern::WalWriteSync).weight(3),
-        one(Pattern::AppendFdatasync).weight(4),
-        one(Pattern::LinkedFsync).weight(3),
+        one(Pattern::Etcd).weight(8).with_background(),
+        one(Pattern::Wal).weight(8).with_background(),
         one(Pattern::BufferedUnsynced).weight(1),
         one(Pattern::SequentialWrite).weight(2),
         one(Pattern::SequentialWrite)
             .block(128 << 10)
             .depth(8)
             .weight(2),
+        one(Pattern::AppendFdatasync).weight(3),
+        one(Pattern::LinkedFsync).weight(2),
         one(Pattern::OverwriteFdatasync).depth(4).weight(3),
         one(Pattern::DirectDsync).depth(4).weight(3),
         one(Pattern::DirectDsync).logs(2).weight(2),
-    ];
-    let beside = [Pattern::Etcd, Pattern::Wal].map(|pattern| one(pattern).weight(8));
-    cases.extend(beside.map(Case::with_background));
-    cases
+    ]
 }
 
 fn again() -> Vec<Case> {
@@ -148,7 +154,6 @@ fn more(logs: usize) -> Vec<Case> {
         cases.push(one(pattern).weight(3).with_background());
     }
     cases.push(one(Pattern::OverwriteFdatasyncUring).weight(2));
-    cases.push(one(Pattern::DirectDsyncPwrite).weight(2));
     for pattern in SYNCS {
         cases.extend((2..=logs).map(|logs| one(pattern).logs(logs)));
     }

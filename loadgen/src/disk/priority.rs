@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::case::{Case, Pattern};
 
 /// Fraction of time on the run queue above which the report warns.
-const WAITED_MOST: f64 = 0.05;
+pub const WAITED_MOST: f64 = 0.05;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, serde::Serialize)]
 pub struct CpuContention {

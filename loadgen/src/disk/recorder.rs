@@ -21,6 +21,8 @@ pub struct Stretch {
     /// Origin of recorded timestamps.
     pub zero: Instant,
     pub length: Duration,
+    /// How long filling one file may take. A slow disk gets smaller files.
+    pub setup: Duration,
     pub stop: Stop,
 }
 

@@ -4,6 +4,8 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use tuning::{Choice, DeviceInfo, DurableWrites, Profile};
+
 use super::case::{Case, Pattern};
 use super::exhaust::Exhaustion;
 use super::measure::Measurement;
@@ -77,7 +79,7 @@ pub struct Results {
     pub failures: Vec<Failure>,
     /// Descriptions of what was skipped.
     pub left_out: Vec<String>,
-    /// Whether planned cases were skipped because the disk was too slow.
+    /// Whether planned cases were skipped for lack of time or space.
     pub is_late: bool,
     pub exhaustion: Vec<Exhaustion>,
     pub is_partial: bool,
@@ -124,6 +126,49 @@ impl Results {
     /// The measurement of `pattern` at depth 1 without background load.
     pub fn alone(&self, pattern: Pattern) -> Option<&Measurement> {
         self.get(Case::new(pattern))
+    }
+
+    /// The built-in profile that the server would pick. It probes with `pwrite`, which a busy host
+    /// delays far less than the same write through io_uring.
+    pub fn server_profile(&self) -> Option<Choice> {
+        let patterns = [
+            Pattern::DirectDsyncPwrite,
+            Pattern::DirectDsync,
+            Pattern::OverwriteFdatasync,
+        ];
+        let probe = patterns.iter().find_map(|pattern| self.alone(*pattern))?;
+        let told = DeviceInfo {
+            rotational: self.device.rotational,
+            is_virtual: self.device.kind.is_virtual(),
+        };
+        Some(Profile::choose(probe.durable(), told))
+    }
+
+    /// The pattern of Stoa's log that writes as the server would on this disk.
+    pub fn server_log(&self) -> Pattern {
+        let profile = self.server_profile();
+        let profile = profile.and_then(|choice| Profile::built_in(choice.name));
+        let mean = |pattern| self.alone(pattern).map(Measurement::mean);
+        let means = mean(Pattern::Wal).zip(mean(Pattern::WalWriteSync));
+        match (profile.map(|profile| profile.wal.durable_writes), means) {
+            (Some(DurableWrites::WriteSync), _) => Pattern::WalWriteSync,
+            // The margin is the server's (`runtime/src/disk/durable.rs`).
+            (Some(DurableWrites::Auto), Some((dsync, synced))) if synced + synced / 3 < dsync => {
+                Pattern::WalWriteSync
+            }
+            _ => Pattern::Wal,
+        }
+    }
+
+    /// A planned case as it is to be measured: Stoa's log in the server's way of writing, and its
+    /// counterpart in the other way.
+    pub fn as_server(&self, case: Case) -> Case {
+        let pattern = match (case.pattern, self.server_log()) {
+            (Pattern::Wal, chosen) => chosen,
+            (Pattern::WalWriteSync, Pattern::WalWriteSync) => Pattern::Wal,
+            (other, _) => other,
+        };
+        Case { pattern, ..case }
     }
 
     /// The worst p99.9 and maximum latency of `patterns`, with or without a background checkpoint.

@@ -75,7 +75,7 @@ fn verdict(disks: &[Judged]) -> (Tone, String) {
 fn in_words(disk: &Judged, several: bool) -> String {
     let reason = disk.reason();
     let words = match disk.class() {
-        None => format!("no verdict: {reason}"),
+        None => format!("inconclusive: {reason}"),
         Some(Class::Unfit) => format!("unfit, no log should be there: {reason}"),
         Some(class) => format!("fit for {} cluster: {reason}", class.with_article()),
     };
@@ -136,15 +136,16 @@ fn summary(disk: &Judged, several: bool, parts: &mut Vec<Part>) {
 
 fn commits(server: &str, judgement: &Judgement) -> String {
     let class = match judgement.class {
-        Class::Unfit => "no cluster".to_owned(),
-        class => format!("{} cluster", class.with_article()),
+        Class::Unfit if !judgement.is_below(Class::Small) => "inconclusive".to_owned(),
+        Class::Unfit => "fast enough for no cluster".to_owned(),
+        class => format!("fast enough for {} cluster", class.with_article()),
     };
     let grouped = match judgement.commits_grouped {
         0.0 => String::new(),
         commits => format!(", and {commits:.0} of 64 clients"),
     };
     format!(
-        "{server} alone: fast enough for {class}. To be expected are {:.0} commits a second of one \
+        "{server} alone: {class}. To be expected are {:.0} commits a second of one \
          client{grouped}.",
         judgement.commits_alone
     )
@@ -232,6 +233,7 @@ fn compared_cases() -> Vec<Case> {
         one(Pattern::Wal),
         one(Pattern::Wal).with_background(),
         one(Pattern::Wal).depth(GROUPED),
+        one(Pattern::WalWriteSync),
         one(Pattern::SequentialWrite).block(128 << 10).depth(8),
         one(Pattern::SequentialRead).block(128 << 10).depth(8),
         one(Pattern::RandomWrite).depth(8),
@@ -243,6 +245,7 @@ fn compared(disks: &[Judged]) -> Table {
     let mut rows = Vec::new();
     for case in compared_cases() {
         for disk in disks {
+            let case = disk.results.as_server(case);
             let Some(measured) = disk.results.get(case) else {
                 continue;
             };
@@ -341,7 +344,10 @@ fn cells(number: &Number) -> Vec<String> {
     };
     let mut cells = vec![number.unit.to_owned(), measured];
     cells.extend(number.needed.iter().map(|need| format!("{sign}{need:.0}")));
-    cells.push(number.class.to_string());
+    cells.push(match (number.class, number.doubt) {
+        (Class::Unfit, Some(_)) => "inconclusive".to_owned(),
+        (class, _) => class.to_string(),
+    });
     cells
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::case::{Case, Pattern};
+use super::doubt::{self, Doubt};
 use super::measure::Measurement;
 use super::plan::GROUPED;
 use super::results::Results;
@@ -58,6 +59,18 @@ pub struct Number {
     /// True if the thresholds are upper bounds, false if they are lower bounds.
     pub is_limit: bool,
     pub class: Class,
+    /// The rounds of I/O behind the metric, if it comes from particular cases.
+    pub samples: Option<u64>,
+    /// Why the disk may deserve a higher class than this metric gives it.
+    pub doubt: Option<Doubt>,
+}
+
+impl Number {
+    /// The next higher class and its threshold.
+    pub fn missed(&self) -> Option<(Class, f64)> {
+        let mut all = CLASSES.into_iter().zip(self.needed);
+        all.find(|(class, _)| *class > self.class)
+    }
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -71,6 +84,16 @@ pub struct Judgement {
     /// Commits per second of many clients with group commit.
     pub commits_grouped: f64,
 }
+
+impl Judgement {
+    /// Whether a metric that is beyond doubt keeps the disk below `class`.
+    pub fn is_below(&self, class: Class) -> bool {
+        let is_below = |number: &Number| number.class < class && number.doubt.is_none();
+        self.numbers.iter().any(is_below)
+    }
+}
+
+const CLASSES: [Class; 4] = [Class::Small, Class::Medium, Class::Large, Class::Xlarge];
 
 /// Required synced writes per second and sequential MB/s, per class.
 const SYNCS_NEEDED: [f64; 4] = [50.0, 50.0, 500.0, 500.0];
@@ -88,6 +111,8 @@ fn least(what: &'static str, unit: &'static str, needed: [f64; 4], measured: Opt
         needed,
         is_limit: false,
         class: class(needed.map(|need| measured >= need)),
+        samples: None,
+        doubt: None,
     })
 }
 
@@ -100,13 +125,43 @@ fn most(what: &'static str, needed: [f64; 4], measured: Option<f64>) -> Need {
         needed,
         is_limit: true,
         class: class(needed.map(|need| measured <= need)),
+        samples: None,
+        doubt: None,
     })
+}
+
+/// Adds how firm a metric is that comes from the measurements of `cases`.
+fn weigh(results: &Results, cases: &[Case], need: Need) -> Need {
+    let number = need?;
+    let mut measured: Vec<_> = cases.iter().flat_map(|case| results.each(*case)).collect();
+    let missed = number.missed();
+    if let Some((_, needed)) = missed.filter(|_| number.unit == "1/s") {
+        // The lowest rate counts, so only the measurements that fall short are evidence.
+        measured.retain(|one| one.per_second() < needed);
+    }
+    let limit = missed.filter(|_| number.is_limit);
+    let limit = limit.map(|(_, ms)| Duration::from_secs_f64(ms / 1e3));
+    Ok(Number {
+        samples: Some(doubt::samples(&measured)),
+        doubt: missed.and(Doubt::about(&measured, limit)),
+        ..number
+    })
+}
+
+/// The lowest rate of `cases`.
+fn rate(results: &Results, what: &'static str, needed: [f64; 4], cases: &[Case]) -> Need {
+    let measured = cases.iter().flat_map(|case| results.each(*case));
+    let slowest = measured.map(Measurement::per_second).min_by(f64::total_cmp);
+    weigh(results, cases, least(what, "1/s", needed, slowest))
+}
+
+fn tail(results: &Results, what: &'static str, needed: [f64; 4], case: Case) -> Need {
+    weigh(results, &[case], most(what, needed, p99(results, case)))
 }
 
 /// The highest class whose threshold is met along with all lower ones.
 fn class(is_met: [bool; 4]) -> Class {
-    let classes = [Class::Small, Class::Medium, Class::Large, Class::Xlarge];
-    let met = classes.into_iter().zip(is_met).take_while(|(_, met)| *met);
+    let met = CLASSES.into_iter().zip(is_met).take_while(|(_, met)| *met);
     met.last().map_or(Class::Unfit, |(class, _)| class)
 }
 
@@ -124,37 +179,26 @@ pub fn by_etcd(results: &Results) -> Option<Judgement> {
     let alone = results.alone(Pattern::Etcd)?;
     let log = Case::new(Pattern::Etcd);
     let grouped = log.depth(GROUPED);
-    let plain = results.each(Case::new(Pattern::OverwriteFdatasync));
+    let plain = Case::new(Pattern::OverwriteFdatasync);
     let stream = Case::new(Pattern::SequentialWrite)
         .block(128 << 10)
         .depth(8);
-    let stream = results.get(stream);
-    let longest = results.second_longest();
+    let streamed = results.get(stream).map(megabytes);
+    let streamed = least("writes in order", "MB/s", MEGABYTES_NEEDED, streamed);
+    let longest = results.second_longest().map(milliseconds);
+    let beside = log.with_background();
     let mut needs = vec![
-        least(
+        rate(
+            results,
             "synced writes, one at a time",
-            "1/s",
             SYNCS_NEEDED,
-            slowest(plain.chain(results.each(log))),
+            &[plain, log],
         ),
-        most("sync of the log, p99", [10.0; 4], p99(results, log)),
-        most(
-            "longest synced write but one",
-            [1000.0; 4],
-            longest.map(milliseconds),
-        ),
-        most(
-            "sync beside a checkpoint, p99",
-            [25.0; 4],
-            p99(results, log.with_background()),
-        ),
+        tail(results, "sync of the log, p99", [10.0; 4], log),
+        most("longest synced write but one", [1000.0; 4], longest),
+        tail(results, "sync beside a checkpoint, p99", [25.0; 4], beside),
         grouped_commits(results, grouped),
-        least(
-            "writes in order",
-            "MB/s",
-            MEGABYTES_NEEDED,
-            stream.map(megabytes),
-        ),
+        weigh(results, &[stream], streamed),
     ];
     let fell = results
         .exhaustion
@@ -174,50 +218,55 @@ pub fn by_etcd(results: &Results) -> Option<Judgement> {
             Some(one.last_per_second * one.block_bytes as f64 / 1e6),
         ),
     }));
-    judgement(needs, alone, results.get(grouped))
+    judgement(results, needs, alone, results.get(grouped))
 }
 
-/// Rates the disk for Stoa. Stoa batches syncs and does not wait for a database, so it needs fewer
-/// syncs per second, but clients still see the tail latency.
+/// Rates the disk for Stoa, by the way of writing that the server would choose. Stoa batches syncs
+/// and does not wait for a database, so it needs fewer syncs per second, but clients still see the
+/// tail latency.
 ///
 /// Returns `None` if too little was measured.
 pub fn by_stoa(results: &Results) -> Option<Judgement> {
-    let alone = results.alone(Pattern::Wal)?;
-    let log = Case::new(Pattern::Wal);
-    let grouped = log.depth(GROUPED);
-    let rate = slowest(results.each(log));
-    let beside = p99(results, log.with_background());
+    let log = Case::new(results.server_log());
+    let alone = results.get(log)?;
+    let (grouped, beside) = (log.depth(GROUPED), log.with_background());
     let needs = vec![
-        least(
+        rate(
+            results,
             "commits of one client",
-            "1/s",
             [25.0, 50.0, 250.0, 500.0],
-            rate,
+            &[log],
         ),
-        most("commit, p99", [50.0, 25.0, 10.0, 5.0], p99(results, log)),
-        most(
+        tail(results, "commit, p99", [50.0, 25.0, 10.0, 5.0], log),
+        tail(
+            results,
             "commit beside a checkpoint, p99",
             [100.0, 50.0, 25.0, 10.0],
             beside,
         ),
         grouped_commits(results, grouped),
     ];
-    judgement(needs, alone, results.get(grouped))
+    judgement(results, needs, alone, results.get(grouped))
 }
 
 fn grouped_commits(results: &Results, grouped: Case) -> Need {
-    let rate = slowest(results.each(grouped));
-    least("commits of 64 clients", "1/s", [400.0, 2e3, 2e4, 4e4], rate)
+    let needed = [400.0, 2e3, 2e4, 4e4];
+    rate(results, "commits of 64 clients", needed, &[grouped])
 }
 
 fn judgement(
+    results: &Results,
     needs: Vec<Need>,
     alone: &Measurement,
     grouped: Option<&Measurement>,
 ) -> Option<Judgement> {
     let missing = needs.iter().filter_map(|need| need.as_ref().err().copied());
     let missing = missing.collect();
-    let numbers: Vec<Number> = needs.into_iter().flatten().collect();
+    let mut numbers: Vec<Number> = needs.into_iter().flatten().collect();
+    if results.attention().complaint().is_some() {
+        let short = numbers.iter_mut().filter(|one| one.missed().is_some());
+        short.for_each(|number| number.doubt = Some(Doubt::BusyHost));
+    }
     Some(Judgement {
         class: numbers.iter().map(|number| number.class).min()?,
         numbers,
@@ -225,10 +274,6 @@ fn judgement(
         commits_alone: alone.per_second(),
         commits_grouped: grouped.map_or(0.0, Measurement::per_second),
     })
-}
-
-fn slowest<'a>(measured: impl Iterator<Item = &'a Measurement>) -> Option<f64> {
-    measured.map(Measurement::per_second).min_by(f64::total_cmp)
 }
 
 /// Minimum number of samples above a single measurement's tail quantile. In a small sample p99 is

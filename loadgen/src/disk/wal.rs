@@ -23,28 +23,35 @@ use super::case::{Case, Pattern};
 use super::priority::Watch;
 use super::recorder::{Recorder, Stretch};
 
-/// Maximum wait for the spare segment before measuring starts anyway.
-const READY_LIMIT: Duration = Duration::from_secs(3);
+/// The smallest segment, for a disk that is slow to fill one.
+const SEGMENT_BYTES_MIN: u64 = 2 << 20;
 /// How long to retry after `NoSpace` while segments are being released.
 const FULL_LIMIT: Duration = Duration::from_secs(2);
 /// Release the durable prefix every this many entries, so that segments are recycled.
-const RELEASE_EVERY: u64 = 1024;
+const RELEASE_EVERY: u64 = 256;
 
 #[derive(Clone)]
 struct Job {
     root: PathBuf,
     case: Case,
+    segment_bytes: u64,
     stretch: Stretch,
     begin: Arc<Barrier>,
     result: Sender<io::Result<Recorder>>,
 }
 
 /// Measures `case.logs` lanes in `root`, each on its own executor with `case.depth` clients.
-pub fn run(root: &Path, case: &Case, stretch: &Stretch) -> io::Result<Recorder> {
+pub fn run(
+    root: &Path,
+    case: &Case,
+    segment_bytes: u64,
+    stretch: &Stretch,
+) -> io::Result<Recorder> {
     let (result, results) = channel();
     let job = Job {
         root: root.to_owned(),
         case: *case,
+        segment_bytes: segment_bytes.max(SEGMENT_BYTES_MIN),
         stretch: *stretch,
         begin: Arc::new(Barrier::new(case.logs)),
         result,
@@ -100,6 +107,7 @@ async fn create(core: u16, job: &Job) -> io::Result<Lane<DirectDisk>> {
     let disk = DirectDisk::open(&job.root).await?;
     let options = LaneOptions {
         durable_writes: job.case.pattern == Pattern::Wal,
+        segment_bytes: job.segment_bytes,
         spare_segments: 1,
         keep_segments: 3,
         ..LaneOptions::default()
@@ -131,8 +139,9 @@ fn of_log(error: WalError) -> io::Error {
 
 /// Warms the lane up until its spare segment is ready, then runs and measures all clients.
 async fn clients(lane: &Lane<DirectDisk>, job: &Job) -> Result<Recorder, WalError> {
-    let warm = Instant::now();
-    while lane.stats().ready == 0 && warm.elapsed() < READY_LIMIT && !job.stretch.stop.is_set() {
+    // Past the limit, measuring starts without the spare segment.
+    let (warm, limit) = (Instant::now(), job.stretch.setup * 3);
+    while lane.stats().ready == 0 && warm.elapsed() < limit && !job.stretch.stop.is_set() {
         one(lane, &[0; 64]).await?;
     }
     let recorder = Rc::new(RefCell::new(Recorder::new(job.stretch.zero)));

@@ -7,6 +7,10 @@ use std::{fs, io};
 
 use serde::Serialize;
 
+/// How many file systems are followed downwards. In a container, a path that the kernel reports may
+/// lead back to the same one.
+const FILE_SYSTEMS_MAX: usize = 4;
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
@@ -36,9 +40,12 @@ pub struct Device {
     /// The mount source, such as `/dev/sda1`.
     pub source: Option<String>,
     pub mount_options: Option<String>,
+    /// The options of the file systems that hold an overlay's upper directory or a loop device's
+    /// file.
+    pub mount_options_below: Vec<String>,
     /// The kernel's name of the device, such as `nvme0n1`.
     pub name: Option<String>,
-    /// The underlying devices of a stacked device.
+    /// The disks below a stacked device, at any depth.
     pub made_of: Vec<String>,
     pub kind: Kind,
     /// The cloud volume type, inferred from the model.
@@ -71,6 +78,15 @@ struct Mount {
     source: String,
 }
 
+impl Mount {
+    /// The directory that an overlay writes to.
+    fn upper_dir(&self) -> Option<PathBuf> {
+        let mut options = self.options.split(',');
+        let dir = options.find_map(|option| option.strip_prefix("upperdir="))?;
+        Some(PathBuf::from(unescaped(dir))).filter(|dir| dir.is_absolute())
+    }
+}
+
 impl Kind {
     /// Whether a hypervisor provides the device, so that its properties may not reflect the real
     /// medium.
@@ -79,59 +95,69 @@ impl Kind {
     }
 }
 
-fn is_in_memory(file: &Path) -> bool {
-    let below = file.parent().and_then(|dir| Device::behind(dir).ok());
-    below.is_some_and(|device| device.kind == Kind::Memory)
-}
-
 impl Device {
     /// Inspects the device that holds `dir`.
     ///
     /// # Errors
     /// `dir` cannot be accessed.
     pub fn behind(dir: &Path) -> io::Result<Device> {
-        let dir = fs::canonicalize(dir)?;
-        let device = fs::metadata(&dir)?.dev();
+        Device::of_path(Path::new("/"), dir, FILE_SYSTEMS_MAX)
+    }
+
+    fn of_path(root: &Path, path: &Path, depth: usize) -> io::Result<Device> {
+        let path = fs::canonicalize(path)?;
+        let device = fs::metadata(&path)?.dev();
         let number = (rustix::fs::major(device), rustix::fs::minor(device));
-        let mut device = Device::look(Path::new("/"), &dir, number);
-        if let Some(file) = device.backing_file().filter(|file| is_in_memory(file)) {
-            device.kind = Kind::Memory;
-            let text = format!("{} is kept in memory: there is no device", file.display());
-            device.unknown.push(text);
-        }
-        Ok(device)
+        Ok(Device::look(root, &path, number, depth))
     }
 
-    /// The backing file, if this is a loop device or is stacked on one.
-    fn backing_file(&self) -> Option<PathBuf> {
-        let names = self.made_of.iter().chain(&self.name);
-        let disk = |name: &String| {
-            let place = Path::new("/sys/class/block").join(name);
-            whole_disk(Path::new("/"), &place)
-        };
-        let mut files = names.filter_map(disk).filter_map(|disk| {
-            let file = fs::read_to_string(disk.join("loop/backing_file")).ok()?;
-            Some(PathBuf::from(file.trim_end()))
-        });
-        files.next_back()
-    }
-
-    /// Like [`Device::behind`], with `/proc` and `/sys` under `root`.
-    fn look(root: &Path, dir: &Path, number: (u32, u32)) -> Device {
+    /// Like [`Device::behind`], with `/proc` and `/sys` under `root`. Follows overlays and loop
+    /// devices down through at most `depth` further file systems.
+    fn look(root: &Path, dir: &Path, number: (u32, u32), depth: usize) -> Device {
         let mounts = fs::read_to_string(root.join("proc/self/mountinfo")).unwrap_or_default();
         let mount = mount_of(&mounts, dir, number);
+        let below = |path: &Path| Device::of_path(root, path, depth.checked_sub(1)?).ok();
         let mut device = Device {
             file_system: mount.as_ref().map(|mount| mount.file_system.clone()),
             source: mount.as_ref().map(|mount| mount.source.clone()),
             mount_options: mount.as_ref().map(|mount| mount.options.clone()),
             ..Device::default()
         };
+        let upper = mount.as_ref().and_then(Mount::upper_dir);
+        if let Some(upper) = upper.and_then(|upper| below(&upper)) {
+            return Device {
+                mount_options_below: upper.all_mount_options().cloned().collect(),
+                file_system: device.file_system,
+                source: device.source,
+                mount_options: device.mount_options,
+                ..upper
+            };
+        }
         let Some(place) = place_of(root, number, mount.as_ref()) else {
             device.without_device();
             return device;
         };
-        device.read(root, &place);
+        let stack = stack_of(root, place);
+        device.read(&stack);
+        for disk in &stack {
+            // The file itself may have been deleted.
+            let file = fs::read_to_string(disk.join("loop/backing_file")).unwrap_or_default();
+            let holder = Path::new(file.trim_end()).parent().and_then(below);
+            let options = holder.iter().flat_map(Device::all_mount_options);
+            device.mount_options_below.extend(options.cloned());
+            let kind = holder.map_or_else(|| kind_of(disk, "", ""), |holder| holder.kind);
+            if kind == Kind::Memory {
+                device.kind = Kind::Memory;
+                let text = format!("{} is kept in memory: there is no device", name_of(disk));
+                device.unknown.push(text);
+            }
+        }
         device
+    }
+
+    /// The options of the directory's own mount, then of those below it.
+    pub fn all_mount_options(&self) -> impl Iterator<Item = &String> {
+        self.mount_options.iter().chain(&self.mount_options_below)
     }
 
     fn without_device(&mut self) {
@@ -148,32 +174,27 @@ impl Device {
         });
     }
 
-    fn read(&mut self, root: &Path, place: &Path) {
+    fn read(&mut self, stack: &[PathBuf]) {
+        let place = &stack[0];
         let word = |path: &str| {
             let text = fs::read_to_string(place.join(path)).ok()?;
             Some(text.trim().to_owned()).filter(|text| !text.is_empty())
         };
         let number = |path: &str| word(path)?.parse::<u64>().ok();
         let flag = |path: &str| number(path).map(|value| value != 0);
-        let name = place
-            .file_name()
-            .map(|name| name.to_string_lossy().into_owned());
-        self.made_of = names_in(&place.join("slaves"));
-        // Kind and model come from the underlying device, queue settings from this one.
-        let lowest = self
-            .made_of
-            .first()
-            .and_then(|first| whole_disk(root, &root.join("sys/class/block").join(first)))
-            .unwrap_or_else(|| place.to_path_buf());
+        self.made_of = stack[1..].iter().map(|disk| name_of(disk)).collect();
+        // Kind and model come from the first device at the bottom, queue settings from the top.
+        let is_lowest = |disk: &&PathBuf| names_in(&disk.join("slaves")).is_empty();
+        let lowest = stack.iter().find(is_lowest).unwrap_or(place);
         let of_lowest = |path: &str| fs::read_to_string(lowest.join(path)).ok();
         let trimmed = |text: String| text.trim().to_owned();
         self.model = of_lowest("device/model")
             .map(trimmed)
             .filter(|model| !model.is_empty());
         let vendor = of_lowest("device/vendor").map(trimmed).unwrap_or_default();
-        self.kind = kind_of(&lowest, &vendor, self.model.as_deref().unwrap_or_default());
+        self.kind = kind_of(lowest, &vendor, self.model.as_deref().unwrap_or_default());
         self.cloud = cloud_of(&vendor, self.model.as_deref().unwrap_or_default());
-        self.name = name;
+        self.name = Some(name_of(place));
         self.rotational = flag("queue/rotational");
         self.write_cache = word("queue/write_cache");
         self.fua = flag("queue/fua");
@@ -310,6 +331,24 @@ fn whole_disk(root: &Path, place: &Path) -> Option<PathBuf> {
         .then(|| disk.to_path_buf())
 }
 
+/// The disk at `top`, then all disks below it, level by level.
+fn stack_of(root: &Path, top: PathBuf) -> Vec<PathBuf> {
+    let (mut stack, mut next) = (vec![top], 0);
+    while let Some(disk) = stack.get(next) {
+        for name in names_in(&disk.join("slaves")) {
+            let below = whole_disk(root, &root.join("sys/class/block").join(name));
+            stack.extend(below.filter(|below| !stack.contains(below)));
+        }
+        next += 1;
+    }
+    stack
+}
+
+fn name_of(place: &Path) -> String {
+    let name = place.file_name().unwrap_or_default();
+    name.to_string_lossy().into_owned()
+}
+
 fn names_in(dir: &Path) -> Vec<String> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut names: Vec<String> = entries
@@ -324,11 +363,7 @@ fn kind_of(place: &Path, vendor: &str, model: &str) -> Kind {
         let mut parts = place.components();
         parts.any(|part| part.as_os_str().to_string_lossy().starts_with(with))
     };
-    let name = place
-        .file_name()
-        .unwrap_or_default()
-        .to_string_lossy()
-        .into_owned();
+    let name = name_of(place);
     let is_made_up = ["QEMU", "Msft", "VMware", "Google", "VBOX"]
         .iter()
         .any(|maker| vendor.starts_with(maker) || model.starts_with(maker));

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use std::io;
+use std::time::Duration;
 
 use super::WorkDir;
 use crate::progress::Stop;
@@ -10,8 +11,8 @@ use crate::progress::Stop;
 fn a_file_is_written_in_full_and_goes_with_its_directory() {
     let dir = tempfile::tempdir().unwrap();
     let work = WorkDir::below(dir.path()).unwrap();
-    let path = work
-        .written("one", 2 << 20, Stop::without_signals())
+    let (path, _) = work
+        .written("one", 2 << 20, Duration::MAX, Stop::without_signals())
         .unwrap();
     let bytes = std::fs::read(path).unwrap();
     assert_eq!(bytes.len(), 2 << 20);
@@ -30,6 +31,8 @@ fn a_run_that_is_told_to_end_does_not_write_its_files_first() {
     let work = WorkDir::below(dir.path()).unwrap();
     let stop = Stop::without_signals();
     stop.set();
-    let error = work.written("one", 1 << 30, stop).unwrap_err();
+    let error = work
+        .written("one", 1 << 30, Duration::MAX, stop)
+        .unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::Interrupted);
 }

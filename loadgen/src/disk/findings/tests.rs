@@ -77,8 +77,10 @@ fn memory_and_mounts_without_barriers_are_unfit() {
     let results = world::disk(Kind::Memory, 60, 200);
     assert_eq!(names(&results), [("in-memory", Severity::Unfit)]);
     let mut results = world::disk(Kind::Nvme, 60, 200);
-    results.device.mount_options = Some("rw,nobarrier".into());
-    assert_eq!(names(&results), [("no-barriers", Severity::Unfit)]);
+    for options in ["rw,nobarrier", "rw,volatile", "rw,fsync=volatile"] {
+        results.device.mount_options = Some(options.into());
+        assert_eq!(names(&results), [("no-barriers", Severity::Unfit)]);
+    }
 }
 
 #[test]

@@ -140,7 +140,21 @@ impl Medium for Disk {
 pub(super) fn create(dir: &Path, sync: Sync) -> io::Result<(RunId, Disk)> {
     let path = dir.join(FILE);
     let named = |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", path.display()));
-    let made = File::create(&path).map_err(named)?;
+    // Removed and not truncated, since the name may be a link to another file.
+    match std::fs::remove_file(&path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(named(error)),
+        _ => {}
+    }
+    let (free, need) = (files::free_bytes(dir)?, 2 * SLOTS * RECORD_BYTES as u64);
+    if free < need {
+        let text = format!(
+            "{} MiB are free and {} MiB are needed; make room",
+            free >> 20,
+            need >> 20
+        );
+        return Err(named(io::Error::new(io::ErrorKind::StorageFull, text)));
+    }
+    let made = File::create_new(&path).map_err(named)?;
     let piece = files::random(1 << 20);
     for at in (0..SLOTS * RECORD_BYTES as u64).step_by(piece.len()) {
         std::os::unix::fs::FileExt::write_all_at(&made, &piece, at).map_err(named)?;

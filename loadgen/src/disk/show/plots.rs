@@ -35,7 +35,7 @@ pub(super) fn percentiles(disks: &[Judged]) -> Plot {
     let mut series = Vec::new();
     for disk in disks {
         for (case, what) in &cases {
-            if let Some(measured) = disk.results.get(*case) {
+            if let Some(measured) = disk.results.get(disk.results.as_server(*case)) {
                 let name = label(disks, disk, what);
                 series.push((name, measured.recorder.histogram.clone()));
             }
@@ -60,13 +60,18 @@ pub(super) fn rates(disks: &[Judged]) -> Plot {
     ];
     let group = |case: Case| {
         let bar = |disk: &Judged| {
-            let rate = disk.results.get(case).map(Measurement::per_second)?;
+            let measured = disk.results.get(disk.results.as_server(case));
+            let rate = measured.map(Measurement::per_second)?;
             Some((name(disk), rate))
         };
+        let pattern = match case.pattern {
+            Pattern::Wal => "Stoa's log",
+            other => other.name(),
+        };
         let title = match case.depth {
-            1 => case.pattern.name().to_owned(),
-            depth if case.pattern.is_log() => format!("{}, {depth} clients", case.pattern.name()),
-            depth => format!("{}, depth {depth}", case.pattern.name()),
+            1 => pattern.to_owned(),
+            depth if case.pattern.is_log() => format!("{pattern}, {depth} clients"),
+            depth => format!("{pattern}, depth {depth}"),
         };
         (title, disks.iter().filter_map(bar).collect())
     };

@@ -158,3 +158,54 @@ fn what_cannot_be_measured_here_is_left_out_and_said() {
         judged.reason()
     );
 }
+
+#[test]
+fn stoa_is_judged_by_the_way_of_writing_that_it_would_choose() {
+    let judged = |probe_us| {
+        // `O_DSYNC` through io_uring commits 36 times a second, a write and a sync 223 times.
+        let mut results = world::disk(Kind::Virtio, 4_480, 4_480);
+        let (dsync, synced) = (Case::new(Pattern::Wal), Case::new(Pattern::WalWriteSync));
+        world::replace(&mut results, dsync, &[27_800; 100]);
+        world::replace(
+            &mut results,
+            Case::new(Pattern::DirectDsync),
+            &[27_800; 100],
+        );
+        world::replace(&mut results, synced, &[4_480; 100]);
+        let probe = Case::new(Pattern::DirectDsyncPwrite);
+        world::replace(&mut results, probe, &[probe_us; 100]);
+        by_stoa(&results).unwrap().commits_alone.round()
+    };
+    assert_eq!(judged(150), 223.0);
+    // The profile of a spinning disk always uses `O_DSYNC`.
+    assert_eq!(judged(27_800), 36.0);
+}
+
+#[test]
+fn few_samples_or_a_busy_host_are_inconclusive() {
+    let log = Case::new(Pattern::Etcd);
+    let mut outliers = [60; 60];
+    outliers[..2].fill(40_000);
+    for took_us in [&[30_000; 12][..], &outliers] {
+        let mut results = world::disk(Kind::Nvme, 60, 200);
+        world::replace(&mut results, log, took_us);
+        let judged = Judged::new(results);
+        assert_eq!(judged.class(), None);
+        assert!(judged.reason().contains("too few"), "{}", judged.reason());
+    }
+    let busy = |write_us, tail_us| {
+        let mut results = world::disk(Kind::Nvme, write_us, tail_us);
+        let second = std::time::Duration::from_secs(1);
+        for measured in &mut results.measurements {
+            measured.recorder.waited = Some((second / 5, second));
+        }
+        Judged::new(results)
+    };
+    let judged = busy(8_300, 24_000);
+    assert_eq!(judged.class(), None);
+    assert!(judged.reason().contains("busy"), "{}", judged.reason());
+    // What a disk reaches in spite of the load, it has reached.
+    let judged = busy(2_500, 4_000);
+    assert_eq!(judged.meets(Class::Medium), Some(true));
+    assert_eq!(judged.meets(Class::Large), None);
+}

@@ -47,7 +47,7 @@ fn a_partition_has_the_facts_of_its_disk_and_the_options_of_the_deepest_mount() 
     let mounts = "27 1 254:0 / / rw - ext4 /dev/vda rw\n\
         30 27 254:1 / /var/lib/my\\040etcd rw,noatime shared:1 - xfs /dev/vda1 rw,nobarrier\n";
     put(root, "proc/self/mountinfo", mounts);
-    let device = Device::look(root, Path::new("/var/lib/my etcd/data"), (254, 1));
+    let device = Device::look(root, Path::new("/var/lib/my etcd/data"), (254, 1), 0);
     assert_eq!(device.name.as_deref(), Some("vda"));
     assert_eq!(device.kind, Kind::Virtio);
     assert_eq!(device.file_system.as_deref(), Some("xfs"));
@@ -88,11 +88,34 @@ fn a_mapped_device_is_attached_as_what_it_is_made_of() {
         "proc/self/mountinfo",
         "30 27 253:0 / /d rw - ext4 /dev/mapper/a rw\n",
     );
-    let device = Device::look(root, Path::new("/d"), (253, 0));
+    let device = Device::look(root, Path::new("/d"), (253, 0), 0);
     assert_eq!(device.kind, Kind::Nvme);
     assert_eq!(device.cloud, Some("an Amazon EBS volume"));
     assert_eq!((device.fua, device.needs_flushes()), (Some(true), false));
     assert_eq!(device.made_of, ["nvme0n1"]);
+}
+
+#[test]
+fn devices_are_followed_to_the_bottom_of_a_deep_stack() {
+    for (bottoms, kind) in [
+        (["nvme0n1", "nvme1n1"], Kind::Nvme),
+        (["nvme0n1", "zram0"], Kind::Memory),
+    ] {
+        let root = tempfile::tempdir().unwrap();
+        let root = root.path();
+        let names = ["dm-1", "dm-0", "md0", bottoms[0], bottoms[1]];
+        let place = |name: &str| format!("sys/devices/virtual/block/{name}");
+        for (minor, name) in names.iter().enumerate() {
+            disk(root, &place(name), &format!("253:{minor}"), &[("fua", "1")]);
+        }
+        for (above, below) in [(0, 1), (1, 2), (2, 3), (2, 4)] {
+            let link = format!("{}/slaves/{}", place(names[above]), names[below]);
+            put(root, &link, "");
+        }
+        let device = Device::look(root, Path::new("/d"), (253, 0), 0);
+        assert_eq!(device.kind, kind);
+        assert_eq!(device.made_of, names[1..]);
+    }
 }
 
 #[test]
@@ -103,7 +126,7 @@ fn a_file_system_in_memory_is_called_so() {
         "proc/self/mountinfo",
         "25 24 0:23 / /dev/shm rw - tmpfs tmpfs rw\n",
     );
-    let device = Device::look(root.path(), Path::new("/dev/shm/x"), (0, 23));
+    let device = Device::look(root.path(), Path::new("/dev/shm/x"), (0, 23), 0);
     assert_eq!(device.kind, Kind::Memory);
     assert!(
         device.unknown[0].contains("there is no device"),

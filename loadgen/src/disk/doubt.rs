@@ -1,0 +1,67 @@
+//! Decides whether a metric that misses a threshold is evidence against the disk.
+
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::measure::Measurement;
+use super::priority::WAITED_MOST;
+
+/// Fewer rounds of I/O than this do not count against a disk.
+const SAMPLES_MIN: u64 = 30;
+/// Fewer rounds above a latency limit than this may be pauses of the machine.
+const OUTLIERS_MIN: u64 = 3;
+
+/// Why a poor metric may not be the disk's fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Doubt {
+    BusyHost,
+    FewSamples,
+}
+
+impl Doubt {
+    /// The doubt about a metric taken from `measured`. `limit` is the latency limit that it misses.
+    pub fn about(measured: &[&Measurement], limit: Option<Duration>) -> Option<Doubt> {
+        let is_delayed = |one: &&Measurement| {
+            let waited = one.recorder.waited.filter(|_| one.case.depth == 1);
+            waited.is_some_and(|(waited, ran)| waited > ran.mul_f64(WAITED_MOST))
+        };
+        if measured.iter().any(is_delayed) {
+            return Some(Doubt::BusyHost);
+        }
+        let above = |limit| {
+            measured
+                .iter()
+                .map(|one| rounds_above(one, limit))
+                .sum::<u64>()
+        };
+        let is_outlier = limit.is_some_and(|limit| above(limit) < OUTLIERS_MIN);
+        (is_outlier || samples(measured) < SAMPLES_MIN).then_some(Doubt::FewSamples)
+    }
+
+    pub fn remedy(self) -> &'static str {
+        match self {
+            Doubt::BusyHost => {
+                "the host's processors were busy, and waiting for one looks like a slow disk; \
+                 measure again when the host is idle"
+            }
+            Doubt::FewSamples => "that rests on too few samples; give a longer --duration",
+        }
+    }
+}
+
+/// The rounds of I/O in `measured`. The entries of a log that share a sync are one round.
+pub fn samples(measured: &[&Measurement]) -> u64 {
+    let rounds = |one: &&Measurement| rounds_above(one, Duration::ZERO);
+    measured.iter().map(rounds).sum()
+}
+
+fn rounds_above(measured: &Measurement, limit: Duration) -> u64 {
+    let limit = u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX);
+    let count = measured.recorder.histogram.count_between(limit, u64::MAX);
+    match measured.case.pattern.is_log() {
+        true => count / measured.case.depth as u64,
+        false => count,
+    }
+}
