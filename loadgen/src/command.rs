@@ -2,26 +2,39 @@
 //! thread, stops on Ctrl-C and prints errors on one line.
 
 use std::process::ExitCode;
+use std::rc::Rc;
 
+use crate::client::Options;
+use crate::guard::{Guard, Safety, Scope};
 use crate::progress::Stop;
 use crate::report::{Outputs, Report};
 
 /// Exit code of a run that ended before there was a verdict.
 pub const NO_VERDICT: u8 = 5;
 
-/// Runs `measure` and publishes its report. Returns the exit code from `verdict`, or prints the
-/// error to stderr and returns 1.
+/// Runs `measure` under a [`Guard`] and publishes its report. Returns the exit code from `verdict`,
+/// or prints the error to stderr and returns 1.
 pub fn run<T>(
     name: &str,
     outputs: &Outputs,
-    measure: impl AsyncFnOnce(Stop) -> Result<T, String>,
+    (options, safety, scope): (&Options, &Safety, Scope),
+    measure: impl AsyncFnOnce(&Rc<Guard>, Stop) -> Result<T, String>,
     report: impl FnOnce(&T) -> Report,
     verdict: impl FnOnce(&T) -> u8,
 ) -> ExitCode {
+    let guarded = async |stop| {
+        let guard = Guard::begin(options, safety, scope, stop).await?;
+        let measured = measure(&guard, stop).await;
+        let notes = guard.finish().await;
+        match measured {
+            Ok(measured) => Ok((measured, notes)),
+            Err(why) => Err(notes.explain(&why)),
+        }
+    };
     let told = outputs.check().map_err(|e| e.to_string());
     let told = told.and_then(|()| {
-        let measured = on_one_thread(measure)?;
-        let written = report(&measured).publish(outputs);
+        let (measured, notes) = on_one_thread(guarded)?;
+        let written = notes.add_to(report(&measured)).publish(outputs);
         written.map_err(|e| e.to_string())?;
         Ok(measured)
     });

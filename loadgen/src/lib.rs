@@ -3,7 +3,7 @@
 //!
 //! Each command builds a [`report::Report`], which `report` renders as terminal text, JSON and
 //! HTML. `machine` describes the host, `measured` has the shared histogram and error helpers, and
-//! `progress` draws progress bars and handles Ctrl-C.
+//! `progress` draws progress bars and handles Ctrl-C. `guard` keeps a run from harming the server.
 
 #![allow(missing_docs)]
 
@@ -12,6 +12,7 @@ pub mod capacity;
 pub mod client;
 mod command;
 pub mod disk;
+mod guard;
 pub mod kubernetes;
 pub mod machine;
 pub mod measured;

@@ -119,7 +119,9 @@ impl Watcher {
             let address = host.parse::<std::net::IpAddr>();
             host == "localhost" || address.is_ok_and(|address| address.is_loopback())
         };
-        let local = endpoints.iter().filter(|e| is_local(&e.host));
+        let local = endpoints
+            .iter()
+            .filter(|e| e.path.is_none() && is_local(&e.host));
         let mut ports: Vec<u16> = local.map(|e| e.port).collect();
         ports.sort_unstable();
         ports.dedup();

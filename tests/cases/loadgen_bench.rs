@@ -372,8 +372,7 @@ fn a_server_that_shows_another_value_is_caught() {
 
 #[test]
 fn what_cannot_be_run_is_refused_on_one_line() {
-    let port = testkit::process::free_port().unwrap();
-    let gone = format!("http://127.0.0.1:{port}");
+    let (_socket, gone) = crate::loadgen_guard::closed_endpoint();
     for (endpoints, words, wanted) in [
         (gone.as_str(), "--workload put", "cannot connect to"),
         ("ftp://127.0.0.1", "--workload put", "is no endpoint"),

@@ -127,17 +127,16 @@ fn a_question_is_answered_in_words() {
 
 #[test]
 fn what_cannot_be_meant_is_refused_in_a_line() {
+    let (_socket, gone) = crate::loadgen_guard::closed_endpoint();
     for (args, words) in [
         (["--objective", "fast"], "p99<10ms,errors=0"),
         (["--question", "many nodes"], "5000 nodes, 150000 pods"),
         (["--hold", "0s"], "longer than 0s"),
-        (
-            ["--endpoints", "http://127.0.0.1:1"],
-            "cannot connect to 127.0.0.1:1",
-        ),
+        (["--seed", "1"], "cannot connect to 127.0.0.1:"),
     ] {
         let mut command = Command::new(loadgen().unwrap());
-        let out = command.arg("capacity").args(args).output().unwrap();
+        command.args(["capacity", "--endpoints", &gone]);
+        let out = command.args(args).output().unwrap();
         assert!(!out.status.success());
         let text = String::from_utf8_lossy(&out.stderr).into_owned();
         assert!(text.contains(words), "{args:?}: {text}");

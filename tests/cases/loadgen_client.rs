@@ -68,6 +68,13 @@ impl Certs {
                  -extfile san -out {name}.pem"
             ));
         }
+        // A client certificate of version 1, and a server certificate that is its own CA.
+        orders.push("x509 -req -days 2 -in client.csr -CA ca.pem -CAkey ca.key -out v1.pem".into());
+        orders.push(
+            "req -x509 -key server.key -days 2 -subj /CN=own -addext subjectAltName=IP:127.0.0.1 \
+             -out own.pem"
+                .into(),
+        );
         for order in orders {
             let made = Command::new("openssl")
                 .args(order.split_whitespace())
@@ -183,6 +190,68 @@ fn tls_is_spoken_with_servers_that_can_prove_who_they_are() {
 }
 
 #[test]
+fn endpoints_and_tls_flags_work_as_in_etcdctl() {
+    let Some(papers) = Certs::make() else { return };
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
+    run(async {
+        let behind = target.addr();
+        let mutual = tls_proxy(papers.server(true), behind).await;
+        let open = tls_proxy(papers.server(false), behind).await;
+        std::fs::copy(papers.path("own.pem"), papers.path("server.pem")).unwrap();
+        let own = tls_proxy(papers.server(false), behind).await;
+        let listener = tokio::net::UnixListener::bind(papers.path("etcd.sock")).unwrap();
+        tokio::task::spawn_local(async move {
+            while let Ok((mut unix, _)) = listener.accept().await {
+                let mut server = tokio::net::TcpStream::connect(behind).await.unwrap();
+                tokio::task::spawn_local(async move {
+                    tokio::io::copy_bidirectional(&mut unix, &mut server).await
+                });
+            }
+        });
+        let identity = "--cacert ca.pem --cert client.pem --key client.key";
+        for (words, says) in [
+            (format!("{mutual} {identity}"), None),
+            (
+                format!("http://{behind} {identity} --dial-timeout 30s"),
+                None,
+            ),
+            (format!("{open} --insecure-skip-tls-verify=true"), None),
+            (
+                format!("{open} --cacert ca.pem --cert v1.pem --key client.key"),
+                None,
+            ),
+            (format!("{own} --cacert own.pem"), None),
+            ("unix://etcd.sock".to_owned(), None),
+            (format!("{own} --cacert ca.pem"), Some("no TLS with")),
+            (
+                format!("localhost:{} --cacert own.pem", own.port()),
+                Some("no TLS with"),
+            ),
+            (format!("{open} --insecure-transport=false"), Some("")),
+            (
+                format!("{open} --cacert ca.pem --cert v1.pem --key ca.pem"),
+                Some("cannot read"),
+            ),
+            (
+                format!("{open} --cacert ca.pem --cert client.pem --key ca.key"),
+                Some("not the key"),
+            ),
+        ] {
+            let bench = "bench --workload put --rate 20 --duration 100ms --warmup 0s --conns 1";
+            let mut command = tokio::process::Command::new(testkit::node::loadgen().unwrap());
+            command
+                .args(bench.split(' '))
+                .arg("--endpoints")
+                .args(words.split(' '));
+            let output = command.current_dir(papers.path("")).output().await.unwrap();
+            let said = String::from_utf8_lossy(&output.stderr);
+            assert_eq!(output.status.success(), says.is_none(), "{words}: {said}");
+            assert!(said.contains(says.unwrap_or_default()), "{words}: {said}");
+        }
+    });
+}
+
+#[test]
 fn a_user_logs_in() {
     let Some(target) = Target::start(Kind::Etcd, &[]).unwrap() else {
         return;
@@ -215,7 +284,9 @@ fn a_user_logs_in() {
         options.user = Some("root".to_owned());
         let refused = put_over(&options, "1").await.unwrap_err();
         assert!(refused.message.contains("NAME:PASSWORD"));
-        options.user = Some("root:secret".to_owned());
+        options.password = Some("secret".to_owned());
+        put_over(&options, "1").await.unwrap();
+        (options.user, options.password) = (Some("root:secret".to_owned()), None);
         put_over(&options, "1").await.unwrap();
     });
 }

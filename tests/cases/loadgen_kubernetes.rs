@@ -131,7 +131,8 @@ fn small(duration: &'static str, more: &[&'static str]) -> Vec<&'static str> {
 #[test]
 fn the_model_is_what_is_played_and_every_cache_is_as_listed() {
     for kind in kinds() {
-        let Some(mut game) = Run::begin(kind, &small("8s", &["--compact-every", "2s"])) else {
+        let more = ["--compact-every", "2s", "--keep-keys"];
+        let Some(mut game) = Run::begin(kind, &small("8s", &more)) else {
             continue;
         };
         let (code, json) = game.end();
@@ -158,8 +159,6 @@ fn the_model_is_what_is_played_and_every_cache_is_as_listed() {
         assert_eq!(objects("leases"), [20, 20]);
         assert_eq!(objects("pods"), [300, 300]);
         assert_eq!(objects("endpointslices"), [20, 20]);
-        let events = count(&game.target, "/registry/events/").unsigned_abs();
-        assert_eq!(objects("events"), [events, events]);
         // Every pod replacement ran all of the model's steps. Their number is random.
         let by = json["by_resource"].as_array().unwrap();
         let done = |resource: &str, verb: &str| {
@@ -173,6 +172,7 @@ fn the_model_is_what_is_played_and_every_cache_is_as_listed() {
         assert_eq!(done("pods", "update"), replaced * 6);
         assert_eq!(done("pods", "delete"), replaced);
         assert_eq!(done("events", "create"), replaced * 5);
+        assert_eq!(objects("events"), [replaced * 5; 2]);
         assert_eq!(done("deployments", "update"), replaced * 2);
         // Every node renews its lease once in 10 s; 8 s are less than one round.
         assert!((1..=20).contains(&done("leases", "update")));
@@ -259,7 +259,7 @@ fn ctrl_c_ends_with_what_was_measured() {
 
 #[test]
 fn it_does_not_write_over_another_cluster() {
-    let mut game = Run::begin(Kind::Stoa(2), &small("1s", &[])).unwrap();
+    let mut game = Run::begin(Kind::Stoa(2), &small("1s", &["--keep-keys"])).unwrap();
     let _ = game.end();
     let mut again = play(&game.target, &small("1s", &[]));
     assert_eq!(again.wait_exit(LIMIT).unwrap().code(), Some(1));
@@ -273,24 +273,23 @@ fn it_does_not_write_over_another_cluster() {
         "{}",
         again.log_text()
     );
+    assert_eq!(count(&game.target, "/registry/"), 0);
 }
 
 #[test]
 fn what_cannot_be_meant_is_refused_in_a_line() {
+    let (_socket, gone) = crate::loadgen_guard::closed_endpoint();
     let bad = [
         (vec!["--nodes", "0"], "--nodes"),
         (vec!["--duration", "5"], "500ms, 60s, 5m or 1h"),
         (vec!["--duration", "10ms"], "a second at least"),
         (vec!["--changes=-1"], "--changes has to be"),
         (vec!["--endpoints", "ftp://localhost"], "http or https"),
-        (
-            vec!["--endpoints", "http://127.0.0.1:1"],
-            "cannot connect to 127.0.0.1:1",
-        ),
+        (vec![], "cannot connect to 127.0.0.1:"),
     ];
     for (args, words) in bad {
         let out = Command::new(loadgen().unwrap())
-            .arg("kubernetes")
+            .args(["kubernetes", "--endpoints", &gone])
             .args(&args)
             .output()
             .unwrap();

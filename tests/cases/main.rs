@@ -25,6 +25,7 @@ mod listeners;
 mod loadgen_bench;
 mod loadgen_capacity;
 mod loadgen_client;
+mod loadgen_guard;
 mod loadgen_kubernetes;
 mod loadgen_report;
 mod malformed;

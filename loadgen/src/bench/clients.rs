@@ -23,7 +23,7 @@ use crate::client::Status;
 use crate::progress::Stop;
 
 /// Maximum operations in flight in an open loop. The rest queue, which counts as latency.
-const IN_FLIGHT_MAX: usize = 20_000;
+pub(super) const IN_FLIGHT_MAX: usize = 20_000;
 
 /// Interval for polling the stop flag while nothing is due.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(100);

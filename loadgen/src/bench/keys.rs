@@ -22,6 +22,9 @@ pub enum Space {
 
 pub const PREFIX: &str = "stoa-loadgen/";
 pub const KUBERNETES_PREFIX: &str = "/registry/pods/stoa-loadgen-";
+/// Names of the lock and the election that all clients compete for.
+pub const LOCK: &str = "stoa-loadgen-lock";
+pub const ELECTION: &str = "stoa-loadgen-election";
 const NAMESPACES: u64 = 100;
 
 /// Zipfian exponent, as in YCSB.

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
-use super::keys::Space;
+use super::clients::IN_FLIGHT_MAX;
+use super::keys::{self, Space};
 use super::schedule::Schedule;
+use crate::guard::{REGISTRY, Scope};
 use crate::span;
 
 /// One kind of operation.
@@ -190,6 +192,32 @@ pub(super) fn at_least_one(text: &str) -> Result<u64, String> {
 }
 
 impl Load {
+    /// The part of the store that the load uses.
+    pub(super) fn scope(&self) -> Scope {
+        let (reserved, written) = match self.key_space {
+            Space::Kubernetes => (REGISTRY, keys::KUBERNETES_PREFIX),
+            _ => (keys::PREFIX, keys::PREFIX),
+        };
+        let mut scope = Scope {
+            reserved: vec![reserved.to_owned()],
+            written: vec![written.to_owned()],
+            needs_empty: false,
+            compacts: false,
+            // A client may have a key of its own.
+            keys: self.keys + self.clients.max(IN_FLIGHT_MAX) as u64,
+            key_bytes: self.key_size.max(written.len() + 16) as u64,
+            value_bytes: self.value_size as u64,
+        };
+        for operation in self.mix.operations() {
+            match operation {
+                Operation::Lock => scope.add(&format!("{}/", keys::LOCK)),
+                Operation::Election => scope.add(&format!("{}/", keys::ELECTION)),
+                _ => {}
+            }
+        }
+        scope
+    }
+
     pub fn needs_keys(&self) -> bool {
         self.mix.operations().any(Operation::needs_keys)
     }

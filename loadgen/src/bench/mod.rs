@@ -29,6 +29,7 @@ use clap::ArgGroup;
 
 use crate::client::Options;
 use crate::command;
+use crate::guard::Safety;
 use crate::progress::Progress;
 use crate::report::Outputs;
 use load::{Load, Mix, Operation, at_least_one};
@@ -69,6 +70,8 @@ pub struct Args {
     ramp: Option<Schedule>,
     #[command(flatten)]
     load: Load,
+    #[command(flatten)]
+    safety: Safety,
     #[command(flatten)]
     outputs: Outputs,
 }
@@ -118,10 +121,11 @@ pub fn main(args: &Args) -> ExitCode {
     command::run(
         "bench",
         &args.outputs,
-        async |stop| {
+        (&args.server, &args.safety, load.scope()),
+        async |guard, stop| {
             let total = u64::try_from(load.duration.as_millis()).unwrap_or(u64::MAX);
             let progress = Progress::new("connecting", total);
-            let outcome = run::run(&load, &args.server, stop, &progress).await;
+            let outcome = run::run(&load, &guard.options, stop, &progress).await;
             outcome.map_err(|status| status.to_string())
         },
         |outcome| show::report(&load, &args.server, outcome),

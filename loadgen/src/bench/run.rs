@@ -36,7 +36,11 @@ pub async fn run(
     let watchers = Watchers::start(&shared, &record, slots).await?;
     if load.needs_keys() {
         progress.say("filling the keys");
-        fill(&shared, slots, stop).await?;
+        let filled = fill(&shared, slots, stop).await;
+        // A stop cancels the puts that are held back, which is no error.
+        if !stop.is_set() {
+            filled?;
+        }
     }
     let when = When {
         schedule: &load.schedule,
@@ -75,7 +79,7 @@ async fn finish_check(
     if !check.is_on() {
         return None;
     }
-    let read = async { check.read_back(&slots[0].channel().await?).await };
+    let read = async { check.read_back(&slots[0].channel().await?.ungated()).await };
     // Keep the measurements even if the server has since gone down.
     if let Err(status) = within(READ_LIMIT, read).await {
         check.fault(format!(

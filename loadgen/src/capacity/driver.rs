@@ -8,13 +8,14 @@ use tokio::task::{AbortHandle, spawn_local};
 
 use super::objective::Trial;
 use super::search::Load;
-use super::workload::{PREFIX, Workload};
+use super::workload::Workload;
 use crate::bench::clients::{Called, Caller, Source};
 use crate::bench::record::Record;
 use crate::bench::schedule::Schedule;
 use crate::bench::session::{Session, When};
 use crate::bench::slot::Slot;
-use crate::client::{Channel, Options, Status, Stream, calls, within};
+use crate::client::{Channel, Options, Status, Stream, calls};
+use crate::guard::Guard;
 use crate::progress::{Progress, Stop};
 
 /// Outstanding operations allowed on top of [`BEHIND`].
@@ -28,6 +29,7 @@ const BATCH: (usize, usize) = (512 << 10, 100);
 
 pub struct Driver {
     session: Session<Workload>,
+    guard: Rc<Guard>,
     stop: Stop,
     /// Keeps the watches running.
     _watches: Watches,
@@ -36,41 +38,33 @@ pub struct Driver {
 impl Driver {
     /// Connects, prefills the workload's keys and starts `watchers` watches on each prefix.
     pub async fn new(
-        options: &Options,
+        guard: &Rc<Guard>,
         connections: usize,
         watchers: usize,
         workload: Workload,
         stop: Stop,
     ) -> Result<Driver, Status> {
+        let options = &guard.options;
+        guard.make_room().await;
         let session = Session::open(options, connections, Rc::new(workload)).await?;
         let channel = session.slots()[0].channel().await?;
-        fill(&channel, session.source().pairs()).await?;
+        fill(&channel, session.source().pairs(), stop).await?;
         let prefixes = &session.source().watched;
         let watches = Watches::start(options, watchers, prefixes).await?;
         Ok(Driver {
             session,
+            guard: guard.clone(),
             stop,
             _watches: watches,
         })
     }
-
-    pub async fn wipe(options: &Options) -> Result<(), Status> {
-        let channel = Channel::connect(options, 0).await?;
-        let request = pb::DeleteRangeRequest {
-            key: PREFIX.into(),
-            range_end: format!("{PREFIX}~").into(),
-            ..Default::default()
-        };
-        within(REST, channel.delete(&request)).await?;
-        Ok(())
-    }
 }
 
-async fn fill(channel: &Channel, pairs: Vec<pb::PutRequest>) -> Result<(), Status> {
+async fn fill(channel: &Channel, pairs: Vec<pb::PutRequest>, stop: Stop) -> Result<(), Status> {
     let mut request = pb::TxnRequest::default();
     let mut bytes = 0;
     let mut pairs = pairs.into_iter().peekable();
-    while let Some(pair) = pairs.next() {
+    while let Some(pair) = pairs.next().filter(|_| !stop.is_set()) {
         bytes += pair.key.len() + pair.value.len();
         let put = pb::request_op::Request::RequestPut(pair);
         request.success.push(calls::op(put));
@@ -86,6 +80,7 @@ async fn fill(channel: &Channel, pairs: Vec<pb::PutRequest>) -> Result<(), Statu
 
 impl Load for Driver {
     async fn hold(&mut self, rate: f64, span: Duration) -> Result<Trial, String> {
+        self.guard.make_room().await;
         let when = When {
             schedule: &Schedule::Rate(rate),
             clients: 0,

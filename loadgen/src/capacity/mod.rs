@@ -22,7 +22,8 @@ use objective::Objective;
 use workload::Name;
 
 use crate::client::Options;
-use crate::kubernetes::model::Model;
+use crate::guard::{Safety, Scope};
+use crate::kubernetes::model::{Model, Resource};
 use crate::report::Outputs;
 use crate::{command, span};
 
@@ -31,6 +32,8 @@ use crate::{command, span};
 pub struct Args {
     #[command(flatten)]
     client: Options,
+    #[command(flatten)]
+    safety: Safety,
     /// Limits to meet: p50, p90, p99, p999 or max below a duration; errors=0 or errors<1%
     #[arg(long, default_value = "p99<10ms,errors=0", value_parser = Objective::parse)]
     objective: Objective,
@@ -78,6 +81,21 @@ pub struct Args {
     outputs: Outputs,
 }
 
+impl Args {
+    fn scope(&self) -> Scope {
+        let smallest = self.value_size.iter().min().copied();
+        Scope {
+            reserved: vec![workload::PREFIX.to_owned()],
+            written: vec![workload::PREFIX.to_owned()],
+            needs_empty: true,
+            compacts: false,
+            keys: u64::from(self.keys) * Resource::ALL.len() as u64,
+            key_bytes: 48,
+            value_bytes: smallest.unwrap_or_default().into(),
+        }
+    }
+}
+
 /// No rate met the objective, or the cluster does not fit.
 const NOT_MET: u8 = 3;
 
@@ -85,10 +103,14 @@ const NOT_MET: u8 = 3;
 /// not run, 3 if no rate met the objective or the cluster does not fit, and 5 if the search ended
 /// without a verdict.
 pub fn main(args: &Args) -> ExitCode {
+    if args.trial.is_zero() || args.hold.is_zero() {
+        return command::refuse("capacity", "--trial and --hold have to be longer than 0s");
+    }
     command::run(
         "capacity",
         &args.outputs,
-        async |stop| run::run(args, stop).await,
+        (&args.client, &args.safety, args.scope()),
+        async |guard, stop| run::run(args, guard, stop).await,
         |found| summary::report(args, found),
         |found| match (found.is_known(), found.is_met()) {
             (false, _) => command::NO_VERDICT,

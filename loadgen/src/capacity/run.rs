@@ -1,11 +1,14 @@
 //! Runs one search per workload and value size.
 
+use std::rc::Rc;
+
 use super::Args;
 use super::driver::Driver;
 use super::question::spare;
 use super::search::{Plan, SearchResult, search};
 use super::workload::{Name, Workload};
 use crate::client::Status;
+use crate::guard::Guard;
 use crate::kubernetes::model::Model;
 use crate::progress::{Progress, Stop};
 use crate::server_process::Usage;
@@ -71,16 +74,13 @@ impl AllFound {
     }
 }
 
-pub async fn run(args: &Args, stop: Stop) -> Result<AllFound, String> {
+pub async fn run(args: &Args, guard: &Rc<Guard>, stop: Stop) -> Result<AllFound, String> {
     let mut names = args.workload.clone();
     if args.question.is_some() && !names.contains(&Name::Kubernetes) {
         names.push(Name::Kubernetes);
     }
     if names.is_empty() {
         names.push(Name::Put);
-    }
-    if args.trial.is_zero() || args.hold.is_zero() {
-        return Err("--trial and --hold have to be longer than 0s".to_owned());
     }
     let model = args.question.unwrap_or_else(|| Model::of_nodes(5000));
     let mut all = Vec::new();
@@ -93,12 +93,20 @@ pub async fn run(args: &Args, stop: Stop) -> Result<AllFound, String> {
             if stop.is_set() {
                 break;
             }
-            let found = one(args, name, *size as usize, &model, stop).await;
-            all.push(found?);
+            if !all.is_empty() {
+                // The keys of one search would penalize the next.
+                let deleted = guard.delete_keys().await;
+                deleted.map_err(|status| status.to_string())?;
+            }
+            match one(args, guard, name, *size as usize, &model, stop).await {
+                Ok(found) => all.push(found),
+                Err(_) if stop.is_set() => {}
+                Err(why) => return Err(why),
+            }
         }
     }
     if all.is_empty() {
-        return Err("it was told to end before anything was measured".to_owned());
+        return Err("stopped before anything was measured".to_owned());
     }
     let asks = |model: Model| (model, model.writes_per_second() + model.gets_per_second());
     Ok(AllFound {
@@ -111,6 +119,7 @@ pub async fn run(args: &Args, stop: Stop) -> Result<AllFound, String> {
 
 async fn one(
     args: &Args,
+    guard: &Rc<Guard>,
     name: Name,
     size: usize,
     model: &Model,
@@ -128,7 +137,7 @@ async fn one(
     };
     let progress = Progress::new(&format!("filling the keys of {name}"), 0);
     let connections = args.connections as usize;
-    let driver = Driver::new(&args.client, connections, watchers, workload, stop);
+    let driver = Driver::new(guard, connections, watchers, workload, stop);
     let driver = driver.await;
     drop(progress);
     let mut driver = driver.map_err(failed)?;
@@ -139,12 +148,7 @@ async fn one(
         trial: args.trial.min(args.hold),
         hold: args.hold,
     };
-    let searched = search(&mut driver, &args.objective, plan, || stop.is_set()).await;
-    drop(driver);
-    // Leftover keys would penalize the next search.
-    let wiped = Driver::wipe(&args.client).await;
-    let searched = searched?;
-    wiped.map_err(failed)?;
+    let searched = search(&mut driver, &args.objective, plan, || stop.is_set()).await?;
     Ok(Found {
         name,
         value_bytes,

@@ -17,6 +17,13 @@ pub mod paths {
     pub const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
     pub const WATCH: &str = "/etcdserverpb.Watch/Watch";
     pub const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+    pub const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
+    pub const REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
+    pub const LOCK: &str = "/v3lockpb.Lock/Lock";
+    pub const CAMPAIGN: &str = "/v3electionpb.Election/Campaign";
+
+    /// The calls that can make the store grow.
+    pub const WRITES: [&str; 6] = [PUT, TXN, DELETE, GRANT, LOCK, CAMPAIGN];
 }
 
 /// Declares unary RPC methods. They fail with the server's status or `UNAVAILABLE`.
@@ -38,19 +45,49 @@ unary! {
     delete paths::DELETE, pb::DeleteRangeRequest => pb::DeleteRangeResponse;
     txn paths::TXN, pb::TxnRequest => pb::TxnResponse;
     compact "/etcdserverpb.KV/Compact", pb::CompactionRequest => pb::CompactionResponse;
-    grant "/etcdserverpb.Lease/LeaseGrant", pb::LeaseGrantRequest => pb::LeaseGrantResponse;
-    revoke "/etcdserverpb.Lease/LeaseRevoke", pb::LeaseRevokeRequest => pb::LeaseRevokeResponse;
+    alarm "/etcdserverpb.Maintenance/Alarm", pb::AlarmRequest => pb::AlarmResponse;
+    defragment "/etcdserverpb.Maintenance/Defragment",
+        pb::DefragmentRequest => pb::DefragmentResponse;
     status "/etcdserverpb.Maintenance/Status", pb::StatusRequest => pb::StatusResponse;
     authenticate "/etcdserverpb.Auth/Authenticate",
         pb::AuthenticateRequest => pb::AuthenticateResponse;
-    lock "/v3lockpb.Lock/Lock", lock::LockRequest => lock::LockResponse;
+    lock paths::LOCK, lock::LockRequest => lock::LockResponse;
     unlock "/v3lockpb.Lock/Unlock", lock::UnlockRequest => lock::UnlockResponse;
-    campaign "/v3electionpb.Election/Campaign",
+    campaign paths::CAMPAIGN,
         election::CampaignRequest => election::CampaignResponse;
     resign "/v3electionpb.Election/Resign", election::ResignRequest => election::ResignResponse;
 }
 
 impl Channel {
+    /// Grants a lease of `ttl` seconds. Behind a gate, the ID is chosen and noted before the
+    /// request is sent, so that the lease can be revoked even if the response is lost.
+    ///
+    /// # Errors
+    /// The server's status, or `UNAVAILABLE`.
+    pub async fn grant(&self, ttl: i64) -> Result<pb::LeaseGrantResponse, Status> {
+        let id = self.gate.as_ref().map_or(0, |gate| gate.new_lease());
+        let request = frame(&mut BytesMut::new(), &pb::LeaseGrantRequest { ttl, id });
+        self.unary(paths::GRANT, request).await
+    }
+
+    /// Revokes a lease.
+    ///
+    /// # Errors
+    /// The server's status (`NOT_FOUND` if there is no such lease), or `UNAVAILABLE`.
+    pub async fn revoke(&self, id: i64) -> Result<(), Status> {
+        let request = frame(&mut BytesMut::new(), &pb::LeaseRevokeRequest { id });
+        self.count(paths::REVOKE, request).await?;
+        self.forget_lease(id);
+        Ok(())
+    }
+
+    /// Notes that a lease has ended and needs no cleanup.
+    pub fn forget_lease(&self, id: i64) {
+        if let Some(gate) = &self.gate {
+            gate.forget_lease(id);
+        }
+    }
+
     /// Opens a watch stream and sends its first create request.
     ///
     /// # Errors

@@ -1,82 +1,67 @@
-//! Endpoint parsing, dialing and TLS configuration.
+//! Parses and dials endpoints.
 
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
+use std::{fmt, io};
 
 use http::uri::Authority;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
+use tokio::time::timeout;
 
-use super::status::Status;
+use super::{Options, Status, tls};
 
-/// Connection options, named as in etcdctl.
-#[derive(Clone, Debug, clap::Args)]
-pub struct Options {
-    /// Comma-separated server URLs, such as http://127.0.0.1:2379
-    #[arg(long, value_delimiter = ',', default_value = "http://127.0.0.1:2379")]
-    pub endpoints: Vec<String>,
-    /// CA bundle for verifying https servers [default: system roots]
-    #[arg(long, value_name = "FILE")]
-    pub cacert: Option<PathBuf>,
-    /// Client certificate file
-    #[arg(long, value_name = "FILE", requires = "key")]
-    pub cert: Option<PathBuf>,
-    /// Client private key file
-    #[arg(long, value_name = "FILE", requires = "cert")]
-    pub key: Option<PathBuf>,
-    /// Skips verification of server certificates
-    #[arg(long)]
-    pub insecure_skip_tls_verify: bool,
-    /// User name and password, such as root:secret
-    #[arg(long, value_name = "NAME:PASSWORD")]
-    pub user: Option<String>,
-    /// Connection timeout in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 5000)]
-    pub dial_timeout: u64,
-}
+/// A TCP or Unix connection, with or without TLS.
+pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> Socket for T {}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     pub tls: bool,
-    /// Host name or IP address. IPv6 addresses have no brackets.
+    /// Host name or IP address, which the server's certificate must have. IPv6 addresses have no
+    /// brackets. For a Unix socket, its file name up to any colon.
     pub host: String,
     pub port: u16,
+    /// The Unix socket to connect to instead of `host` and `port`.
+    pub path: Option<PathBuf>,
 }
 
 impl Endpoint {
-    /// Parses a URL. The scheme defaults to `http`.
+    /// Parses an endpoint as etcdctl does. `wants_tls` decides for `unix:` and for no scheme.
     ///
     /// # Errors
-    /// A message describing why the URL is invalid.
-    pub fn parse(text: &str) -> Result<Endpoint, String> {
+    /// A message describing why the endpoint is invalid.
+    pub fn parse(text: &str, wants_tls: bool) -> Result<Endpoint, String> {
+        let bad =
+            |why: &str| format!("{text:?} is no endpoint such as http://127.0.0.1:2379: {why}");
+        if let Some((scheme @ ("unix" | "unixs"), rest)) = text.split_once(':') {
+            let path = PathBuf::from(rest.strip_prefix("//").unwrap_or(rest));
+            let name = path.file_name().ok_or_else(|| bad("there is no path"))?;
+            let name = name.to_string_lossy();
+            return Ok(Endpoint {
+                tls: wants_tls || scheme == "unixs",
+                host: name.split(':').next().unwrap_or_default().to_owned(),
+                port: 0,
+                path: Some(path),
+            });
+        }
         // Reports quote their endpoints, so a password must not get past this point.
         if text.contains('@') {
             return Err("an endpoint must not contain a user or password: give --user".to_owned());
         }
-        let bad =
-            |why: &str| format!("{text:?} is no endpoint such as http://127.0.0.1:2379: {why}");
-        let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
-        let tls = match scheme {
-            "http" => false,
-            "https" => true,
-            _ => return Err(bad("the scheme has to be http or https")),
+        let (tls, rest) = match text.split_once("://") {
+            None => (wants_tls, text),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (false, rest),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (true, rest),
+            Some(_) => return Err(bad("the scheme has to be http or https, unix or unixs")),
         };
-        let rest = rest.strip_suffix('/').unwrap_or(rest);
-        if rest.contains(['/', '?']) {
-            return Err(bad("there must be no path"));
-        }
-        let authority = Authority::try_from(rest).map_err(|e| bad(&e.to_string()))?;
+        let rest = match rest.split(['/', '?', '#']).next().unwrap_or_default() {
+            port if port.starts_with(':') => format!("localhost{port}"),
+            address => address.to_owned(),
+        };
+        let authority = Authority::try_from(rest.as_str()).map_err(|e| bad(&e.to_string()))?;
         let host = authority.host();
-        if host.is_empty() {
-            return Err(bad("there is no host"));
-        }
         let port = match rest == host {
             true => Some(2379),
             false => authority.port_u16(),
@@ -85,190 +70,68 @@ impl Endpoint {
             tls,
             host: host.trim_matches(['[', ']']).to_owned(),
             port: port.ok_or_else(|| bad("the port has to be a number below 65536"))?,
+            path: None,
         })
     }
 
     /// Host and port, as in a URL.
     pub fn authority(&self) -> String {
-        if self.host.contains(':') {
-            format!("[{}]:{}", self.host, self.port)
-        } else {
-            format!("{}:{}", self.host, self.port)
+        match self.path {
+            Some(_) => "localhost".to_owned(),
+            None if self.host.contains(':') => format!("[{}]:{}", self.host, self.port),
+            None => format!("{}:{}", self.host, self.port),
         }
     }
 
-    /// Opens a TCP connection within `limit`.
+    /// Connects, and offers the application protocol `alpn` if the endpoint uses TLS.
     ///
     /// # Errors
-    /// `UNAVAILABLE`, with the address and the cause.
-    pub(super) async fn dial(&self, limit: Duration) -> Result<TcpStream, Status> {
-        let failed = |why: String| {
-            Status::unavailable(format!("cannot connect to {}: {why}", self.authority()))
-        };
-        let dial = TcpStream::connect((self.host.as_str(), self.port));
-        let tcp = match tokio::time::timeout(limit, dial).await {
-            Ok(tcp) => tcp.map_err(|e| failed(e.to_string()))?,
-            Err(_) => return Err(failed(format!("no answer within {limit:?}"))),
-        };
-        tcp.set_nodelay(true).map_err(|e| failed(e.to_string()))?;
-        Ok(tcp)
-    }
-
-    pub(super) async fn secure(
+    /// `INVALID_ARGUMENT` for unusable TLS files, or `UNAVAILABLE` with the address and the cause.
+    pub(super) async fn dial(
         &self,
-        tls: &TlsConnector,
-        tcp: TcpStream,
-        limit: Duration,
-    ) -> Result<TlsStream<TcpStream>, Status> {
-        let failed =
-            |why: String| Status::unavailable(format!("no TLS with {}: {why}", self.authority()));
-        let name = ServerName::try_from(self.host.clone()).map_err(|e| failed(e.to_string()))?;
-        let connected = tokio::time::timeout(limit, tls.connect(name, tcp)).await;
-        let connected = connected.map_err(|_| failed(format!("no answer within {limit:?}")))?;
-        connected.map_err(|error| {
-            match error.to_string() {
-            text if text.contains("CaUsedAsEndEntity") => failed(
-                "its certificate is one of an authority (CA:TRUE); give the server one of its own, \
-                 or this command --insecure-skip-tls-verify"
-                    .to_owned(),
-            ),
-            text => failed(text),
+        options: &Options,
+        alpn: &[u8],
+    ) -> Result<Box<dyn Socket>, Status> {
+        let limit = options.dial_limit();
+        let late = |_| Err(io::Error::other(format!("no answer within {limit:?}")));
+        let socket = timeout(limit, self.open()).await.unwrap_or_else(late);
+        let refused = |e| Status::unavailable(format!("cannot connect to {self}: {e}"));
+        let socket = socket.map_err(refused)?;
+        if !self.tls {
+            return Ok(socket);
         }
+        let connector = tls::connector(options, alpn);
+        let connector = connector.map_err(|why| Status::new(Status::INVALID_ARGUMENT, why))?;
+        let handshake = async {
+            let name = ServerName::try_from(self.host.clone()).map_err(io::Error::other)?;
+            Ok(Box::new(connector.connect(name, socket).await?) as Box<dyn Socket>)
+        };
+        let secured = timeout(limit, handshake).await.unwrap_or_else(late);
+        secured.map_err(|error| {
+            let why = match tls::is_ca_as_leaf(&error) {
+                true => "its certificate is a CA's (CA:TRUE): give that one as --cacert".to_owned(),
+                false => error.to_string(),
+            };
+            Status::unavailable(format!("no TLS with {self}: {why}"))
         })
     }
-}
 
-impl Default for Options {
-    fn default() -> Options {
-        Options {
-            endpoints: vec!["http://127.0.0.1:2379".to_owned()],
-            cacert: None,
-            cert: None,
-            key: None,
-            insecure_skip_tls_verify: false,
-            user: None,
-            dial_timeout: 5000,
+    async fn open(&self) -> io::Result<Box<dyn Socket>> {
+        if let Some(path) = &self.path {
+            return Ok(Box::new(UnixStream::connect(path).await?));
         }
+        let tcp = TcpStream::connect((self.host.as_str(), self.port)).await?;
+        tcp.set_nodelay(true)?;
+        Ok(Box::new(tcp))
     }
 }
 
-impl Options {
-    /// Parses the endpoints.
-    ///
-    /// # Errors
-    /// The list is empty or has an invalid endpoint, which the message names.
-    pub fn places(&self) -> Result<Vec<Endpoint>, String> {
-        let all = self
-            .endpoints
-            .iter()
-            .map(|text| Endpoint::parse(text.trim()));
-        let all: Vec<Endpoint> = all.collect::<Result<_, _>>()?;
-        if all.is_empty() {
-            return Err("no endpoint was given".to_owned());
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.path {
+            Some(path) => path.display().fmt(f),
+            None => f.write_str(&self.authority()),
         }
-        Ok(all)
-    }
-
-    pub fn dial_limit(&self) -> Duration {
-        Duration::from_millis(self.dial_timeout)
-    }
-
-    pub(super) fn login(&self) -> Result<Option<(String, String)>, Status> {
-        let Some(user) = &self.user else {
-            return Ok(None);
-        };
-        let (name, password) = user.split_once(':').ok_or_else(|| {
-            Status::new(Status::INVALID_ARGUMENT, "--user has to be NAME:PASSWORD")
-        })?;
-        Ok(Some((name.to_owned(), password.to_owned())))
-    }
-
-    pub(super) fn tls(&self) -> Result<TlsConnector, String> {
-        let provider = Arc::new(crypto::provider());
-        let builder = ClientConfig::builder_with_provider(provider.clone())
-            .with_safe_default_protocol_versions()
-            .map_err(|e| e.to_string())?;
-        let builder = if self.insecure_skip_tls_verify {
-            let any = Arc::new(AnyServer(provider));
-            builder.dangerous().with_custom_certificate_verifier(any)
-        } else {
-            builder.with_root_certificates(self.roots()?)
-        };
-        let mut config = match (&self.cert, &self.key) {
-            (Some(cert), Some(key)) => {
-                let read = |what: &PathBuf, e: &dyn std::fmt::Display| {
-                    format!("cannot read {}: {e}", what.display())
-                };
-                let chain = CertificateDer::pem_file_iter(cert)
-                    .and_then(Iterator::collect::<Result<Vec<_>, _>>)
-                    .map_err(|e| read(cert, &e))?;
-                let secret = PrivateKeyDer::from_pem_file(key).map_err(|e| read(key, &e))?;
-                builder
-                    .with_client_auth_cert(chain, secret)
-                    .map_err(|e| format!("the certificate and its key do not fit: {e}"))?
-            }
-            _ => builder.with_no_client_auth(),
-        };
-        config.alpn_protocols = vec![b"h2".to_vec()];
-        Ok(TlsConnector::from(Arc::new(config)))
-    }
-
-    fn roots(&self) -> Result<RootCertStore, String> {
-        let mut roots = RootCertStore::empty();
-        let Some(file) = &self.cacert else {
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            return Ok(roots);
-        };
-        let bad = |e: &dyn std::fmt::Display| format!("cannot read {}: {e}", file.display());
-        for cert in CertificateDer::pem_file_iter(file).map_err(|e| bad(&e))? {
-            let cert = cert.map_err(|e| bad(&e))?;
-            roots.add(cert).map_err(|e| bad(&e))?;
-        }
-        if roots.is_empty() {
-            return Err(bad(&"there is no certificate in it"));
-        }
-        Ok(roots)
-    }
-}
-
-/// Accepts any server certificate, for `--insecure-skip-tls-verify`.
-#[derive(Debug)]
-struct AnyServer(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for AnyServer {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let known = &self.0.signature_verification_algorithms;
-        rustls::crypto::verify_tls12_signature(message, cert, signature, known)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let known = &self.0.signature_verification_algorithms;
-        rustls::crypto::verify_tls13_signature(message, cert, signature, known)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
     }
 }
 

@@ -7,10 +7,16 @@
 
 pub mod calls;
 mod endpoint;
+mod gate;
+pub mod lazy;
+pub mod metrics;
+mod options;
 mod status;
+mod tls;
 mod transport;
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -18,12 +24,15 @@ use prost::Message;
 use proto::etcdserverpb as pb;
 use transport::{Body, Keep, Transport};
 
-pub use endpoint::{Endpoint, Options};
+pub use endpoint::Endpoint;
+pub use gate::Gate;
+pub use options::Options;
 pub use status::Status;
 
 #[derive(Clone)]
 pub struct Channel {
     link: Rc<Transport>,
+    gate: Option<Arc<Gate>>,
 }
 
 impl Channel {
@@ -34,19 +43,13 @@ impl Channel {
     /// `INVALID_ARGUMENT` for invalid options, `UNAVAILABLE` if the server is unreachable, or the
     /// server's authentication error.
     pub async fn connect(options: &Options, number: usize) -> Result<Channel, Status> {
-        let invalid = |why: String| Status::new(Status::INVALID_ARGUMENT, why);
-        let places = options.places().map_err(invalid)?;
-        let endpoint = &places[number % places.len()];
-        let tcp = endpoint.dial(options.dial_limit()).await?;
-        let authority = endpoint.authority();
-        let link = if endpoint.tls {
-            let tls = options.tls().map_err(invalid)?;
-            let secured = endpoint.secure(&tls, tcp, options.dial_limit()).await?;
-            transport::open(secured, "https", authority)
-        } else {
-            transport::open(tcp, "http", authority)
+        let endpoint = options.place(number)?;
+        let socket = endpoint.dial(options, b"h2").await?;
+        let scheme = if endpoint.tls { "https" } else { "http" };
+        let channel = Channel {
+            link: transport::open(socket, scheme, endpoint.authority()),
+            gate: options.gate.clone(),
         };
-        let channel = Channel { link };
         if let Some((name, password)) = options.login()? {
             let login = pb::AuthenticateRequest { name, password };
             let answer = within(options.dial_limit(), channel.authenticate(&login)).await?;
@@ -60,14 +63,34 @@ impl Channel {
         self.link.broken()
     }
 
+    /// The same connection without its [`Gate`], for transactions that only read.
+    pub fn ungated(self) -> Channel {
+        Channel { gate: None, ..self }
+    }
+
+    /// Makes a unary call and waits for its end.
+    async fn call(&self, path: &str, frame: Bytes, keep: Keep) -> Result<Body, Status> {
+        let permit = match &self.gate {
+            Some(gate) if calls::paths::WRITES.contains(&path) => {
+                Some(gate.admit(frame.len()).await?)
+            }
+            _ => None,
+        };
+        let body = self.link.call(path, frame, keep, true)?;
+        body.end().await?;
+        if let Some(permit) = permit {
+            permit.acknowledged();
+        }
+        Ok(body)
+    }
+
     /// Calls `path` (such as `/etcdserverpb.KV/Put`) with a request encoded by [`frame`]. Discards
     /// the response and returns its length in bytes.
     ///
     /// # Errors
     /// The server's status, or `UNAVAILABLE`.
     pub async fn count(&self, path: &str, frame: Bytes) -> Result<usize, Status> {
-        let body = self.link.call(path, frame, Keep::Length, true)?;
-        body.end().await?;
+        let body = self.call(path, frame, Keep::Length).await?;
         Ok(body.call.len.get())
     }
 
@@ -76,8 +99,7 @@ impl Channel {
     /// # Errors
     /// As for [`Channel::count`], or `INTERNAL` if the response does not decode as `A`.
     pub async fn unary<A: Message + Default>(&self, path: &str, frame: Bytes) -> Result<A, Status> {
-        let mut body = self.link.call(path, frame, Keep::Whole, true)?;
-        body.end().await?;
+        let mut body = self.call(path, frame, Keep::Whole).await?;
         let message = body.next().await?;
         decode(message.ok_or_else(|| Status::new(Status::INTERNAL, "no answer and no error"))?)
     }

@@ -37,6 +37,8 @@ impl Status {
     pub const INTERNAL: u32 = 13;
     pub const DEADLINE_EXCEEDED: u32 = 4;
     pub const RESOURCE_EXHAUSTED: u32 = 8;
+    pub const PERMISSION_DENIED: u32 = 7;
+    pub const OUT_OF_RANGE: u32 = 11;
     pub const UNAVAILABLE: u32 = 14;
 
     pub fn new(code: u32, message: impl Into<String>) -> Status {

@@ -1,17 +1,16 @@
 //! The requests of kube-apiserver's storage layer, with the option values that it uses.
 
-use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use proto::etcdserverpb::request_op::Request;
 use proto::{etcdserverpb as pb, mvccpb};
-use tokio::sync::Mutex;
 
 use super::model::{Resource, Verb};
 use super::record::{Kind, Record};
+use crate::client::Status;
 use crate::client::calls::{self, op, prefix_end, unchanged};
-use crate::client::{Channel, Options, Status, within};
+pub use crate::client::lazy::{CALL_LIMIT, LazyChannel};
 
 /// The key that the apiservers' compactors use to coordinate.
 pub const COMPACT_KEY: &str = "compact_rev_key";
@@ -137,58 +136,6 @@ pub fn has_progress(version: &str) -> bool {
         (3, 4) => patch >= 31,
         (3, 5) => patch >= 13,
         _ => (major, minor) > (3, 5),
-    }
-}
-
-pub const CALL_LIMIT: Duration = Duration::from_secs(60);
-
-pub struct LazyChannel {
-    options: Options,
-    number: usize,
-    channel: RefCell<Option<Channel>>,
-    /// Ensures that only one caller dials at a time.
-    dialling: Mutex<()>,
-}
-
-impl LazyChannel {
-    /// Creates a lazy connection to the endpoint that `number` selects round-robin.
-    pub fn new(options: &Options, number: usize) -> LazyChannel {
-        LazyChannel {
-            options: options.clone(),
-            number,
-            channel: RefCell::default(),
-            dialling: Mutex::default(),
-        }
-    }
-
-    fn open(&self) -> Option<Channel> {
-        let channel = self.channel.borrow();
-        channel.as_ref().filter(|c| c.broken().is_none()).cloned()
-    }
-
-    pub async fn channel(&self) -> Result<Channel, Status> {
-        if let Some(channel) = self.open() {
-            return Ok(channel);
-        }
-        let _dialling = self.dialling.lock().await;
-        if let Some(channel) = self.open() {
-            return Ok(channel);
-        }
-        let channel = Channel::connect(&self.options, self.number).await?;
-        *self.channel.borrow_mut() = Some(channel.clone());
-        Ok(channel)
-    }
-
-    /// Drops the connection. The next call reconnects.
-    pub fn close(&self) {
-        self.channel.borrow_mut().take();
-    }
-
-    pub async fn call<T>(
-        &self,
-        call: impl AsyncFnOnce(Channel) -> Result<T, Status>,
-    ) -> Result<T, Status> {
-        within(CALL_LIMIT, async { call(self.channel().await?).await }).await
     }
 }
 

@@ -15,6 +15,7 @@ use super::cache::{Cache, Counts};
 use super::model::{EVENT_LEASE_OBJECTS, EVENT_LEASE_SECONDS, EVENT_TTL, Resource};
 use super::record::{Kind, Record};
 use crate::client::{Options, Status};
+use crate::guard::Guard;
 
 const STATUS_EVERY: Duration = Duration::from_secs(30);
 
@@ -129,11 +130,8 @@ impl Apiserver {
         if !is_young || lease.objects >= EVENT_LEASE_OBJECTS {
             let slack = i64::try_from(EVENT_LEASE_SECONDS).unwrap_or(0);
             let ttl = EVENT_TTL + slack;
-            let request = pb::LeaseGrantRequest { ttl, id: 0 };
             let line = self.line(Resource::Events);
-            let granted = line
-                .call(async |channel| channel.grant(&request).await)
-                .await?;
+            let granted = line.call(async |channel| channel.grant(ttl).await).await?;
             *lease = EventLease {
                 id: granted.id,
                 objects: 0,
@@ -145,10 +143,10 @@ impl Apiserver {
     }
 
     /// Spawns the periodic tasks, which run until aborted. An interval of zero disables a task.
-    pub fn tick(self: &Rc<Self>, args: &Args) -> Vec<AbortHandle> {
+    pub fn tick(self: &Rc<Self>, args: &Args, guard: &Rc<Guard>) -> Vec<AbortHandle> {
         let mut tasks = vec![spawn_local(self.clone().watch_size()).abort_handle()];
-        if !args.compact_every.is_zero() {
-            let compact = self.clone().compact(args.compact_every);
+        if args.compacts() {
+            let compact = self.clone().compact(args.compact_every, guard.clone());
             tasks.push(spawn_local(compact).abort_handle());
         }
         if !args.count_every.is_zero() {
@@ -170,12 +168,15 @@ impl Apiserver {
         result.ok()
     }
 
-    async fn compact(self: Rc<Self>, every: Duration) {
+    async fn compact(self: Rc<Self>, every: Duration, guard: Rc<Guard>) {
         let (mut version, mut before) = (0, 0);
         let mut clock = clock(every);
         let line = self.line(Resource::Leases);
         loop {
             clock.tick().await;
+            if !guard.may_compact().await {
+                continue;
+            }
             let turn = api::turn(version, before);
             let answer = line.call(async |channel| channel.txn(&turn).await).await;
             let Some(answer) = self.record_call(answer) else {

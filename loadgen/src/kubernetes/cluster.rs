@@ -13,6 +13,7 @@ use super::apiserver::Apiserver;
 use super::model::{Model, PODS_PER_APP, Resource, Sizes, Verb};
 use super::record::{Kind, Record};
 use crate::client::calls::Values;
+use crate::guard::Guard;
 use crate::progress::Stop;
 
 #[derive(Clone, Debug, Default)]
@@ -33,6 +34,7 @@ impl App {
 }
 
 pub struct Cluster {
+    pub guard: Rc<Guard>,
     pub record: Rc<Record>,
     pub apiservers: Vec<Rc<Apiserver>>,
     pub pods_per_node: usize,
@@ -48,15 +50,16 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub fn new(args: &Args, changes_per_node: f64) -> Rc<Cluster> {
+    pub fn new(args: &Args, guard: &Rc<Guard>) -> Rc<Cluster> {
         let record = Rc::new(Record::new());
-        let apiserver = |n| Apiserver::new(&args.client, n, args.range_stream, &record);
+        let apiserver = |n| Apiserver::new(&guard.options, n, args.range_stream, &record);
         let apiservers = (0..args.apiservers as usize).map(apiserver).collect();
         Rc::new(Cluster {
+            guard: guard.clone(),
             apiservers,
             record,
             pods_per_node: args.pods_per_node as usize,
-            changes_per_node,
+            changes_per_node: args.changes_per_node(),
             sizes: Sizes {
                 node: args.node_bytes as usize,
                 pod: args.pod_bytes as usize,

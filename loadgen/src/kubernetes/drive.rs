@@ -69,7 +69,7 @@ pub async fn drive(
     let clocks: Vec<AbortHandle> = cluster
         .apiservers
         .iter()
-        .flat_map(|apiserver| apiserver.tick(args))
+        .flat_map(|apiserver| apiserver.tick(args, &cluster.guard))
         .collect();
     // Issue everything due before the end, even if the generator is running late.
     while !stop.is_set() && phase.turn(began, watcher, progress).await {}

@@ -12,7 +12,6 @@ use super::api::{self, LazyChannel};
 use super::cluster::{App, Cluster, Object, PodSlot, app_key, node_key, pod_key};
 use super::model::{Model, PODS_PER_APP, Resource};
 use crate::client::Status;
-use crate::client::calls::prefix_end;
 use crate::progress::{Progress, Stop};
 
 const WORKERS: usize = 16;
@@ -28,28 +27,6 @@ struct New {
     key: Bytes,
     resource: Resource,
     revision: Rc<Cell<i64>>,
-}
-
-pub async fn present(line: &LazyChannel) -> Result<i64, Status> {
-    api::count(line, "/registry/").await
-}
-
-pub async fn wipe(line: &LazyChannel) -> Result<(), Status> {
-    let prefix = "/registry/";
-    let objects = pb::DeleteRangeRequest {
-        key: prefix.into(),
-        range_end: prefix_end(prefix),
-        ..Default::default()
-    };
-    line.call(async |channel| channel.delete(&objects).await)
-        .await?;
-    let turn = pb::DeleteRangeRequest {
-        key: api::COMPACT_KEY.into(),
-        ..Default::default()
-    };
-    line.call(async |channel| channel.delete(&turn).await)
-        .await?;
-    Ok(())
 }
 
 /// Grows the cluster to at least `nodes` nodes. Returns false if interrupted.

@@ -24,7 +24,10 @@ mod summary;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use model::{CHANGES_PER_NODE, Resource};
+
 use crate::client::Options;
+use crate::guard::{REGISTRY, Safety, Scope};
 use crate::report::Outputs;
 use crate::{command, span};
 
@@ -33,6 +36,8 @@ use crate::{command, span};
 pub struct Args {
     #[command(flatten)]
     client: Options,
+    #[command(flatten)]
+    safety: Safety,
     /// Number of nodes; with --find-nodes, the starting point
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     nodes: u32,
@@ -79,9 +84,6 @@ pub struct Args {
     #[arg(long, default_value_t = 100_000,
           value_parser = clap::value_parser!(u32).range(1..=100_000))]
     max_nodes: u32,
-    /// Deletes all keys under /registry/ before starting
-    #[arg(long)]
-    wipe: bool,
     /// Maximum p99 latency of writes and single-object reads
     #[arg(long, value_name = "SPAN", default_value = "1s", value_parser = span::parse)]
     write_objective: Duration,
@@ -99,6 +101,47 @@ pub struct Args {
 }
 
 impl Args {
+    fn check(&self) -> Result<(), &'static str> {
+        if self.duration.as_secs() == 0 {
+            return Err("--duration has to be a second at least");
+        }
+        if !(0.0..=1000.0).contains(&self.changes_per_node()) {
+            return Err("--changes has to be from 0 to 1000 for each node");
+        }
+        Ok(())
+    }
+
+    fn changes_per_node(&self) -> f64 {
+        let per_node = self.changes.map(|changes| changes / f64::from(self.nodes));
+        per_node.unwrap_or(CHANGES_PER_NODE)
+    }
+
+    /// Whether a round of compaction falls within a measured phase.
+    fn compacts(&self) -> bool {
+        !self.compact_every.is_zero() && self.compact_every <= self.duration
+    }
+
+    fn scope(&self) -> Scope {
+        let prefix = |resource: Resource| match resource {
+            Resource::Leases => format!("{}kube-node-lease/node-", resource.prefix()),
+            Resource::Nodes => format!("{}node-", resource.prefix()),
+            _ => format!("{}ns-", resource.prefix()),
+        };
+        let mut scope = Scope {
+            reserved: vec![REGISTRY.to_owned()],
+            written: Resource::ALL.map(prefix).into(),
+            needs_empty: true,
+            compacts: self.compacts(),
+            keys: u64::MAX,
+            key_bytes: 64,
+            value_bytes: self.pod_bytes.min(self.node_bytes).into(),
+        };
+        if scope.compacts {
+            scope.add(api::COMPACT_KEY);
+        }
+        scope
+    }
+
     /// The apiserver restart interval, or zero for none. A search restarts by default so that lists
     /// are measured at every node count, not just the first.
     fn restart(&self) -> Duration {
@@ -116,10 +159,14 @@ const WRONG: u8 = 4;
 /// Runs the command. Exits with 0 if the objectives were met, 1 if it could not run, 3 if they were
 /// missed, 4 if a watch cache diverged or a write was lost, and 5 if interrupted before a verdict.
 pub fn main(args: &Args) -> ExitCode {
+    if let Err(why) = args.check() {
+        return command::refuse("kubernetes", why);
+    }
     command::run(
         "kubernetes",
         &args.outputs,
-        async |stop| run::run(args, stop).await,
+        (&args.client, &args.safety, args.scope()),
+        async |guard, stop| run::run(args, guard, stop).await,
         |found| summary::report(args, found),
         |found| match (found.is_wrong(), found.is_held()) {
             (true, _) => WRONG,

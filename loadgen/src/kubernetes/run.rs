@@ -5,26 +5,19 @@ use std::time::Instant;
 
 use super::cluster::Cluster;
 use super::drive::{PATIENCE, drive};
-use super::model::{CHANGES_PER_NODE, Resource};
 use super::outcome::{Found, Outcome};
 use super::{Args, check, fill};
 use crate::client::Status;
+use crate::guard::Guard;
 use crate::progress::{Progress, Stop};
+use crate::report::number;
 use crate::server_process::Watcher;
 
 /// The search stops when the failing node count is within `1 / NEAR` of the passing one.
 const NEAR: usize = 8;
 
-pub async fn run(args: &Args, stop: Stop) -> Result<Found, String> {
-    if args.duration.as_secs() == 0 {
-        return Err("--duration has to be a second at least".to_owned());
-    }
-    let per_node = args.changes.map(|changes| changes / f64::from(args.nodes));
-    let changes_per_node = per_node.unwrap_or(CHANGES_PER_NODE);
-    if !(0.0..=1000.0).contains(&changes_per_node) {
-        return Err("--changes has to be from 0 to 1000 for each node".to_owned());
-    }
-    let cluster = Cluster::new(args, changes_per_node);
+pub async fn run(args: &Args, guard: &Rc<Guard>, stop: Stop) -> Result<Found, String> {
+    let cluster = Cluster::new(args, guard);
     let mut version = String::new();
     for apiserver in &cluster.apiservers {
         version = apiserver
@@ -32,7 +25,6 @@ pub async fn run(args: &Args, stop: Stop) -> Result<Found, String> {
             .await
             .map_err(|status| status.to_string())?;
     }
-    empty(args, &cluster).await?;
     let watcher = Watcher::new(&args.client.places()?);
     let mut run = Run {
         args,
@@ -50,7 +42,10 @@ pub async fn run(args: &Args, stop: Stop) -> Result<Found, String> {
         0
     };
     if run.phases.is_empty() {
-        return Err("it was told to end before anything was measured".to_owned());
+        return Err(format!(
+            "stopped before anything was measured; the cluster's objects take {}",
+            number::bytes(run.cluster.model(args.nodes as usize).bytes() as u64)
+        ));
     }
     // Report the measurements even if the server has since gone down.
     let (caches, unchecked) = match check::check(&run.cluster).await {
@@ -71,22 +66,6 @@ pub async fn run(args: &Args, stop: Stop) -> Result<Found, String> {
     })
 }
 
-/// Ensures that `/registry/` holds no keys from another run or a real cluster.
-async fn empty(args: &Args, cluster: &Cluster) -> Result<(), String> {
-    let line = cluster.front(0).line(Resource::Pods).clone();
-    let failed = |status: Status| status.to_string();
-    if args.wipe {
-        fill::wipe(&line).await.map_err(failed)?;
-    }
-    match fill::present(&line).await.map_err(failed)? {
-        0 => Ok(()),
-        n => Err(format!(
-            "the server has {n} keys below /registry/; take an empty one, or have them deleted \
-             with --wipe if they are not a real cluster's"
-        )),
-    }
-}
-
 struct Run<'a> {
     args: &'a Args,
     stop: Stop,
@@ -102,8 +81,10 @@ impl Run<'_> {
     async fn phase(&mut self, nodes: usize) -> Result<(), String> {
         let began = Instant::now();
         let filled = fill::fill(&self.cluster, nodes, self.stop).await;
-        if !filled.map_err(|status| self.why_not_filled(nodes, &status))? {
-            return Ok(());
+        match filled {
+            Ok(true) => {}
+            Err(status) if !self.stop.is_set() => return Err(self.why_not_filled(nodes, &status)),
+            _ => return Ok(()),
         }
         self.fill_seconds += began.elapsed().as_secs_f64();
         if !self.is_started {

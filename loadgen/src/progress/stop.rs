@@ -1,10 +1,10 @@
-//! Ctrl-C and SIGTERM handling.
+//! Ctrl-C, SIGTERM and SIGHUP handling.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag::register_conditional_shutdown;
 use signal_hook::iterator::Signals;
 use tokio::sync::watch;
@@ -29,6 +29,14 @@ struct StopState {
     sender: watch::Sender<bool>,
 }
 
+/// Whether the process ignores `signal`, as it does SIGHUP under `nohup`.
+fn is_ignored(signal: i32) -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+    mask.is_none_or(|mask| mask >> (signal - 1) & 1 == 1)
+}
+
 impl Stop {
     /// Installs the signal handlers; further calls in this process return the same `Stop`.
     ///
@@ -48,6 +56,10 @@ impl Stop {
             signal_hook::flag::register(signal, heard.clone())?;
         }
         let mut signals = Signals::new([SIGINT, SIGTERM])?;
+        // A closing terminal may send SIGHUP twice, so it never counts as the second signal.
+        if !is_ignored(SIGHUP) {
+            signals.add_signal(SIGHUP)?;
+        }
         let hear = move || {
             for _ in signals.forever() {
                 stop.set();

@@ -53,7 +53,8 @@ impl Run {
 
 /// Redacts passwords in URLs and in options like `--user name:password`, since reports get shared.
 pub(super) fn without_secrets(arguments: impl Iterator<Item = OsString>) -> Vec<String> {
-    let mut next_is_secret = false;
+    // The option whose secret value is the next argument.
+    let mut awaited = String::new();
     let mut shown = Vec::new();
     for argument in arguments {
         let text = argument.to_string_lossy().into_owned();
@@ -63,18 +64,21 @@ pub(super) fn without_secrets(arguments: impl Iterator<Item = OsString>) -> Vec<
         };
         let is_secret = SECRETS.contains(&name);
         shown.push(match value {
-            _ if next_is_secret => hidden(&text),
-            Some(value) if is_secret => format!("{name}={}", hidden(value)),
+            _ if !awaited.is_empty() => hidden(&awaited, &text),
+            Some(value) if is_secret => format!("{name}={}", hidden(name, value)),
             _ => without_userinfo(&text),
         });
-        next_is_secret = is_secret && value.is_none();
+        awaited = match is_secret && value.is_none() {
+            true => name.to_owned(),
+            false => String::new(),
+        };
     }
     shown
 }
 
-/// Redacts `value`, keeping any user name before a colon.
-fn hidden(value: &str) -> String {
-    match value.split_once(':') {
+/// Redacts the `value` of `option`, keeping the name in `--user name:password`.
+fn hidden(option: &str, value: &str) -> String {
+    match value.split_once(':').filter(|_| option == "--user") {
         Some((name, _)) => format!("{name}:***"),
         None => "***".to_owned(),
     }

@@ -163,6 +163,8 @@ fn passwords_are_not_told() {
         "--clients",
         "8",
     ];
+    let password = ["--password", "se:cret"].iter().map(Into::into);
+    assert_eq!(without_secrets(password), ["--password", "***"]);
     let shown = without_secrets(line.iter().map(Into::into));
     assert_eq!(
         shown.join(" "),

@@ -7,35 +7,23 @@ use proto::etcdserverpb as pb;
 use proto::{v3electionpb as election, v3lockpb as lock};
 
 use super::{Client, told};
+use crate::bench::keys::{ELECTION, LOCK};
 use crate::bench::load::Operation;
 use crate::client::{Channel, Status};
-
-/// Names of the lock and the election that all clients compete for.
-const LOCK: &[u8] = b"stoa-loadgen-lock";
-const ELECTION: &[u8] = b"stoa-loadgen-election";
 
 /// Minimum TTL of the lease behind a lock or a campaign, in seconds.
 const SESSION_TTL: i64 = 600;
 
 impl Client {
-    async fn grant(&self, channel: &Channel, ttl: i64) -> Result<i64, Status> {
-        let request = pb::LeaseGrantRequest { ttl, id: 0 };
-        Ok(channel.grant(&request).await?.id)
-    }
-
     pub(super) async fn grant_and_revoke(&mut self, channel: &Channel) -> Result<(), Status> {
-        let id = self.grant(channel, self.shared.load.lease_ttl).await?;
-        channel.revoke(&pb::LeaseRevokeRequest { id }).await?;
-        Ok(())
+        let id = channel.grant(self.shared.load.lease_ttl).await?.id;
+        channel.revoke(id).await
     }
 
     pub(super) async fn renew(&mut self, channel: &Channel) -> Result<(), Status> {
         let lease = match self.lease {
             Some(lease) => lease,
-            None => {
-                self.grant(channel, self.shared.load.lease_ttl.max(60))
-                    .await?
-            }
+            None => channel.grant(self.shared.load.lease_ttl.max(60)).await?.id,
         };
         // Restored only on success, so that the call after a failure starts with a new lease.
         self.lease = None;
@@ -62,7 +50,7 @@ impl Client {
         let ttl = self.shared.load.lease_ttl;
         // A lower bound for the grant time, which only the server knows exactly.
         let asked = Instant::now();
-        let granted = channel.grant(&pb::LeaseGrantRequest { ttl, id: 0 }).await?;
+        let granted = channel.grant(ttl).await?;
         // Use the granted TTL: etcd raises short ones to its minimum.
         let ends = asked + Duration::from_secs(u64::try_from(granted.ttl).unwrap_or_default());
         let lease = granted.id;
@@ -82,6 +70,7 @@ impl Client {
                 return Err(Status::new(Status::ABORTED, response.cancel_reason));
             }
             if response.events.iter().any(|event| event.r#type == 1) {
+                channel.forget_lease(lease);
                 return Ok(ends);
             }
         }
@@ -90,7 +79,7 @@ impl Client {
     async fn session(&mut self, channel: &Channel) -> Result<i64, Status> {
         // Revoke a failed session first, or its lock would block all clients until it expires.
         if let Some(id) = self.stale.take() {
-            let ended = channel.revoke(&pb::LeaseRevokeRequest { id }).await;
+            let ended = channel.revoke(id).await;
             let again = ended
                 .err()
                 .filter(|status| status.code != Status::NOT_FOUND);
@@ -108,14 +97,14 @@ impl Client {
             return Ok(lease);
         }
         self.session_began = Instant::now();
-        let lease = self.grant(channel, ttl).await?;
+        let lease = channel.grant(ttl).await?.id;
         Ok(*self.lease.insert(lease))
     }
 
     pub(super) async fn lock(&mut self, channel: &Channel) -> Result<(), Status> {
         let lease = self.session(channel).await?;
         let request = lock::LockRequest {
-            name: Bytes::from_static(LOCK),
+            name: Bytes::from_static(LOCK.as_bytes()),
             lease,
         };
         let round = async {
@@ -128,7 +117,7 @@ impl Client {
     pub(super) async fn elect(&mut self, channel: &Channel) -> Result<(), Status> {
         let lease = self.session(channel).await?;
         let request = election::CampaignRequest {
-            name: Bytes::from_static(ELECTION),
+            name: Bytes::from_static(ELECTION.as_bytes()),
             lease,
             value: Bytes::from(self.number.to_string()),
         };

@@ -1,6 +1,8 @@
 //! Tests of endpoint parsing.
 #![allow(clippy::unwrap_used)]
 
+use std::time::Duration;
+
 use super::*;
 
 #[test]
@@ -9,26 +11,45 @@ fn endpoints_are_read_as_etcdctl_reads_them() {
         tls,
         host: host.to_owned(),
         port,
+        path: None,
     };
     for (text, wanted) in [
         ("127.0.0.1:2379", place(false, "127.0.0.1", 2379)),
         ("http://db", place(false, "db", 2379)),
         ("https://db:443/", place(true, "db", 443)),
+        ("HTTPS://db:1/v3", place(true, "db", 1)),
+        (":1", place(false, "localhost", 1)),
         ("http://[::1]:99", place(false, "::1", 99)),
     ] {
-        assert_eq!(Endpoint::parse(text), Ok(wanted), "{text}");
+        assert_eq!(Endpoint::parse(text, false), Ok(wanted), "{text}");
     }
-    let ipv6 = Endpoint::parse("http://[::1]:99").unwrap();
+    let ipv6 = Endpoint::parse("http://[::1]:99", false).unwrap();
     assert_eq!(ipv6.authority(), "[::1]:99");
-    for text in ["", "ftp://db", "http://db/path", "http://:1", "db:99999"] {
-        let error = Endpoint::parse(text).unwrap_err();
+    for text in ["", "ftp://db", "unix://", "http://", "db:99999"] {
+        let error = Endpoint::parse(text, false).unwrap_err();
         assert!(error.contains("is no endpoint"), "{error}");
     }
 }
 
 #[test]
+fn tls_options_decide_only_where_the_scheme_does_not() {
+    for (text, without, with) in [
+        ("db:1", false, true),
+        ("http://db:1", false, false),
+        ("https://db:1", true, true),
+        ("unix:db:1", false, true),
+        ("unix://db:1", false, true),
+        ("unixs:///run/db:1", true, true),
+    ] {
+        let [plain, secure] = [false, true].map(|tls| Endpoint::parse(text, tls).unwrap());
+        assert_eq!((plain.tls, secure.tls), (without, with), "{text}");
+        assert_eq!(secure.host, "db", "{text}");
+    }
+}
+
+#[test]
 fn a_password_in_an_endpoint_is_rejected_without_being_quoted() {
-    let error = Endpoint::parse("http://root:secret@db:2379").unwrap_err();
+    let error = Endpoint::parse("http://root:secret@db:2379", false).unwrap_err();
     assert!(
         error.contains("--user") && !error.contains("secret"),
         "{error}"

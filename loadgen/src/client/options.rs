@@ -1,0 +1,117 @@
+//! The connection options that all commands share.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::ArgAction;
+use clap::builder::BoolishValueParser;
+
+use super::{Endpoint, Gate, Status};
+use crate::span;
+
+const DEFAULT_ENDPOINT: &str = "127.0.0.1:2379";
+
+/// Connection options, named as in etcdctl.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Options {
+    /// Comma-separated servers: HOST:PORT, http://HOST:PORT, https://HOST:PORT, unix://PATH or
+    /// unixs://PATH. HOST:PORT and unix:// use TLS if a TLS option is given
+    #[arg(long, value_delimiter = ',', default_value = DEFAULT_ENDPOINT)]
+    pub endpoints: Vec<String>,
+    /// CA bundle for verifying servers [default: system roots]
+    #[arg(long, value_name = "FILE")]
+    pub cacert: Option<PathBuf>,
+    /// Client certificate file
+    #[arg(long, value_name = "FILE", requires = "key")]
+    pub cert: Option<PathBuf>,
+    /// Client private key file
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    pub key: Option<PathBuf>,
+    /// Skips verification of server certificates
+    #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1,
+          require_equals = true, default_value_t = false, default_missing_value = "true",
+          value_parser = BoolishValueParser::new())]
+    pub insecure_skip_tls_verify: bool,
+    /// With =false, endpoints without a scheme use TLS even if no other TLS option is given
+    #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1,
+          require_equals = true, default_value_t = true, default_missing_value = "true",
+          value_parser = BoolishValueParser::new())]
+    pub insecure_transport: bool,
+    /// User name and password, such as root:secret; only the name with --password
+    #[arg(long, value_name = "NAME:PASSWORD")]
+    pub user: Option<String>,
+    /// Password of --user
+    #[arg(long, requires = "user")]
+    pub password: Option<String>,
+    /// Connection timeout, such as 2s; a plain number is milliseconds
+    #[arg(long, value_name = "SPAN", default_value = "5s", value_parser = milliseconds)]
+    pub dial_timeout: u64,
+    // Admits the writes of every connection made with these options.
+    #[arg(skip)]
+    pub gate: Option<Arc<Gate>>,
+}
+
+fn milliseconds(text: &str) -> Result<u64, String> {
+    let with_unit = |_| span::parse(text).map(|span| span.as_millis() as u64);
+    text.parse().or_else(with_unit)
+}
+
+impl Default for Options {
+    fn default() -> Options {
+        Options {
+            endpoints: vec![DEFAULT_ENDPOINT.to_owned()],
+            cacert: None,
+            cert: None,
+            key: None,
+            insecure_skip_tls_verify: false,
+            insecure_transport: true,
+            user: None,
+            password: None,
+            dial_timeout: 5000,
+            gate: None,
+        }
+    }
+}
+
+impl Options {
+    /// Parses the endpoints.
+    ///
+    /// # Errors
+    /// The list is empty or has an invalid endpoint, which the message names.
+    pub fn places(&self) -> Result<Vec<Endpoint>, String> {
+        let has_files = self.cacert.is_some() || self.cert.is_some();
+        let wants_tls = has_files || self.insecure_skip_tls_verify || !self.insecure_transport;
+        let parse = |text: &String| Endpoint::parse(text.trim(), wants_tls);
+        let all: Vec<Endpoint> = self.endpoints.iter().map(parse).collect::<Result<_, _>>()?;
+        if all.is_empty() {
+            return Err("no endpoint was given".to_owned());
+        }
+        Ok(all)
+    }
+
+    /// The endpoint that `number` selects round-robin.
+    pub(super) fn place(&self, number: usize) -> Result<Endpoint, Status> {
+        let all = self.places();
+        let mut all = all.map_err(|why| Status::new(Status::INVALID_ARGUMENT, why))?;
+        Ok(all.swap_remove(number % all.len()))
+    }
+
+    pub fn dial_limit(&self) -> Duration {
+        Duration::from_millis(self.dial_timeout)
+    }
+
+    pub(super) fn login(&self) -> Result<Option<(String, String)>, Status> {
+        let Some(user) = &self.user else {
+            return Ok(None);
+        };
+        if let Some(password) = &self.password {
+            return Ok(Some((user.clone(), password.clone())));
+        }
+        let (name, password) = user.split_once(':').ok_or_else(|| {
+            let text = "--user has to be NAME:PASSWORD, or give --password";
+            Status::new(Status::INVALID_ARGUMENT, text)
+        })?;
+        Ok(Some((name.to_owned(), password.to_owned())))
+    }
+}

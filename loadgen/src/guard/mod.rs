@@ -1,0 +1,353 @@
+//! Keeps a run from harming the server that it loads.
+//!
+//! Before the run, `admission` refuses a store whose data or space the run would harm. During it,
+//! every write passes a [`Gate`] whose budget follows the store's size and `quota`. Afterwards the
+//! run's leases and `keys` are removed, however it ended.
+
+mod admission;
+mod keys;
+mod names;
+mod notes;
+mod quota;
+mod servers;
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::try_join_all;
+use tokio::task::{AbortHandle, spawn_local};
+
+pub use notes::Notes;
+use quota::{Limits, Usage};
+use servers::Servers;
+
+use crate::client::{Channel, Gate, Options, Status};
+use crate::progress::{Progress, Stop};
+use crate::report::number;
+
+/// Where Kubernetes keeps its objects.
+pub const REGISTRY: &str = "/registry/";
+
+/// Interval between looks at the store's size.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// A server that takes longer to report its size is left out of that look.
+const LOOK_LIMIT: Duration = Duration::from_secs(2);
+/// Time until an acknowledged write shows in the size. etcd commits its database every 100 ms.
+const SIZE_LAG: Duration = Duration::from_millis(250);
+/// How long the cleanup waits for writes in flight.
+const DRAIN_LIMIT: Duration = Duration::from_secs(10);
+const REVOKES_AT_ONCE: usize = 64;
+/// Space is reclaimed once the store has grown by `1 / RECLAIM_PARTS` of its quota.
+const RECLAIM_PARTS: u64 = 8;
+
+// The guard's options. Not a doc comment: clap would use it as the command's help.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Safety {
+    /// First deletes the keys that an earlier run left behind; never deletes any other key
+    #[arg(long)]
+    wipe: bool,
+    /// Leaves the run's keys in the store; bench then also accepts the keys of other runs
+    #[arg(long)]
+    keep_keys: bool,
+    /// The quota to stay below, if the server reports none or a higher one; negative for no quota
+    #[arg(long, value_name = "BYTES", allow_negative_numbers = true)]
+    quota_backend_bytes: Option<i64>,
+}
+
+/// What a run does to the store.
+#[derive(Clone, Debug)]
+pub struct Scope {
+    /// Prefixes that must hold no foreign key. Their generated keys are deleted at the end.
+    pub reserved: Vec<String>,
+    /// The longest prefixes that cover all keys of the run.
+    pub written: Vec<String>,
+    /// Whether the keys of another run would disturb this one.
+    pub needs_empty: bool,
+    /// Whether compaction is part of the workload.
+    pub compacts: bool,
+    /// The most keys that the run creates, and their typical sizes.
+    pub keys: u64,
+    pub key_bytes: u64,
+    pub value_bytes: u64,
+}
+
+impl Scope {
+    /// Adds a prefix that is both reserved and written.
+    pub fn add(&mut self, prefix: &str) {
+        self.reserved.push(prefix.to_owned());
+        self.written.push(prefix.to_owned());
+    }
+}
+
+pub struct Guard {
+    /// The options for the run's connections, which lead their writes through the gate.
+    pub options: Options,
+    gate: Arc<Gate>,
+    servers: Servers,
+    scope: Scope,
+    keep_keys: bool,
+    limits: Limits,
+    usage: Cell<Usage>,
+    /// The store's size when space was last reclaimed, or 0.
+    reclaimed_to: Cell<u64>,
+    /// Whether foreign keys were ever seen. Such a store is never compacted.
+    is_shared: Cell<bool>,
+    watcher: RefCell<Option<AbortHandle>>,
+    notes: RefCell<Notes>,
+    stop: Stop,
+}
+
+impl Guard {
+    /// Checks that a run of `scope` is harmless and starts watching the store's size. Sets `stop`
+    /// when that nears the quota. The caller must call [`Guard::finish`].
+    pub async fn begin(
+        options: &Options,
+        safety: &Safety,
+        scope: Scope,
+        stop: Stop,
+    ) -> Result<Rc<Guard>, String> {
+        let (servers, mut notes) = (Servers::new(options)?, Notes::default());
+        let admitted = tokio::select! {
+            admitted = admission::admit(&servers, options, safety, &scope, &mut notes) => admitted?,
+            () = stop.wait() => return Err("stopped before anything was written".to_owned()),
+        };
+        let (limits, gate) = (admitted.limits, Arc::new(Gate::new(stop)));
+        gate.set_budget(limits.ceiling - admitted.usage.bytes);
+        notes.quota_bytes = Some(limits.quota).filter(|quota| *quota < quota::UNLIMITED);
+        let guard = Rc::new(Guard {
+            options: Options {
+                gate: Some(gate.clone()),
+                ..options.clone()
+            },
+            gate,
+            servers,
+            scope,
+            keep_keys: safety.keep_keys,
+            limits,
+            usage: Cell::new(admitted.usage),
+            reclaimed_to: Cell::new(0),
+            is_shared: Cell::new(admitted.is_shared),
+            watcher: RefCell::default(),
+            notes: RefCell::new(notes),
+            stop,
+        });
+        if admitted.must_wipe {
+            let wiped = guard.delete_keys().await;
+            wiped.map_err(|status| format!("cannot delete the earlier run's keys: {status}"))?;
+        }
+        guard.start_watching();
+        Ok(guard)
+    }
+
+    fn start_watching(self: &Rc<Self>) {
+        let watcher = spawn_local(self.clone().watch()).abort_handle();
+        self.watcher.replace(Some(watcher));
+    }
+
+    fn stop_watching(&self) {
+        if let Some(watcher) = self.watcher.take() {
+            watcher.abort();
+        }
+    }
+
+    /// Reads the store's usage. `None` if no server answers.
+    async fn look(&self) -> Option<Usage> {
+        let statuses = self.servers.statuses(LOOK_LIMIT).await;
+        Usage::of(statuses.iter().flatten()).inspect(|usage| self.usage.set(*usage))
+    }
+
+    /// Keeps the gate's budget at the room that is left, less the writes that the reported size may
+    /// not include yet.
+    async fn watch(self: Rc<Self>) {
+        // How many writes had ended at each recent look, and how many show in the size by now.
+        let (mut ended, mut counted) = (VecDeque::new(), self.gate.ended());
+        // A shared store's older content is not the run's to delete.
+        let foreign = self.usage.get().bytes * u64::from(self.is_shared.get());
+        loop {
+            tokio::time::sleep(LOOK_EVERY).await;
+            ended.push_back((Instant::now(), self.gate.ended()));
+            while let Some((_, cost)) = ended.pop_front_if(|(at, _)| at.elapsed() >= SIZE_LAG) {
+                counted = cost;
+            }
+            let Some(usage) = self.look().await else {
+                continue;
+            };
+            let own = usage.bytes.saturating_sub(foreign);
+            let size = usage.bytes + quota::cleanup_bytes(&self.scope, own);
+            let room = self.limits.ceiling.saturating_sub(size);
+            self.gate.set_budget(counted + room);
+            let waiting = self.gate.take_waiting();
+            self.notes.borrow_mut().writes_held_back |= waiting > 0;
+            if size >= self.limits.stop || waiting > room || usage.has_alarm {
+                self.stop_at_quota(usage);
+            }
+        }
+    }
+
+    fn stop_at_quota(&self, usage: Usage) {
+        if self.stop.is_set() {
+            return;
+        }
+        self.stop.set();
+        let (size, mut notes) = (number::bytes(usage.bytes), self.notes.borrow_mut());
+        notes.stopped_at_quota = true;
+        notes.warn(match usage.has_alarm {
+            true => format!("The run stopped because the server raised NOSPACE at {size}."),
+            false => format!(
+                "The run stopped short of the server's quota of {}, with {size} in the store. \
+                 Raise the server's --quota-backend-bytes, or write less.",
+                number::bytes(self.limits.quota)
+            ),
+        });
+    }
+
+    /// Whether the store holds the run's keys alone. False if that cannot be found out.
+    async fn is_exclusive(&self) -> bool {
+        if self.is_shared.get() {
+            return false;
+        }
+        let found = keys::exists_outside(&self.servers, &self.scope.written).await;
+        self.is_shared
+            .set(self.is_shared.get() || found == Ok(true));
+        found.is_ok() && !self.is_shared.get()
+    }
+
+    /// Whether the workload may compact now. Warns if foreign keys have appeared.
+    pub async fn may_compact(&self) -> bool {
+        let may = self.is_exclusive().await;
+        if self.is_shared.get() {
+            let text = "Other keys appeared in the store, so the run stopped compacting it.";
+            self.notes.borrow_mut().warn(text);
+        }
+        may
+    }
+
+    /// Deletes the generated keys of the scope.
+    pub async fn delete_keys(&self) -> Result<(), Status> {
+        for prefix in &self.scope.reserved {
+            if keys::delete(&self.servers, prefix).await? {
+                self.is_shared.set(true);
+            }
+        }
+        Ok(())
+    }
+
+    fn has_grown(&self) -> bool {
+        self.usage.get().bytes > self.reclaimed_to.get() + self.limits.quota / RECLAIM_PARTS
+    }
+
+    /// Between two measurements, frees the space of the run's history if that is large and the
+    /// store is the run's alone.
+    pub async fn make_room(self: &Rc<Self>) {
+        if !self.has_grown() || self.stop.is_set() || self.is_shared.get() {
+            return;
+        }
+        // A defragmentation may make the store larger for a moment.
+        self.stop_watching();
+        let mut is_own = true;
+        for prefix in &self.scope.reserved {
+            let content = keys::survey(&self.servers, prefix).await;
+            is_own &= matches!(content, Ok(keys::Content::Empty | keys::Content::Generated));
+        }
+        if is_own {
+            self.reclaim().await;
+        }
+        self.start_watching();
+    }
+
+    /// Compacts and defragments a store that is the run's alone. Returns whether it did.
+    async fn reclaim(&self) -> bool {
+        if !self.is_exclusive().await {
+            return false;
+        }
+        let reclaimed = self.servers.reclaim().await;
+        self.look().await;
+        self.reclaimed_to.set(self.usage.get().bytes);
+        let mut notes = self.notes.borrow_mut();
+        match &reclaimed {
+            Ok(()) => notes.reclaimed = true,
+            Err(status) => notes.warn(format!(
+                "The space of the run's history could not be freed ({status}). Compact and \
+                 defragment the server."
+            )),
+        }
+        reclaimed.is_ok()
+    }
+
+    async fn revoke_leases(&self) -> Result<(), Status> {
+        for some in self.gate.leases().chunks(REVOKES_AT_ONCE) {
+            let revoke_all = async |channel: Channel| {
+                let revoke = async |id: &i64| match channel.revoke(*id).await {
+                    Err(status) if status.code == Status::NOT_FOUND => Ok(()),
+                    revoked => revoked,
+                };
+                try_join_all(some.iter().map(revoke)).await
+            };
+            self.servers.call(revoke_all).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends all writes and removes what the run has left in the store.
+    pub async fn finish(&self) -> Notes {
+        let _progress = Progress::new("cleaning up", 0);
+        self.stop_watching();
+        self.gate.close(DRAIN_LIMIT).await;
+        let revoked = self.revoke_leases().await;
+        let deleted = match self.keep_keys {
+            true => Ok(()),
+            false => self.delete_keys().await,
+        };
+        if deleted.is_ok() {
+            self.give_space_back().await;
+        }
+        let mut notes = self.notes.take();
+        notes.cleaned_up = revoked.is_ok() && deleted.is_ok();
+        if let Err(status) = revoked {
+            notes.warn(format!(
+                "The run's leases stay until they expire ({status})."
+            ));
+        }
+        if let Err(status) = deleted {
+            let prefixes = self.scope.reserved.join(", ");
+            notes.warn(format!(
+                "The run's keys below {prefixes} could not be deleted ({status}). The next run \
+                 deletes them if given --wipe."
+            ));
+        }
+        if notes.writes_held_back && !notes.stopped_at_quota {
+            notes.warn(
+                "Some writes waited because they might have exceeded the server's quota, and the \
+                 wait counts as latency. Raise the server's --quota-backend-bytes.",
+            );
+        }
+        notes
+    }
+
+    /// Frees the space of a large history, and clears an alarm that the run has caused.
+    async fn give_space_back(&self) {
+        let Some(Usage { has_alarm, .. }) = self.look().await else {
+            return;
+        };
+        let is_large = self.has_grown() || self.notes.borrow().stopped_at_quota;
+        if !has_alarm && (self.keep_keys || !is_large) {
+            return;
+        }
+        let is_freed = self.reclaim().await;
+        if has_alarm && !(is_freed && self.servers.disarm().await.is_ok()) {
+            self.notes.borrow_mut().warn(
+                "The server's NOSPACE alarm is still raised. Compact and defragment it, then run \
+                 etcdctl alarm disarm.",
+            );
+        } else if self.is_shared.get() {
+            self.notes.borrow_mut().warn(format!(
+                "The store holds other keys, so it was not compacted. It takes {}, with the run's \
+                 history, until you compact and defragment it.",
+                number::bytes(self.usage.get().bytes)
+            ));
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! What the guard has to tell about a run, for its report or its error message.
+
+use serde::Serialize;
+
+use crate::report::{Part, Report, Tone};
+
+/// The JSON key `target`.
+#[derive(Debug, Default, Serialize)]
+pub struct Notes {
+    /// `None` if there is no quota.
+    pub quota_bytes: Option<u64>,
+    pub stopped_at_quota: bool,
+    /// Whether writes had to wait because they might have exceeded the quota.
+    pub writes_held_back: bool,
+    /// Whether the guard compacted and defragmented the store.
+    pub reclaimed: bool,
+    /// Whether the run's leases, and its keys unless they were to be kept, are gone.
+    pub cleaned_up: bool,
+    #[serde(skip)]
+    pub warnings: Vec<String>,
+}
+
+impl Notes {
+    pub fn warn(&mut self, text: impl Into<String>) {
+        let text = text.into();
+        if !self.warnings.contains(&text) {
+            self.warnings.push(text);
+        }
+    }
+
+    /// Adds the warnings to the message of a run that failed.
+    pub fn explain(&self, error: &str) -> String {
+        match self.warnings.is_empty() {
+            true => error.to_owned(),
+            false => format!("{error}. {}", self.warnings.join(" ")),
+        }
+    }
+
+    pub fn add_to(&self, mut report: Report) -> Report {
+        let warnings = self.warnings.iter().cloned().map(Part::Warning);
+        report.parts.splice(0..0, warnings);
+        if let Some((tone @ Tone::Good, _)) = &mut report.verdict
+            && (self.stopped_at_quota || !self.cleaned_up)
+        {
+            *tone = Tone::Fair;
+        }
+        report.json["target"] = serde_json::json!(self);
+        report
+    }
+}

@@ -1,0 +1,91 @@
+//! Finds the store's quota and decides how much of it a run may use.
+
+use proto::etcdserverpb as pb;
+
+use super::Scope;
+use crate::client::{Options, metrics};
+
+/// The quota of a server that was started without `--quota-backend-bytes`.
+pub const DEFAULT_BYTES: u64 = 2 << 30;
+/// Stands for no quota. Small enough to add to and to multiply.
+pub const UNLIMITED: u64 = 1 << 56;
+
+/// What a deletion adds to the store besides the key.
+const TOMBSTONE_BYTES: u64 = 64;
+
+/// The store as its fullest member reports it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Usage {
+    pub bytes: u64,
+    pub has_alarm: bool,
+}
+
+impl Usage {
+    /// `None` if no server answered.
+    pub fn of<'a>(statuses: impl Iterator<Item = &'a pb::StatusResponse>) -> Option<Usage> {
+        let one = |status: &pb::StatusResponse| Usage {
+            bytes: status.db_size.unsigned_abs(),
+            has_alarm: status.errors.iter().any(|text| text.contains("NOSPACE")),
+        };
+        statuses.map(one).reduce(|a, b| Usage {
+            bytes: a.bytes.max(b.bytes),
+            has_alarm: a.has_alarm || b.has_alarm,
+        })
+    }
+}
+
+/// Reads a value of `--quota-backend-bytes`. `None` for 0, which says nothing.
+pub fn bytes(value: i64) -> Option<u64> {
+    match value {
+        0 => None,
+        ..0 => Some(UNLIMITED),
+        _ => Some(value.unsigned_abs().min(UNLIMITED)),
+    }
+}
+
+/// The quota of endpoint `number`. Before 3.6, etcd has it only among its metrics.
+pub async fn reported(
+    options: &Options,
+    number: usize,
+    status: &pb::StatusResponse,
+) -> Option<u64> {
+    if let Some(quota) = bytes(status.db_size_quota) {
+        return Some(quota);
+    }
+    let gauge = metrics::gauge(options, number, "etcd_server_quota_backend_bytes");
+    bytes(gauge.await? as i64)
+}
+
+/// Sizes of the store that bound a run, each counting what its cleanup will add.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    pub quota: u64,
+    /// The run stops at this size.
+    pub stop: u64,
+    /// Writes wait if they could take the store beyond this size.
+    pub ceiling: u64,
+}
+
+impl Limits {
+    /// For a store of `size` bytes. If it `is_shared`, the run's history stays until the owner
+    /// compacts it, so the run takes only half of the room.
+    pub fn new(quota: u64, size: u64, is_shared: bool) -> Limits {
+        let most = quota / 10 * 8;
+        let stop = match is_shared {
+            true => most.min(size.midpoint(most)),
+            false => most,
+        };
+        Limits {
+            quota,
+            stop,
+            ceiling: stop + quota / 10,
+        }
+    }
+}
+
+/// An upper estimate of what deleting the run's keys adds to the store, if they are among `bytes`.
+pub fn cleanup_bytes(scope: &Scope, bytes: u64) -> u64 {
+    let tombstone = scope.key_bytes + TOMBSTONE_BYTES;
+    let keys = bytes / (tombstone + scope.value_bytes);
+    keys.min(scope.keys) * tombstone
+}

@@ -1,0 +1,123 @@
+//! The guard's own connections, one to each endpoint. Their calls pass no gate.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use proto::etcdserverpb as pb;
+
+use crate::client::lazy::LazyChannel;
+use crate::client::{Channel, Options, Status, calls, within};
+
+const PAUSE: Duration = Duration::from_millis(200);
+
+pub struct Servers {
+    lines: Vec<LazyChannel>,
+    /// The line that answered last.
+    current: Cell<usize>,
+    /// How long a call is retried while no server takes it.
+    patience: Duration,
+}
+
+impl Servers {
+    pub fn new(options: &Options) -> Result<Servers, String> {
+        let numbers = 0..options.places()?.len();
+        Ok(Servers {
+            lines: numbers.map(|n| LazyChannel::new(options, n)).collect(),
+            current: Cell::new(0),
+            patience: options.dial_limit(),
+        })
+    }
+
+    /// Makes a call that is safe to repeat, on any server that takes it.
+    pub async fn call<T>(
+        &self,
+        call: impl AsyncFn(Channel) -> Result<T, Status>,
+    ) -> Result<T, Status> {
+        let began = Instant::now();
+        let mut attempts = 0;
+        loop {
+            let line = &self.lines[self.current.get()];
+            let status = match line.call(&call).await {
+                Ok(answer) => return Ok(answer),
+                Err(status) => status,
+            };
+            // A new connection also replaces an expired token.
+            line.close();
+            attempts += 1;
+            self.current
+                .set((self.current.get() + 1) % self.lines.len());
+            let passing = [Status::UNAVAILABLE, Status::RESOURCE_EXHAUSTED];
+            let may_pass = passing.contains(&status.code) && began.elapsed() < self.patience;
+            if may_pass {
+                tokio::time::sleep(PAUSE).await;
+            } else if attempts > self.lines.len() {
+                return Err(status);
+            }
+        }
+    }
+
+    pub async fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Status> {
+        self.call(async |channel| channel.range(request).await)
+            .await
+    }
+
+    /// Asks all servers at once for their status, in the order of the endpoints.
+    pub async fn statuses(&self, limit: Duration) -> Vec<Result<pb::StatusResponse, Status>> {
+        let ask = async |line: &LazyChannel| {
+            let status = line.call(async |channel| channel.status(&pb::StatusRequest {}).await);
+            within(limit, status).await.inspect_err(|status| {
+                if status.code != Status::DEADLINE_EXCEEDED {
+                    line.close();
+                }
+            })
+        };
+        join_all(self.lines.iter().map(ask)).await
+    }
+
+    /// Drops all history and defragments each server that answers, one at a time.
+    pub async fn reclaim(&self) -> Result<(), Status> {
+        let now = self.range(&calls::read("\0")).await?;
+        let request = pb::CompactionRequest {
+            revision: now.header.unwrap_or_default().revision,
+            physical: true,
+        };
+        match self
+            .call(async |channel| channel.compact(&request).await)
+            .await
+        {
+            // It is compacted that far already.
+            Err(status) if status.code == Status::OUT_OF_RANGE => {}
+            compacted => drop(compacted?),
+        }
+        let mut all = Ok(());
+        for line in &self.lines {
+            let defragment = async |channel: Channel| {
+                // A linearizable read waits until this member has applied the compaction.
+                channel.range(&calls::read("\0")).await?;
+                channel.defragment(&pb::DefragmentRequest {}).await
+            };
+            all = all.and(line.call(defragment).await.map(drop));
+        }
+        all
+    }
+
+    /// Clears the NOSPACE alarm of every member.
+    pub async fn disarm(&self) -> Result<(), Status> {
+        let ask = async |request: pb::AlarmRequest| {
+            self.call(async |channel| channel.alarm(&request).await)
+                .await
+        };
+        for raised in ask(pb::AlarmRequest::default()).await?.alarms {
+            if raised.alarm == pb::AlarmType::Nospace as i32 {
+                let request = pb::AlarmRequest {
+                    action: pb::alarm_request::AlarmAction::Deactivate as i32,
+                    member_id: raised.member_id,
+                    alarm: raised.alarm,
+                };
+                ask(request).await?;
+            }
+        }
+        Ok(())
+    }
+}
