@@ -78,6 +78,19 @@ impl Cluster {
         })
     }
 
+    /// Drops all members but `own`, for `--force-new-cluster`.
+    pub(super) fn reduce_to(&mut self, own: u64) {
+        for (id, peer) in self.members.peers.iter().filter(|(id, _)| **id != own) {
+            tracing::warn!(
+                member = format!("{id:x}"),
+                name = peer.name,
+                peer_urls = peer.peer_urls.join(","),
+                "--force-new-cluster dropped a member"
+            );
+        }
+        self.members = std::mem::take(&mut self.members).reduced_to(own);
+    }
+
     /// Computes the level required to read the membership and the entries to replay.
     ///
     /// # Errors

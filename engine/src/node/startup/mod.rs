@@ -231,7 +231,7 @@ pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeI
     cluster.check_level(&logs, manifest.as_deref(), options)?;
     let is_restored = manifest.is_some() && logs.iter().all(|log| log.terms().end().term == 0);
     if options.is_reduced && (is_restored || !cluster.is_joining) {
-        cluster.members = cluster.members.reduced_to(superblock.member);
+        cluster.reduce_to(superblock.member);
         cluster.term = cluster.term.max(options.reduced_term);
         // There are no peers left to query. The marker stays until the new membership is in the
         // log.
