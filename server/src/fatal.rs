@@ -90,7 +90,13 @@ pub enum Exit {
     CorePanicked { core: u16, message: String },
     #[error("closing down took more than {0:?}; left without waiting")]
     StopTimedOut(Duration),
+    /// DNS or the other members did not answer for [`UNAVAILABLE_AFTER`]. A restart may help.
+    #[error("{0}")]
+    Unavailable(String),
 }
+
+/// How long a start waits for DNS or for other members, as in etcd.
+pub const UNAVAILABLE_AFTER: Duration = Duration::from_secs(30);
 
 impl Exit {
     /// Exit code and name, as in `docs/exit-codes.md`. A name's code must never change.
@@ -113,6 +119,7 @@ impl Exit {
             Self::CoreStalled { .. } => (30, "CoreStalled"),
             Self::CorePanicked { .. } => (31, "CorePanicked"),
             Self::StopTimedOut(_) => (41, "StopTimedOut"),
+            Self::Unavailable(_) => (42, "Unavailable"),
             Self::TooFewDescriptors { .. } => (50, "TooFewDescriptors"),
             Self::FileSizeLimited(_) => (51, "FileSizeLimited"),
         }

@@ -129,11 +129,17 @@ impl Members {
             let address = endpoint
                 .split_once("://")
                 .map_or(&**endpoint, |(_, rest)| rest);
-            let found = addresses(address).map_err(|error| {
-                Exit::BadConfig(format!(
-                    "--endpoints: {endpoint:?}: {error}; write host:port"
-                ))
-            })?;
+            let found = match addresses(address) {
+                Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                    let why = format!("--endpoints: {endpoint:?}: {error}; write host:port");
+                    return Err(Exit::BadConfig(why));
+                }
+                // Every connection resolves the name again.
+                found => found.unwrap_or_else(|error| {
+                    tracing::warn!(address, %error, "an endpoint does not resolve yet");
+                    Vec::new()
+                }),
+            };
             match found.iter().any(|address| own.contains(address)) {
                 false => Ok(Member {
                     address: address.to_owned(),

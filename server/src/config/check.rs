@@ -308,7 +308,9 @@ fn first_cluster(
         Ok(InitialCluster::single(&flags.name, urls))
     })?;
     // IDs derive from the listed URLs, which may use a host name where the flag has an address.
-    if let Some(urls) = found.urls_of(&flags.name) {
+    // If that name does not resolve yet, `discovery::find` waits for it and replaces them.
+    let checked = identity::check_self(&found, &flags.name, &flags.initial_advertise_peer_urls);
+    if let Some(urls) = found.urls_of(&flags.name).filter(|_| checked.is_ok()) {
         flags.initial_advertise_peer_urls = urls.to_vec();
     }
     Ok(found)
@@ -325,7 +327,7 @@ fn cluster(flags: &Flags, settings: &Settings) -> Result<InitialCluster, String>
     let origin = settings.origin("initial-cluster");
     let cluster =
         InitialCluster::parse(&flags.initial_cluster).map_err(|why| format!("{origin}: {why}"))?;
-    identity::check_self(&cluster, &flags.name, &flags.initial_advertise_peer_urls)?;
+    identity::try_check_self(&cluster, &flags.name, &flags.initial_advertise_peer_urls)?;
     Ok(cluster)
 }
 

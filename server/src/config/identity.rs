@@ -118,19 +118,51 @@ fn cluster_id(members: impl Iterator<Item = MemberId>) -> ClusterId {
     ClusterId(first_eight(hash))
 }
 
-/// Whether the two lists resolve to the same addresses. May block on DNS.
-fn resolve_to_same_addresses(some: &[Url], others: &[Url]) -> bool {
-    let is_found = |url: &Url| {
-        let found = url.addresses();
-        let others = others.iter().filter(|other| other.is_tls() == url.is_tls());
-        let mut others = others.flat_map(Url::addresses);
-        others.any(|address| found.contains(&address))
+/// Whether the two lists resolve to the same addresses, or else a URL that does not resolve. May
+/// block on DNS.
+fn resolve_to_same_addresses<'a>(some: &'a [Url], others: &'a [Url]) -> Result<bool, &'a Url> {
+    let resolve = |url: &'a Url| Some(url.addresses()).filter(|it| !it.is_empty()).ok_or(url);
+    let is_same = |url: &'a Url, other: &'a Url| {
+        if url == other || (url.is_tls(), url.port()) != (other.is_tls(), other.port()) {
+            return Ok(url == other);
+        }
+        let found = resolve(url)?;
+        Ok(resolve(other)?.iter().any(|it| found.contains(it)))
     };
-    some.len() == others.len() && some.iter().all(is_found)
+    if some.len() != others.len() {
+        return Ok(false);
+    }
+    for url in some {
+        let all: Vec<_> = others.iter().map(|other| is_same(url, other)).collect();
+        if !all.contains(&Ok(true)) {
+            return all.into_iter().find(Result::is_err).unwrap_or(Ok(false));
+        }
+    }
+    Ok(true)
+}
+
+/// The outcome of a check that found no mistake.
+#[derive(Debug, PartialEq, Eq)]
+pub enum SelfCheck {
+    Passed,
+    /// The check depends on a host name that does not resolve yet. Holds the error message.
+    Unresolved(String),
 }
 
 /// Checks that `advertised` equals the URLs listed for `name`, or resolves to the same addresses.
 pub fn check_self(cluster: &InitialCluster, name: &str, advertised: &[Url]) -> Result<(), String> {
+    match try_check_self(cluster, name, advertised)? {
+        SelfCheck::Passed => Ok(()),
+        SelfCheck::Unresolved(why) => Err(why),
+    }
+}
+
+/// Like [`check_self`], but a name that does not resolve is no error.
+pub fn try_check_self(
+    cluster: &InitialCluster,
+    name: &str,
+    advertised: &[Url],
+) -> Result<SelfCheck, String> {
     let Some(listed) = cluster.urls_of(name) else {
         return Err(format!(
             "--initial-cluster {cluster} does not name this member; add {name}={} to it or set \
@@ -138,15 +170,21 @@ pub fn check_self(cluster: &InitialCluster, name: &str, advertised: &[Url]) -> R
             urls::join(advertised)
         ));
     };
-    if listed != advertised && !resolve_to_same_addresses(listed, advertised) {
-        return Err(format!(
-            "--initial-cluster lists {} for {name}, but --initial-advertise-peer-urls is {}; make \
-             them the same, and give each member a name of its own",
-            urls::join(listed),
-            urls::join(advertised)
-        ));
+    let lists = format!(
+        "--initial-cluster lists {} for {name}, but --initial-advertise-peer-urls is {}",
+        urls::join(listed),
+        urls::join(advertised)
+    );
+    match resolve_to_same_addresses(listed, advertised) {
+        Ok(true) => Ok(SelfCheck::Passed),
+        Ok(false) => Err(format!(
+            "{lists}; make them the same, and give each member a name of its own"
+        )),
+        Err(url) => Ok(SelfCheck::Unresolved(format!(
+            "{lists}, and {} does not resolve; add it to DNS, or make them the same",
+            url.host()
+        ))),
     }
-    Ok(())
 }
 
 fn first_eight(hash: Sha1) -> u64 {

@@ -123,6 +123,10 @@ impl Url {
         &self.host
     }
 
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+
     pub fn as_str(&self) -> &str {
         &self.text
     }

@@ -11,7 +11,7 @@ use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
 
 use super::{Failure, describe_error};
-use crate::config::Config;
+use crate::config::{Config, urls};
 
 const SERVICES: [(&str, &str); 2] = [("https", "etcd-server-ssl"), ("http", "etcd-server")];
 
@@ -23,38 +23,62 @@ const ANSWER_BYTES: usize = 64 << 10;
 /// An SRV target: host without the trailing dot, and port.
 type Target = (String, u16);
 
+/// Attempts after which a failure for the service of a scheme that this member does not use is
+/// ignored. Some DNS servers fail for every name that they lack, but a cluster may mix schemes.
+const UNUSED_ATTEMPTS_MAX: u32 = 2;
+
 /// Returns all members in `--initial-cluster` syntax. Other members are named after their host
 /// until they connect and report their real names. An unresolvable target is a retryable error,
-/// since skipping it would bootstrap the cluster without that member.
-pub fn members(domain: &str, suffix: &str, config: &Config) -> Result<String, Failure> {
+/// since skipping it would bootstrap the cluster without that member. `attempt` counts from 1.
+pub fn members(
+    domain: &str,
+    suffix: &str,
+    config: &Config,
+    attempt: u32,
+) -> Result<String, Failure> {
     let servers = Servers::of_host();
-    let own = config.flags.initial_advertise_peer_urls.iter();
-    let own: Vec<SocketAddr> = own.flat_map(|url| url.addresses()).collect();
-    let mut members = Vec::new();
+    let urls = &config.flags.initial_advertise_peer_urls;
+    let own: Vec<SocketAddr> = urls.iter().flat_map(|url| url.addresses()).collect();
+    let (mut members, mut has_own) = (Vec::new(), false);
     for (scheme, service) in SERVICES {
         let name = format!("_{service}{suffix}._tcp.{domain}");
-        let targets = servers.look_up(&name);
-        let targets = targets.map_err(|why| Failure::Later(format!("{name}: {why}")))?;
+        let is_used = urls.iter().any(|url| url.is_tls() == (scheme == "https"));
+        let targets = match servers.look_up(&name) {
+            Ok(targets) => targets,
+            Err(why) if !is_used && attempt > UNUSED_ATTEMPTS_MAX => {
+                tracing::warn!(name, why, "ignoring an SRV name that cannot be looked up");
+                continue;
+            }
+            Err(why) => return Err(Failure::Later(why)),
+        };
         for (host, port) in targets {
             let found = (&*host, port).to_socket_addrs().map_err(|error| {
                 Failure::Later(format!(
                     "{name}: the address of {host} is not known: {error}"
                 ))
             })?;
-            let member = match found.into_iter().any(|address| own.contains(&address)) {
+            let is_own = found.into_iter().any(|address| own.contains(&address));
+            has_own |= is_own;
+            let member = match is_own {
                 true => config.flags.name.clone(),
                 false => format!("{host}:{port}"),
             };
             members.push(format!("{member}={scheme}://{host}:{port}"));
         }
     }
-    match members.is_empty() {
-        true => Err(Failure::Never(format!(
-            "--discovery-srv={domain}: there are no SRV records of _etcd-server{suffix}._tcp or \
-             _etcd-server-ssl{suffix}._tcp in it"
-        ))),
-        false => Ok(members.join(",")),
+    let (found, urls) = (members.join(","), urls::join(urls));
+    if has_own {
+        return Ok(found);
     }
+    let why = match (found.is_empty(), own.is_empty()) {
+        (true, _) => format!(
+            "there are no SRV records of _etcd-server{suffix}._tcp or \
+             _etcd-server-ssl{suffix}._tcp in it"
+        ),
+        (_, true) => format!("--initial-advertise-peer-urls {urls} does not resolve"),
+        _ => format!("its SRV records list {found}; add one for this member at {urls}"),
+    };
+    Err(Failure::Missing(format!("--discovery-srv={domain}: {why}")))
 }
 
 /// Resolver configuration.
@@ -98,16 +122,15 @@ impl Servers {
         names
     }
 
-    /// The targets of the first candidate name that has any, or an empty list.
+    /// The targets of the first candidate name that has any. If none has, a failure for any of
+    /// them is an error, since that may be the one with the records.
     fn look_up(&self, name: &str) -> Result<Vec<Target>, String> {
         let mut failed = None;
         for longer in self.names(name) {
             match self.ask_all(&longer) {
                 Ok(found) if !found.is_empty() => return Ok(found),
                 Ok(_) => {}
-                // Only a failure for the name itself counts, not one under a search domain.
-                Err(_) if longer != name => {}
-                Err(why) => failed = Some(why),
+                Err(why) => failed = Some(format!("{longer}: {why}")),
             }
         }
         failed.map_or(Ok(Vec::new()), Err)

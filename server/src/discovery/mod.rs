@@ -6,15 +6,17 @@
 
 mod call;
 mod dns;
+pub mod names;
 mod registry;
 
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::config::discovery::Discovery;
-use crate::config::{Config, InitialCluster, identity};
-use crate::fatal::Exit;
+use crate::config::identity::{self, SelfCheck};
+use crate::config::{Config, InitialCluster};
+use crate::fatal::{Exit, UNAVAILABLE_AFTER};
 use crate::whole_file;
 
 /// File in the data directory that stores the discovered members.
@@ -31,6 +33,8 @@ const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs
 enum Failure {
     /// Retryable: DNS or the discovery service is unavailable.
     Later(String),
+    /// DNS answers without this member, whose record may be late. Retried for a limited time.
+    Missing(String),
     /// Permanent: the result does not describe a valid cluster.
     Never(String),
 }
@@ -42,12 +46,20 @@ enum Failure {
 /// The result is not a valid cluster containing this member.
 pub fn find(config: &mut Config, is_new: bool) -> Result<(), Exit> {
     let Some(discovery) = config.discovery.clone() else {
+        let (flags, cluster) = (&config.flags, config.initial_cluster.clone());
+        if is_new {
+            names::check_self(&cluster, &flags.name, &flags.initial_advertise_peer_urls)?;
+        }
+        // Keep the peers that a caller has named.
+        let others = std::mem::take(&mut config.others);
+        config.begin_with(cluster);
+        config.others = others;
         return Ok(());
     };
     let dir = config.data_dir.clone();
     let failed = |error: io::Error| Exit::of_io(&dir.join(FOUND).display().to_string(), &error);
     let cluster = match fs::read_to_string(dir.join(FOUND)) {
-        Ok(found) => match read(&found, config) {
+        Ok(found) => match read(&found, config, is_new) {
             Ok(cluster) => cluster,
             Err(error) if is_new => return Err(error),
             Err(error) => {
@@ -59,7 +71,7 @@ pub fn find(config: &mut Config, is_new: bool) -> Result<(), Exit> {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(error)),
         Err(_) if is_new => {
             let found = ask(&discovery, config)?;
-            let cluster = read(&found, config)?;
+            let cluster = read(&found, config, is_new)?;
             whole_file::write(&dir, FOUND, &found).map_err(failed)?;
             tracing::info!(members = found, "found the members of the new cluster");
             cluster
@@ -73,14 +85,18 @@ pub fn find(config: &mut Config, is_new: bool) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Parses the member list and checks that it includes this member.
-fn read(found: &str, config: &Config) -> Result<InitialCluster, Exit> {
-    let flags = &config.flags;
-    let cluster = InitialCluster::parse(found).and_then(|cluster| {
-        identity::check_self(&cluster, &flags.name, &flags.initial_advertise_peer_urls)?;
-        Ok(cluster)
-    });
-    cluster.map_err(|why| Exit::BadConfig(format!("discovery found the members {found}: {why}")))
+/// Parses the member list and checks that it includes this member. Waits for DNS if it `is_new`.
+fn read(found: &str, config: &Config, is_new: bool) -> Result<InitialCluster, Exit> {
+    let (name, urls) = (
+        &config.flags.name,
+        &config.flags.initial_advertise_peer_urls,
+    );
+    let bad = |why| Exit::BadConfig(format!("discovery found the members {found}: {why}"));
+    let cluster = InitialCluster::parse(found).map_err(bad)?;
+    if identity::try_check_self(&cluster, name, urls).map_err(bad)? != SelfCheck::Passed && is_new {
+        names::check_self(&cluster, name, urls)?;
+    }
+    Ok(cluster)
 }
 
 fn ask(discovery: &Discovery, config: &Config) -> Result<String, Exit> {
@@ -90,10 +106,14 @@ fn ask(discovery: &Discovery, config: &Config) -> Result<String, Exit> {
             Box::new(move || own.look())
         }
         Discovery::Dns { domain, suffix } => {
-            Box::new(|| dns::members(domain, suffix, config).map(Some))
+            let mut attempts = 0;
+            Box::new(move || {
+                attempts += 1;
+                dns::members(domain, suffix, config, attempts).map(Some)
+            })
         }
     };
-    let mut pause = RETRY.0;
+    let (mut pause, mut missing_since) = (RETRY.0, None);
     loop {
         match look() {
             Ok(Some(found)) => return Ok(found),
@@ -102,6 +122,13 @@ fn ask(discovery: &Discovery, config: &Config) -> Result<String, Exit> {
                 std::thread::sleep(POLL_INTERVAL);
             }
             Err(Failure::Never(why)) => return Err(Exit::BadConfig(why)),
+            Err(Failure::Missing(why)) => {
+                if missing_since.get_or_insert_with(Instant::now).elapsed() > UNAVAILABLE_AFTER {
+                    return Err(Exit::Unavailable(why));
+                }
+                tracing::warn!(why, again_in = ?RETRY.0, "the members are not yet known");
+                std::thread::sleep(RETRY.0);
+            }
             Err(Failure::Later(why)) => {
                 tracing::warn!(why, again_in = ?pause, "the members are not yet known");
                 std::thread::sleep(pause);
@@ -127,13 +154,13 @@ mod tests {
     #[test]
     fn members_with_one_name_are_no_cluster() {
         let own = config("--discovery-srv d");
-        assert!(read("default=http://localhost:2380,b=http://b:2", &own).is_ok());
+        assert!(read("default=http://localhost:2380,b=http://b:2", &own, true).is_ok());
         for found in [
             "default=http://localhost:2380,default=http://b:2",
             "a=http://localhost:2380",
             "default=http://127.0.0.9:1",
         ] {
-            assert!(read(found, &own).is_err(), "{found}");
+            assert!(read(found, &own, true).is_err(), "{found}");
         }
     }
 

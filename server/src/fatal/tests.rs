@@ -48,6 +48,7 @@ fn one_of_each() -> Vec<Exit> {
             message: text(),
         },
         Exit::StopTimedOut(Duration::from_secs(1)),
+        Exit::Unavailable(text()),
         Exit::TooFewDescriptors { have: 1, kept: 2 },
         Exit::FileSizeLimited(text()),
     ];

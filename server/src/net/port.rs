@@ -1,7 +1,7 @@
 //! Checks that a listen address is free. The cores listen with SO_REUSEPORT, so the kernel would
 //! silently let two servers share a port unless `node` checked first.
 
-use std::io;
+use std::io::{self, ErrorKind::AddrInUse, ErrorKind::AddrNotAvailable};
 use std::net::{SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 
@@ -15,16 +15,19 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 ///
 /// Retries a busy port for up to `patience`. A server that was just killed may still hold its port,
 /// because the kernel tears down its io_uring instances, and the listeners they reference, after
-/// notifying its parent.
+/// notifying its parent. Likewise for an address that the host lacks, which DHCP may yet assign.
 pub fn check_with_retry(addr: SocketAddr, patience: Duration) -> io::Result<SocketAddr> {
     let end = Instant::now() + patience;
     let mut is_said = false;
     loop {
         match check(addr) {
-            Err(e) if e.kind() == io::ErrorKind::AddrInUse && Instant::now() < end => {
+            Err(e) if matches!(e.kind(), AddrInUse | AddrNotAvailable) && Instant::now() < end => {
                 if !std::mem::replace(&mut is_said, true) {
                     let patience = format!("{patience:?}");
-                    let text = "the address is in use: waiting for it";
+                    let text = match e.kind() {
+                        AddrInUse => "the address is in use: waiting for it",
+                        _ => "this host does not have the address: waiting for it",
+                    };
                     tracing::info!(address = %addr, patience, "{text}");
                 }
                 std::thread::sleep(LOOK_AGAIN);

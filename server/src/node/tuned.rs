@@ -62,6 +62,9 @@ pub fn find(dir: &Path, log_dir: Option<&Path>, given: Option<&Profile>) -> Resu
             probe_and_keep(dir, probed)
                 .map_err(|error| Exit::of_io(&probed.display().to_string(), &error))
         }
+        Err(error) if matches!(error.raw_os_error(), Some(libc::EIO | libc::ESTALE)) => {
+            Err(Exit::of_io(&kept.display().to_string(), &error))
+        }
         Err(error) => Err(Exit::BadConfig(format!(
             "{}: {error}; remove it to have the disk probed anew",
             kept.display()
