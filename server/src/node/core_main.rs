@@ -39,6 +39,7 @@ use crate::net::drain::Drain;
 use crate::peer::accept::{self as members, Accepted, Served};
 use crate::peer::backup_heartbeat::{self, Others};
 use crate::peer::dial::Links;
+use crate::peer::split;
 use crate::store_dir;
 use crate::tls::Tls;
 
@@ -114,7 +115,7 @@ async fn give_up_lead(core: &Core) {
     if let Err(error) = core.hand_over(0).await
         && context.order.leader() == core.about().member
     {
-        return tracing::warn!(%error, "nobody took over");
+        return tracing::warn!(%error, "leadership transfer failed at shutdown");
     }
     // The successor may need this node for the quorum of its first entries.
     let late = core.sleep(Duration::from_millis(context.timing.election_ms));
@@ -206,7 +207,7 @@ async fn start(
     drop(spawn_scheduled(members::serve(served, outside.accepted)));
     if id == CoreId(0) {
         *core.context().counts.checkpoints_received.borrow_mut() = transfers::inherited();
-        open_to_members(&core, common);
+        open_to_members(&core, common).await;
     }
     core.run();
     drop(spawn_scheduled(receive(core.clone(), outside.inbox)));
@@ -232,7 +233,8 @@ async fn start(
     Ok((core, serving))
 }
 
-fn open_to_members(core: &Rc<Core>, common: &Common) {
+/// Opens the peer ports, and returns when this member may take part in elections.
+async fn open_to_members(core: &Rc<Core>, common: &Common) {
     let addresses = common.peer_addresses.iter();
     let tls = |is_tls: &bool| common.peer_tls.clone().filter(|_| *is_tls);
     let addresses = addresses.map(|(addr, is_tls)| (*addr, tls(is_tls)));
@@ -243,6 +245,11 @@ fn open_to_members(core: &Rc<Core>, common: &Common) {
         common.to_cores.clone().into(),
     );
     drop(spawn_scheduled(listening));
+    let limit = match options::expects_members(&common.config) {
+        true => split::call_interval(options::timing(&common.config), true),
+        false => Duration::ZERO,
+    };
+    split::wait_if_restored(core, limit).await;
 }
 
 /// Core 0: listens for peers. If the port is taken and no peers are expected, binding is deferred

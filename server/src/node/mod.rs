@@ -43,7 +43,7 @@ use crate::fatal::{self, Exit};
 use crate::log::READY;
 use crate::metrics::Metrics;
 use crate::net::slots::NodeSlots;
-use crate::peer::{accept, join};
+use crate::peer::{accept, join, split};
 use crate::shutdown::{self, Signals};
 use crate::tls::Tls;
 
@@ -53,7 +53,7 @@ const STOP_GRACE: Duration = Duration::from_secs(15);
 pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     let notes = config.notes.iter();
     notes.for_each(|note| tracing::warn!("{note}"));
-    check_volume(&config)?;
+    check_volume(&mut config, &signals)?;
     let take = |dir: &Path| lock::take(dir, lock::PATIENCE);
     let _lock: DataDirLock = take(&config.data_dir)?;
     let _wal_lock = config.wal_dir.as_deref().map(take).transpose()?;
@@ -65,7 +65,7 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     let places = Endpoints::new(&config)?;
     let peer_addresses = endpoints::of_members(&config)?;
     let _etcd = import::run(&config, peer_tls.as_deref(), &signals)?;
-    join_cluster(&mut config, peer_tls.as_deref(), &signals)?;
+    join_cluster(&mut config, peer_tls.as_ref(), &signals)?;
     settle(&config.data_dir, config.wal_dir.as_deref())?;
     volume::guard_if_filled(&config.data_dir, config.wal_dir.as_deref());
     let log_dir = config.wal_dir.as_deref();
@@ -162,33 +162,66 @@ fn is_new(config: &Config) -> bool {
     volume::is_new(&config.data_dir, config.wal_dir.as_deref())
 }
 
-/// Runs discovery, if configured.
+/// Runs discovery if configured, or finishes a check of the flags that had to wait for DNS.
 fn discover(config: &mut Config, signals: &Signals) -> Result<(), Exit> {
-    if config.discovery.is_none() {
+    let listed = config.initial_cluster.urls_of(&config.flags.name);
+    if config.discovery.is_none() && listed == Some(&config.flags.initial_advertise_peer_urls) {
         return Ok(());
     }
     let is_new = is_new(config);
-    signals.exit_on_signal_during(|| discovery::find(config, is_new))
-}
-
-/// A new member of an existing cluster fetches its identity from its peers.
-fn join_cluster(config: &mut Config, tls: Option<&Tls>, signals: &Signals) -> Result<(), Exit> {
-    let joins = config.flags.initial_cluster_state == ClusterState::Existing;
-    match joins && options::is_cluster(config) && is_new(config) {
-        true => signals.exit_on_signal_during(|| join::join(config, tls)),
+    signals.exit_on_signal_during(|| discovery::find(config, is_new))?;
+    match config.discovery.is_some() {
+        true => check_has_source(config, signals),
         false => Ok(()),
     }
 }
 
-fn check_volume(config: &Config) -> Result<(), Exit> {
-    match options::is_cluster(config) || config.discovery.is_some() {
-        // A cluster member can recover missing data from its peers.
-        true => Ok(()),
-        false => {
-            let state = config.flags.initial_cluster_state;
-            volume::check(&config.data_dir, config.wal_dir.as_deref(), state)
-        }
+/// A new member of an existing cluster fetches its identity from its peers.
+fn join_cluster(
+    config: &mut Config,
+    tls: Option<&Arc<Tls>>,
+    signals: &Signals,
+) -> Result<(), Exit> {
+    let joins = config.flags.initial_cluster_state == ClusterState::Existing;
+    match joins && !config.others.is_empty() && is_new(config) {
+        true => signals.exit_on_signal_during(|| join::join(config, tls)),
+        false => check_nobody_calls(config, tls, signals),
     }
+}
+
+/// Runs before anything is created, unless discovery has yet to find the members.
+fn check_volume(config: &mut Config, signals: &Signals) -> Result<(), Exit> {
+    match config.discovery.is_some() {
+        true => Ok(()),
+        false => check_has_source(config, signals),
+    }
+}
+
+/// Refuses to create a store if the flags say that one exists and no peer can provide it.
+fn check_has_source(config: &mut Config, signals: &Signals) -> Result<(), Exit> {
+    if options::is_cluster(config) {
+        return Ok(());
+    }
+    let state = config.flags.initial_cluster_state;
+    volume::check(&config.data_dir, config.wal_dir.as_deref(), state).or_else(|refusal| {
+        let tls = credentials::for_members(config)?;
+        let is_called = signals.exit_on_signal_during(|| join::learn_peers(config, tls.as_ref()));
+        is_called.then_some(()).ok_or(refusal)
+    })
+}
+
+/// Refuses to begin a single-member cluster in the place of a member of another one.
+fn check_nobody_calls(
+    config: &Config,
+    tls: Option<&Arc<Tls>>,
+    signals: &Signals,
+) -> Result<(), Exit> {
+    let begins_alone = config.others.is_empty() && !config.flags.force_new_cluster;
+    if !begins_alone || !options::expects_members(config) || !is_new(config) {
+        return Ok(());
+    }
+    signals
+        .exit_on_signal_during(|| split::check_nobody_calls(config, tls, options::timing(config)))
 }
 
 /// Watchdog callback: exits the process because a core has stalled.

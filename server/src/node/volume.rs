@@ -33,7 +33,8 @@ pub(super) fn check(dir: &Path, wal: Option<&Path>, state: ClusterState) -> Resu
     }
     Err(Exit::BadConfig(format!(
         "--initial-cluster-state existing: there is no data of this member in {}; is its volume \
-         mounted, and is --data-dir the one that was given before? For a new cluster say `new`",
+         mounted, and is --data-dir the one that was given before? No other member has called; if \
+         this one belongs to a cluster, start the others or name one in --initial-cluster",
         dir.display()
     )))
 }

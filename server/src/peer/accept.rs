@@ -26,11 +26,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::admission::Admission;
 use super::call_head::take_call_head;
+use super::callers::Caller;
 use super::connection::{self, Outbox};
 use super::dial::Links;
 use super::frame::{self, Frame, Kind};
 use super::hello::{self, HELLO_BYTES, Hello};
 use super::refusal::refuse;
+use super::split::SplitGuard;
 use super::stream::{self, GREETING_MAX, PREFACE_BYTES, Stream, within};
 use super::{introduction, pages};
 use crate::Core;
@@ -166,7 +168,7 @@ async fn greet_secured(
     pages::answer(io, own).await.map(|()| None)
 }
 
-async fn tls_handshake(
+pub(super) async fn tls_handshake(
     io: CoalescedStream,
     peer: Option<SocketAddr>,
     tls: &Tls,
@@ -177,7 +179,7 @@ async fn tls_handshake(
 }
 
 /// Sends the reason for rejecting a connection, then closes its sending side.
-async fn reject_connection(io: &mut Stream, why: &Status) -> io::Error {
+pub(super) async fn reject_connection(io: &mut Stream, why: &Status) -> io::Error {
     for piece in frame::encode(Kind::Refusal, 0, refuse(why)) {
         // The peer may already have disconnected.
         let _ = io.write_all(&piece).await;
@@ -200,7 +202,7 @@ pub struct Served {
 
 /// Serves the peer connections handed to this core.
 pub async fn serve(served: Served, accepted: Receiver<Accepted>) {
-    let served = Rc::new(served);
+    let (served, guard) = (Rc::new(served), Rc::new(SplitGuard::default()));
     while let Ok(Accepted {
         socket,
         received,
@@ -212,7 +214,7 @@ pub async fn serve(served: Served, accepted: Receiver<Accepted>) {
         let Ok(io) = CoalescedStream::new(socket) else {
             continue;
         };
-        let served = served.clone();
+        let (served, guard) = (served.clone(), guard.clone());
         drop(spawn_scheduled(async move {
             let _ = io.set_dead_peer_timeout(stream::UNREAD_MAX);
             let met: io::Result<(Stream, Hello)> = match hello {
@@ -222,8 +224,13 @@ pub async fn serve(served: Served, accepted: Receiver<Accepted>) {
             let received = if hello.is_some() { &received } else { &[][..] };
             match met {
                 Ok((io, hello)) => {
+                    let (core, member) = (&served.core, format!("{:x}", hello.from));
+                    let own = served.links.hello(core, hello.from);
+                    if let Err(why) = hello.check(&own, &core.context().members()) {
+                        let error = reject_peer(core, &guard, io, hello, why).await;
+                        return tracing::info!(member, %error, "refused a peer connection");
+                    }
                     let error = serve_one(&served, io, received, hello).await;
-                    let member = format!("{:x}", hello.from);
                     tracing::info!(member, %error, "the connection of a member ended");
                 }
                 Err(error) => tracing::debug!(%error, "no member connected"),
@@ -255,24 +262,34 @@ impl Served {
     }
 }
 
-/// Rejects a peer whose `hello` does not match this core's `own`, for the reason `why`.
+/// Rejects a peer whose `hello` does not match this core's, for the reason `why`.
 async fn reject_peer(
     core: &Rc<Core>,
+    guard: &SplitGuard,
     mut io: Stream,
-    (hello, own): (Hello, Hello),
+    hello: Hello,
     mut why: Status,
 ) -> io::Error {
-    if (hello.cluster, hello.to) == (own.cluster, own.from) {
-        core.stop_if_split_from(hello.from).await;
-    }
-    if why.code == hello::DATA_MISMATCH && !core.context().order.is_whole() {
+    let is_stranger = why.code == hello::STRANGER;
+    let is_final = matches!(why.code, hello::REMOVED | hello::OUTDATED);
+    let is_judged = !is_final && SplitGuard::is_interested(core);
+    if is_judged {
+        why.code = hello::STRANGER;
+    } else if why.code == hello::DATA_MISMATCH && !core.context().order.is_whole() {
         // This node has not caught up either, so its rejection must not be fatal to the peer.
         why.code = Code::FailedPrecondition;
     }
     let error = reject_connection(&mut io, &why).await;
-    if why.code == hello::STRANGER && core.wants_introductions() {
-        // It will call again.
-        let _ = introduction::receive(core, io).await;
+    let is_heard = is_judged || is_stranger && core.wants_introductions();
+    // If the introduction fails, the peer will call again.
+    if is_heard && let Ok(members) = introduction::receive(io).await {
+        let caller = Caller { hello, members };
+        if is_judged {
+            guard.judge(core, &caller).await;
+        }
+        if is_stranger {
+            core.receive_introduction(caller.members);
+        }
     }
     error
 }
@@ -281,9 +298,6 @@ async fn serve_one(served: &Served, mut io: Stream, received: &[u8], hello: Hell
     let (core, links) = (&served.core, &served.links);
     let own = links.hello(core, hello.from);
     let context = core.context();
-    if let Err(why) = hello.check(&own, &context.members()) {
-        return reject_peer(core, io, (hello, own), why).await;
-    }
     if links.is_duplicate(hello.from, hello.run).await {
         return reject_connection(&mut io, &twice(hello.from, &context.members())).await;
     }

@@ -20,7 +20,7 @@ use super::backup_heartbeat::{Other, Others};
 use super::claims::CLAIMS;
 use super::frame::Kind;
 use super::hello::{self, Hello};
-use super::link::{Answer, Link};
+use super::link::{Answer, Link, Mismatched};
 use crate::Core;
 use crate::grpc::{Credentials, Method};
 use crate::metrics::CoreMetrics;
@@ -39,6 +39,7 @@ pub struct Links {
     run: u64,
     tls: Option<Arc<Tls>>,
     links: RefCell<BTreeMap<u64, Rc<Link>>>,
+    mismatched: Mismatched,
     /// The peer list shared with the backup heartbeat thread. Core 0 only.
     others: Option<Others>,
 }
@@ -50,6 +51,7 @@ impl Links {
             run,
             tls,
             links: RefCell::default(),
+            mismatched: Mismatched::default(),
             others,
         }
     }
@@ -125,8 +127,15 @@ impl Links {
             links.entry(*member).or_insert_with(|| {
                 let counters = metrics.link(*member);
                 let hello = self.hello(core, *member);
-                let tls = self.tls.clone();
-                let link = Link::new(core.clone(), hello, &peer.peer_urls, tls, counters);
+                let (tls, mismatched) = (self.tls.clone(), self.mismatched.clone());
+                let link = Link::new(
+                    core.clone(),
+                    hello,
+                    &peer.peer_urls,
+                    tls,
+                    counters,
+                    mismatched,
+                );
                 former.get(member).inspect(|former| link.inherit(former));
                 let link = Rc::new(link);
                 drop(spawn_scheduled(link.clone().run()));

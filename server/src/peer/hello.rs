@@ -106,7 +106,8 @@ impl Hello {
         let version = fields.get_u16_le();
         if version != VERSION {
             return Err(format!(
-                "members talk in version {version} there and {VERSION} here; update the older one"
+                "the calling member speaks peer protocol {version}, and the called one {VERSION}; \
+                 update the older one"
             ));
         }
         let (core, shards, level) = (
@@ -134,22 +135,24 @@ impl Hello {
     pub fn check(&self, own: &Self, members: &Members) -> Result<(), Status> {
         let refused = |why| Err(Status::new(Code::FailedPrecondition, why));
         if self.cluster != own.cluster {
-            let (there, here) = (self.cluster, own.cluster);
+            // Both members log this text, so it names them.
+            let ids = format!(
+                "{MISMATCH}: member {:x} is in cluster {:x}, and member {:x} in cluster {:x}",
+                self.from, self.cluster, own.from, own.cluster
+            );
             // Member IDs depend only on flags, so they can match even when the data differs.
             if members.peers.contains_key(&self.from) {
                 let why = format!(
-                    "{MISMATCH}: it is {there:x} there and {here:x} here, where {:x} is a member: \
-                     it has to begin with a snapshot that they are restored from, or without data \
-                     and with --initial-cluster-state existing; or --initial-cluster names a \
-                     member of another cluster",
-                    self.from
+                    "{ids}; to join the others, the odd one has to begin with a snapshot that they \
+                     are restored from, or with its data directory deleted and \
+                     --initial-cluster-state existing; if they belong to a former cluster, stop \
+                     them first"
                 );
                 return Err(Status::new(DATA_MISMATCH, why));
             }
             return refused(format!(
-                "{MISMATCH}: it is {there:x} there and {here:x} here; --initial-cluster and \
-                 --initial-cluster-token have to be the same on all members, and a snapshot that \
-                 they are restored from, too"
+                "{ids}; --initial-cluster and --initial-cluster-token have to be the same on all \
+                 members, and a snapshot that they are restored from, too"
             ));
         }
         if self.to != own.from {
@@ -171,9 +174,9 @@ impl Hello {
         }
         if self.shards != own.shards {
             return refused(format!(
-                "the data has {} shards there and {} here; begin the new member's data anew with \
-                 --shards {}",
-                self.shards, own.shards, own.shards
+                "member {:x} has {} shards, and member {:x} has {}; delete the data of the new one \
+                 and start it with the --shards of the others",
+                self.from, self.shards, own.from, own.shards
             ));
         }
         Ok(())
@@ -247,6 +250,8 @@ pub(super) mod tests {
         };
         refused(other, &members, "--initial-cluster-state existing");
         refused(other, &Members::default(), "--initial-cluster-token");
+        let ids = "member 7 is in cluster 9, and member 6 in cluster 5";
+        refused(other, &members, ids);
         refused(
             Hello { to: 9, ..theirs },
             &members,
@@ -258,7 +263,7 @@ pub(super) mod tests {
                 ..theirs
             },
             &members,
-            "--shards 4",
+            "member 7 has 9 shards, and member 6 has 4",
         );
         refused(theirs, &Members::default(), "7 is no member");
         members.level = 8;

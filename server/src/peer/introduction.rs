@@ -3,7 +3,6 @@
 //! up, and the engine decides whether to believe it.
 
 use std::io;
-use std::rc::Rc;
 
 use bytes::BytesMut;
 use engine::group::types::Members;
@@ -30,17 +29,16 @@ pub async fn send(core: &Core, io: &mut Stream) -> io::Result<()> {
     io.shutdown().await
 }
 
-/// Reads the membership of a stranger that has been refused, and passes it to the engine.
+/// Reads the membership of a stranger that has been refused.
 ///
 /// # Errors
-/// The connection has failed, or the frame is malformed or late.
-pub async fn receive(core: &Rc<Core>, io: Stream) -> io::Result<()> {
+/// The connection has failed, or the frame is missing, malformed or late.
+pub async fn receive(io: Stream) -> io::Result<Members> {
     let mut bytes = Vec::new();
     within(GREETING_MAX, io.take(BYTES_MAX).read_to_end(&mut bytes)).await?;
     let frame = frame::take(&mut BytesMut::from(&bytes[..]), false)?;
-    if let Some(PeerMessage::Members(members)) = frame.and_then(|it| peer_wire::decode(it.payload))
-    {
-        core.receive_introduction(*members);
+    match frame.and_then(|it| peer_wire::decode(it.payload)) {
+        Some(PeerMessage::Members(members)) => Ok(*members),
+        _ => Err(io::ErrorKind::InvalidData.into()),
     }
-    Ok(())
 }

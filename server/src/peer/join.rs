@@ -1,9 +1,11 @@
 //! Joining an existing cluster. The new member's ID was generated when it was added, so it fetches
 //! the ID from its peers. Runs once, before any core starts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::panic::resume_unwind;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use engine::error::Error;
@@ -11,17 +13,21 @@ use engine::group::types::Peer;
 use engine::ids::{ClusterId, MemberId};
 use serde::Deserialize;
 
-use super::pages::{CLUSTER_HEADER, LEVEL_HEADER, SHARDS_HEADER};
+use super::callers::{Caller, Callers};
+use super::pages::{CLUSTER_HEADER, LEVEL_HEADER, SHARDS_HEADER, STALE_HEADER};
 use crate::config::{Config, Url, version};
-use crate::fatal::Exit;
+use crate::fatal::{Exit, UNAVAILABLE_AFTER};
 use crate::tls::Tls;
 
-/// Overall time to keep trying the peers. `ANSWER_MAX` is the timeout of each socket operation.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Timeout of each socket operation.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// How long to retry while no peer lists this member, since the change takes time to propagate.
 const UNKNOWN_MAX: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_millis(100);
+/// How long a member whose flags name no peer waits for one to call.
+const CALL_MAX: Duration = Duration::from_secs(5);
+/// Limit on the URLs that are asked, which peers and callers can add to.
+const URLS_MAX: usize = 64;
 
 /// Response size limit, larger than any member list.
 const LIST_BYTES_MAX: u64 = 16 << 20;
@@ -53,28 +59,42 @@ pub struct Cluster {
     shards: u16,
     level: u16,
     members: Vec<Listed>,
+    /// No leader has confirmed this view.
+    is_stale: bool,
+}
+
+/// For a member whose flags name no peer: waits for a caller that expects it, and takes that
+/// caller's peers for [`join`] to ask. Returns whether one called.
+pub fn learn_peers(config: &mut Config, tls: Option<&Arc<Tls>>) -> bool {
+    tracing::info!("there is no data and no peer is named: waiting for a member to call");
+    let callers = Callers::listen(config, tls);
+    let Some(caller) = callers.find(CALL_MAX, |it| expects(it, config)) else {
+        return false;
+    };
+    config.others = caller.members.peers;
+    config.others.remove(&caller.hello.to);
+    !config.others.is_empty()
+}
+
+/// Whether `caller` meant to call this member's advertised URLs.
+pub(super) fn expects(caller: &Caller, config: &Config) -> bool {
+    let has_own_urls = |it: &Peer| has_urls(&own_urls(config), &it.peer_urls);
+    caller.expected().is_some_and(has_own_urls)
 }
 
 /// Sets the IDs, shard count and members in `config` from a peer's member list.
 ///
 /// # Errors
 /// No peer responds, or the flags do not match the cluster.
-pub fn join(config: &mut Config, tls: Option<&Tls>) -> Result<(), Exit> {
-    let begun = Instant::now();
-    let (own, cluster) = loop {
-        let mut why = String::new();
-        let clusters = ask(&config.others, tls)?;
-        let found = clusters.into_iter().find_map(|cluster| {
-            let own = find_own(config, &cluster);
-            let own = own.map_err(|error| why = error).ok()?;
-            Some((own, cluster))
-        });
-        match found {
-            Some(found) => break found,
-            None if begun.elapsed() > UNKNOWN_MAX => return Err(Exit::BadConfig(why)),
-            None => std::thread::sleep(RETRY),
-        }
-    };
+pub fn join(config: &mut Config, tls: Option<&Arc<Tls>>) -> Result<(), Exit> {
+    let (own, cluster) = find_cluster(config, tls)?;
+    if config.initial_cluster.members() != cluster.members.len() {
+        tracing::info!(
+            named = config.initial_cluster.members(),
+            members = cluster.members.len(),
+            "--initial-cluster differs from the cluster's member list, which is used instead"
+        );
+    }
     let own_level = version::RELEASE.level;
     if cluster.level > own_level {
         let why = Error::outdated(cluster.level, own_level);
@@ -108,35 +128,90 @@ pub fn join(config: &mut Config, tls: Option<&Tls>) -> Result<(), Exit> {
     Ok(())
 }
 
-/// Returns the view of every peer that responds, retrying until at least one does.
-fn ask(others: &BTreeMap<u64, Peer>, tls: Option<&Tls>) -> Result<Vec<Cluster>, Exit> {
-    let urls: Vec<&String> = others.values().flat_map(|peer| &peer.peer_urls).collect();
+/// Returns this member's ID and the view that lists it. The flags may name only some members, or
+/// ones that lag or are gone, so it also asks those that they list and those that call.
+fn find_cluster(config: &Config, tls: Option<&Arc<Tls>>) -> Result<(u64, Cluster), Exit> {
     let begun = Instant::now();
+    let named = config.others.values().flat_map(|peer| &peer.peer_urls);
+    let mut urls: BTreeSet<String> = named.cloned().collect();
+    let (mut callers, mut logged) = (None, String::new());
     loop {
-        let mut last = "no other member is named".to_owned();
-        let mut found = Vec::new();
-        for url in &urls {
-            match ask_one(url, tls) {
-                Ok(cluster) => found.push(cluster),
-                Err(error) => last = format!("{url}: {error}"),
+        let (mut clusters, mut why) = ask(&urls, tls.map(Arc::as_ref));
+        let listed = clusters.iter().flat_map(|cluster| &cluster.members);
+        let mut learned: Vec<String> = listed.flat_map(|it| it.peer_urls.clone()).collect();
+        if clusters.iter().any(|cluster| !cluster.is_stale) {
+            clusters.retain(|cluster| !cluster.is_stale);
+        }
+        let is_late = begun.elapsed() > UNKNOWN_MAX;
+        let mut is_refused = !clusters.is_empty();
+        for cluster in clusters {
+            let own = find_own(config, &cluster);
+            // A stale view may list a predecessor that was removed. Waiting for a leader costs
+            // nothing, unless the cluster needs this member to elect its first.
+            let is_usable =
+                |own: &Listed| !cluster.is_stale || is_late && own.client_urls.is_empty();
+            if let Some(own) = own.filter(|own| is_usable(own)) {
+                return Ok((own.id, cluster));
             }
+            let doubt = match cluster.is_stale {
+                true => Some("the members that answer have no leader".to_owned()),
+                false => unresolved(config, &cluster).map(|it| format!("{it} does not resolve")),
+            };
+            is_refused &= doubt.is_none();
+            why = doubt.unwrap_or(why);
         }
-        if !found.is_empty() {
-            return Ok(found);
+        if is_refused && is_late {
+            return Err(Exit::BadConfig(not_added(config)));
         }
-        if begun.elapsed() > PATIENCE {
-            return Err(Exit::BadConfig(format!(
-                "--initial-cluster-state existing: no member of the cluster says who is in it \
-                 ({last}); correct the URLs of the others in --initial-cluster, or start them"
+        if begun.elapsed() > UNAVAILABLE_AFTER {
+            return Err(Exit::Unavailable(format!(
+                "--initial-cluster-state existing: cannot find this member in the cluster ({why}); \
+                 check that it was added, that a majority of the members runs, and the URLs in \
+                 --initial-cluster"
             )));
         }
-        std::thread::sleep(RETRY);
+        if !is_refused && why != logged {
+            tracing::warn!(why, "waiting to join the cluster");
+            logged = why;
+        }
+        let callers = callers.get_or_insert_with(|| Callers::listen(config, tls));
+        let is_news = |it: &Caller| {
+            let from = it.members.peers.get(&it.hello.from);
+            let is_known = from.is_none_or(|it| it.peer_urls.iter().all(|it| urls.contains(it)));
+            !is_known && expects(it, config)
+        };
+        if let Some(caller) = callers.find(RETRY, is_news) {
+            let peers = caller.members.peers.into_values();
+            learned.extend(peers.flat_map(|it| it.peer_urls));
+        }
+        let own = own_urls(config);
+        learned.retain(|url| !own.contains(url) && !urls.contains(url));
+        learned.truncate(URLS_MAX.saturating_sub(urls.len()));
+        urls.extend(learned);
     }
+}
+
+/// Asks all `urls` at once. Returns the views of those that have members, and why others failed.
+fn ask(urls: &BTreeSet<String>, tls: Option<&Tls>) -> (Vec<Cluster>, String) {
+    let (mut found, mut failures) = (Vec::new(), Vec::new());
+    std::thread::scope(|scope| {
+        let begin =
+            |url| std::thread::Builder::new().spawn_scoped(scope, move || ask_one(url, tls));
+        let asked: Vec<_> = urls.iter().map(|url| (url, begin(url.as_str()))).collect();
+        for (url, thread) in asked {
+            match thread.and_then(|it| it.join().unwrap_or_else(|it| resume_unwind(it))) {
+                Ok(cluster) if !cluster.members.is_empty() => found.push(cluster),
+                Ok(_) => failures.push(format!("{url}: it has no data either")),
+                Err(error) => failures.push(format!("{url}: {error}")),
+            }
+        }
+    });
+    (found, failures.join(", "))
 }
 
 fn ask_one(url: &str, tls: Option<&Tls>) -> io::Result<Cluster> {
     let parsed = Url::of_member(url).map_err(io::Error::other)?;
-    let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
+    let mut last = io::Error::other("its host name does not resolve");
     for addr in parsed.addresses() {
         match ask_at(&parsed, addr, tls) {
             Ok(cluster) => return Ok(cluster),
@@ -200,50 +275,46 @@ pub fn read_answer(answer: &[u8]) -> Result<Cluster, String> {
         shards,
         level,
         members,
+        is_stale: field(STALE_HEADER).is_some(),
     })
 }
 
-/// Finds this member's ID. As in etcd, the flags must list all members with their URLs.
-fn find_own(config: &Config, cluster: &Cluster) -> Result<u64, String> {
-    let urls_of = |peer: &Peer| peer.peer_urls.iter().cloned().collect::<BTreeSet<_>>();
-    let own = &config.flags.initial_advertise_peer_urls;
-    let own: BTreeSet<String> = own.iter().map(|url| url.as_str().to_owned()).collect();
-    let named: Vec<BTreeSet<String>> = {
-        let others = config.others.values().map(urls_of);
-        others.chain([own.clone()]).collect()
-    };
-    let Some(found) = cluster.members.iter().find(|member| has_urls(&own, member)) else {
-        let own: Vec<String> = own.into_iter().collect();
-        return Err(format!(
-            "no member of the cluster has the peer URLs {}; add it first: etcdctl member add {} \
-             --peer-urls={}",
-            own.join(","),
-            config.flags.name,
-            own.join(",")
-        ));
-    };
-    let unnamed = |member: &&Listed| !named.iter().any(|urls| has_urls(urls, member));
-    if let Some(member) = cluster.members.iter().find(unnamed) {
-        return Err(format!(
-            "--initial-cluster does not name member {:x}, which is reached at {}; it has to name \
-             all members, as `etcdctl member add` prints them",
-            member.id,
-            member.peer_urls.join(",")
-        ));
-    }
-    match named.len() == cluster.members.len() {
-        true => Ok(found.id),
-        false => Err(format!(
-            "--initial-cluster names {} members, and the cluster has {}",
-            named.len(),
-            cluster.members.len()
-        )),
-    }
+fn own_urls(config: &Config) -> BTreeSet<String> {
+    let own = config.flags.initial_advertise_peer_urls.iter();
+    own.map(|url| url.as_str().to_owned()).collect()
 }
 
-/// Whether `member` has these URLs, or others that resolve to the same addresses.
-fn has_urls(urls: &BTreeSet<String>, member: &Listed) -> bool {
-    let listed: BTreeSet<String> = member.peer_urls.iter().cloned().collect();
+/// The member with this one's advertised URLs. An exact match needs no DNS, so it comes first.
+fn find_own<'a>(config: &Config, cluster: &'a Cluster) -> Option<&'a Listed> {
+    let (own, members) = (own_urls(config), || cluster.members.iter());
+    let exact = members().find(|it| it.peer_urls.iter().cloned().collect::<BTreeSet<_>>() == own);
+    exact.or_else(|| members().find(|it| has_urls(&own, &it.peer_urls)))
+}
+
+/// A URL that does not resolve, and so may hide that a member of `cluster` is this one.
+fn unresolved(config: &Config, cluster: &Cluster) -> Option<String> {
+    let is_other = |url: &String| config.others.values().any(|it| it.peer_urls.contains(url));
+    let listed = cluster.members.iter().flat_map(|it| it.peer_urls.clone());
+    let mut urls: Vec<String> = listed.filter(|url| !is_other(url)).collect();
+    if !urls.is_empty() {
+        urls.extend(own_urls(config));
+    }
+    let is_unknown = |url: &String| Url::of_member(url).is_ok_and(|it| it.addresses().is_empty());
+    urls.into_iter().find(is_unknown)
+}
+
+fn not_added(config: &Config) -> String {
+    let own = Vec::from_iter(own_urls(config)).join(",");
+    format!(
+        "no member of the cluster has the peer URLs {own}; add it first: etcdctl member add {} \
+         --peer-urls={own}",
+        config.flags.name
+    )
+}
+
+/// Whether `listed` are these URLs, or others that resolve to the same addresses.
+fn has_urls(urls: &BTreeSet<String>, listed: &[String]) -> bool {
+    let listed: BTreeSet<String> = listed.iter().cloned().collect();
     listed == *urls || resolved(urls).is_some_and(|own| resolved(&listed) == Some(own))
 }
 
@@ -284,8 +355,7 @@ mod tests {
     /// Pods start before their DNS records exist. A match would give one the ID of another.
     #[test]
     fn two_names_that_do_not_resolve_are_different_members() {
-        let member = r#"{"id":1,"peerURLs":["http://a.invalid:2380"]}"#;
-        let member = serde_json::from_str(member).expect("a member");
+        let member = ["http://a.invalid:2380".to_owned()];
         let matches = |url: &str| has_urls(&[url.to_owned()].into(), &member);
         assert!(matches("http://a.invalid:2380"));
         assert!(!matches("http://b.invalid:2380"));

@@ -1,7 +1,7 @@
 //! One outgoing connection to a member: dials, reconnects, and matches responses to calls.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
@@ -36,7 +36,7 @@ use crate::tls::{Tls, go_errors};
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 
 /// Delay between connection attempts.
-const RETRY: Duration = Duration::from_millis(100);
+pub(super) const RETRY: Duration = Duration::from_millis(100);
 
 /// Interval between round-trip time probes, as in etcd.
 const MEASURE_EVERY: Duration = Duration::from_secs(5);
@@ -46,6 +46,13 @@ const LAST_ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// How long rejections must persist to be fatal, since the peer's view may be stale.
 const REFUSED_MAX: Duration = Duration::from_secs(5);
+
+/// The same for a duplicate. A peer may take twice [`stream::UNREAD_MAX`] to notice that the host
+/// of the previous process is gone.
+const DUPLICATE_MAX: Duration = stream::UNREAD_MAX.saturating_mul(2);
+
+/// The members that refuse this one because its data is not theirs. Shared by a core's links.
+pub(super) type Mismatched = Rc<RefCell<BTreeSet<u64>>>;
 
 /// The outgoing link to one member.
 pub(super) struct Link {
@@ -67,6 +74,7 @@ pub(super) struct Link {
     pub called: Notify,
     /// When the peer began rejecting this process as a duplicate or as outdated.
     refused_since: Cell<Option<Instant>>,
+    mismatched: Mismatched,
     /// Calls awaiting a response, by token.
     calls: RefCell<BTreeMap<u64, oneshot::Sender<Answer>>>,
     last_token: Cell<u64>,
@@ -83,6 +91,7 @@ impl Link {
         peer_urls: &[String],
         tls: Option<Arc<Tls>>,
         counters: Arc<LinkCounters>,
+        mismatched: Mismatched,
     ) -> Self {
         let urls = peer_urls.iter().filter_map(|url| Url::of_member(url).ok());
         Self {
@@ -98,6 +107,7 @@ impl Link {
             changed: Signal::default(),
             called: Notify::default(),
             refused_since: Cell::new(None),
+            mismatched,
             calls: RefCell::default(),
             last_token: Cell::new(0),
             last_beat: Cell::new(None),
@@ -226,9 +236,19 @@ impl Link {
                 }
                 Err(error) => error,
             };
-            let text = go_errors::of(&error);
+            let text = match error.kind() {
+                io::ErrorKind::UnexpectedEof => "the member closed the connection".to_owned(),
+                _ => go_errors::of(&error),
+            };
             if text != last {
-                refusal::warn(&self.name(), &text);
+                let peer = self
+                    .core
+                    .context()
+                    .members()
+                    .peers
+                    .get(&self.hello.to)
+                    .cloned();
+                refusal::warn(self.hello.to, &peer.unwrap_or_default(), &text);
                 last = text;
             }
             select(pin!(Sleep::new(RETRY)), pin!(self.called.notified())).await;
@@ -271,12 +291,18 @@ impl Link {
         match refusal.code {
             hello::REMOVED => context.stop(&Error::Removed),
             hello::DATA_MISMATCH if !context.order.is_whole() => {
-                context.stop(&Error::Identity(refusal.message.to_string()));
+                if self.core.is_founding() || self.is_outnumbered() {
+                    context.stop(&Error::Identity(refusal.message.to_string()));
+                }
             }
             hello::DUPLICATE_MEMBER | hello::OUTDATED => {
                 let since = self.refused_since.get().unwrap_or_else(Instant::now);
                 self.refused_since.set(Some(since));
-                if since.elapsed() > REFUSED_MAX {
+                let limit = match refusal.code {
+                    hello::DUPLICATE_MEMBER => DUPLICATE_MAX,
+                    _ => REFUSED_MAX,
+                };
+                if since.elapsed() > limit {
                     let why = refusal.message.to_string();
                     context.stop(&match refusal.code {
                         hello::DUPLICATE_MEMBER => Error::Identity(why),
@@ -288,9 +314,18 @@ impl Link {
         }
     }
 
+    /// Records that this link's member has other data, and returns whether the voters that remain
+    /// are no quorum. Fewer may just be left over from before a restore.
+    fn is_outnumbered(&self) -> bool {
+        let mut mismatched = self.mismatched.borrow_mut();
+        mismatched.insert(self.hello.to);
+        let voters = self.core.context().members().last_voters();
+        voters.difference(&mismatched).count() <= voters.len() / 2
+    }
+
     /// Tries each address in turn.
     async fn connect(&self) -> io::Result<Connected> {
-        let mut error = io::Error::from(io::ErrorKind::AddrNotAvailable);
+        let mut error = io::Error::other("its host name does not resolve");
         let is_behind = !self.core.context().order.is_ready();
         let places = CLAIMS.places(self.hello.to, &self.urls, is_behind);
         let places = places.await;
@@ -304,7 +339,7 @@ impl Link {
                     self.place.replace(Some((url, addr, Some(met.2))));
                     return Ok(met);
                 }
-                Ok(_) => {}
+                Ok(_) => error = io::Error::other(format!("another process answers at {addr}")),
                 Err(why) => error = why,
             }
         }
@@ -322,6 +357,7 @@ impl Link {
                 if answer.kind == Kind::Answer {
                     let process = answer.payload.try_get_u64_le();
                     self.refused_since.set(None);
+                    self.mismatched.borrow_mut().remove(&self.hello.to);
                     return Ok((io, received, process.map_err(io::Error::other)?));
                 }
                 let refusal = refusal(&mut answer.payload);

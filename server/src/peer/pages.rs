@@ -27,25 +27,39 @@ pub const SHARDS_HEADER: &str = "X-Stoa-Shards";
 /// Carries the cluster's level ([`engine::level`]). Releases below it cannot join.
 pub const LEVEL_HEADER: &str = "X-Stoa-Level";
 
+/// Present if no leader has confirmed the member list, which may then be out of date.
+pub const STALE_HEADER: &str = "X-Stoa-Stale";
+
 /// Timeout for confirming the membership with the leader.
 const NEWEST_MAX: Duration = Duration::from_secs(1);
 
-/// Serves one request and closes the connection.
-pub async fn answer(mut io: Stream, core: &Core) -> io::Result<()> {
+async fn read_path(io: &mut Stream) -> io::Result<String> {
     let mut received = BytesMut::with_capacity(READ_BYTES);
     let mut searched = 0;
-    let path = loop {
+    loop {
         match take_head(&mut received, &mut searched) {
-            Ok(Some(head)) => break head.path,
+            Ok(Some(head)) => return Ok(head.path),
             Ok(None) => {}
             Err(_) => return Err(io::ErrorKind::InvalidData.into()),
         }
         if io.read_buf(&mut received).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-    };
+    }
+}
+
+/// Serves one request and closes the connection.
+pub async fn answer(mut io: Stream, core: &Core) -> io::Result<()> {
+    let path = read_path(&mut io).await?;
+    let mut is_stale = false;
     let found = match &*path {
-        "/members" => Some(listed(&newest(core).await)),
+        "/members" => {
+            // A newly added member may query any peer, so the list has to include its addition.
+            let newest = async { core.newest_members().await.map_err(io::Error::other) };
+            let newest = within(NEWEST_MAX, newest).await;
+            is_stale = newest.is_err();
+            Some(listed(newest.as_ref().unwrap_or(&core.context().members())))
+        }
         "/version" => Some(json!({
             "etcdserver": version::RELEASE.etcd,
             "etcdcluster": version::of_level(core.context().members().level()),
@@ -53,6 +67,24 @@ pub async fn answer(mut io: Stream, core: &Core) -> io::Result<()> {
         })),
         _ => None,
     };
+    let (cluster, context) = (core.about().cluster, core.context());
+    let about = (cluster, context.shards, context.members().level());
+    respond(io, found, about, is_stale).await
+}
+
+/// Like [`answer`], for a member without data: it is Stoa, and knows no members.
+pub async fn answer_without_data(mut io: Stream) -> io::Result<()> {
+    let found = (read_path(&mut io).await? == "/members").then(|| json!([]));
+    respond(io, found, (0, 0, 0), true).await
+}
+
+async fn respond(
+    mut io: Stream,
+    found: Option<Value>,
+    (cluster, shards, level): (u64, u16, u16),
+    is_stale: bool,
+) -> io::Result<()> {
+    let stale = is_stale.then(|| format!("{STALE_HEADER}: true\r\n"));
     let status = if found.is_some() {
         "200 OK"
     } else {
@@ -64,23 +96,13 @@ pub async fn answer(mut io: Stream, core: &Core) -> io::Result<()> {
     );
     let answer = format!(
         "HTTP/1.1 {status}\r\nContent-Type: application/json\r\nConnection: close\r\n\
-         Content-Length: {}\r\n{CLUSTER_HEADER}: {:x}\r\n{SHARDS_HEADER}: {}\r\n\
-         {LEVEL_HEADER}: {}\r\n\r\n{text}\n",
+         Content-Length: {}\r\n{CLUSTER_HEADER}: {cluster:x}\r\n{SHARDS_HEADER}: {shards}\r\n\
+         {LEVEL_HEADER}: {level}\r\n{}\r\n{text}\n",
         text.len() + 1,
-        core.about().cluster,
-        core.context().shards,
-        core.context().members().level(),
+        stale.unwrap_or_default(),
     );
     io.write_all(answer.as_bytes()).await?;
     io.shutdown().await
-}
-
-/// The membership including all acknowledged changes, because a newly added member may query any
-/// peer. Falls back to the local view if there is no leader.
-async fn newest(core: &Core) -> Members {
-    let newest = async { core.newest_members().await.map_err(io::Error::other) };
-    let known = |_| Members::clone(&core.context().members());
-    within(NEWEST_MAX, newest).await.unwrap_or_else(known)
 }
 
 /// The members in etcd's JSON format.

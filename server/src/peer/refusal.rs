@@ -1,6 +1,7 @@
 //! Errors sent between peers: a gRPC code and a message.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use engine::group::types::Peer;
 
 use crate::grpc::{Code, Status};
 
@@ -8,12 +9,20 @@ use crate::grpc::{Code, Status};
 pub const MISMATCH: &str = "cluster ID mismatch";
 
 /// Logs why the connection to a member failed.
-pub fn warn(member: &str, why: &str) {
-    let (error, why) = match why.split_once(": ") {
-        Some((MISMATCH, more)) => (MISMATCH, more),
-        _ => (why, ""),
+pub fn warn(member: u64, peer: &Peer, cause: &str) {
+    // Images match the whole of the `error` field.
+    let (error, detail) = match cause.split_once(": ") {
+        Some((MISMATCH, detail)) => (MISMATCH, Some(detail)),
+        _ => (cause, None),
     };
-    tracing::warn!(member, error, why, "no connection to a member");
+    tracing::warn!(
+        member = format!("{member:x}"),
+        name = peer.name,
+        peer_urls = peer.peer_urls.join(","),
+        error,
+        why = detail,
+        "no connection to a member"
+    );
 }
 
 /// Encodes the payload of a refusal frame.

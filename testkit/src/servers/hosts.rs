@@ -93,10 +93,25 @@ impl Hosts {
     /// # Errors
     /// If this user cannot write to `/etc/netns`.
     pub fn resolve_at(&self, server: Ipv4Addr) -> io::Result<()> {
+        self.resolve_under(server, "")
+    }
+
+    /// As [`Hosts::resolve_at`], with a search domain.
+    ///
+    /// # Errors
+    /// If this user cannot write to `/etc/netns`.
+    pub fn resolve_under(&self, server: Ipv4Addr, search: &str) -> io::Result<()> {
+        let search = match search {
+            "" => String::new(),
+            domain => format!("search {domain}\n"),
+        };
         for host in 0..self.count {
             let dir = Path::new(SETTINGS).join(self.name(host));
             std::fs::create_dir_all(&dir)?;
-            std::fs::write(dir.join("resolv.conf"), format!("nameserver {server}\n"))?;
+            std::fs::write(
+                dir.join("resolv.conf"),
+                format!("nameserver {server}\n{search}"),
+            )?;
         }
         Ok(())
     }

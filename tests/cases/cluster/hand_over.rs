@@ -141,7 +141,7 @@ fn a_leader_that_stops_hands_over_to_one_that_is_there() {
     let leader = run(Target::leader(&targets));
     targets[leader].stop().unwrap();
     let log = std::fs::read_to_string(targets[leader].log_path()).unwrap();
-    assert!(!log.contains("nobody took over"), "{log}");
+    assert!(!log.contains("leadership transfer failed"), "{log}");
 }
 
 /// Followers leave auto-compaction to the leader.

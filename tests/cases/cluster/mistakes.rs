@@ -79,16 +79,17 @@ fn a_wiped_founder_whose_flags_name_only_itself_is_refused_until_it_is_forced() 
     admit(&mut targets, 2);
     write(&targets[0], "k");
     let all: Vec<String> = targets.iter().map(Target::named_url).collect();
-    targets[0].kill();
+    targets.iter_mut().for_each(Target::kill);
     std::fs::remove_dir_all(targets[0].data_dir()).unwrap();
-    // The second start is refused before any member calls.
-    for is_called in [true, false] {
-        let (status, output) = targets[0].refused().unwrap();
-        assert_eq!(status.code(), Some(IDENTITY), "{output}");
-        assert!(output.contains("began a cluster of its own"), "{output}");
-        assert_eq!(output.contains("has called"), is_called, "{output}");
-        std::fs::remove_file(targets[0].home().join("refusal.log")).unwrap();
-    }
+    targets[0].restart().unwrap();
+    Target::restart_all(&mut targets[1..]).unwrap();
+    let status = targets[0].wait_exit(WAIT_TIMEOUT).unwrap().unwrap();
+    assert_eq!(status.code(), Some(IDENTITY));
+    // The next start is refused before any member calls.
+    let (status, output) = targets[0].refused().unwrap();
+    assert_eq!(status.code(), Some(IDENTITY), "{output}");
+    assert!(output.contains("began a cluster of its own"), "{output}");
+    assert!(!output.contains("has called"), "{output}");
     // The operator may choose this data, and then it stays chosen whoever calls.
     for flags in [&["--force-new-cluster"][..], &[]] {
         targets[0].set_extra(flags);
@@ -256,24 +257,12 @@ fn a_node_whose_flags_do_not_match_the_cluster_is_told_which() {
         &'static [&'static str],
         &'static str,
     );
-    const CASES: [Case; 5] = [
+    const CASES: [Case; 3] = [
         (
             3,
             &[0, 1, 2, 3],
             &[JOIN],
             "add it first: etcdctl member add",
-        ),
-        (
-            2,
-            &[0, 2],
-            &[JOIN],
-            "--initial-cluster does not name member",
-        ),
-        (
-            2,
-            &[0, 1, 2, 3],
-            &[JOIN],
-            "names 4 members, and the cluster has 3",
         ),
         (
             2,

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use crate::env::Env;
 use crate::error::Error;
+use crate::group::Group;
 use crate::node::coordinator::state::Joining;
 use crate::node::core::Core;
 use crate::node::message::{JoinReply, PeerMessage};
@@ -72,8 +73,7 @@ impl<E: Env> Core<E> {
 
     /// Whether this member was told to get its data from an existing cluster, not from a restore.
     pub(super) fn joins_empty(&self) -> bool {
-        let is_restored = self.group_0().is_some_and(|group| group.is_restored());
-        self.about().joins_existing && !is_restored
+        self.about().joins_existing && !self.is_newly_restored()
     }
 
     async fn decide_join_state(&self, told: &BTreeMap<u64, JoinReply>) -> Result<(), Error> {
@@ -125,24 +125,45 @@ impl<E: Env> Core<E> {
         Ok(())
     }
 
-    /// Handles a connection from `member`, which has this cluster's ID and expects this member. If
-    /// this one has never had a peer, it is a founder that was wiped and started with its original
-    /// flags, which name nobody to ask, or one that was restored alone. It then stops rather than
-    /// serve a second history, until the operator chooses its data with `--force-new-cluster`.
-    pub async fn stop_if_split_from(&self, member: u64) {
+    /// Whether this member is alone by its flags, rather than by removals or by force.
+    pub fn has_never_had_peers(&self) -> bool {
         let members = self.context.members();
-        if !self.context.is_alone()
-            || !members.removed.is_empty()
-            || members.was_forced()
-            || members.peers.contains_key(&member)
-        {
-            return;
+        self.context.is_alone() && members.removed.is_empty() && !members.was_forced()
+    }
+
+    /// Whether this member is about to begin an empty cluster with others. False except on core 0.
+    pub fn is_founding(&self) -> bool {
+        let is_empty = |group: Group<E>| !group.has_had_leader() && !group.is_restored();
+        let is_new = !self.context.order.is_whole() && !self.about().joins_existing;
+        is_new && self.group_0().is_some_and(is_empty)
+    }
+
+    /// Whether this member was restored and has had no leader since. False except on core 0.
+    pub fn is_newly_restored(&self) -> bool {
+        self.group_0().is_some_and(|group| group.is_restored())
+    }
+
+    /// Whether [`Core::mark_restored`] was ever called for this data directory.
+    pub async fn was_restored(&self) -> bool {
+        // An unreadable marker must not get the member stopped.
+        let is_marked = markers::is_marked(&self.disk, markers::RESTORED).await;
+        is_marked.unwrap_or(true)
+    }
+
+    /// Creates the marker [`markers::RESTORED`].
+    pub async fn mark_restored(&self) {
+        self.mark_or_warn(markers::RESTORED).await;
+    }
+
+    /// Creates the marker [`markers::SPLIT`].
+    pub async fn mark_split(&self) {
+        self.mark_or_warn(markers::SPLIT).await;
+    }
+
+    async fn mark_or_warn(&self, marker: &str) {
+        if let Err(error) = markers::mark(&self.disk, marker).await {
+            tracing::warn!(marker, %error, "cannot create a marker file");
         }
-        if let Err(error) = markers::mark(&self.disk, markers::SPLIT).await {
-            tracing::warn!(%error, "the next start will not know of the other members");
-        }
-        let advice = format!("member {member:x} has called: {}", markers::SPLIT_ADVICE);
-        self.context.stop(&Error::Identity(advice));
     }
 
     /// Whether to process an election message. A recovering member accepts only heartbeats.

@@ -31,11 +31,17 @@ const JOINED: document::Kind = document::Kind {
 pub const SPLIT: &str = "SPLIT";
 
 /// What the operator is told about [`SPLIT`].
-pub(crate) const SPLIT_ADVICE: &str = "this member began a cluster of its own, but other members \
-    expect it in theirs, which has the same ID: it has lost its data or was restored alone; to \
-    rejoin them, delete the data directory and start with --initial-cluster-state existing and all \
-    members in --initial-cluster; to keep this data instead, stop them and start this one with \
-    --force-new-cluster";
+pub const SPLIT_ADVICE: &str = "this member began a cluster of its own, but other members expect \
+    it in theirs: it has lost its data or was restored alone; to rejoin them, delete the data \
+    directory and start with --initial-cluster-state existing; to keep this data and give up \
+    theirs, stop them for good and start this one with --force-new-cluster";
+
+/// How a member with the wrong data gets that of its cluster.
+pub const REJOIN_ADVICE: &str = "to rejoin them, delete the data directory and start with \
+    --initial-cluster-state existing";
+
+/// This member was restored alone, so members of its former cluster may still call it.
+pub const RESTORED: &str = "RESTORED";
 
 /// A snapshot restore has not finished. The contents are unusable.
 pub const RESTORING: &str = "RESTORING";

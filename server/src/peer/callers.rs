@@ -1,0 +1,166 @@
+//! Listens on the peer port before this member has a data directory. The members of a cluster keep
+//! calling one that is missing, so their calls reveal a cluster that the flags do not name. Each
+//! caller is refused as a stranger, and answers with its membership.
+
+use std::io;
+use std::net::TcpListener;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use engine::group::types::{Members, Peer};
+use flume::{Receiver, Sender};
+use runtime::executor::spawn_scheduled;
+use runtime::listen::dual_stack_addr;
+use runtime::local::Executor;
+use runtime::tcp::CoalescedStream;
+use runtime::timer::Sleep;
+use tokio::io::AsyncReadExt;
+
+use super::accept::{reject_connection, tls_handshake};
+use super::hello::{self, HELLO_BYTES, Hello};
+use super::stream::{self, GREETING_MAX, PREFACE_BYTES, Stream, within};
+use super::{introduction, pages};
+use crate::config::Config;
+use crate::grpc::Status;
+use crate::tls::Tls;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Limit on both the open connections and the unread callers. A dropped caller calls again.
+const CALLERS_MAX: usize = 64;
+
+/// A member of some cluster that called this address.
+#[derive(Debug)]
+pub struct Caller {
+    pub hello: Hello,
+    pub members: Members,
+}
+
+impl Caller {
+    /// The member that the caller expects at this address.
+    pub fn expected(&self) -> Option<&Peer> {
+        self.members.peers.get(&self.hello.to)
+    }
+}
+
+/// The open peer ports. Dropping this frees them.
+pub struct Callers {
+    received: Receiver<Caller>,
+    is_over: Arc<AtomicBool>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Callers {
+    /// Listens on `--listen-peer-urls`. An address that cannot be bound is skipped here and
+    /// reported when the node starts.
+    pub fn listen(config: &Config, tls: Option<&Arc<Tls>>) -> Self {
+        let ports = config.flags.listen_peer_urls.iter().filter_map(|url| {
+            let listener = TcpListener::bind(dual_stack_addr(url.bind_addr().ok()?)).ok()?;
+            listener.set_nonblocking(true).ok()?;
+            Some((listener, tls.filter(|_| url.is_tls()).cloned()))
+        });
+        let ports: Vec<Port> = ports.collect();
+        let (sender, received) = flume::bounded(CALLERS_MAX);
+        let is_over = Arc::new(AtomicBool::new(false));
+        let seen = is_over.clone();
+        let serving = move || {
+            if let Err(error) = serve(&ports, &sender, &seen) {
+                tracing::warn!(%error, "cannot listen for calls from other members");
+            }
+        };
+        Self {
+            received,
+            is_over,
+            thread: thread::Builder::new().spawn(serving).ok(),
+        }
+    }
+
+    /// Returns the first caller that `is_wanted`, or `None` after `limit`.
+    pub fn find(&self, limit: Duration, is_wanted: impl Fn(&Caller) -> bool) -> Option<Caller> {
+        let end = Instant::now() + limit;
+        while Instant::now() < end {
+            match self.received.recv_timeout(POLL_INTERVAL) {
+                Ok(caller) if is_wanted(&caller) => return Some(caller),
+                Err(flume::RecvTimeoutError::Disconnected) => thread::sleep(POLL_INTERVAL),
+                Ok(_) | Err(flume::RecvTimeoutError::Timeout) => {}
+            }
+        }
+        None
+    }
+}
+
+impl Drop for Callers {
+    fn drop(&mut self) {
+        self.is_over.store(true, Relaxed);
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
+}
+
+/// Not an executor's listener, which io_uring may keep bound for a while after it is closed.
+type Port = (TcpListener, Option<Arc<Tls>>);
+
+fn serve(ports: &[Port], callers: &Sender<Caller>, is_over: &AtomicBool) -> io::Result<()> {
+    let accept = || {
+        let of = |(listener, tls): &Port| Some((listener.accept().ok()?.0, tls.clone()));
+        ports.iter().find_map(of)
+    };
+    // Usually nobody calls, and an executor would take locked memory from the cores.
+    let mut next = accept();
+    while next.is_none() {
+        if is_over.load(Relaxed) {
+            return Ok(());
+        }
+        thread::sleep(POLL_INTERVAL);
+        next = accept();
+    }
+    Executor::new(Duration::ZERO)?.block_on(async {
+        let callers = Rc::new(callers.clone());
+        while !is_over.load(Relaxed) {
+            if let Some((socket, tls)) = next.filter(|_| Rc::strong_count(&callers) <= CALLERS_MAX)
+            {
+                let callers = callers.clone();
+                drop(spawn_scheduled(async move {
+                    if let Ok(Some(caller)) = within(GREETING_MAX, greet(socket, tls)).await {
+                        let _ = callers.try_send(caller);
+                    }
+                }));
+            }
+            Sleep::new(POLL_INTERVAL).await;
+            next = accept();
+        }
+    });
+    Ok(())
+}
+
+/// Returns the member that called, or `None` for an HTTP request.
+async fn greet(socket: std::net::TcpStream, tls: Option<Arc<Tls>>) -> io::Result<Option<Caller>> {
+    socket.set_nonblocking(true)?;
+    let peer = socket.peer_addr().ok();
+    let mut io = CoalescedStream::new(socket.into())?;
+    let mut first = [0; PREFACE_BYTES];
+    io.read_exact(&mut first).await?;
+    let has_preface = stream::core_of(&first).is_some();
+    if !has_preface {
+        io.unread(&first);
+    }
+    let (mut io, is_http): (Stream, bool) = match tls {
+        Some(tls) => (tls_handshake(io, peer, &tls).await?, !has_preface),
+        None => (Box::new(io), first.starts_with(&pages::GET)),
+    };
+    if is_http {
+        return pages::answer_without_data(io).await.map(|()| None);
+    }
+    let mut bytes = [0; HELLO_BYTES];
+    io.read_exact(&mut bytes).await?;
+    let hello = Hello::decode(&bytes).map_err(io::Error::other)?;
+    let why = Status::new(
+        hello::STRANGER,
+        "the member at this address has no data yet",
+    );
+    reject_connection(&mut io, &why).await;
+    let members = introduction::receive(io).await?;
+    Ok(Some(Caller { hello, members }))
+}
