@@ -3,7 +3,9 @@
 #![allow(clippy::unwrap_used)]
 
 mod audit;
+mod credentials;
 mod floods;
+mod forwarded;
 mod keys;
 
 use std::path::Path;

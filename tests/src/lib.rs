@@ -11,4 +11,5 @@ pub mod linear;
 pub mod partitions;
 pub mod sim;
 pub mod snapshots;
+pub mod tls_client;
 pub mod users;

@@ -17,16 +17,44 @@ const TOO_LONG: &str = "bcrypt: password length exceeds 72 bytes";
 
 const VERIFY_ONLY: &str = "auth: token signing attempted with verify-only key";
 
-/// An extra field that a member appends to a login it forwards to the leader. The member re-encodes
-/// the request first, so a client cannot inject this field.
+/// Extra fields that a member appends to a request it forwards to the leader. The member re-encodes
+/// the request first, so a client cannot inject them.
 #[derive(prost::Message)]
-struct Compared {
-    /// The auth revision at which the password was verified. Never 0.
-    #[prost(uint64, tag = "1000")]
-    revision: u64,
+struct Appended {
+    /// For a login, the auth revision at which the password was verified.
+    #[prost(uint64, optional, tag = "1000")]
+    compared: Option<u64>,
+    /// For a new password, the member's `--bcrypt-cost`.
+    #[prost(uint32, optional, tag = "1001")]
+    cost: Option<u32>,
+}
+
+impl Appended {
+    fn after(&self, request: &impl Message) -> Bytes {
+        [request.encode_to_vec(), self.encode_to_vec()]
+            .concat()
+            .into()
+    }
 }
 
 impl Api {
+    /// Empty unless the call came from a member.
+    fn appended(&self, body: &Bytes) -> Result<Appended, Status> {
+        match self.links {
+            None => decode(body.clone()),
+            Some(_) => Ok(Appended::default()),
+        }
+    }
+
+    /// Builds the request to forward for a call that sets a password.
+    pub(super) fn with_cost<M: Message + Default>(&self, body: Bytes) -> Result<Bytes, Status> {
+        let appended = Appended {
+            compared: None,
+            cost: Some(self.auth.passwords.cost()),
+        };
+        Ok(appended.after(&decode::<M>(body)?))
+    }
+
     fn accounts_header(&self) -> Option<pb::ResponseHeader> {
         self.pb_header(self.core.revision())
     }
@@ -63,9 +91,7 @@ impl Api {
     }
 
     pub(super) async fn authenticate(&self, body: Bytes) -> Result<Reply, Status> {
-        let is_from_member = self.links.is_none();
-        let Compared { revision } = decode(body.clone())?;
-        let compared = Some(revision).filter(|revision| is_from_member && *revision != 0);
+        let compared = self.appended(&body)?.compared;
         Ok(Reply::encode(&pb::AuthenticateResponse {
             token: self.log_in(&decode(body)?, compared).await?,
             header: self.accounts_header(),
@@ -77,10 +103,11 @@ impl Api {
     /// its own clients.
     pub(super) async fn verify_before_forwarding(&self, body: Bytes) -> Result<Bytes, Status> {
         let request = decode(body)?;
-        let revision = self.compare(&request).await?;
-        let mut body = request.encode_to_vec();
-        body.extend(Compared { revision }.encode_to_vec());
-        Ok(body.into())
+        let appended = Appended {
+            compared: Some(self.compare(&request).await?),
+            cost: None,
+        };
+        Ok(appended.after(&request))
     }
 
     /// Verifies the password and returns the auth revision it was verified at.
@@ -107,12 +134,15 @@ impl Api {
         request: &pb::AuthenticateRequest,
         mut compared: Option<u64>,
     ) -> Result<String, Status> {
+        // A member forwards a login only if it uses simple tokens.
+        let is_simple = compared.is_some() || self.auth.has_simple_tokens;
         loop {
             let revision = match compared.take() {
                 Some(revision) => revision,
                 None => self.compare(request).await?,
             };
-            if let Some(jwt) = &self.auth.jwt {
+            if !is_simple {
+                let jwt = self.auth.jwt.as_ref().ok_or(AuthError::WrongPassword)?;
                 let token = jwt.make(&request.name, revision);
                 return token.ok_or_else(|| Status::new(Code::Unknown, VERIFY_ONLY));
             }
@@ -124,7 +154,7 @@ impl Api {
     }
 
     pub(super) async fn user_add(&self, body: Bytes, meta: &Metadata) -> Result<Reply, Status> {
-        let request: pb::AuthUserAddRequest = decode(body)?;
+        let request: pb::AuthUserAddRequest = decode(body.clone())?;
         let has_no_password = request.options.is_some_and(|options| options.no_password);
         let mut user = User {
             has_no_password,
@@ -133,7 +163,7 @@ impl Api {
         if !has_no_password {
             // Hashing is expensive, so check permission first.
             self.store(meta).await?.check_admin()?;
-            user.password = self.hash_password(request.password).await?;
+            user.password = self.hash_password(request.password, &body).await?;
         }
         self.change_accounts(Change::AddUser(request.name, user), meta)
             .await?;
@@ -141,8 +171,10 @@ impl Api {
         Ok(Reply::encode(&pb::AuthUserAddResponse { header }))
     }
 
-    async fn hash_password(&self, password: String) -> Result<Vec<u8>, Status> {
-        let hash = self.auth.passwords.hash(password).await?;
+    async fn hash_password(&self, password: String, body: &Bytes) -> Result<Vec<u8>, Status> {
+        let passwords = &self.auth.passwords;
+        let cost = self.appended(body)?.cost.unwrap_or(passwords.cost());
+        let hash = passwords.hash(password, cost).await?;
         hash.ok_or_else(|| Status::new(Code::Unknown, TOO_LONG))
     }
 
@@ -159,11 +191,11 @@ impl Api {
         body: Bytes,
         meta: &Metadata,
     ) -> Result<Reply, Status> {
-        let request: pb::AuthUserChangePasswordRequest = decode(body)?;
+        let request: pb::AuthUserChangePasswordRequest = decode(body.clone())?;
         let store = self.store(meta).await?;
         store.check_admin()?;
         let password = match request.password.is_empty() {
-            false => self.hash_password(request.password).await?,
+            false => self.hash_password(request.password, &body).await?,
             // As in etcd, the client may supply the hash.
             true => match STANDARD.decode(&request.hashed_password) {
                 Ok(hash) => hash,

@@ -24,7 +24,7 @@ pub(super) struct Client {
 
 impl Api {
     pub(super) fn client(&self, meta: &Metadata) -> Client {
-        self.client_of(self.credentials(meta))
+        self.client_of(self.lasting_credentials(meta))
     }
 
     fn client_of(&self, credentials: Credentials) -> Client {

@@ -139,6 +139,14 @@ impl Api {
             return self.answer(method, message, meta).await;
         }
         let message = match method {
+            // Fails here, with the error that etcd finds first.
+            Method::KvPut | Method::KvDeleteRange | Method::KvTxn if self.is_large(&message) => {
+                return self.answer(method, message, meta).await;
+            }
+            Method::UserAdd => self.with_cost::<pb::AuthUserAddRequest>(message)?,
+            Method::UserChangePassword => {
+                self.with_cost::<pb::AuthUserChangePasswordRequest>(message)?
+            }
             Method::Authenticate => self.verify_before_forwarding(message).await?,
             _ => message,
         };
@@ -240,7 +248,7 @@ impl Api {
         Ok(match method {
             Method::KvTxn => {
                 let request = convert::txn(decode(message.clone())?);
-                self.core.check_txn(&request)?
+                self.core.check_txn(&request, self.limits.txn_ops)?
             }
             Method::KvPut
             | Method::KvDeleteRange
@@ -256,7 +264,7 @@ impl Api {
             | Method::Downgrade
             | Method::Alarm => true,
             // As in etcd, the receiving member signs JWTs itself.
-            Method::Authenticate => self.auth.jwt.is_none(),
+            Method::Authenticate => self.auth.has_simple_tokens,
             // As in etcd, reads of users and roles are ordered with their changes.
             _ => is_auth_method(method),
         })

@@ -50,7 +50,7 @@ impl Api {
     pub(super) async fn txn(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let is_large = self.is_large(&message);
         let request = convert::txn(decode(message)?);
-        if is_large && self.core.check_txn(&request)? {
+        if is_large && self.core.check_txn(&request, self.limits.txn_ops)? {
             return Err(Error::RequestTooLarge.into());
         }
         let reply = self.store(meta).await?.txn(request).await?;
@@ -89,13 +89,13 @@ impl Api {
             leave.set(None);
             Ok(())
         };
-        parts(request, self.request_bytes_max, fetch, send).await
+        parts(request, self.limits.bytes, fetch, send).await
     }
 
     /// Whether a write exceeds `--max-request-bytes`. etcd validates the request first, and does
     /// not apply the limit to reads.
-    fn is_large(&self, message: &Bytes) -> bool {
-        message.len() + ENVELOPE_BYTES > self.request_bytes_max
+    pub(super) fn is_large(&self, message: &Bytes) -> bool {
+        message.len() + ENVELOPE_BYTES > self.limits.bytes
     }
 }
 

@@ -6,6 +6,7 @@ pub mod convert;
 
 mod audit;
 mod auth;
+mod caller;
 mod client;
 mod cluster;
 mod cost;
@@ -51,8 +52,21 @@ pub struct Api {
     auth: Arc<Authenticator>,
     /// Streams that end when there is no leader.
     leader_watch: Rc<leader_watch::LeaderWatch>,
-    request_bytes_max: usize,
+    limits: RequestLimits,
 }
+
+/// The limits that the member which takes a call applies to it.
+#[derive(Clone, Copy)]
+struct RequestLimits {
+    bytes: usize,
+    txn_ops: usize,
+}
+
+/// For forwarded calls, which have passed the limits of the member that took them.
+const FORWARDED: RequestLimits = RequestLimits {
+    bytes: engine::limits::REQUEST_BYTES_MAX,
+    txn_ops: u32::MAX as usize,
+};
 
 impl Api {
     pub fn new(core: Rc<Core>, request_bytes_max: usize, auth: Arc<Authenticator>) -> Self {
@@ -64,8 +78,11 @@ impl Api {
             links: None,
             auth,
             leader_watch: Rc::default(),
+            limits: RequestLimits {
+                bytes: request_bytes_max,
+                txn_ops: core.txn_ops_max(),
+            },
             core,
-            request_bytes_max,
         }
     }
 
@@ -78,10 +95,12 @@ impl Api {
         self
     }
 
-    /// Puts `member` in response headers instead of this node's ID.
+    /// Serves the calls that `member` forwards: puts its ID in response headers and leaves the
+    /// request limits to it.
     #[must_use]
     pub fn on_behalf_of(mut self, member: u64) -> Self {
         self.member = member;
+        self.limits = FORWARDED;
         self.header = HeaderBase::new(self.core.about().cluster, member);
         self
     }

@@ -5,7 +5,6 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::auth::{Caller, Change, PermissionKind, Permit};
@@ -20,7 +19,7 @@ use engine::node::request::{
 
 use super::Api;
 use crate::Core;
-use crate::grpc::{Credentials, Metadata};
+use crate::grpc::Metadata;
 
 use PermissionKind::{Read, Write};
 
@@ -31,6 +30,7 @@ const OUTRUN: Error = Error::Auth(AuthError::StalePermit);
 pub(super) struct Store {
     core: Rc<Core>,
     caller: Option<Caller>,
+    txn_ops_max: usize,
 }
 
 impl Api {
@@ -48,67 +48,11 @@ impl Api {
             },
         };
         let core = self.core.clone();
-        Ok(Store { core, caller })
-    }
-
-    fn caller(&self, meta: &Metadata) -> Result<Option<Caller>, AuthError> {
-        let context = self.core.context();
-        let named = |user: &Arc<str>| Caller {
-            user: user.clone(),
-            revision: None,
-        };
-        if let Some(token) = meta.token() {
-            // Trust the forwarding member, since only it knows when the token was last used. The
-            // exception is a newer auth revision, which may have invalidated the token.
-            if let Some((user, revision)) = &meta.session
-                && *revision >= context.guard.accounts().revision
-            {
-                return Ok(Some(named(user)));
-            }
-            let now = context.clock.now_ns();
-            let caller = self.auth.caller(&context.guard, token, now);
-            return caller.map(Some).ok_or(AuthError::InvalidToken);
-        }
-        Ok(meta.certified.as_ref().map(named))
-    }
-
-    /// Returns the caller's user name according to local state, or `None` if it is not
-    /// authenticated.
-    pub(super) fn user_of(&self, meta: &Metadata) -> Option<Arc<str>> {
-        let caller = self.caller(meta).ok().flatten();
-        caller.map(|caller| caller.user)
-    }
-
-    /// Returns the credentials to forward to the leader, which may know a token that this member
-    /// does not.
-    pub(super) fn credentials(&self, meta: &Metadata) -> Credentials {
-        let credentials = meta.credentials();
-        let guard = &self.core.context().guard;
-        let Credentials::Token(token) = credentials else {
-            return credentials;
-        };
-        // Read the revision first, so that any later invalidation has a higher one.
-        let revision = guard.accounts().revision;
-        let now = self.core.context().clock.now_ns();
-        match guard.session(&token, now) {
-            None => Credentials::Token(token),
-            Some(caller) => Credentials::Session {
-                token,
-                user: caller.user,
-                revision,
-            },
-        }
-    }
-
-    /// Retries authentication, catching up first if the token's login has not replicated here yet.
-    async fn late_caller(&self, meta: &Metadata) -> Result<Option<Caller>, Error> {
-        let number = meta.token().and_then(|token| token.rsplit_once('.'));
-        let number = number.and_then(|(_, number)| number.parse::<u64>().ok());
-        let known = self.core.context().guard.published().logins();
-        if self.auth.jwt.is_none() && number.is_some_and(|number| number > known) {
-            self.core.catch_up_with_leader().await?;
-        }
-        Ok(self.caller(meta)?)
+        Ok(Store {
+            core,
+            caller,
+            txn_ops_max: self.limits.txn_ops,
+        })
     }
 }
 
@@ -239,19 +183,22 @@ impl Store {
                 stamp: permit.stamp(),
                 ..request.clone()
             };
-            match self.core.txn(stamped).await {
+            match self.core.txn_within(stamped, self.txn_ops_max).await {
                 Err(OUTRUN) => {}
                 // Auth changed, and the engine does not check the stamp of a read-only txn. Retry.
-                Ok(_)
-                    if !self.holds(&permit) && self.core.check_txn(&request).is_ok_and(|w| !w) => {}
+                Ok(_) if !self.holds(&permit) && self.may_write(&request) == Ok(false) => {}
                 done => return done,
             }
         }
     }
 
+    fn may_write(&self, request: &TxnRequest) -> Result<bool, Error> {
+        self.core.check_txn(request, self.txn_ops_max)
+    }
+
     /// Validates a transaction, then authorizes it, in the same order as etcd.
     async fn check_txn(&self, request: &TxnRequest) -> Result<Permit, Error> {
-        self.core.check_txn(request)?;
+        self.may_write(request)?;
         let leases = RefCell::default();
         let check = |permit: &Permit| {
             leases.replace(Vec::new());

@@ -14,8 +14,9 @@ pub use passwords::Passwords;
 /// Verifies client credentials.
 #[derive(Debug)]
 pub struct Authenticator {
-    /// `None` for simple tokens, which the cluster stores.
     pub jwt: Option<Arc<Jwt>>,
+    /// Whether this member issues and takes simple tokens, which the cluster stores.
+    pub has_simple_tokens: bool,
     pub passwords: Passwords,
 }
 
@@ -24,11 +25,12 @@ impl Authenticator {
     /// A one-line message naming the file and the problem.
     pub fn new(config: &AuthConfig) -> Result<Arc<Self>, String> {
         let jwt = match &config.tokens {
-            Tokens::Simple => None,
+            Tokens::None | Tokens::Simple => None,
             Tokens::Jwt(config) => Some(Jwt::load(config.clone())?),
         };
         Ok(Arc::new(Self {
             jwt,
+            has_simple_tokens: config.tokens == Tokens::Simple,
             passwords: Passwords::new(config.bcrypt_cost),
         }))
     }
@@ -36,8 +38,14 @@ impl Authenticator {
     /// Returns the token's user, or `None` if the token is invalid or expired.
     pub fn caller(&self, guard: &Guard, token: &str, now_ns: u64) -> Option<Caller> {
         match &self.jwt {
-            None => guard.session(token, now_ns),
+            None if self.has_simple_tokens => guard.session(token, now_ns),
+            None => None,
             Some(jwt) => jwt.caller(token),
         }
     }
+}
+
+/// The number of the login that issued a simple token. `None` if `token` has another form.
+pub fn login_number(token: &str) -> Option<u64> {
+    token.split_once('.')?.1.parse().ok()
 }

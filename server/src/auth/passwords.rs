@@ -28,7 +28,7 @@ type Mark = [u8; 32];
 
 enum Job {
     Check(String, String, Mark, oneshot::Sender<bool>),
-    Hash(String, oneshot::Sender<Option<Vec<u8>>>),
+    Hash(String, u32, oneshot::Sender<Option<Vec<u8>>>),
 }
 
 /// Hashes and verifies passwords.
@@ -73,13 +73,18 @@ impl Passwords {
         told.await.map_err(|_| Error::Stopped)
     }
 
+    /// The cost that this member gives the hashes of its clients' new passwords.
+    pub fn cost(&self) -> u32 {
+        self.cost
+    }
+
     /// Hashes `password`. `None` if it is too long for bcrypt.
     ///
     /// # Errors
     /// The queue is full.
-    pub async fn hash(&self, password: String) -> Result<Option<Vec<u8>>, Error> {
+    pub async fn hash(&self, password: String, cost: u32) -> Result<Option<Vec<u8>>, Error> {
         let (tell, told) = oneshot::channel();
-        self.add(Job::Hash(password, tell))?;
+        self.add(Job::Hash(password, cost, tell))?;
         told.await.map_err(|_| Error::Stopped)
     }
 
@@ -101,13 +106,13 @@ impl Passwords {
         if let Some(threads) = self.threads.get() {
             return Ok(threads);
         }
-        let (known, cost) = (self.known.clone(), self.cost);
-        let threads = Workers::start(WAITING_MAX, move |job| do_job(job, &known, cost))?;
+        let known = self.known.clone();
+        let threads = Workers::start(WAITING_MAX, move |job| do_job(job, &known))?;
         Ok(self.threads.get_or_init(|| threads))
     }
 }
 
-fn do_job(job: Job, known: &Mutex<HashSet<Mark>>, cost: u32) {
+fn do_job(job: Job, known: &Mutex<HashSet<Mark>>) {
     match job {
         Job::Check(hash, password, mark, tell) => {
             if tell.is_canceled() {
@@ -125,7 +130,7 @@ fn do_job(job: Job, known: &Mutex<HashSet<Mark>>, cost: u32) {
             }
             let _ = tell.send(is_right);
         }
-        Job::Hash(password, tell) => {
+        Job::Hash(password, cost, tell) => {
             let hash = (password.len() <= LENGTH_MAX).then(|| bcrypt::hash(password, cost));
             let _ = tell.send(hash.and_then(Result::ok).map(String::into_bytes));
         }
@@ -144,7 +149,7 @@ mod tests {
     fn a_password_is_right_for_its_own_hash_alone_also_the_second_time() {
         let passwords = Passwords::new(4);
         let hash = |password: &str| {
-            let made = run(passwords.hash(password.to_owned()));
+            let made = run(passwords.hash(password.to_owned(), 4));
             made.expect("there is room").expect("it is short")
         };
         let (own, other) = (hash("secret"), hash("secret2"));
@@ -161,7 +166,7 @@ mod tests {
     #[test]
     fn what_bcrypt_does_not_look_at_is_refused() {
         let passwords = Passwords::new(4);
-        let hash = |len: usize| run(passwords.hash("p".repeat(len))).expect("there is room");
+        let hash = |len: usize| run(passwords.hash("p".repeat(len), 4)).expect("there is room");
         assert!(hash(72).is_some() && hash(73).is_none());
     }
 }

@@ -25,6 +25,8 @@ pub struct AuthConfig {
 /// The kind of token issued at login.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tokens {
+    /// `--auth-token` is empty: nobody can log in, and only certificates name users.
+    None,
     /// Random strings stored by the cluster.
     Simple,
     /// Signed JSON Web Tokens.
@@ -67,6 +69,7 @@ impl AuthConfig {
 fn tokens(text: &str, notes: &mut Vec<String>) -> Result<Tokens, String> {
     let (kind, options) = text.split_once(',').unwrap_or((text, ""));
     match kind {
+        "" => return Ok(Tokens::None),
         "simple" => return Ok(Tokens::Simple),
         "jwt" => {}
         _ => return Err(format!("{kind:?}: give simple or jwt,sign-method=...")),
@@ -125,7 +128,6 @@ mod tests {
         };
         assert_eq!(jwt, Ok(Tokens::Jwt(config)));
         for bad in [
-            "",
             "token",
             "jwt",
             "jwt,sign-method",

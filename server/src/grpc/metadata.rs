@@ -8,7 +8,7 @@ use http2::Field;
 
 use super::status::{Code, Status};
 
-/// Maximum size of a header value retained for the life of a call. No valid value is longer.
+/// Maximum size of a header value retained for the life of a call. A longer token is invalid.
 const KEPT_BYTES_MAX: usize = 4 << 10;
 
 /// Identifies a caller.
@@ -18,8 +18,8 @@ pub enum Credentials {
     Token(Box<str>),
     /// The name from a verified client certificate.
     Certified(Arc<str>),
-    /// A token that the forwarding member validated, with its user and the auth revision at that
-    /// time.
+    /// A token as the forwarding member judged it. `revision` is the auth revision in a JWT, or
+    /// the one at which a simple token was valid. It is 0 if that member has not seen the login.
     Session {
         token: Box<str>,
         user: Arc<str>,
@@ -29,8 +29,9 @@ pub enum Credentials {
 
 #[derive(Clone, Debug, Default)]
 pub struct Metadata {
-    token: Option<Box<[u8]>>,
-    authorization: Option<Box<[u8]>>,
+    token: Option<Box<str>>,
+    /// `grpcgateway-accept` is present: the certificate is that of a proxy, not of the caller.
+    is_from_gateway: bool,
     /// `hasleader: true`: reject the call, or end the stream, when there is no leader.
     pub require_leader: bool,
     pub client_api_version: Option<Box<str>>,
@@ -42,20 +43,25 @@ pub struct Metadata {
     pub from: Option<SocketAddr>,
     /// The name in the client certificate, if it serves as the user name.
     pub certified: Option<Arc<str>>,
-    /// The token's user according to the forwarding member, and that member's auth revision.
+    /// The token's user and revision according to the forwarding member.
     pub session: Option<(Arc<str>, u64)>,
 }
 
 impl Metadata {
-    /// The auth token: `token`, or else `authorization`, without a leading `Bearer `.
+    /// The first `token`, or else `authorization`, without a leading `Bearer `. An unusable
+    /// header gives an empty token, so that the call fails rather than runs as someone else.
     pub fn token(&self) -> Option<&str> {
-        let value = text(self.token.as_ref().or(self.authorization.as_ref())?)?;
-        Some(value.strip_prefix("Bearer ").unwrap_or(value))
+        self.token.as_deref()
+    }
+
+    /// The user that the client certificate names. It counts only if there is no token.
+    pub fn certified_user(&self) -> Option<&Arc<str>> {
+        self.certified.as_ref().filter(|_| !self.is_from_gateway)
     }
 
     /// Returns the caller's credentials, for forwarding the call to another member.
     pub fn credentials(&self) -> Credentials {
-        match (self.token(), &self.certified) {
+        match (self.token(), self.certified_user()) {
             (Some(token), _) => Credentials::Token(token.into()),
             (None, Some(name)) => Credentials::Certified(name.clone()),
             (None, None) => Credentials::None,
@@ -67,14 +73,14 @@ impl Metadata {
         let mut meta = Self::default();
         match credentials {
             Credentials::None => {}
-            Credentials::Token(token) => meta.token = Some(token.into_boxed_bytes()),
+            Credentials::Token(token) => meta.token = Some(token),
             Credentials::Certified(name) => meta.certified = Some(name),
             Credentials::Session {
                 token,
                 user,
                 revision,
             } => {
-                meta.token = Some(token.into_boxed_bytes());
+                meta.token = Some(token);
                 meta.session = Some((user, revision));
             }
         }
@@ -89,6 +95,7 @@ impl Metadata {
     ) -> Result<Self, Refusal> {
         let mut meta = Self::default();
         let mut content_type = false;
+        let (mut token, mut authorization) = (None, None);
         for Field { name, value } in fields {
             match name {
                 b"content-type" => content_type = check_content_type(value)?,
@@ -107,10 +114,9 @@ impl Metadata {
                     let text = format!("{text} {encoding:?}");
                     return Err(Refusal::new(200, Code::Unimplemented, text));
                 }
-                b"token" if value.len() <= KEPT_BYTES_MAX => meta.token = Some(value.into()),
-                b"authorization" if value.len() <= KEPT_BYTES_MAX => {
-                    meta.authorization = Some(value.into());
-                }
+                b"token" => token = token.or(Some(value)),
+                b"authorization" => authorization = authorization.or(Some(value)),
+                b"grpcgateway-accept" => meta.is_from_gateway = true,
                 b"hasleader" => meta.require_leader = value == b"true",
                 b"client-api-version" => {
                     let Ok(version) = std::str::from_utf8(value) else {
@@ -124,6 +130,7 @@ impl Metadata {
                 _ => {}
             }
         }
+        meta.token = token.or(authorization).map(token_in);
         if content_type {
             Ok(meta)
         } else {
@@ -153,11 +160,13 @@ pub(super) fn is_grpc_refusal(http: u16) -> bool {
     !matches!(http, 405 | 415)
 }
 
-/// Returns a header value as text if it is all printable ASCII.
-fn text(value: &[u8]) -> Option<&str> {
+/// Empty unless the value is printable ASCII of a length that is kept.
+fn token_in(value: &[u8]) -> Box<str> {
     let printable = |b: &u8| matches!(b, b'\t' | 0x20..=0x7e);
-    let value = value.iter().all(printable).then_some(value)?;
-    std::str::from_utf8(value).ok()
+    let is_kept = value.len() <= KEPT_BYTES_MAX && value.iter().all(printable);
+    let text = std::str::from_utf8(value).ok().filter(|_| is_kept);
+    let text = text.unwrap_or_default();
+    text.strip_prefix("Bearer ").unwrap_or(text).into()
 }
 
 fn bad_content_type(value: &[u8]) -> Refusal {

@@ -23,12 +23,17 @@ use crate::node::txn::effort::TURN_BUDGET_BYTES;
 use crate::node::txn::program;
 
 impl<E: Env> Core<E> {
+    /// This node's `--max-txn-ops`.
+    pub fn txn_ops_max(&self) -> usize {
+        self.limits.txn_ops_max
+    }
+
     /// Validates a transaction and returns whether it can write.
     ///
     /// # Errors
     /// See [`check::txn`].
-    pub fn check_txn(&self, request: &TxnRequest) -> Result<bool, Error> {
-        check::txn(request, self.limits.txn_ops_max)?;
+    pub fn check_txn(&self, request: &TxnRequest, ops_max: usize) -> Result<bool, Error> {
+        check::txn(request, ops_max)?;
         Ok(!program::is_read_only(request))
     }
 
@@ -70,10 +75,22 @@ impl<E: Env> Core<E> {
     /// # Errors
     /// The same as etcd; see [`Error`].
     pub async fn txn(self: &Rc<Self>, request: TxnRequest) -> Result<TxnReply, Error> {
+        self.txn_within(request, self.txn_ops_max()).await
+    }
+
+    /// As [`Core::txn`], with the limit of the member that took the request.
+    ///
+    /// # Errors
+    /// The same as etcd; see [`Error`].
+    pub async fn txn_within(
+        self: &Rc<Self>,
+        request: TxnRequest,
+        ops_max: usize,
+    ) -> Result<TxnReply, Error> {
         counts::add(&self.context.counts.txns, 1);
         let cost = check::txn_cost(&request);
         self.check_quota(cost).await?;
-        if !self.check_txn(&request)? {
+        if !self.check_txn(&request, ops_max)? {
             return self.read_txn(request).await;
         }
         self.check_not_corrupt()?;
