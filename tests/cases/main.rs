@@ -7,6 +7,7 @@ mod bounds;
 mod burst;
 mod clients;
 mod cluster;
+mod config_file;
 mod crash;
 mod damage;
 mod disk_verdict;

@@ -2,15 +2,14 @@
 //! and normalizes both to `--name=value` for clap. Does no I/O: the caller passes in the arguments
 //! and the environment.
 
+use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::LazyLock;
 
-use clap::CommandFactory;
-
-use super::flags::Flags;
-use super::known::{self, BECAME_GATES, GATES, Known, OBSOLETE_FLAGS, Treatment};
+use super::kind::Kind;
+use super::known::{self, FEATURE_GATES, OBSOLETE_FLAGS};
 use super::number::parse_bool;
+use super::settings::{Setting, Settings};
+use super::{old, suspect};
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Request {
@@ -21,78 +20,22 @@ pub enum Request {
     File(String, Option<String>),
 }
 
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct Settings {
-    pub values: BTreeMap<String, Setting>,
-    /// One warning per flag or variable that has no effect.
-    pub notes: Vec<String>,
-}
-
 const CONFIG_FILE: &str = "config-file";
-
-/// Supported boolean flags, which mean `true` when given without a value.
-const SWITCHES: [&str; 12] = [
-    "discovery-insecure-transport",
-    "discovery-insecure-skip-tls-verify",
-    "enable-log-rotation",
-    "auto-tls",
-    "client-cert-auth",
-    "peer-auto-tls",
-    "peer-client-cert-auth",
-    "peer-skip-client-san-verification",
-    "enable-grpc-gateway",
-    "strict-reconfig-check",
-    "force-new-cluster",
-    "assume-etcd-stopped",
-];
 
 /// Flags for which an empty value means the default, as in etcd. Scripts pass empty values when a
 /// shell variable is unset.
-const KEPT_IF_EMPTY: [&str; 5] = [
+const DEFAULT_IF_EMPTY: [&str; 6] = [
     "initial-advertise-peer-urls",
     "listen-client-http-urls",
     "listen-client-urls",
     "listen-metrics-urls",
     "listen-peer-urls",
+    "log-format",
 ];
 
-/// A value and its source (`--name` or `ETCD_NAME`), for messages.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Setting {
-    pub value: String,
-    pub origin: String,
-}
-
-impl Settings {
-    pub fn to_argv(&self) -> Vec<String> {
-        let program = std::iter::once("stoa".to_owned());
-        let flags = self
-            .values
-            .iter()
-            .map(|(name, set)| format!("--{name}={}", set.value));
-        program.chain(flags).collect()
-    }
-
-    pub fn origin(&self, name: &str) -> String {
-        self.values
-            .get(name)
-            .map_or_else(|| format!("--{name}"), |set| set.origin.clone())
-    }
-}
-
-/// Whether etcd or this server has a flag of this name.
-pub fn is_known(name: &str) -> bool {
-    static OURS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
-        let command = Flags::command();
-        let names = command.get_arguments().filter_map(clap::Arg::get_long);
-        names.map(str::to_owned).collect()
-    });
-    OURS.contains(name) || known::find(name).is_some()
-}
-
-/// Whether the flag is boolean.
-pub fn is_switch(name: &str) -> bool {
-    SWITCHES.contains(&name) || known::find(name).is_some_and(Known::is_bool)
+/// `None` if neither this server nor a release of etcd since 3.4 has a flag of this name.
+pub fn kind_of(name: &str) -> Option<Kind> {
+    known::kind(name).or_else(|| old::kind(name))
 }
 
 /// Parses `args` (without the program name) and `env`. As in etcd, the last value of a repeated
@@ -124,20 +67,22 @@ pub fn read(
             _ if OBSOLETE_FLAGS.contains(&name) => continue,
             _ => {}
         }
-        if !is_known(name) {
-            return Err(unknown(name));
-        }
+        let unknown = || format!("unknown flag --{name}; --help lists the flags");
+        let kind = kind_of(name).ok_or_else(unknown)?;
         let value: &str = match value {
             Some(value) => value,
-            None if is_switch(name) => "true",
+            None if kind == Kind::Switch => "true",
             None => rest
                 .next()
                 .ok_or_else(|| format!("--{name} needs a value: --{name}=VALUE"))?,
         };
-        let setting = Setting {
-            value: value.to_owned(),
-            origin: format!("--{name}"),
+        let value = match given.get(name) {
+            // The one flag whose values add up.
+            Some(earlier) if name == FEATURE_GATES => format!("{},{value}", earlier.value),
+            _ => value.to_owned(),
         };
+        let origin = format!("--{name}");
+        let setting = Setting { value, origin };
         given.insert(name.to_owned(), setting);
     }
     if version {
@@ -157,9 +102,9 @@ pub fn read(
     settle(given, notes).map(Request::Run)
 }
 
-/// Treats empty URL lists as unset.
+/// Treats the empty values that mean the default as unset.
 fn forget_empty(given: &mut BTreeMap<String, Setting>) {
-    given.retain(|name, it| !it.value.is_empty() || !KEPT_IF_EMPTY.contains(&name.as_str()));
+    given.retain(|name, it| !it.value.is_empty() || !DEFAULT_IF_EMPTY.contains(&name.as_str()));
     let told = given.get("advertise-client-urls");
     if told.is_some_and(|told| told.value.is_empty()) {
         // This flag is required with `--listen-client-urls`, so fall back to that value.
@@ -170,15 +115,19 @@ fn forget_empty(given: &mut BTreeMap<String, Setting>) {
     }
 }
 
-/// Removes the settings that have no effect, with a warning for each non-default value.
-pub fn settle(given: BTreeMap<String, Setting>, notes: Vec<String>) -> Result<Settings, String> {
+/// Replaces old names and removes the settings that have no effect, with warnings.
+pub fn settle(
+    mut given: BTreeMap<String, Setting>,
+    notes: Vec<String>,
+) -> Result<Settings, String> {
     let mut settings = Settings {
         notes,
         ..Settings::default()
     };
+    old::translate(&mut given, &mut settings)?;
     for (name, setting) in given {
         match known::find(&name) {
-            Some(known) => settings.notes.extend(treat(known, &setting)?),
+            Some(known) => settings.notes.extend(known.treat(&setting)?),
             None => {
                 settings.values.insert(name, setting);
             }
@@ -202,7 +151,14 @@ fn add_variables(
         }
         let name = suffix.to_ascii_lowercase().replace('_', "-");
         let is_exact = suffix == name.to_ascii_uppercase().replace('-', "_");
-        if !is_exact || !is_known(&name) {
+        if !is_exact || kind_of(&name).is_none() {
+            if let Some(flag) = suspect::meant_flag(suffix) {
+                let meant = flag.to_ascii_uppercase().replace('-', "_");
+                return Err(format!(
+                    "the environment variable {variable} is not understood as a security \
+                     setting; write ETCD_{meant}"
+                ));
+            }
             notes.push(format!(
                 "the environment variable {variable} belongs to no flag"
             ));
@@ -243,62 +199,6 @@ fn split(arg: &str) -> Result<Option<(&str, Option<&str>)>, String> {
         Some((name, value)) => (name, Some(value)),
         None => (body, None),
     }))
-}
-
-/// For a non-default value, returns a warning if the flag is ignored and an error if it is refused.
-fn treat(known: &Known, setting: &Setting) -> Result<Option<String>, String> {
-    let Setting { value, origin } = setting;
-    if known.name == "feature-gates" {
-        check_gates(setting)?;
-    }
-    let is_default = match (known.is_bool(), parse_bool(value)) {
-        (true, None) => return Err(bad_bool(origin)),
-        (true, Some(on)) => known.default == if on { "true" } else { "false" },
-        (false, _) => value == known.default,
-    };
-    if is_default {
-        return Ok(None);
-    }
-    match known.treatment {
-        Treatment::Ignored(why) => Ok(Some(format!("{origin}={value} changes nothing: {why}"))),
-        Treatment::Refused(why) => Err(format!(
-            "{origin} is a flag of etcd that is not supported: {why}; leave it out"
-        )),
-    }
-}
-
-/// Rejects unknown gates, as etcd does, so that a misspelled one is not assumed to be enabled.
-fn check_gates(setting: &Setting) -> Result<(), String> {
-    let parts = setting.value.split(',').map(str::trim);
-    for part in parts.filter(|part| !part.is_empty()) {
-        let (gate, on) = part.split_once('=').unwrap_or((part, ""));
-        let is_known = GATES.iter().any(|(known, ..)| *known == gate);
-        let why = match parse_bool(on) {
-            _ if !is_known => format!("unknown feature gate {gate:?}"),
-            None => format!("write {gate}=true or =false"),
-            Some(_) => continue,
-        };
-        return Err(format!("{}: {why}", setting.origin));
-    }
-    Ok(())
-}
-
-fn unknown(name: &str) -> String {
-    if let Some(plain) = name.strip_prefix("experimental-") {
-        let gate = BECAME_GATES.iter().find(|(flag, _)| *flag == plain);
-        let instead = match gate {
-            Some((_, gate)) => format!("use --feature-gates={gate}=true"),
-            None if is_known(plain) => format!("use --{plain}"),
-            None => "leave it out".to_owned(),
-        };
-        return format!("--{name} went away in etcd 3.7; {instead}");
-    }
-    match name {
-        "discovery" | "discovery-proxy" | "enable-v2" | "proxy" | "proxy-mode" => {
-            format!("--{name} went away with etcd 3.6 or 3.7; leave it out")
-        }
-        _ => format!("unknown flag --{name}; --help lists the flags"),
-    }
 }
 
 fn no_flag(word: &str) -> String {

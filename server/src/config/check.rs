@@ -10,12 +10,12 @@ use engine::ids::{ClusterId, MemberId};
 use engine::limits;
 use tuning::Raft;
 
-use super::argv::Settings;
 use super::auth::AuthConfig;
 use super::default_host;
 use super::discovery::Discovery;
 use super::flags::{Flags, PEER_URL};
 use super::identity::{self, InitialCluster};
+use super::settings::Settings;
 use super::tls::TlsConfig;
 use super::urls::{self, Url};
 use super::{AutoCompaction, Config, LogConfig, LogOutput, Rotation, duration};
@@ -28,6 +28,9 @@ const QUOTA_BYTES_ADVISED: i64 = 8 << 30;
 const REQUEST_BYTES_MAX: u64 = limits::REQUEST_BYTES_MAX as u64;
 /// etcd's default client URL.
 pub const CLIENT_URL: &str = "http://localhost:2379";
+/// What 0 means for `--watch-progress-notify-interval` and `--warning-unary-request-duration`.
+const PROGRESS_DEFAULT: Duration = Duration::from_secs(600);
+const SLOW_REQUEST_DEFAULT: Duration = Duration::from_millis(300);
 /// etcd's minimum interval between watch progress notifications.
 const PROGRESS_MIN: Duration = Duration::from_millis(100);
 
@@ -120,13 +123,19 @@ impl Config {
     }
 }
 
-/// As in etcd, treats 0 streams as unlimited and enforces the minimum progress interval.
+/// As in etcd, treats 0 as the default and enforces the minimum progress interval.
 fn normalize_limits(flags: &mut Flags) {
     if flags.max_concurrent_streams == 0 {
         flags.max_concurrent_streams = u32::MAX;
     }
     let interval = &mut flags.watch_progress_notify_interval;
-    *interval = (*interval).max(PROGRESS_MIN);
+    *interval = match *interval {
+        Duration::ZERO => PROGRESS_DEFAULT,
+        interval => interval.max(PROGRESS_MIN),
+    };
+    if flags.warning_unary_request_duration.is_zero() {
+        flags.warning_unary_request_duration = SLOW_REQUEST_DEFAULT;
+    }
 }
 
 /// The data and WAL directories as absolute paths, which the executors require.
@@ -319,6 +328,13 @@ fn first_cluster(
 /// The initial members, including this one. Without `--initial-cluster`, only this member.
 fn cluster(flags: &Flags, settings: &Settings) -> Result<InitialCluster, String> {
     if flags.initial_cluster.is_empty() {
+        // Going on alone would give each member a cluster of its own.
+        if let Some(origin) = &settings.v2_discovery {
+            return Err(format!(
+                "{origin}: there is no v2 discovery; replace it with --initial-cluster or \
+                 --discovery-endpoints"
+            ));
+        }
         return Ok(InitialCluster::single(
             &flags.name,
             &flags.initial_advertise_peer_urls,

@@ -1,173 +1,214 @@
-//! Parses `--config-file` as etcd does: YAML or JSON keyed by flag name, with TLS flags in separate
-//! client and peer sections. Does no I/O: the caller passes in the text.
+//! Reads `--config-file` as etcd does: YAML or JSON keyed by flag name, with TLS flags in separate
+//! client and peer sections. Does no I/O: the caller passes in the bytes.
+
+mod keys;
+mod scalar;
+mod unread;
+mod value;
+mod yaml;
 
 use std::collections::BTreeMap;
 
-use yaml_rust2::{Yaml, YamlLoader};
+use clap::Arg;
 
-use super::argv::{Setting, Settings, is_known, is_switch, settle};
+use super::argv::settle;
 use super::check::CLIENT_URL;
+use super::kind::Kind;
+use super::settings::{Setting, Settings};
+use keys::{Key, OF_BOTH_SIDES, PEER_SECTION, Section, fold};
+use yaml::{Node, Value};
 
-const SECTIONS: [&str; 4] = [
-    "client-transport-security",
-    DISCOVERY,
-    "peer-transport-security",
-    "socket-options",
-];
+/// Flags whose empty value differs from their default.
+const KEPT_IF_EMPTY: [&str; 2] = ["auth-token", "initial-cluster-token"];
 
-/// A section with subsections, whose keys are treated as if they were directly in it.
-const DISCOVERY: &str = "discovery-config";
-const OF_DISCOVERY: [&str; 3] = ["client", "secure", "auth"];
-
-/// Flags that etcd reads from the file as integer nanoseconds.
-const DURATIONS: [&str; 15] = [
-    "backend-batch-interval",
-    "compact-hash-check-time",
-    "compaction-sleep-interval",
-    "corrupt-check-time",
-    "discovery-dial-timeout",
-    "discovery-keepalive-time",
-    "discovery-keepalive-timeout",
-    "discovery-request-timeout",
-    "downgrade-check-time",
-    "grpc-keepalive-interval",
-    "grpc-keepalive-min-time",
-    "grpc-keepalive-timeout",
-    "warning-apply-duration",
-    "warning-unary-request-duration",
-    "watch-progress-notify-interval",
-];
-
-/// A key of the client TLS section that etcd parses but ignores.
-const ALLOWED_CN: &str = "allowed-cn";
-
-/// Parses `text`, the contents of `path`. Unknown keys are ignored as in etcd, but with a warning.
+/// Parses `bytes`, the contents of `path`.
 ///
 /// # Errors
-/// The text is not YAML, a value is invalid for its flag, or a flag is unsupported.
-pub fn read(path: &str, text: &str) -> Result<Settings, String> {
-    let documents = YamlLoader::load_from_str(text).map_err(|error| format!("{path}: {error}"))?;
-    let entries = match documents.first() {
-        None => Vec::new(),
-        Some(document) => entries(path, "", document)?,
+/// The file is not YAML, a value is invalid for its flag, a flag is unsupported, or a security
+/// setting is not understood.
+pub fn read(path: &str, bytes: &[u8]) -> Result<Settings, String> {
+    let document = yaml::load(bytes).map_err(|why| format!("{path}: {why}"))?;
+    let mut reader = Reader {
+        path,
+        ..Reader::default()
     };
-    let mut notes = Vec::new();
-    let mut given: BTreeMap<String, Setting> = BTreeMap::new();
-    for (name, value) in entries {
-        let origin = format!("{name} in {path}");
-        if name == ALLOWED_CN {
+    let repeated = document.repeated.iter();
+    reader.notes.extend(repeated.map(|(key, line)| {
+        format!("{key:?} in {path} is given again in line {line}, which replaces all of the first")
+    }));
+    if let Some(root) = &document.root {
+        reader.section(Section::Top, "", root)?;
+    }
+    reader.notes.extend(unread::rest(&document, path)?);
+    reader.finish()
+}
+
+/// Makes `arg` yield the allowed certificate names exactly as the file lists them. There a name may
+/// be empty or have commas, and splitting or dropping it as in a flag could let others in.
+pub fn with_listed_names(arg: Arg, settings: &Settings) -> Arg {
+    let flag = arg.get_long().filter(|flag| is_allow_list(flag));
+    match flag.and_then(|flag| settings.lists.get(flag)).cloned() {
+        Some(names) => arg.value_parser(move |_: &str| Ok::<_, String>(names.clone())),
+        None => arg,
+    }
+}
+
+fn is_allow_list(flag: &str) -> bool {
+    flag.contains("-cert-allowed-")
+}
+
+/// The value that one key gives a flag.
+struct Found {
+    /// The key after its sections, as written.
+    key: String,
+    items: Vec<String>,
+    /// Whether the items are exact, as opposed to one comma-separated text.
+    is_list: bool,
+}
+
+#[derive(Default)]
+struct Reader<'a> {
+    path: &'a str,
+    found: BTreeMap<String, Found>,
+    /// Values for the flags that are not in `found`.
+    fallbacks: BTreeMap<&'static str, Setting>,
+    notes: Vec<String>,
+}
+
+impl Reader<'_> {
+    fn origin(&self, key: &str) -> String {
+        format!("{} in {}", key.escape_debug(), self.path)
+    }
+
+    /// Reads the section whose key is `name`, which is empty for the whole file.
+    fn section(&mut self, section: Section, name: &str, node: &Node) -> Result<(), String> {
+        let map = match &node.value {
+            Value::Map(map) => map,
+            _ if node.is_null() => return Ok(()),
+            _ => {
+                let place = match name {
+                    "" => self.path.to_owned(),
+                    name => self.origin(name),
+                };
+                return Err(format!("{place}: write lines like \"name: value\""));
+            }
+        };
+        let has_peers = map.keys().any(|key| fold(key) == PEER_SECTION);
+        for (own, node) in map {
+            let key = match name {
+                "" => own.clone(),
+                name => format!("{name}.{own}"),
+            };
+            let origin = self.origin(&key);
+            match section.find(&fold(own)) {
+                Key::Section(inner) => self.section(inner, &key, node)?,
+                Key::Flag(..) if node.is_null() => {}
+                // What a template leaves if its variable is unset. etcd refuses it too.
+                Key::Flag(flag, kind)
+                    if matches!(section, Section::Security(_))
+                        && (kind == Kind::Switch || is_allow_list(&flag))
+                        && node.is_empty_text() =>
+                {
+                    return Err(format!("{origin} is empty text; give a value or remove it"));
+                }
+                Key::Flag(flag, kind) => {
+                    let items = value::items(node, kind);
+                    let found = Found {
+                        key,
+                        items: items.map_err(|why| format!("{origin}: {why}"))?,
+                        is_list: matches!(node.value, Value::List(_))
+                            || matches!(section, Section::TlsInfo(_)) && kind == Kind::Text,
+                    };
+                    if section == Section::Top {
+                        self.check_outside_section(&flag, &found, has_peers)?;
+                    }
+                    self.set(flag, found, node)?;
+                }
+                Key::GoUrls(flag) => {
+                    let why = || format!("{origin}: write \"{flag}: URL,URL\"");
+                    let value = value::go_urls(node).ok_or_else(why)?;
+                    self.fallbacks.insert(flag, Setting { value, origin });
+                }
+                Key::Unknown => self.notes.extend(unread::key(section, own, node, &origin)?),
+            }
+        }
+        Ok(())
+    }
+
+    /// etcd ignores a TLS flag's name at the top of the file. Here it applies, unless it may have
+    /// slipped out of the peers' section, which would leave the peers unprotected.
+    fn check_outside_section(
+        &mut self,
+        flag: &str,
+        found: &Found,
+        has_peers: bool,
+    ) -> Result<(), String> {
+        let is_ambiguous = OF_BOTH_SIDES.contains(&flag);
+        let is_tls = is_ambiguous || flag.starts_with("peer-") || flag.starts_with("client-");
+        if !is_tls || matches!(&*found.items.concat(), "" | "false") {
+            return Ok(());
+        }
+        let origin = self.origin(&found.key);
+        if is_ambiguous && has_peers {
             return Err(format!(
-                "{origin}: names of clients are not looked at; leave it out"
+                "{origin} is in no section; indent it under client-transport-security or \
+                 {PEER_SECTION}"
             ));
         }
-        if is_known(&name) {
-            given.insert(name, Setting { value, origin });
-        } else {
-            notes.push(format!("{origin} belongs to no flag"));
-        }
+        let note = format!("{origin} is read as --{flag}; etcd ignores it outside a section");
+        self.notes.push(note);
+        Ok(())
     }
-    // In a file, listen URLs do not require advertise URLs; those keep their default.
-    if given.contains_key("listen-client-urls") {
-        let default = || Setting {
-            value: CLIENT_URL.to_owned(),
-            origin: format!("advertise-client-urls, which is not in {path}"),
+
+    fn set(&mut self, flag: String, found: Found, node: &Node) -> Result<(), String> {
+        let is_empty = match &node.value {
+            Value::List(items) => items.is_empty(),
+            _ => found.items.concat().is_empty() && !KEPT_IF_EMPTY.contains(&&*flag),
         };
-        let name = "advertise-client-urls".to_owned();
-        given.entry(name).or_insert_with(default);
-    }
-    settle(given, notes)
-}
-
-/// The flag names and values in a section, omitting empty values.
-fn entries(path: &str, section: &str, yaml: &Yaml) -> Result<Vec<(String, String)>, String> {
-    let all = match yaml {
-        Yaml::Hash(all) => all,
-        Yaml::Null => return Ok(Vec::new()),
-        _ => {
-            let place = match section {
-                "" => String::new(),
-                section => format!("{section} in "),
-            };
-            return Err(format!("{place}{path}: write lines like \"name: value\""));
-        }
-    };
-    let mut found = Vec::new();
-    for (name, value) in all {
-        let name = name.as_str().unwrap_or_default();
-        match section {
-            "" if SECTIONS.contains(&name) => found.extend(entries(path, name, value)?),
-            DISCOVERY if OF_DISCOVERY.contains(&name) => {
-                found.extend(entries(path, section, value)?);
+        match self.found.get(&flag) {
+            Some(earlier) if fold(&earlier.key) == fold(&found.key) => {
+                let note = format!("{} replaces {}", self.origin(&found.key), earlier.key);
+                self.notes.push(note);
+                self.found.remove(&flag);
             }
-            _ => {
-                let flag = flag(section, name);
-                if !is_known(&flag) && flag != ALLOWED_CN {
-                    if !matches!(value, Yaml::Null) && value.as_str() != Some("") {
-                        found.push((flag, String::new()));
-                    }
-                    continue;
-                }
-                let value = text(&flag, value);
-                let value = value.ok_or_else(|| {
-                    format!("{name} in {path}: give one value, or a list of values")
-                })?;
-                if !value.is_empty() {
-                    found.push((flag, value));
-                }
+            Some(earlier) if !is_empty && earlier.items != found.items => {
+                let origin = self.origin(&found.key);
+                return Err(format!("{origin} contradicts {}; remove one", earlier.key));
+            }
+            _ => {}
+        }
+        if !is_empty {
+            self.found.insert(flag, found);
+        }
+        Ok(())
+    }
+
+    fn finish(mut self) -> Result<Settings, String> {
+        let (mut given, mut lists) = (BTreeMap::new(), BTreeMap::new());
+        for (flag, found) in std::mem::take(&mut self.found) {
+            let (value, origin) = (found.items.join(","), self.origin(&found.key));
+            // In a file, 0 years mean the default.
+            if flag == "self-signed-cert-validity" && value == "0" {
+                continue;
+            }
+            if found.is_list {
+                lists.insert(flag.clone(), found.items);
+            }
+            // A list of empty items means the default, except for names of certificates.
+            if !found.is_list || !value.is_empty() {
+                given.insert(flag, Setting { value, origin });
             }
         }
-    }
-    Ok(found)
-}
-
-/// Maps a key in a section to its flag name.
-fn flag(section: &str, name: &str) -> String {
-    match (section, name) {
-        ("client-transport-security", "allowed-hostname") => "client-cert-allowed-hostname".into(),
-        ("peer-transport-security", "allowed-cn" | "allowed-hostname") => {
-            format!("peer-cert-{name}")
+        // In a file, listen URLs do not require advertise URLs; those keep their default.
+        let advertised = self.fallbacks.entry("advertise-client-urls");
+        advertised.or_insert_with(|| Setting {
+            value: CLIENT_URL.to_owned(),
+            origin: format!("advertise-client-urls, which is not in {}", self.path),
+        });
+        for (flag, setting) in self.fallbacks {
+            given.entry(flag.to_owned()).or_insert(setting);
         }
-        (DISCOVERY, "username") => "discovery-user".into(),
-        (DISCOVERY, _) => format!("discovery-{name}"),
-        ("peer-transport-security", _) => format!("peer-{name}"),
-        ("socket-options", _) => format!("socket-{name}"),
-        _ => name.to_owned(),
-    }
-}
-
-/// Converts a YAML value to flag syntax.
-fn text(flag: &str, value: &Yaml) -> Option<String> {
-    Some(match value {
-        Yaml::Null => String::new(),
-        Yaml::Boolean(on) => on.to_string(),
-        Yaml::Integer(ns) if DURATIONS.contains(&flag) => format!("{ns}ns"),
-        Yaml::Integer(number) => number.to_string(),
-        // Such as 8e9.
-        Yaml::Real(text) => match text.parse::<f64>() {
-            Ok(number) if number.fract() == 0.0 && number.abs() < 9e18 => {
-                (number as i64).to_string()
-            }
-            _ => text.clone(),
-        },
-        Yaml::String(text) => match text.to_ascii_lowercase().as_str() {
-            // Booleans from before YAML 1.2, which Go's library still accepts.
-            "yes" | "on" if is_switch(flag) => "true".to_owned(),
-            "no" | "off" if is_switch(flag) => "false".to_owned(),
-            _ => text.clone(),
-        },
-        Yaml::Array(values) => {
-            let values: Option<Vec<String>> = values.iter().map(|it| text_of(flag, it)).collect();
-            values?.join(",")
-        }
-        Yaml::Hash(_) | Yaml::Alias(_) | Yaml::BadValue => return None,
-    })
-}
-
-/// Converts a list element. Nested lists are rejected.
-fn text_of(flag: &str, value: &Yaml) -> Option<String> {
-    match value {
-        Yaml::Array(_) => None,
-        value => text(flag, value),
+        settle(given, self.notes).map(|settings| Settings { lists, ..settings })
     }
 }
 

@@ -76,6 +76,7 @@ pub struct Flags {
     #[command(flatten)]
     pub tls: tls::CommonFlags,
     /// Auth token type: simple, or jwt,sign-method=METHOD,pub-key=FILE,priv-key=FILE,ttl=DURATION.
+    /// If it is empty, nobody can log in.
     #[arg(long, value_name = "KIND", default_value = "simple")]
     pub auth_token: String,
     /// Seconds that a simple token stays valid after its last use.

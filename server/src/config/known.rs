@@ -1,6 +1,12 @@
 //! etcd 3.7 flags that this server does not implement. They are listed so that a start script
 //! written for etcd either works or fails naming the unsupported flag. Used by `argv.rs`.
 
+use super::kind::Kind;
+use super::number::parse_bool;
+use super::settings::Setting;
+
+pub const FEATURE_GATES: &str = "feature-gates";
+
 /// How to handle a flag whose value differs from etcd's default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Treatment {
@@ -14,15 +20,72 @@ pub enum Treatment {
 pub struct Known {
     /// Without leading dashes.
     pub name: &'static str,
+    pub kind: Kind,
     /// etcd's default. This value is accepted without a warning.
     pub default: &'static str,
     pub treatment: Treatment,
 }
 
 impl Known {
-    pub fn is_bool(&self) -> bool {
-        matches!(self.default, "true" | "false")
+    /// For a value other than the default, returns a warning if the flag is ignored. An error if
+    /// the flag is refused, or if etcd would refuse the value.
+    pub fn treat(&self, setting: &Setting) -> Result<Option<String>, String> {
+        let Setting { value, origin } = setting;
+        let normalized = setting.normalized(self.kind)?;
+        check(self.name, &normalized).map_err(|why| format!("{origin}: {why}"))?;
+        if self.kind.normalize(self.default) == Ok(normalized) {
+            return Ok(None);
+        }
+        match self.treatment {
+            Treatment::Ignored(why) => Ok(Some(format!("{origin}={value} changes nothing: {why}"))),
+            Treatment::Refused(why) => Err(format!(
+                "{origin} is a flag of etcd that is not supported: {why}; leave it out"
+            )),
+        }
     }
+}
+
+/// The checks of etcd beyond a value's type. What a release since 3.4 takes is valid.
+fn check(name: &str, normalized: &str) -> Result<(), String> {
+    let one_of = |valid: &[&str], value: &str| match valid.contains(&value) {
+        true => Ok(()),
+        false => Err(format!("{value:?} is not one of {}", valid.join(", "))),
+    };
+    match name {
+        "compact-hash-check-time" if normalized.starts_with(['0', '-']) => {
+            Err("give a duration above 0".to_owned())
+        }
+        "discovery-fallback" => one_of(&["exit", "proxy"], normalized),
+        "v2-deprecation" => normalized
+            .split(',')
+            .try_for_each(|it| one_of(&V2_STAGES, it)),
+        FEATURE_GATES => check_gates(normalized),
+        _ => Ok(()),
+    }
+}
+
+/// Rejects unknown gates, as etcd does, so that a misspelled one is not assumed to be enabled.
+fn check_gates(text: &str) -> Result<(), String> {
+    let mut given = std::collections::BTreeMap::new();
+    for part in text.split(',').filter(|part| !part.trim().is_empty()) {
+        let (gate, on) = part.split_once('=').unwrap_or((part, ""));
+        let gate = gate.trim();
+        if !GATES.iter().any(|(known, ..)| *known == gate) {
+            return Err(format!("unknown feature gate {gate:?}"));
+        }
+        let on = parse_bool(on.trim()).ok_or_else(|| format!("write {gate}=true or =false"))?;
+        given.insert(gate, on);
+    }
+    let is_on = |gate| given.get(gate).or(given.get("AllAlpha")) == Some(&true);
+    match is_on("LeaseCheckpointPersist") && !is_on("LeaseCheckpoint") {
+        true => Err("LeaseCheckpointPersist needs LeaseCheckpoint=true".to_owned()),
+        false => Ok(()),
+    }
+}
+
+/// `None` if neither this server nor etcd 3.7 has a flag of this name.
+pub fn kind(name: &str) -> Option<Kind> {
+    Kind::of_supported(name).or_else(|| find(name).map(|known| known.kind))
 }
 
 pub fn find(name: &str) -> Option<&'static Known> {
@@ -61,18 +124,12 @@ pub const GATES: [(&str, &str, bool); 11] = [
     ("TxnModeWriteWithSharedBuffer", "BETA", true),
 ];
 
-/// Flags of etcd 3.5 and 3.6, without `experimental-`, that became feature gates.
-pub const BECAME_GATES: [(&str, &str); 7] = [
-    ("initial-corrupt-check", "InitialCorruptCheck"),
-    ("compact-hash-check-enabled", "CompactHashCheck"),
-    ("enable-lease-checkpoint", "LeaseCheckpoint"),
-    ("enable-lease-checkpoint-persist", "LeaseCheckpointPersist"),
-    ("stop-grpc-service-on-defrag", "StopGRPCServiceOnDefrag"),
-    (
-        "txn-mode-write-with-shared-buffer",
-        "TxnModeWriteWithSharedBuffer",
-    ),
-    ("set-member-localaddr", "SetMemberLocalAddr"),
+const V2_STAGES: [&str; 5] = [
+    "not-yet",
+    "write-only",
+    "write-only-skip-check",
+    "write-only-drop-data",
+    "gone",
 ];
 
 const ONE_CALL: &str = "each discovery request uses its own connection";
@@ -84,12 +141,13 @@ const IN_STEPS: &str = "compaction works in small steps of its own";
 const CHECKED: &str = "data is checked whenever it is read from disk";
 const TIMEOUTS: &str = "links between members have their own deadlines";
 
-/// Declares each flag's name, etcd's default, the treatment of other values, and the reason.
+/// Declares each flag's name, type, default, the treatment of other values, and the reason.
 macro_rules! known {
-    ($($name:literal $default:literal $treatment:ident $why:expr;)*) => {
+    ($($name:literal $kind:ident $default:literal $treatment:ident $why:expr;)*) => {
         /// Every etcd 3.7 flag that is not in `Flags`.
         pub const KNOWN: &[Known] = &[$(Known {
             name: $name,
+            kind: Kind::$kind,
             default: $default,
             treatment: Treatment::$treatment($why),
         },)*];
@@ -97,41 +155,43 @@ macro_rules! known {
 }
 
 known! {
-    "snapshot-catchup-entries" "5000" Ignored OWN_RAFT;
-    "initial-election-tick-advance" "true" Ignored OWN_RAFT;
-    "snapshot-count" "10000" Ignored "checkpoints are triggered by log size";
-    "max-snapshots" "5" Ignored "log segments are recycled; --max-snapshots is deprecated in 3.6 \
-        and will be decommissioned in 3.8";
-    "max-wals" "5" Ignored RECYCLED;
-    "memory-mlock" "false" Ignored "there is no memory-mapped database to lock";
-    "backend-bbolt-freelist-type" "map" Ignored NO_BBOLT;
-    "backend-batch-interval" "0s" Ignored NO_BBOLT;
-    "backend-batch-limit" "0" Ignored NO_BBOLT;
-    "bootstrap-defrag-threshold-megabytes" "0"
+    "snapshot-catchup-entries" Unsigned "5000" Ignored OWN_RAFT;
+    "initial-election-tick-advance" Switch "true" Ignored OWN_RAFT;
+    "snapshot-count" Unsigned "10000" Ignored "checkpoints are triggered by log size";
+    "max-snapshots" Unsigned "5" Ignored "log segments are recycled; --max-snapshots is \
+        deprecated in 3.6 and will be decommissioned in 3.8";
+    "max-wals" Unsigned "5" Ignored RECYCLED;
+    "memory-mlock" Switch "false" Ignored "there is no memory-mapped database to lock";
+    "backend-bbolt-freelist-type" Text "map" Ignored NO_BBOLT;
+    "backend-batch-interval" Duration "0s" Ignored NO_BBOLT;
+    "backend-batch-limit" Signed "0" Ignored NO_BBOLT;
+    "bootstrap-defrag-threshold-megabytes" Unsigned "0"
         Ignored "Skipping defragmentation: there is no bbolt database here";
-    "socket-reuse-port" "false" Ignored "every core has its own listener";
-    "socket-reuse-address" "false" Ignored "it is always set";
-    "raft-read-timeout" "5s" Ignored TIMEOUTS;
-    "raft-write-timeout" "5s" Ignored TIMEOUTS;
-    "discovery-keepalive-time" "2s" Ignored ONE_CALL;
-    "discovery-keepalive-timeout" "6s" Ignored ONE_CALL;
-    "discovery-fallback" "exit" Ignored "it belongs to v2 discovery, which was removed";
-    "pre-vote" "true" Ignored "pre-vote is always on";
-    "v2-deprecation" "write-only" Ignored "there never was a v2 store here; --v2-deprecation is \
-        deprecated and scheduled for removal in v3.8. The default value is enforced, ignoring user \
-        input";
-    "enable-pprof" "false" Ignored "there is no Go runtime to profile";
-    "enable-distributed-tracing" "false" Refused TRACING;
-    "distributed-tracing-address" "localhost:4317" Refused TRACING;
-    "distributed-tracing-service-name" "etcd" Refused TRACING;
-    "distributed-tracing-instance-id" "" Refused TRACING;
-    "distributed-tracing-sampling-rate" "0" Refused TRACING;
-    "logger" "zap" Refused "zap is the only logger";
-    "corrupt-check-time" "0s" Ignored CHECKED;
-    "compact-hash-check-time" "1m" Ignored CHECKED;
-    "compaction-batch-limit" "1000" Ignored IN_STEPS;
-    "compaction-sleep-interval" "10ms" Ignored IN_STEPS;
-    "downgrade-check-time" "5s" Ignored "the leader checks whenever a member's version changes";
-    "unsafe-no-fsync" "false" Ignored "writes are always synced";
-    "feature-gates" "" Ignored "no such gate changes anything here";
+    "socket-reuse-port" Switch "false" Ignored "every core has its own listener";
+    "socket-reuse-address" Switch "false" Ignored "it is always set";
+    "raft-read-timeout" Duration "5s" Ignored TIMEOUTS;
+    "raft-write-timeout" Duration "5s" Ignored TIMEOUTS;
+    "discovery-keepalive-time" Duration "2s" Ignored ONE_CALL;
+    "discovery-keepalive-timeout" Duration "6s" Ignored ONE_CALL;
+    "discovery-fallback" Text "exit" Ignored "it belongs to v2 discovery, which was removed";
+    "pre-vote" Switch "true" Ignored "pre-vote is always on";
+    "v2-deprecation" Text "write-only" Ignored "there never was a v2 store here; \
+        --v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is \
+        enforced, ignoring user input";
+    "enable-pprof" Switch "false" Ignored "there is no Go runtime to profile";
+    "enable-distributed-tracing" Switch "false" Refused TRACING;
+    "distributed-tracing-address" Text "localhost:4317" Ignored TRACING;
+    "distributed-tracing-service-name" Text "etcd" Ignored TRACING;
+    "distributed-tracing-instance-id" Text "" Ignored TRACING;
+    "distributed-tracing-sampling-rate" Signed "0" Ignored TRACING;
+    "logger" Text "zap" Refused "zap is the only logger";
+    "disable-log-sampling" Switch "false" Ignored "log lines are not sampled";
+    "corrupt-check-time" Duration "0s" Ignored CHECKED;
+    "compact-hash-check-time" Duration "1m" Ignored CHECKED;
+    "compaction-batch-limit" Signed "1000" Ignored IN_STEPS;
+    "compaction-sleep-interval" Duration "10ms" Ignored IN_STEPS;
+    "downgrade-check-time" Duration "5s"
+        Ignored "the leader checks whenever a member's version changes";
+    "unsafe-no-fsync" Switch "false" Ignored "writes are always synced";
+    "feature-gates" Text "" Ignored "no such gate changes anything here";
 }

@@ -10,8 +10,12 @@ pub mod duration;
 mod file;
 pub mod flags;
 pub mod identity;
+mod kind;
 mod known;
 pub mod number;
+mod old;
+mod settings;
+mod suspect;
 pub mod tls;
 pub mod urls;
 pub mod version;
@@ -164,14 +168,15 @@ pub fn parse(
         argv::Request::Version => return Ok(Parsed::Print(version::page())),
         argv::Request::Run(settings) => settings,
         argv::Request::File(path, note) => {
-            let text = std::fs::read_to_string(&path);
-            let text = text.map_err(|error| format!("--config-file: {path}: {error}"))?;
-            let mut settings = file::read(&path, &text)?;
+            let bytes = std::fs::read(&path);
+            let bytes = bytes.map_err(|error| format!("--config-file: {path}: {error}"))?;
+            let mut settings = file::read(&path, &bytes)?;
             settings.notes.splice(0..0, note);
             settings
         }
     };
     let flags = Flags::command()
+        .mut_args(|arg| file::with_listed_names(arg, &settings))
         .try_get_matches_from(settings.to_argv())
         .and_then(|matches| Flags::from_arg_matches(&matches))
         .map_err(|error| one_line(&error, &settings))?;
@@ -179,7 +184,7 @@ pub fn parse(
 }
 
 /// Reduces clap's error to one line, without the usage text.
-fn one_line(error: &clap::Error, settings: &argv::Settings) -> String {
+fn one_line(error: &clap::Error, settings: &settings::Settings) -> String {
     use clap::error::{ContextKind, ContextValue};
     let text = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => Some(text.clone()),

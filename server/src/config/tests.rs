@@ -143,6 +143,10 @@ fn flags_without_a_value_ask_for_what_is_usual() {
     let c = config("--auto-compaction-retention= --discovery-srv= --discovery-fallback=proxy");
     assert_eq!(c.auto_compaction, AutoCompaction::Off);
     assert_eq!(config("--log-level=warning").log.level, Level::WARN);
+    let c = config("--watch-progress-notify-interval=0 --warning-unary-request-duration=0");
+    assert_eq!(c.flags.watch_progress_notify_interval, ms(600_000));
+    assert_eq!(c.flags.warning_unary_request_duration, ms(300));
+    config("--log-format=");
     let c = config("--listen-client-urls http://127.0.0.1:1 --advertise-client-urls=");
     assert_eq!(c.advertise_client_urls, c.listen_client_urls);
 }

@@ -89,24 +89,7 @@ fn unknown_flags_and_stray_words_are_errors_that_name_them() {
         ("-- x", "\"x\" is not a flag"),
         ("---name x", "not well formed"),
         ("--=x", "not well formed"),
-        (
-            "--experimental-watch-progress-notify-interval 1m",
-            "use --watch-progress-notify-interval",
-        ),
-        (
-            "--experimental-compact-hash-check-enabled",
-            "use --feature-gates=CompactHashCheck=true",
-        ),
-        (
-            "--experimental-enable-lease-checkpoint=true",
-            "use --feature-gates=LeaseCheckpoint=true",
-        ),
-        (
-            "--experimental-corrupt-check-time 1m",
-            "use --corrupt-check-time",
-        ),
-        ("--experimental-enable-v2v3 /p", "leave it out"),
-        ("--enable-v2=false", "went away"),
+        ("--experimental-name x", "unknown flag --experimental-name"),
     ] {
         let error = error(args);
         assert!(
@@ -153,6 +136,11 @@ fn feature_gates_are_known_by_name() {
     );
     assert!(error("--feature-gates InitialCorruptCheq=true").contains("unknown feature gate"));
     assert!(error("--feature-gates InitialCorruptCheck").contains("=true or =false"));
+    settings(
+        "--feature-gates=LeaseCheckpoint=true --feature-gates=LeaseCheckpointPersist=1",
+        &[],
+    );
+    assert!(error("--feature-gates=Nope=true --feature-gates=AllBeta=true").contains("Nope"));
 }
 
 #[test]

@@ -81,10 +81,37 @@ fn what_is_wrong_with_a_file_is_said_with_its_name() {
             "enable-distributed-tracing: true",
             "enable-distributed-tracing in ",
         ),
+        ("name: a\n\tdata-dir: d", "line 2"),
+        ("name:\u{a0}a\ndata-dir: d", "no-break spaces"),
+        ("name: {{ name }}", "placeholder"),
+        ("name: 007", "put it in quotes"),
+        ("name: [!!str, a]", "give each !tag a value"),
         (
-            "client-transport-security: {allowed-cn: [a]}",
-            "allowed-cn in ",
+            "client-transport-security: {trusted_ca_file: c}",
+            "write trusted-ca-file",
         ),
+        (
+            "clent-transport-security: &t {a: b}\npeer-transport-security: *t",
+            "write client-",
+        ),
+        ("t: &t {trusted-ca-file: c}", "it holds \"trusted-ca-file\""),
+        ("t: &t {a: b}\ntls: *t", "tls in "),
+        ("allowed-cn: [a]", "check its section"),
+        ("client-transport-security: {data-dir: d}", "not understood"),
+        ("peer-transport-security:\ncert-file: c", "indent it"),
+        (
+            "cert-file: a\nclient-transport-security: {cert-file: b}",
+            "contradicts",
+        ),
+        (
+            "discovery-config: {client: {secure: {server-name: s}}}",
+            "not understood",
+        ),
+        ("PeerTLSInfo: {ServerName: s}", "not understood"),
+        ("HostWhitelist: {a: {}}", "write host-whitelist"),
+        (" name: a\nauth-token: jwt", "only up to line 2"),
+        ("name: a\n\u{feff}cipher-suites: [c]", "write cipher-suites"),
+        ("ListenClientUrls: []", "listen-client-urls: URL"),
     ] {
         let error = config(text).unwrap_err();
         assert!(error.contains(why) && !error.contains('\n'), "{error}");
@@ -98,8 +125,8 @@ fn what_is_wrong_with_a_file_is_said_with_its_name() {
 
 #[test]
 fn other_flags_do_not_count_and_names_of_none_are_warned_of() {
-    let settings = read("f", "enable-v2: true\nname: n1\n").unwrap();
-    assert_eq!(settings.notes, ["enable-v2 in f belongs to no flag"]);
+    let settings = read("f", b"owner: me\nname: n1\n").unwrap();
+    assert_eq!(settings.notes, ["owner in f belongs to no flag"]);
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("f");
     std::fs::write(&path, "name: n1").unwrap();
@@ -144,4 +171,56 @@ fn a_discovery_service_has_sections_of_its_own() {
     assert_eq!(discovery.discovery_endpoints, "http://d:1,http://d:2");
     assert_eq!(discovery.discovery_user, "u");
     assert_eq!(discovery.discovery_password, "p");
+}
+
+#[test]
+fn what_is_passed_over_is_warned_of() {
+    for (text, note) in [
+        ("name: a\nname: b", "given again in line 2"),
+        ("Name: a\nname: b", "name in f replaces Name"),
+        ("name: a\n---\ndata-dir: d", "only up to line 2"),
+        ("cert-file: c", "etcd ignores it"),
+    ] {
+        let notes = read("f", text.as_bytes()).unwrap().notes;
+        assert!(notes.len() == 1 && notes[0].contains(note), "{notes:?}");
+    }
+    let quiet = b"t: &t {name: a}\n<<: *t\nname: b\n---\n# the end\n";
+    assert_eq!(read("f", quiet).unwrap().notes, [""; 0]);
+}
+
+#[test]
+fn a_block_at_the_end_of_a_file_gains_no_line_end() {
+    assert_eq!(config("name: |\n  a").unwrap().flags.name, "a");
+    assert_eq!(config("name: |\n  a\n").unwrap().flags.name, "a\n");
+}
+
+#[test]
+fn deep_nesting_and_multiplying_aliases_are_refused() {
+    let deep = format!("a: {}", "[".repeat(1000));
+    assert!(config(&deep).unwrap_err().contains("too deeply"));
+    let double = |at| format!("a{}: &a{0} [*a{at}, *a{at}]\n", at + 1);
+    let doubled: String = (0..60).map(double).collect();
+    let error = config(&format!("a0: &a0 x\n{doubled}")).unwrap_err();
+    assert!(error.contains("more than 10000 values"), "{error}");
+}
+
+#[test]
+fn mutated_files_are_read_or_refused_in_one_line() {
+    let good = b"%YAML 1.1\n---\nt: &t {cert-file: 'c', key-file: \"k\\x41\"}\r\nname: !!str 1\n\
+                 client-transport-security:\n  <<: [*t]\n  allowed-cn:\n  - a # b\ndata-dir: >\n d";
+    read("f", good).unwrap();
+    testkit::mutate::feed(5, 3000, &[good], |bytes| {
+        if let Err(error) = read("f", bytes) {
+            assert!(!error.contains('\n'), "{error}");
+        }
+    });
+}
+
+#[test]
+fn listed_names_of_certificates_stay_whole() {
+    for (list, names) in [("['a, b', c]", &["a, b", "c"][..]), ("['']", &[""])] {
+        let text = format!("peer-transport-security: {{allowed-cn: {list}}}");
+        let flags = config(&text).unwrap().flags;
+        assert_eq!(flags.peer_tls.peer_cert_allowed_cn, names);
+    }
 }
