@@ -11,7 +11,7 @@ use crate::format::segment::HEADER_BYTES;
 
 /// A segment's data, with the number and seed needed to validate its frames.
 pub(super) struct Segment {
-    pub(super) data: Bytes,
+    pub(super) data: Vec<u8>,
     /// When each sector was written.
     pub(super) written: Vec<Written>,
     pub(super) number: u64,
@@ -68,10 +68,10 @@ impl Segment {
         (frame.lsn == cursor.lsn && frame.chain == cursor.chain).then_some((at, frame))
     }
 
-    /// The payload of the frame at `at`, without a copy.
+    /// A copy of the payload of the frame at `at`. A slice would keep the whole segment in memory
+    /// for as long as the log retains the entry.
     pub(super) fn payload(&self, at: usize, frame: &Frame) -> Bytes {
-        self.data
-            .slice(at + HEAD_BYTES..at + HEAD_BYTES + frame.len)
+        Bytes::copy_from_slice(&self.data[at + HEAD_BYTES..][..frame.len])
     }
 
     /// Returns where the next expected frame should be, and why it is missing.

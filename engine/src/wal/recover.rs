@@ -39,7 +39,6 @@ pub struct Recovered {
     pub head: FrameHead,
     /// Where its payload is, for reading it again.
     pub place: FrameLocation,
-    /// The payload. It keeps the whole segment's buffer alive.
     pub payload: Bytes,
 }
 
@@ -396,7 +395,7 @@ async fn read_all<F: DiskFile>(file: &F, header: &Header, seed: u32) -> std::io:
         }
     }
     Ok(Segment {
-        data: data.into(),
+        data,
         written,
         number: header.number,
         seed,
