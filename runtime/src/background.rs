@@ -27,6 +27,12 @@ pub fn start(work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     thread::Builder::new().spawn(work).map(drop)
 }
 
+/// Names the usual cause of a failure to spawn a thread.
+pub fn spawn_error(error: io::Error) -> io::Error {
+    let what = "cannot start a thread (ulimit -u, or the container's limit of processes)";
+    io::Error::new(error.kind(), format!("{what}: {error}"))
+}
+
 /// Lowers the calling thread's priority without starving it. It still gets about 10% of a CPU
 /// shared with a busy normal-priority thread.
 ///

@@ -5,7 +5,7 @@
 //! Reads, writes and syncs go through the core's driver. Metadata operations (open, list, rename,
 //! remove, mkdir, directory sync) are rare and run on the executor's helper thread. So does close,
 //! which may have to free an unlinked file's blocks. File systems without direct I/O, such as tmpfs
-//! on old kernels, fall back to buffered I/O with the same semantics.
+//! on old kernels, or with sectors above 4 KiB, fall back to buffered I/O with the same semantics.
 //!
 //! Operations that fail for lack of descriptors or memory are retried indefinitely (`errno`), since
 //! that is not a disk fault. A failed sync is never retried.
@@ -29,18 +29,18 @@ use super::{errno, local};
 
 use self::file::OPERATION_BYTES;
 
+pub use self::alignment::fit_alignment;
 pub use self::file::DirectFile;
 
+mod alignment;
 mod durable;
 mod file;
+mod free_space;
 
 /// Maximum size of one write to a file that is synced later: pages, checkpoints, new log segments.
 /// Devices serve requests in arrival order, so this bounds the delay of a latency-critical WAL
 /// write queued behind one.
 const BACKGROUND_WRITE_BYTES: usize = 256 << 10;
-
-/// The `statfs` magic number of tmpfs.
-const TMPFS: rustix::fs::FsWord = 0x0102_1994;
 
 /// Access to the files under one directory, local to the core that opened it.
 #[derive(Clone, Debug)]
@@ -185,7 +185,11 @@ fn open(place: &Path, mode: OpenMode) -> io::Result<OwnedFd> {
             let again = if place.exists() { made } else { flags };
             Ok(rustix::fs::open(place, again, rights)?)
         }
-        other => Ok(other?),
+        opened => {
+            let opened = opened?;
+            fit_alignment(&opened)?;
+            Ok(opened)
+        }
     }
 }
 
@@ -235,7 +239,7 @@ impl Disk for DirectDisk {
 
     fn remove(&self, path: &str) -> impl Future<Output = io::Result<()>> + use<> {
         let place = self.place(path);
-        blocking(path.to_string(), move || fs::remove_file(found(&place)?))
+        blocking(path.to_string(), move || free_space::remove(found(&place)?))
     }
 
     fn rename(&self, from: &str, to: &str) -> impl Future<Output = io::Result<()>> + use<> {
@@ -265,19 +269,24 @@ impl Disk for DirectDisk {
         })
     }
 
+    fn sync_dir_waiting(&self, dir: &str) -> impl Future<Output = io::Result<()>> + use<> {
+        let (disk, dir) = (self.clone(), dir.to_owned());
+        async move {
+            let mut patience = RetryDelay::default();
+            loop {
+                // Unlike file data, a directory's changes are not dropped when space is lacking.
+                match disk.sync_dir(&dir).await {
+                    Err(e) if errno::is_no_space(&e) => patience.wait(&dir, &e).await,
+                    synced => return synced,
+                }
+            }
+        }
+    }
+
     fn free_bytes(&self, dir: &str) -> impl Future<Output = io::Result<u64>> + use<> {
         let root = self.base(dir).to_path_buf();
         let most = self.memory_bytes_max;
-        blocking(dir.to_string(), move || {
-            let stat = rustix::fs::statvfs(root.as_path())?;
-            if stat.f_blocks == 0 {
-                // The file system reports no size, as some memory-backed ones do.
-                return Ok(most);
-            }
-            let free = stat.f_bavail.saturating_mul(stat.f_frsize);
-            let is_in_memory = rustix::fs::statfs(root.as_path())?.f_type == TMPFS;
-            Ok(if is_in_memory { free.min(most) } else { free })
-        })
+        blocking(dir.to_string(), move || free_space::free_bytes(&root, most))
     }
 
     fn same_filesystem(

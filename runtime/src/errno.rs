@@ -23,6 +23,14 @@ pub(super) fn is_transient(error: &io::Error) -> bool {
     )
 }
 
+/// Whether the file system or a disk quota is full.
+pub(super) fn is_no_space(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
+}
+
 /// Strips the errno so that the error is never retried. A failed sync may have discarded dirty
 /// data, and a retry would falsely succeed.
 pub(super) fn final_error(error: &io::Error) -> io::Error {

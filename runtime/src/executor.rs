@@ -149,7 +149,7 @@ where
             })
             .map_err(|e| RuntimeError::Start {
                 core,
-                why: e.to_string(),
+                why: crate::background::spawn_error(e).to_string(),
             })?;
         threads.push(thread);
     }

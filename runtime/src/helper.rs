@@ -25,11 +25,7 @@ impl Helper {
         thread::Builder::new()
             .name("stoa-helper".to_string())
             .spawn(move || called.iter().for_each(|call| call()))
-            .map_err(|error| {
-                let what = "a thread beside it could not be started (ulimit -u, or the container's \
-                            limit of processes)";
-                io::Error::new(error.kind(), format!("{what}: {error}"))
-            })?;
+            .map_err(crate::background::spawn_error)?;
         Ok(Self { calls })
     }
 

@@ -108,7 +108,8 @@ pub fn watch(
             while stopped.recv_timeout(config.check) == Err(RecvTimeoutError::Timeout) {
                 round.check();
             }
-        })?;
+        })
+        .map_err(crate::background::spawn_error)?;
     let pulse = |core| Pulse {
         hearts: hearts.clone(),
         core: CoreId(core),

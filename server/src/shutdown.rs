@@ -89,6 +89,7 @@ impl Signals {
         std::thread::Builder::new()
             .name("stoa-signals".to_owned())
             .spawn(watch)
+            .map_err(runtime::background::spawn_error)
             .map(drop)
     }
 }

@@ -4,7 +4,8 @@
 //! [`OpenMode::durable_writes`], until the write itself returns. After a crash, any subset of a
 //! volatile write's 512-byte sectors may have persisted, and writes may persist in any order. A
 //! create, rename or remove is volatile until `sync_dir` on its directory returns. A failed write
-//! or sync cannot be retried: the file must not be written again.
+//! or sync cannot be retried: the file must not be written again. The exception is lack of space,
+//! after which the caller may repeat all writes since the last successful sync.
 
 use std::io;
 
@@ -55,6 +56,11 @@ pub trait Disk: Clone + 'static {
     fn make_dir(&self, dir: &str) -> impl Future<Output = io::Result<()>> + use<Self>;
     /// Makes the directory's entries durable.
     fn sync_dir(&self, dir: &str) -> impl Future<Output = io::Result<()>> + use<Self>;
+    /// Like [`Disk::sync_dir`], for a change that cannot be taken back. An implementation that has
+    /// a clock waits for space instead of failing.
+    fn sync_dir_waiting(&self, dir: &str) -> impl Future<Output = io::Result<()>> + use<Self> {
+        self.sync_dir(dir)
+    }
     /// Bytes available to this process in `dir`, which may be on a separate file system.
     fn free_bytes(&self, dir: &str) -> impl Future<Output = io::Result<u64>> + use<Self>;
     /// Whether two directories are on the same file system and so share free space.
@@ -108,6 +114,18 @@ pub trait DiskFile: Clone + 'static {
         offset: u64,
         buf: Self::Buf,
     ) -> impl Future<Output = io::Result<()>> + use<Self>;
+    /// Like [`DiskFile::write`], but returns the buffer, so that the write can be repeated. The
+    /// default copies it.
+    fn write_keeping(
+        &self,
+        offset: u64,
+        buf: Self::Buf,
+    ) -> impl Future<Output = (io::Result<()>, Self::Buf)> + use<Self> {
+        let mut copy = self.alloc(buf.as_ref().len());
+        copy.as_mut().copy_from_slice(buf.as_ref());
+        let written = self.write(offset, copy);
+        async move { (written.await, buf) }
+    }
     /// Preallocates the block-aligned range `from..to`, so that later writes to it do not run out
     /// of space. The file grows and the range reads as zeros. The default writes the zeros;
     /// implementations that can allocate without writing override it.

@@ -341,7 +341,7 @@ impl World {
         let result = match fault {
             Some(fault) => {
                 let (.., error) = self.faults.swap_remove(fault);
-                self.fail(&op);
+                self.fail(&op, error);
                 Err(io::Error::new(error, format!("{path}: the disk failed")))
             }
             None => self.perform(op, &path, seen),
@@ -351,7 +351,7 @@ impl World {
     }
 
     /// Applies the side effects of a failing operation.
-    fn fail(&mut self, op: &Op) {
+    fn fail(&mut self, op: &Op, error: ErrorKind) {
         match op {
             Op::Write {
                 file, offset, data, ..
@@ -360,6 +360,7 @@ impl World {
                 file.borrow_mut()
                     .write(self.completed, *offset, data, || random.coin());
             }
+            Op::Sync(file) if error == ErrorKind::StorageFull => file.borrow_mut().drop_volatile(),
             Op::Sync(file) => file.borrow_mut().fail(),
             _ => {}
         }

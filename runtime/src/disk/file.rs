@@ -5,15 +5,17 @@ use std::cell::{Cell, RefCell};
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::rc::Rc;
+use std::sync::{Arc, Once};
 use std::time::Instant;
 
 use bytes::Bytes;
 use engine::env::{DiskFile, write_zeros};
 
+use super::alignment::use_page_cache;
 use super::durable::{Chooser, SyncMethod};
 use super::named;
 use crate::buffer::{ALIGN_BYTES, DirectBuf};
-use crate::driver::Operation;
+use crate::driver::{BlockingCall, Operation};
 use crate::errno::{self, RetryDelay};
 use crate::local;
 
@@ -22,7 +24,7 @@ pub(super) const OPERATION_BYTES: usize = 1 << 30;
 
 /// A descriptor that is closed on the helper thread.
 #[derive(Debug)]
-struct Descriptor(Option<OwnedFd>);
+struct Descriptor(Option<Arc<OwnedFd>>);
 
 /// An open file. The descriptor is closed when the last clone is dropped.
 #[derive(Clone, Debug)]
@@ -34,8 +36,8 @@ pub struct DirectFile {
     chooser: Option<Rc<RefCell<Chooser>>>,
     /// Larger writes are split into chunks of this size.
     write_bytes: usize,
-    /// Set once a write or sync has failed. The kernel reports a write-back error only once, so a
-    /// later sync would succeed despite the lost data.
+    /// Set once a write or sync has failed, except for lack of space. The kernel reports a
+    /// write-back error only once, so a later sync would succeed despite the lost data.
     failed: Rc<Cell<bool>>,
 }
 
@@ -49,7 +51,7 @@ impl DirectFile {
         write_bytes: usize,
     ) -> Self {
         Self {
-            fd: Rc::new(Descriptor(Some(opened))),
+            fd: Rc::new(Descriptor(Some(Arc::new(opened)))),
             path,
             chooser,
             write_bytes,
@@ -72,6 +74,43 @@ impl DirectFile {
         Ok(())
     }
 
+    fn poison_on_failure(&self, result: &io::Result<()>) {
+        if result.as_ref().is_err_and(|e| !errno::is_no_space(e)) {
+            self.failed.set(true);
+        }
+    }
+
+    /// Runs `operation` on this file and returns `hold` afterwards. Gets around two errors that
+    /// mean that it never reached the disk.
+    ///
+    /// # Safety
+    /// `hold` must own the memory that `operation` points to, at an address that does not change
+    /// when it is moved.
+    async unsafe fn run<T>(&self, operation: Operation, hold: T) -> (io::Result<u32>, T)
+    where
+        T: Send + Unpin + 'static,
+    {
+        let hold = (hold, self.fd.clone());
+        // SAFETY: `hold` owns the memory and the descriptor.
+        let op = unsafe { local::current().driver.start(operation, hold) };
+        let (result, (hold, _)) = op.await;
+        let is_transfer = matches!(operation, Operation::Read { .. } | Operation::Write { .. });
+        match result.as_ref().err().and_then(io::Error::raw_os_error) {
+            // No thread could be started for it.
+            Some(libc::ECANCELED) => warn_of_thread_limit(),
+            // The file system needs a larger alignment for direct I/O, and did not say so.
+            Some(libc::EINVAL) if is_transfer && use_page_cache(self.fd.as_fd()).is_ok() => {}
+            _ => return (result, hold),
+        }
+        // SAFETY: the closure below owns the memory and the descriptor until the call has run.
+        let (call, fd) = (unsafe { BlockingCall::new(operation) }, self.fd.0.clone());
+        let done = local::current().helper().run(move || {
+            let _open = fd;
+            (call.run(), hold)
+        });
+        done.await
+    }
+
     /// Reads an aligned range. The result is short at end of file.
     async fn read_aligned(&self, offset: u64, len: usize) -> io::Result<DirectBuf> {
         let mut buf = DirectBuf::empty(len);
@@ -87,11 +126,8 @@ impl DirectFile {
                 len: wanted as u32,
                 offset: at,
             };
-            let hold = (buf, self.fd.clone());
-            // SAFETY: `hold` owns the buffer and descriptor, and moving it does not move the
-            // allocation.
-            let op = unsafe { local::current().driver.start(operation, hold) };
-            let (read, (returned, _)) = op.await;
+            // SAFETY: moving the buffer does not move its allocation.
+            let (read, returned) = unsafe { self.run(operation, buf) }.await;
             buf = returned;
             let read = match read {
                 Err(e) if errno::is_transient(&e) => {
@@ -117,24 +153,31 @@ impl DirectFile {
         offset: u64,
         buf: DirectBuf,
         chooser: &RefCell<Chooser>,
-    ) -> io::Result<()> {
+    ) -> (io::Result<()>, DirectBuf) {
         let way = chooser.borrow().way();
         let began = Instant::now();
-        match way {
-            SyncMethod::Dsync => self.write_whole(offset, buf, libc::RWF_DSYNC).await?,
-            SyncMethod::WriteSync => {
-                self.write_whole(offset, buf, 0).await?;
-                self.sync_data()
-                    .await
-                    .map_err(|e| self.error("syncing", offset, &e))?;
-            }
+        let flags = match way {
+            SyncMethod::Dsync => libc::RWF_DSYNC,
+            SyncMethod::WriteSync => 0,
+        };
+        let (mut written, buf) = self.write_whole(offset, buf, flags).await;
+        if written.is_ok() && way == SyncMethod::WriteSync {
+            let synced = self.sync_data().await;
+            written = synced.map_err(|e| self.error("syncing", offset, &e));
         }
-        chooser.borrow_mut().took(way, began.elapsed());
-        Ok(())
+        if written.is_ok() {
+            chooser.borrow_mut().took(way, began.elapsed());
+        }
+        (written, buf)
     }
 
     /// Writes the whole buffer, passing the pwritev2(2) `flags` with each chunk.
-    async fn write_whole(&self, offset: u64, mut buf: DirectBuf, flags: i32) -> io::Result<()> {
+    async fn write_whole(
+        &self,
+        offset: u64,
+        mut buf: DirectBuf,
+        flags: i32,
+    ) -> (io::Result<()>, DirectBuf) {
         let len = buf.len();
         let (mut done, mut patience) = (0, RetryDelay::default());
         loop {
@@ -148,21 +191,19 @@ impl DirectFile {
                 offset: at,
                 flags,
             };
-            let hold = (buf, self.fd.clone());
-            // SAFETY: `hold` owns the buffer and descriptor, and moving it does not move the
-            // allocation.
-            let op = unsafe { local::current().driver.start(operation, hold) };
-            let (written, (returned, _)) = op.await;
+            // SAFETY: moving the buffer does not move its allocation.
+            let (written, returned) = unsafe { self.run(operation, buf) }.await;
             buf = returned;
             let written = match written {
                 Err(e) if errno::is_transient(&e) => {
                     patience.wait(&self.path, &e).await;
                     continue;
                 }
-                written => written.map_err(|e| self.error("writing", at, &e))? as usize,
+                Err(e) => return (Err(self.error("writing", at, &e)), buf),
+                Ok(written) => written as usize,
             };
             if done + written == len {
-                return Ok(());
+                return (Ok(()), buf);
             }
             // A short write is not an error yet: a nearly full file system writes what fits and
             // fails the next call. Resume at a block boundary.
@@ -170,7 +211,7 @@ impl DirectFile {
             if more == 0 {
                 let short = format!("only {written} of {wanted} bytes were written");
                 let short = io::Error::new(ErrorKind::StorageFull, short);
-                return Err(self.error("writing", at, &short));
+                return (Err(self.error("writing", at, &short)), buf);
             }
             done += more;
         }
@@ -185,9 +226,8 @@ impl DirectFile {
                 offset: from,
                 len: to - from,
             };
-            // SAFETY: the operation holds the descriptor and references no memory.
-            let op = unsafe { local::current().driver.start(operation, self.fd.clone()) };
-            let Err(error) = op.await.0 else {
+            // SAFETY: the operation references no memory.
+            let Err(error) = unsafe { self.run(operation, ()) }.await.0 else {
                 return Ok(true);
             };
             match error.raw_os_error() {
@@ -200,10 +240,19 @@ impl DirectFile {
 
     async fn sync_data(&self) -> io::Result<()> {
         let operation = Operation::SyncData { fd: self.fd.raw() };
-        // SAFETY: the operation holds the descriptor and references no memory.
-        let op = unsafe { local::current().driver.start(operation, self.fd.clone()) };
-        op.await.0.map(|_| ())
+        // SAFETY: the operation references no memory.
+        unsafe { self.run(operation, ()) }.await.0.map(drop)
     }
+}
+
+fn warn_of_thread_limit() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        tracing::warn!(
+            "cannot start a thread for disk I/O, which is slow as a result; raise ulimit -u, \
+             TasksMax= or the container's limit on processes"
+        );
+    });
 }
 
 impl DiskFile for DirectFile {
@@ -219,18 +268,29 @@ impl DiskFile for DirectFile {
     }
 
     fn write(&self, offset: u64, buf: DirectBuf) -> impl Future<Output = io::Result<()>> + use<> {
+        let written = self.write_keeping(offset, buf);
+        async move { written.await.0 }
+    }
+
+    fn write_keeping(
+        &self,
+        offset: u64,
+        buf: DirectBuf,
+    ) -> impl Future<Output = (io::Result<()>, DirectBuf)> + use<> {
         let this = self.clone();
         async move {
             if buf.is_empty() {
-                return Ok(());
+                return (Ok(()), buf);
             }
-            this.check_not_poisoned()?;
-            let written = match &this.chooser {
+            if let Err(error) = this.check_not_poisoned() {
+                return (Err(error), buf);
+            }
+            let (written, buf) = match &this.chooser {
                 Some(chooser) => this.write_durably(offset, buf, chooser).await,
                 None => this.write_whole(offset, buf, 0).await,
             };
-            this.failed.set(this.failed.get() || written.is_err());
-            written
+            this.poison_on_failure(&written);
+            (written, buf)
         }
     }
 
@@ -273,7 +333,7 @@ impl DiskFile for DirectFile {
         async move {
             this.check_not_poisoned()?;
             let synced = this.sync_data().await;
-            this.failed.set(this.failed.get() || synced.is_err());
+            this.poison_on_failure(&synced);
             synced.map_err(|e| named(&format!("{}: syncing", this.path), &e))
         }
     }

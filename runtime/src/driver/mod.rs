@@ -23,6 +23,7 @@ use self::epoll::Epoll;
 use self::uring::Uring;
 
 pub(crate) use self::operation::Operation;
+pub(crate) use self::workers::BlockingCall;
 
 mod epoll;
 mod operation;

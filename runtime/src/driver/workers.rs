@@ -42,6 +42,23 @@ impl Job {
 // accesses the memory until the completion is reaped.
 unsafe impl Send for Job {}
 
+/// A file operation for a thread outside the pools.
+pub(crate) struct BlockingCall(Job);
+
+impl BlockingCall {
+    /// # Safety
+    /// The memory and descriptor of `operation` must stay valid, and nothing else may access the
+    /// memory, until the call has run or is dropped.
+    pub(crate) unsafe fn new(operation: Operation) -> Self {
+        Self(Job { key: 0, operation })
+    }
+
+    pub(crate) fn run(self) -> io::Result<u32> {
+        let result = perform(self.0.operation);
+        u32::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result))
+    }
+}
+
 /// A completed job. `is_read` identifies its pool.
 struct Done {
     key: usize,
@@ -97,7 +114,7 @@ impl Workers {
     /// Queues `job` for a worker.
     ///
     /// # Errors
-    /// `EAGAIN` if the pool has no thread and cannot spawn one right now.
+    /// `ECANCELED`, as from io_uring, if the pool has no thread and cannot spawn one right now.
     pub(super) fn run(&self, job: Job) -> Result<(), Errno> {
         self.pool(job.is_read()).run(job, &self.shared)
     }
@@ -159,7 +176,7 @@ impl Pool {
             }
         }
         if self.threads.get() == 0 {
-            return Err(Errno::AGAIN);
+            return Err(Errno::CANCELED);
         }
         self.at_work.set(at_work);
         // Cannot fail: `self` holds a receiver.

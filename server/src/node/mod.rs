@@ -106,9 +106,10 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
         common: common.clone(),
     };
     let inputs = inputs.map(input).collect();
-    let running = executor::start(&executors, inputs, core_main::run).map_err(failed)?;
     let serves = Arc::new(AtomicBool::new(false));
     stop_on_signal(signals, barrier.stopper(), common.clone(), serves.clone())?;
+    // Last, because disk I/O takes as many threads as the process may have.
+    let running = executor::start(&executors, inputs, core_main::run).map_err(failed)?;
     barrier.wait_ready(|| {
         serves.store(true, SeqCst);
         announce_ready(&common.config);

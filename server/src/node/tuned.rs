@@ -102,6 +102,7 @@ fn measure(path: &Path) -> io::Result<Durable> {
     let open = |flags| File::options().write(true).custom_flags(flags).open(path);
     // In-memory file systems may not support `O_DIRECT`.
     let file = open(libc::O_DSYNC | libc::O_DIRECT).or_else(|_| open(libc::O_DSYNC))?;
+    runtime::disk::fit_alignment(&file)?;
     // `O_DIRECT` needs an aligned buffer.
     let memory = vec![0xa5; 2 * BLOCK_BYTES];
     let skip = memory.as_ptr().align_offset(BLOCK_BYTES);

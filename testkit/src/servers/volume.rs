@@ -39,6 +39,16 @@ impl Volume {
         self.0.path()
     }
 
+    /// Changes its size to `mib` MiB.
+    pub fn resize(&self, mib: u64) -> io::Result<()> {
+        let options = format!("remount,size={mib}m");
+        done(
+            Command::new("mount")
+                .args(["-o", &options])
+                .arg(self.path()),
+        )
+    }
+
     /// Bytes free on it.
     pub fn free_bytes(&self) -> io::Result<u64> {
         let stat = rustix::fs::statvfs(self.path())?;
@@ -75,12 +85,19 @@ pub struct LoopDisk(tempfile::TempDir);
 impl LoopDisk {
     /// Creates and mounts an ext4 image of `mib` MiB under `dir`.
     pub fn mount(dir: &Path, mib: u64) -> io::Result<Self> {
+        let disk = Self::mount_as(dir, mib, &["-t", "ext4"])?;
+        std::fs::remove_dir(disk.path().join("lost+found"))?;
+        Ok(disk)
+    }
+
+    /// Like [`LoopDisk::mount`], with the file system that `mkfs` makes with these arguments.
+    pub fn mount_as(dir: &Path, mib: u64, mkfs: &[&str]) -> io::Result<Self> {
         let home = tempfile::Builder::new()
             .prefix("stoa-disk-")
             .tempdir_in(dir)?;
         let image = home.path().join("image");
         File::create(&image)?.set_len(mib << 20)?;
-        done(Command::new("mkfs.ext4").arg("-q").arg(&image))?;
+        done(Command::new("mkfs").args(mkfs).arg("-q").arg(&image))?;
         let disk = Self(home);
         std::fs::create_dir(disk.path())?;
         done(
@@ -89,7 +106,6 @@ impl LoopDisk {
                 .arg(&image)
                 .arg(disk.path()),
         )?;
-        std::fs::remove_dir(disk.path().join("lost+found"))?;
         Ok(disk)
     }
 

@@ -124,6 +124,11 @@ impl Content {
         }
     }
 
+    /// Records a sync that found no space: volatile data is lost unless it is written again.
+    pub(super) fn drop_volatile(&mut self) {
+        self.volatile.clear();
+    }
+
     /// Records a failed sync: volatile data can no longer become durable.
     pub(super) fn fail(&mut self) {
         self.failed = true;

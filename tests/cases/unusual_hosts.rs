@@ -1,0 +1,109 @@
+//! Hosts with large sectors, a tight limit on threads, or a supervisor that restarts the server
+//! again and again.
+#![allow(clippy::unwrap_used)]
+
+use std::os::unix::fs::PermissionsExt;
+
+use testkit::client::{Client, pb, run};
+use testkit::node;
+use testkit::skip::skip;
+use testkit::target::{Kind, Launch, Target};
+use testkit::volume::{LoopDisk, Volume};
+
+/// The exit code when a thread that the server needs cannot be started.
+const EXECUTORS_FAILED: i32 = 19;
+
+/// Writes to the log, the pages and a checkpoint, and reads it all back after a kill.
+fn keeps_data(target: &mut Target) {
+    let value = |n: usize| vec![n as u8; n * 1000];
+    run(async {
+        let client = Client::connect(target.addr()).await.unwrap();
+        for n in 0..10 {
+            client.put_pair(format!("k{n}"), value(n)).await.unwrap();
+            if n % 3 == 1 {
+                client.defragment(&pb::DefragmentRequest {}).await.unwrap();
+            }
+        }
+    });
+    target.restart().unwrap();
+    run(async {
+        let client = Client::connect(target.addr()).await.unwrap();
+        let all = client.get("k", "l").await.unwrap().kvs;
+        assert!(
+            all.iter()
+                .map(|kv| kv.value.to_vec())
+                .eq((0..10).map(value))
+        );
+    });
+    target.kill();
+}
+
+#[test]
+fn a_store_works_on_sectors_of_16_kib() {
+    let mut target = Target::prepare(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let mkfs = ["-t", "xfs", "-b", "size=16384", "-s", "size=16384"];
+    let disk = match LoopDisk::mount_as(target.home(), 320, &mkfs) {
+        Ok(disk) => disk,
+        Err(error) => return skip(&format!("no XFS with 16 KiB sectors: {error}")),
+    };
+    let data = disk.path().join("data");
+    target.set_extra(&["--data-dir", data.to_str().unwrap()]);
+    target.restart().unwrap();
+    keeps_data(&mut target);
+}
+
+/// The lowest limit at which the server starts leaves no thread for disk I/O.
+#[test]
+fn a_limit_on_threads_is_not_taken_for_a_failed_disk() {
+    let Some(volume) = Volume::mount(100).unwrap() else {
+        return;
+    };
+    let (program, stoa) = (volume.path().join("stoa"), node::stoa().unwrap());
+    for no_io_uring in [None, Some(libc::EPERM)] {
+        let launch = Launch {
+            dir: volume.path().to_owned(),
+            program: Some(program.clone()),
+            no_io_uring,
+            ..Launch::default()
+        };
+        let args = ["--cores", "1", "--tuning-profile", "virtio"];
+        let target = Target::prepare_as(Kind::Stoa(1), &args, launch);
+        let mut target = target.unwrap().unwrap();
+        for threads in 3.. {
+            // The limit applies only to a real user other than root, without these capabilities.
+            let script = format!(
+                "#!/bin/sh\nexec setpriv --ruid=$((2000000 + $$)) --securebits=+no_setuid_fixup \
+                 --bounding-set=-sys_resource,-sys_admin prlimit --nproc={threads} '{}' \"$@\"\n",
+                stoa.display()
+            );
+            std::fs::write(&program, script).unwrap();
+            std::fs::set_permissions(&program, PermissionsExt::from_mode(0o755)).unwrap();
+            if target.restart().is_ok() {
+                break;
+            }
+            let (status, told) = target.refused().unwrap();
+            assert_eq!(status.code(), Some(EXECUTORS_FAILED), "{told}");
+            assert!(threads < 32, "{told}");
+        }
+        let log = target.process().log_text();
+        assert!(log.contains("cannot start a thread for disk I/O"), "{log}");
+        keeps_data(&mut target);
+    }
+}
+
+#[test]
+fn restarts_do_not_add_to_the_memory_of_an_empty_store() {
+    let args = ["--cores", "1", "--tuning-profile", "virtio"];
+    let mut target = Target::start(Kind::Stoa(1), &args).unwrap().unwrap();
+    let mut resident_mib = Vec::new();
+    for _ in 0..5 {
+        run(async {
+            let client = Client::connect(target.addr()).await.unwrap();
+            client.put_pair("k", "v").await.unwrap();
+        });
+        target.restart().unwrap();
+        resident_mib.push(target.process().usage().unwrap().rss_bytes >> 20);
+    }
+    let most = resident_mib.iter().max().unwrap();
+    assert!(*most < resident_mib[0] + 48, "{resident_mib:?}");
+}
