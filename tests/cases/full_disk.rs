@@ -3,6 +3,7 @@
 //! restart.
 #![allow(clippy::unwrap_used)]
 
+mod copy_on_write;
 mod ext4;
 
 use std::time::{Duration, Instant};

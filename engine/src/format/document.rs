@@ -115,7 +115,7 @@ pub async fn replace<D: Disk>(
     }
     // The rename has happened, so never return `NoSpace`, which implies the old document is
     // current.
-    let synced = disk.sync_dir(dir).await;
+    let synced = disk.sync_dir_waiting(dir).await;
     synced.map_err(|error| Fault::fatal_io(dir, "sync of the directory", &error))
 }
 

@@ -40,6 +40,7 @@ pub struct Order {
     full: Padded<AtomicU64>,
     spending: Padded<AtomicBool>,
     missing: Padded<AtomicU64>,
+    log_stalls: AtomicU64,
     checkpoint_turns: Padded<AtomicU64>,
     term: Padded<AtomicU64>,
     leader: Padded<AtomicU64>,
@@ -89,6 +90,7 @@ impl Order {
             full: Padded(AtomicU64::new(0)),
             spending: Padded(AtomicBool::new(false)),
             missing: Padded(AtomicU64::new(0)),
+            log_stalls: AtomicU64::new(0),
             checkpoint_turns: Padded(AtomicU64::new(0)),
             term: Padded(AtomicU64::new(0)),
             leader: Padded(AtomicU64::new(0)),
@@ -350,6 +352,15 @@ impl Order {
         self.missing.0.store(bytes, SeqCst);
     }
 
+    /// Rises whenever a core deletes the disk reserve because a log write found no space.
+    pub fn log_stalls(&self) -> u64 {
+        self.log_stalls.load(SeqCst)
+    }
+
+    pub fn note_log_stall(&self) {
+        self.log_stalls.fetch_add(1, SeqCst);
+    }
+
     /// Counts checkpoint starts and ends, successful or not. Odd while one is in progress.
     pub fn checkpoint_turns(&self) -> u64 {
         self.checkpoint_turns.0.load(SeqCst)
@@ -360,14 +371,14 @@ impl Order {
         self.checkpoint_turns.0.fetch_add(1, SeqCst);
     }
 
-    /// Publishes the bytes a checkpoint would write for `core` and the number of page files it
+    /// Publishes the bytes a checkpoint would write for `core` and the bytes of page files it
     /// would delete.
     pub fn set_unwritten(&self, core: CoreId, bytes: i64, doomed: i64) {
         self.unwritten_bytes[core.0 as usize].0.store(bytes, SeqCst);
         self.doomed[core.0 as usize].0.store(doomed, SeqCst);
     }
 
-    /// Returns the bytes a checkpoint would write and the number of page files it would delete.
+    /// Returns the bytes a checkpoint would write and the bytes of page files it would delete.
     pub fn unwritten(&self) -> (i64, i64) {
         let sum = |all: &[Padded<AtomicI64>]| all.iter().map(|b| b.0.load(SeqCst)).sum();
         (sum(&self.unwritten_bytes), sum(&self.doomed))

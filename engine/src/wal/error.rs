@@ -9,7 +9,7 @@ use crate::error::Class;
 
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum WalError {
-    /// An I/O error. After a failed write or sync, the lane rejects all appends.
+    /// An I/O error. Unless space was lacking, the lane rejects all appends after a failed write.
     #[error("{file}: cannot {act}: {text}")]
     Io {
         act: &'static str,

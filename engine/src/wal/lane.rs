@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::batch::{FrameSource, Segment, State, head_offset};
 use super::error::{IoContext, corrupt};
+use super::stall::Stalls;
 use super::{
     Done, FrameHead, FrameLocation, Identity, LaneOptions, LaneTail, Lsn, WalError, names,
     segment_files,
@@ -79,6 +80,7 @@ pub(super) struct Inner<D: Disk> {
     pub(super) counts: Cell<LaneStats>,
     /// Returns the disk space, in bytes, that creating a spare segment must leave free.
     pub(super) left_free: RefCell<Rc<dyn Fn() -> u64>>,
+    pub(super) stalls: Stalls,
 }
 
 impl<D: Disk> Lane<D> {
@@ -141,6 +143,7 @@ impl<D: Disk> Lane<D> {
             observer: RefCell::new(None),
             counts: Cell::new(counts),
             left_free: RefCell::new(Rc::new(|| 0)),
+            stalls: Stalls::default(),
         }));
         lane.write_queued_header().await?;
         Ok(lane)
@@ -206,15 +209,17 @@ impl<D: Disk> Lane<D> {
     /// # Errors
     /// As for [`Lane::append`], except `Busy`.
     pub async fn while_busy(&self, len: usize) -> Result<(), WalError> {
-        let look = || Some(self.has_room(len)).filter(|room| *room != Err(WalError::Busy));
+        let look = || match self.has_room(len) {
+            Err(WalError::Busy) => self.is_stuck().then_some(Err(WalError::NoSpace)),
+            room => Some(room),
+        };
         self.0.progress.until(look).await
     }
 
     /// Waits until everything appended so far is durable.
     ///
     /// # Errors
-    /// The error that stopped the lane first, or `NoSpace` if frames are waiting for a segment that
-    /// does not fit on the disk.
+    /// The error that stopped the lane first, or `NoSpace` if frames are waiting for disk space.
     pub async fn flush(&self) -> Result<(), WalError> {
         let target = self.0.state.borrow().next_lsn - 1;
         self.0
@@ -224,7 +229,7 @@ impl<D: Disk> Lane<D> {
                 match &state.failed {
                     _ if state.durable >= target => Some(Ok(())),
                     Some(error) => Some(Err(error.clone())),
-                    None if state.is_stranded() => Some(Err(WalError::NoSpace)),
+                    None if state.is_stranded() || self.is_stuck() => Some(Err(WalError::NoSpace)),
                     None => None,
                 }
             })
@@ -298,11 +303,11 @@ impl<D: Disk> Lane<D> {
         self.retry_space();
     }
 
-    /// Waits until all released segments are removed or recycled, or the lane stops or fails.
+    /// Waits until all released segments are removed or recycled, or the lane cannot go on.
     pub async fn let_go(&self) {
         let look = || {
             let state = self.0.state.borrow();
-            let is_done = !state.retiring && state.releasable().is_none();
+            let is_done = !state.retiring && state.releasable().is_none() || self.is_stuck();
             (is_done || state.stopping || state.failed.is_some()).then_some(())
         };
         self.0.progress.until(look).await;
@@ -375,7 +380,7 @@ impl<D: Disk> Lane<D> {
         self.retry_space();
         let look = || {
             let state = self.0.state.borrow();
-            let is_tried = !state.is_urgent || !state.starved;
+            let is_tried = !state.is_urgent || !state.starved || self.is_stuck();
             (is_tried || state.stopping || state.failed.is_some()).then_some(())
         };
         self.0.progress.until(look).await;

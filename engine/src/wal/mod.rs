@@ -24,6 +24,7 @@ mod reader;
 mod recover;
 mod segment_files;
 mod segments;
+mod stall;
 mod writer;
 
 use crate::ids::LaneId;

@@ -19,7 +19,7 @@ pub(super) fn mode(options: LaneOptions) -> OpenMode {
 /// disk space would remain.
 ///
 /// # Errors
-/// `NoSpace`, with no partial file left behind; `Io`.
+/// `NoSpace` or `Io`. After lack of space, another call replaces whatever was left behind.
 pub(super) async fn fill<D: Disk>(
     disk: &D,
     dir: &str,
@@ -27,13 +27,13 @@ pub(super) async fn fill<D: Disk>(
     options: LaneOptions,
     left_free: u64,
 ) -> Result<D::File, WalError> {
+    let new = names::filling(dir, number);
+    none_if_missing(disk.remove(&new).await).io_context("remove", &new)?;
     let free = disk.free_bytes(dir).await;
     let free = free.io_context("find the free space of", dir)?;
     if free < options.segment_bytes.saturating_add(left_free) {
         return Err(WalError::NoSpace);
     }
-    let new = names::filling(dir, number);
-    none_if_missing(disk.remove(&new).await).io_context("remove", &new)?;
     match write_new(disk, &new, options.segment_bytes).await {
         Err(error) if error.is_no_space() => {
             none_if_missing(disk.remove(&new).await).io_context("remove", &new)?;

@@ -4,6 +4,7 @@
 use super::batch::{Segment, State};
 use super::error::IoContext;
 use super::segment_files::{fill, mode};
+use super::stall::Task;
 use super::{Lane, WalError, names};
 use crate::env::{Disk, DiskFile};
 
@@ -32,8 +33,8 @@ impl<F: DiskFile> State<F> {
 }
 
 impl<D: Disk> Lane<D> {
-    /// Maintains the segments until an error occurs, and returns it. `NoSpace` only starves the
-    /// lane.
+    /// Maintains the segments until an error occurs, and returns it. Lack of space only starves
+    /// the lane.
     pub(super) async fn keep_segments(&self) -> WalError {
         loop {
             let job = self.0.upkeep.until(|| self.next_job()).await;
@@ -48,7 +49,7 @@ impl<D: Disk> Lane<D> {
             };
             match result {
                 Ok(()) => {}
-                Err(WalError::NoSpace) => {
+                Err(error) if error.is_no_space() => {
                     self.0.state.borrow_mut().starved = true;
                     self.0.work.notify();
                     self.0.progress.notify();
@@ -78,26 +79,26 @@ impl<D: Disk> Lane<D> {
         let (disk, dir) = (&self.0.disk, &self.0.dir);
         let from = names::segment(dir, old.number);
         drop(old);
+        // The lane has forgotten the segment, and no later one may go before it. So each step waits
+        // for space.
+        let sync = async || {
+            let synced = disk.sync_dir(dir).await;
+            synced.io_context("sync the directory", dir)
+        };
         let Some(number) = to else {
-            disk.remove(&from).await.io_context("remove", &from)?;
-            disk.sync_dir(dir)
-                .await
-                .io_context("sync the directory", dir)?;
+            let remove = async || disk.remove(&from).await.io_context("remove", &from);
+            self.until_space(Task::Segments, remove).await?;
+            self.until_space(Task::Segments, sync).await?;
             self.count(|counts| counts.removed += 1);
             return Ok(());
         };
         let path = names::segment(dir, number);
-        disk.rename(&from, &path)
-            .await
-            .io_context("rename", &from)?;
-        disk.sync_dir(dir)
-            .await
-            .io_context("sync the directory", dir)?;
-        let options = self.0.state.borrow().options;
-        let file = disk
-            .open(&path, mode(options))
-            .await
-            .io_context("open", &path)?;
+        let rename = async || disk.rename(&from, &path).await.io_context("rename", &from);
+        self.until_space(Task::Segments, rename).await?;
+        self.until_space(Task::Segments, sync).await?;
+        let mode = mode(self.0.state.borrow().options);
+        let open = async || disk.open(&path, mode).await.io_context("open", &path);
+        let file = self.until_space(Task::Segments, open).await?;
         self.count(|counts| counts.recycled += 1);
         self.prepared(number, file);
         Ok(())
@@ -128,13 +129,17 @@ impl<D: Disk> Lane<D> {
         self.0.progress.notify();
     }
 
-    /// Whether the last attempt to prepare a segment found no space.
+    /// Whether the last attempt to prepare a segment found no space, or the lane cannot write for
+    /// lack of it.
     pub fn is_starved(&self) -> bool {
-        self.0.state.borrow().starved
+        self.0.state.borrow().starved || self.is_stuck()
     }
 
     /// Remaining capacity of the existing segments. Each write may lose up to a block to padding.
     pub fn left_bytes(&self) -> u64 {
-        self.0.state.borrow().left_bytes()
+        match self.is_stuck() {
+            true => 0,
+            false => self.0.state.borrow().left_bytes(),
+        }
     }
 }

@@ -1,11 +1,13 @@
 //! A lane's single writer: writes the queued frames in rounds, makes each round durable and wakes
 //! its waiters. The lane's owner drives it through [`Lane::run`].
 
-use futures::future::{Either, select, try_join_all};
+use futures::future::{Either, join_all, select};
+use std::io;
 use std::pin::pin;
 
 use super::batch::Round;
 use super::error::IoContext;
+use super::stall::Task;
 use super::{Done, Lane, Stage, WalError, names};
 use crate::env::{Disk, DiskFile};
 
@@ -14,11 +16,13 @@ impl<D: Disk> Lane<D> {
     /// The lane rejects appends afterwards. Call it once per lane.
     ///
     /// # Errors
-    /// The error that failed the lane. Failed I/O is never retried, so the node must stop.
+    /// The error that failed the lane. I/O is retried only for lack of space, so the node must
+    /// stop.
     pub async fn run(&self) -> Result<(), WalError> {
         if let Some(error) = self.0.state.borrow().failed.clone() {
             return Err(error);
         }
+        self.0.stalls.may_wait.set(true);
         let result = match select(pin!(self.write_rounds()), pin!(self.keep_segments())).await {
             Either::Left((result, _)) => result,
             Either::Right((error, _)) => Err(error),
@@ -89,26 +93,41 @@ impl<D: Disk> Lane<D> {
         file: &D::File,
         mut writes: Vec<(u64, <D::File as DiskFile>::Buf)>,
     ) -> Result<(), WalError> {
-        let written = match writes.pop() {
-            Some((offset, buf)) if writes.is_empty() => file.write(offset, buf).await,
-            last => {
-                let all = writes.into_iter().chain(last);
-                try_join_all(all.map(|(offset, buf)| file.write(offset, buf)))
-                    .await
-                    .map(|_| ())
-            }
+        let attempt = async || self.try_write(number, file, &mut writes).await;
+        self.until_space(Task::Writer, attempt).await
+    }
+
+    /// Makes one attempt, and leaves the buffers in `writes` for another.
+    async fn try_write(
+        &self,
+        number: u64,
+        file: &D::File,
+        writes: &mut Vec<(u64, <D::File as DiskFile>::Buf)>,
+    ) -> Result<(), WalError> {
+        let check = |result: io::Result<()>, act| match result {
+            Ok(()) => Ok(()),
+            failed => failed.io_context(act, &names::segment(&self.0.dir, number)),
         };
-        let path = || names::segment(&self.0.dir, number);
-        if written.is_err() {
-            return written.io_context("write", &path());
-        }
-        if !self.0.state.borrow().options.durable_writes {
-            let synced = file.sync().await;
-            if synced.is_err() {
-                return synced.io_context("sync", &path());
+        let write = async |(offset, buf)| (offset, file.write_keeping(offset, buf).await);
+        let mut written = Ok(());
+        if let [_] = writes[..] {
+            let (offset, (result, buf)) = write(writes.remove(0)).await;
+            writes.push((offset, buf));
+            written = check(result, "write");
+        } else {
+            for (offset, (result, buf)) in join_all(writes.drain(..).map(write)).await {
+                writes.push((offset, buf));
+                // Lack of space must not hide a worse error.
+                if written.as_ref().err().is_none_or(WalError::is_no_space) {
+                    written = check(result, "write").and(written);
+                }
             }
         }
-        Ok(())
+        written?;
+        if self.0.state.borrow().options.durable_writes {
+            return Ok(());
+        }
+        check(file.sync().await, "sync")
     }
 
     fn observed(&self, stage: Stage) {

@@ -22,6 +22,7 @@ fn io_exit(kind: std::io::ErrorKind, path: &str, text: String) -> Exit {
             dir: path.into(),
             why: text,
         },
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Exit::NoSpace(path.to_owned()),
         ErrorKind::FileTooLarge => Exit::FileSizeLimited(text),
         _ => Exit::DiskFailed(text),
     }

@@ -2,6 +2,8 @@
 //! checkpoint from one of them.
 #![allow(clippy::unwrap_used)]
 
+mod full_disk;
+
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

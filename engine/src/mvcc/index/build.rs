@@ -103,12 +103,14 @@ impl Builder {
             slab,
             staging,
             versions,
+            record_bytes,
             newest,
             compacted,
             ..
         } = &mut self.index;
         for version in slab[id].versions() {
             *versions += 1;
+            *record_bytes += super::record_bytes(slab.key(id).len(), version);
             *newest = (*newest).max(version.revision);
             let change = Change::of(version.revision, id);
             if change.main >= *compacted {

@@ -9,7 +9,7 @@
 //! a change up to C superseded it, and either change is in the history. Swept changes leave the
 //! history, so each write is visited about once, regardless of the number of keys.
 
-use super::Index;
+use super::{Index, record_bytes};
 use crate::mvcc::history::Change;
 use crate::mvcc::{PageSlot, Value, Version};
 
@@ -71,19 +71,21 @@ impl Index {
 
     fn sweep_entry(&mut self, id: u32, dropped: &mut Vec<PageSlot>) {
         let compacted = self.compacted;
+        let key_len = self.slab.key(id).len();
         let mut gone = Vec::new();
         self.slab[id].compact(compacted, &mut |version| gone.push(version));
         if !gone.is_empty() && self.slab[id].versions().is_empty() {
             self.remove_entry(id);
         }
         for version in gone {
-            dropped.extend(self.forget(version));
+            dropped.extend(self.forget(key_len, version));
         }
     }
 
     /// Updates the counters for a removed version. Returns its page slot if it was sealed.
-    pub(super) fn forget(&mut self, version: Version) -> Option<PageSlot> {
+    pub(super) fn forget(&mut self, key_len: usize, version: Version) -> Option<PageSlot> {
         self.versions -= 1;
+        self.record_bytes -= record_bytes(key_len, &version);
         match version.value {
             Value::Deleted => None,
             Value::Staged(bytes) => {

@@ -22,6 +22,7 @@ use self::tree::Tree;
 use super::history::{Change, History};
 use super::key_lifetimes::KeyLifetimes;
 use super::{Key, Value, Version};
+use crate::format::page;
 use crate::ids::Revision;
 
 pub use self::build::Builder;
@@ -43,6 +44,7 @@ pub struct Index {
     /// Total number of versions.
     versions: u64,
     key_bytes: u64,
+    record_bytes: u64,
     /// Upper bound on the revisions in the index.
     newest: Revision,
 }
@@ -61,6 +63,16 @@ pub struct IndexStats {
     pub memory_bytes: u64,
     /// Approximate size of the keys and versions in a checkpoint.
     pub stored_bytes: u64,
+    /// Size of all versions as records in pages, whether they are sealed yet or not.
+    pub record_bytes: u64,
+}
+
+/// Bytes that `version` takes in a page. A delete has no record.
+fn record_bytes(key_len: usize, version: &Version) -> u64 {
+    match version.is_delete() {
+        true => 0,
+        false => page::record_bytes(key_len, version.value_len()) as u64,
+    }
 }
 
 impl Default for Index {
@@ -81,6 +93,7 @@ impl Index {
             sweep: Sweep::default(),
             versions: 0,
             key_bytes: 0,
+            record_bytes: 0,
             newest: Revision::default(),
         }
     }
@@ -93,6 +106,7 @@ impl Index {
         assert!(self.newest < version.revision, "revisions must rise");
         self.newest = version.revision;
         self.versions += 1;
+        self.record_bytes += record_bytes(key.len(), &version);
         let revision = version.revision;
         let staged = match &version.value {
             Value::Staged(bytes) => Some(bytes.len() as u64),
@@ -195,6 +209,7 @@ impl Index {
             let Some(entry) = self.entry_of(change) else {
                 continue;
             };
+            let key_len = entry.key().len();
             keys.push(entry.key().clone());
             let was_alive = entry.is_alive();
             let version = entry.pop();
@@ -205,7 +220,7 @@ impl Index {
                 self.tree.set_live(&self.slab, change.id);
             }
             if let Some(version) = version {
-                self.forget(version);
+                self.forget(key_len, version);
             }
         }
         self.lifetimes.drop_above(rev);
@@ -224,6 +239,7 @@ impl Index {
             changes: self.history.len() as u64,
             memory_bytes: self.memory_bytes(),
             stored_bytes: self.key_bytes + self.versions * VERSION_BYTES,
+            record_bytes: self.record_bytes,
         }
     }
 

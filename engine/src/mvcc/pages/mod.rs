@@ -91,8 +91,8 @@ impl PageOptions {
 pub struct PageStats {
     /// Page files, retired ones included.
     pub files: usize,
-    /// Retired files, which are removed after the next checkpoint.
-    pub retired: usize,
+    /// Size of the retired files, which are removed after the next checkpoint.
+    pub retired_bytes: u64,
     /// Total size of the sealed pages in all files.
     pub allocated_bytes: u64,
     /// Weight of the records that are still referenced.
@@ -192,16 +192,22 @@ impl<D: Disk> Pages<D> {
 
     pub fn stats(&self) -> PageStats {
         let files = self.inner.files.borrow();
-        let blocks: u64 = files.values().map(|f| u64::from(f.image.blocks)).sum();
+        let bytes = |file: &PageFile<D::File>| u64::from(file.image.blocks) * BLOCK_BYTES as u64;
+        let retired = files.values().filter(|file| file.retired.is_some());
         PageStats {
             files: files.len(),
-            retired: files.values().filter(|f| f.retired.is_some()).count(),
-            allocated_bytes: blocks * BLOCK_BYTES as u64,
+            retired_bytes: retired.map(bytes).sum(),
+            allocated_bytes: files.values().map(bytes).sum(),
             live_bytes: files.values().map(|f| f.image.live).sum(),
             cached_bytes: self.inner.cache.borrow().bytes(),
             hits: self.inner.cache.borrow().hits(),
             reads: self.inner.reads.get(),
         }
+    }
+
+    /// Size at which a new page file is started.
+    pub fn file_bytes(&self) -> u64 {
+        self.inner.options.file_bytes
     }
 
     fn note_mismatch(&self, slot: &PageSlot) {

@@ -276,9 +276,6 @@ impl CoreContext {
 pub async fn run_lane<E: Env>(lane: Lane<E::Disk>, context: Rc<CoreContext>) {
     match lane.run().await {
         Ok(()) | Err(wal::WalError::Stopped) => {}
-        // Only happens if overwriting preallocated space can fail, as on copy-on-write file
-        // systems.
-        Err(error) if error.is_no_space() => context.stop(&Error::NoSpace),
         Err(error) => context.stop(&Error::Storage(error.to_string())),
     }
 }

@@ -142,6 +142,7 @@ impl<E: Env> Core<E> {
             spread = compacted;
         }
         order.set_ready();
+        self.context.log_active_alarms();
         if order.is_reserve_released() {
             if let Err(error) = self.checkpoint_now().await {
                 let what = "the disk was full at the start, and a checkpoint was not made";

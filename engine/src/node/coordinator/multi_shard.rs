@@ -298,7 +298,7 @@ impl<E: Env> Core<E> {
         }
         // Each shard has admitted its share and accepts no other change until resumed.
         let bytes = plans.iter().map(planned_bytes).sum();
-        self.context.admit(bytes, self.limits.quota_bytes)?;
+        self.context.admit(bytes)?;
         let revision = if changed.is_empty() { order.last() } else { 0 };
         let cuts_of = |plan: &Plan| head::cuts(plan.changes.iter().map(|c| &c.change));
         let mut cuts: Vec<Vec<Cut>> = plans.iter().map(cuts_of).collect();

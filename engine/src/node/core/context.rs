@@ -51,6 +51,8 @@ pub struct CoreContext {
     pub timing: Timing,
     /// Bytes of each log retained after a checkpoint for lagging members.
     pub kept_log_bytes: u64,
+    /// `--quota-backend-bytes`, 0 for none.
+    pub quota_bytes: u64,
     /// The level of this release ([`crate::level`]).
     pub level: u16,
     pub(super) member: u64,
@@ -98,11 +100,11 @@ pub(crate) struct LeaderRevision {
 pub struct Sizes {
     /// Bytes on disk or about to be written.
     pub used: i64,
-    /// The part of `used` that is live data.
+    /// The part of `used` that is live data, which the quota limits.
     pub live: i64,
     /// Bytes that a checkpoint would write.
     pub unwritten: i64,
-    /// Number of page files that the next checkpoint will delete.
+    /// Bytes of page files that the next checkpoint will delete.
     pub doomed: i64,
 }
 
@@ -135,6 +137,8 @@ pub struct ContextParts {
     pub timing: Timing,
     /// Bytes of each log retained after a checkpoint for lagging members.
     pub kept_log_bytes: u64,
+    /// `--quota-backend-bytes`, 0 for none.
+    pub quota_bytes: u64,
     /// The level of this release ([`crate::level`]).
     pub level: u16,
     /// This member's id.
@@ -170,6 +174,7 @@ impl CoreContext {
             node_state: parts.node_state.map(RefCell::new),
             timing: parts.timing,
             kept_log_bytes: parts.kept_log_bytes,
+            quota_bytes: parts.quota_bytes,
             level: parts.level,
             member: parts.member,
             is_alone: Cell::new(!parts.members.has_others(parts.member)),

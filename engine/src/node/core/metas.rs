@@ -58,6 +58,12 @@ impl CoreContext {
         }
         match meta {
             Meta::Auth(record) => self.auth_committed(&record, state),
+            Meta::Alarm { member, kind, on } => {
+                if state.alarms.contains(&(member, kind)) != on && self.order.is_ready() {
+                    self.log_alarm(member, kind, on);
+                }
+                state.commit(meta, self.clock.now_ns());
+            }
             other => state.commit(other, self.clock.now_ns()),
         }
         self.order.set_no_space(state.no_space());

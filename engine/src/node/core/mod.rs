@@ -28,7 +28,7 @@ use crate::error::Error;
 use crate::format::effects::Meta;
 use crate::ids::{CoreId, ShardId};
 use crate::node::coordinator::queue::Queue;
-use crate::node::coordinator::state::{ALARM_NO_SPACE, Checkpoints, Leadership, THIS_MEMBER};
+use crate::node::coordinator::state::{Checkpoints, Leadership};
 use crate::node::core::context::CoreContext;
 use crate::node::core::status::About;
 use crate::node::message::{
@@ -328,19 +328,6 @@ impl<E: Env> Core<E> {
         if let Some(shard) = self.shard(ShardId(0)) {
             shard.propose_meta(after, meta, done);
         }
-    }
-
-    /// Rejects a write of `cost` bytes that would exceed the quota. Raises NOSPACE first so that
-    /// the rejected client sees it in the alarm list.
-    pub(crate) async fn check_quota(&self, cost: u64) -> Result<(), Error> {
-        let (quota, order) = (self.limits.quota_bytes, &self.context.order);
-        if cost == 0 || quota == 0 || order.bytes().0 as u64 + cost <= quota {
-            return Ok(());
-        }
-        if !order.no_space() {
-            self.alarm_set(ALARM_NO_SPACE, THIS_MEMBER, true).await?;
-        }
-        Err(Error::NoSpace)
     }
 
     /// Rejects writes while the CORRUPT alarm is active.

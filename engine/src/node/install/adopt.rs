@@ -77,6 +77,17 @@ pub(crate) async fn adopt<D: Disk>(
     disk: &D,
     superblock: &Superblock,
 ) -> Result<(), CheckpointError> {
+    match install(disk, superblock).await {
+        // Otherwise every start would fail here, before it gets to use the reserve.
+        Err(error) if error.class() != Class::Fatal => {
+            reserve::spend(disk).await?;
+            install(disk, superblock).await
+        }
+        installed => installed,
+    }
+}
+
+async fn install<D: Disk>(disk: &D, superblock: &Superblock) -> Result<(), CheckpointError> {
     let identity = superblock.identity();
     let path = join(checkpoint::DIR, MANIFEST);
     let Some(image) = document::read(disk, &path).await? else {
@@ -94,14 +105,7 @@ pub(crate) async fn adopt<D: Disk>(
         }
         sync(disk, &dir).await?;
     }
-    match checkpoint::commit(disk, &manifest).await {
-        // Otherwise every start would fail here, before it gets to use the reserve.
-        Err(error) if error.class() != Class::Fatal => {
-            reserve::spend(disk).await?;
-            checkpoint::commit(disk, &manifest).await?;
-        }
-        committed => committed?,
-    }
+    checkpoint::commit(disk, &manifest).await?;
     document::remove_leftover(disk, checkpoint::DIR, MANIFEST).await?;
     sync(disk, checkpoint::DIR).await?;
     tracing::info!(

@@ -398,7 +398,11 @@ impl<E: Env> Core<E> {
         };
         let mut incoming = IncomingFile::go_on(&self.disk, &path, signer, have).await?;
         let fetched = self.fetch_parts(source, file, have..bytes, &mut incoming);
-        let fetched = fetched.await;
+        let fetched = match fetched.await {
+            // The file's end is unknown after a failed write.
+            Err(error) if error.own_fault().is_some() => return Err(error),
+            fetched => fetched,
+        };
         let have = incoming.keep().await?;
         if have > 0 {
             source.copied.borrow_mut().insert(path.clone(), have);

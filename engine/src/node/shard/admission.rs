@@ -23,7 +23,7 @@ const PUT_COST_BYTES: usize = 256;
 
 impl CoreContext {
     /// Node-wide admission checks. `bytes` is as in [`Shard::admit`].
-    pub(crate) fn admit(&self, bytes: usize, quota_bytes: u64) -> Result<(), Error> {
+    pub(crate) fn admit(&self, bytes: usize) -> Result<(), Error> {
         let order = &self.order;
         if !order.is_open() {
             return Err(Error::NoLeader);
@@ -41,8 +41,7 @@ impl CoreContext {
             self.raise_no_space();
             return Err(self.no_room());
         }
-        let cost = (bytes + PUT_COST_BYTES) as u64;
-        if quota_bytes > 0 && order.bytes().0 as u64 + cost > quota_bytes {
+        if self.exceeds_quota((bytes + PUT_COST_BYTES) as u64) {
             self.raise_no_space();
             return Err(Error::NoSpace);
         }
@@ -67,7 +66,7 @@ impl<E: Env> Shard<E> {
         if bytes > 0 && self.upkeep.has_backpressure() {
             return Err(Error::TooManyRequests);
         }
-        self.context.admit(bytes, self.quota_bytes)
+        self.context.admit(bytes)
     }
 
     /// Admission checks for any log entry, and the only ones for metas, which need only log space.

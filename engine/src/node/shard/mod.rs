@@ -74,7 +74,6 @@ pub struct Shard<E: Env> {
     pub(crate) won: Cell<u64>,
     /// The term of the current epoch if this node leads it, otherwise 0.
     pub(crate) led: Cell<u64>,
-    pub(crate) quota_bytes: u64,
     paused: Cell<bool>,
     /// Writes waiting on a pause or backpressure. Bounded by the cores' in-flight limits.
     pub(crate) parked: RefCell<VecDeque<(Attempts, ShardRequest, Responder)>>,
@@ -91,7 +90,6 @@ impl<E: Env> Shard<E> {
         identity: Identity,
         store: Store<E::Disk>,
         floor: (i64, u64),
-        quota_bytes: u64,
     ) -> Self {
         Self {
             id,
@@ -109,7 +107,6 @@ impl<E: Env> Shard<E> {
             reached: Cell::new(floor.1),
             won: Cell::new(0),
             led: Cell::new(0),
-            quota_bytes,
             paused: Cell::new(false),
             parked: RefCell::default(),
             admits_soon: Cell::new(false),

@@ -37,6 +37,7 @@ use crate::node::startup::cluster::Cluster;
 use crate::node::startup::small_volume::{DiskCapacity, free_bytes};
 use crate::node::startup::{BootError, CoreEnv, CoreImage, NodeOptions};
 use crate::node::task::yield_now;
+use crate::node::upkeep::reserve;
 use crate::wal::{Lane, LaneTail};
 
 /// Timeout for closing the log at shutdown.
@@ -83,8 +84,8 @@ pub async fn prepare<E: Env>(
         let base = Base::of(manifest, id);
         let disk = outside.disk.clone();
         let store = load::<E>(&disk, &superblock, &base, id, &leases, options).await?;
-        let (floor, quota) = ((base.settled, base.epoch), options.limits.quota_bytes);
-        let shard = Shard::new(id, context.clone(), disk, identity, store, floor, quota);
+        let floor = (base.settled, base.epoch);
+        let shard = Shard::new(id, context.clone(), disk, identity, store, floor);
         let shard = Rc::new(shard);
         let lane = lane.as_ref().expect("shards are dealt to cores with a log");
         open_group(&shard, lane, log, &cluster, &base, options)?;
@@ -177,11 +178,22 @@ async fn lane<E: Env>(
     era: u64,
     identity: Identity,
     tail: Option<LaneTail>,
-    room: DiskCapacity,
+    mut room: DiskCapacity,
     options: &NodeOptions,
 ) -> Result<Lane<E::Disk>, BootError> {
-    let (disk, dir) = (outside.disk.clone(), WAL_DIR.to_owned());
-    let lane = Lane::create(disk, dir, LaneId(core.0), era, identity, tail, options.lane).await?;
+    let create = || {
+        let (disk, dir, tail) = (outside.disk.clone(), WAL_DIR.to_owned(), tail.clone());
+        Lane::create(disk, dir, LaneId(core.0), era, identity, tail, options.lane)
+    };
+    let lane = match create().await {
+        // A disk quota does not show in the free space that `room` went by.
+        Err(error) if error.is_no_space() => {
+            reserve::spend(&outside.disk).await?;
+            (room.kept, room.is_spent) = (0, true);
+            create().await?
+        }
+        created => created?,
+    };
     let missing = options
         .limits
         .reserve_total_bytes()
@@ -267,6 +279,7 @@ fn context<E: Env>(
         mail: outside.mail.clone(),
         timing: options.timing,
         kept_log_bytes: options.limits.kept_log_bytes,
+        quota_bytes: options.limits.quota_bytes,
         level: options.level(),
         member: superblock.member,
         members: Arc::new(cluster.members.clone()),

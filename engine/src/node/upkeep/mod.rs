@@ -3,6 +3,8 @@
 
 pub(crate) mod checkpoint;
 pub mod dump;
+mod garbage;
+mod quota;
 pub mod reserve;
 pub(crate) mod sealing;
 pub(crate) mod shortage;
@@ -15,10 +17,9 @@ use futures::channel::oneshot;
 
 use crate::env::Env;
 use crate::error::{Class, Error};
-use crate::format::fault::Fault;
-use crate::limits::{STEP_KEYS, WRITE_BYTES};
-use crate::mvcc::pages::{PageError, Pages, SealRecord};
-use crate::mvcc::{PageSlot, Value};
+use crate::limits::STEP_KEYS;
+use crate::mvcc::PageSlot;
+use crate::mvcc::pages::PageError;
 use crate::node::core::context::Sizes;
 use crate::node::counts;
 use crate::node::shard::Shard;
@@ -28,7 +29,7 @@ use crate::node::task::yield_now;
 const SEALED_SOON_BYTES: u64 = 64 << 20;
 
 /// Disk usage of an empty node: superblock, manifest and index files.
-const EMPTY_BYTES: i64 = 16 << 10;
+const EMPTY_BYTES: u64 = 16 << 10;
 
 impl<E: Env> Shard<E> {
     /// Wakes the background task if enough is staged to seal. Called after staging.
@@ -47,14 +48,15 @@ impl<E: Env> Shard<E> {
         let index = store.index.stats();
         self.update_backpressure(index.staged_bytes);
         // Count staged values and the index as pending writes, and never report zero.
-        let empty_bytes = (EMPTY_BYTES / i64::from(self.context.shards)).max(1);
-        let staged = (index.staged_bytes + index.stored_bytes) as i64 + empty_bytes;
-        let sealed_soon = index.staged_bytes.min(SEALED_SOON_BYTES);
+        let extra_bytes = if self.id.0 == 0 { EMPTY_BYTES } else { 0 };
+        let index_bytes = index.stored_bytes + extra_bytes;
+        let live = index.record_bytes + index_bytes;
+        let used = pages.allocated_bytes + index.staged_bytes + index_bytes;
         let size = Sizes {
-            used: pages.allocated_bytes as i64 + staged,
-            live: (pages.live_bytes as i64).min(pages.allocated_bytes as i64) + staged,
-            unwritten: (sealed_soon + index.stored_bytes) as i64 + empty_bytes,
-            doomed: pages.retired as i64,
+            used: used.max(live) as i64,
+            live: live as i64,
+            unwritten: (index.staged_bytes.min(SEALED_SOON_BYTES) + index_bytes) as i64,
+            doomed: pages.retired_bytes as i64,
         };
         self.context.account(self.id, size);
     }
@@ -146,109 +148,5 @@ impl<E: Env> Shard<E> {
             }
         }
         self.account();
-    }
-
-    /// Rewrites fragmented page files now. The next checkpoint frees the space.
-    ///
-    /// # Errors
-    /// The disk has no space for the rewrite, or the node stopped.
-    pub(crate) async fn defragment(&self) -> Result<(), Error> {
-        let (sender, receiver) = oneshot::channel();
-        self.upkeep.defragment_waiters.borrow_mut().push(sender);
-        self.upkeep.rewrite_wanted.set(true);
-        self.upkeep.wake();
-        receiver.await.map_err(|_| Error::Stopped)?
-    }
-
-    /// Rewrites one page file, if any has enough garbage.
-    async fn rewrite_step(&self) -> Result<(), PageError> {
-        let force = !self.upkeep.defragment_waiters.borrow().is_empty();
-        let pages = self.store.borrow().pages.clone();
-        if force {
-            pages.rotate_garbage().await;
-        }
-        let Some(work) = pages.garbage(force) else {
-            self.rewrite_ended(&Ok(()));
-            return Ok(());
-        };
-        let is_damaged = work.live > 0 && {
-            self.check_rewrite_room(work.live).await?;
-            self.rewrite_file(&pages, work.file).await?
-        };
-        if !(is_damaged && pages.keep_damaged(work.file)) {
-            pages.retire(work.file, self.upkeep.begun.get());
-        }
-        self.account();
-        Ok(())
-    }
-
-    /// A rewrite must leave space for the checkpoint that deletes the old file. The reserve covers
-    /// that, except while it is released.
-    async fn check_rewrite_room(&self, live: u64) -> Result<(), PageError> {
-        let order = &self.context.order;
-        let beside = match order.is_reserve_released() {
-            true => order.unwritten().0.max(0) as u64 + WRITE_BYTES as u64,
-            false => 0,
-        };
-        self.check_free_space(live + beside).await
-    }
-
-    /// Reseals a file's live records. Returns true if a page is damaged; such pages stay in place
-    /// so that readers get an error.
-    async fn rewrite_file(&self, pages: &Pages<E::Disk>, file: u32) -> Result<bool, PageError> {
-        let mut is_damaged = false;
-        let mut block = Some(0);
-        while let Some(from) = block {
-            block = match pages.records(file, from).await {
-                Ok(chunk) => {
-                    self.rewrite(chunk.records).await?;
-                    chunk.next
-                }
-                Err(PageError::Fault(error @ Fault::Corrupt { .. })) => {
-                    is_damaged = true;
-                    tracing::error!(%error, "a page is damaged and is not rewritten");
-                    pages.next_valid_page(file, from).await?
-                }
-                Err(error) => return Err(error),
-            };
-            yield_now::<E>().await;
-        }
-        Ok(is_damaged)
-    }
-
-    fn rewrite_ended(&self, how: &Result<(), Error>) {
-        self.upkeep.rewrite_wanted.set(false);
-        for waiter in self.upkeep.defragment_waiters.borrow_mut().drain(..) {
-            let _ = waiter.send(how.clone());
-        }
-    }
-
-    async fn rewrite(&self, records: Vec<(PageSlot, SealRecord)>) -> Result<(), PageError> {
-        let _only = self.upkeep.sealing.lock().await;
-        let mut live = records;
-        live.retain(|(slot, record)| self.names(slot, record));
-        if live.is_empty() {
-            return Ok(());
-        }
-        let pages = self.store.borrow().pages.clone();
-        let slots = pages
-            .seal(live.iter().map(|(_, record)| record.clone()).collect())
-            .await?;
-        let mut store = self.store.borrow_mut();
-        for ((_, record), slot) in live.iter().zip(slots) {
-            let sealed = Value::Sealed(slot);
-            match store.index.relocate(&record.key, record.revision, sealed) {
-                Some(Value::Sealed(former)) => pages.dead(&former),
-                Some(_) => {}
-                None => pages.dead(&slot),
-            }
-        }
-        Ok(())
-    }
-
-    fn names(&self, slot: &PageSlot, record: &SealRecord) -> bool {
-        let store = self.store.borrow();
-        let version = store.index.version_of(&record.key, record.revision);
-        version.is_some_and(|version| version.value == Value::Sealed(*slot))
     }
 }

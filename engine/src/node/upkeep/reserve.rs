@@ -19,12 +19,29 @@ pub(crate) struct Reserve<D: Disk> {
     disk: D,
     /// Bytes reserved, or `None` if the file has not been checked.
     held: Cell<Option<u64>>,
+    /// Bytes that growing the file leaves free.
+    left: Cell<u64>,
+    /// The count last passed to [`Reserve::note_stalls`].
+    stalls: Cell<u64>,
 }
 
 impl<D: Disk> Reserve<D> {
     pub fn new(disk: D) -> Self {
-        let held = Cell::new(None);
-        Self { disk, held }
+        Self {
+            disk,
+            held: Cell::new(None),
+            left: Cell::new(LEFT_BYTES),
+            stalls: Cell::new(0),
+        }
+    }
+
+    /// A new count of `stalls` means that the file was deleted for a log write. On this file system
+    /// even overwriting takes space, so `log_bytes` stay free from now on.
+    pub fn note_stalls(&self, stalls: u64, log_bytes: u64) {
+        if self.stalls.replace(stalls) != stalls {
+            self.held.set(None);
+            self.left.set(log_bytes.max(LEFT_BYTES));
+        }
     }
 
     /// Reserves `wanted` bytes, or as many as are available. Returns the reserve's size.
@@ -59,7 +76,7 @@ impl<D: Disk> Reserve<D> {
         let from = len - len % BLOCK_BYTES as u64;
         self.held.set(Some(from));
         let free = self.disk.free_bytes("").await?;
-        let possible = from.saturating_add(free.saturating_sub(LEFT_BYTES));
+        let possible = from.saturating_add(free.saturating_sub(self.left.get()));
         let to = wanted.min(possible - possible % BLOCK_BYTES as u64);
         if to > from {
             file.reserve(from, to).await?;
@@ -91,7 +108,7 @@ pub(crate) async fn len<D: Disk>(disk: &D) -> Result<u64, Fault> {
     len.map_err(|e| Fault::io(NAME, "find the length of", &e))
 }
 
-/// Like [`Reserve::spend`], for use at startup before a `Reserve` exists.
+/// Like [`Reserve::spend`], for startup and for cores that have no `Reserve`.
 ///
 /// # Errors
 /// The disk failed.

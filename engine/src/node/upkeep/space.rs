@@ -2,11 +2,17 @@
 //! Deletes, revokes and compactions continue in the remaining log space. Checkpoints, which free
 //! log and page files, use the disk reserve.
 
-use crate::env::Env;
+use std::sync::Arc;
+
+use crate::env::{Disk, Env};
 use crate::error::Error;
 use crate::node::core::Core;
 use crate::node::message::DefragmentShard;
+use crate::node::options::WAL_DIR;
+use crate::node::order::Order;
+use crate::node::upkeep::reserve;
 use crate::node::upkeep::state::Found;
+use crate::wal::Lane;
 
 /// Delay between checkpoints on a full disk, as a multiple of the last one's duration.
 const BACKOFF_FACTOR: u64 = 4;
@@ -20,6 +26,10 @@ impl<E: Env> Core<E> {
     pub(crate) fn poll_disk_space(&self) {
         let (order, space) = (&self.context.order, &self.space);
         if let Some(lane) = &self.lane {
+            if lane.is_stalled() {
+                let (disk, total) = (self.disk.clone(), self.limits.reserve_total_bytes());
+                E::spawn(resume_log(lane.clone(), disk, order.clone(), total));
+            }
             let is_starved = lane.is_starved();
             let what = "a segment of the log";
             self.context
@@ -48,15 +58,20 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Whether the disk is full and another checkpoint might free space.
+    /// Whether a checkpoint should be made to free space: whatever it can on a full disk, otherwise
+    /// a large amount of retired page files, unless another member is copying the last one.
     pub(crate) fn may_free(&self) -> bool {
-        if !self.context.order.is_full() {
+        let (order, now) = (&self.context.order, self.context.clock.now_ns());
+        let doomed = order.unwritten().1 as u64;
+        let is_due = if order.is_full() {
+            doomed > 0 || self.space.tried.get() != Some(self.found())
+        } else {
             self.space.tried.set(None);
-            return false;
-        }
-        let (_, doomed) = self.context.order.unwritten();
-        let is_news = doomed > 0 || self.space.tried.get() != Some(self.found());
-        is_news && self.context.clock.now_ns() >= self.space.rests_until_ns.get()
+            let state = self.checkpoints.try_lock();
+            let is_free = state.is_some_and(|state| state.held_until_ns <= now);
+            is_free && doomed > self.context.slack_bytes()
+        };
+        is_due && now >= self.space.rests_until_ns.get()
     }
 
     fn found(&self) -> Found {
@@ -91,6 +106,9 @@ impl<E: Env> Core<E> {
         // Keep a minimum, because staged data may be written between two checks.
         let checkpoint = (unwritten + unwritten / 4).max(self.limits.reserve_checkpoint_bytes);
         let wanted = checkpoint + self.limits.reserve_bytes;
+        self.space
+            .reserve
+            .note_stalls(order.log_stalls(), self.limits.reserve_bytes / 2);
         let missing = match self.space.reserve.hold(wanted).await {
             Ok(held) => wanted.saturating_sub(held),
             Err(fault) => {
@@ -143,4 +161,21 @@ impl<E: Env> Core<E> {
         }
         all
     }
+}
+
+/// Gives the reserve of `total` bytes to a log whose write found no space, and retries the write.
+/// It cannot wait for the checkpoint lock, whose holder may be waiting for this log.
+async fn resume_log<D: Disk>(lane: Lane<D>, disk: D, order: Arc<Order>, total: u64) {
+    if disk.same_filesystem(WAL_DIR, "").await.unwrap_or(false) {
+        // Core 0 must leave room if it refills the file meanwhile, and must look at it afterwards.
+        order.note_log_stall();
+        order.set_reserve_shortfall(total);
+        if let Err(fault) = reserve::spend(&disk).await {
+            tracing::warn!(%fault, "cannot release the disk reserve");
+        }
+        // Asking for the free space makes the file system release the file's blocks.
+        let _ = disk.free_bytes("").await;
+        order.note_log_stall();
+    }
+    lane.retry_stalled();
 }

@@ -99,3 +99,44 @@ fn a_segment_that_cannot_be_created_is_a_full_disk_and_no_failure() {
     assert!(lane.stats().starved);
     lane.append(head(1), &[b"x"], None).unwrap();
 }
+
+/// Whichever operation finds no space, the lane goes on once it is retried, and a power failure
+/// takes no frame that it called durable.
+#[test]
+fn lack_of_space_in_any_operation_only_delays_the_log() {
+    use OpKind::{Open, Remove, Rename, Sync, SyncDir, Write};
+    for seed in 0..240 {
+        let kind = [Write, Sync, Rename, Remove, SyncDir, Open][seed as usize % 6];
+        let options = LaneOptions {
+            durable_writes: seed / 6 % 2 == 0,
+            keep_segments: 2 + 3 * (seed as usize / 12 % 2),
+            ..small(16)
+        };
+        let disk = MemoryDisk::new(seed);
+        let (lane, _) = disk.run(open(&disk, options)).unwrap().unwrap();
+        let mut running = pin!(lane.run());
+        for index in 1..=20 {
+            if index % 10 == seed / 24 {
+                disk.fail_next_as("wal", kind, std::io::ErrorKind::StorageFull);
+            }
+            // Two writes in one round.
+            for index in [2 * index - 1, 2 * index] {
+                let payload = payload(index, 9000);
+                lane.append(head(index), &[&payload], None).unwrap();
+            }
+            lane.release(Lsn((2 * index).saturating_sub(10)));
+            for _ in 0..3 {
+                assert_eq!(disk.run(running.as_mut()), None, "seed {seed}: {kind:?}");
+                lane.retry_stalled();
+                lane.retry_space();
+            }
+            assert_eq!(lane.durable(), Lsn(2 * index), "seed {seed}: {kind:?}");
+        }
+        disk.crash();
+        let images = disk.run(recover(&disk, "wal", ME)).unwrap().unwrap();
+        let found = images[0].frames.iter().rev().take(10);
+        let found = found.map(|frame| frame.payload.to_vec());
+        let wanted = (31..=40).rev().map(|index| payload(index, 9000));
+        assert!(found.eq(wanted), "seed {seed}: {kind:?}");
+    }
+}

@@ -1,0 +1,31 @@
+//! A member whose disk fills up while it copies a checkpoint.
+
+use testkit::client::run;
+use testkit::limit::WAIT_TIMEOUT;
+use testkit::process::Process;
+use testkit::target::{Kind, Target};
+use testkit::volume::Volume;
+
+use super::{Acknowledged, INSTALLED, SHARDS, caught_up, write_much};
+
+#[test]
+fn a_checkpoint_that_does_not_fit_is_copied_once_there_is_space() {
+    let Some(volume) = Volume::mount(64).unwrap() else {
+        return;
+    };
+    let targets = Target::prepare_cluster(&Kind::Stoa(SHARDS), 3);
+    let mut targets = targets.unwrap().unwrap();
+    let data = volume.path().join("data");
+    targets[0].set_extra(&["--data-dir", data.to_str().unwrap()]);
+    Target::restart_all(&mut targets).unwrap();
+    targets[0].kill();
+    let mut all = Acknowledged::new();
+    run(write_much(&targets, &mut all));
+    let log = targets[0].home().join("copying.log");
+    let mut member = Process::spawn(&mut targets[0].command(), &log).unwrap();
+    let failed = member.wait_for_line("no space left on the device", 0, WAIT_TIMEOUT);
+    failed.unwrap();
+    volume.resize(400).unwrap();
+    member.wait_for_line(INSTALLED, 0, WAIT_TIMEOUT).unwrap();
+    run(caught_up(&targets[0], &all));
+}

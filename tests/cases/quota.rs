@@ -1,0 +1,210 @@
+//! The quota limits the live data, for any number of shards, and the files stay near its size.
+//! Every member logs the alarms.
+#![allow(clippy::unwrap_used)]
+
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use serde_json::Value;
+use testkit::client::{Client, pair, pb, put_op, run, txn};
+use testkit::limit::WAIT_TIMEOUT;
+use testkit::target::{Kind, Launch, Target};
+use testkit::volume::Volume;
+use tests::damage::files;
+
+const QUOTA_BYTES: i64 = 4 << 20;
+const QUOTA: [&str; 2] = ["--quota-backend-bytes", "4194304"];
+
+const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
+
+/// A running server on a volume in memory, since these tests sync many files.
+fn start(shards: u16) -> Option<(Target, Volume)> {
+    let volume = Volume::mount(400).unwrap()?;
+    let launch = Launch {
+        dir: volume.path().to_owned(),
+        ..Launch::default()
+    };
+    let target = Target::prepare_as(Kind::Stoa(shards), &QUOTA, launch);
+    let mut target = target.unwrap().unwrap();
+    target.restart().unwrap();
+    Some((target, volume))
+}
+
+/// Puts all `keys` and compacts the history before the last put.
+async fn overwrite(client: &Client, keys: &[String], value_bytes: usize, physical: bool) {
+    let mut revision = 0;
+    for keys in keys.chunks(100) {
+        let put = |key: &String| put_op(pair(key.clone(), vec![b'v'; value_bytes]));
+        let done = client.txn(&txn(keys.iter().map(put).collect())).await;
+        revision = done.unwrap().header.unwrap().revision;
+    }
+    client.compact_at(revision, physical).await.unwrap();
+}
+
+fn keys(prefix: &str, count: usize) -> Vec<String> {
+    (0..count).map(|n| format!("{prefix}{n}")).collect()
+}
+
+async fn wait_until_files_fit(target: &Target) {
+    let begun = Instant::now();
+    loop {
+        let pages = files(&target.data_dir(), |name| name.ends_with(".pages")).unwrap();
+        let sizes = pages.iter().filter_map(|file| file.metadata().ok());
+        let on_disk = sizes.map(|about| about.len() as i64).sum::<i64>();
+        let reported = target.status().await.unwrap().db_size;
+        if on_disk.max(reported) < QUOTA_BYTES {
+            return;
+        }
+        assert!(begun.elapsed() < WAIT_TIMEOUT, "{on_disk} and {reported}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[test]
+fn compacted_data_does_not_count_and_leaves_the_disk() {
+    let long_keys = keys(&"k".repeat(10_000), 40);
+    for (shards, keys, value_bytes) in [
+        (1, keys("k", 8), 100_000),
+        (64, keys("k", 8), 100_000),
+        (4, long_keys, 1),
+    ] {
+        let Some((target, _volume)) = start(shards) else {
+            return;
+        };
+        run(async {
+            let client = Client::connect(target.addr()).await.unwrap();
+            for round in 0..30 {
+                overwrite(&client, &keys, value_bytes, false).await;
+                if value_bytes == 1 && round % 2 == 0 {
+                    // Values this small reach the pages only with a checkpoint.
+                    client.defragment(&pb::DefragmentRequest {}).await.unwrap();
+                }
+            }
+            wait_until_files_fit(&target).await;
+        });
+    }
+}
+
+/// Each page keeps one small record when its file is rewritten.
+#[test]
+fn small_values_among_garbage_are_packed_together() {
+    let Some((target, _volume)) = start(1) else {
+        return;
+    };
+    run(async {
+        let client = Client::connect(target.addr()).await.unwrap();
+        let mut revision = 0;
+        for n in 0..100 {
+            client.put_pair(format!("small/{n}"), "1").await.unwrap();
+            let put = client.put_pair("large", vec![b'v'; 33_000]).await.unwrap();
+            revision = put.header.unwrap().revision;
+        }
+        client.defragment(&pb::DefragmentRequest {}).await.unwrap();
+        client.compact_at(revision, true).await.unwrap();
+        client.defragment(&pb::DefragmentRequest {}).await.unwrap();
+        let size = target.status().await.unwrap().db_size;
+        assert!(size < 150_000, "{size} bytes for 40,000");
+    });
+}
+
+#[test]
+fn the_quota_takes_the_same_puts_at_any_shard_count_and_across_restarts() {
+    let taken = [1, 64].map(|shards| {
+        let (mut target, _volume) = start(shards)?;
+        let mut taken = 0;
+        loop {
+            let is_refused = run(async {
+                let client = Client::connect(target.addr()).await.unwrap();
+                for _ in 0..150 {
+                    // Every version stores its key.
+                    let key = format!("{}{}", "k".repeat(5000), taken % 70);
+                    if let Err(status) = client.put_pair(key, vec![b'v'; 5000]).await {
+                        assert_eq!(status.message, NO_SPACE);
+                        return true;
+                    }
+                    taken += 1;
+                }
+                client.defragment(&pb::DefragmentRequest {}).await.unwrap();
+                false
+            });
+            if is_refused {
+                return Some(taken);
+            }
+            target.restart().unwrap();
+        }
+    });
+    assert_eq!(taken[0], taken[1]);
+    assert!(taken[0].is_none_or(|taken| (360..420).contains(&taken)));
+}
+
+/// A start replays every put since the checkpoint before it sweeps the compacted ones.
+#[test]
+fn a_restart_does_not_raise_the_alarm_for_compacted_data() {
+    let mut target = Target::start(Kind::Stoa(1), &QUOTA).unwrap().unwrap();
+    run(async {
+        let client = Client::connect(target.addr()).await.unwrap();
+        for _ in 0..20 {
+            overwrite(&client, &keys("k", 2000), 200, true).await;
+        }
+    });
+    target.restart().unwrap();
+    run(async {
+        let client = Client::connect(target.addr()).await.unwrap();
+        for put in join_all((0..10).map(|_| client.put_pair("k", "v"))).await {
+            put.unwrap();
+        }
+    });
+}
+
+/// Waits until `target` has logged `message` `count` times, and returns the last such line.
+async fn logged(target: &Target, message: &str, count: usize) -> Value {
+    let begun = Instant::now();
+    loop {
+        let log = target.process().log_text();
+        let mut lines = log.lines().filter(|line| line.contains(message));
+        if let Some(Ok(line)) = lines.nth(count - 1).map(serde_json::from_str) {
+            return line;
+        }
+        assert!(begun.elapsed() < WAIT_TIMEOUT, "no {message} in {log}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+#[test]
+fn every_member_logs_when_an_alarm_is_raised_and_cleared() {
+    let mut targets = Target::cluster(&Kind::Stoa(4), 3, &QUOTA).unwrap().unwrap();
+    let (leader, member) = run(async {
+        let leader = Target::leader(&targets).await;
+        let client = Client::connect(targets[leader].addr()).await.unwrap();
+        let is_taken = |put: Result<_, testkit::client::Status>| {
+            put.err().is_none_or(|status| status.message != NO_SPACE)
+        };
+        while is_taken(client.put_pair("k", vec![b'v'; 500_000]).await) {}
+        let up = client.alarm(&pb::AlarmRequest::default()).await.unwrap();
+        let member = up.alarms[0].member_id;
+        for target in &targets {
+            let line = logged(target, "alarm raised", 1).await;
+            assert_eq!(line["alarm"], "NOSPACE", "{line}");
+            assert_eq!(line["member"], format!("{member:x}"), "{line}");
+            assert_eq!(line["quota-bytes"], QUOTA_BYTES, "{line}");
+            assert!(line["in-use-bytes"].as_i64() > Some(3_000_000), "{line}");
+        }
+        (leader, member)
+    });
+    let follower = (leader + 1) % 3;
+    targets[follower].restart().unwrap();
+    run(async {
+        logged(&targets[follower], "alarm raised", 2).await;
+        let client = Client::connect(targets[leader].addr()).await.unwrap();
+        let disarm = pb::AlarmRequest {
+            action: 2,
+            member_id: member,
+            alarm: 1,
+        };
+        client.alarm(&disarm).await.unwrap();
+        for target in &targets {
+            let line = logged(target, "alarm cleared", 1).await;
+            assert_eq!(line["alarm"], "NOSPACE", "{line}");
+        }
+    });
+}
