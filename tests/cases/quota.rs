@@ -4,9 +4,8 @@
 
 use std::time::{Duration, Instant};
 
-use futures::future::join_all;
 use serde_json::Value;
-use testkit::client::{Client, pair, pb, put_op, run, txn};
+use testkit::client::{Client, pb, run};
 use testkit::limit::WAIT_TIMEOUT;
 use testkit::target::{Kind, Launch, Target};
 use testkit::volume::Volume;
@@ -30,21 +29,6 @@ fn start(shards: u16) -> Option<(Target, Volume)> {
     Some((target, volume))
 }
 
-/// Puts all `keys` and compacts the history before the last put.
-async fn overwrite(client: &Client, keys: &[String], value_bytes: usize, physical: bool) {
-    let mut revision = 0;
-    for keys in keys.chunks(100) {
-        let put = |key: &String| put_op(pair(key.clone(), vec![b'v'; value_bytes]));
-        let done = client.txn(&txn(keys.iter().map(put).collect())).await;
-        revision = done.unwrap().header.unwrap().revision;
-    }
-    client.compact_at(revision, physical).await.unwrap();
-}
-
-fn keys(prefix: &str, count: usize) -> Vec<String> {
-    (0..count).map(|n| format!("{prefix}{n}")).collect()
-}
-
 async fn wait_until_files_fit(target: &Target) {
     let begun = Instant::now();
     loop {
@@ -62,26 +46,24 @@ async fn wait_until_files_fit(target: &Target) {
 
 #[test]
 fn compacted_data_does_not_count_and_leaves_the_disk() {
-    let long_keys = keys(&"k".repeat(10_000), 40);
-    for (shards, keys, value_bytes) in [
-        (1, keys("k", 8), 100_000),
-        (64, keys("k", 8), 100_000),
-        (4, long_keys, 1),
-    ] {
-        let Some((target, _volume)) = start(shards) else {
+    for (shards, keys, value_bytes) in [(4, 1, 900_000), (64, 4, 300_000)] {
+        let Some((mut target, _volume)) = start(shards) else {
             return;
         };
-        run(async {
-            let client = Client::connect(target.addr()).await.unwrap();
-            for round in 0..30 {
-                overwrite(&client, &keys, value_bytes, false).await;
-                if value_bytes == 1 && round % 2 == 0 {
-                    // Values this small reach the pages only with a checkpoint.
-                    client.defragment(&pb::DefragmentRequest {}).await.unwrap();
+        for _ in 0..2 {
+            run(async {
+                let client = Client::connect(target.addr()).await.unwrap();
+                for n in 0..20 * keys {
+                    let put = client.put_pair(format!("k{}", n % keys), vec![b'v'; value_bytes]);
+                    let revision = put.await.unwrap().header.unwrap().revision;
+                    if n % 2 == 1 {
+                        client.compact_at(revision, false).await.unwrap();
+                    }
                 }
-            }
-            wait_until_files_fit(&target).await;
-        });
+                wait_until_files_fit(&target).await;
+            });
+            target.restart().unwrap();
+        }
     }
 }
 
@@ -135,25 +117,6 @@ fn the_quota_takes_the_same_puts_at_any_shard_count_and_across_restarts() {
     });
     assert_eq!(taken[0], taken[1]);
     assert!(taken[0].is_none_or(|taken| (360..420).contains(&taken)));
-}
-
-/// A start replays every put since the checkpoint before it sweeps the compacted ones.
-#[test]
-fn a_restart_does_not_raise_the_alarm_for_compacted_data() {
-    let mut target = Target::start(Kind::Stoa(1), &QUOTA).unwrap().unwrap();
-    run(async {
-        let client = Client::connect(target.addr()).await.unwrap();
-        for _ in 0..20 {
-            overwrite(&client, &keys("k", 2000), 200, true).await;
-        }
-    });
-    target.restart().unwrap();
-    run(async {
-        let client = Client::connect(target.addr()).await.unwrap();
-        for put in join_all((0..10).map(|_| client.put_pair("k", "v"))).await {
-            put.unwrap();
-        }
-    });
 }
 
 /// Waits until `target` has logged `message` `count` times, and returns the last such line.

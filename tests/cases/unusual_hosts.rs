@@ -41,8 +41,7 @@ fn keeps_data(target: &mut Target) {
 #[test]
 fn a_store_works_on_sectors_of_16_kib() {
     let mut target = Target::prepare(Kind::Stoa(2), &[]).unwrap().unwrap();
-    let mkfs = ["-t", "xfs", "-b", "size=16384", "-s", "size=16384"];
-    let disk = match LoopDisk::mount_as(target.home(), 320, &mkfs) {
+    let disk = match LoopDisk::mount_as(target.home(), 320, "xfs", 16384) {
         Ok(disk) => disk,
         Err(error) => return skip(&format!("no XFS with 16 KiB sectors: {error}")),
     };

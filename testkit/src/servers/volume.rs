@@ -85,27 +85,42 @@ pub struct LoopDisk(tempfile::TempDir);
 impl LoopDisk {
     /// Creates and mounts an ext4 image of `mib` MiB under `dir`.
     pub fn mount(dir: &Path, mib: u64) -> io::Result<Self> {
-        let disk = Self::mount_as(dir, mib, &["-t", "ext4"])?;
+        let disk = Self::mount_as(dir, mib, "ext4", 512)?;
         std::fs::remove_dir(disk.path().join("lost+found"))?;
         Ok(disk)
     }
 
-    /// Like [`LoopDisk::mount`], with the file system that `mkfs` makes with these arguments.
-    pub fn mount_as(dir: &Path, mib: u64, mkfs: &[&str]) -> io::Result<Self> {
+    /// Like [`LoopDisk::mount`], with this type of file system and sector size.
+    pub fn mount_as(
+        dir: &Path,
+        mib: u64,
+        file_system: &str,
+        sector_bytes: u32,
+    ) -> io::Result<Self> {
         let home = tempfile::Builder::new()
             .prefix("stoa-disk-")
             .tempdir_in(dir)?;
         let image = home.path().join("image");
         File::create(&image)?.set_len(mib << 20)?;
-        done(Command::new("mkfs").args(mkfs).arg("-q").arg(&image))?;
         let disk = Self(home);
         std::fs::create_dir(disk.path())?;
-        done(
-            Command::new("mount")
-                .args(["-o", "loop"])
-                .arg(&image)
-                .arg(disk.path()),
-        )?;
+        let mut losetup = Command::new("losetup");
+        losetup.args(["--find", "--show", &format!("--sector-size={sector_bytes}")]);
+        let attached = losetup.arg(&image).output()?;
+        if !attached.status.success() {
+            return Err(io::Error::other(String::from_utf8_lossy(&attached.stderr)));
+        }
+        let device = String::from_utf8_lossy(&attached.stdout);
+        let device = device.trim();
+        let mut mkfs = Command::new(format!("mkfs.{file_system}"));
+        if sector_bytes > 4096 {
+            mkfs.args(["-b", &format!("size={sector_bytes}")]);
+        }
+        let mounted = done(mkfs.args(["-q", device]))
+            .and_then(|()| done(Command::new("mount").arg(device).arg(disk.path())));
+        // A mounted device is detached when it is unmounted.
+        done(Command::new("losetup").args(["--detach", device]))?;
+        mounted?;
         Ok(disk)
     }
 

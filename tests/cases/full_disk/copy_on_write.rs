@@ -18,7 +18,7 @@ use super::{NO_SPACE, alarms, count, fill, is_said, span, value, wait_for_page};
 /// A running server with two keys, and its data on a new file system of this type.
 fn start_on(file_system: &str) -> Option<(LoopDisk, Target)> {
     let mut target = Target::prepare(Kind::Stoa(2), &[]).unwrap().unwrap();
-    let disk = match LoopDisk::mount_as(target.home(), 300, &["-t", file_system]) {
+    let disk = match LoopDisk::mount_as(target.home(), 300, file_system, 512) {
         Ok(disk) => disk,
         Err(error) => {
             skip(&format!("cannot mount {file_system}: {error}"));
