@@ -3,18 +3,15 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::{Bytes, BytesMut};
+use crypto::x509::{self, Certificate, Role};
 use prost::Message;
 use proto::etcdserverpb as pb;
-use rustls::crypto::ring;
-use rustls::pki_types::{CertificateDer, UnixTime};
 use server::auth::jwt;
 use server::grpc::Method;
 use server::grpc::message::inflate;
 use server::http::gateway::json::{Shape, Values};
 use server::http::gateway::websocket::Reader;
-use server::tls::constraints::Limits;
-use server::tls::{certificate as x509, end_entity};
-use webpki::KeyUsage;
+use server::tls::certificate::revoked;
 
 /// Maximum message size, in bytes.
 const MESSAGE_MAX: usize = 1000;
@@ -65,19 +62,16 @@ pub fn token(bytes: &[u8]) {
     let _ = jwt::read(&format!("{header}.{claims}."), 1, |_, _, _| true);
 }
 
-/// Parses the input as a certificate and as a CRL.
+/// Parses the input as a certificate, a CRL and a private key.
 pub fn certificate(bytes: &[u8]) {
-    let _ = x509::revoked(bytes);
-    let shown = CertificateDer::from(bytes);
-    let _ = (x509::names(&shown), x509::common_name(&shown));
-    let _ = (x509::serial(&shown), x509::seconds_left(&shown));
-    let _ = Limits::of(&shown);
-    let verified = end_entity::verify(
-        (&shown, &[]),
-        (KeyUsage::client_auth(), UnixTime::now()),
-        (&[], &|_, _| true),
-        &ring::default_provider().signature_verification_algorithms,
-    );
+    let _ = revoked(bytes);
+    let _ = (crypto::to_pkcs8(bytes), crypto::pem::private_key(bytes));
+    let Ok(shown) = Certificate::parse(bytes) else {
+        return;
+    };
+    let _ = (shown.alt_names().cover("a.test"), shown.has_oversized_key());
+    let chain = std::slice::from_ref(&shown);
+    let verified = x509::verify(&shown, chain, &[], Role::Client, shown.not_before);
     // There are no trust anchors.
     assert!(verified.is_err());
 }

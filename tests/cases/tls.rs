@@ -2,11 +2,16 @@
 //! certificates are rotated.
 #![allow(clippy::unwrap_used)]
 
+mod chains;
 mod curves;
 mod expiry;
 mod kubeadm;
 mod members;
 mod offer;
+mod pem_files;
+mod pki;
+mod restrictions;
+mod srv;
 
 use std::io::Write;
 use std::net::TcpStream;

@@ -212,6 +212,7 @@ impl DiscoveryFlags {
             crl: None,
             allowed: Allowed::All,
             checks_addresses: false,
+            server_name: None,
             offer: Offer {
                 tls12: true,
                 tls13: true,

@@ -21,6 +21,16 @@ fn names(text: &str) -> Result<Names, String> {
     Ok(names.map(str::to_owned).collect())
 }
 
+/// Like [`names`], but text without a name does not pass for "no restriction".
+fn allowed_names(text: &str) -> Result<Names, String> {
+    match names(text)? {
+        none if none.is_empty() && !text.is_empty() => {
+            Err("it has no name; give at least one, or leave it out to allow all".to_owned())
+        }
+        names => Ok(names),
+    }
+}
+
 /// TLS flags for the client and metrics listeners.
 #[derive(Clone, Debug, Args)]
 pub struct ClientFlags {
@@ -61,9 +71,19 @@ pub struct ClientFlags {
     )]
     pub client_crl_file: String,
     /// Accept only client certificates that are valid for one of these hosts.
-    #[arg(long, value_name = "HOSTS", value_parser = names, default_value = "",
+    #[arg(long, value_name = "HOSTS", value_parser = allowed_names, default_value = "",
           hide_default_value = true)]
     pub client_cert_allowed_hostname: Names,
+    /// Accept only client certificates with one of these common names. etcd has this setting only
+    /// in its configuration file, as `allowed-cn`.
+    #[arg(long, value_name = "NAMES", value_parser = allowed_names, default_value = "",
+          hide_default_value = true)]
+    pub client_cert_allowed_cn: Names,
+    /// Do not check the address of a metrics client against the SANs in its certificate. etcd has
+    /// this setting only in its configuration file, as `skip-client-san-verification`.
+    #[arg(long, value_parser = go_bool, value_name = "BOOL",
+          action = ArgAction::Set, default_value = "false")]
+    pub client_skip_client_san_verification: bool,
     /// Unused: etcd needs this certificate to connect to itself, which this server never does.
     #[arg(
         long,
@@ -126,11 +146,11 @@ pub struct PeerFlags {
     )]
     pub peer_crl_file: String,
     /// Accept only peer certificates with one of these common names.
-    #[arg(long, value_name = "NAMES", value_parser = names, default_value = "",
+    #[arg(long, value_name = "NAMES", value_parser = allowed_names, default_value = "",
           hide_default_value = true)]
     pub peer_cert_allowed_cn: Names,
     /// Accept only peer certificates that are valid for one of these hosts.
-    #[arg(long, value_name = "HOSTS", value_parser = names, default_value = "",
+    #[arg(long, value_name = "HOSTS", value_parser = allowed_names, default_value = "",
           hide_default_value = true)]
     pub peer_cert_allowed_hostname: Names,
     /// Certificate for outgoing peer connections [default: same as --peer-cert-file]
@@ -199,6 +219,21 @@ pub enum Allowed {
     Names(Names),
 }
 
+impl Allowed {
+    /// From the two flags whose names begin with `prefix`.
+    fn of(prefix: &str, names: &Names, hosts: &Names) -> Result<Self, String> {
+        match (names.is_empty(), hosts.is_empty()) {
+            (true, true) => Ok(Self::All),
+            (false, true) => Ok(Self::Names(names.clone())),
+            (true, false) => Ok(Self::Hosts(hosts.clone())),
+            (false, false) => Err(format!(
+                "--{prefix}-cert-allowed-cn and --{prefix}-cert-allowed-hostname do not go \
+                 together; leave one out"
+            )),
+        }
+    }
+}
+
 /// The local certificates and the requirements on remote ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsConfig {
@@ -214,8 +249,10 @@ pub struct TlsConfig {
     pub names_users: bool,
     pub crl: Option<PathBuf>,
     pub allowed: Allowed,
-    /// Whether the remote address must match the certificate's SANs.
+    /// Whether the address of a peer or metrics client must match the certificate's SANs.
     pub checks_addresses: bool,
+    /// The name that servers' certificates must be valid for, in place of the host dialled.
+    pub server_name: Option<String>,
     pub offer: Offer,
     /// If set, missing files are generated self-signed and valid for this many years.
     pub own_years: Option<u32>,
@@ -295,6 +332,7 @@ impl Files<'_> {
             crl: None,
             allowed: Allowed::All,
             checks_addresses: false,
+            server_name: None,
             offer,
             own_years,
         }))
@@ -316,6 +354,11 @@ impl ClientFlags {
                 .auto_tls
                 .then(|| data_dir.join(AUTO_TLS_DIR).join("client")),
         };
+        let (names, hosts) = (
+            &self.client_cert_allowed_cn,
+            &self.client_cert_allowed_hostname,
+        );
+        let allowed = Allowed::of("client", names, hosts)?;
         let trusted_ca = file(&self.trusted_ca_file);
         Ok(files.check(common)?.map(|tls| TlsConfig {
             client: None,
@@ -324,10 +367,8 @@ impl ClientFlags {
             names_users: self.client_cert_auth,
             trusted_ca,
             crl: file(&self.client_crl_file),
-            allowed: match self.client_cert_allowed_hostname.is_empty() {
-                true => Allowed::All,
-                false => Allowed::Hosts(self.client_cert_allowed_hostname.clone()),
-            },
+            allowed,
+            checks_addresses: !self.client_skip_client_san_verification,
             ..tls
         }))
     }
@@ -349,15 +390,7 @@ impl PeerFlags {
                 .then(|| data_dir.join(AUTO_TLS_DIR).join("peer")),
         };
         let (names, hosts) = (&self.peer_cert_allowed_cn, &self.peer_cert_allowed_hostname);
-        let allowed = match (names.is_empty(), hosts.is_empty()) {
-            (true, true) => Allowed::All,
-            (false, true) => Allowed::Names(names.clone()),
-            (true, false) => Allowed::Hosts(hosts.clone()),
-            (false, false) => {
-                let flags = "--peer-cert-allowed-cn and --peer-cert-allowed-hostname";
-                return Err(format!("{flags} do not go together; leave one out"));
-            }
-        };
+        let allowed = Allowed::of("peer", names, hosts)?;
         let trusted_ca = file(&self.peer_trusted_ca_file);
         Ok(files.check(common)?.map(|tls| TlsConfig {
             asks_for_cert: self.peer_client_cert_auth || trusted_ca.is_some(),

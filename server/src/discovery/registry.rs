@@ -13,7 +13,7 @@ use super::Failure;
 use super::call::Caller;
 use crate::config::discovery::Registry;
 use crate::config::{Config, Url};
-use crate::tls::files;
+use crate::tls::client_config;
 
 const ROOT: &str = "/_etcd/registry";
 
@@ -93,7 +93,7 @@ impl<'a> Registration<'a> {
     }
 
     fn log_in(&self, endpoint: &Url) -> Result<Caller, Failure> {
-        let tls = endpoint.is_tls().then(|| files::client(&self.registry.tls));
+        let tls = endpoint.is_tls().then(|| client_config(&self.registry.tls));
         let tls = tls.transpose().map_err(Failure::Never)?;
         let mut caller = Caller {
             endpoint: endpoint.clone(),

@@ -45,7 +45,9 @@ where
     let head = &head[..len];
     match (head == PREFACE, front.traffic) {
         _ if head.is_empty() => Ok(()),
-        (true, Traffic::Pages) | (false, Traffic::Calls) => Err(io::ErrorKind::InvalidData.into()),
+        (true, Traffic::Pages | Traffic::Metrics) | (false, Traffic::Calls) => {
+            Err(io::ErrorKind::InvalidData.into())
+        }
         (true, _) => {
             let pages = pages(front, &client);
             grpc::conn::serve(node.clone(), head, io, client, drain.clone(), pages).await
@@ -120,8 +122,9 @@ where
     H: http::Handler,
     IO: AsyncRead + AsyncWrite + Unpin,
 {
-    let has_calls = front.traffic != Traffic::Pages;
-    let secured = hear(front, silent, tls.accept(io, peer, has_calls)).await;
+    let has_calls = matches!(front.traffic, Traffic::All | Traffic::Calls);
+    let checked = peer.filter(|_| front.traffic == Traffic::Metrics);
+    let secured = hear(front, silent, tls.accept(io, checked, has_calls)).await;
     let secured = secured.inspect_err(|error| rejected::note("client", peer, error))?;
     let Some(secured) = secured else {
         return Ok(());

@@ -31,6 +31,8 @@ pub enum Traffic {
     Calls,
     /// HTTP/1 only.
     Pages,
+    /// Like `Pages`. As in etcd, a client must connect from an address in its certificate.
+    Metrics,
 }
 
 /// Whether a listener accepts plaintext, TLS or both.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::auth::Authenticator;
+use crate::config::discovery::Discovery;
 use crate::config::tls::TlsConfig;
 use crate::config::{Config, Url};
 use crate::fatal::Exit;
@@ -21,7 +22,16 @@ pub(super) fn for_clients(config: &Config) -> Result<Option<Arc<Tls>>, Exit> {
 pub(super) fn for_members(config: &Config) -> Result<Option<Arc<Tls>>, Exit> {
     let urls = config.flags.listen_peer_urls.iter();
     let urls = urls.chain(&config.flags.initial_advertise_peer_urls);
-    load(config.peer_tls.as_ref(), urls)
+    let mut tls = config.peer_tls.clone();
+    // DNS answers are not authenticated, and the system's CAs vouch for any host that they name. As
+    // in etcd, a new member therefore asks for certificates that are valid for the domain itself.
+    if let (Some(tls), Some(Discovery::Dns { domain, .. })) = (&mut tls, &config.discovery)
+        && tls.trusted_ca.is_none()
+        && super::is_new(config)
+    {
+        tls.server_name = Some(domain.clone());
+    }
+    load(tls.as_ref(), urls)
 }
 
 /// The authenticator, with its JWT keys if configured.

@@ -65,7 +65,7 @@ impl Serving {
         self.open(
             common,
             &common.places.metrics,
-            Traffic::Pages,
+            Traffic::Metrics,
             &access,
             (slots, &idle),
         );

@@ -1,41 +1,40 @@
-//! Checks a connecting peer's address against the SANs in its certificate, if it has any, as etcd
-//! does.
+//! Checks the address of a connecting peer or metrics client against the SANs in its certificate,
+//! if it has any, as etcd does.
 
 use std::net::IpAddr;
 
+use crypto::x509::AltNames;
 use futures::channel::oneshot;
 use runtime::background::start;
-use rustls::pki_types::CertificateDer;
-
-use super::{certificate, verify};
 
 const HOSTS: &str = "/etc/hosts";
 
 /// # Errors
 /// `from` matches none of the certificate's IP or DNS SANs.
-pub async fn check(certificate: &CertificateDer<'_>, from: IpAddr) -> Result<(), String> {
+pub async fn check(names: &AltNames, from: IpAddr) -> Result<(), String> {
     // A dual-stack listener reports IPv4 peers as IPv4-mapped IPv6 addresses.
     let from = from.to_canonical();
-    let (has_addresses, hosts) = certificate::names(certificate);
-    if !has_addresses && hosts.is_empty()
-        || has_addresses && verify::is_for(certificate, &from.to_string())
-    {
+    let AltNames { dns, addresses, .. } = names;
+    if addresses.is_empty() && dns.is_empty() || names.cover(&from.to_string()) {
         return Ok(());
     }
-    let named = hosts.clone();
-    let (sender, receiver) = oneshot::channel();
-    // The system resolver blocks, so run it on a separate thread.
-    let started = start(move || {
-        let _ = sender.send(is_one_of(from, &named));
-    });
-    started.map_err(|error| format!("nobody can look up where {from} is: {error}"))?;
-    match receiver.await {
-        Ok(true) => Ok(()),
-        _ => Err(format!(
-            "the certificate is for {hosts:?} or other addresses, and it comes from {from}; \
-             --peer-skip-client-san-verification takes it all the same"
-        )),
+    if !dns.is_empty() {
+        let hosts = dns.clone();
+        let (sender, receiver) = oneshot::channel();
+        // The system resolver blocks, so run it on a separate thread.
+        let started = start(move || {
+            let _ = sender.send(is_one_of(from, &hosts));
+        });
+        started.map_err(|error| format!("cannot look up the names of {from}: {error}"))?;
+        if receiver.await == Ok(true) {
+            return Ok(());
+        }
     }
+    Err(format!(
+        "the certificate is for {dns:?} and {addresses:?}, but the connection comes from {from}; \
+         add that address to it, or give --peer-skip-client-san-verification (for metrics, \
+         --client-skip-client-san-verification)"
+    ))
 }
 
 /// Whether `address` belongs to one of `hosts`, by reverse or forward lookup.

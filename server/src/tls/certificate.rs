@@ -1,79 +1,37 @@
-//! Parses certificates and CRLs, and generates self-signed certificates.
+//! Parses CRLs and generates self-signed certificates.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair, PKCS_ECDSA_P256_SHA256};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 use time::{Duration, OffsetDateTime};
-use x509_parser::extensions::GeneralName;
-use x509_parser::prelude::X509Certificate;
 
 use crate::whole_file;
+
+/// Serial numbers: big-endian, without leading zeros.
+pub type Serials = BTreeSet<Vec<u8>>;
 
 /// Unix seconds.
 pub fn now() -> i64 {
     OffsetDateTime::now_utc().unix_timestamp()
 }
 
-/// The expiry time in Unix seconds. `None` if the certificate cannot be parsed.
-pub fn end(certificate: &CertificateDer<'_>) -> Option<i64> {
-    let certificate = read(certificate)?;
-    Some(certificate.validity().not_after.timestamp())
-}
-
-/// Seconds until expiry. `None` if the certificate cannot be parsed.
-pub fn seconds_left(certificate: &CertificateDer<'_>) -> Option<i64> {
-    Some(end(certificate)? - now())
-}
-
-pub fn serial(certificate: &CertificateDer<'_>) -> Option<Vec<u8>> {
-    read(certificate).map(|certificate| certificate.raw_serial().to_vec())
-}
-
-/// Returns whether the certificate has IP SANs, and its DNS SANs.
-pub fn names(certificate: &CertificateDer<'_>) -> (bool, Vec<String>) {
-    let mut found = (false, Vec::new());
-    let certificate = read(certificate);
-    let names = certificate
-        .as_ref()
-        .and_then(|it| it.subject_alternative_name().ok()?);
-    for name in names.iter().flat_map(|names| &names.value.general_names) {
-        match name {
-            GeneralName::IPAddress(_) => found.0 = true,
-            GeneralName::DNSName(host) => found.1.push((*host).to_owned()),
-            _ => {}
-        }
-    }
-    found
-}
-
-/// The subject's common name. If there are several, the last one, as in Go.
-pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
-    let certificate = read(certificate)?;
-    let name = certificate.subject().iter_common_name().last()?;
-    name.as_str().ok().map(str::to_owned)
-}
-
-pub(super) fn read<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
-    let read = x509_parser::parse_x509_certificate(certificate);
-    read.ok().map(|(_, certificate)| certificate)
-}
-
 /// The revoked serial numbers in a CRL file: one DER list, as etcd expects, or any number in PEM.
 /// `None` if the file is malformed.
-pub fn revoked(file: &[u8]) -> Option<BTreeSet<Vec<u8>>> {
-    let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(file).collect();
-    let lists = match lists.ok()? {
-        none if none.is_empty() => vec![file.into()],
-        lists => lists,
-    };
+pub fn revoked(file: &[u8]) -> Option<Serials> {
+    let blocks = crypto::pem::blocks(file);
+    let lists = blocks.iter().filter(|block| block.label.ends_with("CRL"));
+    let mut lists: Vec<_> = lists.map(|it| it.decode().ok()).collect::<Option<_>>()?;
+    if lists.is_empty() {
+        lists.push(file.to_vec());
+    }
     let mut all = BTreeSet::new();
     for list in &lists {
         let (_, list) = x509_parser::parse_x509_crl(list).ok()?;
-        let revoked = list.iter_revoked_certificates();
-        all.extend(revoked.map(|one| one.raw_serial().to_vec()));
+        for entry in list.iter_revoked_certificates() {
+            let digits = entry.raw_serial().iter().skip_while(|byte| **byte == 0);
+            all.insert(digits.copied().collect());
+        }
     }
     Some(all)
 }
@@ -122,7 +80,7 @@ mod tests {
     fn all_lists_of_a_file_count() {
         let all = BTreeSet::from([vec![5], vec![7], vec![9]]);
         assert_eq!(revoked(LISTS.as_bytes()), Some(all));
-        let first = CertificateRevocationListDer::from_pem_slice(LISTS.as_bytes()).unwrap();
+        let first = crypto::pem::blocks(LISTS.as_bytes())[0].decode().unwrap();
         assert_eq!(revoked(&first), Some(BTreeSet::from([vec![5]])));
         assert_eq!(revoked(b"text"), None);
         let (sound, last) = LISTS.rsplit_once("MIH").unwrap();

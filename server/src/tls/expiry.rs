@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 
-use rustls::pki_types::CertificateDer;
+use crypto::x509::Certificate;
 
 use super::{certificate, files};
 
@@ -29,7 +29,10 @@ fn days(seconds: i64) -> i64 {
 /// Days left for the earliest-expiring certificate in `file`, or 0 if none can be read.
 pub fn of_file(file: &Path) -> (Known, i64) {
     let found = files::certificates(file).unwrap_or_default();
-    let left = found.iter().filter_map(certificate::seconds_left).min();
+    let left = found
+        .iter()
+        .map(|it| it.not_after - certificate::now())
+        .min();
     let known = ("file", file.display().to_string());
     (known, days(left.unwrap_or(0)))
 }
@@ -57,11 +60,8 @@ pub struct PresentedCerts {
 }
 
 impl PresentedCerts {
-    pub fn add(&self, shown: &CertificateDer<'_>) {
-        let Some(end) = certificate::end(shown) else {
-            return;
-        };
-        let name = certificate::common_name(shown).unwrap_or_default();
+    pub fn add(&self, shown: &Certificate) {
+        let (name, end) = (shown.common_name.clone(), shown.not_after);
         let mut ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner);
         if ends.insert(name, end) == Some(end) {
             return;
@@ -97,12 +97,12 @@ mod tests {
 
     use super::*;
 
-    fn made(name: &str, hours: i64) -> CertificateDer<'static> {
+    fn made(name: &str, hours: i64) -> Certificate {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
         params.not_after = OffsetDateTime::now_utc() + Duration::hours(hours);
         let key = KeyPair::generate().unwrap();
-        params.self_signed(&key).unwrap().der().clone()
+        Certificate::parse(params.self_signed(&key).unwrap().der()).unwrap()
     }
 
     #[test]

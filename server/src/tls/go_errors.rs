@@ -18,6 +18,14 @@ pub fn of(error: &io::Error) -> String {
         Some(Error::InvalidCertificate(CertificateError::NotValidForName)) => {
             "client certificate authentication failed"
         }
+        Some(Error::InvalidCertificate(
+            CertificateError::Expired | CertificateError::NotValidYet,
+        )) => {
+            "tls: failed to verify certificate: x509: certificate has expired or is not yet valid"
+        }
+        Some(Error::InvalidCertificate(CertificateError::Other(why))) => {
+            return format!("tls: failed to verify certificate: x509: {why}");
+        }
         _ => return error.to_string(),
     };
     known.to_owned()

@@ -3,21 +3,23 @@
 
 mod address;
 pub mod certificate;
-pub mod constraints;
-pub mod end_entity;
+mod configs;
 pub mod expiry;
-pub mod files;
+mod files;
 pub mod go_errors;
 mod handshake;
+mod material;
+mod offer;
 mod tickets;
 mod verify;
 pub mod watched;
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
+use crypto::x509::Certificate;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, ServerConfig, StreamOwned};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -25,7 +27,8 @@ use tokio_rustls::{TlsConnector, client, server};
 
 use crate::config::tls::{Allowed, TlsConfig};
 use expiry::{DaysLeft, PresentedCerts};
-use watched::{POLL_INTERVAL, Watched, spawn_watcher};
+use material::{Material, Reloader};
+use watched::{POLL_INTERVAL, spawn_watcher};
 
 /// Number of file polls between certificate expiry reports.
 const LOOKS: u32 = 150;
@@ -35,7 +38,8 @@ const LOOKS: u32 = 150;
 pub struct Tls {
     config: TlsConfig,
     made: RwLock<RustlsConfigs>,
-    watched: Mutex<Watched>,
+    provider: Arc<CryptoProvider>,
+    files: Mutex<Reloader>,
     shown: PresentedCerts,
 }
 
@@ -50,14 +54,20 @@ struct RustlsConfigs {
 }
 
 impl RustlsConfigs {
-    fn of(config: &TlsConfig) -> Result<Self, String> {
-        let server = files::server(config)?;
+    fn of(
+        config: &TlsConfig,
+        files: &Reloader,
+        provider: &Arc<CryptoProvider>,
+    ) -> Result<Self, String> {
+        let (pair, material) = (files.server_pair.clone(), &files.material);
+        let server = configs::server(config, pair, material, provider.clone())?;
+        let client = || configs::client(config, material, provider.clone());
         let mut pages = ServerConfig::clone(&server);
         pages.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Self {
             server,
             pages: Arc::new(pages),
-            client: (config.client.as_ref().map(|_| files::client(config))).transpose()?,
+            client: config.client.is_some().then(client).transpose()?,
         })
     }
 }
@@ -75,10 +85,19 @@ impl Tls {
             Some(years) => ensure_self_signed(config, years, hosts)?,
             None => config,
         };
-        let watched = Watched::new("TLS files", files_of(&config));
+        if !config.asks_for_cert && (config.allowed != Allowed::All || config.crl.is_some()) {
+            tracing::warn!(
+                certificate = %config.cert.display(),
+                "allowed names and the CRL do not restrict incoming connections, because no \
+                 certificate is required of them; give a trusted CA file"
+            );
+        }
+        let provider = offer::provider(&config.offer)?;
+        let files = Reloader::load(&config)?;
         Ok(Arc::new(Self {
-            made: RwLock::new(RustlsConfigs::of(&config)?),
-            watched: Mutex::new(watched),
+            made: RwLock::new(RustlsConfigs::of(&config, &files, &provider)?),
+            provider,
+            files: Mutex::new(files),
             shown: PresentedCerts::default(),
             config,
         }))
@@ -97,9 +116,8 @@ impl Tls {
         files.chain(self.shown.days_left()).collect()
     }
 
-    /// Starts a thread that reloads changed files, keeping the previous configuration if they are
-    /// invalid. It also passes the days until expiry to `report` and warns about certificates that
-    /// expire soon.
+    /// Starts a thread that reloads changed files. It also passes the days until expiry to `report`
+    /// and warns about certificates that expire soon.
     pub fn reload_on_change(self: &Arc<Self>, report: impl Fn(DaysLeft) + Send + 'static) {
         let tls = self.clone();
         spawn_watcher("certificates", move || {
@@ -120,11 +138,14 @@ impl Tls {
 
     /// Reloads the files if they changed. Returns whether the configuration was replaced.
     fn look(&self) -> bool {
-        let mut watched = self.watched.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(made) = watched.look(|| RustlsConfigs::of(&self.config)) else {
+        let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
+        if !files.reload(&self.config) {
             return false;
-        };
-        *self.made.write().unwrap_or_else(PoisonError::into_inner) = made;
+        }
+        match RustlsConfigs::of(&self.config, &files, &self.provider) {
+            Ok(made) => *self.made.write().unwrap_or_else(PoisonError::into_inner) = made,
+            Err(error) => tracing::error!(error, "cannot apply the reloaded TLS files"),
+        }
         true
     }
 
@@ -133,7 +154,8 @@ impl Tls {
         made.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Performs the server handshake with `peer`. HTTP/2 is offered only if `has_calls`.
+    /// Performs the server handshake. The client's certificate must match `peer`, if that is given
+    /// and the check is not switched off. HTTP/2 is offered only if `has_calls`.
     ///
     /// # Errors
     /// The client's certificate is missing or rejected, or the handshake is malformed.
@@ -155,11 +177,12 @@ impl Tls {
         let Some([own, ..]) = io.get_ref().1.peer_certificates() else {
             return Ok(io);
         };
+        let own = Certificate::parse(own).map_err(io::Error::other)?;
         if let (true, Some(peer)) = (self.config.checks_addresses, peer) {
-            let checked = address::check(own, peer.ip()).await;
+            let checked = address::check(own.alt_names(), peer.ip()).await;
             checked.map_err(io::Error::other)?;
         }
-        self.shown.add(own);
+        self.shown.add(&own);
         Ok(io)
     }
 
@@ -168,7 +191,7 @@ impl Tls {
     pub fn user_of<IO>(&self, io: &server::TlsStream<IO>) -> Option<Arc<str>> {
         let shown = io.get_ref().1.peer_certificates()?;
         let own = shown.first().filter(|_| self.config.names_users)?;
-        Some(certificate::common_name(own).unwrap_or_default().into())
+        Some(Certificate::parse(own).ok()?.common_name.into())
     }
 
     /// Performs the client handshake with the member at `host`.
@@ -205,9 +228,16 @@ impl Tls {
     fn to(&self, host: &str) -> io::Result<(Arc<ClientConfig>, ServerName<'static>)> {
         let client = self.made().client;
         let client = client.ok_or_else(|| io::Error::from(io::ErrorKind::Unsupported))?;
+        let host = self.config.server_name.as_deref().unwrap_or(host);
         let host = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         Ok((client, host))
     }
+}
+
+/// The configuration of a client that accepts no connections and reloads nothing.
+pub fn client_config(config: &TlsConfig) -> Result<Arc<ClientConfig>, String> {
+    let material = Material::load(config, true)?;
+    configs::client(config, &material, offer::provider(&config.offer)?)
 }
 
 /// Auto TLS: generates a certificate unless a usable one exists, and disables client verification,
@@ -218,7 +248,7 @@ fn ensure_self_signed(
     hosts: impl FnOnce() -> Vec<String>,
 ) -> Result<TlsConfig, String> {
     let (cert, key) = (&config.cert, &config.key);
-    if let Err(why) = files::check_pair(cert, key) {
+    if let Err(why) = files::key_pair(cert, key) {
         if cert.exists() && key.exists() {
             for file in [cert, key] {
                 let former = file.with_extension("pem.former");
@@ -245,19 +275,6 @@ fn ensure_self_signed(
         allowed: Allowed::All,
         ..config
     })
-}
-
-fn files_of(config: &TlsConfig) -> Vec<PathBuf> {
-    let client = config.client.as_ref();
-    let files = [
-        Some(&config.cert),
-        Some(&config.key),
-        client.map(|(cert, _)| cert),
-        client.map(|(_, key)| key),
-        config.trusted_ca.as_ref(),
-        config.crl.as_ref(),
-    ];
-    files.into_iter().flatten().cloned().collect()
 }
 
 #[cfg(test)]

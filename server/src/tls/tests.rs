@@ -176,21 +176,30 @@ fn a_session_is_resumed_until_the_certificate_of_the_client_expires() {
     server.time_provider = Arc::new(At(then.unix_timestamp() as u64));
     let server = Arc::new(server);
     let mut roots = RootCertStore::empty();
-    for own in files::certificates(&dir.path().join("c.pem")).unwrap() {
-        roots.add(own).unwrap();
-    }
-    for (days, second) in [(10, HandshakeKind::Resumed), (-10, HandshakeKind::Full)] {
+    let own = files::key_pair(&tls.config.cert, &tls.config.key).unwrap();
+    roots.add(own.cert[0].clone()).unwrap();
+    let ending_in = |days| {
         let mut params = CertificateParams::default();
-        params.not_before = now - time::Duration::days(30);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.not_after = now + time::Duration::days(days);
-        let key = KeyPair::generate().unwrap();
-        let own = params.signed_by(&key, &issuer).unwrap();
+        (params, KeyPair::generate().unwrap())
+    };
+    for (leaf_days, intermediate_days, second) in [
+        (10, 10, HandshakeKind::Resumed),
+        (-10, 10, HandshakeKind::Full),
+        (10, -10, HandshakeKind::Full),
+    ] {
+        let (params, key) = ending_in(intermediate_days);
+        let intermediate = CertifiedIssuer::signed_by(params, key, &issuer).unwrap();
+        let (params, key) = ending_in(leaf_days);
+        let own = params.signed_by(&key, &intermediate).unwrap();
+        let chain = vec![own.der().clone(), intermediate.der().clone()];
         let provider = server.crypto_provider().clone();
         let client = ClientConfig::builder_with_provider(provider);
         let client = client.with_safe_default_protocol_versions().unwrap();
         let client = client.with_root_certificates(roots.clone());
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-        let client = client.with_client_auth_cert(vec![own.der().clone()], key);
+        let client = client.with_client_auth_cert(chain, key);
         let client = Arc::new(client.unwrap());
         for kind in [HandshakeKind::Full, second] {
             assert_eq!(connect(&server, &client).0.handshake_kind(), Some(kind));
@@ -205,7 +214,7 @@ fn bytes_after_a_close_notify_do_not_occupy_a_handshake_worker() {
     let tls = load(dir.path(), "--trusted-ca-file DIR/c.pem").unwrap();
     let mut config = tls.config.clone();
     config.client = Some((config.cert.clone(), config.key.clone()));
-    let (mut server, mut client) = connect(&tls.made().server, &files::client(&config).unwrap());
+    let (mut server, mut client) = connect(&tls.made().server, &client_config(&config).unwrap());
     let mut wire = Vec::new();
     client.send_close_notify();
     client.write_tls(&mut wire).unwrap();

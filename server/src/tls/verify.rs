@@ -1,154 +1,108 @@
 //! Certificate verification: a certificate must chain to a trusted one, must not be revoked, and
 //! must match the allowed names.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crypto::x509::{self, Certificate, Role, refusal};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::verify_server_name;
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
-use rustls::server::ParsedCertificate;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
-    SignatureScheme,
-};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-use super::constraints::{Limits, Role};
-use super::{certificate, end_entity};
-use crate::config::tls::Allowed;
+use super::certificate::Serials;
+use super::material::Material;
+use crate::config::tls::{Allowed, TlsConfig};
 
+/// Verifies the other side of a connection, whichever side opened it.
 #[derive(Debug)]
-pub struct Rules {
-    pub allowed: Allowed,
-    /// Serial numbers.
-    pub revoked: BTreeSet<Vec<u8>>,
+pub struct Verifier {
+    roots: Arc<[Certificate]>,
+    revoked: Result<Arc<Serials>, String>,
+    allowed: Allowed,
+    /// As in etcd, auto TLS does not verify servers, whose certificates are self-signed too.
+    trusts_all_servers: bool,
+    /// The subjects in the CA file, by which a client chooses among its certificates.
+    hints: Vec<DistinguishedName>,
+    schemes: Vec<SignatureScheme>,
 }
 
-impl Rules {
-    /// Checks the CRL and the allowed names. As in etcd, the CRL applies to the whole chain.
-    fn check(
-        &self,
-        own: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
-    ) -> Result<(), CertificateError> {
-        let is_revoked = |certificate: &CertificateDer<'_>| {
-            let serial = certificate::serial(certificate);
-            serial.is_some_and(|serial| self.revoked.contains(&serial))
-        };
-        if !self.revoked.is_empty() && (is_revoked(own) || others.iter().any(is_revoked)) {
-            return Err(CertificateError::Revoked);
-        }
-        match &self.allowed {
-            Allowed::All => Ok(()),
-            Allowed::Hosts(hosts) if hosts.iter().any(|host| is_for(own, host)) => Ok(()),
-            Allowed::Names(names)
-                if certificate::common_name(own).is_some_and(|it| names.contains(&it)) =>
-            {
-                Ok(())
-            }
-            // Chosen to produce the same alert as Go.
-            _ => Err(CertificateError::NotValidForName),
+impl Verifier {
+    pub fn new(config: &TlsConfig, material: &Material) -> Self {
+        let named = material
+            .roots
+            .iter()
+            .filter(|_| config.trusted_ca.is_some());
+        let algorithms = crypto::provider().signature_verification_algorithms;
+        Self {
+            roots: material.roots.clone(),
+            revoked: material.revoked.clone(),
+            allowed: config.allowed.clone(),
+            trusts_all_servers: config.own_years.is_some(),
+            hints: named.map(|root| root.subject.clone().into()).collect(),
+            schemes: algorithms.supported_schemes(),
         }
     }
-}
 
-/// Whether the certificate is valid for `host`, a DNS name or IP address.
-pub fn is_for(certificate: &CertificateDer<'_>, host: &str) -> bool {
-    let name = ServerName::try_from(host);
-    let parsed = ParsedCertificate::try_from(certificate);
-    matches!((name, parsed), (Ok(name), Ok(parsed)) if verify_server_name(&parsed, &name).is_ok())
-}
-
-/// The trusted certificates and the additional rules.
-#[derive(Debug)]
-pub struct Trust {
-    pub trusted: Vec<CertificateDer<'static>>,
-    /// `trusted` as trust anchors.
-    pub roots: Arc<RootCertStore>,
-    /// The constraints of each of `roots`, in the same order.
-    pub limits: Vec<Limits>,
-    pub algorithms: WebPkiSupportedAlgorithms,
-    pub rules: Rules,
-}
-
-impl Trust {
-    /// Adjusts rustls's verdict to match Go's, then applies the rules.
-    fn conclude<T>(
-        &self,
-        verified: Result<T, Error>,
-        (own, others): (&CertificateDer<'_>, &[CertificateDer<'_>]),
-        (role, now): (Role, UnixTime),
-    ) -> Result<(), Error> {
-        // Many deployments use a self-signed CA certificate as the leaf. Go accepts it if it is
-        // itself in the trusted set.
-        let now_s = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        let is_trusted = || {
-            let holds = Limits::of(own).holds(role, now_s);
-            holds && self.trusted.iter().any(|trusted| trusted == own)
-        };
-        let vouches = |limits: &Limits| limits.vouches(role, now_s, others.len());
-        let is_settled = match verified {
-            Ok(_) => self.limits.iter().all(vouches) || is_trusted(),
-            Err(_) if is_trusted() => true,
-            Err(error) if !end_entity::vouches(own) => return Err(error),
-            Err(_) => false,
-        };
-        if !is_settled {
-            self.verify((own, others), (role, now), now_s)?;
-        }
-        Ok(self.rules.check(own, others)?)
-    }
-
-    /// Verifies the chain against only those roots whose constraints allow it.
+    /// Returns the verified leaf.
     fn verify(
         &self,
-        (own, others): (&CertificateDer<'_>, &[CertificateDer<'_>]),
-        (role, now): (Role, UnixTime),
-        now_s: i64,
-    ) -> Result<(), CertificateError> {
-        let all = self.roots.roots.iter().zip(&self.limits);
-        let able: Vec<_> = all.filter(|(_, it)| it.vouches(role, now_s, 0)).collect();
-        let roots: Vec<_> = able.iter().map(|(root, _)| (*root).clone()).collect();
-        let reaches = |anchor: &TrustAnchor<'_>, between| {
-            let mut found = able.iter().filter(|(root, _)| *root == anchor);
-            found.any(|(_, limits)| limits.vouches(role, now_s, between))
+        leaf: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        role: Role,
+        now: UnixTime,
+    ) -> Result<Certificate, CertificateError> {
+        let leaf = parse(leaf)?;
+        let others = others.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
+        let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+        x509::verify(&leaf, &others, &self.roots, role, now)?;
+        // As in etcd, the CRL applies to every certificate that was presented.
+        let revoked = self.revoked.clone().map_err(refusal)?;
+        if others
+            .iter()
+            .chain([&leaf])
+            .any(|it| revoked.contains(&it.serial))
+        {
+            return Err(CertificateError::Revoked);
+        }
+        let is_allowed = match &self.allowed {
+            Allowed::All => true,
+            Allowed::Hosts(hosts) => hosts.iter().any(|host| leaf.alt_names().cover(host)),
+            Allowed::Names(names) => names.contains(&leaf.common_name),
         };
-        let (usage, algorithms) = (role.usage(), &self.algorithms);
-        end_entity::verify((own, others), (usage, now), (&roots, &reaches), algorithms)
+        match is_allowed {
+            true => Ok(leaf),
+            // Chosen to produce the same alert as Go.
+            false => Err(CertificateError::NotValidForName),
+        }
     }
 }
 
-/// Verifies the certificates of incoming connections.
-#[derive(Debug)]
-pub struct Clients {
-    pub inner: Arc<dyn ClientCertVerifier>,
-    pub trust: Trust,
+fn parse(der: &CertificateDer<'_>) -> Result<Certificate, CertificateError> {
+    let why = match Certificate::parse(der) {
+        Ok(it) if it.has_oversized_key() => "its RSA key has more than 8192 bits".to_owned(),
+        Ok(it) => return Ok(it),
+        Err(why) => why,
+    };
+    Err(refusal(format!("malformed certificate: {why}")))
 }
 
-/// Verifies the certificates of servers. Accepts any certificate if `inner` is `None`.
-#[derive(Debug)]
-pub struct Servers {
-    pub inner: Option<Arc<dyn ServerCertVerifier>>,
-    pub trust: Trust,
-}
-
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
         host: &ServerName<'_>,
-        ocsp: &[u8],
+        _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if let Some(inner) = &self.inner {
-            let verified = inner.verify_server_cert(own, others, host, ocsp, now);
-            let server = (Role::Server, now);
-            self.trust.conclude(verified, (own, others), server)?;
-            // A directly trusted certificate must also match the host.
-            verify_server_name(&ParsedCertificate::try_from(own)?, host)?;
+        if !self.trusts_all_servers {
+            let (leaf, host) = (self.verify(leaf, others, Role::Server, now)?, host.to_str());
+            let names = leaf.alt_names();
+            if !names.cover(&host) {
+                let (dns, addresses) = (&names.dns, &names.addresses);
+                let why = format!("certificate is valid for {dns:?} and {addresses:?}, not {host}");
+                return Err(refusal(why).into());
+            }
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -156,64 +110,60 @@ impl ServerCertVerifier for Servers {
     fn verify_tls12_signature(
         &self,
         message: &[u8],
-        certificate: &CertificateDer<'_>,
+        signer: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.trust.algorithms)
+        x509::verify_tls12_signature(message, &parse(signer)?, signature)
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        certificate: &CertificateDer<'_>,
+        signer: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.trust.algorithms)
+        x509::verify_tls13_signature(message, &parse(signer)?, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.trust.algorithms.supported_schemes()
+        self.schemes.clone()
     }
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for Verifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.inner.root_hint_subjects()
+        &self.hints
     }
 
     fn verify_client_cert(
         &self,
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.inner.verify_client_cert(own, others, now);
-        let client = (Role::Client, now);
-        self.trust.conclude(verified, (own, others), client)?;
+        self.verify(leaf, others, Role::Client, now)?;
         Ok(ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
         &self,
         message: &[u8],
-        certificate: &CertificateDer<'_>,
+        signer: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner
-            .verify_tls12_signature(message, certificate, signature)
+        x509::verify_tls12_signature(message, &parse(signer)?, signature)
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        certificate: &CertificateDer<'_>,
+        signer: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner
-            .verify_tls13_signature(message, certificate, signature)
+        x509::verify_tls13_signature(message, &parse(signer)?, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.inner.supported_verify_schemes()
+        self.schemes.clone()
     }
 }

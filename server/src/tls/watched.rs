@@ -47,15 +47,23 @@ impl Watched {
         }
     }
 
-    /// Calls `load` if the files changed. `None` if they did not or the load fails. A failed load
-    /// is retried at every poll, because the file permissions may not have been set yet.
-    pub fn look<T>(&mut self, load: impl FnOnce() -> Result<T, String>) -> Option<T> {
+    /// The files' state, if it differs from the last one read and has stopped changing.
+    fn poll(&mut self) -> Option<Stamps> {
         let now = stamps(&self.files);
         let is_written = now == self.seen;
         self.seen.clone_from(&now);
-        if now == self.read || !is_written {
-            return None;
-        }
+        (is_written && now != self.read).then_some(now)
+    }
+
+    /// Whether the files changed. Each change is reported once.
+    pub fn take_change(&mut self) -> bool {
+        self.poll().map(|now| self.read = now).is_some()
+    }
+
+    /// Calls `load` if the files changed. `None` if they did not or the load fails. A failed load
+    /// is retried at every poll, because the file permissions may not have been set yet.
+    pub fn look<T>(&mut self, load: impl FnOnce() -> Result<T, String>) -> Option<T> {
+        let now = self.poll()?;
         let what = self.what;
         match load() {
             Ok(loaded) => {

@@ -7,7 +7,6 @@ use crypto::P521Key;
 use ring::rand::SystemRandom;
 use ring::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _, RsaKeyPair};
 use ring::{hmac, signature::UnparsedPublicKey};
-use x509_parser::pem::parse_x509_pem;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 use x509_parser::x509::SubjectPublicKeyInfo;
 
@@ -24,22 +23,10 @@ enum Method {
     Curve(
         &'static signature::EcdsaSigningAlgorithm,
         &'static signature::EcdsaVerificationAlgorithm,
-        /// The algorithm identifier that precedes a PKCS #8 private key (RFC 5958).
-        &'static [u8],
     ),
     P521,
     Edwards,
 }
-
-/// `ecPublicKey` and the curve, in DER.
-const P256: &[u8] = &[
-    0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06, 0x08, 0x2a, 0x86, 0x48,
-    0xce, 0x3d, 0x03, 0x01, 0x07,
-];
-const P384: &[u8] = &[
-    0x30, 0x10, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06, 0x05, 0x2b, 0x81, 0x04,
-    0x00, 0x22,
-];
 
 impl Method {
     fn named(name: &str) -> Result<Self, String> {
@@ -56,11 +43,11 @@ impl Method {
             "PS512" => Self::Rsa(&s::RSA_PSS_SHA512, &s::RSA_PSS_2048_8192_SHA512),
             "ES256" => {
                 let signing = &s::ECDSA_P256_SHA256_FIXED_SIGNING;
-                Self::Curve(signing, &s::ECDSA_P256_SHA256_FIXED, P256)
+                Self::Curve(signing, &s::ECDSA_P256_SHA256_FIXED)
             }
             "ES384" => {
                 let signing = &s::ECDSA_P384_SHA384_FIXED_SIGNING;
-                Self::Curve(signing, &s::ECDSA_P384_SHA384_FIXED, P384)
+                Self::Curve(signing, &s::ECDSA_P384_SHA384_FIXED)
             }
             "ES512" => Self::P521,
             "EdDSA" => Self::Edwards,
@@ -74,39 +61,30 @@ impl Method {
 
     /// Builds a signer from the contents of a private key or secret file.
     fn signer(self, pem: &[u8]) -> Result<Signer, String> {
-        let rejected =
-            |error: ring::error::KeyRejected| format!("{error}; give {}", crypto::SUPPORTED_KEYS);
-        if let Self::Secret(algorithm) = self {
-            if pem.trim_ascii().is_empty() {
+        let rejected = |error: ring::error::KeyRejected| {
+            format!("{error}; give a key for this sign-method, if RSA of 2048, 3072 or 4096 bits")
+        };
+        let der = || crypto::pem::private_key(pem);
+        Ok(match self {
+            Self::Secret(_) if pem.trim_ascii().is_empty() => {
                 return Err("it is empty, and so no secret".to_owned());
             }
             // As in etcd the whole file is the secret.
-            return Ok(Signer::Secret(hmac::Key::new(algorithm, pem)));
-        }
-        let (label, der) = read_pem(pem)?;
-        Ok(match (self, label.as_str()) {
-            (Self::Rsa(encoding, _), "RSA PRIVATE KEY") => {
-                Signer::Rsa(RsaKeyPair::from_der(&der).map_err(rejected)?, encoding)
+            Self::Secret(algorithm) => Signer::Secret(hmac::Key::new(algorithm, pem)),
+            Self::Rsa(encoding, _) => {
+                Signer::Rsa(RsaKeyPair::from_pkcs8(&der()?).map_err(rejected)?, encoding)
             }
-            (Self::Rsa(encoding, _), "PRIVATE KEY") => {
-                Signer::Rsa(RsaKeyPair::from_pkcs8(&der).map_err(rejected)?, encoding)
-            }
-            (Self::Curve(signing, _, curve), "EC PRIVATE KEY" | "PRIVATE KEY") => {
-                let der = match label.as_str() {
-                    "PRIVATE KEY" => der,
-                    _ => with_curve(curve, &der),
-                };
-                let pair = EcdsaKeyPair::from_pkcs8(signing, &der, &SystemRandom::new());
+            Self::Curve(signing, _) => {
+                let pair = EcdsaKeyPair::from_pkcs8(signing, &der()?, &SystemRandom::new());
                 Signer::Curve(pair.map_err(rejected)?)
             }
-            (Self::P521, "EC PRIVATE KEY" | "PRIVATE KEY") => {
-                Signer::P521(P521Key::from_der(&der).ok_or("ES512 needs a key on P-521")?)
+            Self::P521 => {
+                Signer::P521(P521Key::from_der(&der()?).ok_or("ES512 needs a key on P-521")?)
             }
-            (Self::Edwards, "PRIVATE KEY") => {
-                let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&der);
+            Self::Edwards => {
+                let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&der()?);
                 Signer::Edwards(pair.map_err(rejected)?)
             }
-            _ => return Err(format!("{label}: no private key of this sign-method")),
         })
     }
 
@@ -116,7 +94,7 @@ impl Method {
             Self::Secret(_) => return false,
             Self::P521 => return crypto::verify_es512(public, message, signed),
             Self::Rsa(_, parameters) => parameters,
-            Self::Curve(_, algorithm, _) => algorithm,
+            Self::Curve(_, algorithm) => algorithm,
             Self::Edwards => &signature::ED25519,
         };
         UnparsedPublicKey::new(algorithm, public)
@@ -125,24 +103,10 @@ impl Method {
     }
 }
 
-/// Wraps a SEC 1 private key (RFC 5915) in PKCS #8.
-fn with_curve(curve: &[u8], key: &[u8]) -> Vec<u8> {
-    let sequence = |tag: u8, content: &[u8]| {
-        // DER needs the long length form above 127 bytes, which keys of these curves can exceed.
-        let len = match u8::try_from(content.len()) {
-            Ok(len @ ..=127) => vec![len],
-            Ok(len) => vec![0x81, len],
-            Err(_) => [&[0x82][..], &(content.len() as u16).to_be_bytes()].concat(),
-        };
-        [&[tag][..], &len, content].concat()
-    };
-    let version = [0x02, 0x01, 0x00];
-    sequence(0x30, &[&version[..], curve, &sequence(0x04, key)].concat())
-}
-
 fn read_pem(text: &[u8]) -> Result<(String, Vec<u8>), String> {
-    let (_, pem) = parse_x509_pem(text).map_err(|_| "it is not of the form PEM".to_owned())?;
-    Ok((pem.label, pem.contents))
+    let blocks = crypto::pem::blocks(text);
+    let block = blocks.first().ok_or("it is not of the form PEM")?;
+    Ok((block.label.clone(), block.decode()?))
 }
 
 /// Extracts the key bytes from a PEM public key or certificate.
