@@ -235,7 +235,16 @@ fn read_members(
         });
     }
     if is_reduced {
-        all.retain(|id, _| *id == log.member);
+        for (id, dropped) in all.extract_if(.., |id, _| *id != log.member) {
+            let (member, urls) = (format!("{id:x}"), dropped.peer_urls.unwrap_or_default());
+            let text = "--force-new-cluster dropped a member";
+            tracing::warn!(
+                member,
+                name = dropped.name,
+                peer_urls = urls.join(","),
+                "{text}"
+            );
+        }
         learners.clear();
     }
     let level = records::level(all.len());

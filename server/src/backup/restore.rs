@@ -210,7 +210,7 @@ fn superblock(args: &RestoreArgs) -> Result<(Superblock, Members), Exit> {
         Some(text) => InitialCluster::parse(text).map_err(|why| bad("initial-cluster", why))?,
         None => InitialCluster::single(&args.name, &advertised),
     };
-    identity::check_self(&cluster, &args.name, &advertised).map_err(Exit::BadConfig)?;
+    crate::discovery::names::check_self(&cluster, &args.name, &advertised)?;
     // Peers derive this member's ID from the list, which may use a host name for the address.
     let advertised = cluster.urls_of(&args.name).unwrap_or(&advertised);
     let token = &args.initial_cluster_token;
