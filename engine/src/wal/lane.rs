@@ -6,9 +6,9 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
+use self::stall::Stalls;
 use super::batch::{FrameSource, Segment, State, head_offset};
 use super::error::{IoContext, corrupt};
-use super::stall::Stalls;
 use super::{
     Done, FrameHead, FrameLocation, Identity, LaneOptions, LaneTail, Lsn, WalError, names,
     segment_files,
@@ -19,6 +19,8 @@ use crate::format::frame::{self, HEAD_BYTES};
 use crate::format::sector::{self, SECTOR_BYTES};
 use crate::ids::LaneId;
 use crate::limits::BLOCK_BYTES;
+
+pub(super) mod stall;
 
 /// A lane's counters and gauges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -24,7 +24,6 @@ mod reader;
 mod recover;
 mod segment_files;
 mod segments;
-mod stall;
 mod writer;
 
 use crate::ids::LaneId;

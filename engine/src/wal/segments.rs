@@ -3,8 +3,8 @@
 
 use super::batch::{Segment, State};
 use super::error::IoContext;
+use super::lane::stall::Task;
 use super::segment_files::{fill, mode};
-use super::stall::Task;
 use super::{Lane, WalError, names};
 use crate::env::{Disk, DiskFile};
 

@@ -7,7 +7,7 @@ use std::pin::pin;
 
 use super::batch::Round;
 use super::error::IoContext;
-use super::stall::Task;
+use super::lane::stall::Task;
 use super::{Done, Lane, Stage, WalError, names};
 use crate::env::{Disk, DiskFile};
 

@@ -4,23 +4,24 @@
 
 use std::cell::Cell;
 
-use super::{Lane, WalError};
+use super::Lane;
 use crate::env::Disk;
+use crate::wal::WalError;
 
 /// After this many failed attempts, the owner's remedies have not helped.
 const STUCK_AFTER: u32 = 3;
 
 /// The two tasks of a running lane.
 #[derive(Clone, Copy)]
-pub(super) enum Task {
+pub(in crate::wal) enum Task {
     Writer,
     Segments,
 }
 
 #[derive(Default)]
-pub(super) struct Stalls {
+pub(in crate::wal) struct Stalls {
     /// Whether the lane runs. Before that nobody would ask for a retry.
-    pub(super) may_wait: Cell<bool>,
+    pub(in crate::wal) may_wait: Cell<bool>,
     /// Failed attempts of each task's current operation.
     failures: [Cell<u32>; 2],
     /// Calls of [`Lane::retry_stalled`].
@@ -30,7 +31,7 @@ pub(super) struct Stalls {
 impl<D: Disk> Lane<D> {
     /// Runs `attempt`, and again after each [`Lane::retry_stalled`] for as long as it finds no
     /// space. Each attempt must repeat all its writes, since a failed sync may drop them.
-    pub(super) async fn until_space<T>(
+    pub(in crate::wal) async fn until_space<T>(
         &self,
         task: Task,
         mut attempt: impl AsyncFnMut() -> Result<T, WalError>,
@@ -65,7 +66,7 @@ impl<D: Disk> Lane<D> {
     }
 
     /// Whether retries have failed too, so that nobody should wait for this lane.
-    pub(super) fn is_stuck(&self) -> bool {
+    pub(in crate::wal) fn is_stuck(&self) -> bool {
         let mut failures = self.0.stalls.failures.iter();
         failures.any(|count| count.get() >= STUCK_AFTER)
     }
