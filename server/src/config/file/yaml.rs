@@ -61,7 +61,9 @@ impl Node {
 /// # Errors
 /// One line that says where the file is not YAML.
 pub fn load(bytes: &[u8]) -> Result<Document, String> {
-    let text = decode(bytes)?;
+    // Where files were joined, a byte order mark becomes part of a key for etcd. This parser would
+    // take it for indentation.
+    let text = decode(bytes)?.replace("\n\u{feff}", "\n\u{fffd}");
     // The parser panics on a tag without a value, as in `[!!str, a]`.
     let loaded = catch_unwind(|| Loader::load(text.trim_start_matches('\u{feff}')));
     let loaded = loaded.map_err(|_| "it cannot be read as YAML; give each !tag a value")?;
