@@ -5,26 +5,39 @@ use std::num::NonZero;
 use std::thread;
 use std::time::Duration;
 
+use crate::affinity;
+
 /// Runs `work` on one thread per available CPU, or on fewer if the thread limit is reached.
 ///
 /// # Errors
 /// No thread could be spawned.
 pub fn start_for_each_cpu(work: impl Fn() + Clone + Send + 'static) -> io::Result<()> {
-    let threads = thread::available_parallelism().map_or(1, NonZero::get);
-    start(work.clone())?;
-    for _ in 1..threads {
-        let _ = start(work.clone());
+    let threads = affinity::unpinned(thread::available_parallelism).map_or(1, NonZero::get);
+    let start_nth = |n| {
+        let work = work.clone();
+        start(move || {
+            affinity::start_on(n);
+            work();
+        })
+    };
+    start_nth(0)?;
+    for n in 1..threads {
+        let _ = start_nth(n);
     }
     Ok(())
 }
 
 /// Spawns a detached thread. Use this on an executor instead of [`thread::spawn`], whose panic at
-/// the thread limit would end the process.
+/// the thread limit would end the process, and whose thread would share a pinned executor's CPU.
 ///
 /// # Errors
 /// The thread could not be spawned.
 pub fn start(work: impl FnOnce() + Send + 'static) -> io::Result<()> {
-    thread::Builder::new().spawn(work).map(drop)
+    let unpinned = || {
+        affinity::unpin();
+        work();
+    };
+    thread::Builder::new().spawn(unpinned).map(drop)
 }
 
 /// Names the usual cause of a failure to spawn a thread.

@@ -7,6 +7,7 @@
 //! the simulator substitutes `Env`. Only node startup uses executors and mailboxes directly.
 //! `benches/examples/seam/main.rs` measures the overhead of this abstraction.
 
+pub mod affinity;
 pub mod background;
 pub mod buffer;
 pub mod clock;

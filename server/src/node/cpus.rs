@@ -70,13 +70,19 @@ fn decide(asked: PinCores, cores: u16, allowed: &[usize], groups: &str, sys: &Pa
         pinning: Pinning::Unbound,
         why: why.to_owned(),
     };
+    let is_isolated = are_isolated(allowed, sys) || is_isolated_partition(groups, sys);
     match asked {
         PinCores::Never => leave("not pinned: asked for by --pin-cores"),
         PinCores::Always => pin("pinned: asked for by --pin-cores or the tuning profile"),
+        // The scheduler moves no thread between isolated CPUs, so unpinned executors would all stay
+        // on one of them.
+        PinCores::Auto if is_isolated && (count > 1 || allowed.len() == 1) => Chosen {
+            pinning: Pinning::Cpus(allowed.iter().copied().cycle().take(count).collect()),
+            why: "pinned: these CPUs are isolated".to_owned(),
+        },
         PinCores::Auto if allowed.len() != count => {
             leave("not pinned: there is not one CPU for each core")
         }
-        PinCores::Auto if are_isolated(allowed, sys) => pin("pinned: these CPUs are isolated"),
         PinCores::Auto if is_exclusive(groups, sys) => {
             pin("pinned: the cpuset of these CPUs is exclusive")
         }
@@ -96,6 +102,15 @@ fn are_isolated(cpus: &[usize], sys: &Path) -> bool {
     let isolated = fs::read_to_string(sys.join(ISOLATED)).unwrap_or_default();
     let isolated = list(&isolated);
     !cpus.is_empty() && cpus.iter().all(|cpu| isolated.contains(cpu))
+}
+
+/// Whether this process's cgroup is a cpuset partition without load balancing.
+fn is_isolated_partition(groups: &str, sys: &Path) -> bool {
+    let mut paths = groups.lines().filter_map(|line| line.strip_prefix("0::/"));
+    paths.any(|path| {
+        let file = sys.join(GROUPS).join(path).join("cpuset.cpus.partition");
+        fs::read_to_string(file).is_ok_and(|kind| kind.trim() == "isolated")
+    })
 }
 
 /// Whether this process's cgroup has an exclusive cpuset. The root cgroup does not count, because

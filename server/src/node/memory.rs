@@ -2,7 +2,7 @@
 //! the kernel.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use runtime::seam::Time;
@@ -32,20 +32,18 @@ fn limit(groups: &str, root: &Path) -> u64 {
         let mut fields = line.splitn(3, ':').skip(1);
         let (controllers, path) = (fields.next()?, fields.next()?);
         // The unified hierarchy has no list of controllers.
-        let (mount, file) = match controllers {
-            "" => (root.to_path_buf(), "memory.max"),
+        let (mount, files) = match controllers {
+            // Above `memory.high` the kernel throttles the process almost to a halt.
+            "" => (root.to_path_buf(), &["memory.max", "memory.high"][..]),
             _ if controllers.split(',').any(|name| name == "memory") => {
-                (root.join("memory"), "memory.limit_in_bytes")
+                (root.join("memory"), &["memory.limit_in_bytes"][..])
             }
             _ => return None,
         };
         let group = mount.join(path.trim_start_matches('/'));
-        let group: PathBuf = match group.join(file).exists() {
-            true => group,
-            false => mount.clone(),
-        };
         let above = group.ancestors().take_while(|dir| dir.starts_with(&mount));
-        above.filter_map(|dir| number(&dir.join(file))).min()
+        let limits = above.flat_map(|dir| files.iter().map(|file| dir.join(file)));
+        limits.filter_map(|file| number(&file)).min()
     });
     lowest.min().unwrap_or(u64::MAX)
 }
@@ -107,6 +105,22 @@ mod tests {
         assert_eq!(of("3:memory,cpu:/a\n0::/system.slice/stoa.service\n"), 4000);
         assert_eq!(of("0::/other.slice\n"), u64::MAX);
         assert_eq!(of("nonsense"), u64::MAX);
+    }
+
+    #[test]
+    fn the_throttling_limit_counts() {
+        let root = made(&[
+            ("a/memory.high", "2000\n"),
+            ("a/b/memory.max", "3000\n"),
+            ("a/b/memory.high", "max\n"),
+        ]);
+        assert_eq!(limit("0::/a/b\n", root.path()), 2000);
+    }
+
+    #[test]
+    fn a_limit_above_a_group_without_the_controller_counts() {
+        let root = made(&[("a/memory.max", "2000\n"), ("a/b/cgroup.procs", "")]);
+        assert_eq!(limit("0::/a/b\n", root.path()), 2000);
     }
 
     #[test]

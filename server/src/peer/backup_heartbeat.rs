@@ -63,6 +63,7 @@ pub fn watch(
     interval: Duration,
 ) -> io::Result<()> {
     let watching = move || {
+        runtime::affinity::unpin();
         let (mut last, mut missed) = (0, 0);
         loop {
             let (term, beats) = order.pulse();

@@ -66,8 +66,19 @@ fn what_is_asked_for_is_done() {
     assert_eq!(of(PinCores::Always, 1), Pinning::Cpus(vec![2]));
     // With more cores than CPUs, executor startup fails and reports both numbers.
     assert_eq!(of(PinCores::Always, 3), Pinning::Cpus(vec![2, 3]));
-    // Several nodes on one machine must not all pin to its first CPUs.
-    assert_eq!(of(PinCores::Auto, 1), Pinning::Unbound);
+}
+
+#[test]
+fn executors_are_spread_over_isolated_cpus_whatever_their_number() {
+    let partition = ("fs/cgroup/a/cpuset.cpus.partition", "isolated\n");
+    for file in [(ISOLATED, "2-4\n"), partition] {
+        let host = host(&[file]);
+        let of = |cores| decide(PinCores::Auto, cores, &[2, 3, 4], "0::/a\n", host.path());
+        assert_eq!(of(2).pinning, Pinning::Cpus(vec![2, 3]));
+        assert_eq!(of(4).pinning, Pinning::Cpus(vec![2, 3, 4, 2]));
+        // Several nodes with one executor each must not all pin to the first CPU.
+        assert_eq!(of(1).pinning, Pinning::Unbound);
+    }
 }
 
 #[test]
