@@ -14,4 +14,5 @@ pub mod sector;
 pub mod segment;
 pub mod stream;
 pub mod superblock;
+pub mod v1;
 pub mod varint;

@@ -64,7 +64,7 @@ pub enum Found {
     Header(Header, u32),
     /// A header of a later format version.
     Newer(u32),
-    /// A header of an earlier format version that is no longer supported.
+    /// A header of an earlier format version.
     Older(u32),
     Nothing,
 }
@@ -90,6 +90,11 @@ impl Header {
     }
 
     pub fn parse(block: &[u8]) -> Found {
+        Self::parse_version(block, VERSION)
+    }
+
+    /// Parses a header of format version `expected`. Its layout is the same in all versions.
+    pub fn parse_version(block: &[u8], expected: u32) -> Found {
         let mut found = Found::Nothing;
         for at in COPIES_AT {
             let Some(copy) = block.get(at..at + USED_BYTES) else {
@@ -100,12 +105,12 @@ impl Header {
             }
             let version = u32_at(copy, 8);
             let seed = u32_at(copy, 12);
-            if version == VERSION && checksum(copy) == seed {
+            if version == expected && checksum(copy) == seed {
                 return Found::Header(Self::decode(copy), seed);
             }
-            if version > VERSION {
+            if version > expected {
                 found = Found::Newer(version);
-            } else if version < VERSION && checksum(copy) == seed {
+            } else if version < expected && checksum(copy) == seed {
                 found = Found::Older(version);
             }
         }

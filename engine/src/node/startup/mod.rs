@@ -13,6 +13,8 @@ pub mod markers;
 pub mod prepare;
 pub mod restore;
 pub(crate) mod small_volume;
+mod stored_index;
+pub mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -198,6 +200,7 @@ pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeI
     };
     markers::unmark(disk, markers::INITIALIZING).await?;
     let identity = superblock.identity();
+    upgrade::upgrade(disk, &superblock, &options.peer).await?;
     install::adopt::adopt(disk, &superblock).await?;
     let manifest = checkpoint::load_manifest(disk, identity)
         .await?

@@ -11,7 +11,7 @@ use raft::Election;
 
 use crate::env::Env;
 use crate::error::Error;
-use crate::format::checkpoint::{IndexHead, Manifest, ShardImage};
+use crate::format::checkpoint::Manifest;
 use crate::format::identity::Identity;
 use crate::format::superblock::Superblock;
 use crate::group::codec::position;
@@ -20,9 +20,7 @@ use crate::group::types::{LogId, Peer};
 use crate::group::{Group, Start};
 use crate::ids::{CoreId, LaneId, ShardId};
 use crate::limits::{NODE_STAGED_BYTES, PAGE_HANDLES_MAX, PAGE_HANDLES_NODE, STAGED_BYTES_MIN};
-use crate::mvcc::checkpoint::IndexReader;
-use crate::mvcc::pages::{PageOptions, Pages};
-use crate::mvcc::{Builder, Index};
+use crate::mvcc::pages::PageOptions;
 use crate::node::coordinator::checkpoints;
 use crate::node::coordinator::state::{Checkpoints, Joining, Leadership, NodeState};
 use crate::node::core::context::{ContextParts, CoreContext};
@@ -35,7 +33,7 @@ use crate::node::shard::replicate::GroupOwner;
 use crate::node::shard::store::{Leases, Store};
 use crate::node::startup::cluster::Cluster;
 use crate::node::startup::small_volume::{DiskCapacity, free_bytes};
-use crate::node::startup::{BootError, CoreEnv, CoreImage, NodeOptions};
+use crate::node::startup::{BootError, CoreEnv, CoreImage, NodeOptions, stored_index};
 use crate::node::task::yield_now;
 use crate::node::upkeep::reserve;
 use crate::wal::{Lane, LaneTail};
@@ -83,7 +81,7 @@ pub async fn prepare<E: Env>(
     for (id, log) in logs {
         let base = Base::of(manifest, id);
         let disk = outside.disk.clone();
-        let store = load::<E>(&disk, &superblock, &base, id, &leases, options).await?;
+        let store = load::<E>(&disk, &superblock, manifest, id, &leases, options).await?;
         let floor = (base.settled, base.epoch);
         let shard = Shard::new(id, context.clone(), disk, identity, store, floor);
         let shard = Rc::new(shard);
@@ -215,7 +213,6 @@ struct Base {
     settled: i64,
     epoch: u64,
     generation: u64,
-    image: Option<ShardImage>,
     applied: Option<LogId>,
 }
 
@@ -226,7 +223,6 @@ impl Base {
                 settled: 1,
                 epoch: 0,
                 generation: 0,
-                image: None,
                 applied: None,
             };
         };
@@ -236,7 +232,6 @@ impl Base {
             settled: manifest.settled,
             epoch: manifest.epoch,
             generation: manifest.generation,
-            image: manifest.shards.get(id.0 as usize).copied(),
             applied,
         }
     }
@@ -300,7 +295,7 @@ fn context<E: Env>(
 async fn load<E: Env>(
     disk: &E::Disk,
     superblock: &Superblock,
-    base: &Base,
+    manifest: Option<&Manifest>,
     id: ShardId,
     leases: &Leases,
     options: &NodeOptions,
@@ -312,46 +307,8 @@ async fn load<E: Env>(
     page_options.file_bytes = options.limits.page_file_bytes;
     let handles = PAGE_HANDLES_NODE / usize::from(superblock.shards.max(1));
     page_options.handles_max = handles.clamp(1, PAGE_HANDLES_MAX);
-    let Some(image) = base.image else {
-        let pages = Pages::open(disk.clone(), page_options, 1, &[]).await?;
-        return Ok(Store::new(Index::new(), pages, leases.clone()));
-    };
-    let head = IndexHead {
-        identity,
-        shard: id,
-        generation: base.generation,
-        settled: base.settled,
-    };
-    let mut reader = IndexReader::open(disk, head, image).await?;
-    let mut builder = Builder::new(0);
-    let mut attached = Vec::new();
-    loop {
-        let mut failed = Ok(());
-        let more = reader
-            .step(&mut |key, versions| {
-                if let Some(last) = versions.last()
-                    && last.lease != 0
-                {
-                    attached.push((key.clone(), last.lease));
-                }
-                if failed.is_ok() {
-                    failed = builder.push(key, versions);
-                }
-            })
-            .await?;
-        failed?;
-        if !more {
-            break;
-        }
-        yield_now::<E>().await;
-    }
-    let files = reader
-        .footer()
-        .map(|footer| footer.files.clone())
-        .unwrap_or_default();
-    let pages = Pages::open(disk.clone(), page_options, image.next_file, &files).await?;
-    let (index, dropped) = builder.finish()?;
-    dropped.iter().for_each(|slot| pages.dead(slot));
+    let pause = async || yield_now::<E>().await;
+    let (index, pages, attached) = stored_index::load(disk, page_options, manifest, pause).await?;
     let mut store = Store::new(index, pages, leases.clone());
     for (key, lease) in attached {
         store.attach(&key, lease);

@@ -103,7 +103,7 @@ pub struct Restore<D: Disk> {
 }
 
 /// One shard being restored.
-struct Part<D: Disk> {
+pub(super) struct Part<D: Disk> {
     index: Index,
     pages: Pages<D>,
     pending: Vec<RestoreRecord>,
@@ -127,12 +127,8 @@ impl<D: Disk> Restore<D> {
             disk.make_dir(&options.dir)
                 .await
                 .map_err(|e| io(&options.dir, &e))?;
-            shards.push(Part {
-                index: Index::new(),
-                pages: Pages::open(disk.clone(), options, 1, &[]).await?,
-                pending: Vec::new(),
-                pending_bytes: 0,
-            });
+            let pages = Pages::open(disk.clone(), options, 1, &[]).await?;
+            shards.push(Part::new(Index::new(), pages));
         }
         Ok(Self {
             disk,
@@ -165,13 +161,7 @@ impl<D: Disk> Restore<D> {
         self.last = record.revision;
         let share = PENDING_BYTES / self.shards.len();
         let shard = shard_of(&record.key, self.superblock.shards);
-        let part = &mut self.shards[usize::from(shard.0)];
-        part.pending_bytes += record.put.as_ref().map_or(0, |put| put.value.len());
-        part.pending.push(record);
-        if part.pending_bytes >= share || part.pending.len() >= PENDING_RECORDS {
-            part.seal().await?;
-        }
-        Ok(())
+        self.shards[usize::from(shard.0)].push(record, share).await
     }
 
     /// Completes the directory so that a node can open it.
@@ -276,8 +266,31 @@ impl<D: Disk> Restore<D> {
 }
 
 impl<D: Disk> Part<D> {
+    pub(super) fn new(index: Index, pages: Pages<D>) -> Self {
+        Self {
+            index,
+            pages,
+            pending: Vec::new(),
+            pending_bytes: 0,
+        }
+    }
+
+    /// Adds a record, and seals once the pending values reach `limit` bytes.
+    pub(super) async fn push(
+        &mut self,
+        record: RestoreRecord,
+        limit: usize,
+    ) -> Result<(), BootError> {
+        self.pending_bytes += record.put.as_ref().map_or(0, |put| put.value.len());
+        self.pending.push(record);
+        if self.pending_bytes >= limit || self.pending.len() >= PENDING_RECORDS {
+            self.seal().await?;
+        }
+        Ok(())
+    }
+
     /// Writes the pending records to pages and adds them to the index.
-    async fn seal(&mut self) -> Result<(), BootError> {
+    pub(super) async fn seal(&mut self) -> Result<(), BootError> {
         let mut records = Vec::new();
         let pending = std::mem::take(&mut self.pending);
         self.pending_bytes = 0;
@@ -317,7 +330,11 @@ impl<D: Disk> Part<D> {
         Ok(())
     }
 
-    async fn write_index(&self, disk: &D, head: IndexHead) -> Result<ShardImage, BootError> {
+    pub(super) async fn write_index(
+        &self,
+        disk: &D,
+        head: IndexHead,
+    ) -> Result<ShardImage, BootError> {
         let settled = head.settled;
         let mut writer = IndexWriter::create(disk, head).await?;
         let mut after: Option<Key> = None;
