@@ -10,9 +10,7 @@ pub mod lock;
 
 use std::fmt;
 use std::io::Write;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use runtime::descriptors;
@@ -194,22 +192,6 @@ pub fn exit(reason: &Exit) -> ! {
     // Exit even if writing to stderr fails.
     let _ = writeln!(std::io::stderr(), "{}", reason.line());
     std::process::exit(i32::from(reason.code()))
-}
-
-/// Re-executes the server with the same arguments and one more environment variable. Work in
-/// progress on other threads is lost, as in a power failure.
-pub fn reexec((variable, value): (&str, String)) -> ! {
-    crate::log::flush(FLUSH_MAX);
-    let mut args = std::env::args_os();
-    let name = args.next().unwrap_or_default();
-    let error = Command::new("/proc/self/exe")
-        .arg0(name)
-        .args(args)
-        .env(variable, value)
-        .exec();
-    exit(&Exit::ExecutorsFailed(format!(
-        "the server cannot start itself again: {error}"
-    )))
 }
 
 pub fn exit_cleanly() -> ! {

@@ -17,6 +17,7 @@ pub mod metrics;
 pub mod net;
 pub mod node;
 pub mod peer;
+pub mod reexec;
 pub mod shutdown;
 mod store_dir;
 pub mod tls;

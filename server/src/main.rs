@@ -8,6 +8,7 @@ use server::config::{self, Parsed};
 use server::fatal::{self, Exit};
 use server::gateway;
 use server::node::memory;
+use server::reexec;
 use server::shutdown::{self, Signals};
 
 /// Every request allocates small buffers, many of which are freed on another core. glibc's
@@ -60,6 +61,7 @@ fn main() {
         Some(Err(exit)) => fatal::exit(&exit),
         None => {}
     }
+    reexec::resume();
     shutdown::ignore_unused_signals();
     // Block signals before spawning threads, so that only the signal thread receives them.
     let signals = match Signals::block() {
@@ -83,6 +85,8 @@ fn main() {
     if let Err(error) = server::log::install(&config.log) {
         fatal::exit(&Exit::BadConfig(error));
     }
-    let Err(reason) = server::node::run(config, signals);
-    fatal::exit(&reason)
+    fatal::exit(&reexec::supervise(|| {
+        let Err(reason) = server::node::run(config, signals);
+        reason
+    }))
 }

@@ -7,6 +7,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
+use rustix::process::{Signal, getpid, kill_process};
+
 use crate::fatal::{self, Exit};
 
 /// Proof that SIGTERM and SIGINT are blocked and can be received synchronously.
@@ -15,6 +17,9 @@ pub struct Signals(());
 
 /// How often `exit_on_signal_during` checks whether its work has finished.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
+
+/// Makes a debug build re-execute itself, so that tests need not provoke a checkpoint transfer.
+const REEXEC: libc::c_int = libc::SIGURG;
 
 /// Signals that terminate a process by default but have no use here. They come from operator
 /// mistakes or from inherited timers and limits. etcd ignores them too.
@@ -81,6 +86,8 @@ impl Signals {
     ) -> io::Result<()> {
         let watch = move || {
             let first = wait();
+            // A signal that stays pending also stops a re-execution that is under way.
+            let _ = kill_process(getpid(), Signal::TERM);
             tracing::info!(signal = first, "received signal; shutting down");
             stop(first);
             std::thread::sleep(grace);
@@ -115,6 +122,7 @@ fn wait_for_signal(time: Duration) -> Option<&'static str> {
     match unsafe { libc::sigtimedwait(&raw const set, std::ptr::null_mut(), &raw const limit) } {
         libc::SIGTERM => Some("terminated"),
         libc::SIGINT => Some("interrupt"),
+        REEXEC => crate::reexec::request(None),
         _ => None,
     }
 }
@@ -127,6 +135,9 @@ fn stop_set() -> libc::sigset_t {
         libc::sigemptyset(set.as_mut_ptr());
         libc::sigaddset(set.as_mut_ptr(), libc::SIGTERM);
         libc::sigaddset(set.as_mut_ptr(), libc::SIGINT);
+        if cfg!(debug_assertions) {
+            libc::sigaddset(set.as_mut_ptr(), REEXEC);
+        }
         set.assume_init()
     }
 }

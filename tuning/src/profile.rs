@@ -158,6 +158,17 @@ impl Profile {
     /// # Errors
     /// An unknown name, an unreadable file or an invalid setting.
     pub fn load(which: &str) -> Result<Self, ProfileError> {
+        Self::load_with(which, |path| std::fs::read_to_string(path))
+    }
+
+    /// As [`Profile::load`], but a file is read by `read`.
+    ///
+    /// # Errors
+    /// As for [`Profile::load`].
+    pub fn load_with(
+        which: &str,
+        read: impl FnOnce(&Path) -> std::io::Result<String>,
+    ) -> Result<Self, ProfileError> {
         if let Some(profile) = Self::built_in(which) {
             return Ok(profile);
         }
@@ -168,8 +179,8 @@ impl Profile {
                 names.join(", ")
             )));
         }
-        let text = std::fs::read_to_string(Path::new(which))
-            .map_err(|error| ProfileError(format!("{which}: {error}")))?;
+        let text =
+            read(Path::new(which)).map_err(|error| ProfileError(format!("{which}: {error}")))?;
         Self::parse(which, &text)
     }
 

@@ -18,3 +18,4 @@ mod restore;
 mod restored_alone;
 mod status;
 pub mod term;
+pub mod upgrade;

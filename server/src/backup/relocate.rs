@@ -40,7 +40,7 @@ pub fn settle(dir: &Path, wal: Option<&Path>) -> Result<(), Exit> {
         .map_err(failed)?;
     for part in PARTS {
         let (from, to) = (dir.join(part), store.join(part));
-        if !from.exists() || part == WAL_DIR && (wal.is_some() || !is_own_log(&from)) {
+        if !from.exists() || part == WAL_DIR && (wal.is_some() || !is_own_log(dir)) {
             continue;
         }
         if to.exists() {
@@ -68,15 +68,13 @@ pub fn settle(dir: &Path, wal: Option<&Path>) -> Result<(), Exit> {
     places.into_iter().try_for_each(sync).map_err(failed)
 }
 
-/// Whether `wal` contains only lanes, as opposed to being an unrelated directory of that name.
-fn is_own_log(wal: &Path) -> bool {
-    let entries = fs::read_dir(wal).into_iter().flatten().flatten();
-    let names: Vec<_> = entries.map(|entry| entry.file_name()).collect();
-    let is_lane = |name: &std::ffi::OsString| name.to_string_lossy().starts_with("lane-");
-    names.iter().any(is_lane)
-        && names
-            .iter()
-            .all(|name| is_lane(name) || name == "lost+found")
+/// Whether `wal` in `dir` is the store's log, as opposed to an unrelated directory of that name.
+fn is_own_log(dir: &Path) -> bool {
+    let entries = fs::read_dir(dir.join(WAL_DIR)).into_iter().flatten();
+    let is_lane = |entry: fs::DirEntry| entry.file_name().to_string_lossy().starts_with("lane-");
+    let lanes: Vec<bool> = entries.flatten().map(is_lane).collect();
+    // A store that was killed during its first start has no lane yet.
+    lanes.contains(&true) || lanes.is_empty() && dir.join(superblock::NAME).exists()
 }
 
 #[cfg(test)]

@@ -167,7 +167,7 @@ impl TargetDir {
         };
         for entry in entries {
             let name = entry.map_err(|error| self.unusable(&error))?.file_name();
-            if name != LOST {
+            if name != LOST && name != lock::NAME {
                 let what = "is there and not empty; a snapshot is restored into a new directory";
                 return Err(Exit::BadConfig(format!("{} {what}", self.path.display())));
             }

@@ -62,7 +62,9 @@ pub fn check(mut flags: Flags, settings: Settings) -> Result<Config, String> {
     let initial_cluster = first_cluster(&mut flags, &settings, &data_dir, &mut notes)?;
     let timing = timing(&flags)?;
     check_sizes(&flags, &mut notes)?;
-    let profile = flags.tuning_profile.as_deref().map(tuning::Profile::load);
+    let profile = flags.tuning_profile.as_deref().map(|which| {
+        tuning::Profile::load_with(which, |path| crate::reexec::read_settings_text(path))
+    });
     let tuning = profile.transpose();
     let tuning = tuning.map_err(|error| explain("tuning-profile", error.to_string()))?;
     let log = log(&flags, explain)?;

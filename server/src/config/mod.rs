@@ -168,7 +168,7 @@ pub fn parse(
         argv::Request::Version => return Ok(Parsed::Print(version::page())),
         argv::Request::Run(settings) => settings,
         argv::Request::File(path, note) => {
-            let bytes = std::fs::read(&path);
+            let bytes = crate::reexec::read_settings(&path);
             let bytes = bytes.map_err(|error| format!("--config-file: {path}: {error}"))?;
             let mut settings = file::read(&path, &bytes)?;
             settings.notes.splice(0..0, note);

@@ -343,7 +343,7 @@ async fn stop_when_broken(core: Rc<Core>, dir: PathBuf) {
         Error::Stopped => {}
         Error::Replaced => {
             let received = context.counts.checkpoints_received.take();
-            fatal::reexec(transfers::variable(&received))
+            crate::reexec::request(Some(transfers::variable(&received)))
         }
         Error::Removed => fatal::exit(&Exit::MemberRemoved),
         other => fatal::exit(&Exit::DiskFailed(format!("the log ended: {other}"))),

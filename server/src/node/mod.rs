@@ -15,7 +15,6 @@ mod tuned;
 mod volume;
 
 use std::convert::Infallible;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
@@ -35,10 +34,10 @@ use startup_barrier::StartupBarrier;
 use tuning::Profile;
 
 use crate::backup::relocate::settle;
-use crate::backup::{etcd, import};
+use crate::backup::{etcd, import, upgrade};
 use crate::config::{ClusterState, Config, PinCores};
 use crate::discovery;
-use crate::fatal::lock::{self, DataDirLock};
+use crate::fatal::lock::Locks;
 use crate::fatal::{self, Exit};
 use crate::log::READY;
 use crate::metrics::Metrics;
@@ -54,9 +53,7 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     let notes = config.notes.iter();
     notes.for_each(|note| tracing::warn!("{note}"));
     check_volume(&mut config, &signals)?;
-    let take = |dir: &Path| lock::take(dir, lock::PATIENCE);
-    let _lock: DataDirLock = take(&config.data_dir)?;
-    let _wal_lock = config.wal_dir.as_deref().map(take).transpose()?;
+    let mut locks = Locks::take(&config.data_dir, config.wal_dir.as_deref())?;
     discover(&mut config, &signals)?;
     // Detect configuration errors before modifying any data.
     let peer_tls = credentials::for_members(&config)?;
@@ -66,7 +63,8 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     let peer_addresses = endpoints::of_members(&config)?;
     let _etcd = import::run(&config, peer_tls.as_deref(), &signals)?;
     join_cluster(&mut config, peer_tls.as_ref(), &signals)?;
-    settle(&config.data_dir, config.wal_dir.as_deref())?;
+    place_store(&config, &signals)?;
+    locks.keep()?;
     volume::guard_if_filled(&config.data_dir, config.wal_dir.as_deref());
     let log_dir = config.wal_dir.as_deref();
     let tuned = tuned::find(&config.data_dir, log_dir, config.tuning.as_ref())?;
@@ -157,6 +155,15 @@ fn wait_for_cores(running: &Executors) -> Result<(), Exit> {
         }
     }
     Ok(())
+}
+
+/// Moves a store from the top of the data directory into place, upgrading its format first.
+fn place_store(config: &Config, signals: &Signals) -> Result<(), Exit> {
+    let (dir, wal) = (&config.data_dir, config.wal_dir.as_deref());
+    if upgrade::may_apply(dir) {
+        signals.exit_on_signal_during(|| upgrade::run(dir, wal, &options::own_peer(config)))?;
+    }
+    settle(dir, wal)
 }
 
 fn is_new(config: &Config) -> bool {

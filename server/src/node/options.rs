@@ -31,11 +31,21 @@ const STAGED_BYTES_LEAST: u64 = 16 << 20;
 /// Minimum per-core budget for watch events, and for requests on top of one of maximum size.
 const REQUESTS_BYTES_LEAST: u64 = 16 << 20;
 
-pub(super) fn node_options(config: &Config, profile: &Profile, cores: u16) -> NodeOptions {
-    let flags = &config.flags;
+/// This member's name, URLs and level.
+pub(super) fn own_peer(config: &Config) -> Peer {
     let texts = |urls: &[crate::config::urls::Url]| {
         urls.iter().map(|url| url.as_str().to_owned()).collect()
     };
+    Peer {
+        name: config.flags.name.clone(),
+        peer_urls: texts(&config.flags.initial_advertise_peer_urls),
+        client_urls: texts(&config.advertise_client_urls),
+        level: version::RELEASE.level,
+    }
+}
+
+pub(super) fn node_options(config: &Config, profile: &Profile, cores: u16) -> NodeOptions {
+    let flags = &config.flags;
     let memory = memory::usable();
     let new_shards = match is_cluster(config) {
         true => CLUSTER_SHARDS,
@@ -43,16 +53,11 @@ pub(super) fn node_options(config: &Config, profile: &Profile, cores: u16) -> No
     };
     NodeOptions {
         identity: Identity::new(config.cluster_id.0, config.member_id.0),
-        peer: Peer {
-            name: flags.name.clone(),
-            peer_urls: texts(&flags.initial_advertise_peer_urls),
-            client_urls: texts(&config.advertise_client_urls),
-            level: version::RELEASE.level,
-        },
+        peer: own_peer(config),
         others: config.others.clone(),
         learners: config.learners.clone(),
         joins_existing: flags.initial_cluster_state == ClusterState::Existing,
-        is_reduced: flags.force_new_cluster,
+        is_reduced: flags.force_new_cluster && !crate::reexec::has_happened(),
         reduced_term: crate::backup::term::above_all_earlier(),
         shards: flags.shards,
         new_shards,

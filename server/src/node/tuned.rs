@@ -46,7 +46,7 @@ pub fn find(dir: &Path, log_dir: Option<&Path>, given: Option<&Profile>) -> Resu
     let kept = dir.join(PLACE).join(KEPT_FILE);
     // Earlier builds stored the file at the top level.
     let _ = std::fs::rename(dir.join(KEPT_FILE), &kept);
-    match std::fs::read_to_string(&kept) {
+    match crate::reexec::read_settings_text(&kept) {
         Ok(text) => {
             let source = kept.display().to_string();
             let profile = Profile::parse(&source, &text).map_err(|error| {
@@ -87,6 +87,8 @@ fn probe_and_keep(dir: &Path, probed: &Path) -> io::Result<Tuned> {
         profile.to_toml()
     );
     whole_file::write(&dir.join(PLACE), KEPT_FILE, &text)?;
+    // A re-execution keeps this profile even if the file is edited meanwhile.
+    crate::reexec::read_settings(dir.join(PLACE).join(KEPT_FILE))?;
     Ok(Tuned {
         profile,
         why: choice.reason,

@@ -164,7 +164,8 @@ impl Keys {
     /// A one-line message naming the file and the problem.
     pub fn load(config: &JwtConfig) -> Result<Self, String> {
         let method = Method::named(&config.method)?;
-        let read = |file: &Path| std::fs::read(file).map_err(|error| error.to_string());
+        let read =
+            |file: &Path| crate::reexec::read_settings(file).map_err(|error| error.to_string());
         let of = |file: &Path, why: String| format!("{}: {why}", file.display());
         let signer = config.private_key.as_deref().map(|file| {
             let signer = read(file).and_then(|text| method.signer(&text));
