@@ -33,6 +33,7 @@ mod mistakes;
 mod operators;
 mod peers;
 mod recovery;
+mod reexec;
 mod rejoin;
 mod releases;
 mod secured;

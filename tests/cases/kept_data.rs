@@ -1,41 +1,85 @@
 //! Every build must open the data directories that `tests/kept/make` saved from earlier builds.
 #![allow(clippy::unwrap_used)]
 
+use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
 
 use testkit::client::{Client, pb, run};
-use testkit::process::done;
+use testkit::hosts::Hosts;
 use testkit::target::{Kind, Target};
 use tests::users::ask;
 
-/// The revision of the last change.
-const LAST: i64 = 107;
+use self::archive::Kept;
+
+mod archive;
+mod interrupted;
+mod refused;
+
+/// The archives of one member that have an `expected.json`.
+const SINGLE: [&str; 7] = [
+    "format1-restored",
+    "format1-stopped",
+    "format1-torn",
+    "format1-young",
+    "format2-restored",
+    "format2-stopped",
+    "format2-torn",
+];
+
+const CLUSTER: &str = "format2-cluster";
+
+/// The archive without one, and the revision of its last change.
+const OLDEST: (&str, i64) = ("0.1.0-1", 107);
+
+#[test]
+fn every_archive_has_a_test() {
+    let name = |file: fs::DirEntry| file.file_name().into_string().unwrap();
+    let names = fs::read_dir(archive::dir()).unwrap().flatten().map(name);
+    let archives = names.filter_map(|name| Some(name.strip_suffix(".tar.gz")?.to_owned()));
+    let tested = SINGLE.into_iter().chain([CLUSTER, OLDEST.0]);
+    let tested: BTreeSet<String> = tested.map(str::to_owned).collect();
+    assert_eq!(archives.collect::<BTreeSet<_>>(), tested);
+}
+
+/// Checks the content, also after a restart, and that a write then lasts.
+fn opens_whole(name: &str) {
+    let mut kept = Kept::unpack(name);
+    for _ in 0..2 {
+        Target::restart_all(&mut kept.members).unwrap();
+        kept.check();
+    }
+    kept.check_that_writes_last();
+}
+
+#[test]
+fn stores_of_format_1_open_whole() {
+    let names = SINGLE.iter().filter(|name| name.starts_with("format1"));
+    names.for_each(|name| opens_whole(name));
+}
+
+#[test]
+fn stores_of_format_2_open_whole() {
+    let names = SINGLE.iter().filter(|name| name.starts_with("format2"));
+    names.for_each(|name| opens_whole(name));
+}
+
+#[test]
+fn a_killed_cluster_of_format_2_opens_whole() {
+    // The members' stored peer ports are free in a network namespace of this test's own.
+    if let Some(_network) = Hosts::new(0).unwrap() {
+        opens_whole(CLUSTER);
+    }
+}
 
 #[test]
 fn data_of_earlier_builds_is_there() {
-    let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("kept");
-    let mut found = 0;
-    for file in fs::read_dir(kept).unwrap() {
-        let file = file.unwrap().path();
-        if file.extension().is_some_and(|end| end == "gz") {
-            opens(&file);
-            found += 1;
-        }
-    }
-    assert!(found > 0);
-}
-
-fn opens(file: &Path) {
     let mut target = Target::prepare(Kind::StoaByDefault, &[]).unwrap().unwrap();
-    let mut untar = std::process::Command::new("tar");
-    untar.arg("-C").arg(target.home()).arg("-xzf").arg(file);
-    done(&mut untar).unwrap();
+    archive::untar(OLDEST.0, target.home());
     target.restart().unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
         let all = client.get("k/", "k0").await.unwrap();
-        assert_eq!(all.header.unwrap().revision, LAST);
+        assert_eq!(all.header.unwrap().revision, OLDEST.1);
         // Two of a hundred were deleted.
         assert_eq!(all.kvs.len(), 98);
         for kv in &all.kvs {

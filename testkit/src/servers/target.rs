@@ -113,6 +113,8 @@ pub struct Target {
     members: Option<String>,
     /// The release level to emulate, if any.
     played: Option<u16>,
+    /// Runs on three executors with a log each, unless the test's flags say otherwise.
+    is_spread: bool,
     ran: bool,
 }
 
@@ -191,6 +193,7 @@ impl Target {
             name: "m1".to_owned(),
             members: None,
             played: None,
+            is_spread: false,
             ran: false,
             process: None,
         }))
@@ -250,10 +253,7 @@ impl Target {
         command.args(["--initial-cluster", members]);
         if let Kind::Stoa(shards) = self.kind {
             command.args(["--shards", &shards.to_string()]);
-            if !self.extra.iter().any(|flag| flag.starts_with("--cores")) {
-                let cpus = std::thread::available_parallelism().map_or(2, |n| n.get().max(2));
-                command.args(["--cores", &cpus.to_string()]);
-            }
+            command.args(self.layout());
         }
         command.args(&self.extra);
         // The user's environment must not affect the test.

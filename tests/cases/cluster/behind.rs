@@ -30,14 +30,14 @@ const SHARDS: u16 = 3;
 /// Logged, with the sender's id, when a copy begins.
 const COPYING: &str = "it copies a checkpoint";
 /// Logged when a copy has been installed.
-const INSTALLED: &str = "the checkpoint of another member is in force";
+pub(super) const INSTALLED: &str = "the checkpoint of another member is in force";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-type Acknowledged = BTreeMap<i64, String>;
+pub(super) type Acknowledged = BTreeMap<i64, String>;
 
 /// Puts `count` large values, and small ones for the other shards in between.
-async fn put_more(target: &Target, all: &mut Acknowledged, mut count: usize) {
+pub(super) async fn put_more(target: &Target, all: &mut Acknowledged, mut count: usize) {
     let client = connect(target).await;
     while count > 0 {
         let key = format!("w/{}", all.len());
@@ -58,7 +58,7 @@ async fn checkpoint(targets: &[Target]) {
 }
 
 /// Writes until no log retains the entries that an absent member needs.
-async fn write_much(targets: &[Target], all: &mut Acknowledged) {
+pub(super) async fn write_much(targets: &[Target], all: &mut Acknowledged) {
     let leads = Target::leader(targets).await;
     for count in [5, MANY] {
         put_more(&targets[leads], all, count).await;
@@ -67,7 +67,7 @@ async fn write_much(targets: &[Target], all: &mut Acknowledged) {
 }
 
 /// Waits until the member has all data.
-async fn caught_up(target: &Target, all: &Acknowledged) {
+pub(super) async fn caught_up(target: &Target, all: &Acknowledged) {
     let whole = all.len() as i64;
     let count = pb::RangeRequest {
         key: "w/".into(),
@@ -323,14 +323,14 @@ async fn follow(target: &Target, mut watch: Watch, last: i64) {
 }
 
 /// Counts the committed and the retained entries. Both are 0 until the member first publishes them.
-fn log_entries(target: &Target) -> [f64; 2] {
+pub(super) fn log_entries(target: &Target) -> [f64; 2] {
     let mut all = samples(target.addr());
     let names = ["stoa_log_committed_entries", "stoa_log_kept_entries"];
     names.map(|name| all.remove(name).unwrap_or(0.0))
 }
 
 /// Waits until the member has purged more than `entries` entries from its log.
-async fn until_purged(target: &Target, entries: f64) {
+pub(super) async fn until_purged(target: &Target, entries: f64) {
     let begun = Instant::now();
     loop {
         let [committed, kept] = log_entries(target);

@@ -50,9 +50,10 @@ fn cut(target: &Target, program: &Path, file: &Path, time: Duration) -> bool {
     child.wait().unwrap().success()
 }
 
-/// Whether the restore has created anything in the data directory.
+/// Whether the restore has created anything but its lock file in the data directory.
 fn has_begun(target: &Target) -> bool {
-    fs::read_dir(target.data_dir()).is_ok_and(|mut entries| entries.next().is_some())
+    let entries = fs::read_dir(target.data_dir()).into_iter().flatten();
+    entries.flatten().any(|entry| entry.file_name() != "LOCK")
 }
 
 #[test]

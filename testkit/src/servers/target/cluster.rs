@@ -9,6 +9,23 @@ use super::{Kind, Launch, Target};
 use crate::client::{Client, Status, pb};
 use crate::hosts::Hosts;
 use crate::process::{Process, free_port};
+use crate::skip::number;
+
+/// Two executors usually share one log, which keeps all shards on the first. These flags spread them.
+const SPREAD: [&str; 4] = ["--cores", "3", "--tuning-profile", "nvme-plp"];
+
+/// Whether the current test's clusters get [`SPREAD`]. One test in `STOA_SPREAD_ONE_IN` does, chosen
+/// by its name; 0 means none.
+fn is_spread() -> bool {
+    let thread = std::thread::current();
+    let sum: u64 = thread
+        .name()
+        .unwrap_or_default()
+        .bytes()
+        .map(u64::from)
+        .sum();
+    sum.checked_rem(number("STOA_SPREAD_ONE_IN", 4)) == Some(0)
+}
 
 impl Target {
     /// Starts a cluster of `count` members on fresh data directories.
@@ -57,6 +74,7 @@ impl Target {
                 return Ok(None);
             };
             target.name = format!("m{number}");
+            target.is_spread = !launch.is_bound && is_spread();
             if launch.hosts.is_some() {
                 target.ip = Hosts::address(number - 1);
             }
@@ -74,7 +92,34 @@ impl Target {
         let prepared = Target::prepare_as(other.kind.clone(), &existing, other.launch.clone())?;
         let mut target = prepared.ok_or_else(|| io::Error::other("the server is not here"))?;
         target.name = format!("m{}", target.peer_port);
+        target.is_spread = other.is_spread;
         Ok(target)
+    }
+
+    /// The flags that set the executors and logs of a [`Kind::Stoa`].
+    pub(super) fn layout(&self) -> Vec<String> {
+        let has = |name: &str| self.extra.iter().any(|flag| flag.starts_with(name));
+        let is_sharded = self.kind != Kind::Stoa(1);
+        if has("--cores") {
+            Vec::new()
+        } else if self.is_spread && is_sharded && !has("--tuning-profile") {
+            SPREAD.map(str::to_owned).to_vec()
+        } else {
+            let cpus = std::thread::available_parallelism().map_or(2, |n| n.get().max(2));
+            vec!["--cores".to_owned(), cpus.to_string()]
+        }
+    }
+
+    /// Makes the server re-execute itself, as after a checkpoint transfer, and waits until it serves
+    /// again. Release builds do not support this.
+    pub fn reexec(&mut self) -> io::Result<()> {
+        let stopped = || io::Error::other("the server is not running");
+        let mut process = self.process.take().ok_or_else(stopped)?;
+        let from = process.log_len();
+        process.signal(libc::SIGURG)?;
+        let ready = self.wait_ready(&mut process, from);
+        self.process = Some(process);
+        ready
     }
 
     /// Sets `--initial-cluster` for the next start, from each member's [`Target::named_url`].

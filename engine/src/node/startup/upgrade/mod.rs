@@ -193,7 +193,7 @@ async fn read_logs<D: Disk>(
         let log = logs.get_mut(usize::from(head.group.0));
         if !log.is_some_and(|log| log.take(&head, payload)) {
             let (group, index) = (head.group, head.index);
-            let what = format!("{WAL_DIR}: entry {index} of group {group} does not follow");
+            let what = format!("{WAL_DIR}: entry {index} of group {group} is malformed");
             return Err(BootError::Broken(what));
         }
     }
@@ -205,7 +205,10 @@ async fn read_logs<D: Disk>(
     // A node serves only once every group has voted.
     let has_served = replay::has_writes(&logs);
     let is_lost = |log: &GroupLog| has_served && log.vote.is_none() && log.entries.is_empty();
-    match logs.iter().position(|it| it.gap().is_some() || is_lost(it)) {
+    match logs
+        .iter()
+        .position(|it| it.gap(None).is_some() || is_lost(it))
+    {
         Some(group) => Err(BootError::Broken(format!(
             "{WAL_DIR}: entries of group {group} are missing; a segment or a lane is lost"
         ))),

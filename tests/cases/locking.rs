@@ -1,0 +1,54 @@
+//! The locks on the data directory. On NFS only those on regular files reach other hosts.
+#![allow(clippy::unwrap_used)]
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+use testkit::target::{Kind, Target};
+use tests::damage::files;
+
+const IN_USE: i32 = 11;
+
+fn is_locked(path: &Path) -> bool {
+    File::open(path).is_ok_and(|file| file.try_lock().is_err())
+}
+
+fn locked_file(dir: &Path) -> PathBuf {
+    let mut all = files(dir, |_| true).unwrap().into_iter();
+    all.find(|path| is_locked(path)).unwrap()
+}
+
+#[test]
+fn a_server_on_another_host_is_locked_out() {
+    let mut target = Target::prepare(Kind::Stoa(1), &[]).unwrap().unwrap();
+    let (data, log) = (target.data_dir(), target.home().join("log"));
+    target.set_extra(&["--wal-dir", log.to_str().unwrap()]);
+    target.restart().unwrap();
+    // Some builds lock only the directories.
+    assert!(is_locked(&data) && is_locked(&log));
+    let held = [locked_file(&data), locked_file(&log)];
+    target.kill();
+    // `etcdutl snapshot restore` needs an empty directory once `member` is moved away.
+    assert_eq!(fs::read_dir(&data).unwrap().count(), 1);
+    // This is all that one host sees of a server on another.
+    let other_host = File::open(&held[0]).unwrap();
+    other_host.lock().unwrap();
+    let (status, output) = target.refused().unwrap();
+    assert_eq!(status.code(), Some(IN_USE), "{output}");
+    drop(other_host);
+    target.restart().unwrap();
+}
+
+/// A build of format 1 locks only this file, and so does a restore or a first start on another
+/// host.
+#[test]
+fn a_held_lock_file_at_the_top_level_keeps_a_server_out() {
+    let mut target = Target::prepare(Kind::Stoa(1), &[]).unwrap().unwrap();
+    fs::create_dir(target.data_dir()).unwrap();
+    let other = File::create(target.data_dir().join("LOCK")).unwrap();
+    other.lock().unwrap();
+    let (status, output) = target.refused().unwrap();
+    assert_eq!(status.code(), Some(IN_USE), "{output}");
+    assert_eq!(fs::read_dir(target.data_dir()).unwrap().count(), 1);
+    assert!(target.data_dir().join("LOCK").is_file());
+}
