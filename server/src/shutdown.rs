@@ -19,7 +19,9 @@ pub struct Signals(());
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// Makes a debug build re-execute itself, so that tests need not provoke a checkpoint transfer.
-const REEXEC: libc::c_int = libc::SIGURG;
+fn reexec_signal() -> libc::c_int {
+    libc::SIGRTMIN()
+}
 
 /// Signals that terminate a process by default but have no use here. They come from operator
 /// mistakes or from inherited timers and limits. etcd ignores them too.
@@ -122,7 +124,7 @@ fn wait_for_signal(time: Duration) -> Option<&'static str> {
     match unsafe { libc::sigtimedwait(&raw const set, std::ptr::null_mut(), &raw const limit) } {
         libc::SIGTERM => Some("terminated"),
         libc::SIGINT => Some("interrupt"),
-        REEXEC => crate::reexec::request(None),
+        other if other == reexec_signal() => crate::reexec::request(None),
         _ => None,
     }
 }
@@ -136,7 +138,7 @@ fn stop_set() -> libc::sigset_t {
         libc::sigaddset(set.as_mut_ptr(), libc::SIGTERM);
         libc::sigaddset(set.as_mut_ptr(), libc::SIGINT);
         if cfg!(debug_assertions) {
-            libc::sigaddset(set.as_mut_ptr(), REEXEC);
+            libc::sigaddset(set.as_mut_ptr(), reexec_signal());
         }
         set.assume_init()
     }

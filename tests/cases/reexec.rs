@@ -94,7 +94,7 @@ fn a_stop_signal_during_a_re_execution_is_not_lost() {
     let mut process = Process::spawn(&mut target.command(), &target.log_path()).unwrap();
     process.wait_for_line(READY, 0, WAIT_TIMEOUT).unwrap();
     let from = process.log_len();
-    process.signal(libc::SIGURG).unwrap();
+    process.signal(libc::SIGRTMIN()).unwrap();
     while status_of(process.pid().to_string(), "ShdPnd").contains(|digit| digit != '0') {}
     let status = process.stop(WAIT_TIMEOUT).unwrap();
     let log = process.log_text();

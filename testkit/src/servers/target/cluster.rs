@@ -116,7 +116,7 @@ impl Target {
         let stopped = || io::Error::other("the server is not running");
         let mut process = self.process.take().ok_or_else(stopped)?;
         let from = process.log_len();
-        process.signal(libc::SIGURG)?;
+        process.signal(libc::SIGRTMIN())?;
         let ready = self.wait_ready(&mut process, from);
         self.process = Some(process);
         ready
