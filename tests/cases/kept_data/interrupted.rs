@@ -42,7 +42,7 @@ fn stored(name: &str) -> Files {
 }
 
 fn disk_with(all: &Files, seed: u64) -> MemoryDisk {
-    const ZEROS: [u8; 64 * BLOCK_BYTES] = [0; _];
+    static ZEROS: [u8; 64 * BLOCK_BYTES] = [0; _];
     let disk = MemoryDisk::new(seed);
     let fill = async {
         let shards = (0..8).map(|shard| format!("pages/{shard}"));
