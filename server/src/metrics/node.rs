@@ -65,7 +65,7 @@ node_metrics! {
     leader_changes: Counter => counter "etcd_server_leader_changes_seen_total";
     /// Data size in bytes at which writes are rejected; 0 means no limit.
     quota_bytes: Gauge => gauge "etcd_server_quota_backend_bytes";
-    /// Data size in bytes, as counted against the quota.
+    /// Data size in bytes, garbage included.
     data_bytes: Gauge => gauge "etcd_mvcc_db_total_size_in_bytes";
     /// Bytes used by live keys and retained history.
     data_in_use_bytes: Gauge => gauge "etcd_mvcc_db_total_size_in_use_in_bytes";

@@ -66,10 +66,8 @@ impl<E: Env> Core<E> {
             NodeRequest::RevokeLease(revoke) => {
                 self.queue_multi_shard(MultiShardOp::Revoke(revoke), TURN_BUDGET_BYTES, responder);
             }
-            NodeRequest::ChangeAccounts(change) => {
-                self.answer_later(responder, async |core| {
-                    core.do_change_accounts(change).await
-                });
+            NodeRequest::ChangeAccounts(it) => {
+                self.answer_later(responder, async |core| core.do_change_accounts(it).await);
             }
             NodeRequest::LogIn(login) => {
                 self.answer_later(responder, async |core| core.do_log_in(login).await);
