@@ -187,7 +187,8 @@ impl<D: Disk> Restore<D> {
             node: 0,
             index: end.revision.min(INDEX_MAX) as u64,
         };
-        let lane = self.begin_log(&covered, end.term.min(TERM_MAX)).await?;
+        let (all, term) = (std::iter::repeat(covered), end.term.min(TERM_MAX));
+        let lane = begin_log(&self.disk, &self.superblock, all, term).await?;
         let mut images = Vec::new();
         for shard in 0..self.superblock.shards {
             let part = &mut self.shards[usize::from(shard)];
@@ -226,43 +227,43 @@ impl<D: Disk> Restore<D> {
         }
         Ok(markers::unmark(&self.disk, RESTORING).await?)
     }
+}
 
-    /// Writes the log that a checkpoint requires. It has no entries, only each group's purge
-    /// position and `term`.
-    async fn begin_log(&self, covered: &LogPosition, term: u64) -> Result<LogEnd, BootError> {
-        let (disk, identity) = (self.disk.clone(), self.superblock.identity());
-        let group_bytes = 2 * (HEAD_BYTES + ALIGN) + codec::VOTE_BYTES;
-        let bytes = usize::from(self.superblock.shards) * group_bytes;
-        // Use a minimal segment, since the node creates its own at startup.
-        let options = LaneOptions {
-            segment_bytes: (2 * BLOCK_BYTES + 2 * bytes.next_multiple_of(BLOCK_BYTES)) as u64,
-            ..LaneOptions::default()
-        };
-        let dir = WAL_DIR.to_owned();
-        let lane = Lane::create(disk, dir, LaneId(0), 1, identity, None, options).await?;
-        for group in (0..self.superblock.shards).map(GroupId) {
-            lane.append(
-                codec::head(group, codec::PURGED, position(covered)),
-                &[],
-                None,
-            )?;
-            if term > 0 {
-                // With a vote for itself, the member elects nobody in this term.
-                let member = self.superblock.member;
-                let (head, payload) = codec::vote_frame(group, Vote { term, member });
-                lane.append(head, &[&payload], None)?;
-            }
+/// Writes the log that a checkpoint requires. It has no entries, only each group's purge position
+/// from `covered`, and `term` unless that is 0.
+pub(super) async fn begin_log<D: Disk>(
+    disk: &D,
+    superblock: &Superblock,
+    covered: impl Iterator<Item = LogPosition>,
+    term: u64,
+) -> Result<LogEnd, BootError> {
+    let group_bytes = 2 * (HEAD_BYTES + ALIGN) + codec::VOTE_BYTES;
+    let bytes = usize::from(superblock.shards) * group_bytes;
+    // Use a minimal segment, since the node creates its own at startup.
+    let options = LaneOptions {
+        segment_bytes: (2 * BLOCK_BYTES + 2 * bytes.next_multiple_of(BLOCK_BYTES)) as u64,
+        ..LaneOptions::default()
+    };
+    let (dir, identity) = (WAL_DIR.to_owned(), superblock.identity());
+    let lane = Lane::create(disk.clone(), dir, LaneId(0), 1, identity, None, options).await?;
+    for (group, covered) in (0..superblock.shards).map(GroupId).zip(covered) {
+        let head = codec::head(group, codec::PURGED, position(&covered));
+        lane.append(head, &[], None)?;
+        if term > 0 {
+            // With a vote for itself, the member elects nobody in this term.
+            let member = superblock.member;
+            let (head, payload) = codec::vote_frame(group, Vote { term, member });
+            lane.append(head, &[&payload], None)?;
         }
-        let end = lane.end();
-        let stopped = async {
-            let flushed = lane.flush().await;
-            lane.stop();
-            flushed
-        };
-        let (flushed, _) = join(stopped, lane.run()).await;
-        flushed?;
-        Ok(end)
     }
+    let end = lane.end();
+    let stopped = async {
+        let flushed = lane.flush().await;
+        lane.stop();
+        flushed
+    };
+    join(stopped, lane.run()).await.0?;
+    Ok(end)
 }
 
 impl<D: Disk> Part<D> {

@@ -13,31 +13,28 @@ mod replay;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::future::join;
 use rkyv::rancor;
 
 use self::replay::Replayed;
-use super::restore::{Part, RestorePut, RestoreRecord};
+use super::restore::{Part, RestorePut, RestoreRecord, begin_log};
 use super::small_volume::free_bytes;
 use super::{BootError, check_checkpoint, check_wal_is_there, stored_index};
 use crate::auth::Accounts;
 use crate::env::{Disk, DiskFile, OpenMode};
-use crate::format::checkpoint::{GroupImage, IndexHead, LogEnd, LogPosition, Manifest, ShardImage};
+use crate::format::checkpoint::{GroupImage, IndexHead, LogPosition, Manifest, ShardImage};
 use crate::format::effects::{Change, change_bytes};
 use crate::format::fault::Fault;
-use crate::format::frame::{ALIGN, HEAD_BYTES};
 use crate::format::superblock::Superblock;
 use crate::format::{document, v1};
 use crate::group::codec::{self, position};
 use crate::group::recovered::GroupLog;
 use crate::group::types::{Members, Peer};
-use crate::ids::{GroupId, LaneId, Revision, ShardId};
-use crate::limits::{BLOCK_BYTES, SEAL_BYTES};
+use crate::ids::{Revision, ShardId};
+use crate::limits::SEAL_BYTES;
 use crate::mvcc::checkpoint;
 use crate::mvcc::pages::{self, PageOptions};
 use crate::node::coordinator::state::NodeState;
 use crate::node::options::WAL_DIR;
-use crate::wal::{Lane, LaneOptions};
 
 /// The payload is the new manifest, still without the end of the log.
 const PENDING: document::Kind = document::Kind {
@@ -75,7 +72,8 @@ pub async fn upgrade<D: Disk>(
     check_wal_is_there(disk).await?;
     log::remove(disk, superblock.identity()).await?;
     checkpoint::remove_others(disk, Some(manifest.generation)).await?;
-    manifest.lanes = vec![begin_log(disk, superblock, &manifest).await?];
+    let covered = manifest.groups.iter().map(|it| it.last.unwrap_or_default());
+    manifest.lanes = vec![begin_log(disk, superblock, covered, 0).await?];
     checkpoint::commit(disk, &manifest).await?;
     tracing::info!(
         revision = manifest.settled,
@@ -263,33 +261,4 @@ async fn write_shard<D: Disk>(
     }
     part.seal().await?;
     part.write_index(disk, head).await
-}
-
-/// Writes the log that follows `manifest`. It has no entries, only each group's purge position.
-async fn begin_log<D: Disk>(
-    disk: &D,
-    superblock: &Superblock,
-    manifest: &Manifest,
-) -> Result<LogEnd, BootError> {
-    let bytes = manifest.groups.len() * (HEAD_BYTES + ALIGN);
-    // Use a minimal segment, since the node creates its own at startup.
-    let options = LaneOptions {
-        segment_bytes: (2 * BLOCK_BYTES + 2 * bytes.next_multiple_of(BLOCK_BYTES)) as u64,
-        ..LaneOptions::default()
-    };
-    let (dir, identity) = (WAL_DIR.to_owned(), superblock.identity());
-    let lane = Lane::create(disk.clone(), dir, LaneId(0), 1, identity, None, options).await?;
-    for (group, image) in manifest.groups.iter().enumerate() {
-        let covered = position(&image.last.unwrap_or_default());
-        let head = codec::head(GroupId(group as u16), codec::PURGED, covered);
-        lane.append(head, &[], None)?;
-    }
-    let end = lane.end();
-    let stopped = async {
-        let flushed = lane.flush().await;
-        lane.stop();
-        flushed
-    };
-    join(stopped, lane.run()).await.0?;
-    Ok(end)
 }
