@@ -1,20 +1,9 @@
-//! Parses and dials endpoints.
+//! Parses endpoints.
 
+use std::fmt;
 use std::path::PathBuf;
-use std::{fmt, io};
 
 use http::uri::Authority;
-use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
-use tokio::time::timeout;
-
-use super::{Options, Status, tls};
-
-/// A TCP or Unix connection, with or without TLS.
-pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Unpin> Socket for T {}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
@@ -81,48 +70,6 @@ impl Endpoint {
             None if self.host.contains(':') => format!("[{}]:{}", self.host, self.port),
             None => format!("{}:{}", self.host, self.port),
         }
-    }
-
-    /// Connects, and offers the application protocol `alpn` if the endpoint uses TLS.
-    ///
-    /// # Errors
-    /// `INVALID_ARGUMENT` for unusable TLS files, or `UNAVAILABLE` with the address and the cause.
-    pub(super) async fn dial(
-        &self,
-        options: &Options,
-        alpn: &[u8],
-    ) -> Result<Box<dyn Socket>, Status> {
-        let limit = options.dial_limit();
-        let late = |_| Err(io::Error::other(format!("no answer within {limit:?}")));
-        let socket = timeout(limit, self.open()).await.unwrap_or_else(late);
-        let refused = |e| Status::unavailable(format!("cannot connect to {self}: {e}"));
-        let socket = socket.map_err(refused)?;
-        if !self.tls {
-            return Ok(socket);
-        }
-        let connector = tls::connector(options, alpn);
-        let connector = connector.map_err(|why| Status::new(Status::INVALID_ARGUMENT, why))?;
-        let handshake = async {
-            let name = ServerName::try_from(self.host.clone()).map_err(io::Error::other)?;
-            Ok(Box::new(connector.connect(name, socket).await?) as Box<dyn Socket>)
-        };
-        let secured = timeout(limit, handshake).await.unwrap_or_else(late);
-        secured.map_err(|error| {
-            let why = match tls::is_ca_as_leaf(&error) {
-                true => "its certificate is a CA's (CA:TRUE): give that one as --cacert".to_owned(),
-                false => error.to_string(),
-            };
-            Status::unavailable(format!("no TLS with {self}: {why}"))
-        })
-    }
-
-    async fn open(&self) -> io::Result<Box<dyn Socket>> {
-        if let Some(path) = &self.path {
-            return Ok(Box::new(UnixStream::connect(path).await?));
-        }
-        let tcp = TcpStream::connect((self.host.as_str(), self.port)).await?;
-        tcp.set_nodelay(true)?;
-        Ok(Box::new(tcp))
     }
 }
 

@@ -3,6 +3,7 @@
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
 use super::Options;
+use super::dial::dial;
 
 /// Far more than any server's metrics.
 const PAGE_BYTES_MAX: u64 = 16 << 20;
@@ -11,7 +12,7 @@ const PAGE_BYTES_MAX: u64 = 16 << 20;
 pub async fn gauge(options: &Options, number: usize, name: &str) -> Option<f64> {
     let read = async {
         let endpoint = options.place(number).ok()?;
-        let mut socket = endpoint.dial(options, b"http/1.1").await.ok()?;
+        let mut socket = dial(&endpoint, options, b"http/1.1").await.ok()?;
         // An HTTP/1.0 response is never chunked.
         let host = endpoint.authority();
         let request = format!("GET /metrics HTTP/1.0\r\nHost: {host}\r\n\r\n");

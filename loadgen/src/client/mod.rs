@@ -6,6 +6,7 @@
 //! encoded in advance ([`frame`]) and responses left undecoded ([`Channel::count`]).
 
 pub mod calls;
+mod dial;
 mod endpoint;
 mod gate;
 pub mod lazy;
@@ -44,7 +45,7 @@ impl Channel {
     /// server's authentication error.
     pub async fn connect(options: &Options, number: usize) -> Result<Channel, Status> {
         let endpoint = options.place(number)?;
-        let socket = endpoint.dial(options, b"h2").await?;
+        let socket = dial::dial(&endpoint, options, b"h2").await?;
         let scheme = if endpoint.tls { "https" } else { "http" };
         let channel = Channel {
             link: transport::open(socket, scheme, endpoint.authority()),

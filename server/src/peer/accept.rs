@@ -22,7 +22,7 @@ use runtime::listen::Listener;
 use runtime::seam::Listen;
 use runtime::tcp::CoalescedStream;
 use runtime::timer::Sleep;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncReadExt;
 
 use super::admission::Admission;
 use super::call_head::take_call_head;
@@ -30,6 +30,7 @@ use super::callers::Caller;
 use super::connection::{self, Outbox};
 use super::dial::Links;
 use super::frame::{self, Frame, Kind};
+use super::greeting::{reject_connection, tls_handshake};
 use super::hello::{self, HELLO_BYTES, Hello};
 use super::refusal::refuse;
 use super::split::SplitGuard;
@@ -42,7 +43,6 @@ use crate::grpc::service::Service;
 use crate::grpc::{Code, Metadata, Status};
 use crate::metrics::CoreMetrics;
 use crate::net::conn::HANDSHAKE;
-use crate::net::rejected;
 use crate::net::silent::Silent;
 use crate::tls::Tls;
 
@@ -166,26 +166,6 @@ async fn greet_secured(
     }
     let io = tls_handshake(io, peer, tls).await?;
     pages::answer(io, own).await.map(|()| None)
-}
-
-pub(super) async fn tls_handshake(
-    io: CoalescedStream,
-    peer: Option<SocketAddr>,
-    tls: &Tls,
-) -> io::Result<Stream> {
-    let accepted = tls.accept(io, peer, false).await;
-    let io = accepted.inspect_err(|error| rejected::note("peer", peer, error))?;
-    Ok(Box::new(io))
-}
-
-/// Sends the reason for rejecting a connection, then closes its sending side.
-pub(super) async fn reject_connection(io: &mut Stream, why: &Status) -> io::Error {
-    for piece in frame::encode(Kind::Refusal, 0, refuse(why)) {
-        // The peer may already have disconnected.
-        let _ = io.write_all(&piece).await;
-    }
-    let _ = io.shutdown().await;
-    io::Error::other(why.message.clone())
 }
 
 /// State shared by a core's incoming peer connections.

@@ -19,7 +19,7 @@ use runtime::tcp::CoalescedStream;
 use runtime::timer::Sleep;
 use tokio::io::AsyncReadExt;
 
-use super::accept::{reject_connection, tls_handshake};
+use super::greeting::{reject_connection, tls_handshake};
 use super::hello::{self, HELLO_BYTES, Hello};
 use super::stream::{self, GREETING_MAX, PREFACE_BYTES, Stream, within};
 use super::{introduction, pages};

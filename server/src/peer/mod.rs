@@ -11,6 +11,7 @@ mod claims;
 mod connection;
 pub mod dial;
 pub mod frame;
+mod greeting;
 pub mod hello;
 mod introduction;
 pub mod join;

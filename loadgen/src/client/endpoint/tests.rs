@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::*;
+use crate::client::{Options, Status};
 
 #[test]
 fn endpoints_are_read_as_etcdctl_reads_them() {
