@@ -122,6 +122,7 @@ pub fn translate(
             Successor::DebugLevel => format!("{origin} is an old name; use --log-level"),
             Successor::Gate(gate) => {
                 setting.value = String::new();
+                setting.origin = format!("--{FEATURE_GATES}");
                 let gates = given.entry(FEATURE_GATES.to_owned()).or_insert(setting);
                 // The last mention of a gate counts.
                 let all = format!("{gate}={value},{}", gates.value);

@@ -57,6 +57,13 @@ fn an_old_name_works_as_its_successor_with_a_warning() {
 }
 
 #[test]
+fn the_warning_about_an_ignored_gate_names_the_new_flag() {
+    let notes = config("--experimental-initial-corrupt-check=true").notes;
+    let is_told = |it: &String| it.starts_with("--feature-gates=InitialCorruptCheck=true changes");
+    assert!(notes.iter().any(is_told), "{notes:?}");
+}
+
+#[test]
 fn a_successor_that_is_given_too_wins() {
     let both = config("--max-learners=2 --experimental-max-learners=3");
     assert_eq!(both.flags.max_learners, 2);
