@@ -134,7 +134,7 @@ fn find_cluster(config: &Config, tls: Option<&Arc<Tls>>) -> Result<(u64, Cluster
     let begun = Instant::now();
     let named = config.others.values().flat_map(|peer| &peer.peer_urls);
     let mut urls: BTreeSet<String> = named.cloned().collect();
-    let (mut callers, mut logged) = (None, String::new());
+    let (mut callers, mut logged, mut refused_at) = (None, String::new(), None);
     loop {
         let (mut clusters, mut why) = ask(&urls, tls.map(Arc::as_ref));
         let listed = clusters.iter().flat_map(|cluster| &cluster.members);
@@ -160,7 +160,8 @@ fn find_cluster(config: &Config, tls: Option<&Arc<Tls>>) -> Result<(u64, Cluster
             is_refused &= doubt.is_none();
             why = doubt.unwrap_or(why);
         }
-        if is_refused && is_late {
+        refused_at = is_refused.then(|| refused_at.unwrap_or_else(Instant::now));
+        if refused_at.is_some_and(|at| at.elapsed() > UNKNOWN_MAX) {
             return Err(Exit::BadConfig(not_added(config)));
         }
         if begun.elapsed() > UNAVAILABLE_AFTER {
