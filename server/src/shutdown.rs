@@ -66,7 +66,11 @@ impl Signals {
     /// steps that run before the signal thread exists.
     pub fn exit_on_signal_during<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         std::thread::scope(|scope| {
-            let working = scope.spawn(work);
+            let working = std::thread::Builder::new().spawn_scoped(scope, work);
+            let working = working.unwrap_or_else(|error| {
+                let why = runtime::background::spawn_error(error).to_string();
+                fatal::exit(&Exit::ExecutorsFailed(why))
+            });
             while !working.is_finished() {
                 if let Some(signal) = wait_for_signal(LOOK_EVERY) {
                     tracing::info!(signal, "received signal; shutting down");
