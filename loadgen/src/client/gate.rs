@@ -20,7 +20,7 @@ fn cost(bytes: usize) -> u64 {
     3 * bytes as u64 + 256
 }
 
-/// Shared by all connections of a run. The counters are sums of [`cost`] since the run began.
+/// Shared by all connections of a run. The counters are sums of `cost` since the run began.
 #[derive(Debug)]
 pub struct Gate {
     admitted: AtomicU64,

@@ -1,7 +1,7 @@
 //! Creates and exclusively locks the data directory. Boot does this before any other disk access.
 //!
 //! The directory itself is locked, and also a regular file, because only a lock on such a file
-//! reaches an NFS server. That file is [`KEPT`], inside `member`: a leftover at the top level would
+//! reaches an NFS server. That file is `KEPT`, inside `member`: a leftover at the top level would
 //! make `etcdutl snapshot restore` reject a directory whose `member` was moved away. While `member`
 //! may still be missing or etcd's, [`NAME`] stands in for it.
 

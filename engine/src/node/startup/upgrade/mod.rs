@@ -3,7 +3,7 @@
 //!
 //! 1. The log is read, and its changes are appended to the pages and written to new index files.
 //!    The store is still a valid one of format 1.
-//! 2. A [`PENDING`] document replaces the manifest. This commits the conversion, and builds that do
+//! 2. A `PENDING` document replaces the manifest. This commits the conversion, and builds that do
 //!    not know the document refuse the store.
 //! 3. The log is removed and a new one created. An interrupted conversion resumes here.
 //! 4. The manifest replaces the document.
