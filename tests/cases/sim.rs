@@ -156,7 +156,7 @@ fn shown(class: SyncClass) -> Shown {
         SyncClass::IndexDir => Shown::ByCrash(0, 170),
         SyncClass::Manifest => Shown::BySeed(0),
         SyncClass::ManifestDir => Shown::BySeed(0),
-        SyncClass::ManifestReread => Shown::ByKill(8, 100),
+        SyncClass::ManifestReread => Shown::ByKill(24, 100),
         SyncClass::Superblock => Shown::BySeed(0),
         SyncClass::RootMark => Shown::ByCrash(1, 2),
         SyncClass::RootBefore => Shown::ByCrash(1, 8),
