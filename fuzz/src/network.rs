@@ -11,8 +11,8 @@ use server::grpc::message::Decoder;
 use server::http::body::{Body, Framing};
 use server::http::parse::take_head;
 use server::peer::call_head::{call_head, take_call_head};
-use server::peer::hello::{HELLO_BYTES, Hello};
-use server::peer::{frame, join, refusal};
+use server::peer::hello::{HELLO_BYTES, Hello, NEWEST, OLDEST, Welcome};
+use server::peer::{frame, join, refusal, upgrade};
 
 /// Maximum message size, in bytes.
 const MESSAGE_MAX: usize = 1000;
@@ -97,6 +97,37 @@ pub fn messages(bytes: &[u8]) {
     }
     if let Ok(watch) = pb::WatchCreateRequest::decode(bytes) {
         let _ = convert::watch_create(watch);
+    }
+}
+
+/// The HTTP request that opens a member's connection, or the response to it.
+pub fn peer_upgrade(bytes: &[u8]) {
+    let len = (0..bytes.len()).find(|len| upgrade::is_whole(&bytes[..*len]));
+    let head = &bytes[..len.unwrap_or(bytes.len())];
+    let _ = upgrade::check_response(head);
+    if let Some(upgrade::Request::Upgrade(response)) = upgrade::read_request(head) {
+        assert!(upgrade::check_response(response.as_bytes()).is_ok());
+    }
+}
+
+/// A hello, whose checksum is made to fit, or the answer to one.
+pub fn peer_hello(bytes: &[u8]) {
+    if let Ok(welcome) = Welcome::decode(bytes) {
+        assert!(bytes.starts_with(&welcome.encode()));
+    }
+    let mut sealed = [0; HELLO_BYTES];
+    let (fields, crc) = sealed.split_at_mut(HELLO_BYTES - 4);
+    fields
+        .iter_mut()
+        .zip(bytes)
+        .for_each(|(to, from)| *to = *from);
+    crc.copy_from_slice(&crc32c::crc32c(fields).to_le_bytes());
+    if let Ok(hello) = Hello::decode(&sealed) {
+        assert_eq!(hello.encode(), sealed);
+        if let Ok(version) = hello.agree() {
+            assert!((OLDEST..=NEWEST).contains(&version));
+            assert!((hello.oldest..=hello.newest).contains(&version));
+        }
     }
 }
 

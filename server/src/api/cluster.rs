@@ -60,7 +60,7 @@ impl Api {
     ) -> Result<Reply, Status> {
         let request: pb::MemberAddRequest = decode(message)?;
         // As in etcd, validate the URLs before checking permissions.
-        let is_bad = |url: &String| Url::of_member(url).is_err();
+        let is_bad = |url: &String| Url::parse(url).is_err();
         if request.peer_urls.is_empty() || request.peer_urls.iter().any(is_bad) {
             return Err(bad_urls());
         }

@@ -2,11 +2,11 @@
 //! writes, and would lose its quorum as its peers are converted. Used by `import`.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use crate::config::Url;
+use crate::config::{Destination, Url};
 use crate::peer::pages::SHARDS_HEADER;
+use crate::peer::stream::connect_blocking;
 use crate::tls::Tls;
 
 /// How long to keep asking peers that give no clear answer.
@@ -71,20 +71,21 @@ pub fn check_stopped(urls: &[&str], tls: Option<&Tls>, assume_stopped: bool) -> 
 }
 
 fn ask(url: &str, tls: Option<&Tls>) -> Found {
-    let url = match Url::of_member(url) {
+    let url = match Url::parse(url) {
         Ok(url) => url,
         Err(why) => return Found::Unknown(why),
     };
     let mut answers = Vec::new();
     let mut why = "its name does not resolve".to_owned();
-    for addr in url.addresses() {
-        match TcpStream::connect_timeout(&addr, ANSWER_MAX) {
-            Ok(stream) => answers.push(ask_at(stream, &url, addr, tls).unwrap_or_else(unknown)),
+    for to in url.destinations() {
+        let is_ipv6 = matches!(to, Destination::Address(addr) if addr.is_ipv6());
+        match connect_blocking((&url, &to), tls, ANSWER_MAX) {
+            Ok(stream) => answers.push(exchange(stream, url.authority()).unwrap_or_else(unknown)),
             Err(error) if error.kind() == ErrorKind::ConnectionRefused => {
                 answers.push(Found::Nothing);
             }
             // The name may have an address of a family that this host does not use.
-            Err(error) if addr.is_ipv6() && has_no_route(&error) => why = error.to_string(),
+            Err(error) if is_ipv6 && has_no_route(&error) => why = error.to_string(),
             Err(error) => answers.push(unknown(error)),
         }
     }
@@ -110,22 +111,10 @@ fn unknown(error: io::Error) -> Found {
     })
 }
 
-fn ask_at(stream: TcpStream, url: &Url, addr: SocketAddr, tls: Option<&Tls>) -> io::Result<Found> {
-    stream.set_read_timeout(Some(ANSWER_MAX))?;
-    stream.set_write_timeout(Some(ANSWER_MAX))?;
-    match (url.is_tls(), tls) {
-        (false, _) => exchange(stream, addr),
-        (true, Some(tls)) => exchange(tls.connect_blocking(stream, url.host())?, addr),
-        (true, None) => Err(io::Error::other(
-            "it uses TLS: give --peer-cert-file and --peer-key-file",
-        )),
-    }
-}
-
 /// Asks for the version, which both servers tell without a quorum. Reads only the head of the
 /// response, because the peer may keep the connection open.
-fn exchange(mut stream: impl Read + Write, addr: SocketAddr) -> io::Result<Found> {
-    let request = format!("GET /version HTTP/1.1\r\nHost: {addr}\r\nConnection: close\r\n\r\n");
+fn exchange(mut stream: impl Read + Write, host: &str) -> io::Result<Found> {
+    let request = format!("GET /version HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;
     stream.flush()?;
     let begun = Instant::now();

@@ -173,8 +173,8 @@ impl DiscoveryFlags {
         let scheme = if is_secure { "https" } else { "http" };
         let endpoint = |text: &str| match text.trim().trim_end_matches('/') {
             "" => Err("--discovery-endpoints must not contain empty endpoints".to_owned()),
-            text if text.contains("://") => urls::Url::of_member(text),
-            text => urls::Url::of_member(&format!("{scheme}://{text}")),
+            text if text.contains("://") => urls::Url::of_host(text),
+            text => urls::Url::of_host(&format!("{scheme}://{text}")),
         };
         let endpoints = self.discovery_endpoints.split(',').map(endpoint);
         let user = match (

@@ -63,10 +63,10 @@ pub struct Flags {
     #[arg(long, value_parser = urls::parse_list, value_name = "URLS")]
     pub advertise_client_urls: Option<Urls>,
     /// URLs to listen on for peer traffic.
-    #[arg(long, value_parser = urls::parse_members, value_name = "URLS", default_value = PEER_URL)]
+    #[arg(long, value_parser = urls::parse_list, value_name = "URLS", default_value = PEER_URL)]
     pub listen_peer_urls: Urls,
     /// Peer URLs to advertise to the other members.
-    #[arg(long, value_parser = urls::parse_members, value_name = "URLS",
+    #[arg(long, value_parser = urls::parse_list, value_name = "URLS",
           default_value = "http://localhost:2380")]
     pub initial_advertise_peer_urls: Urls,
     #[command(flatten)]

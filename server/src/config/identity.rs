@@ -31,7 +31,7 @@ impl InitialCluster {
             members
                 .entry(name.to_owned())
                 .or_default()
-                .push(Url::of_member(url)?);
+                .push(Url::parse(url)?);
         }
         for urls in members.values_mut() {
             urls.sort();
@@ -123,7 +123,8 @@ fn cluster_id(members: impl Iterator<Item = MemberId>) -> ClusterId {
 fn resolve_to_same_addresses<'a>(some: &'a [Url], others: &'a [Url]) -> Result<bool, &'a Url> {
     let resolve = |url: &'a Url| Some(url.addresses()).filter(|it| !it.is_empty()).ok_or(url);
     let is_same = |url: &'a Url, other: &'a Url| {
-        if url == other || (url.is_tls(), url.port()) != (other.is_tls(), other.port()) {
+        let is_file = url.socket().or(other.socket()).is_some();
+        if is_file || url == other || (url.is_tls(), url.port()) != (other.is_tls(), other.port()) {
             return Ok(url == other);
         }
         let found = resolve(url)?;

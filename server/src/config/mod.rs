@@ -33,7 +33,7 @@ use tracing::Level;
 pub use flags::Flags;
 pub use identity::InitialCluster;
 pub use known::GATES;
-pub use urls::Url;
+pub use urls::{Destination, Url};
 
 /// Default shard count of a new multi-member cluster. It is fixed because all members must agree on
 /// it, regardless of their core counts.

@@ -16,6 +16,22 @@ pub struct Url {
     is_tls: bool,
 }
 
+/// Where a connection to a URL goes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Destination {
+    Address(SocketAddr),
+    File(PathBuf),
+}
+
+impl fmt::Display for Destination {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Address(addr) => addr.fmt(f),
+            Self::File(path) => path.display().fmt(f),
+        }
+    }
+}
+
 impl Url {
     pub fn parse(text: &str) -> Result<Self, String> {
         let text = text.trim();
@@ -58,16 +74,16 @@ impl Url {
         })
     }
 
-    /// Parses a peer URL, which must not be a Unix socket.
+    /// Parses a URL that must not be a Unix socket.
     ///
     /// # Errors
     /// A one-line description of the problem.
-    pub fn of_member(text: &str) -> Result<Self, String> {
+    pub fn of_host(text: &str) -> Result<Self, String> {
         let url = Self::parse(text)?;
         match url.socket {
             None => Ok(url),
             Some(_) => Err(format!(
-                "{text:?}: a Unix socket is for clients; members need http:// or https://"
+                "{text:?}: a Unix socket cannot be used here; give http:// or https://"
             )),
         }
     }
@@ -123,6 +139,22 @@ impl Url {
         &self.host
     }
 
+    /// `host:port` for an HTTP request. A socket file may have a name of that form, as in etcd; any
+    /// other counts as `localhost`.
+    pub fn authority(&self) -> &str {
+        let rest = self.text.split_once("://").map_or("", |(_, rest)| rest);
+        let is_plain = !rest.contains(|c: char| c == '/' || c.is_control());
+        match is_plain && host_and_port(rest).is_some() {
+            true => rest,
+            false => "localhost",
+        }
+    }
+
+    /// The host that a server's certificate must be valid for.
+    pub fn server_name(&self) -> &str {
+        host_and_port(self.authority()).map_or("localhost", |(host, _)| host)
+    }
+
     pub fn port(&self) -> u16 {
         self.port
     }
@@ -156,6 +188,14 @@ impl Url {
         let found = (self.host.as_str(), self.port).to_socket_addrs();
         found.map(Iterator::collect).unwrap_or_default()
     }
+
+    /// Like [`Url::addresses`], for a URL that may be a Unix socket.
+    pub fn destinations(&self) -> Vec<Destination> {
+        match &self.socket {
+            Some(path) => vec![Destination::File(path.clone())],
+            None => Vec::from_iter(self.addresses().into_iter().map(Destination::Address)),
+        }
+    }
 }
 
 /// Parses `--cors` as etcd does: `*`, or URLs with host and port.
@@ -178,19 +218,13 @@ impl fmt::Display for Url {
 
 /// Parses a comma-separated list, then sorts and deduplicates it as etcd does.
 pub fn parse_list(text: &str) -> Result<Vec<Url>, String> {
-    parse_each(text, Url::parse)
-}
-
-/// Like [`parse_list`], for peer URLs.
-pub fn parse_members(text: &str) -> Result<Vec<Url>, String> {
-    parse_each(text, Url::of_member)
-}
-
-fn parse_each(text: &str, parse: impl Fn(&str) -> Result<Url, String>) -> Result<Vec<Url>, String> {
     if text.trim().is_empty() {
         return Err("no URL given; write it like http://127.0.0.1:2379".to_owned());
     }
-    let mut urls = text.split(',').map(parse).collect::<Result<Vec<_>, _>>()?;
+    let mut urls = text
+        .split(',')
+        .map(Url::parse)
+        .collect::<Result<Vec<_>, _>>()?;
     urls.sort();
     urls.dedup();
     Ok(urls)

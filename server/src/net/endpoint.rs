@@ -28,22 +28,12 @@ impl Endpoint {
         port::check_with_retry(addr, patience).map(Self::Address)
     }
 
-    /// Binds a Unix socket, replacing a stale socket file.
+    /// Binds a Unix socket.
     ///
     /// # Errors
-    /// Another server is listening on `path`, it is not a socket, or binding fails.
+    /// As for [`bind_file`].
     pub fn file(path: &Path) -> io::Result<Self> {
-        match path.symlink_metadata() {
-            Ok(found) if !found.file_type().is_socket() => {
-                let text = "there is a file that is no socket";
-                return Err(io::Error::new(ErrorKind::AlreadyExists, text));
-            }
-            Ok(_) if UnixStream::connect(path).is_ok() => return Err(ErrorKind::AddrInUse.into()),
-            Ok(_) => std::fs::remove_file(path)?,
-            Err(_) => {}
-        }
-        let socket = UnixListener::bind(path)?;
-        Ok(Self::File(path.to_owned(), socket))
+        Ok(Self::File(path.to_owned(), bind_file(path)?))
     }
 
     /// Creates a listener for the calling core.
@@ -64,6 +54,23 @@ impl Endpoint {
             let _ = std::fs::remove_file(path);
         }
     }
+}
+
+/// Binds a Unix socket, replacing a stale socket file.
+///
+/// # Errors
+/// Another server is listening on `path`, it is not a socket, or binding fails.
+pub fn bind_file(path: &Path) -> io::Result<UnixListener> {
+    match path.symlink_metadata() {
+        Ok(found) if !found.file_type().is_socket() => {
+            let text = "there is a file that is no socket";
+            return Err(io::Error::new(ErrorKind::AlreadyExists, text));
+        }
+        Ok(_) if UnixStream::connect(path).is_ok() => return Err(ErrorKind::AddrInUse.into()),
+        Ok(_) => std::fs::remove_file(path)?,
+        Err(_) => {}
+    }
+    UnixListener::bind(path)
 }
 
 impl fmt::Display for Endpoint {

@@ -1,6 +1,7 @@
 //! Checks that a listen address is free. The cores listen with SO_REUSEPORT, so the kernel would
 //! silently let two servers share a port unless `node` checked first.
 
+use std::fmt::Display;
 use std::io::{self, ErrorKind::AddrInUse, ErrorKind::AddrNotAvailable};
 use std::net::{SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
@@ -17,10 +18,19 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 /// because the kernel tears down its io_uring instances, and the listeners they reference, after
 /// notifying its parent. Likewise for an address that the host lacks, which DHCP may yet assign.
 pub fn check_with_retry(addr: SocketAddr, patience: Duration) -> io::Result<SocketAddr> {
+    retry(addr, patience, || check(addr))
+}
+
+/// Repeats `bind` as [`check_with_retry`] describes. `addr` is for the log.
+pub fn retry<T>(
+    addr: impl Display,
+    patience: Duration,
+    bind: impl Fn() -> io::Result<T>,
+) -> io::Result<T> {
     let end = Instant::now() + patience;
     let mut is_said = false;
     loop {
-        match check(addr) {
+        match bind() {
             Err(e) if matches!(e.kind(), AddrInUse | AddrNotAvailable) && Instant::now() < end => {
                 if !std::mem::replace(&mut is_said, true) {
                     let patience = format!("{patience:?}");

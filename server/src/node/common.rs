@@ -1,7 +1,6 @@
 //! State shared by all cores, created by the main thread before they start.
 
-use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use engine::node::order::Order;
 use runtime::watchdog::StallCounts;
@@ -9,23 +8,26 @@ use tuning::Profile;
 
 use super::endpoints::Endpoints;
 use crate::auth::Authenticator;
-use crate::config::Config;
+use crate::config::{Config, Destination};
 use crate::metrics::Metrics;
 use crate::net::slots::NodeSlots;
 use crate::peer::accept::Accepted;
+use crate::peer::home::Home;
 use crate::tls::Tls;
 
 pub(super) struct Common {
     pub order: Arc<Order>,
     /// Random per start, to distinguish two processes running as the same member.
     pub run: u64,
+    /// Read once the store exists.
+    pub home: OnceLock<Arc<Home>>,
     pub config: Config,
     pub tuning: Profile,
     pub places: Endpoints,
     pub tls: Option<Arc<Tls>>,
     pub auth: Arc<Authenticator>,
     /// Peer listen addresses, and whether each uses TLS.
-    pub peer_addresses: Vec<(SocketAddr, bool)>,
+    pub peer_addresses: Vec<(Destination, bool)>,
     pub peer_tls: Option<Arc<Tls>>,
     /// Channels that hand accepted peer connections to their target cores.
     pub to_cores: Vec<flume::Sender<Accepted>>,

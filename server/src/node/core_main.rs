@@ -1,7 +1,6 @@
 //! The main task of each core: start in step with the others, serve connections, shut down.
 
 use std::future::pending;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::rc::Rc;
@@ -31,15 +30,18 @@ use super::options;
 use super::serving::Serving;
 use super::startup_barrier::{Coordinator, CoreHandle, StartupMessage};
 use crate::Core;
-use crate::config::Config;
+use crate::config::{Config, Destination};
 use crate::fatal::boot::boot_exit;
 use crate::fatal::{self, Exit};
 use crate::metrics::transfers;
 use crate::net::drain::Drain;
-use crate::peer::accept::{self as members, Accepted, Served};
+use crate::net::endpoint;
+use crate::peer::accept::{self as members, Accepted};
 use crate::peer::backup_heartbeat::{self, Others};
 use crate::peer::dial::Links;
-use crate::peer::split;
+use crate::peer::home::Home;
+use crate::peer::link::Local;
+use crate::peer::{calls, split};
 use crate::store_dir;
 use crate::tls::Tls;
 
@@ -155,7 +157,7 @@ struct Outside {
 fn link_up(id: CoreId, options: &NodeOptions, common: &Common) -> Rc<Links> {
     let others = (id == CoreId(0)).then(Others::default);
     let tls = common.peer_tls.clone();
-    let links = Rc::new(Links::new(common.run, tls.clone(), others.clone()));
+    let links = Rc::new(Links::new(others.clone()));
     if let Some(others) = others {
         let interval = Duration::from_millis(options.timing.heartbeat_ms);
         if let Err(error) = backup_heartbeat::watch(common.order.clone(), others, tls, interval) {
@@ -163,6 +165,35 @@ fn link_up(id: CoreId, options: &NodeOptions, common: &Common) -> Rc<Links> {
         }
     }
     links
+}
+
+/// Starts dialing the other members and serving their connections.
+fn connect(
+    core: &Rc<Core>,
+    links: &Rc<Links>,
+    common: &Common,
+    accepted: flume::Receiver<Accepted>,
+) {
+    let (config, flags) = (&common.config, &common.config.flags);
+    let urls = &flags.initial_advertise_peer_urls;
+    let home = || Arc::new(Home::read(&config.data_dir, core.about().member, urls));
+    let metrics = common.metrics.core(core.context().core.0);
+    let request_bytes_max = flags.max_request_bytes as usize;
+    let local = Rc::new(Local {
+        core: core.clone(),
+        run: common.run,
+        home: common.home.get_or_init(home).clone(),
+        tls: common.peer_tls.clone(),
+        metrics: metrics.cloned().unwrap_or_default(),
+        calls: calls::server(core.clone(), request_bytes_max, common.auth.clone()),
+        mismatched: Default::default(),
+    });
+    drop(spawn_scheduled(links.clone().keep(local.clone())));
+    drop(spawn_scheduled(members::serve(
+        local,
+        links.clone(),
+        accepted,
+    )));
 }
 
 async fn start(
@@ -192,19 +223,7 @@ async fn start(
     handle.meet(|| StartupMessage::Run).await;
     let broken = stop_when_broken(core.clone(), common.config.data_dir.clone());
     drop(spawn_scheduled(broken));
-    let metrics = common.metrics.core(id.0).cloned().unwrap_or_default();
-    drop(spawn_scheduled(
-        links.clone().keep(core.clone(), metrics.clone()),
-    ));
-    let served = Served {
-        core: core.clone(),
-        links: links.clone(),
-        tls: common.peer_tls.clone(),
-        metrics,
-        request_bytes_max: common.config.flags.max_request_bytes as usize,
-        auth: common.auth.clone(),
-    };
-    drop(spawn_scheduled(members::serve(served, outside.accepted)));
+    connect(&core, &links, common, outside.accepted);
     if id == CoreId(0) {
         *core.context().counts.checkpoints_received.borrow_mut() = transfers::inherited();
         open_to_members(&core, common).await;
@@ -237,7 +256,7 @@ async fn start(
 async fn open_to_members(core: &Rc<Core>, common: &Common) {
     let addresses = common.peer_addresses.iter();
     let tls = |is_tls: &bool| common.peer_tls.clone().filter(|_| *is_tls);
-    let addresses = addresses.map(|(addr, is_tls)| (*addr, tls(is_tls)));
+    let addresses = addresses.map(|(addr, is_tls)| (addr.clone(), tls(is_tls)));
     let listening = listen_to_members(
         core.clone(),
         options::expects_members(&common.config),
@@ -257,21 +276,25 @@ async fn open_to_members(core: &Rc<Core>, common: &Common) {
 async fn listen_to_members(
     core: Rc<Core>,
     expects_members: bool,
-    addresses: Vec<(SocketAddr, Option<Arc<Tls>>)>,
+    addresses: Vec<(Destination, Option<Arc<Tls>>)>,
     to_cores: Rc<[flume::Sender<Accepted>]>,
 ) {
     let context = core.context();
     let has_others = || !context.is_alone() || !context.members().removed.is_empty();
     let has_others = || has_others().then_some(());
     let was_alone = has_others().is_none() && !expects_members;
-    let listen = |listener, addr: SocketAddr, tls| {
+    let listen = |listener, addr: Destination, tls| {
         let listening = members::listen(listener, to_cores.clone(), core.clone(), tls);
         drop(spawn_scheduled(listening));
         tracing::info!(address = %addr, "serving the other members");
     };
+    let bind = |addr: &Destination| match addr {
+        Destination::Address(addr) => Listener::bind_exclusive(*addr),
+        Destination::File(path) => Listener::shared(&endpoint::bind_file(path)?),
+    };
     let mut taken = Vec::new();
     for (addr, tls) in addresses {
-        match Listener::bind_exclusive(addr) {
+        match bind(&addr) {
             Ok(listener) => listen(listener, addr, tls),
             // Another process has the default port, and this node may never need it.
             Err(error) if was_alone => {
@@ -284,7 +307,7 @@ async fn listen_to_members(
     context.members_changed.until(has_others).await;
     for (addr, tls) in taken {
         let listener = loop {
-            match Listener::bind_exclusive(addr) {
+            match bind(&addr) {
                 Ok(listener) => break listener,
                 // Retry instead of exiting, since the node is already serving clients.
                 Err(error) => {

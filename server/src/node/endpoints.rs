@@ -1,9 +1,9 @@
 //! The node's listen addresses, each checked before any core starts serving.
 
-use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::config::{Config, Url};
+use crate::config::{Config, Destination, Url};
 use crate::fatal::Exit;
 use crate::net::endpoint::Endpoint;
 use crate::net::{TlsMode, port};
@@ -61,11 +61,15 @@ pub(super) struct Endpoints {
     /// HTTP-only addresses. If there are any, `clients` serves only gRPC.
     pub http: Kind,
     pub metrics: Kind,
+    /// The Unix sockets for peers.
+    peer_files: Vec<PathBuf>,
 }
 
 impl Endpoints {
     pub fn new(config: &Config) -> Result<Self, Exit> {
+        let peer_files = config.flags.listen_peer_urls.iter().filter_map(Url::socket);
         Ok(Self {
+            peer_files: peer_files.map(PathBuf::from).collect(),
             clients: Kind::new("--listen-client-urls", &config.listen_client_urls)?,
             http: Kind::new("--listen-client-http-urls", &config.listen_http_urls)?,
             metrics: Kind::new("--listen-metrics-urls", &config.listen_metrics_urls)?,
@@ -78,19 +82,31 @@ impl Endpoints {
         all.into_iter()
             .flat_map(|kind| &kind.all)
             .for_each(|(place, _)| place.leave());
+        for path in &self.peer_files {
+            // If this fails, the next server replaces the file.
+            let _ = std::fs::remove_file(path);
+        }
     }
 }
 
 /// The peer listen addresses, and whether each uses TLS.
-pub(super) fn of_members(config: &Config) -> Result<Vec<(SocketAddr, bool)>, Exit> {
+pub(super) fn of_members(config: &Config) -> Result<Vec<(Destination, bool)>, Exit> {
     let place = |url: &Url| {
+        if let Some(path) = url.socket() {
+            let checked = port::retry(path.display(), PATIENCE, || Endpoint::file(path));
+            let flag = "--listen-peer-urls";
+            checked
+                .map_err(|error| Exit::of_listener(path.display(), &error, flag))?
+                .leave();
+            return Ok((Destination::File(path.into()), url.is_tls()));
+        }
         let mut addr = url.bind_addr().map_err(Exit::BadConfig)?;
         if options::expects_members(config) {
             let checked = port::check_with_retry(addr, PATIENCE);
             addr =
                 checked.map_err(|error| Exit::of_listener(addr, &error, "--listen-peer-urls"))?;
         }
-        Ok((addr, url.is_tls()))
+        Ok((Destination::Address(addr), url.is_tls()))
     };
     config.flags.listen_peer_urls.iter().map(place).collect()
 }

@@ -84,6 +84,7 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
         to_cores,
         order: Arc::new(Order::new(cores)),
         run: ThreadEntropy.next_u64(),
+        home: Default::default(),
         metrics,
         config,
         tuning,

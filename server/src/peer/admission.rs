@@ -6,7 +6,6 @@ use engine::error::Error;
 use engine::limits::NODE_REQUEST_BYTES;
 use engine::node::core::load::{Load, LoadMax, LoadReservation};
 
-use crate::grpc::Method;
 use crate::grpc::limits::{NODE_CALLS, NODE_UNREAD_BYTES};
 
 /// The engine limits the requests that it works on, but not calls that wait outside it, nor their
@@ -24,22 +23,19 @@ impl Default for Admission {
 }
 
 impl Admission {
-    /// Reserves room for a request of `bytes`. `is_member` says whether the sender is the process
-    /// at the member's URLs, and `unread` how many bytes of responses are queued for it.
+    /// Reserves room for a request of `bytes`. `is_member` says whether the sender counts as the
+    /// member, and `unread` how many bytes of responses are queued for it.
     ///
     /// # Errors
     /// `NoLeader` if the obstacle usually passes, because the peer then retries without failing its
     /// client's call. `TooManyRequests` if there is no room.
     pub fn admit(
         &self,
-        method: Method,
         bytes: usize,
         is_member: bool,
         unread: usize,
     ) -> Result<Option<LoadReservation>, Error> {
-        // A peer measures the round trip as soon as it connects, before it can have been verified.
-        let is_allowed = is_member || method == Method::HealthCheck;
-        if !is_allowed || unread > NODE_UNREAD_BYTES {
+        if !is_member || unread > NODE_UNREAD_BYTES {
             return Err(Error::NoLeader);
         }
         self.0.hold(Some(bytes))
@@ -54,16 +50,15 @@ mod tests {
     fn a_peer_that_is_unverified_or_does_not_read_is_told_to_retry() {
         let admission = Admission::default();
         for (is_member, unread) in [(false, 0), (true, NODE_UNREAD_BYTES + 1)] {
-            let put = admission.admit(Method::KvPut, 1, is_member, unread);
+            let put = admission.admit(1, is_member, unread);
             assert_eq!(put.err(), Some(Error::NoLeader));
         }
-        assert!(admission.admit(Method::HealthCheck, 0, false, 0).is_ok());
     }
 
     #[test]
     fn calls_are_bounded_in_number_and_bytes_until_they_end() {
         let admission = Admission::default();
-        let put = |bytes: usize| admission.admit(Method::KvPut, bytes, true, 0);
+        let put = |bytes: usize| admission.admit(bytes, true, 0);
         for (calls, bytes) in [(NODE_CALLS, 1), (2, NODE_REQUEST_BYTES / 2)] {
             let running: Vec<_> = (0..calls).map(|_| put(bytes).unwrap()).collect();
             assert_eq!(put(1).err(), Some(Error::TooManyRequests));

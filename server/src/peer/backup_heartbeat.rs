@@ -3,8 +3,7 @@
 //! every retry would fail the same way. A separate thread monitors core 0 and, when heartbeats are
 //! late, sends them over separate connections. Their acknowledgements never confirm a read.
 
-use std::io::{self, Write};
-use std::net::TcpStream;
+use std::io::{self, Read, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -13,8 +12,9 @@ use engine::node::message::{PeerMessage, peer_wire};
 use engine::node::order::Order;
 
 use super::frame::{self, Kind};
-use super::hello::Hello;
-use super::stream;
+use super::hello::{Hello, Lane};
+use super::stream::{self, Blocking};
+use super::upgrade;
 use crate::config::Url;
 use crate::tls::Tls;
 
@@ -99,7 +99,8 @@ fn named() -> thread::Builder {
 fn send_to(other: &Other, tls: Option<&Tls>, order: &Order, interval: Duration) -> io::Result<()> {
     let pulse = order.pulse();
     let mut io = connect(other, tls)?;
-    io.write_all(&other.hello.encode())?;
+    let (lane, hello) = (Lane::Backup, other.hello);
+    io.write_all(&Hello { lane, ..hello }.encode())?;
     let beat = peer_wire::encode(&PeerMessage::heartbeat(pulse.0));
     let beat: Vec<u8> = frame::encode(Kind::Engine, 0, beat)
         .into_iter()
@@ -116,33 +117,29 @@ fn send_to(other: &Other, tls: Option<&Tls>, order: &Order, interval: Duration) 
     Ok(())
 }
 
-fn connect(other: &Other, tls: Option<&Tls>) -> io::Result<Box<dyn Write>> {
-    let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
-    for url in &other.urls {
-        for addr in url.addresses() {
-            let mut io = match TcpStream::connect_timeout(&addr, PATIENCE) {
-                Ok(io) => io,
-                Err(error) => {
-                    last = error;
-                    continue;
-                }
-            };
-            io.set_nodelay(true)?;
-            io.set_write_timeout(Some(PATIENCE))?;
-            io.set_read_timeout(Some(PATIENCE))?;
-            let Some(tls) = tls.filter(|_| url.is_tls()) else {
-                return Ok(Box::new(io));
-            };
-            io.write_all(&stream::preface(other.hello.core))?;
-            return Ok(Box::new(tls.connect_blocking(io, url.host())?));
+fn connect(other: &Other, tls: Option<&Tls>) -> io::Result<Box<dyn Blocking>> {
+    let open = |url: &Url, to| -> io::Result<_> {
+        let mut io = stream::connect_blocking((url, &to), tls, PATIENCE)?;
+        io.write_all(upgrade::request(url).as_bytes())?;
+        io.flush()?;
+        let (mut head, mut byte) = (Vec::new(), [0]);
+        while !upgrade::is_whole(&head) {
+            io.read_exact(&mut byte)?;
+            head.extend(byte);
         }
-    }
-    Err(last)
+        upgrade::check_response(&head).map(|()| io)
+    };
+    let at = |url: &Url| {
+        url.destinations()
+            .into_iter()
+            .find_map(|to| open(url, to).ok())
+    };
+    let found = other.urls.iter().find_map(at);
+    found.ok_or_else(|| io::ErrorKind::NotConnected.into())
 }
 
 #[cfg(test)]
 mod tests {
-    use std::io::Read;
     use std::net::TcpListener;
 
     use bytes::BytesMut;
@@ -164,6 +161,9 @@ mod tests {
         order.beat(9);
         watch(order.clone(), others, None, Duration::from_millis(5)).expect("a thread");
         let (mut io, _) = member.accept().expect("it connects");
+        let mut request = vec![0; upgrade::request(&Url::parse(&url).unwrap()).len()];
+        io.read_exact(&mut request).expect("it asks");
+        io.write_all(b"HTTP/1.1 101 Yes\r\n\r\n").expect("it waits");
         let mut greeting = [0; HELLO_BYTES];
         io.read_exact(&mut greeting).expect("it greets");
         assert_eq!(Hello::decode(&greeting), Ok(OWN));

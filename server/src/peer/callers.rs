@@ -4,6 +4,7 @@
 
 use std::io;
 use std::net::TcpListener;
+use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -17,14 +18,15 @@ use runtime::listen::dual_stack_addr;
 use runtime::local::Executor;
 use runtime::tcp::CoalescedStream;
 use runtime::timer::Sleep;
-use tokio::io::AsyncReadExt;
+use rustix::net::{SocketFlags, accept_with};
 
-use super::greeting::{reject_connection, tls_handshake};
-use super::hello::{self, HELLO_BYTES, Hello};
-use super::stream::{self, GREETING_MAX, PREFACE_BYTES, Stream, within};
+use super::greeting::{self, Greeting, reject_connection};
+use super::hello::{self, Hello};
+use super::stream::{GREETING_MAX, within};
 use super::{introduction, pages};
-use crate::config::Config;
+use crate::config::{Config, Url};
 use crate::grpc::Status;
+use crate::net::endpoint;
 use crate::tls::Tls;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -57,11 +59,11 @@ impl Callers {
     /// Listens on `--listen-peer-urls`. An address that cannot be bound is skipped here and
     /// reported when the node starts.
     pub fn listen(config: &Config, tls: Option<&Arc<Tls>>) -> Self {
-        let ports = config.flags.listen_peer_urls.iter().filter_map(|url| {
-            let listener = TcpListener::bind(dual_stack_addr(url.bind_addr().ok()?)).ok()?;
-            listener.set_nonblocking(true).ok()?;
-            Some((listener, tls.filter(|_| url.is_tls()).cloned()))
-        });
+        let ports = config
+            .flags
+            .listen_peer_urls
+            .iter()
+            .filter_map(|url| Some((bind(url)?, tls.filter(|_| url.is_tls()).cloned())));
         let ports: Vec<Port> = ports.collect();
         let (sender, received) = flume::bounded(CALLERS_MAX);
         let is_over = Arc::new(AtomicBool::new(false));
@@ -100,11 +102,23 @@ impl Drop for Callers {
 }
 
 /// Not an executor's listener, which io_uring may keep bound for a while after it is closed.
-type Port = (TcpListener, Option<Arc<Tls>>);
+type Port = (OwnedFd, Option<Arc<Tls>>);
+
+fn bind(url: &Url) -> Option<OwnedFd> {
+    let socket: OwnedFd = match url.socket() {
+        Some(path) => endpoint::bind_file(path).ok()?.into(),
+        None => TcpListener::bind(dual_stack_addr(url.bind_addr().ok()?))
+            .ok()?
+            .into(),
+    };
+    rustix::io::ioctl_fionbio(&socket, true).ok()?;
+    Some(socket)
+}
 
 fn serve(ports: &[Port], callers: &Sender<Caller>, is_over: &AtomicBool) -> io::Result<()> {
     let accept = || {
-        let of = |(listener, tls): &Port| Some((listener.accept().ok()?.0, tls.clone()));
+        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+        let of = |(socket, tls): &Port| Some((accept_with(socket, flags).ok()?, tls.clone()));
         ports.iter().find_map(of)
     };
     // Usually nobody calls, and an executor would take locked memory from the cores.
@@ -136,31 +150,24 @@ fn serve(ports: &[Port], callers: &Sender<Caller>, is_over: &AtomicBool) -> io::
 }
 
 /// Returns the member that called, or `None` for an HTTP request.
-async fn greet(socket: std::net::TcpStream, tls: Option<Arc<Tls>>) -> io::Result<Option<Caller>> {
-    socket.set_nonblocking(true)?;
-    let peer = socket.peer_addr().ok();
-    let mut io = CoalescedStream::new(socket.into())?;
-    let mut first = [0; PREFACE_BYTES];
-    io.read_exact(&mut first).await?;
-    let has_preface = stream::core_of(&first).is_some();
-    if !has_preface {
-        io.unread(&first);
-    }
-    let (mut io, is_http): (Stream, bool) = match tls {
-        Some(tls) => (tls_handshake(io, peer, &tls).await?, !has_preface),
-        None => (Box::new(io), first.starts_with(&pages::GET)),
+async fn greet(socket: OwnedFd, tls: Option<Arc<Tls>>) -> io::Result<Option<Caller>> {
+    let (mut wire, greeting) =
+        greeting::greet(CoalescedStream::new(socket)?, tls.as_deref()).await?;
+    let io = wire.io();
+    let hello = match greeting {
+        Greeting::Member(hello, _) => hello,
+        Greeting::Page(path) => return pages::answer_without_data(io, &path).await.map(|()| None),
+        // Its membership cannot be read, but its hello says whom it expects.
+        Greeting::Incompatible(hello) => {
+            let members = Members::default();
+            return Ok(Some(Caller { hello, members }));
+        }
     };
-    if is_http {
-        return pages::answer_without_data(io).await.map(|()| None);
-    }
-    let mut bytes = [0; HELLO_BYTES];
-    io.read_exact(&mut bytes).await?;
-    let hello = Hello::decode(&bytes).map_err(io::Error::other)?;
     let why = Status::new(
         hello::STRANGER,
         "the member at this address has no data yet",
     );
-    reject_connection(&mut io, &why).await;
+    reject_connection(io, &why).await;
     let members = introduction::receive(io).await?;
     Ok(Some(Caller { hello, members }))
 }

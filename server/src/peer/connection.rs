@@ -1,224 +1,124 @@
-//! An established peer connection: writes frames from a queue and reads incoming frames.
+//! One established connection to a member: who is at its other end, and the calls that wait for a
+//! response on it.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
-use std::io;
-use std::pin::pin;
+use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use bytes::{Bytes, BytesMut};
-use engine::env::signal::Notify;
-use futures::future::{Either, select};
-use runtime::tcp::READ_BYTES;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use bytes::Bytes;
+use engine::error::Error;
+use futures::channel::oneshot;
 
-use super::frame::{self, Frame};
-use super::stream::Stream;
-use crate::grpc::limits::NODE_CALLS;
+use super::call_head::call_head;
+use super::frame::{self, Frame, Kind};
+use super::hello::{Hello, Lane};
+use super::outbox::Outbox;
+use super::refusal::refusal;
+use crate::grpc::{Credentials, Method, Reply, Status};
 use crate::metrics::peer::LinkCounters;
 
-/// Send queue limit per connection. If a stalled or slow peer exceeds it, engine messages are
-/// dropped and the engine retransmits them.
-const QUEUED_BYTES_MAX: usize = 64 << 20;
+pub type Answer = Result<Reply, Status>;
 
-/// A peer with this many unread responses keeps calling without reading: its calls are limited to
-/// half as many.
-const QUEUED_ANSWERS_MAX: usize = 2 * NODE_CALLS;
-
-/// A connection's send queue.
-pub struct Outbox {
-    pub counters: Arc<LinkCounters>,
-    /// Sent before `frames`, so that heartbeats never wait behind log entries.
-    urgent: RefCell<VecDeque<VecDeque<Bytes>>>,
-    frames: RefCell<VecDeque<VecDeque<Bytes>>>,
-    bytes: Cell<usize>,
-    /// More than [`QUEUED_ANSWERS_MAX`] responses were queued, which ends the connection.
-    is_overrun: Cell<bool>,
-    wanted: Notify,
-    /// When the current connection was established; `None` while disconnected.
-    connected_at: Cell<Option<Instant>>,
+pub(super) struct Connection {
+    /// The run ID of the process at the other end.
+    pub run: u64,
+    /// The core that the hello named.
+    pub core: u16,
+    pub lane: Lane,
+    pub is_dialed: bool,
+    pub outbox: Rc<Outbox>,
+    /// The ID of that process's data directory, if it says that this is the member's home.
+    pub home: Cell<Option<u64>>,
+    /// Whether it has been open long enough for this node's own dialing to have succeeded.
+    pub is_settled: Cell<bool>,
+    /// The token of the last ping that was answered.
+    pub last_pong: Cell<u64>,
+    /// Why this node ends the connection.
+    pub closed: Cell<Option<&'static str>>,
+    /// Calls awaiting a response, by token.
+    calls: RefCell<BTreeMap<u64, oneshot::Sender<Answer>>>,
+    last_token: Cell<u64>,
 }
 
-impl Outbox {
-    pub fn new(counters: Arc<LinkCounters>) -> Self {
-        Self {
-            counters,
-            urgent: RefCell::default(),
-            frames: RefCell::default(),
-            bytes: Cell::new(0),
-            is_overrun: Cell::new(false),
-            wanted: Notify::default(),
-            connected_at: Cell::new(None),
-        }
+impl Connection {
+    /// A connection to the process `run` that began with `hello`, sent by either side.
+    pub fn new(hello: &Hello, run: u64, is_dialed: bool, counters: Arc<LinkCounters>) -> Rc<Self> {
+        Rc::new(Self {
+            run,
+            core: hello.core,
+            lane: hello.lane,
+            is_dialed,
+            outbox: Rc::new(Outbox::new(counters)),
+            home: Cell::new(None),
+            is_settled: Cell::new(false),
+            last_pong: Cell::new(0),
+            closed: Cell::new(None),
+            calls: RefCell::default(),
+            last_token: Cell::new(0),
+        })
     }
 
-    /// Records a connect or disconnect.
-    pub fn note_connection(&self, is_there: bool) {
-        self.connected_at.set(is_there.then(Instant::now));
-        self.counters.is_connected.set(i64::from(is_there));
-        self.counters.disconnected.add(u64::from(!is_there));
-    }
-
-    /// Age of the current connection, or zero if there is none.
-    pub fn connected_for(&self) -> Duration {
-        let at = self.connected_at.get();
-        at.map_or(Duration::ZERO, |at| at.elapsed())
-    }
-
-    /// Bytes queued for sending.
-    pub fn bytes(&self) -> usize {
-        self.bytes.get()
-    }
-
-    /// Queues a small frame ahead of all non-urgent ones, ignoring the queue limit.
-    pub fn push_urgent(&self, frame: VecDeque<Bytes>) {
-        let bytes = frame.iter().map(Bytes::len).sum::<usize>();
-        self.bytes.set(self.bytes.get() + bytes);
-        self.urgent.borrow_mut().push_back(frame);
-        self.wanted.notify();
+    pub fn is_open(&self) -> bool {
+        self.closed.get().is_none()
     }
 
     /// Queues a frame. Returns false if the queue is full.
-    pub fn push(&self, frame: VecDeque<Bytes>) -> bool {
-        let bytes = frame.iter().map(Bytes::len).sum::<usize>();
-        let all = self.bytes.get() + bytes;
-        if all > QUEUED_BYTES_MAX && self.bytes.get() > 0 {
-            self.counters.sent_failures.inc();
-            return false;
+    pub fn send(&self, kind: Kind, token: u64, payload: Vec<Bytes>) -> bool {
+        self.outbox.push(frame::encode(kind, token, payload))
+    }
+
+    /// Forwards a call. `None` if it was not sent. Dropping the future cancels the remote call.
+    pub async fn call(
+        &self,
+        method: Method,
+        credentials: Credentials,
+        message: Bytes,
+    ) -> Option<Answer> {
+        let token = self.last_token.get() + 1;
+        self.last_token.set(token);
+        let head = call_head(method, &credentials);
+        if !self.send(Kind::Call, token, vec![head, message]) {
+            return None;
         }
-        self.add(frame, all);
-        true
+        self.outbox.awaits_answers.set(true);
+        let (sender, receiver) = oneshot::channel();
+        self.calls.borrow_mut().insert(token, sender);
+        let _asked = CallGuard(self, token);
+        // If the connection is lost, the outcome of the call is unknown.
+        let lost = |_| Err(Error::LeaderChanged.into());
+        Some(receiver.await.unwrap_or_else(lost))
     }
 
-    /// Queues a response, ignoring the queue limit because responses are never retransmitted.
-    pub fn answer(&self, frame: VecDeque<Bytes>) {
-        let bytes = frame.iter().map(Bytes::len).sum::<usize>();
-        self.add(frame, self.bytes.get() + bytes);
-        if self.frames.borrow().len() > QUEUED_ANSWERS_MAX {
-            self.is_overrun.set(true);
+    /// Passes a response or a refusal to its call.
+    pub fn answered(&self, mut frame: Frame) {
+        let sender = self.calls.borrow_mut().remove(&frame.token);
+        if let Some(sender) = sender {
+            let _ = sender.send(match frame.kind {
+                Kind::Answer => Ok(Reply::from_pieces([frame.payload])),
+                _ => Err(refusal(&mut frame.payload)),
+            });
         }
     }
 
-    fn add(&self, frame: VecDeque<Bytes>, all: usize) {
-        self.bytes.set(all);
-        self.frames.borrow_mut().push_back(frame);
-        self.wanted.notify();
+    pub fn has_calls(&self) -> bool {
+        !self.calls.borrow().is_empty()
     }
 
-    /// Discards unsent frames after a disconnect.
-    pub fn clear(&self) {
-        let frames = self.urgent.take().len() + self.frames.take().len();
-        self.counters.sent_failures.add(frames as u64);
-        self.bytes.set(0);
-    }
-
-    fn next(&self) -> Option<VecDeque<Bytes>> {
-        let urgent = self.urgent.borrow_mut().pop_front();
-        urgent.or_else(|| self.frames.borrow_mut().pop_front())
+    /// Discards queued frames and fails all pending calls.
+    pub fn drop_all(&self) {
+        self.outbox.clear();
+        self.calls.take();
     }
 }
 
-/// Sends queued frames and passes incoming ones to `receive` until the connection fails.
-/// `awaits_answers` is as in [`frame::take`].
-pub async fn run(
-    io: Stream,
-    received: BytesMut,
-    awaits_answers: bool,
-    outbox: &Outbox,
-    receive: impl FnMut(Frame),
-) -> io::Error {
-    let (reader, writer) = tokio::io::split(io);
-    let reading = pin!(read(reader, received, awaits_answers, outbox, receive));
-    let writing = pin!(write(writer, outbox));
-    match select(reading, writing).await {
-        Either::Left((error, _)) | Either::Right((error, _)) => error,
-    }
-}
+/// Cancels the call with this token when dropped.
+struct CallGuard<'a>(&'a Connection, u64);
 
-async fn write(mut io: WriteHalf<Stream>, outbox: &Outbox) -> io::Error {
-    loop {
-        while let Some(frame) = outbox.next() {
-            let bytes = frame.iter().map(Bytes::len).sum::<usize>();
-            for piece in frame {
-                if let Err(error) = io.write_all(&piece).await {
-                    return error;
-                }
-            }
-            outbox.bytes.set(outbox.bytes.get().saturating_sub(bytes));
-            outbox.counters.sent_bytes.add(bytes as u64);
+impl Drop for CallGuard<'_> {
+    fn drop(&mut self) {
+        if self.0.calls.borrow_mut().remove(&self.1).is_some() {
+            self.0.send(Kind::Cancel, self.1, Vec::new());
         }
-        if let Err(error) = io.flush().await {
-            return error;
-        }
-        outbox.wanted.notified().await;
-    }
-}
-
-async fn read(
-    mut io: ReadHalf<Stream>,
-    mut received: BytesMut,
-    awaits_answers: bool,
-    outbox: &Outbox,
-    mut receive: impl FnMut(Frame),
-) -> io::Error {
-    let counters = &outbox.counters;
-    loop {
-        loop {
-            match frame::take(&mut received, awaits_answers) {
-                Ok(Some(frame)) => receive(frame),
-                Ok(None) => break,
-                Err(error) => {
-                    counters.received_failures.inc();
-                    return error;
-                }
-            }
-        }
-        if outbox.is_overrun.get() {
-            return io::Error::other("it keeps calling and does not read the responses");
-        }
-        received.reserve(READ_BYTES);
-        match io.read_buf(&mut received).await {
-            Ok(0) => return io::ErrorKind::UnexpectedEof.into(),
-            Ok(bytes) => counters.received_bytes.add(bytes as u64),
-            Err(error) => return error,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn answers_are_kept_where_the_engine_has_to_say_it_again() {
-        let outbox = Outbox::new(Arc::default());
-        let large = Bytes::from(vec![0; QUEUED_BYTES_MAX]);
-        let frame = |bytes: &Bytes| VecDeque::from([bytes.clone()]);
-        assert!(outbox.push(frame(&large)));
-        assert!(!outbox.push(frame(&Bytes::from_static(b"heartbeat"))));
-        outbox.answer(frame(&Bytes::from_static(b"done")));
-        assert_eq!(outbox.frames.borrow().len(), 2);
-        outbox.push_urgent(frame(&Bytes::from_static(b"heartbeat")));
-        assert_eq!(outbox.next().unwrap()[0], "heartbeat");
-        assert_eq!(outbox.next().unwrap()[0], large);
-    }
-
-    #[tokio::test]
-    async fn a_peer_that_calls_without_reading_is_disconnected() {
-        let outbox = Outbox::new(Arc::default());
-        let call = Vec::from(frame::encode(frame::Kind::Call, 1, Vec::new())).concat();
-        let calls = BytesMut::from(&call.repeat(QUEUED_ANSWERS_MAX + 1)[..]);
-        let refuse = |_| outbox.answer(VecDeque::from([Bytes::from_static(b"no")]));
-        let ended = run(Box::new(tokio::io::empty()), calls, false, &outbox, refuse).await;
-        assert!(ended.to_string().contains("does not read"), "{ended}");
-    }
-
-    #[tokio::test]
-    async fn a_corrupt_frame_ends_the_connection_and_is_counted() {
-        let outbox = Outbox::new(Arc::default());
-        let garbage = BytesMut::from(&[0xff; 64][..]);
-        run(Box::new(tokio::io::empty()), garbage, false, &outbox, drop).await;
-        assert_eq!(outbox.counters.received_failures.get(), 1);
     }
 }

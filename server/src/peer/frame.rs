@@ -14,7 +14,8 @@
 //! | 3 | a call's response |
 //! | 4 | a call's error: gRPC code u8, then the message |
 //! | 5 | empty; cancels a call |
-//! | 6 | the sender's peer URLs according to its own data, one per line |
+//! | 6 | a ping: empty, or the ID of the sender's data directory, u64, if that is its home |
+//! | 7 | empty; answers the ping with this token |
 
 use std::collections::VecDeque;
 use std::io;
@@ -42,24 +43,26 @@ pub enum Kind {
     Answer = 3,
     Refusal = 4,
     Cancel = 5,
-    Reached = 6,
+    Ping = 6,
+    Pong = 7,
 }
 
 impl Kind {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Engine,
         Self::Call,
         Self::Answer,
         Self::Refusal,
         Self::Cancel,
-        Self::Reached,
+        Self::Ping,
+        Self::Pong,
     ];
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
     pub kind: Kind,
-    /// Identifies the call; 0 for engine messages.
+    /// Identifies the call or ping; 0 for engine messages.
     pub token: u64,
     pub payload: Bytes,
 }
@@ -80,8 +83,8 @@ pub fn encode(kind: Kind, token: u64, payload: Vec<Bytes>) -> VecDeque<Bytes> {
     pieces
 }
 
-/// Removes the next frame from `received`. `None` if it is incomplete. Only the side that dialed
-/// `awaits_answers`, once it is accepted; for the other, no frame may be as long as a response.
+/// Removes the next frame from `received`. `None` if it is incomplete. Only a side that has sent
+/// a call `awaits_answers`; for any other, no frame may be as long as a response.
 ///
 /// # Errors
 /// The frame is malformed, and the connection must be closed.

@@ -1,34 +1,125 @@
-//! Steps at the start of an incoming peer connection, whether or not this member has a store yet.
+//! The start of an incoming peer connection, whether or not this member has a store yet: TLS, the
+//! HTTP request and the hello.
 
 use std::io;
-use std::net::SocketAddr;
 
+use runtime::seam::Duplex;
 use runtime::tcp::CoalescedStream;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio_rustls::server::TlsStream;
 
 use super::frame::{self, Kind};
+use super::hello::{HELLO_BYTES, Hello, MAGIC};
 use super::refusal::refuse;
-use super::stream::Stream;
-use crate::grpc::Status;
+use super::upgrade::{self, Request};
+use crate::grpc::{Code, Status};
+use crate::net::conn::HANDSHAKE;
 use crate::net::rejected;
 use crate::tls::Tls;
 
-pub(super) async fn tls_handshake(
-    io: CoalescedStream,
-    peer: Option<SocketAddr>,
-    tls: &Tls,
-) -> io::Result<Stream> {
-    let accepted = tls.accept(io, peer, false).await;
-    let io = accepted.inspect_err(|error| rejected::note("peer", peer, error))?;
-    Ok(Box::new(io))
+/// Protocol 5 sends this and two more bytes before TLS. They are skipped, so that such a member can
+/// be named and told why it is refused.
+const OLD_PREFACE: &[u8; 8] = b"STOATLS1";
+
+/// An incoming connection whose type is still known, so that it can move to another core.
+pub(super) enum Wire {
+    Plain(CoalescedStream),
+    Tls(Box<TlsStream<CoalescedStream>>),
 }
 
-/// Sends the reason for rejecting a connection, then closes its sending side.
-pub(super) async fn reject_connection(io: &mut Stream, why: &Status) -> io::Error {
+impl Wire {
+    pub fn io(&mut self) -> &mut dyn Duplex {
+        match self {
+            Self::Plain(io) => io,
+            Self::Tls(io) => &mut **io,
+        }
+    }
+}
+
+/// Who has connected.
+pub(super) enum Greeting {
+    /// A request for the page at this path, yet to be answered.
+    Page(String),
+    /// A member, yet to be answered, and the protocol version to speak with it.
+    Member(Hello, u16),
+    /// A member with no protocol version in common. It has been refused.
+    Incompatible(Hello),
+}
+
+/// Reads a connection up to the end of its hello or its request for a page.
+pub(super) async fn greet(io: CoalescedStream, tls: Option<&Tls>) -> io::Result<(Wire, Greeting)> {
+    let mut wire = match tls {
+        Some(tls) => secure(io, tls).await?,
+        None => Wire::Plain(io),
+    };
+    let io = wire.io();
+    let head = upgrade::read_head(&mut *io).await?;
+    let mut bytes = [0; HELLO_BYTES];
+    let mut have = 0;
+    match upgrade::read_request(&head) {
+        Some(Request::Page(path)) => return Ok((wire, Greeting::Page(path))),
+        Some(Request::Upgrade(response)) => {
+            io.write_all(response.as_bytes()).await?;
+            io.flush().await?;
+        }
+        // Protocol 5 begins with the hello.
+        None if head == MAGIC => {
+            have = head.len();
+            bytes[..have].copy_from_slice(&head);
+        }
+        None => return Err(reject_request(io, "this port is for members of Stoa").await),
+    }
+    io.read_exact(&mut bytes[have..]).await?;
+    let refusal = |why| Status::new(Code::FailedPrecondition, why);
+    let hello = match Hello::decode(&bytes) {
+        Ok(hello) => hello,
+        Err(why) => return Err(reject_connection(io, &refusal(why)).await),
+    };
+    let greeting = match hello.agree() {
+        Ok(version) => Greeting::Member(hello, version),
+        Err(why) => {
+            let error = reject_connection(io, &refusal(why)).await;
+            if rejected::has_room() {
+                let member = format!("{:x}", hello.from);
+                tracing::warn!(member, %error, "refused a peer connection");
+            }
+            Greeting::Incompatible(hello)
+        }
+    };
+    Ok((wire, greeting))
+}
+
+async fn secure(mut io: CoalescedStream, tls: &Tls) -> io::Result<Wire> {
+    let mut first = [0; OLD_PREFACE.len() + 2];
+    io.read_exact(&mut first).await?;
+    if first[0] == HANDSHAKE {
+        io.unread(&first);
+    } else if !first.starts_with(OLD_PREFACE) {
+        let why = "members talk by TLS here: give the URL of this one as https://";
+        return Err(reject_request(&mut io, why).await);
+    }
+    let peer = io.peer_addr().ok();
+    let accepted = tls.accept(io, peer, false).await;
+    let io = accepted.inspect_err(|error| rejected::note("peer", peer, error))?;
+    Ok(Wire::Tls(Box::new(io)))
+}
+
+/// Puts `why` in the status line, which the calling member logs.
+async fn reject_request(io: &mut dyn Duplex, why: &str) -> io::Error {
+    let response = format!("HTTP/1.1 400 {why}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n");
+    // The peer may already have disconnected.
+    let _ = io.write_all(response.as_bytes()).await;
+    let _ = io.shutdown().await;
+    io::Error::other(why)
+}
+
+/// Sends the reason for rejecting a hello. The connection stays open for an introduction, since a
+/// proxy may end both directions when one is closed.
+pub(super) async fn reject_connection(io: &mut dyn Duplex, why: &Status) -> io::Error {
     for piece in frame::encode(Kind::Refusal, 0, refuse(why)) {
         // The peer may already have disconnected.
         let _ = io.write_all(&piece).await;
     }
-    let _ = io.shutdown().await;
+    let _ = io.flush().await;
     io::Error::other(why.message.clone())
 }

@@ -1,10 +1,11 @@
-//! The first message on a peer connection, used to check that both sides belong to the same
-//! cluster. 64 bytes, numbers little-endian:
+//! The first message after the HTTP upgrade, and its answer. They settle the protocol version and
+//! check that both sides belong to the same cluster. A hello keeps this layout in every version, so
+//! that any two releases can name each other. 64 bytes, numbers little-endian:
 //!
 //! | offset | bytes | field |
 //! |---|---|---|
 //! | 0 | 8 | `STOAPEER` |
-//! | 8 | 2 | framing version, 5 |
+//! | 8 | 2 | the newest protocol version that the sender speaks |
 //! | 10 | 2 | target core |
 //! | 12 | 2 | number of shards |
 //! | 14 | 2 | the sender's release level (see [`engine::level`]) |
@@ -13,10 +14,11 @@
 //! | 32 | 8 | the intended receiver's member ID |
 //! | 40 | 8 | heartbeat interval and election timeout, u32 each, milliseconds |
 //! | 48 | 8 | run ID, chosen at random when the sending process starts |
-//! | 56 | 4 | zero |
+//! | 56 | 2 | the oldest protocol version that the sender speaks; 0 if only the newest |
+//! | 58 | 2 | the [`Lane`] |
 //! | 60 | 4 | CRC32C of bytes 0..60 |
 
-use bytes::{Buf, BufMut};
+use bytes::{Buf, BufMut, Bytes};
 
 use engine::group::types::Members;
 
@@ -41,8 +43,26 @@ pub const STRANGER: Code = Code::PermissionDenied;
 
 pub const HELLO_BYTES: usize = 64;
 
-const MAGIC: &[u8; 8] = b"STOAPEER";
-const VERSION: u16 = 5;
+pub const MAGIC: &[u8; 8] = b"STOAPEER";
+
+/// The protocol versions that this release speaks. A release that adds one keeps speaking that of
+/// its predecessor, so that members can be upgraded one at a time.
+pub const OLDEST: u16 = 6;
+pub const NEWEST: u16 = 6;
+
+/// The version of a member whose HTTP responses name none.
+pub const UNVERSIONED: u16 = 5;
+
+/// What a connection carries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lane {
+    /// Entries, calls and all else that may be large.
+    Bulk = 0,
+    /// Heartbeats and other small messages, which must not wait in any buffer behind large ones.
+    Urgent = 1,
+    /// Backup heartbeats. Their sender reads nothing.
+    Backup = 2,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello {
@@ -55,7 +75,50 @@ pub struct Hello {
     pub heartbeat_ms: u32,
     pub election_ms: u32,
     pub run: u64,
+    pub oldest: u16,
+    pub newest: u16,
+    pub lane: Lane,
 }
+
+/// The payload of the frame that accepts a hello: these fields in order. Later versions may append
+/// more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Welcome {
+    pub run: u64,
+    pub cores: u16,
+    /// The newest protocol version that both speak.
+    pub version: u16,
+}
+
+impl Welcome {
+    pub fn encode(&self) -> Bytes {
+        let (cores, version) = (self.cores.to_le_bytes(), self.version.to_le_bytes());
+        [&self.run.to_le_bytes()[..], &cores, &version]
+            .concat()
+            .into()
+    }
+
+    /// # Errors
+    /// It is too short, or names a version that was not offered.
+    pub fn decode(mut bytes: &[u8]) -> Result<Self, &'static str> {
+        let mut read = || {
+            Some(Self {
+                run: bytes.try_get_u64_le().ok()?,
+                cores: bytes.try_get_u16_le().ok()?,
+                version: bytes.try_get_u16_le().ok()?,
+            })
+        };
+        let welcome = read().filter(|it| (OLDEST..=NEWEST).contains(&it.version));
+        welcome.ok_or("its answer to the hello is malformed")
+    }
+}
+
+/// Why this member has no connection to one whose newest protocol version is `version`.
+pub fn too_old(version: u16) -> String {
+    format!("it speaks peer protocol {version}, and this member at least {OLDEST}; {UPDATE}")
+}
+
+const UPDATE: &str = "update the older one";
 
 /// The hello that `core` of process `run` sends to member `to`.
 pub fn to(core: &Core, to: u64, run: u64) -> Hello {
@@ -71,6 +134,9 @@ pub fn to(core: &Core, to: u64, run: u64) -> Hello {
         heartbeat_ms: ms(context.timing.heartbeat_ms),
         election_ms: ms(context.timing.election_ms),
         run,
+        oldest: OLDEST,
+        newest: NEWEST,
+        lane: Lane::Bulk,
     }
 }
 
@@ -78,7 +144,7 @@ impl Hello {
     pub fn encode(&self) -> [u8; HELLO_BYTES] {
         let mut bytes = Vec::with_capacity(HELLO_BYTES);
         bytes.put_slice(MAGIC);
-        for short in [VERSION, self.core, self.shards, self.level] {
+        for short in [self.newest, self.core, self.shards, self.level] {
             bytes.put_u16_le(short);
         }
         for long in [self.cluster, self.from, self.to] {
@@ -87,13 +153,14 @@ impl Hello {
         bytes.put_u32_le(self.heartbeat_ms);
         bytes.put_u32_le(self.election_ms);
         bytes.put_u64_le(self.run);
-        bytes.put_bytes(0, 4);
+        bytes.put_u16_le(self.oldest);
+        bytes.put_u16_le(self.lane as u16);
         bytes.put_u32_le(crc32c::crc32c(&bytes));
         bytes.try_into().unwrap_or([0; HELLO_BYTES])
     }
 
     /// # Errors
-    /// Wrong magic, checksum or version. The message is meant for the sender's log.
+    /// Wrong magic, checksum or lane. The message is meant for the sender's log.
     pub fn decode(bytes: &[u8; HELLO_BYTES]) -> Result<Self, String> {
         let (mut fields, mut crc) = bytes.split_at(HELLO_BYTES - 4);
         if !fields.starts_with(MAGIC) {
@@ -103,29 +170,44 @@ impl Hello {
             return Err("the first bytes were damaged on their way".to_owned());
         }
         fields.advance(MAGIC.len());
-        let version = fields.get_u16_le();
-        if version != VERSION {
-            return Err(format!(
-                "the calling member speaks peer protocol {version}, and the called one {VERSION}; \
-                 update the older one"
-            ));
-        }
-        let (core, shards, level) = (
-            fields.get_u16_le(),
-            fields.get_u16_le(),
-            fields.get_u16_le(),
-        );
         Ok(Self {
-            core,
-            shards,
-            level,
+            newest: fields.get_u16_le(),
+            core: fields.get_u16_le(),
+            shards: fields.get_u16_le(),
+            level: fields.get_u16_le(),
             cluster: fields.get_u64_le(),
             from: fields.get_u64_le(),
             to: fields.get_u64_le(),
             heartbeat_ms: fields.get_u32_le(),
             election_ms: fields.get_u32_le(),
             run: fields.get_u64_le(),
+            oldest: fields.get_u16_le(),
+            lane: *[Lane::Bulk, Lane::Urgent, Lane::Backup]
+                .get(usize::from(fields.get_u16_le()))
+                .ok_or("the connection is of an unknown kind")?,
         })
+    }
+
+    /// The newest protocol version that the sender and this release both speak.
+    ///
+    /// # Errors
+    /// There is none. Both members log the message, so it names them.
+    pub fn agree(&self) -> Result<u16, String> {
+        let oldest = if self.oldest == 0 {
+            self.newest
+        } else {
+            self.oldest
+        };
+        let version = self.newest.min(NEWEST);
+        if version >= oldest.max(OLDEST) {
+            return Ok(version);
+        }
+        let theirs = oldest.max(version);
+        let own = theirs.clamp(OLDEST, NEWEST);
+        Err(format!(
+            "member {:x} speaks peer protocol {theirs}, and member {:x} protocol {own}; {UPDATE}",
+            self.from, self.to
+        ))
     }
 
     /// Validates a received hello against `own`, the one this node would send to that peer.
@@ -202,7 +284,27 @@ pub(super) mod tests {
         heartbeat_ms: 100,
         election_ms: 1000,
         run: 8,
+        oldest: OLDEST,
+        newest: NEWEST,
+        lane: Lane::Backup,
     };
+
+    #[test]
+    fn the_newest_version_that_both_speak_is_chosen() {
+        let agree = |oldest, newest| {
+            Hello {
+                oldest,
+                newest,
+                ..OWN
+            }
+            .agree()
+        };
+        assert_eq!(agree(OLDEST, NEWEST + 1), Ok(NEWEST));
+        assert_eq!(agree(OLDEST - 1, OLDEST), Ok(OLDEST));
+        let why = agree(0, UNVERSIONED).unwrap_err();
+        assert!(why.starts_with("member 6 speaks peer protocol 5, and member 7 protocol"));
+        assert!(agree(NEWEST + 1, NEWEST + 2).is_err() && agree(0, NEWEST + 1).is_err());
+    }
 
     #[test]
     fn a_hello_comes_back_and_a_damaged_one_does_not() {

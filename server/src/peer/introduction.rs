@@ -7,6 +7,7 @@ use std::io;
 use bytes::BytesMut;
 use engine::group::types::Members;
 use engine::node::message::{PeerMessage, peer_wire};
+use runtime::seam::Duplex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::frame::{self, Kind};
@@ -33,7 +34,7 @@ pub async fn send(core: &Core, io: &mut Stream) -> io::Result<()> {
 ///
 /// # Errors
 /// The connection has failed, or the frame is missing, malformed or late.
-pub async fn receive(io: Stream) -> io::Result<Members> {
+pub async fn receive(io: &mut dyn Duplex) -> io::Result<Members> {
     let mut bytes = Vec::new();
     within(GREETING_MAX, io.take(BYTES_MAX).read_to_end(&mut bytes)).await?;
     let frame = frame::take(&mut BytesMut::from(&bytes[..]), false)?;

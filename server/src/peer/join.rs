@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,8 +13,9 @@ use engine::ids::{ClusterId, MemberId};
 use serde::Deserialize;
 
 use super::callers::{Caller, Callers};
-use super::pages::{CLUSTER_HEADER, LEVEL_HEADER, SHARDS_HEADER, STALE_HEADER};
-use crate::config::{Config, Url, version};
+use super::pages::{CLUSTER_HEADER, LEVEL_HEADER, PROTOCOL_HEADER, SHARDS_HEADER, STALE_HEADER};
+use super::{hello, stream};
+use crate::config::{Config, Destination, Url, version};
 use crate::fatal::{Exit, UNAVAILABLE_AFTER};
 use crate::tls::Tls;
 
@@ -211,10 +211,10 @@ fn ask(urls: &BTreeSet<String>, tls: Option<&Tls>) -> (Vec<Cluster>, String) {
 }
 
 fn ask_one(url: &str, tls: Option<&Tls>) -> io::Result<Cluster> {
-    let parsed = Url::of_member(url).map_err(io::Error::other)?;
+    let parsed = Url::parse(url).map_err(io::Error::other)?;
     let mut last = io::Error::other("its host name does not resolve");
-    for addr in parsed.addresses() {
-        match ask_at(&parsed, addr, tls) {
+    for to in parsed.destinations() {
+        match ask_at(&parsed, &to, tls) {
             Ok(cluster) => return Ok(cluster),
             Err(error) => last = error,
         }
@@ -222,36 +222,21 @@ fn ask_one(url: &str, tls: Option<&Tls>) -> io::Result<Cluster> {
     Err(last)
 }
 
-fn ask_at(url: &Url, addr: SocketAddr, tls: Option<&Tls>) -> io::Result<Cluster> {
-    let stream = TcpStream::connect_timeout(&addr, ANSWER_MAX)?;
-    stream.set_read_timeout(Some(ANSWER_MAX))?;
-    stream.set_write_timeout(Some(ANSWER_MAX))?;
-    let answer = match (url.is_tls(), tls) {
-        (false, _) => exchange(stream, addr)?,
-        (true, Some(tls)) => exchange(tls.connect_blocking(stream, url.host())?, addr)?,
-        (true, None) => {
-            let why = "it is reached by TLS: give --peer-cert-file and --peer-key-file";
-            return Err(io::Error::other(why));
-        }
-    };
-    read_answer(&answer).map_err(io::Error::other)
-}
-
-fn exchange(mut stream: impl Read + Write, addr: SocketAddr) -> io::Result<Vec<u8>> {
-    write!(
-        stream,
-        "GET /members HTTP/1.1\r\nHost: {addr}\r\nConnection: close\r\n\r\n"
-    )?;
+fn ask_at(url: &Url, to: &Destination, tls: Option<&Tls>) -> io::Result<Cluster> {
+    let mut stream = stream::connect_blocking((url, to), tls, ANSWER_MAX)?;
+    let host = url.authority();
+    let request = format!("GET /members HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes())?;
     stream.flush()?;
     let mut answer = Vec::new();
     stream.take(LIST_BYTES_MAX).read_to_end(&mut answer)?;
-    Ok(answer)
+    read_answer(&answer).map_err(io::Error::other)
 }
 
 /// Parses a peer's HTTP response to `GET /members`.
 ///
 /// # Errors
-/// It is malformed, or does not come from a Stoa member.
+/// It is malformed, or does not come from a Stoa member that this one can talk to.
 pub fn read_answer(answer: &[u8]) -> Result<Cluster, String> {
     let mut slots = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut head = httparse::Response::new(&mut slots);
@@ -270,6 +255,10 @@ pub fn read_answer(answer: &[u8]) -> Result<Cluster, String> {
     let (Some(id), Some(shards), Some(level)) = (id, shards, level) else {
         return Err(NOT_OURS.to_owned());
     };
+    let version = number(PROTOCOL_HEADER).unwrap_or(hello::UNVERSIONED);
+    if version < hello::OLDEST {
+        return Err(hello::too_old(version));
+    }
     let members = serde_json::from_slice(&answer[len..]).map_err(|error| error.to_string())?;
     Ok(Cluster {
         id,
@@ -300,7 +289,7 @@ fn unresolved(config: &Config, cluster: &Cluster) -> Option<String> {
     if !urls.is_empty() {
         urls.extend(own_urls(config));
     }
-    let is_unknown = |url: &String| Url::of_member(url).is_ok_and(|it| it.addresses().is_empty());
+    let is_unknown = |url: &String| Url::parse(url).is_ok_and(|it| it.destinations().is_empty());
     urls.into_iter().find(is_unknown)
 }
 
@@ -320,10 +309,10 @@ fn has_urls(urls: &BTreeSet<String>, listed: &[String]) -> bool {
 }
 
 /// Resolves `urls`. `None` if one is invalid or none resolves.
-fn resolved(urls: &BTreeSet<String>) -> Option<BTreeSet<SocketAddr>> {
-    let parsed = urls.iter().map(|url| Url::of_member(url).ok());
+fn resolved(urls: &BTreeSet<String>) -> Option<BTreeSet<Destination>> {
+    let parsed = urls.iter().map(|url| Url::parse(url).ok());
     let all: Option<Vec<Url>> = parsed.collect();
-    let addresses: BTreeSet<SocketAddr> = all?.iter().flat_map(Url::addresses).collect();
+    let addresses: BTreeSet<Destination> = all?.iter().flat_map(Url::destinations).collect();
     (!addresses.is_empty()).then_some(addresses)
 }
 
@@ -334,7 +323,7 @@ mod tests {
     #[test]
     fn a_list_is_read_and_what_is_none_is_refused() {
         let head = "HTTP/1.1 200 OK\r\nx-etcd-cluster-id: ab\r\nX-Stoa-Shards: 4\r\n\
-                    X-Stoa-Level: 7\r\n\r\n";
+                    X-Stoa-Level: 7\r\nX-Stoa-Protocol: 6\r\n\r\n";
         let list = r#"[{"id":18446744073709551615,"peerURLs":["http://h:1"],"isLearner":true}]"#;
         let cluster = read_answer(format!("{head}{list}\n").as_bytes()).expect("a list");
         assert_eq!((cluster.id, cluster.shards), (0xab, 4));
@@ -342,6 +331,7 @@ mod tests {
         assert!(cluster.members[0].is_learner);
         for (answer, why) in [
             ("", "no list"),
+            (&head.replace("X-Stoa-Protocol", "Other"), "protocol 5"),
             ("HTTP/1.1 404 Not Found\r\n\r\n", "no list"),
             (
                 "HTTP/1.1 200 OK\r\n\r\n[]",

@@ -1,8 +1,12 @@
-//! One outgoing connection to a member: dials, reconnects, and matches responses to calls.
+//! One core's link to one member: its connections, whichever side opened them, and the one process
+//! that counts as the member. Messages of any other process are ignored, or a copy of the member's
+//! data could vote a second time.
+//!
+//! The process that answers at the member's URLs always counts. While none does, a caller counts if
+//! it is the only credible one ([`Link::is_credible`]) and its predecessor is disconnected.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
+use std::collections::BTreeSet;
 use std::io;
 use std::pin::pin;
 use std::rc::Rc;
@@ -11,385 +15,390 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
 use engine::env::signal::{Notify, Signal};
-use engine::error::Error;
-use futures::channel::oneshot;
+use engine::group::types::Peer;
+use engine::node::message::{PeerMessage, peer_wire};
 use futures::future::{Either, select};
-use runtime::tcp::{CoalescedStream, READ_BYTES};
 use runtime::timer::Sleep;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::call_head::call_head;
-use super::claims::{self, CLAIMS, Candidate};
-use super::connection::{self, Outbox};
+use super::connection::Connection;
 use super::frame::{self, Frame, Kind};
-use super::hello::{self, Hello};
-use super::introduction;
-use super::refusal::{self, refusal};
-use super::stream::{self, GREETING_MAX, Stream, within};
+use super::hello::{self, Hello, Lane};
+use super::home::Home;
+use super::outbox::{self, Outbox};
+use super::stream::Stream;
 use crate::Core;
 use crate::config::Url;
-use crate::grpc::{Credentials, Method, Reply, Status};
+use crate::metrics::CoreMetrics;
 use crate::metrics::peer::LinkCounters;
-use crate::tls::{Tls, go_errors};
+use crate::tls::Tls;
 
-/// TCP connect timeout per address.
-const CONNECT_MAX: Duration = Duration::from_secs(2);
+/// How long this node's own dialing has before a connection that the member opened is used.
+const SETTLE: Duration = Duration::from_secs(1);
 
-/// Delay between connection attempts.
-pub(super) const RETRY: Duration = Duration::from_millis(100);
+/// Interval between pings. They measure the round trip as in etcd, and keep proxies from closing an
+/// idle connection.
+const PING_EVERY: Duration = Duration::from_secs(5);
 
-/// Interval between round-trip time probes, as in etcd.
-const MEASURE_EVERY: Duration = Duration::from_secs(5);
+/// A connection ends after this many ping intervals without a single byte. A peer that works on a
+/// million keys is silent for seconds, and closing would lose the calls forwarded to it.
+const SILENT_PINGS_MAX: u32 = 3;
 
-/// How long a retired link waits for outstanding responses.
+/// How long a process has to answer a ping when another one calls as the same member.
+const CHALLENGE_MAX: Duration = Duration::from_secs(1);
+
+/// How long a bulk connection outlives its urgent one, for the last words of a member that exits.
+const LAST_WORDS_MAX: Duration = Duration::from_millis(500);
+
+/// How long the link to a removed member waits for outstanding responses.
 const LAST_ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// How long rejections must persist to be fatal, since the peer's view may be stale.
-const REFUSED_MAX: Duration = Duration::from_secs(5);
+/// Takes a connection's calls and cancellations, and whether their sender counts as the member.
+pub type CallHandler = Box<dyn FnMut(Frame, bool)>;
 
-/// The same for a duplicate. A peer may take twice [`stream::UNREAD_MAX`] to notice that the host
-/// of the previous process is gone.
-const DUPLICATE_MAX: Duration = stream::UNREAD_MAX.saturating_mul(2);
+/// Makes the handler for a member's calls, given the queue for the responses.
+pub type CallServer = Box<dyn Fn(u64, Rc<Outbox>) -> CallHandler>;
 
-/// The members that refuse this one because its data is not theirs. Shared by a core's links.
-pub(super) type Mismatched = Rc<RefCell<BTreeSet<u64>>>;
+/// This node's side of a core's links.
+pub struct Local {
+    pub core: Rc<Core>,
+    /// The random ID that this process chose at startup.
+    pub run: u64,
+    pub home: Arc<Home>,
+    pub tls: Option<Arc<Tls>>,
+    pub metrics: Arc<CoreMetrics>,
+    pub calls: CallServer,
+    /// The members that refuse this one because its data is not theirs.
+    pub mismatched: RefCell<BTreeSet<u64>>,
+}
 
-/// The outgoing link to one member.
 pub(super) struct Link {
-    core: Rc<Core>,
-    /// The URLs as stored in the membership; `urls` holds those that parse.
-    pub peer_urls: Vec<String>,
-    pub urls: Vec<Url>,
-    tls: Option<Arc<Tls>>,
+    pub local: Rc<Local>,
     pub hello: Hello,
-    pub outbox: Outbox,
-    /// Run ID of the connected process; `None` while disconnected.
-    pub process: Cell<Option<u64>>,
-    pub last_process: Cell<Option<u64>>,
-    /// Where the connected process was reached. A link that replaces this one dials it first.
-    place: RefCell<Option<Candidate>>,
-    /// Signalled when `process` changes.
-    pub changed: Signal,
-    /// Cuts the redial delay short when the member connects to this node.
+    pub urls: RefCell<Vec<Url>>,
+    pub counters: Arc<LinkCounters>,
+    /// Cuts the redial delay short.
     pub called: Notify,
-    /// When the peer began rejecting this process as a duplicate or as outdated.
-    refused_since: Cell<Option<Instant>>,
-    mismatched: Mismatched,
-    /// Calls awaiting a response, by token.
-    calls: RefCell<BTreeMap<u64, oneshot::Sender<Answer>>>,
-    last_token: Cell<u64>,
+    /// Abandons a dial in progress, which may hang on a proxy that had nobody to pass it to.
+    pub moved: Notify,
+    /// When the bulk lane last got a path after having none.
+    pub connected_at: Cell<Option<Instant>>,
+    connections: RefCell<Vec<Rc<Connection>>>,
+    /// The connections to send on: bulk, then urgent.
+    paths: RefCell<[Option<Rc<Connection>>; 2]>,
+    /// The run ID of the process that counts, or last counted, as the member.
+    process: Cell<Option<u64>>,
+    /// The home of that process, once it has told.
+    home: Cell<Option<u64>>,
+    last_caller: Cell<Option<u64>>,
     /// Term and time of the last heartbeat sent.
     last_beat: Cell<Option<(u64, Instant)>>,
+    /// Pings carry the microseconds since then.
+    begun: Instant,
     is_over: Cell<bool>,
-    over: Signal,
+    /// Signalled when a connection is closed or a ping is answered.
+    changed: Signal,
 }
 
 impl Link {
-    pub fn new(
-        core: Rc<Core>,
-        hello: Hello,
-        peer_urls: &[String],
-        tls: Option<Arc<Tls>>,
-        counters: Arc<LinkCounters>,
-        mismatched: Mismatched,
-    ) -> Self {
-        let urls = peer_urls.iter().filter_map(|url| Url::of_member(url).ok());
+    pub fn new(local: Rc<Local>, member: u64) -> Self {
         Self {
-            urls: urls.collect(),
-            peer_urls: peer_urls.to_vec(),
-            tls,
-            hello,
-            core,
-            outbox: Outbox::new(counters),
-            process: Cell::new(None),
-            last_process: Cell::new(None),
-            place: RefCell::default(),
-            changed: Signal::default(),
+            hello: hello::to(&local.core, member, local.run),
+            urls: RefCell::default(),
+            counters: local.metrics.peers.link(member),
+            local,
             called: Notify::default(),
-            refused_since: Cell::new(None),
-            mismatched,
-            calls: RefCell::default(),
-            last_token: Cell::new(0),
+            moved: Notify::default(),
+            connected_at: Cell::new(None),
+            connections: RefCell::default(),
+            paths: RefCell::default(),
+            process: Cell::new(None),
+            home: Cell::new(None),
+            last_caller: Cell::new(None),
             last_beat: Cell::new(None),
+            begun: Instant::now(),
             is_over: Cell::new(false),
-            over: Signal::default(),
+            changed: Signal::default(),
         }
     }
 
-    /// Stays in touch with the process that `former` is connected to, although the member's URLs
-    /// have changed. As in etcd, a mistyped URL can then be corrected even if a quorum needs it.
-    pub fn inherit(&self, former: &Self) {
-        self.place.replace(former.place.take());
-        self.last_process.set(former.process.get());
+    /// The member's entry in the membership.
+    pub fn peer(&self) -> Peer {
+        let members = self.local.core.context().members();
+        let peer = members.peers.get(&self.hello.to);
+        peer.cloned().unwrap_or_default()
     }
 
-    /// Retires the link because the member was removed or its URLs changed.
-    pub fn end(&self) {
-        self.is_over.set(true);
-        self.over.notify();
+    /// The connection for entries and calls, or for urgent messages.
+    pub fn path(&self, is_urgent: bool) -> Option<Rc<Connection>> {
+        let [bulk, urgent] = &*self.paths.borrow();
+        let path = urgent.as_ref().filter(|_| is_urgent).or(bulk.as_ref());
+        path.cloned()
     }
 
-    /// Queues a frame. Returns false if the link is down or its queue is full.
-    pub fn send(&self, kind: Kind, token: u64, payload: Vec<Bytes>) -> bool {
-        if self.process.get().is_none() {
-            self.outbox.counters.sent_failures.inc();
-            return false;
-        }
-        self.outbox.push(frame::encode(kind, token, payload))
-    }
-
-    /// Queues an engine message with priority, or drops it if the link is down.
-    pub fn send_urgent(&self, payload: Vec<Bytes>) {
-        match self.process.get() {
-            Some(_) => self
-                .outbox
-                .push_urgent(frame::encode(Kind::Engine, 0, payload)),
-            None => self.outbox.counters.sent_failures.inc(),
+    /// Queues an engine message, or drops it if the link is down or its queue is full.
+    pub fn send(&self, message: &PeerMessage) {
+        message.heartbeat_term().inspect(|term| self.beats(*term));
+        match self.path(message.is_urgent()) {
+            Some(path) => _ = path.send(Kind::Engine, 0, peer_wire::encode(message)),
+            None => self.counters.sent_failures.inc(),
         }
     }
 
     /// Records a sent heartbeat. As in etcd, it counts as late after twice the interval.
-    pub fn beats(&self, term: u64) {
+    fn beats(&self, term: u64) {
         let now = Instant::now();
         let late = 2 * Duration::from_millis(u64::from(self.hello.heartbeat_ms));
         let is_late = |(of, last): (u64, Instant)| of == term && now.duration_since(last) > late;
         let last = self.last_beat.replace(Some((term, now)));
         if last.is_some_and(is_late) {
-            self.outbox.counters.late_heartbeats.inc();
+            self.counters.late_heartbeats.inc();
         }
     }
 
-    /// Periodically measures the round-trip time.
-    async fn measure(&self) -> Infallible {
-        loop {
-            let begun = Instant::now();
-            let checked = self.call(Method::HealthCheck, Credentials::None, Bytes::new());
-            if let Some(Ok(_)) = checked.await {
-                self.outbox.counters.round_trips.observe(begun.elapsed());
-            }
-            Sleep::new(MEASURE_EVERY).await;
+    /// Makes `run` the process that counts, and disconnects all others.
+    pub fn accept_process(&self, run: u64) {
+        if self.process.replace(Some(run)) != Some(run) {
+            self.home.set(None);
         }
+        self.close(|it| it.run != run, "another process is that member");
     }
 
-    /// Forwards a call. `None` if it was not sent. Dropping the future cancels the remote call.
-    pub async fn call(
-        &self,
-        method: Method,
-        credentials: Credentials,
-        message: Bytes,
-    ) -> Option<Answer> {
-        let token = self.last_token.get() + 1;
-        self.last_token.set(token);
-        let head = call_head(method, &credentials);
-        if !self.send(Kind::Call, token, vec![head, message]) {
-            return None;
+    /// Whether the caller `run` is a duplicate: another process counts as the member and responds.
+    /// One that does not is disconnected, since a proxy may keep the connection of a dead one open.
+    pub async fn is_duplicate(&self, run: u64) -> bool {
+        if self.last_caller.replace(Some(run)) != Some(run) {
+            self.moved.notify();
         }
-        let (sender, receiver) = oneshot::channel();
-        self.calls.borrow_mut().insert(token, sender);
-        let _asked = CallGuard { link: self, token };
-        // If the connection is lost, the outcome of the call is unknown.
-        let lost = |_| Err(Error::LeaderChanged.into());
-        Some(receiver.await.unwrap_or_else(lost))
-    }
-
-    pub async fn run(self: Rc<Self>) {
-        let over = pin!(async {
-            self.over.until(|| self.is_over.get().then_some(())).await;
-            // Let in-flight calls finish: the member may only have changed its URLs.
-            let is_answered = || self.calls.borrow().is_empty().then_some(());
-            let answered = pin!(self.over.until(is_answered));
-            select(answered, pin!(Sleep::new(LAST_ANSWER_MAX))).await;
-        });
-        select(pin!(self.reconnect_loop()), over).await;
-        self.set_process(None);
-        self.drop_all();
-    }
-
-    /// Discards queued frames and fails all pending calls.
-    fn drop_all(&self) {
-        self.outbox.clear();
-        self.calls.borrow_mut().clear();
-    }
-
-    /// The reconnect loop.
-    async fn reconnect_loop(&self) -> Infallible {
-        let mut last = String::new();
-        loop {
-            let error = match self.connect().await {
-                Ok((io, received, process)) => {
-                    // Scripts wait for this etcd log message.
-                    let text = "established TCP streaming connection with remote peer";
-                    tracing::info!("remote-peer-id" = self.name(), "{text}");
-                    self.set_process(Some(process));
-                    self.send(Kind::Reached, 0, vec![claims::own(&self.core)]);
-                    let receive = |frame| self.answered(frame);
-                    let running = pin!(connection::run(io, received, true, &self.outbox, receive));
-                    let error = match select(running, pin!(self.measure())).await {
-                        Either::Left((error, _)) => error,
-                        Either::Right((never, _)) => match never {},
-                    };
-                    self.set_process(None);
-                    self.place.take();
-                    self.drop_all();
-                    last.clear();
-                    error
-                }
-                Err(error) => error,
-            };
-            let text = match error.kind() {
-                io::ErrorKind::UnexpectedEof => "the member closed the connection".to_owned(),
-                _ => go_errors::of(&error),
-            };
-            if text != last {
-                let peer = self
-                    .core
-                    .context()
-                    .members()
-                    .peers
-                    .get(&self.hello.to)
-                    .cloned();
-                refusal::warn(self.hello.to, &peer.unwrap_or_default(), &text);
-                last = text;
-            }
-            select(pin!(Sleep::new(RETRY)), pin!(self.called.notified())).await;
+        self.called.notify();
+        let Some(known) = self.process.get().filter(|known| *known != run) else {
+            return false;
+        };
+        let (rivals, asked) = (self.find(|it| it.run == known), self.micros());
+        rivals.iter().for_each(|it| self.ping(it));
+        let is_alive = || rivals.iter().any(|it| it.last_pong.get() > asked);
+        let is_decided = || (is_alive() || !rivals.iter().any(|it| it.is_open())).then_some(());
+        let decided = pin!(self.changed.until(is_decided));
+        select(decided, pin!(Sleep::new(CHALLENGE_MAX))).await;
+        if !is_alive() {
+            self.close(|it| it.run == known, "it is silent, and another one calls");
         }
+        is_alive()
     }
 
-    fn set_process(&self, process: Option<u64>) {
-        self.process.set(process);
-        self.last_process.set(process.or(self.last_process.get()));
+    /// Retires the link because the member was removed.
+    pub fn end(&self) {
+        self.is_over.set(true);
         self.changed.notify();
-        self.outbox.note_connection(process.is_some());
+    }
+
+    /// Returns when the link is retired and its connections are closed.
+    pub async fn ended(&self) {
+        let is_over = || self.is_over.get().then_some(());
+        self.changed.until(is_over).await;
+        // The response to the removal itself may be among the outstanding ones.
+        let is_answered = || self.find(Connection::has_calls).is_empty().then_some(());
+        let answered = pin!(self.changed.until(is_answered));
+        select(answered, pin!(Sleep::new(LAST_ANSWER_MAX))).await;
+        self.close(|_| true, "it is no member any more");
+    }
+
+    /// Serves a connection until it ends. `received` is what followed the handshake.
+    pub async fn run(
+        &self,
+        connection: Rc<Connection>,
+        io: Stream,
+        received: BytesMut,
+    ) -> io::Error {
+        let pair = |it: &Connection| (it.run, it.core, it.is_dialed);
+        let bulk = self.find(|it| it.lane == Lane::Bulk && pair(it) == pair(&connection));
+        let error = self.serve(&connection, io, received).await;
+        // Only the urgent connection notices soon that the host is gone.
+        if connection.lane == Lane::Urgent {
+            Sleep::new(LAST_WORDS_MAX).await;
+            let is_pair = |it: &Connection| bulk.iter().any(|one| std::ptr::eq(&**one, it));
+            self.close(is_pair, "its urgent connection ended");
+        }
+        error
+    }
+
+    async fn serve(
+        &self,
+        connection: &Rc<Connection>,
+        io: Stream,
+        received: BytesMut,
+    ) -> io::Error {
+        if self.is_over.get() {
+            return io::Error::other("it is no member any more");
+        }
+        self.connections.borrow_mut().push(connection.clone());
+        let _listed = Listed(self, connection);
+        self.choose();
+        let mut calls = None;
+        let receive = |frame| self.receive(connection, frame, &mut calls);
+        let running = pin!(outbox::run(io, received, &connection.outbox, receive));
+        let closed = pin!(self.changed.until(|| connection.closed.get()));
+        match select(running, select(closed, pin!(self.watch(connection)))).await {
+            Either::Left((error, _)) => error,
+            Either::Right((why, _)) => io::Error::other(why.factor_first().0),
+        }
+    }
+
+    fn receive(&self, connection: &Connection, mut frame: Frame, calls: &mut Option<CallHandler>) {
+        let (local, member) = (&self.local, self.hello.to);
+        let counts = self.counts(connection) && !self.is_over.get();
+        match frame.kind {
+            // The sender retransmits it.
+            Kind::Engine if !counts => {}
+            Kind::Engine => match peer_wire::decode(frame.payload) {
+                Some(message) => {
+                    // A peer sends these only to the process that counts for it.
+                    local.home.mark();
+                    local.core.receive_peer(member, message);
+                }
+                None => {
+                    self.counters.received_failures.inc();
+                    tracing::warn!(member = self.name(), "a message cannot be decoded");
+                }
+            },
+            Kind::Call | Kind::Cancel => {
+                let new = || (local.calls)(member, connection.outbox.clone());
+                calls.get_or_insert_with(new)(frame, counts);
+            }
+            Kind::Answer | Kind::Refusal => {
+                connection.answered(frame);
+                if self.is_over.get() {
+                    self.changed.notify();
+                }
+            }
+            Kind::Ping => {
+                let pong = frame::encode(Kind::Pong, frame.token, Vec::new());
+                connection.outbox.answer(pong);
+                connection.home.set(frame.payload.try_get_u64_le().ok());
+                self.choose();
+            }
+            Kind::Pong => {
+                if counts && connection.lane == Lane::Urgent {
+                    let took = Duration::from_micros(self.micros().saturating_sub(frame.token));
+                    self.counters.round_trips.observe(took);
+                }
+                connection.last_pong.set(frame.token);
+                self.changed.notify();
+            }
+        }
+    }
+
+    /// Pings a connection, and returns when it has gone silent. Intervals are counted instead of
+    /// time, so that a stall of this core is not held against the peer.
+    async fn watch(&self, connection: &Connection) -> &'static str {
+        self.ping(connection);
+        Sleep::new(SETTLE).await;
+        connection.is_settled.set(true);
+        self.choose();
+        let (mut silent, mut is_said) = (0, connection.lane != Lane::Bulk);
+        while silent < SILENT_PINGS_MAX {
+            Sleep::new(PING_EVERY).await;
+            let is_heard = connection.outbox.is_heard.take();
+            silent = if is_heard { 0 } else { silent + 1 };
+            self.ping(connection);
+            if !self.counts(connection) && !std::mem::replace(&mut is_said, true) {
+                tracing::warn!(
+                    member = self.name(),
+                    peer_urls = self.peer().peer_urls.join(","),
+                    "a member reaches this one and is not reached at its own URLs: its data may be \
+                     a copy, so until it is, what it says does not count"
+                );
+            }
+        }
+        "it has gone silent"
+    }
+
+    fn ping(&self, connection: &Connection) {
+        let home = self.local.home.id();
+        let home = home.map(|id| Bytes::copy_from_slice(&id.to_le_bytes()));
+        let ping = frame::encode(Kind::Ping, self.micros() + 1, Vec::from_iter(home));
+        connection.outbox.answer(ping);
+    }
+
+    /// Accepts a credible caller if no process that counts is connected, and finds a path for each
+    /// lane. A path is kept while it lasts, so that messages stay in order.
+    pub fn choose(&self) {
+        let counted = self.find(|it| self.counts(it));
+        let credible = self.find(|it| counted.is_empty() && self.is_credible(it));
+        if let Some(caller) = credible.iter().find(|it| it.is_settled.get())
+            && credible.iter().all(|it| it.run == caller.run)
+        {
+            let text = "a member is not reached at its URLs: using the connection that it opened";
+            tracing::info!(member = self.name(), "{text}");
+            return self.accept_process(caller.run);
+        }
+        let home = counted.iter().find_map(|it| it.home.get());
+        self.home.set(home.or(self.home.get()));
+        let mut paths = self.paths.borrow_mut();
+        for (path, lane) in paths.iter_mut().zip([Lane::Bulk, Lane::Urgent]) {
+            let usable = counted.iter();
+            let usable =
+                usable.filter(|it| it.lane == lane && (it.is_dialed || it.is_settled.get()));
+            let best = || usable.min_by_key(|it| !it.is_dialed).cloned();
+            *path = path.take().filter(|it| it.is_open()).or_else(best);
+        }
+        let is_connected = paths[0].is_some();
+        if is_connected != self.connected_at.get().is_some() {
+            self.connected_at.set(is_connected.then(Instant::now));
+            self.counters.is_connected.set(i64::from(is_connected));
+            self.counters.disconnected.add(u64::from(!is_connected));
+            if is_connected {
+                // Scripts wait for this etcd log message.
+                let text = "established TCP streaming connection with remote peer";
+                tracing::info!("remote-peer-id" = self.name(), "{text}");
+            }
+        }
+    }
+
+    /// Whether a caller may count without having answered at the member's URLs: it runs in the
+    /// member's home, or the member has never served, so that there is no data to have copied. The
+    /// latter needs a running cluster, or two processes of one name could each help to found one.
+    fn is_credible(&self, caller: &Connection) -> bool {
+        match (caller.home.get(), self.home.get()) {
+            (home, known @ Some(_)) => home == known,
+            (Some(_), None) => true,
+            (None, None) => self.local.core.context().order.is_ready() && !self.peer().has_served(),
+        }
+    }
+
+    fn counts(&self, connection: &Connection) -> bool {
+        self.process.get() == Some(connection.run)
+    }
+
+    /// The open connections that are `wanted`, oldest first.
+    fn find(&self, wanted: impl Fn(&Connection) -> bool) -> Vec<Rc<Connection>> {
+        let all = self.connections.borrow();
+        all.iter().filter(|it| wanted(it)).cloned().collect()
+    }
+
+    fn close(&self, wanted: impl Fn(&Connection) -> bool, why: &'static str) {
+        for connection in self.find(wanted) {
+            connection.closed.set(Some(why));
+        }
+        self.connections.borrow_mut().retain(|it| it.is_open());
+        self.changed.notify();
+        self.choose();
+    }
+
+    fn micros(&self) -> u64 {
+        self.begun.elapsed().as_micros() as u64
     }
 
     fn name(&self) -> String {
         format!("{:x}", self.hello.to)
     }
-
-    fn answered(&self, frame: Frame) {
-        let Frame {
-            kind,
-            token,
-            mut payload,
-        } = frame;
-        let Some(sender) = self.calls.borrow_mut().remove(&token) else {
-            return;
-        };
-        if self.is_over.get() {
-            self.over.notify();
-        }
-        let answer = match kind {
-            Kind::Answer => Ok(Reply::from_pieces([payload])),
-            _ => Err(refusal(&mut payload)),
-        };
-        let _ = sender.send(answer);
-    }
-
-    /// Stops the node if the rejection is permanent.
-    fn handle_refusal(&self, refusal: &Status) {
-        let context = self.core.context();
-        match refusal.code {
-            hello::REMOVED => context.stop(&Error::Removed),
-            hello::DATA_MISMATCH if !context.order.is_whole() => {
-                if self.core.is_founding() || self.is_outnumbered() {
-                    context.stop(&Error::Identity(refusal.message.to_string()));
-                }
-            }
-            hello::DUPLICATE_MEMBER | hello::OUTDATED => {
-                let since = self.refused_since.get().unwrap_or_else(Instant::now);
-                self.refused_since.set(Some(since));
-                let limit = match refusal.code {
-                    hello::DUPLICATE_MEMBER => DUPLICATE_MAX,
-                    _ => REFUSED_MAX,
-                };
-                if since.elapsed() > limit {
-                    let why = refusal.message.to_string();
-                    context.stop(&match refusal.code {
-                        hello::DUPLICATE_MEMBER => Error::Identity(why),
-                        _ => Error::Outdated(why),
-                    });
-                }
-            }
-            _ => self.refused_since.set(None),
-        }
-    }
-
-    /// Records that this link's member has other data, and returns whether the voters that remain
-    /// are no quorum. Fewer may just be left over from before a restore.
-    fn is_outnumbered(&self) -> bool {
-        let mut mismatched = self.mismatched.borrow_mut();
-        mismatched.insert(self.hello.to);
-        let voters = self.core.context().members().last_voters();
-        voters.difference(&mismatched).count() <= voters.len() / 2
-    }
-
-    /// Tries each address in turn.
-    async fn connect(&self) -> io::Result<Connected> {
-        let mut error = io::Error::other("its host name does not resolve");
-        let is_behind = !self.core.context().order.is_ready();
-        let places = CLAIMS.places(self.hello.to, &self.urls, is_behind);
-        let places = places.await;
-        for (url, addr, process) in self.place.take().into_iter().chain(places) {
-            let met = async {
-                let io = within(CONNECT_MAX, CoalescedStream::connect(addr)).await?;
-                within(GREETING_MAX, self.meet(&url, io)).await
-            };
-            match met.await {
-                Ok(met) if process.is_none_or(|process| process == met.2) => {
-                    self.place.replace(Some((url, addr, Some(met.2))));
-                    return Ok(met);
-                }
-                Ok(_) => error = io::Error::other(format!("another process answers at {addr}")),
-                Err(why) => error = why,
-            }
-        }
-        Err(error)
-    }
-
-    async fn meet(&self, url: &Url, io: CoalescedStream) -> io::Result<Connected> {
-        io.set_dead_peer_timeout(stream::UNREAD_MAX)?;
-        let mut io = stream::connected(io, url, self.tls.as_deref(), self.hello.core).await?;
-        io.write_all(&self.hello.encode()).await?;
-        io.flush().await?;
-        let mut received = BytesMut::with_capacity(READ_BYTES);
-        loop {
-            if let Some(mut answer) = frame::take(&mut received, false)? {
-                if answer.kind == Kind::Answer {
-                    let process = answer.payload.try_get_u64_le();
-                    self.refused_since.set(None);
-                    self.mismatched.borrow_mut().remove(&self.hello.to);
-                    return Ok((io, received, process.map_err(io::Error::other)?));
-                }
-                let refusal = refusal(&mut answer.payload);
-                self.handle_refusal(&refusal);
-                if refusal.code == hello::STRANGER {
-                    // The refusal is the error worth logging.
-                    let _ = introduction::send(&self.core, &mut io).await;
-                }
-                return Err(io::Error::other(refusal.message));
-            }
-            if io.read_buf(&mut received).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-        }
-    }
 }
 
-pub(super) type Answer = Result<Reply, Status>;
+/// Takes a connection off its link when dropped.
+struct Listed<'a>(&'a Link, &'a Connection);
 
-/// A stream, the bytes received after the handshake, and the remote run ID.
-type Connected = (Stream, BytesMut, u64);
-
-/// Guard that cancels an in-flight call when dropped.
-struct CallGuard<'a> {
-    link: &'a Link,
-    token: u64,
-}
-
-impl Drop for CallGuard<'_> {
+impl Drop for Listed<'_> {
     fn drop(&mut self) {
-        if self.link.calls.borrow_mut().remove(&self.token).is_some() {
-            self.link.send(Kind::Cancel, self.token, Vec::new());
-        }
+        self.0.close(|it| std::ptr::eq(it, self.1), "it has ended");
+        self.1.drop_all();
     }
 }

@@ -1,22 +1,26 @@
 //! Peer transport. Each core connects to the core with the same number on every other member:
-//! `dial` connects and sends, `accept` receives. The links carry engine messages (elections, logs)
-//! and client calls forwarded to the leader.
+//! `redial` opens connections, `accept` takes them, and `link` uses both kinds in both directions.
+//! They carry engine messages (elections, logs) and client calls forwarded to the leader.
 
 pub mod accept;
 mod admission;
 pub mod backup_heartbeat;
 pub mod call_head;
 mod callers;
-mod claims;
+pub mod calls;
 mod connection;
 pub mod dial;
 pub mod frame;
 mod greeting;
 pub mod hello;
+pub mod home;
 mod introduction;
 pub mod join;
-mod link;
+pub mod link;
+mod outbox;
 pub(crate) mod pages;
+mod redial;
 pub mod refusal;
 pub mod split;
-mod stream;
+pub(crate) mod stream;
+pub mod upgrade;

@@ -4,19 +4,15 @@
 use std::io;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use engine::group::types::Members;
-use runtime::tcp::READ_BYTES;
+use runtime::seam::Duplex;
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 
-use super::stream::{Stream, within};
+use super::hello::NEWEST;
+use super::stream::within;
 use crate::Core;
 use crate::config::version;
-use crate::http::parse::take_head;
-
-/// The prefix that distinguishes an HTTP request from a peer hello.
-pub const GET: [u8; 4] = *b"GET ";
 
 /// Carries the cluster ID, as in etcd.
 pub const CLUSTER_HEADER: &str = "X-Etcd-Cluster-ID";
@@ -27,32 +23,19 @@ pub const SHARDS_HEADER: &str = "X-Stoa-Shards";
 /// Carries the cluster's level ([`engine::level`]). Releases below it cannot join.
 pub const LEVEL_HEADER: &str = "X-Stoa-Level";
 
+/// Carries the newest peer protocol version that the member speaks.
+pub const PROTOCOL_HEADER: &str = "X-Stoa-Protocol";
+
 /// Present if no leader has confirmed the member list, which may then be out of date.
 pub const STALE_HEADER: &str = "X-Stoa-Stale";
 
 /// Timeout for confirming the membership with the leader.
 const NEWEST_MAX: Duration = Duration::from_secs(1);
 
-async fn read_path(io: &mut Stream) -> io::Result<String> {
-    let mut received = BytesMut::with_capacity(READ_BYTES);
-    let mut searched = 0;
-    loop {
-        match take_head(&mut received, &mut searched) {
-            Ok(Some(head)) => return Ok(head.path),
-            Ok(None) => {}
-            Err(_) => return Err(io::ErrorKind::InvalidData.into()),
-        }
-        if io.read_buf(&mut received).await? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-    }
-}
-
 /// Serves one request and closes the connection.
-pub async fn answer(mut io: Stream, core: &Core) -> io::Result<()> {
-    let path = read_path(&mut io).await?;
+pub async fn answer(io: &mut dyn Duplex, path: &str, core: &Core) -> io::Result<()> {
     let mut is_stale = false;
-    let found = match &*path {
+    let found = match path {
         "/members" => {
             // A newly added member may query any peer, so the list has to include its addition.
             let newest = async { core.newest_members().await.map_err(io::Error::other) };
@@ -73,13 +56,13 @@ pub async fn answer(mut io: Stream, core: &Core) -> io::Result<()> {
 }
 
 /// Like [`answer`], for a member without data: it is Stoa, and knows no members.
-pub async fn answer_without_data(mut io: Stream) -> io::Result<()> {
-    let found = (read_path(&mut io).await? == "/members").then(|| json!([]));
+pub async fn answer_without_data(io: &mut dyn Duplex, path: &str) -> io::Result<()> {
+    let found = (path == "/members").then(|| json!([]));
     respond(io, found, (0, 0, 0), true).await
 }
 
 async fn respond(
-    mut io: Stream,
+    io: &mut dyn Duplex,
     found: Option<Value>,
     (cluster, shards, level): (u64, u16, u16),
     is_stale: bool,
@@ -97,7 +80,7 @@ async fn respond(
     let answer = format!(
         "HTTP/1.1 {status}\r\nContent-Type: application/json\r\nConnection: close\r\n\
          Content-Length: {}\r\n{CLUSTER_HEADER}: {cluster:x}\r\n{SHARDS_HEADER}: {shards}\r\n\
-         {LEVEL_HEADER}: {level}\r\n{}\r\n{text}\n",
+         {LEVEL_HEADER}: {level}\r\n{PROTOCOL_HEADER}: {NEWEST}\r\n{}\r\n{text}\n",
         text.len() + 1,
         stale.unwrap_or_default(),
     );

@@ -21,7 +21,7 @@ use engine::node::startup::markers::{REJOIN_ADVICE, SPLIT_ADVICE};
 
 use super::callers::{Caller, Callers};
 use super::join;
-use super::link::RETRY;
+use super::redial::RETRY;
 use crate::Core;
 use crate::config::{Config, Url};
 use crate::fatal::Exit;

@@ -1,12 +1,10 @@
-//! A plaintext or TLS peer stream. TLS is preceded by a cleartext preface, so that the target core
-//! can perform the handshake:
-//!
-//! | offset | bytes | field |
-//! |---|---|---|
-//! | 0 | 8 | `STOATLS1` |
-//! | 8 | 2 | target core, little-endian |
+//! The byte stream to a peer URL: TCP or a Unix socket, with or without TLS.
 
-use std::io;
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -14,22 +12,26 @@ use futures::future::{Either, select};
 use runtime::seam::Duplex;
 use runtime::tcp::CoalescedStream;
 use runtime::timer::Sleep;
-use tokio::io::AsyncWriteExt;
+use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 
-use crate::config::Url;
+use super::hello::Lane;
+use crate::config::{Destination, Url};
 use crate::tls::Tls;
 
 pub type Stream = Box<dyn Duplex>;
 
-pub const PREFACE_BYTES: usize = 10;
+/// A stream for threads without an executor.
+pub trait Blocking: Read + Write {}
 
-const MAGIC: &[u8; 8] = b"STOATLS1";
+impl<T: Read + Write> Blocking for T {}
 
-/// How long a peer may leave sent data unread, as in etcd. A peer working on a million keys reads
-/// nothing for seconds, and closing the connection would lose the calls forwarded to it.
-pub const UNREAD_MAX: Duration = Duration::from_secs(5);
+/// How long a peer's host may leave urgent messages unacknowledged, as in etcd.
+pub const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);
 
-/// Timeout for the TLS handshake and hello, which may include DNS lookups.
+/// TCP connect timeout per address.
+const CONNECT_MAX: Duration = Duration::from_secs(2);
+
+/// The longest timeout for the TLS handshake and hello, which may include DNS lookups.
 pub const GREETING_MAX: Duration = Duration::from_secs(10);
 
 /// # Errors
@@ -44,47 +46,70 @@ pub async fn within<T>(
     }
 }
 
-pub(super) fn preface(core: u16) -> [u8; PREFACE_BYTES] {
-    let mut bytes = [0; PREFACE_BYTES];
-    bytes[..8].copy_from_slice(MAGIC);
-    bytes[8..].copy_from_slice(&core.to_le_bytes());
-    bytes
+/// Has the kernel notice a host that is gone. Not on the bulk lane, where it would take a receiver
+/// that reads slowly for a dead one.
+pub fn watch_host(io: &CoalescedStream, lane: Lane) {
+    if lane != Lane::Bulk {
+        // A Unix socket has no such option and needs none.
+        let _ = io.set_dead_peer_timeout(UNACKNOWLEDGED_MAX);
+    }
 }
 
-/// The target core in a TLS preface, or `None` if `bytes` is not a preface.
-pub fn core_of(bytes: &[u8]) -> Option<u16> {
-    let core = bytes.strip_prefix(MAGIC)?;
-    core.try_into().ok().map(u16::from_le_bytes)
-}
-
-/// Sends the preface and performs the TLS handshake, if `url` uses TLS.
-pub async fn connected(
-    mut io: CoalescedStream,
-    url: &Url,
+/// Connects to `url` at `to`. The caller limits the time for TLS.
+pub async fn connect(
+    (url, to): &(Url, Destination),
     tls: Option<&Tls>,
-    core: u16,
+    lane: Lane,
 ) -> io::Result<Stream> {
-    if !url.is_tls() {
-        return Ok(Box::new(io));
-    }
-    let lacks = || {
-        io::Error::other(format!(
-            "{url} is reached by TLS: give --peer-cert-file and --peer-key-file"
-        ))
+    let io = match to {
+        Destination::Address(addr) => within(CONNECT_MAX, CoalescedStream::connect(*addr)).await?,
+        Destination::File(path) => CoalescedStream::new(connect_file(path)?)?,
     };
-    let tls = tls.ok_or_else(lacks)?;
-    io.write_all(&preface(core)).await?;
-    Ok(Box::new(tls.connect(io, url.host()).await?))
+    watch_host(&io, lane);
+    Ok(match tls_for(url, tls)? {
+        Some(tls) => Box::new(tls.connect(io, url.server_name()).await?),
+        None => Box::new(io),
+    })
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Like [`connect`], for a thread that may block. `limit` applies to each socket operation.
+pub fn connect_blocking(
+    (url, to): (&Url, &Destination),
+    tls: Option<&Tls>,
+    limit: Duration,
+) -> io::Result<Box<dyn Blocking>> {
+    let io: Box<dyn Blocking> = match to {
+        Destination::Address(addr) => {
+            let io = TcpStream::connect_timeout(addr, limit)?;
+            io.set_nodelay(true)?;
+            io.set_read_timeout(Some(limit))?;
+            io.set_write_timeout(Some(limit))?;
+            Box::new(io)
+        }
+        Destination::File(path) => {
+            let io = UnixStream::from(connect_file(path)?);
+            io.set_nonblocking(false)?;
+            io.set_read_timeout(Some(limit))?;
+            io.set_write_timeout(Some(limit))?;
+            Box::new(io)
+        }
+    };
+    Ok(match tls_for(url, tls)? {
+        Some(tls) => Box::new(tls.connect_blocking(io, url.server_name())?),
+        None => io,
+    })
+}
 
-    #[test]
-    fn a_preface_says_for_which_core_it_is() {
-        assert_eq!(core_of(&preface(0x1234)), Some(0x1234));
-        assert_eq!(core_of(b"STOAPEER\x01\x00"), None);
-        assert_eq!(core_of(b"STOATLS1\x01"), None);
-    }
+/// Fails instead of waiting if the listener's backlog is full.
+fn connect_file(path: &Path) -> io::Result<OwnedFd> {
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    let socket = rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
+    rustix::net::connect(&socket, &SocketAddrUnix::new(path)?)?;
+    Ok(socket)
+}
+
+fn tls_for<'a>(url: &Url, tls: Option<&'a Tls>) -> io::Result<Option<&'a Tls>> {
+    let why = "it is reached by TLS: give --peer-cert-file and --peer-key-file";
+    let needed = || tls.ok_or_else(|| io::Error::other(why));
+    url.is_tls().then(needed).transpose()
 }

@@ -63,7 +63,15 @@ where
         step.result?;
         connection = step.connection;
     }
-    // This is the only way to wrap an established connection in a `TlsStream`.
+    wrap(config, io, connection).await
+}
+
+/// This is the only way to wrap an established connection in a `TlsStream`.
+pub async fn wrap<IO: AsyncRead + AsyncWrite + Unpin>(
+    config: Arc<ServerConfig>,
+    io: IO,
+    connection: ServerConnection,
+) -> io::Result<TlsStream<IO>> {
     let acceptor = TlsAcceptor::from(config);
     acceptor.accept_with(io, |new| *new = connection).await
 }

@@ -14,14 +14,14 @@ mod tickets;
 mod verify;
 pub mod watched;
 
-use std::io;
-use std::net::{SocketAddr, TcpStream};
+use std::io::{self, Read, Write};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use crypto::x509::Certificate;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, ServerConfig, StreamOwned};
+use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection, StreamOwned};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio_rustls::{TlsConnector, client, server};
 
@@ -32,6 +32,9 @@ use watched::{POLL_INTERVAL, spawn_watcher};
 
 /// Number of file polls between certificate expiry reports.
 const LOOKS: u32 = 150;
+
+/// The ALPN name of HTTP/1.1.
+const HTTP_1: &[u8] = b"http/1.1";
 
 /// The TLS state of one kind of listener.
 #[derive(Debug)]
@@ -61,9 +64,14 @@ impl RustlsConfigs {
     ) -> Result<Self, String> {
         let (pair, material) = (files.server_pair.clone(), &files.material);
         let server = configs::server(config, pair, material, provider.clone())?;
-        let client = || configs::client(config, material, provider.clone());
+        let client = || -> Result<_, String> {
+            let made = configs::client(config, material, provider.clone())?;
+            let mut made = Arc::unwrap_or_clone(made);
+            made.alpn_protocols = vec![HTTP_1.to_vec()];
+            Ok(Arc::new(made))
+        };
         let mut pages = ServerConfig::clone(&server);
-        pages.alpn_protocols = vec![b"http/1.1".to_vec()];
+        pages.alpn_protocols = vec![HTTP_1.to_vec()];
         Ok(Self {
             server,
             pages: Arc::new(pages),
@@ -186,6 +194,21 @@ impl Tls {
         Ok(io)
     }
 
+    /// Continues on `io` a connection whose handshake ran on another core.
+    ///
+    /// # Errors
+    /// The connection has failed.
+    pub async fn resume<IO>(
+        &self,
+        io: IO,
+        connection: ServerConnection,
+    ) -> io::Result<server::TlsStream<IO>>
+    where
+        IO: AsyncRead + AsyncWrite + Unpin,
+    {
+        handshake::wrap(self.made().pages, io, connection).await
+    }
+
     /// The user named by the client certificate, if certificate authentication is enabled. As in
     /// etcd, a certificate without a common name yields the empty user name.
     pub fn user_of<IO>(&self, io: &server::TlsStream<IO>) -> Option<Arc<str>> {
@@ -215,11 +238,11 @@ impl Tls {
     }
 
     /// Like [`Tls::connect`], for a blocking socket.
-    pub fn connect_blocking(
+    pub fn connect_blocking<IO: Read + Write>(
         &self,
-        io: TcpStream,
+        io: IO,
         host: &str,
-    ) -> io::Result<StreamOwned<ClientConnection, TcpStream>> {
+    ) -> io::Result<StreamOwned<ClientConnection, IO>> {
         let (client, host) = self.to(host)?;
         let connection = ClientConnection::new(client, host).map_err(io::Error::other)?;
         Ok(StreamOwned::new(connection, io))

@@ -30,7 +30,9 @@ fn takes_paths_of_unix_sockets() {
         let url = Url::parse(text).unwrap();
         assert_eq!(url.socket().unwrap().to_str(), Some(path));
         assert_eq!((url.is_tls(), url.as_str()), (is_tls, text));
-        assert!(Url::of_member(text).unwrap_err().contains("for clients"));
+        assert_eq!(url.destinations(), [Destination::File(path.into())]);
+        assert_eq!(url.server_name(), "localhost");
+        assert!(Url::of_host(text).unwrap_err().contains("Unix socket"));
     }
 }
 

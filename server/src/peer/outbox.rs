@@ -1,0 +1,197 @@
+//! A connection's send queue, and the loop that writes its frames and reads incoming ones.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use engine::env::signal::Notify;
+use futures::future::{Either, select};
+use runtime::tcp::READ_BYTES;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+
+use super::frame::{self, Frame};
+use super::stream::Stream;
+use crate::grpc::limits::NODE_CALLS;
+use crate::metrics::peer::LinkCounters;
+
+/// Send queue limit per connection. If a stalled or slow peer exceeds it, engine messages are
+/// dropped and the engine retransmits them.
+const QUEUED_BYTES_MAX: usize = 64 << 20;
+
+/// A peer with this many unread responses keeps calling without reading: its calls are limited to
+/// half as many.
+const QUEUED_ANSWERS_MAX: usize = 2 * NODE_CALLS;
+
+/// A connection's send queue.
+pub struct Outbox {
+    pub counters: Arc<LinkCounters>,
+    /// Whether a call has been sent, as in [`frame::take`].
+    pub awaits_answers: Cell<bool>,
+    /// Set whenever bytes arrive.
+    pub is_heard: Cell<bool>,
+    frames: RefCell<VecDeque<VecDeque<Bytes>>>,
+    bytes: Cell<usize>,
+    /// More than [`QUEUED_ANSWERS_MAX`] responses were queued, which ends the connection.
+    is_overrun: Cell<bool>,
+    wanted: Notify,
+}
+
+impl Outbox {
+    pub fn new(counters: Arc<LinkCounters>) -> Self {
+        Self {
+            counters,
+            awaits_answers: Cell::new(false),
+            is_heard: Cell::new(false),
+            frames: RefCell::default(),
+            bytes: Cell::new(0),
+            is_overrun: Cell::new(false),
+            wanted: Notify::default(),
+        }
+    }
+
+    /// Bytes queued for sending.
+    pub fn bytes(&self) -> usize {
+        self.bytes.get()
+    }
+
+    /// Queues a frame. Returns false if the queue is full.
+    pub fn push(&self, frame: VecDeque<Bytes>) -> bool {
+        let bytes = frame.iter().map(Bytes::len).sum::<usize>();
+        let all = self.bytes.get() + bytes;
+        if all > QUEUED_BYTES_MAX && self.bytes.get() > 0 {
+            self.counters.sent_failures.inc();
+            return false;
+        }
+        self.add(frame, all);
+        true
+    }
+
+    /// Queues a response, ignoring the queue limit because responses are never retransmitted.
+    pub fn answer(&self, frame: VecDeque<Bytes>) {
+        let bytes = frame.iter().map(Bytes::len).sum::<usize>();
+        self.add(frame, self.bytes.get() + bytes);
+        if self.frames.borrow().len() > QUEUED_ANSWERS_MAX {
+            self.is_overrun.set(true);
+        }
+    }
+
+    fn add(&self, frame: VecDeque<Bytes>, all: usize) {
+        self.bytes.set(all);
+        self.frames.borrow_mut().push_back(frame);
+        self.wanted.notify();
+    }
+
+    /// Discards unsent frames after a disconnect.
+    pub fn clear(&self) {
+        let frames = self.frames.take().len();
+        self.counters.sent_failures.add(frames as u64);
+        self.bytes.set(0);
+    }
+
+    fn next(&self) -> Option<VecDeque<Bytes>> {
+        self.frames.borrow_mut().pop_front()
+    }
+}
+
+/// Sends queued frames and passes incoming ones to `receive` until the connection fails.
+pub async fn run(
+    io: Stream,
+    received: BytesMut,
+    outbox: &Outbox,
+    receive: impl FnMut(Frame),
+) -> io::Error {
+    let (reader, writer) = tokio::io::split(io);
+    let reading = pin!(read(reader, received, outbox, receive));
+    let writing = pin!(write(writer, outbox));
+    match select(reading, writing).await {
+        Either::Left((error, _)) | Either::Right((error, _)) => error,
+    }
+}
+
+async fn write(mut io: WriteHalf<Stream>, outbox: &Outbox) -> io::Error {
+    loop {
+        while let Some(frame) = outbox.next() {
+            let bytes = frame.iter().map(Bytes::len).sum::<usize>();
+            for piece in frame {
+                if let Err(error) = io.write_all(&piece).await {
+                    return error;
+                }
+            }
+            outbox.bytes.set(outbox.bytes.get().saturating_sub(bytes));
+            outbox.counters.sent_bytes.add(bytes as u64);
+        }
+        if let Err(error) = io.flush().await {
+            return error;
+        }
+        outbox.wanted.notified().await;
+    }
+}
+
+async fn read(
+    mut io: ReadHalf<Stream>,
+    mut received: BytesMut,
+    outbox: &Outbox,
+    mut receive: impl FnMut(Frame),
+) -> io::Error {
+    let counters = &outbox.counters;
+    loop {
+        loop {
+            match frame::take(&mut received, outbox.awaits_answers.get()) {
+                Ok(Some(frame)) => receive(frame),
+                Ok(None) => break,
+                Err(error) => {
+                    counters.received_failures.inc();
+                    return error;
+                }
+            }
+        }
+        if outbox.is_overrun.get() {
+            return io::Error::other("it keeps calling and does not read the responses");
+        }
+        received.reserve(READ_BYTES);
+        match io.read_buf(&mut received).await {
+            Ok(0) => return io::ErrorKind::UnexpectedEof.into(),
+            Ok(bytes) => counters.received_bytes.add(bytes as u64),
+            Err(error) => return error,
+        }
+        outbox.is_heard.set(true);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn answers_are_kept_where_the_engine_has_to_say_it_again() {
+        let outbox = Outbox::new(Arc::default());
+        let large = Bytes::from(vec![0; QUEUED_BYTES_MAX]);
+        let frame = |bytes: &Bytes| VecDeque::from([bytes.clone()]);
+        assert!(outbox.push(frame(&large)));
+        assert!(!outbox.push(frame(&Bytes::from_static(b"heartbeat"))));
+        outbox.answer(frame(&Bytes::from_static(b"done")));
+        assert_eq!(outbox.frames.borrow().len(), 2);
+        assert_eq!(outbox.next().unwrap()[0], large);
+    }
+
+    #[tokio::test]
+    async fn a_peer_that_calls_without_reading_is_disconnected() {
+        let outbox = Outbox::new(Arc::default());
+        let call = Vec::from(frame::encode(frame::Kind::Call, 1, Vec::new())).concat();
+        let calls = BytesMut::from(&call.repeat(QUEUED_ANSWERS_MAX + 1)[..]);
+        let refuse = |_| outbox.answer(VecDeque::from([Bytes::from_static(b"no")]));
+        let ended = run(Box::new(tokio::io::empty()), calls, &outbox, refuse).await;
+        assert!(ended.to_string().contains("does not read"), "{ended}");
+    }
+
+    #[tokio::test]
+    async fn a_corrupt_frame_ends_the_connection_and_is_counted() {
+        let outbox = Outbox::new(Arc::default());
+        let garbage = BytesMut::from(&[0xff; 64][..]);
+        run(Box::new(tokio::io::empty()), garbage, &outbox, drop).await;
+        assert_eq!(outbox.counters.received_failures.get(), 1);
+    }
+}
