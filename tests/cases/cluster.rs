@@ -38,6 +38,7 @@ mod rejoin;
 mod releases;
 mod secured;
 mod slow_disks;
+mod transport;
 mod unstarted;
 
 /// Number of 1 MiB values that exceeds the maximum request size plus the peer send queue.

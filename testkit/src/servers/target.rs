@@ -106,7 +106,7 @@ pub struct Target {
     peer_port: u16,
     /// Proxy in front of this member's peer port.
     proxy: Option<Proxy>,
-    /// Peer URL of the member that this one impersonates.
+    /// The peer URL to advertise, if it is not the one that it listens on.
     advertised: Option<String>,
     /// Values of `--name` and `--initial-cluster`. Without `members` it is a one-member cluster.
     name: String,

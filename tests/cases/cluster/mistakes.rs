@@ -23,7 +23,7 @@ const IDENTITY: i32 = 14;
 const BAD_CONFIG: i32 = 10;
 
 /// Starts a duplicate of member `of` at another address, under client load, and expects it to exit.
-fn has_to_end(targets: &[Target], of: usize, prepare: impl FnOnce(&Path)) {
+pub(super) fn has_to_end(targets: &[Target], of: usize, prepare: impl FnOnce(&Path)) {
     let clients = Clients::start(targets, WRITERS, TIMEOUT);
     clients.more(100).unwrap();
     let mut double = Target::newcomer(&targets[of]).unwrap();
@@ -44,7 +44,7 @@ fn has_to_end(targets: &[Target], of: usize, prepare: impl FnOnce(&Path)) {
 }
 
 /// Stops `target`, copies its data directory and starts it again. Returns the copy.
-fn copy_data(target: &mut Target) -> PathBuf {
+pub(super) fn copy_data(target: &mut Target) -> PathBuf {
     target.stop().unwrap();
     let copy = target.home().join("copy");
     let mut copying = Command::new("cp");

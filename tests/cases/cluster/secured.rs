@@ -13,14 +13,14 @@ use tests::clients::Clients;
 use super::members::{add, finds_successors, relocate, start};
 use super::{TIMEOUT, WRITERS, connect, put};
 
-fn secured() -> Launch {
+pub(super) fn secured() -> Launch {
     Launch {
         peers_secured: true,
         ..Launch::default()
     }
 }
 
-fn flags(authority: &TestCa, name: &str, more: &str) -> Vec<String> {
+pub(super) fn flags(authority: &TestCa, name: &str, more: &str) -> Vec<String> {
     let dir = authority.dir().display();
     let flags = format!(
         "--peer-cert-file {dir}/{name}.pem --peer-key-file {dir}/{name}.key \
@@ -29,7 +29,7 @@ fn flags(authority: &TestCa, name: &str, more: &str) -> Vec<String> {
     flags.split_whitespace().map(str::to_owned).collect()
 }
 
-fn words(flags: &[String]) -> Vec<&str> {
+pub(super) fn words(flags: &[String]) -> Vec<&str> {
     flags.iter().map(String::as_str).collect()
 }
 

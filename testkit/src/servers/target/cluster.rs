@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use super::{Kind, Launch, Target};
@@ -146,6 +146,11 @@ impl Target {
         self.launch.peers_secured = true;
     }
 
+    /// Advertises `url` from the next start, and keeps listening where it did.
+    pub fn advertise(&mut self, url: String) {
+        self.advertised = Some(url);
+    }
+
     /// The advertised peer URL.
     pub fn peer_url(&self) -> String {
         match (&self.advertised, &self.proxy) {
@@ -162,6 +167,11 @@ impl Target {
         self.members.clone_from(&other.members);
         self.extra.clone_from(&other.extra);
         self.advertised = Some(other.peer_url());
+    }
+
+    /// The address that it listens on for peers.
+    pub fn peer_addr(&self) -> SocketAddr {
+        (self.ip, self.peer_port).into()
     }
 
     pub(super) fn listen_peer_url(&self) -> String {

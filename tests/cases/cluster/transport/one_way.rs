@@ -1,0 +1,119 @@
+//! A member that can call out serves although the others cannot call it. A copy of it does not.
+
+use testkit::client::{pb, run};
+use testkit::limit::WAIT_TIMEOUT;
+use testkit::process::{Process, READY};
+use testkit::target::{Kind, Target};
+use tests::authority::TestCa;
+
+use super::relay::{Mode, Relay};
+use super::relayed;
+use crate::cluster::connect;
+use crate::cluster::members::{admit, change, id, of_one};
+use crate::cluster::mistakes::{copy_data, has_to_end};
+use crate::cluster::secured::{flags, words};
+use crate::cluster::unstarted::{assert_has, write};
+
+/// It has fewer cores than the others, some of which thus get no call from their like.
+#[test]
+fn a_member_that_nobody_can_call_serves_votes_and_leads() {
+    let spread = ["--cores=3", "--tuning-profile=nvme-plp"];
+    let (mut targets, _relays) = relayed(&spread, |relay, targets| {
+        relay.set(Mode::Close);
+        targets[2].set_extra(&["--cores=1"]);
+    });
+    write(&targets[2], "first");
+    // Now nobody remembers it, and every quorum needs it.
+    targets[2].stop().unwrap();
+    targets[0].kill();
+    Target::restart_all(&mut targets[1..]).unwrap();
+    for round in 0..2 {
+        for n in 0..8 {
+            let key = format!("{round}/{n}");
+            write(&targets[1 + n % 2], &key);
+            assert_has(&targets[2 - n % 2], &key);
+        }
+        run(Target::move_leader(&targets[1..])).unwrap();
+    }
+}
+
+/// As a new pod behind a service that publishes only ready ones.
+#[test]
+fn a_new_member_serves_before_it_can_be_called() {
+    let mut targets = of_one(&Kind::Stoa(2), 1).unwrap();
+    write(&targets[0], "first");
+    let relay = Relay::before(&mut targets[1]);
+    relay.set(Mode::Close);
+    admit(&mut targets, 1);
+    assert_has(&targets[1], "first");
+    relay.set(Mode::Pass);
+    write(&targets[1], "second");
+}
+
+/// The others have no certificates yet, so they cannot call the first that has moved.
+#[test]
+fn members_change_to_tls_with_one_restart_each() {
+    let authority = TestCa::new();
+    authority.make("member", 1, &["127.0.0.1"]);
+    let flags = flags(&authority, "member", "");
+    let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap().unwrap();
+    for at in 0..3 {
+        targets[at].secure_peers();
+        targets[at].set_extra(&words(&flags));
+        run(async {
+            let (id, peer_urls) = (id(&targets[at]).await, vec![targets[at].peer_url()]);
+            let request = pb::MemberUpdateRequest { id, peer_urls };
+            let client = connect(&targets[at]).await;
+            let told = change::<pb::MemberUpdateResponse>(&client, "MemberUpdate", &request);
+            told.await.unwrap();
+        });
+        targets[at].stop().unwrap();
+        targets[at].restart().unwrap();
+        write(&targets[at], &at.to_string());
+    }
+}
+
+/// The proxy also keeps the connections to the killed process open.
+#[test]
+fn a_restarted_member_does_not_wait_for_a_proxy_that_stays_silent() {
+    let (mut targets, relays) = relayed(&[], |_, _| {});
+    write(&targets[2], "first");
+    relays[2].set(Mode::Silent);
+    for key in ["second", "third"] {
+        targets[2].restart().unwrap();
+        write(&targets[2], key);
+    }
+}
+
+#[test]
+fn a_copy_of_a_member_that_nobody_can_call_has_no_vote() {
+    let (mut targets, _relays) = relayed(&[], |relay, _| relay.set(Mode::Close));
+    let copy = copy_data(&mut targets[2]);
+    has_to_end(&targets, 2, |dir| std::fs::rename(&copy, dir).unwrap());
+}
+
+/// The original may be running beyond a partition, in a quorum with the third member.
+#[test]
+fn neither_a_copy_nor_a_namesake_stands_in_for_a_member_that_is_out_of_reach() {
+    let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap().unwrap();
+    write(&targets[2], "first");
+    let copy = copy_data(&mut targets[2]);
+    assert!(copy.join("member/stoa.home").exists());
+    targets.iter_mut().for_each(Target::kill);
+    // A new process, which does not remember the original.
+    let log = targets[0].home().join("alone.log");
+    let mut alone = Process::spawn(&mut targets[0].command(), &log).unwrap();
+    for data in [Some(copy), None] {
+        let mut double = Target::newcomer(&targets[2]).unwrap();
+        double.impersonate(&targets[2]);
+        if let Some(copy) = data {
+            std::fs::rename(copy, double.data_dir()).unwrap();
+        }
+        let from = alone.log_len();
+        let process = Process::spawn(&mut double.command(), &double.log_path()).unwrap();
+        let ignored = alone.wait_for_line("does not count", from, WAIT_TIMEOUT);
+        ignored.unwrap();
+        assert!(!process.log_text().contains(READY));
+        assert!(!alone.log_text().contains(READY));
+    }
+}
