@@ -3,7 +3,7 @@
 //! data could vote a second time.
 //!
 //! The process that answers at the member's URLs always counts. While none does, a caller counts if
-//! it is the only credible one ([`Link::is_credible`]) and its predecessor is disconnected.
+//! it is the only credible one (see `is_credible`) and its predecessor is disconnected.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use super::{Url, join, parse_list};
+use crate::config::Destination;
 
 #[test]
 fn takes_http_urls_and_keeps_their_text() {
