@@ -28,7 +28,8 @@ pub mod timer;
 mod timer_queue;
 pub mod watchdog;
 
-use std::time::Duration;
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
 
 use engine::env::Env;
 
@@ -46,4 +47,18 @@ impl Env for NodeEnv {
     fn sleep(duration: Duration) -> impl Future<Output = ()> + 'static {
         timer::Sleep::new(duration)
     }
+
+    fn now_ns() -> u64 {
+        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+        START.elapsed().as_nanos() as u64
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn the_executor_passes_openrafts_suite_for_runtimes() {
+    engine::env::raft_runtime::check::<NodeEnv>(|future| {
+        let executor = local::Executor::new(Duration::ZERO).expect("an executor");
+        executor.block_on(future);
+    });
 }

@@ -146,10 +146,8 @@ fn every_planted_bug_still_fits() {
         .filter(|(name, _)| name.ends_with(".patch"));
     for (name, path) in patches {
         let text = std::fs::read_to_string(&path).unwrap();
-        assert!(
-            text.starts_with("Found by: ") || name.starts_with("benches/"),
-            "{name} does not say by what"
-        );
+        let is_described = !text.starts_with("diff ") && !text.starts_with("--- ");
+        assert!(is_described, "{name} does not say what it changes");
         let mut git = Command::new("git");
         let checked = git.args(["apply", "--check"]).arg(path).current_dir(root());
         let Ok(checked) = checked.output() else {

@@ -1,8 +1,10 @@
 //! One small trait per external resource, so that the same engine runs on real executors and in the
 //! simulator.
 
+mod channels;
 pub mod disk;
 pub mod memory;
+pub mod raft_runtime;
 pub mod signal;
 pub mod suite;
 
@@ -24,6 +26,9 @@ pub trait Env: Copy + 'static {
     /// Resolves after `duration`. A zero duration yields until every other ready task has run once
     /// and the runtime has polled its I/O ring, which a task that merely wakes itself could starve.
     fn sleep(duration: Duration) -> impl Future<Output = ()> + 'static;
+
+    /// The time by which [`Env::sleep`] goes, in nanoseconds since an arbitrary fixed point.
+    fn now_ns() -> u64;
 }
 
 /// A monotonic clock. Only the outermost layer reads it; lower layers take the time as an argument.

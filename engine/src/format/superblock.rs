@@ -1,5 +1,5 @@
-//! The superblock identifies a data directory. It is written once at creation and is the first file
-//! read at startup.
+//! The superblock identifies a data directory. It is the first file read at startup, and its
+//! version keeps older builds out.
 //!
 //! It is a document (see [`super::document`]) with magic `STOASUPR`. The subdirectories are made
 //! durable first, so they all exist if the superblock does.
@@ -19,8 +19,12 @@ use crate::limits::SHARDS_MAX;
 pub const NAME: &str = "SUPERBLOCK";
 pub const KIND: Kind = Kind {
     magic: *b"STOASUPR",
-    version: 1,
+    version: 2,
 };
+
+/// The same payload, from builds that held one election for all groups. They must not open a
+/// directory whose groups have had their own.
+const FORMER_KIND: Kind = Kind { version: 1, ..KIND };
 
 const TEMP: &str = "SUPERBLOCK.new";
 
@@ -50,7 +54,10 @@ impl Superblock {
     }
 
     pub fn decode(path: &str, image: &[u8]) -> Result<Self, Fault> {
-        let payload = KIND.decode(path, image)?;
+        let payload = match KIND.decode(path, image) {
+            Err(Fault::Older { .. }) => FORMER_KIND.decode(path, image)?,
+            decoded => decoded?,
+        };
         let bad = |what: String| Fault::corrupt(path, document::HEAD_BYTES as u64, what);
         let block = rkyv::from_bytes::<Self, rancor::Error>(&payload)
             .map_err(|error| bad(error.to_string()))?;
@@ -95,6 +102,17 @@ pub async fn load<D: Disk>(disk: &D) -> Result<Option<Superblock>, Fault> {
     image
         .map(|image| Superblock::decode(NAME, &image))
         .transpose()
+}
+
+/// Gives the superblock the current version, if it has the former. Returns whether it had.
+pub async fn raise<D: Disk>(disk: &D) -> Result<bool, Fault> {
+    let image = document::read(disk, NAME).await?.unwrap_or_default();
+    let Ok(payload) = FORMER_KIND.decode(NAME, &image) else {
+        return Ok(false);
+    };
+    document::remove_leftover(disk, "", TEMP).await?;
+    document::replace(disk, "", NAME, TEMP, &KIND.encode(&payload)).await?;
+    Ok(true)
 }
 
 #[cfg(test)]

@@ -5,16 +5,18 @@
 //! |---|---|
 //! | 1 entry, normal | the batch |
 //! | 2 entry, blank | none |
-//! | 3 entry, membership | see `put_members` |
+//! | 3 entry, membership | see `put_members`; above group 0 it names founders and reads as blank |
 //! | 4 vote | term in the header; member u64, and a u8: 1 if that member is known to have won |
 //! | 5 truncated | none: entries above the frame's index are void |
 //! | 6 purged | none: entries up to the frame's index are in a checkpoint |
 //! | 7 | written by early versions; ignored |
 //! | 8 emptied | none: all entries are void, including index 0 |
+//! | 9 entry, voters | the membership of a group above 0, without attributes |
 //!
 //! Numbers are little-endian.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -36,6 +38,11 @@ pub const PURGED: u8 = 6;
 pub const COMMITTED: u8 = 7;
 /// Drops all entries.
 pub const EMPTIED: u8 = 8;
+/// The membership of a group above 0.
+pub const VOTERS: u8 = 9;
+
+/// Precedes such a membership in a checkpoint. Format 2 put an outdated one there, without it.
+const VOTERS_MARK: [u8; 4] = [0xff; 4];
 
 /// Size of a vote's payload.
 pub const VOTE_BYTES: usize = 9;
@@ -45,7 +52,8 @@ pub fn entry_frame(group: GroupId, entry: &Entry) -> (FrameHead, Bytes) {
     let (kind, payload) = match &entry.payload {
         Payload::Batch(batch) => (NORMAL, batch.clone()),
         Payload::Blank => (BLANK, Bytes::new()),
-        Payload::Members(members) => (MEMBERSHIP, put_members(members)),
+        Payload::Members(members) if group.0 == 0 => (MEMBERSHIP, put_members(members)),
+        Payload::Members(members) => (VOTERS, put_members(members)),
     };
     (head(group, kind, entry.id), payload)
 }
@@ -70,7 +78,7 @@ pub fn truncation(group: GroupId, last: Option<LogId>) -> FrameHead {
 
 /// Whether a frame of this kind carries an entry.
 pub fn is_entry(kind: u8) -> bool {
-    matches!(kind, NORMAL | BLANK | MEMBERSHIP)
+    matches!(kind, NORMAL | BLANK | MEMBERSHIP | VOTERS)
 }
 
 /// Decodes an entry. Returns `None` if the frame is malformed or not an entry.
@@ -78,7 +86,8 @@ pub fn read_entry(head: &FrameHead, payload: Bytes) -> Option<Entry> {
     let payload = match head.kind {
         NORMAL => Payload::Batch(payload),
         BLANK => Payload::Blank,
-        MEMBERSHIP => Payload::Members(read_members(payload)?),
+        MEMBERSHIP if head.group.0 > 0 => Payload::Blank,
+        MEMBERSHIP | VOTERS => Payload::Members(Arc::new(read_members(payload)?)),
         _ => return None,
     };
     let id = LogId {
@@ -198,6 +207,18 @@ pub fn read_members(mut from: Bytes) -> Option<Members> {
         .chain(&members.pending_voters);
     let is_whole = voters.all(|id| members.peers.contains_key(id)) && !from.has_remaining();
     is_whole.then_some(members)
+}
+
+/// Encodes a group's membership for a checkpoint.
+pub fn put_checkpointed(group: GroupId, members: &Members) -> Vec<u8> {
+    let mark: &[u8] = if group.0 == 0 { &[] } else { &VOTERS_MARK };
+    [mark, &put_members(members)].concat()
+}
+
+/// Decodes a group's membership in a checkpoint, if it has one of its own.
+pub fn read_checkpointed(group: GroupId, image: &[u8]) -> Option<Members> {
+    let mark: &[u8] = if group.0 == 0 { &[] } else { &VOTERS_MARK };
+    read_members(Bytes::copy_from_slice(image.strip_prefix(mark)?))
 }
 
 fn put_ids(out: &mut BytesMut, ids: &BTreeSet<u64>) {

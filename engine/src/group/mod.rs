@@ -1,108 +1,92 @@
-//! This node's replica of one shard's Raft group. The `raft` crate has the protocol logic; this
-//! module persists entries, sends messages and passes committed entries to the shard.
+//! This node's replica of one shard's Raft group. openraft runs the protocol. This module gives it
+//! a log in the WAL and a network, and passes committed entries to the shard.
 
+mod calls;
 pub mod codec;
-mod exchange;
+mod entries;
+mod inbound;
 pub mod log_store;
+pub mod machine;
 pub mod message;
+mod network;
 mod outgoing;
 mod owner;
+mod pipeline;
 mod propose;
+pub mod raft;
 pub mod recovered;
+mod storage;
+mod takeover;
 pub mod types;
+pub(crate) mod wire;
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::rc::Rc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::channel::oneshot;
-use raft::{Position, Replica};
+use futures::future::LocalBoxFuture;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::{Raft, ReadPolicy};
 use thiserror::Error as ThisError;
 
+use self::calls::Calls;
+use self::inbound::Inbound;
+use self::log_store::LogStore;
+use self::machine::Machine;
+use self::network::{Clients, Network};
+use self::raft::{Ballot, Types};
+use self::recovered::GroupLog;
+use self::takeover::Takeover;
+use self::types::{Entry, LogId, Members, Membership, Payload};
 use crate::env::Env;
+use crate::env::raft_runtime::{self, Instant, sleep, spawn};
 use crate::error::Error;
-use crate::group::log_store::LogStore;
-use crate::group::message::LogMessage;
-use crate::group::recovered::GroupLog;
-use crate::group::types::{Entry, LogId, Members, Payload, Vote};
 use crate::ids::GroupId;
 use crate::wal::{Lane, WalError};
 
 pub use owner::Owner;
+pub use types::Timing;
 
 /// Applying yields to other tasks after this many entries or bytes.
 const APPLY_STEP: usize = 64;
 const APPLY_STEP_BYTES: usize = 256 << 10;
-
-/// Entries per message. Each entry already batches all that a shard changed while the previous one
-/// was being written, up to the batch size limit.
-const ENTRIES_SENT: u64 = 1;
 
 /// The error of a group operation.
 #[derive(Clone, Debug, ThisError, PartialEq, Eq)]
 pub enum GroupError {
     #[error("group {0}: this member does not lead")]
     NotLeading(GroupId),
-    /// The log cannot be written.
+    /// This member needs entries from the other one, and they have not come in time.
+    #[error("group {0}: this member lacks entries that member {1:x} has")]
+    Behind(GroupId, u64),
+    /// openraft refused the stored log.
     #[error("group {0}: {1}")]
-    Log(GroupId, WalError),
-}
-
-/// Election timing.
-#[derive(Clone, Copy, Debug)]
-pub struct Timing {
-    /// `--heartbeat-interval`.
-    pub heartbeat_ms: u64,
-    /// `--election-timeout`.
-    pub election_ms: u64,
-}
-
-impl Timing {
-    /// etcd's minimum lease TTL: 1.5 election timeouts, counted in whole heartbeats and rounded up
-    /// to seconds.
-    pub fn ttl_min_s(self) -> i64 {
-        let heartbeats = self.election_ms / self.heartbeat_ms.max(1) * 3 / 2;
-        (heartbeats * self.heartbeat_ms).div_ceil(1000) as i64
-    }
+    Open(GroupId, String),
 }
 
 /// A running group. Clones share it.
-pub struct Group<E: Env> {
-    id: GroupId,
-    log: LogStore<E>,
-    state: Rc<State>,
-}
+#[derive(Clone)]
+pub struct Group(Rc<State>);
 
 struct State {
-    replica: RefCell<Replica>,
-    members: RefCell<Members>,
-    /// Index of the entry that `members` was loaded from at startup. Earlier entries may hold stale
-    /// addresses and must not overwrite it during replay.
-    members_from: Cell<u64>,
-    /// The last membership known to be committed: the fallback if that entry is truncated.
-    members_committed: RefCell<Members>,
-    /// Number of applied entries.
+    id: GroupId,
+    /// This node's member id.
+    member: u64,
+    timing: Timing,
+    /// Set while the group opens, and replaced only as `takeover` describes.
+    raft: RefCell<Option<Raft<Types, Machine>>>,
+    log: LogStore,
+    machine: Machine,
+    network: Rc<Network>,
+    owner: Rc<dyn Owner>,
+    /// Numbers of committed and of applied entries.
+    committed: Cell<u64>,
     applied: Cell<u64>,
     is_applying: Cell<bool>,
-    /// The last term in which this node led the group.
-    led: Cell<u64>,
-    /// Tasks waiting for an entry to be applied, in log order.
-    waiters: RefCell<VecDeque<(LogId, oneshot::Sender<()>)>>,
-    /// Members whose next entries are being read from the disk.
-    reads_for: RefCell<BTreeSet<u64>>,
-    unapplied_bytes_max: u64,
-    owner: Rc<dyn Owner>,
-}
-
-impl<E: Env> Clone for Group<E> {
-    fn clone(&self) -> Self {
-        Self {
-            id: self.id,
-            log: self.log.clone(),
-            state: self.state.clone(),
-        }
-    }
+    inbound: Inbound,
+    takeover: Takeover,
 }
 
 /// Parameters for opening a group.
@@ -110,199 +94,264 @@ pub struct Start<E: Env> {
     pub id: GroupId,
     /// This node's member id.
     pub member: u64,
-    /// Whether the node gets all entries from other members, including the first.
-    pub joins: bool,
-    /// The last term that this node took part in.
-    pub term: u64,
+    pub timing: Timing,
     pub lane: Lane<E::Disk>,
     /// The recovered log.
     pub log: GroupLog,
     /// The last entry that the checkpoint covers.
-    pub applied: Option<LogId>,
-    /// The newest membership in the log or checkpoint, or else the initial one, less the removals
-    /// that may never commit.
-    pub members: Members,
-    /// The checkpoint's membership, or else the initial one.
-    pub members_committed: Members,
+    pub covered: Option<LogId>,
+    /// The membership as of that entry, if the group has one.
+    pub members: Option<Arc<Members>>,
+    /// A membership to append without a leader: that of a new or of a forced cluster.
+    pub decreed: Option<Entry>,
     /// Size of the apply backlog above which incoming entries are dropped.
     pub unapplied_bytes_max: u64,
+    /// A random number.
+    pub seed: u64,
     pub owner: Rc<dyn Owner>,
 }
 
-impl<E: Env> Group<E> {
-    /// Opens the group. It accepts no entries until [`Group::follow`] or [`Group::lead`].
+impl Group {
+    /// Opens the group as a follower.
     ///
     /// # Errors
-    /// The log cannot be written.
-    pub fn open(start: Start<E>) -> Result<Self, GroupError> {
-        let terms = start.log.terms();
-        let is_new = terms.end().len == 0 && !start.joins;
-        let covered = start.applied.map_or(0, |last| last.index + 1);
-        let applied = terms.start().len.max(covered);
-        let needs_reset = start.log.needs_reset;
-        let unlogged = start
-            .log
-            .purged
-            .filter(|at| Some(*at) > start.log.purge_logged);
-        let says_members = |entry: &&Entry| matches!(entry.payload, Payload::Members(_));
-        let members_from = start.log.entries.iter().rev().find(says_members);
-        let members_from = members_from.map_or(0, |entry| entry.id.index);
-        let members = start.members.raft_members();
-        let replica = Replica::new(start.member, members, start.term, terms, applied);
-        let group = Self {
-            id: start.id,
-            log: LogStore::new(start.id, start.lane, start.log),
-            state: Rc::new(State {
-                replica: RefCell::new(replica),
-                members: RefCell::new(start.members),
-                members_from: Cell::new(members_from),
-                members_committed: RefCell::new(start.members_committed),
-                applied: Cell::new(applied),
-                is_applying: Cell::new(false),
-                led: Cell::new(0),
-                waiters: RefCell::default(),
-                reads_for: RefCell::default(),
-                unapplied_bytes_max: start.unapplied_bytes_max,
-                owner: start.owner,
-            }),
+    /// The log contradicts itself or the checkpoint.
+    pub async fn open<E: Env>(start: Start<E>) -> Result<Self, GroupError> {
+        raft_runtime::bind::<E>();
+        let (id, covered, owner) = (start.id, start.covered, start.owner);
+        let reports = owner.clone();
+        let fail = move |error| {
+            // A stopped lane reports the cause itself.
+            if error != WalError::Stopped {
+                reports.fail(Error::Storage(format!("group {id}: {error}")));
+            }
         };
-        if is_new {
-            group.found()?;
-        }
-        // The next checkpoint will not say where this log begins, so the log must.
-        if let Some(last) = unlogged {
-            let begun = match needs_reset {
-                true => group.log.reset_after(last),
-                false => group.log.purge(last),
-            };
-            begun.map_err(|error| GroupError::Log(group.id, error))?;
-        }
+        let checkpoint = (covered, start.members.clone());
+        let log = LogStore::new(id, start.lane, start.log, checkpoint, fail);
+        let group = Self(Rc::new_cyclic(|state: &Weak<State>| {
+            let state = state.clone();
+            let on_commit =
+                move |_: &Machine| state.upgrade().into_iter().for_each(Self::on_commit);
+            State {
+                id,
+                member: start.member,
+                timing: start.timing,
+                raft: RefCell::default(),
+                machine: Machine::new(covered, start.members.as_deref(), on_commit),
+                network: Rc::new(Network {
+                    owner: owner.clone(),
+                    calls: Calls::new(start.seed),
+                    log: log.clone(),
+                    sponsor: Cell::default(),
+                    answered: RefCell::default(),
+                }),
+                log,
+                owner,
+                committed: Cell::new(LogId::len(covered)),
+                applied: Cell::new(LogId::len(covered)),
+                is_applying: Cell::new(false),
+                inbound: Inbound::new(start.unapplied_bytes_max),
+                takeover: Takeover::default(),
+            }
+        }));
+        start.decreed.into_iter().for_each(|it| group.decree(it));
+        group.start_raft().await?;
         Ok(group)
     }
 
-    /// Bootstraps a new group with its initial membership entry. All members write the same entry
-    /// independently, so it is committed from the start.
-    fn found(&self) -> Result<(), GroupError> {
-        let members = self.members();
-        let id = LogId::default();
-        let _on_its_way = self.append_to_log(Entry {
-            id,
-            payload: Payload::Members(members),
-        })?;
-        self.state.replica.borrow_mut().found();
-        Ok(())
+    /// Appends an entry that no leader wrote. openraft must not be running.
+    fn decree(&self, entry: Entry) {
+        self.0.log.enter_term(entry.id.term);
+        self.0.log.extend([entry], || ());
     }
 
-    /// Persists `vote` and rejects all earlier terms from now on. Returns the end of the log once
-    /// the vote and everything before it are durable.
-    ///
-    /// # Errors
-    /// The log cannot be written.
-    pub async fn vote(&self, vote: Vote) -> Result<Position, GroupError> {
-        self.state.replica.borrow_mut().seal(vote.term);
-        self.state.waiters.borrow_mut().clear();
-        let voted = self.log.vote(vote).await;
-        voted.map_err(|error| GroupError::Log(self.id, error))?;
-        let mut replica = self.state.replica.borrow_mut();
-        let end = replica.log().end();
-        replica.flushed(end);
-        Ok(end)
+    /// Boxed, so that openraft is compiled here and not in each crate that awaits it.
+    #[inline(never)]
+    fn start_raft(&self) -> LocalBoxFuture<'_, Result<(), GroupError>> {
+        Box::pin(async {
+            let state = &self.0;
+            let config = raft::config(state.id, state.timing);
+            let (clients, log) = (Clients(state.network.clone()), state.log.clone());
+            let raft = Raft::new(state.member, config, clients, log, state.machine.clone()).await;
+            let raft = raft.map_err(|error| GroupError::Open(state.id, error.to_string()))?;
+            state.raft.replace(Some(raft));
+            Ok(())
+        })
     }
 
-    /// Follows `leader` in `term`. This node must already have moved to that term.
-    pub fn follow(&self, term: u64, leader: u64) {
-        self.state.replica.borrow_mut().follow(term, leader);
-        self.announce();
+    fn raft(&self) -> Raft<Types, Machine> {
+        let raft = self.0.raft.borrow().clone();
+        raft.expect("the group is open")
     }
 
-    /// Sends this log's end to a leader that has sent nothing yet, as its starting point.
-    fn announce(&self) {
-        let (leader, message) = {
-            let replica = self.state.replica.borrow();
-            let Some(leader) = replica.unheard_leader() else {
-                return;
-            };
-            let (term, retry) = (replica.term(), replica.log().end());
-            let after = 0;
-            (leader, LogMessage::Apart { term, after, retry })
-        };
-        self.send(leader, message);
+    pub fn log(&self) -> &LogStore {
+        &self.0.log
     }
 
-    /// Becomes leader after winning `term`. `ends` holds the end of each voter's log.
-    pub fn lead(&self, term: u64, ends: BTreeMap<u64, Position>, members: raft::Members) {
-        {
-            let mut replica = self.state.replica.borrow_mut();
-            replica.set_members(members);
-            replica.lead(term, ends);
-        }
-        self.fetch();
-        self.begin();
+    /// This member's latest vote.
+    pub fn ballot(&self) -> Ballot {
+        self.0.log.ballot().unwrap_or(Ballot::new(0, 0))
     }
 
-    /// Appends the leader's fence, once per term. Committing it commits all earlier entries.
-    fn begin(&self) {
-        let term = {
-            let replica = self.state.replica.borrow();
-            match replica.leads() && self.state.led.get() < replica.term() {
-                true => replica.term(),
-                false => return,
-            }
-        };
-        self.state.led.set(term);
-        let fence = self.state.owner.fence(term);
-        let group = self.clone();
-        match self.append(Payload::Batch(fence)) {
-            Ok((_, durable)) => E::spawn(async move { group.wait_durable(durable).await }),
-            Err(error) => self.fail(&error),
-        }
+    /// Whether that vote is not durable yet.
+    pub fn is_voting(&self) -> bool {
+        self.0.log.is_voting()
     }
 
-    /// Whether this node leads the group.
-    pub fn leads(&self) -> bool {
-        self.state.replica.borrow().leads()
+    /// The term in which this node leads the group, if it does.
+    pub fn led_term(&self) -> Option<u64> {
+        let Ballot {
+            leader_id,
+            committed,
+        } = self.ballot();
+        (committed && leader_id.member == self.0.member).then_some(leader_id.term)
+    }
+
+    /// `None` while a group above 0 has not logged a membership. Group 0 always has one.
+    pub fn membership(&self) -> Option<Membership> {
+        self.0.log.entries().membership(self.0.committed.get())
+    }
+
+    /// The membership as of the entry `last`.
+    pub fn members_at(&self, last: Option<LogId>) -> Option<Arc<Members>> {
+        self.0.log.entries().members_at(LogId::len(last)).cloned()
     }
 
     /// Whether the group has ever had a leader. The bootstrap entry and a restored checkpoint both
     /// have term 0.
     pub fn has_had_leader(&self) -> bool {
-        self.state.replica.borrow().log().end().term > 0
+        self.0.log.last().is_some_and(|last| last.term > 0)
     }
 
     /// Whether the group was restored from a snapshot and has had no leader since.
     pub fn is_restored(&self) -> bool {
-        let replica = self.state.replica.borrow();
-        let end = replica.log().end();
-        end.term == 0 && end.len > 1
+        let last = self.0.log.last();
+        last.is_some_and(|last| last.term == 0 && last.index > 0)
     }
 
-    /// Called when the commit index advances.
-    fn committed(&self) {
-        self.apply();
-        self.replicate();
+    /// Sends heartbeats if this node leads.
+    pub fn send_heartbeats(&self) {
+        let raft = self.raft();
+        // This ends at once unless the queue of requests is full, and then it may be dropped.
+        futures::FutureExt::now_or_never(raft.trigger().heartbeat());
     }
 
-    fn fail(&self, error: &GroupError) {
-        // A stopped lane reports the cause itself.
-        if !matches!(error, GroupError::Log(_, WalError::Stopped)) {
-            self.state.owner.fail(Error::Storage(error.to_string()));
+    /// Whether a quorum confirms, after the call, that this node leads in `term`.
+    pub fn confirm(&self, term: u64) -> LocalBoxFuture<'_, bool> {
+        Box::pin(async move {
+            let read = self.raft().get_read_linearizer(ReadPolicy::ReadIndex).await;
+            read.is_ok() && self.led_term() == Some(term)
+        })
+    }
+
+    /// The latest time at which a quorum has confirmed this node's leadership.
+    pub fn confirmed_at(&self) -> Option<Instant> {
+        let metrics = self.raft().data_metrics();
+        let at = metrics.borrow_watched().last_quorum_acked;
+        at.map(|at| at.into_inner())
+    }
+
+    /// The members that have all their data and have answered a heartbeat sent at `since` or later.
+    pub fn answered_since(&self, since: Instant) -> BTreeSet<u64> {
+        let answered = self.0.network.answered.borrow();
+        let recent = answered.iter().filter(|(_, sent_at)| **sent_at >= since);
+        recent.map(|(member, _)| *member).collect()
+    }
+
+    /// The last entry that each other member has acknowledged. Empty unless this node leads.
+    fn matched(&self) -> BTreeMap<u64, Option<LogId>> {
+        let metrics = self.raft().data_metrics();
+        let all = metrics.borrow_watched().replication.clone();
+        let others = all.into_iter().flatten().filter(|it| it.0 != self.0.member);
+        others.map(|(id, at)| (id, at.map(Into::into))).collect()
+    }
+
+    /// On a leader, the number of entries that each member has. Otherwise only the number that
+    /// this one has applied.
+    pub fn progress(&self) -> BTreeMap<u64, u64> {
+        let own = match self.led_term() {
+            Some(_) => LogId::len(self.0.log.last()),
+            None => self.0.applied.get(),
+        };
+        let others = self.matched().into_iter();
+        let others = others.map(|(member, last)| (member, LogId::len(last)));
+        others.chain([(self.0.member, own)]).collect()
+    }
+
+    /// Each other member's lag in entries, omitting members that have not responded in this term.
+    /// Empty unless this node leads.
+    pub fn lacking(&self) -> Vec<(u64, u64)> {
+        let len = LogId::len(self.0.log.last());
+        let lag = |(member, last): (u64, Option<LogId>)| {
+            Some((member, len.saturating_sub(last?.index + 1)))
+        };
+        self.matched().into_iter().filter_map(lag).collect()
+    }
+
+    /// Number of retained entries. A member that lags by more needs a checkpoint.
+    pub fn kept(&self) -> u64 {
+        LogId::len(self.0.log.last()) - LogId::len(self.0.log.purged())
+    }
+
+    /// The index of the last committed entry, as far as this node knows; 0 if there is none.
+    pub fn committed_index(&self) -> u64 {
+        self.0.committed.get().saturating_sub(1)
+    }
+
+    /// Returns (last log index, last applied index). Each is 0 if there is no such entry.
+    pub fn status(&self) -> (u64, u64) {
+        let last = self.0.log.last().map_or(0, |last| last.index);
+        (last, self.0.applied.get().saturating_sub(1))
+    }
+
+    /// Describes the group's state for diagnostics.
+    pub fn describe(&self) -> String {
+        let (state, log) = (&self.0, &self.0.log);
+        format!(
+            "vote {}, last {:?}, purged {:?}, {} committed, {} applied, voters {:?}, matched {:?}",
+            self.ballot(),
+            log.last(),
+            log.purged(),
+            state.committed.get(),
+            state.applied.get(),
+            self.membership().map(|it| it.logged.voters.clone()),
+            self.matched()
+        )
+    }
+
+    /// Records a durable checkpoint that covers the log through `covered`, and purges the entries
+    /// through `purge`. They are gone at once, without waiting for openraft to agree.
+    pub fn checkpointed(&self, covered: LogId, purge: Option<LogId>) {
+        let members = self.members_at(Some(covered));
+        self.0.machine.set_checkpoint(covered, members.as_deref());
+        let Some(purge) = purge else { return };
+        self.0.log.purge(purge);
+        let raft = self.raft();
+        spawn(async move {
+            // These fail only if openraft has stopped. It reads the log anew if it starts again.
+            let _ = raft.trigger().snapshot().await;
+            let (mut snapshot, wanted) = (raft.watch_snapshot_progress(), Some(purge.into()));
+            let _ = snapshot.wait_until_ge(&wanted).await;
+            let _ = raft.trigger().purge_log(purge.index).await;
+        });
+    }
+
+    fn on_commit(state: Rc<State>) {
+        let committed = LogId::len(state.machine.committed());
+        let newly = state.committed.replace(committed)..committed;
+        if state.log.entries().has_newest_members_in(newly) {
+            state.log.changed().notify();
         }
-    }
-
-    fn send(&self, member: u64, message: LogMessage) {
-        self.state.owner.send(member, message);
+        Self(state).apply();
     }
 
     /// Applies committed entries for as long as the shard accepts them.
     pub fn apply(&self) {
-        if self.state.is_applying.replace(true) {
-            return;
-        }
-        if self.apply_some() {
+        if !self.0.is_applying.replace(true) && self.apply_some() {
             let group = self.clone();
-            E::spawn(async move {
+            spawn(async move {
                 loop {
-                    E::sleep(Duration::ZERO).await;
+                    sleep(Duration::ZERO).await;
                     if !group.apply_some() {
                         return;
                     }
@@ -313,6 +362,7 @@ impl<E: Env> Group<E> {
 
     /// Applies a bounded number of entries. Returns `true` if more may be ready.
     fn apply_some(&self) -> bool {
+        self.0.log.advanced().notify();
         let mut left = APPLY_STEP_BYTES;
         for _ in 0..APPLY_STEP {
             match self.apply_next() {
@@ -321,11 +371,11 @@ impl<E: Env> Group<E> {
                     None => return true,
                 },
                 Ok(None) => {
-                    self.state.is_applying.set(false);
+                    self.0.is_applying.set(false);
                     return false;
                 }
                 Err(error) => {
-                    self.state.owner.fail(error);
+                    self.0.owner.fail(error);
                     return false;
                 }
             }
@@ -336,141 +386,37 @@ impl<E: Env> Group<E> {
     /// Applies the next committed entry and returns its batch size in bytes. Returns `None` if
     /// there is no such entry or the shard cannot accept it yet.
     fn apply_next(&self) -> Result<Option<usize>, Error> {
-        let state = &self.state;
+        let state = &self.0;
         let index = state.applied.get();
-        if index >= state.replica.borrow().committed() {
+        if index >= state.committed.get() {
             return Ok(None);
         }
-        let lost = || Error::Storage(format!("group {}: entry {index} is missing", self.id));
-        let Entry { id, payload } = self.log.cached(index).ok_or_else(lost)?;
-        let mut bytes = 0;
-        match payload {
+        let lost = || Error::Storage(format!("group {}: entry {index} is missing", state.id));
+        let entry = state.log.cached(index).ok_or_else(lost)?;
+        let bytes = entry.batch_bytes();
+        match entry.payload {
             Payload::Batch(batch) => {
-                bytes = batch.len();
-                if !state.owner.apply(id, batch)? {
+                if !state.owner.apply(entry.id, batch)? {
                     return Ok(None);
                 }
             }
-            Payload::Members(members) => {
-                *state.members_committed.borrow_mut() = members.clone();
-                // A forced single-member configuration is newer than any in the log.
-                let is_newest = members.version >= state.members.borrow().version;
-                if is_newest && index >= state.members_from.get() {
-                    state.owner.members_committed(&members);
-                    *state.members.borrow_mut() = members;
-                }
-                state.owner.passed(id);
-            }
-            Payload::Blank => state.owner.passed(id),
+            Payload::Members(_) | Payload::Blank => state.owner.passed(entry.id),
         }
         state.applied.set(index + 1);
-        self.log.applied(index);
-        let is_due = |(at, _): &mut (LogId, _)| at.index <= index;
-        while let Some((at, waiter)) = state.waiters.borrow_mut().pop_front_if(is_due) {
-            if at == id {
-                let _ = waiter.send(());
-            }
-        }
+        state.log.applied(index);
         Ok(Some(bytes))
     }
 
-    pub fn log(&self) -> &LogStore<E> {
-        &self.log
+    /// Waits until the entry at `index` is applied.
+    pub async fn wait_applied(&self, index: u64) {
+        let look = || (self.0.applied.get() > index).then_some(());
+        self.0.log.advanced().until(look).await;
     }
 
-    /// The latest committed membership, or [`Start::members`] until the log has caught up with it.
-    pub fn members(&self) -> Members {
-        self.state.members.borrow().clone()
-    }
-
-    /// The membership for a checkpoint: the latest committed one, unless newer voters are in force.
-    pub fn lasting_members(&self) -> Members {
-        let committed = self.state.members_committed.borrow();
-        match self.state.members.borrow().version > committed.version {
-            true => self.members(),
-            false => committed.clone(),
-        }
-    }
-
-    /// The voters and learners in effect.
-    pub fn raft_members(&self) -> raft::Members {
-        self.state.replica.borrow().members().clone()
-    }
-
-    /// Changes the voters and learners, with immediate effect.
-    pub fn set_members(&self, members: raft::Members) {
-        let has_more = self.state.replica.borrow_mut().set_members(members);
-        match has_more {
-            true => self.committed(),
-            false => self.replicate(),
-        }
-    }
-
-    /// Appends a membership that is already in effect, without waiting for it to commit.
-    ///
-    /// # Errors
-    /// See [`Group::write`].
-    pub fn append_members(&self, members: Members) -> Result<(), GroupError> {
-        let (_, durable) = self.append(Payload::Members(members))?;
-        let group = self.clone();
-        E::spawn(async move { group.wait_durable(durable).await });
-        Ok(())
-    }
-
-    /// Number of applied entries.
-    pub fn applied_len(&self) -> u64 {
-        self.state.applied.get()
-    }
-
-    /// Number of acknowledged entries for each other member. Empty unless this node leads.
-    pub fn progress(&self) -> BTreeMap<u64, u64> {
-        let replica = self.state.replica.borrow();
-        match replica.leads() {
-            true => replica.progress().collect(),
-            false => BTreeMap::new(),
-        }
-    }
-
-    /// Each other member's lag in entries, omitting members that have not responded in this term.
-    /// Empty unless this node leads.
-    pub fn lacking(&self) -> Vec<(u64, u64)> {
-        let len = self.state.replica.borrow().log().end().len;
-        let heard = self.progress().into_iter().filter(|(_, has)| *has > 0);
-        let lacks = |(member, has)| (member, len.saturating_sub(has));
-        heard.map(lacks).collect()
-    }
-
-    /// Number of retained entries. A member that lags by more needs a checkpoint.
-    pub fn kept(&self) -> u64 {
-        let replica = self.state.replica.borrow();
-        replica.log().end().len - replica.log().start().len
-    }
-
-    /// The index of the last committed entry, as far as this node knows; 0 if there is none.
-    pub fn committed_index(&self) -> u64 {
-        self.state.replica.borrow().committed().saturating_sub(1)
-    }
-
-    /// Describes the group's state for diagnostics.
-    pub fn describe(&self) -> String {
-        let applied = self.state.applied.get();
-        format!("{applied} applied, {:?}", self.state.replica.borrow())
-    }
-
-    /// Returns (last log index, last applied index). Each is 0 if there is no such entry.
-    pub fn status(&self) -> (u64, u64) {
-        let last = self.state.replica.borrow().log().end().len;
-        let applied = self.state.applied.get();
-        (last.saturating_sub(1), applied.saturating_sub(1))
-    }
-
-    /// Purges the entries up to and including `at`. A durable checkpoint must cover them.
-    ///
-    /// # Errors
-    /// The log cannot be written.
-    pub fn checkpointed(&self, at: LogId) -> Result<(), GroupError> {
-        self.state.replica.borrow_mut().purge(at.index + 1);
-        let purged = self.log.purge(at);
-        purged.map_err(|error| GroupError::Log(self.id, error))
+    /// Repeats what may have been lost. Must be called every heartbeat interval, with the leader of
+    /// group 0 if that is another member.
+    pub fn tick(&self, leader: Option<u64>) {
+        self.0.network.calls.tick();
+        self.ask_heartbeat_if_behind(leader);
     }
 }

@@ -9,14 +9,43 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use futures::future::LocalBoxFuture;
 
 use crate::env::Disk;
 use crate::error::Class;
 use crate::wal::{Done, FrameHead, FrameLocation, Lane, Lsn, WalError};
 
+/// A [`Lane`] without its disk's type, which would otherwise spread to all of openraft.
+pub trait AnyLane {
+    fn has_room(&self, len: usize) -> Result<(), WalError>;
+    fn room(&self, len: usize) -> LocalBoxFuture<'_, Result<(), WalError>>;
+    fn append(&self, head: FrameHead, payload: &[u8], done: Option<Done>) -> Appended;
+    fn read(&self, place: FrameLocation) -> LocalBoxFuture<'_, Result<Bytes, WalError>>;
+}
+
+type Appended = Result<(Lsn, FrameLocation), WalError>;
+
+impl<D: Disk> AnyLane for Lane<D> {
+    fn has_room(&self, len: usize) -> Result<(), WalError> {
+        Lane::has_room(self, len)
+    }
+
+    fn room(&self, len: usize) -> LocalBoxFuture<'_, Result<(), WalError>> {
+        Box::pin(Lane::room(self, len))
+    }
+
+    fn append(&self, head: FrameHead, payload: &[u8], done: Option<Done>) -> Appended {
+        Lane::append(self, head, &[payload], done)
+    }
+
+    fn read(&self, place: FrameLocation) -> LocalBoxFuture<'_, Result<Bytes, WalError>> {
+        Box::pin(Lane::read(self, place))
+    }
+}
+
 /// Frames waiting for space in the lane.
-pub struct Outgoing<D: Disk> {
-    lane: Lane<D>,
+pub struct Outgoing {
+    lane: Box<dyn AnyLane>,
     waiting: RefCell<VecDeque<Frame>>,
     /// Whether a task is draining the queue.
     draining: Cell<bool>,
@@ -38,8 +67,8 @@ pub enum Put {
     Waits,
 }
 
-impl<D: Disk> Outgoing<D> {
-    pub fn new(lane: Lane<D>) -> Self {
+impl Outgoing {
+    pub fn new(lane: Box<dyn AnyLane>) -> Self {
         Self {
             lane,
             waiting: RefCell::default(),
@@ -47,8 +76,8 @@ impl<D: Disk> Outgoing<D> {
         }
     }
 
-    pub fn lane(&self) -> &Lane<D> {
-        &self.lane
+    pub fn lane(&self) -> &dyn AnyLane {
+        &*self.lane
     }
 
     pub fn is_empty(&self) -> bool {
@@ -72,7 +101,7 @@ impl<D: Disk> Outgoing<D> {
         };
         match room {
             Ok(()) => {
-                let (lsn, place) = self.lane.append(head, &[&payload], done)?;
+                let (lsn, place) = self.lane.append(head, &payload, done)?;
                 Ok(Put::Placed(lsn, place))
             }
             Err(error) if error.class() == Class::Retry => {
@@ -103,7 +132,7 @@ impl<D: Disk> Outgoing<D> {
         let room = self.lane.room(len).await;
         let frame = self.waiting.borrow_mut().pop_front()?;
         let placed = match room {
-            Ok(()) => self.lane.append(frame.head, &[&frame.payload], frame.done),
+            Ok(()) => self.lane.append(frame.head, &frame.payload, frame.done),
             Err(error) => {
                 if let Some(done) = frame.done {
                     done(Err(error.clone()));

@@ -1,117 +1,151 @@
-//! The leader's write path: appends entries locally and replicates them.
+//! The leader's write path.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::channel::oneshot;
-use futures::future::{Either, select};
-use raft::Position;
+use bytes::Bytes;
+use futures::future::{Either, LocalBoxFuture, select};
+use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
+use openraft::impls::OneshotResponder;
+use openraft::raft::Precondition;
 
+use super::raft::{Batch, Types};
+use super::types::{LogId, Members, Payload};
 use super::{Group, GroupError};
-use crate::env::Env;
-use crate::group::types::{Entry, LogId, Payload};
-use crate::wal::{Done, WalError};
+use crate::env::raft_runtime::{sleep, spawn, within};
 
 /// If the local disk lags a quorum's by this long, another member should lead. Well above the
 /// latency spikes of a healthy disk, and half of etcd's election timeout.
 const SLOW_DISK_AFTER: Duration = Duration::from_millis(500);
 
-/// A pending write of an entry.
-pub(super) struct Durable {
-    pub(super) end: Position,
-    pub(super) written: Written,
-}
-
-pub(super) type Written = oneshot::Receiver<Result<(), WalError>>;
-
-impl<E: Env> Group<E> {
-    /// Appends and replicates an entry. Resolves when the next one may be proposed: once this entry
-    /// is durable locally, or the other members have committed it first.
+impl Group {
+    /// Appends and replicates a batch as the leader of `term`. Resolves when the next one may be
+    /// proposed: once this one is durable locally, or the other members have committed it first.
     ///
     /// # Errors
-    /// This node is not the leader, or the log cannot be written.
-    pub async fn propose(&self, payload: Payload) -> Result<(), GroupError> {
-        let (id, durable) = self.append(payload)?;
-        if self.state.replica.borrow().progress().next().is_none() {
-            self.wait_durable(durable).await;
-            return Ok(());
-        }
-        let applied = self.wait_applied(id);
-        let group = self.clone();
-        let written = Box::pin(async move { group.wait_durable(durable).await });
-        match select(written, applied).await {
-            Either::Left(_) => {}
+    /// This node does not lead in `term`.
+    pub fn propose(&self, term: u64, batch: Bytes) -> LocalBoxFuture<'_, Result<(), GroupError>> {
+        Box::pin(async move {
+            let log = &self.0.log;
+            let index = LogId::len(log.last());
+            // Other entries may come before it, but no other batch.
+            let is_durable = || log.entries().has_durable_batch_from(index).then_some(());
+            let durable = pin!(log.advanced().until(is_durable));
+            let committed = pin!(self.commit(term, Payload::Batch(batch)));
+            let Either::Right((committed, _)) = select(durable, committed).await else {
+                return Ok(());
+            };
+            let index = committed?.index;
             // Run ahead of the local disk only while the lane has space.
-            Either::Right((Ok(()), written)) if self.log.has_room() => {
-                let owner = self.state.owner.clone();
-                E::spawn(async move {
-                    let late = pin!(E::sleep(SLOW_DISK_AFTER));
-                    if let Either::Right((_, written)) = select(written, late).await {
-                        owner.on_slow_disk();
-                        written.await;
+            let group = self.clone();
+            match log.has_room() {
+                true => spawn(async move {
+                    if within(SLOW_DISK_AFTER, group.wait_durable(index))
+                        .await
+                        .is_none()
+                    {
+                        group.0.owner.on_slow_disk();
                     }
-                });
+                }),
+                false => group.wait_durable(index).await,
             }
-            Either::Right((_, written)) => written.await,
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
-    /// Like [`Group::propose`], but resolves when the entry has been applied locally.
+    /// Waits until the entry at `index` is durable on this node.
+    pub(super) async fn wait_durable(&self, index: u64) {
+        let log = &self.0.log;
+        let is_durable = || (log.entries().durable_len() > index).then_some(());
+        log.advanced().until(is_durable).await;
+    }
+
+    /// Appends an entry as the leader of `term`, and waits until it is committed.
     ///
     /// # Errors
-    /// As for `propose`. Also fails if this node loses leadership first, in which case the entry
-    /// may or may not be committed.
-    pub async fn write(&self, payload: Payload) -> Result<(), GroupError> {
-        let (id, durable) = self.append(payload)?;
-        let applied = self.wait_applied(id);
-        let group = self.clone();
-        E::spawn(async move { group.wait_durable(durable).await });
-        applied.await.map_err(|_| GroupError::NotLeading(self.id))
+    /// This node does not lead in `term`, or stops to. The entry may or may not commit.
+    pub fn write(
+        &self,
+        term: u64,
+        payload: Payload,
+    ) -> LocalBoxFuture<'_, Result<LogId, GroupError>> {
+        Box::pin(self.commit(term, payload))
     }
 
-    fn wait_applied(&self, id: LogId) -> oneshot::Receiver<()> {
-        let (sender, applied) = oneshot::channel();
-        self.state.waiters.borrow_mut().push_back((id, sender));
-        applied
-    }
-
-    pub(super) fn append(&self, payload: Payload) -> Result<(LogId, Durable), GroupError> {
-        // Check first: once an index is assigned, the entry must be written.
-        let fits = self.log.fits(&payload);
-        fits.map_err(|error| GroupError::Log(self.id, error))?;
-        let end = self.state.replica.borrow_mut().propose();
-        let end = end.ok_or(GroupError::NotLeading(self.id))?;
-        let id = LogId {
-            term: end.term,
-            index: end.len - 1,
-        };
-        let written = self.append_to_log(Entry { id, payload })?;
-        self.replicate();
-        Ok((id, Durable { end, written }))
-    }
-
-    pub(super) fn append_to_log(&self, entry: Entry) -> Result<Written, GroupError> {
-        if let Payload::Members(members) = &entry.payload {
-            self.state.owner.members_logged(members);
-        }
-        let (sender, written) = oneshot::channel();
-        let done: Done = Box::new(move |result| drop(sender.send(result)));
-        let appended = self.log.append(entry, done);
-        appended.map_err(|error| GroupError::Log(self.id, error))?;
-        Ok(written)
-    }
-
-    /// Waits until the log is durable through `entry`, then commits or acknowledges it.
-    pub(super) async fn wait_durable(&self, entry: Durable) {
-        match entry.written.await.unwrap_or(Err(WalError::Stopped)) {
-            Ok(()) => {
-                if self.state.replica.borrow_mut().flushed(entry.end) {
-                    self.committed();
+    async fn commit(&self, term: u64, payload: Payload) -> Result<LogId, GroupError> {
+        let (state, log) = (&self.0, &self.0.log);
+        let written = pin!(async {
+            // openraft takes no entries before the leader's first one has committed.
+            let is_established = || state.machine.committed().filter(|last| last.term >= term);
+            log.advanced().until(is_established).await;
+            loop {
+                match self.submit(term, payload.clone()).await {
+                    // Nothing was appended, and the next heartbeat may renew the lease.
+                    Err(Some(ClientWriteError::ForwardToLeader(refusal)))
+                        if refusal.reason == ForwardReason::LeaseExpired =>
+                    {
+                        sleep(state.timing.heartbeat() / 4).await;
+                    }
+                    written => return written.ok(),
                 }
-                self.acknowledge();
             }
-            Err(error) => self.fail(&GroupError::Log(self.id, error)),
+        });
+        let is_deposed = || (self.led_term() != Some(term)).then_some(None);
+        let deposed = pin!(log.changed().until(is_deposed));
+        let (written, _) = select(deposed, written).await.factor_first();
+        written.ok_or(GroupError::NotLeading(state.id))
+    }
+
+    /// The error is `None` if openraft has stopped.
+    async fn submit(
+        &self,
+        term: u64,
+        payload: Payload,
+    ) -> Result<LogId, Option<ClientWriteError<Types>>> {
+        let raft = self.raft();
+        let written = match &payload {
+            Payload::Batch(batch) => {
+                let (responder, written) = OneshotResponder::new_pair();
+                let write = raft.write(Batch(batch.clone())).with_leader(term);
+                write.responder(responder).await.map_err(|_| None)?;
+                written.await.map_err(|_| None)?.map_err(Some)
+            }
+            Payload::Blank => Box::pin(raft.write_blank())
+                .await
+                .map_err(RaftError::into_api_error),
+            Payload::Members(members) => {
+                let membership = members.as_ref().into();
+                let leads = Precondition::CommittedLeaderId {
+                    committed_leader_id: term,
+                };
+                let written = Box::pin(raft.append_membership(membership, payload, [leads])).await;
+                written.map_err(RaftError::into_api_error)
+            }
+        };
+        Ok(written?.log_id.into())
+    }
+
+    /// Gives a group above 0 the voters and learners of `goal`, by joint consensus, as the leader
+    /// of `term`. The goal has one voter set.
+    ///
+    /// # Errors
+    /// As for [`Group::write`].
+    pub async fn change_members(&self, term: u64, goal: &Members) -> Result<(), GroupError> {
+        let (goal, voters) = (goal.without_attributes(), goal.last_voters());
+        loop {
+            let now = self.membership().ok_or(GroupError::NotLeading(self.0.id))?;
+            let next = if *now.committed == goal && *now.logged == goal {
+                return Ok(());
+            } else if now.logged.voters.contains(&voters) {
+                goal.clone()
+            } else {
+                Members {
+                    voters: vec![now.logged.last_voters(), voters.clone()],
+                    ..goal.clone().with_peers(&now.logged.peers)
+                }
+            };
+            self.write(term, Payload::Members(Arc::new(next))).await?;
         }
     }
 }

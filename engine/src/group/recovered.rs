@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use raft::{Position, Terms};
-
 use crate::group::codec;
 use crate::group::types::{Entry, LogId, Vote};
 use crate::ids::LaneId;
@@ -64,17 +62,13 @@ impl GroupLog {
 
     /// The highest term in the vote or the log.
     pub fn term(&self) -> u64 {
-        let last = self.entries.back().map(|entry| entry.id).or(self.purged);
         let voted = self.vote.map_or(0, |vote| vote.term);
-        last.map_or(0, |last| last.term).max(voted)
+        self.last().map_or(0, |last| last.term).max(voted)
     }
 
-    pub fn terms(&self) -> Terms {
-        let mut terms = Terms::new(self.purged.map_or_else(Position::default, LogId::end));
-        self.entries
-            .iter()
-            .for_each(|entry| terms.push(entry.id.term));
-        terms
+    /// The last entry, which may be a purged one.
+    pub fn last(&self) -> Option<LogId> {
+        self.entries.back().map(|entry| entry.id).or(self.purged)
     }
 
     /// Replaces the entries from `entry`'s index onward, and all of them if that leaves a gap: one

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -10,6 +12,32 @@ use crate::level;
 
 /// What `--force-new-cluster` adds to the membership's version: more than changes ever reach.
 const FORCED_VERSIONS: u64 = 1 << 32;
+
+/// Election timing.
+#[derive(Clone, Copy, Debug)]
+pub struct Timing {
+    /// `--heartbeat-interval`.
+    pub heartbeat_ms: u64,
+    /// `--election-timeout`.
+    pub election_ms: u64,
+}
+
+impl Timing {
+    pub fn heartbeat(self) -> Duration {
+        Duration::from_millis(self.heartbeat_ms)
+    }
+
+    pub fn election(self) -> Duration {
+        Duration::from_millis(self.election_ms)
+    }
+
+    /// etcd's minimum lease TTL: 1.5 election timeouts, counted in whole heartbeats and rounded up
+    /// to seconds.
+    pub fn ttl_min_s(self) -> i64 {
+        let heartbeats = self.election_ms / self.heartbeat_ms.max(1) * 3 / 2;
+        (heartbeats * self.heartbeat_ms).div_ceil(1000) as i64
+    }
+}
 
 /// Term and index of a log entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,12 +49,9 @@ pub struct LogId {
 }
 
 impl LogId {
-    /// The end position of a log whose last entry is this one.
-    pub fn end(self) -> raft::Position {
-        raft::Position {
-            term: self.term,
-            len: self.index + 1,
-        }
+    /// The number of entries in a log that ends with `last`.
+    pub fn len(last: Option<Self>) -> u64 {
+        last.map_or(0, |last| last.index + 1)
     }
 }
 
@@ -43,6 +68,23 @@ pub struct Entry {
     pub payload: Payload,
 }
 
+impl Entry {
+    /// The size of its batch, if it has one.
+    pub fn batch_bytes(&self) -> usize {
+        match &self.payload {
+            Payload::Batch(batch) => batch.len(),
+            Payload::Blank | Payload::Members(_) => 0,
+        }
+    }
+
+    pub fn members(&self) -> Option<&Arc<Members>> {
+        match &self.payload {
+            Payload::Members(members) => Some(members),
+            Payload::Blank | Payload::Batch(_) => None,
+        }
+    }
+}
+
 /// The contents of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Payload {
@@ -51,7 +93,7 @@ pub enum Payload {
     /// An encoded batch of effects ([`crate::format::effects`]).
     Batch(Bytes),
     /// A new membership.
-    Members(Members),
+    Members(Arc<Members>),
 }
 
 /// A vote for `member` in `term`. The voter will not vote for another candidate in that term.
@@ -61,12 +103,41 @@ pub struct Vote {
     pub member: u64,
 }
 
+/// A group's membership, as its log has it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Membership {
+    /// The newest one that can no longer be undone. Only this may be told to anyone.
+    pub committed: Arc<Members>,
+    /// The newest one in the log. openraft uses its voters, although it may yet be truncated.
+    pub logged: Arc<Members>,
+}
+
+impl Membership {
+    /// A forced membership needs nobody's consent, so it counts as committed once it is logged.
+    pub fn new(committed: Arc<Members>, logged: Arc<Members>) -> Self {
+        let is_forced = logged.version / FORCED_VERSIONS > committed.version / FORCED_VERSIONS;
+        let committed = if is_forced { logged.clone() } else { committed };
+        Self { committed, logged }
+    }
+
+    /// The committed members, with the logged ones and their addresses. The next leader may be
+    /// reachable only through those.
+    pub fn reachable(&self) -> Members {
+        let mut members = Members::clone(&self.committed);
+        for (id, logged) in &self.logged.peers {
+            let peer = members.peers.entry(*id).or_insert_with(|| logged.clone());
+            peer.peer_urls.clone_from(&logged.peer_urls);
+        }
+        members
+    }
+}
+
 /// The members of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
-    /// Increases with every change of the voter set.
+    /// Increases with every change.
     pub version: u64,
-    /// One voter set, or the old and the new set while a change is decided but not yet in force.
+    /// One voter set, or the old and the new set during a change, when a quorum needs both.
     pub voters: Vec<BTreeSet<u64>>,
     /// All members by id. Those that are not voters receive entries but count toward no quorum.
     pub peers: BTreeMap<u64, Peer>,
@@ -111,51 +182,59 @@ impl Members {
         self
     }
 
-    /// Undoes the removals since `earlier` that may never commit, because a member exits when told
-    /// of its removal. That of a voter stays: it is logged only after its decision has committed.
-    #[must_use]
-    pub fn without_removals_since(mut self, earlier: &Self) -> Self {
-        let was_voter = |id| earlier.voters.iter().any(|voters| voters.contains(&id));
-        let is_doubtful = |id: &u64| !earlier.removed.contains(id) && !was_voter(*id);
-        for id in self.removed.extract_if(.., is_doubtful) {
-            let peer = earlier.peers.get(&id).cloned();
-            self.peers.extend(peer.map(|peer| (id, peer)));
-        }
-        self
-    }
-
-    /// The voters and learners currently in force.
-    pub fn raft_members(&self) -> raft::Members {
-        let voters = self.voters.first().cloned().unwrap_or_default();
-        let others = self.peers.keys().copied();
-        raft::Members {
-            version: self.version,
-            learners: others.filter(|id| !voters.contains(id)).collect(),
-            voters: voters.into_iter().collect(),
-        }
-    }
-
-    /// The newest voter set, even if it is not yet in force.
+    /// The newest voter set.
     pub fn last_voters(&self) -> BTreeSet<u64> {
         self.voters.last().cloned().unwrap_or_default()
     }
 
-    /// The membership after the decided voter change takes effect. A departing voter remains a
-    /// member until then.
+    /// Whether a change of voters is under way.
+    pub fn is_joint(&self) -> bool {
+        self.voters.len() > 1
+    }
+
+    /// Whether `member` is in every voter set, so that it is a voter in every group.
+    pub fn is_full_voter(&self, member: u64) -> bool {
+        self.voters.iter().all(|voters| voters.contains(&member))
+    }
+
+    /// Whether `member` needs no other for a quorum.
+    pub fn is_sole_voter(&self, member: u64) -> bool {
+        self.voters.iter().all(|voters| voters.iter().eq([&member]))
+    }
+
+    /// Whether enough voters are available for an election or a commit to have a chance.
+    pub fn has_majority(&self, is_available: impl Fn(u64) -> bool) -> bool {
+        let available =
+            |voters: &BTreeSet<u64>| voters.iter().filter(|id| is_available(**id)).count();
+        let mut sets = self.voters.iter();
+        sets.all(|voters| available(voters) >= majority(voters.len()))
+    }
+
+    /// The membership once the change of voters under way, if any, has ended. A departing voter
+    /// remains a member until then.
     #[must_use]
-    pub fn enforced(mut self) -> Self {
+    pub fn completed(mut self) -> Self {
         let voters = self.last_voters();
         let before = std::mem::take(&mut self.voters);
         if before.len() > 1 {
             self.version += 1;
-            let goes = before[0].difference(&voters).copied();
-            for member in goes {
-                self.peers.remove(&member);
-                self.removed.insert(member);
+            for member in before[0].difference(&voters) {
+                self.peers.remove(member);
+                self.removed.insert(*member);
             }
         }
         self.voters = vec![voters];
         self
+    }
+
+    /// The voters and learners alone, as the groups above 0 log them.
+    #[must_use]
+    pub fn without_attributes(&self) -> Self {
+        Self {
+            voters: self.voters.clone(),
+            peers: self.peers.keys().map(|id| (*id, Peer::default())).collect(),
+            ..Self::default()
+        }
     }
 
     /// The highest level whose formats may be written.
@@ -238,6 +317,11 @@ impl Members {
             ..self
         }
     }
+}
+
+/// The smallest majority of `voters`.
+pub fn majority(voters: usize) -> usize {
+    voters / 2 + 1
 }
 
 /// A member's advertised attributes.

@@ -6,8 +6,8 @@
 //! - [`shard`] evaluates one shard's writes, replicates them through its Raft group and applies
 //!   them
 //! - `txn` implements transaction semantics as plain functions
-//! - [`coordinator`] does node-wide work on core 0: multi-shard operations, leases, alarms,
-//!   compaction, checkpoints
+//! - [`coordinator`] does node-wide work on core 0: leadership, membership, multi-shard operations,
+//!   leases, alarms, compaction, checkpoints
 //! - `watching` delivers events to a core's watchers
 //! - [`upkeep`] does a shard's background work: pages, checkpoints, disk space, dumps
 //! - `install` transfers a checkpoint to a member that needs entries no log retains

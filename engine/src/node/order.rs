@@ -47,6 +47,8 @@ pub struct Order {
     leader_changes: Padded<AtomicU64>,
     fail_over_ms: Padded<AtomicU64>,
     led_term: Padded<AtomicU64>,
+    /// The term in which this node acts as the leader, or 0.
+    reign: Padded<AtomicU64>,
     beats: Padded<AtomicU64>,
     level: Padded<AtomicU64>,
     /// The highest level seen since the last checkpoint started.
@@ -97,6 +99,7 @@ impl Order {
             leader_changes: Padded(AtomicU64::new(0)),
             fail_over_ms: Padded(AtomicU64::new(0)),
             led_term: Padded(AtomicU64::new(0)),
+            reign: Padded(AtomicU64::new(0)),
             beats: Padded(AtomicU64::new(0)),
             level: Padded(AtomicU64::new(0)),
             later_level: Padded(AtomicU64::new(0)),
@@ -183,7 +186,16 @@ impl Order {
         (self.led_term.0.load(SeqCst), self.beats.0.load(SeqCst))
     }
 
-    /// Records an election step on core 0 and the term this node leads in (0 if none).
+    /// The term of group 0 in which this node acts as the leader, whether or not the order is open.
+    pub fn reign(&self) -> Option<u64> {
+        Some(self.reign.0.load(SeqCst)).filter(|term| *term != 0)
+    }
+
+    pub fn set_reign(&self, term: Option<u64>) {
+        self.reign.0.store(term.unwrap_or(0), SeqCst);
+    }
+
+    /// Records a heartbeat of core 0 and the term this node leads in (0 if none).
     pub fn beat(&self, led_term: u64) {
         self.led_term.0.store(led_term, SeqCst);
         self.beats.0.fetch_add(1, SeqCst);

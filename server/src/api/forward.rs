@@ -1,13 +1,9 @@
-//! Forwards leader-only calls from a follower to the leader and relays the response. A call that
-//! may have executed is never retried: if the connection or the leadership is lost before the
-//! response, the client gets an error that leaves the outcome unknown.
-
-use std::pin::pin;
-use std::time::Duration;
+//! Forwards leader-only calls from a follower to the leader and relays the response. The engine
+//! decides when and to whom (`engine/src/node/core/forward.rs`).
 
 use bytes::Bytes;
 use engine::error::Error;
-use futures::future::{Either, select};
+use engine::node::core::forward::LeaderCall;
 use prost::Message;
 use prost::encoding::{decode_key, decode_varint};
 use proto::etcdserverpb as pb;
@@ -15,14 +11,6 @@ use proto::etcdserverpb as pb;
 use super::{Api, cluster, convert, decode};
 use crate::grpc::{Code, Metadata, Method, Reply, Status};
 use crate::peer::dial::Links;
-
-/// A call waits this long plus two election timeouts for a leader, as in etcd.
-const LEADER_MAX: Duration = Duration::from_secs(5);
-
-/// The retry interval while no leader is reachable doubles between these. A leadership transfer
-/// takes a few milliseconds.
-const LOOK_AGAIN_MIN: Duration = Duration::from_millis(1);
-const LOOK_AGAIN_MAX: Duration = Duration::from_millis(20);
 
 /// A response header is four varint fields of at most 11 bytes each, plus its tag and length.
 const HEADER_BYTES_MAX: usize = 48;
@@ -79,6 +67,42 @@ fn depends_on_store(status: &Status) -> bool {
         Error::FutureRevision,
     ];
     refusals.into_iter().any(|error| *status == error.into())
+}
+
+/// A client's call on its way to the leader.
+struct Forwarded<'a> {
+    api: &'a Api,
+    links: &'a Links,
+    method: Method,
+    message: Bytes,
+    meta: &'a Metadata,
+}
+
+impl LeaderCall for Forwarded<'_> {
+    type Reply = Reply;
+    type Failure = Status;
+
+    async fn run_here(&self) -> Result<Reply, Status> {
+        let message = self.message.clone();
+        self.api
+            .answer_leading(self.method, message, self.meta)
+            .await
+    }
+
+    async fn send(&self, leader: u64) -> Option<Result<Reply, Status>> {
+        let (credentials, message) = (self.api.credentials(self.meta), self.message.clone());
+        self.links
+            .call(leader, self.method, credentials, message)
+            .await
+    }
+
+    async fn wait_visible(&self, reply: &Reply) {
+        self.api.wait_write_visible(self.method, reply).await;
+    }
+
+    fn timed_out(&self) -> Status {
+        self.api.leader_timeout_status(self.method)
+    }
 }
 
 impl Api {
@@ -150,44 +174,14 @@ impl Api {
             Method::Authenticate => self.verify_before_forwarding(message).await?,
             _ => message,
         };
-        let context = self.core.context();
-        let order = &context.order;
-        let patience = LEADER_MAX + 2 * Duration::from_millis(context.timing.election_ms);
-        let mut late = pin!(self.core.sleep(patience));
-        let mut interval = LOOK_AGAIN_MIN;
-        loop {
-            if order.is_open() {
-                match self.answer_leading(method, message.clone(), meta).await {
-                    // This node lost leadership and executed nothing. Retry.
-                    Err(status) if status == Error::NoLeader.into() => {}
-                    answered => return answered,
-                }
-            }
-            let leader = order.leader();
-            if leader != 0 && leader != self.core.about().member {
-                let call =
-                    pin!(links.call(leader, method, self.credentials(meta), message.clone()));
-                match select(call, pin!(self.given_up(leader))).await {
-                    // The target is no longer, or not yet, the leader and executed nothing. Retry.
-                    Either::Left((Some(Err(status)), _)) if status == Error::NoLeader.into() => {}
-                    Either::Left((Some(answer), _)) => {
-                        if let Ok(reply) = &answer {
-                            // A member that lags far behind responds anyway at the deadline.
-                            select(pin!(self.wait_write_visible(method, reply)), late.as_mut())
-                                .await;
-                        }
-                        return answer;
-                    }
-                    Either::Left((None, _)) => {}
-                    Either::Right((error, _)) => return Err(error.into()),
-                }
-            }
-            let again = pin!(self.core.sleep(interval));
-            interval = LOOK_AGAIN_MAX.min(2 * interval);
-            if let Either::Right(_) = select(again, late.as_mut()).await {
-                return Err(self.leader_timeout_status(method));
-            }
-        }
+        let call = Forwarded {
+            api: self,
+            links,
+            method,
+            message,
+            meta,
+        };
+        self.core.run_on_leader(call).await
     }
 
     /// Waits until the effect of a forwarded call is visible on this member.
@@ -198,31 +192,6 @@ impl Api {
         ) || is_auth_method(method) && method != Method::Authenticate;
         let revision = header_of(reply).unwrap_or_default().revision;
         self.core.wait_write_visible(revision, has_more).await;
-    }
-
-    /// Resolves once no response from `leader` can be expected: an election timeout after another
-    /// member became leader, or after `LEADER_MAX` without a leader. The grace period covers
-    /// leadership transfer, where the old leader responds first, but on a different connection than
-    /// the one that announces its successor. Watching the connection is not enough, because a hung
-    /// process keeps it open.
-    async fn given_up(&self, leader: u64) -> Error {
-        let context = self.core.context();
-        let (order, changed) = (&context.order, &context.leader_changed);
-        loop {
-            changed
-                .until(|| (order.leader() != leader).then_some(()))
-                .await;
-            let found = pin!(changed.until(|| Some(order.leader()).filter(|now| *now != 0)));
-            match select(found, pin!(self.core.sleep(LEADER_MAX))).await {
-                Either::Left((now, _)) if now == leader => {}
-                Either::Left(_) => {
-                    let election = Duration::from_millis(context.timing.election_ms);
-                    self.core.sleep(election).await;
-                    return Error::LeaderChanged;
-                }
-                Either::Right(_) => return Error::Timeout,
-            }
-        }
     }
 
     /// Returns etcd's error for a leader that was not found or not reached in time. Counts an

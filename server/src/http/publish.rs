@@ -132,7 +132,10 @@ fn publish_logs(core: &Core, block: &CoreMetrics) {
             shard: shard.id.0,
             committed: group.committed_index(),
             kept: group.kept(),
-            lacking: group.lacking(),
+            // A deposed leader keeps some groups until its successor takes them.
+            lacking: Some(group.lacking())
+                .filter(|_| shard.leads())
+                .unwrap_or_default(),
         });
     }
     block.proposals_committed.set(committed as i64);

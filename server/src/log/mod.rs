@@ -59,13 +59,17 @@ struct Log {
 
 impl Log {
     /// Dependencies are filtered one level more strictly, since operators cannot act on most of
-    /// their messages.
+    /// their messages. openraft reports every lost message as an error, and the engine logs what
+    /// matters, so its warnings and errors show only at the debug level.
     fn wants(&self, metadata: &Metadata<'_>) -> bool {
         if metadata.is_span() {
             return false;
         }
         let ours = ["server", "engine", "stoa", "tuning"];
         let root = metadata.target().split("::").next().unwrap_or_default();
+        if root.starts_with("openraft") {
+            return self.level >= Level::DEBUG && *metadata.level() <= Level::WARN;
+        }
         match ours.contains(&root) || self.level == Level::ERROR {
             true => *metadata.level() <= self.level,
             false => *metadata.level() < self.level,

@@ -69,9 +69,10 @@ fn levels_and_foreign_chatter_are_filtered() {
     let all = || {
         tracing::debug!("ours debug");
         tracing::info!("ours info");
-        tracing::info!(target: "openraft::core", "foreign info");
-        tracing::warn!(target: "openraft::core", "foreign warn");
-        tracing::error!(target: "openraft::core", "foreign error");
+        tracing::info!(target: "rustls::client", "foreign info");
+        tracing::warn!(target: "rustls::client", "foreign warn");
+        tracing::error!(target: "rustls::client", "foreign error");
+        tracing::error!(target: "openraft::core", "a vote was lost");
         let _span = tracing::error_span!("span").entered();
     };
     let messages = |level| -> Vec<String> {
@@ -86,5 +87,5 @@ fn levels_and_foreign_chatter_are_filtered() {
     );
     assert_eq!(messages(Level::WARN), ["foreign error"]);
     assert_eq!(messages(Level::ERROR), ["foreign error"]);
-    assert_eq!(messages(Level::DEBUG).len(), 5);
+    assert_eq!(messages(Level::DEBUG).len(), 6);
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use engine::error::{Class, Error};
 use engine::format::fault::Fault;
 use engine::ids::CoreId;
-use engine::node::message::Message;
+use engine::node::message::{Message, NodeEvent};
 use engine::node::startup::prepare;
 use engine::node::startup::{self, BootError, NodeOptions};
 use futures::future::select;
@@ -354,7 +354,7 @@ async fn stop_when_broken(core: Rc<Core>, dir: PathBuf) {
     let context = core.context();
     let error = context.wait_stopped().await;
     if error.class() == Class::Fatal && error != Error::Removed && !context.is_alone() {
-        context.send(CoreId(0), Message::Abdicate);
+        context.send(CoreId(0), Message::Node(NodeEvent::Abdicate));
         core.sleep(ABDICATE_GRACE).await;
     }
     match error {

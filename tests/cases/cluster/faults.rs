@@ -100,3 +100,21 @@ fn members_with_different_numbers_of_cores_go_on() {
     let told = clients.end().unwrap();
     run(told.check(&targets)).unwrap();
 }
+
+/// The clients include watchers, which must see every revision. `STOA_KILLS` sets how often.
+#[test]
+fn shards_on_three_cores_survive_kills_of_the_leader() {
+    let kills = std::env::var("STOA_KILLS").map_or(5, |kills| kills.parse().unwrap());
+    let flags = ["--cores", "3", "--tuning-profile", "nvme-plp"];
+    let mut targets = Target::cluster(&Kind::Stoa(8), 3, &flags).unwrap().unwrap();
+    let clients = Clients::start(&targets, WRITERS, TIMEOUT);
+    for _ in 0..kills {
+        let leads = run(Target::leader(&targets));
+        clients.more(50).unwrap();
+        targets[leads].kill();
+        clients.more(50).unwrap();
+        targets[leads].restart().unwrap();
+    }
+    let told = clients.end().unwrap();
+    run(told.check(&targets)).unwrap();
+}

@@ -1,17 +1,22 @@
-//! Tests a group's log store on the in-memory disk, for behavior that single-voter runs do not
-//! reach.
+//! Tests a group's log store on the in-memory disk: openraft's suite for storage, and what that and
+//! single-voter runs do not reach.
 
 use std::pin::pin;
 
 use bytes::Bytes;
-use engine::env::MemoryDisk;
+use engine::env::{MemoryDisk, raft_runtime};
 use engine::group::codec;
 use engine::group::log_store::LogStore;
+use engine::group::machine::Machine;
+use engine::group::raft::{Ballot, Types};
 use engine::group::recovered::GroupLog;
 use engine::group::types::{Entry, LogId, Payload, Vote};
 use engine::ids::{ClusterId, GroupId, LaneId, MemberId};
 use engine::wal::{Identity, Lane, LaneOptions, recover};
 use futures::poll;
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::testing::log::{StoreBuilder, Suite};
+use openraft::{RaftLogReader, StorageError};
 use tests::sim::clock::SimEnv;
 use tests::sim::tasks::{self, spawn};
 
@@ -20,14 +25,22 @@ const ME: Identity = Identity {
     member: MemberId(9),
 };
 
-type Store = LogStore<SimEnv>;
+fn open(lane: &Lane<MemoryDisk>, found: GroupLog) -> LogStore {
+    raft_runtime::bind::<SimEnv>();
+    let fail = |error| panic!("{error}");
+    LogStore::new(GroupId(1), lane.clone(), found, (None, None), fail)
+}
 
 /// A disk whose operations complete at once, and a new lane on it that does not run yet.
 async fn new_lane() -> (MemoryDisk, Lane<MemoryDisk>) {
     let disk = MemoryDisk::new(1);
     disk.set_immediate(true);
     let (dir, lane) = ("wal".to_owned(), LaneId(0));
-    let lane = Lane::create(disk.clone(), dir, lane, 1, ME, None, LaneOptions::default()).await;
+    let options = LaneOptions {
+        segment_bytes: 4 << 20,
+        ..LaneOptions::default()
+    };
+    let lane = Lane::create(disk.clone(), dir, lane, 1, ME, None, options).await;
     (disk, lane.unwrap())
 }
 
@@ -43,15 +56,33 @@ fn entry(term: u64, index: u64, bytes: usize) -> Entry {
     }
 }
 
-fn append(store: &Store, entries: Vec<Entry>) {
-    for entry in entries {
-        store.append(entry, Box::new(|_| ())).unwrap();
+async fn append(store: &mut LogStore, entries: Vec<Entry>) {
+    store.append(entries, IOFlushed::noop()).await.unwrap();
+}
+
+async fn purge(store: &mut LogStore, index: u64) {
+    store.purge(LogId { term: 1, index }.into()).await.unwrap();
+}
+
+async fn indexes(store: &LogStore, range: std::ops::Range<u64>) -> Vec<u64> {
+    let entries = store.clone().try_get_log_entries(range).await.unwrap();
+    entries.iter().map(|entry| entry.id.index).collect()
+}
+
+struct Stores;
+
+impl StoreBuilder<Types, LogStore, Machine> for Stores {
+    async fn build(&self) -> Result<((), LogStore, Machine), StorageError<Types>> {
+        let (_, lane) = new_lane().await;
+        start(&lane);
+        let machine = Machine::new(None, None, Machine::checkpoint_all);
+        Ok(((), open(&lane, GroupLog::default()), machine))
     }
 }
 
-async fn indexes(store: &Store, range: std::ops::Range<u64>) -> Vec<u64> {
-    let entries = store.read(range).await.unwrap();
-    entries.iter().map(|entry| entry.id.index).collect()
+#[test]
+fn the_log_store_passes_openrafts_suite() {
+    tasks::run(Suite::test_all(Stores)).unwrap();
 }
 
 #[test]
@@ -62,12 +93,12 @@ fn a_vote_that_is_being_saved_is_the_one_that_a_checkpoint_restates() {
             vote: Some(Vote { term: 4, member: 7 }),
             ..GroupLog::default()
         };
-        let store = Store::new(GroupId(0), lane.clone(), found);
+        let mut store = open(&lane, found);
         let checkpoint = store.clone();
-        let vote = Vote { term: 5, member: 8 };
-        let mut saving = pin!(store.vote(vote));
+        let vote = Ballot::new(5, 8);
+        let mut saving = pin!(store.save_vote(&vote));
         assert!(poll!(&mut saving).is_pending(), "nobody writes the log yet");
-        let mut restating = pin!(checkpoint.rewrite_hard_state());
+        let mut restating = pin!(checkpoint.rewrite_hard_state(&lane));
         assert!(poll!(&mut restating).is_pending(), "it is to be durable");
         start(&lane);
         saving.await.unwrap();
@@ -88,14 +119,16 @@ fn what_was_purged_may_be_missing_at_the_beginning_and_nothing_else() {
     tasks::run(async {
         let (_disk, lane) = new_lane().await;
         start(&lane);
-        let store = Store::new(GroupId(0), lane, GroupLog::default());
-        append(&store, (0..6).map(|n| entry(1, n, 10)).collect());
-        store.purge(LogId { term: 1, index: 2 }).unwrap();
+        let mut store = open(&lane, GroupLog::default());
+        append(&mut store, (0..6).map(|n| entry(1, n, 10)).collect()).await;
+        purge(&mut store, 2).await;
         assert_eq!(indexes(&store, 0..5).await, [3, 4]);
         assert_eq!(indexes(&store, 2..9).await, [3, 4, 5]);
         assert_eq!(indexes(&store, 0..3).await, [0; 0]);
         assert_eq!(indexes(&store, 4..4).await, [0; 0]);
         assert_eq!(indexes(&store, 7..9).await, [0; 0]);
+        // They would be sent as if they followed entry 1.
+        assert_eq!(store.limited_get_log_entries(2, 9).await.unwrap(), []);
     });
 }
 
@@ -104,16 +137,19 @@ fn a_truncation_gives_back_what_its_entries_took() {
     tasks::run(async {
         let (_disk, lane) = new_lane().await;
         start(&lane);
-        let store = Store::new(GroupId(0), lane, GroupLog::default());
-        append(&store, vec![entry(0, 0, 10)]);
+        let mut store = open(&lane, GroupLog::default());
+        append(&mut store, vec![entry(0, 0, 10)]).await;
         let first = store.cached_bytes();
         for term in 1..4 {
-            append(&store, (1..5).map(|n| entry(term, n, 1000)).collect());
-            store.truncate_after(Some(LogId::default())).unwrap();
+            append(&mut store, (1..5).map(|n| entry(term, n, 1000)).collect()).await;
+            store
+                .truncate_after(Some(LogId::default().into()))
+                .await
+                .unwrap();
             assert_eq!(store.cached_bytes(), first);
             assert_eq!(indexes(&store, 0..9).await, [0]);
         }
-        store.truncate_after(None).unwrap();
+        store.truncate_after(None).await.unwrap();
         assert_eq!(store.cached_bytes(), 0);
     });
 }
@@ -127,16 +163,18 @@ fn entries_of_an_earlier_opening_keep_no_later_ones_in_memory() {
             entries: [entry(0, 0, 10), entry(1, 1, 10)].into(),
             ..GroupLog::default()
         };
-        let store = Store::new(GroupId(0), lane.clone(), found);
-        append(&store, (2..14).map(|n| entry(1, n, 1 << 20)).collect());
-        lane.flush().await.unwrap();
+        let mut store = open(&lane, found);
+        for index in 2..14 {
+            append(&mut store, vec![entry(1, index, 1 << 20)]).await;
+            lane.flush().await.unwrap();
+        }
         store.applied(13);
         assert!(store.cached_bytes() <= 4 << 20, "{}", store.cached_bytes());
         // All entries are still readable, and the cache accounting returns to zero.
         assert_eq!(indexes(&store, 0..14).await, (0..14).collect::<Vec<_>>());
-        store.purge(LogId { term: 1, index: 5 }).unwrap();
+        purge(&mut store, 5).await;
         assert_eq!(indexes(&store, 0..14).await, (6..14).collect::<Vec<_>>());
-        store.purge(LogId { term: 1, index: 13 }).unwrap();
+        purge(&mut store, 13).await;
         assert_eq!(store.cached_bytes(), 0);
     });
 }

@@ -95,19 +95,29 @@ pub async fn run_client(
 /// Sends a request to core `at` and records the outcome. Returns the revision of a successful
 /// change.
 pub async fn ask(cores: &[SimCore], at: usize, request: Request, book: &Recorder) -> Option<i64> {
+    attempt(cores, at, request, book).await.ok().flatten()
+}
+
+/// As [`ask`], with the error of a change that failed.
+pub async fn attempt(
+    cores: &[SimCore],
+    at: usize,
+    request: Request,
+    book: &Recorder,
+) -> Result<Option<i64>, Error> {
     let core = &cores[at];
     if let Request::Range(range) = request {
         read(core, range, book).await;
-        return None;
+        return Ok(None);
     }
     if let Request::Compact { share, physical } = request {
         compact(core, share, physical, book).await;
-        return None;
+        return Ok(None);
     }
     let number = book.with(|model| model.begin(&request));
     let seen = book.with(|model| model.promise());
     let done = change(cores, at, request, number, book).await;
-    let answered = done.as_ref().ok().copied().flatten();
+    let answered = done.clone();
     let checked = match done {
         Ok(revision) => not_older(revision, seen),
         Err(error) if matches!(error.class(), Class::Caller | Class::Retry) => {

@@ -24,6 +24,10 @@ impl Env for SimEnv {
     fn sleep(duration: Duration) -> impl Future<Output = ()> + 'static {
         tasks::sleep(duration)
     }
+
+    fn now_ns() -> u64 {
+        executor::current().now_ns()
+    }
 }
 
 /// The clock of one host.

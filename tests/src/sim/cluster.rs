@@ -5,6 +5,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use engine::env::MemoryDisk;
@@ -23,9 +24,9 @@ use crate::sim::executor::Executor;
 use crate::sim::invariants::healing::Deadline;
 use crate::sim::invariants::log_matching::Logs;
 use crate::sim::invariants::one_leader::Leaders;
-use crate::sim::invariants::voters::{self, Voters};
+use crate::sim::invariants::voters;
 use crate::sim::network::{Member, Network, OUTSIDE};
-use crate::sim::node::{RESERVE_BYTES, Shape};
+use crate::sim::node::{RESERVE_BYTES, Shape, SimCore};
 use crate::sim::stream::Stream;
 use crate::sim::tasks::{self, JoinHandle, spawn_in};
 
@@ -46,6 +47,9 @@ pub use summary::{ClusterSummary, summarize};
 
 /// Spare nodes that can join later.
 const SPARES: u64 = 3;
+
+/// The bandwidth of each link in one run of eleven: a burst of writes takes some seconds.
+const SLOW_LINK_BYTES_PER_S: u64 = 30_000;
 
 /// Every run has at least this many faults.
 const FAULTS_MIN: u64 = 3;
@@ -72,7 +76,6 @@ struct Cluster {
     summary: RefCell<ClusterSummary>,
     leaders: RefCell<Leaders>,
     logs: RefCell<Logs>,
-    voters: RefCell<Voters>,
     bursts: Rc<load::Bursts>,
     /// The membership change in flight, if any.
     changing: RefCell<Option<Changing>>,
@@ -167,6 +170,10 @@ impl Cluster {
                 is_traced: std::env::var_os("STOA_SIM_MESSAGES").is_some(),
                 loss: Cell::new([20, 200, 2000][fate.below(3) as usize]),
                 last: RefCell::default(),
+                bytes_per_s: Cell::new(
+                    [None, Some(SLOW_LINK_BYTES_PER_S)][usize::from(plan.seed % 11 == 5)],
+                ),
+                busy_until: RefCell::default(),
                 votes: RefCell::default(),
                 book: book.clone(),
             }),
@@ -181,7 +188,6 @@ impl Cluster {
             summary: RefCell::default(),
             leaders: RefCell::default(),
             logs: RefCell::default(),
-            voters: RefCell::default(),
             bursts: Rc::default(),
             changing: RefCell::default(),
             is_healed: Cell::new(false),
@@ -304,6 +310,11 @@ impl Cluster {
     }
 
     fn drive<T>(&self, what: &str, task: JoinHandle<T>) -> Result<T, String> {
+        self.drive_until(what, || task.take())
+    }
+
+    /// Runs the simulation until `look` finds something.
+    fn drive_until<T>(&self, what: &str, look: impl Fn() -> Option<T>) -> Result<T, String> {
         let deadline = Deadline::new(&self.executor);
         let step = || {
             let from = self.fate.borrow_mut().below(self.net.members.len() as u64) as usize;
@@ -330,7 +341,7 @@ impl Cluster {
             if self.executor.steps().is_multiple_of(OBSERVE_EVERY) {
                 self.observe_nodes();
             }
-            if let Some(output) = task.take() {
+            if let Some(output) = look() {
                 return Ok(output);
             }
             let stepped = deadline.step(&self.executor, &step);
@@ -366,16 +377,16 @@ impl Cluster {
             if let Some(cores) = &*member.cores.borrow()
                 && cores[0].context().order.is_open()
             {
-                self.book.check(self.voters.borrow_mut().observe(cores));
+                self.book.check(voters::check(cores));
             }
             for core in member.cores.borrow().iter().flat_map(|cores| cores.iter()) {
                 let order = &core.context().order;
                 let life = member.life.get();
                 self.book.check(self.logs.borrow_mut().observe(life, core));
-                // The term is 0 until the election has started.
-                if order.term() != 0 {
+                for shard in core.owned() {
+                    let term = shard.group().map_or(0, |it| it.ballot().leader_id.term);
                     let votes = self.net.votes.borrow();
-                    self.book.check(votes.observe(member.id, order.term()));
+                    self.book.check(votes.observe(member.id, shard.id, term));
                 }
                 if order.is_open() {
                     let mut leaders = self.leaders.borrow_mut();
@@ -427,6 +438,11 @@ impl Cluster {
     }
 }
 
+/// The newest membership in a node's log.
+fn logged_members(cores: &[SimCore]) -> Arc<Members> {
+    cores[0].membership().expect("it is core 0").logged
+}
+
 /// Describes a node's state for failure messages.
 fn describe(member: &Member) -> String {
     let cores = member.cores.borrow().clone();
@@ -445,7 +461,7 @@ fn describe(member: &Member) -> String {
         order.last(),
         if order.is_open() { "open" } else { "closed" },
         order.is_whole(),
-        cores[0].context().latest_members(),
+        cores[0].membership(),
         groups.join("; ")
     )
 }

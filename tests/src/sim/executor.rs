@@ -55,8 +55,8 @@ impl Wake for TaskWaker {
 
 pub struct Inner {
     ready: Ready,
-    tasks: RefCell<BTreeMap<u64, Task>>,
-    next_task: Cell<u64>,
+    /// By id. Ids are not reused, since wakers outlive their tasks.
+    tasks: RefCell<Vec<Option<Task>>>,
     life: Cell<u64>,
     now_ns: Cell<u64>,
     timers: RefCell<BTreeMap<(u64, u64), Waker>>,
@@ -92,7 +92,6 @@ impl Executor {
         let inner = Rc::new(Inner {
             ready: Ready::default(),
             tasks: RefCell::default(),
-            next_task: Cell::new(0),
             life: Cell::new(0),
             now_ns: Cell::new(START_NS),
             timers: RefCell::default(),
@@ -155,8 +154,7 @@ impl Inner {
 
     /// Spawns a task in the current life.
     pub fn spawn(&self, job: impl Future<Output = ()> + 'static) {
-        let id = self.next_task.get();
-        self.next_task.set(id + 1);
+        let id = self.tasks.borrow().len() as u64;
         let waker = Arc::new(TaskWaker {
             id,
             queued: AtomicBool::new(false),
@@ -167,7 +165,7 @@ impl Inner {
             job: Some(Box::pin(job)),
             waker: waker.clone(),
         };
-        self.tasks.borrow_mut().insert(id, task);
+        self.tasks.borrow_mut().push(Some(task));
         waker.wake();
     }
 
@@ -196,14 +194,10 @@ impl Inner {
     }
 
     fn drop_tasks(&self, doomed: impl Fn(u64) -> bool) {
-        let ids: Vec<u64> = {
-            let tasks = self.tasks.borrow();
-            let ids = tasks.iter().filter(|(_, task)| doomed(task.life));
-            ids.map(|(id, _)| *id).collect()
-        };
-        for id in ids {
+        let count = self.tasks.borrow().len();
+        for id in 0..count {
             // Release the borrow first: dropping a task runs destructors and may wake others.
-            let task = self.tasks.borrow_mut().remove(&id);
+            let task = self.tasks.borrow_mut()[id].take_if(|task| doomed(task.life));
             drop(task);
         }
     }
@@ -276,7 +270,7 @@ impl Inner {
         let (mut job, waker, life) = {
             let mut tasks = self.tasks.borrow_mut();
             // A dropped task may still be in the ready queue.
-            let Some(task) = tasks.get_mut(&id) else {
+            let Some(task) = &mut tasks[id as usize] else {
                 return;
             };
             if self.paused.borrow().contains(&task.life) {
@@ -294,12 +288,12 @@ impl Inner {
             .is_ready();
         let ended = {
             let mut tasks = self.tasks.borrow_mut();
-            match tasks.get_mut(&id) {
+            match &mut tasks[id as usize] {
                 Some(task) if !done => {
                     task.job = Some(job);
                     None
                 }
-                _ => Some((job, tasks.remove(&id))),
+                task => Some((job, task.take())),
             }
         };
         drop(ended);

@@ -8,8 +8,10 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use bytes::Bytes;
 use engine::env::{MemoryDisk, Peers};
 use engine::error::Error;
+use engine::group::message::LogMessage;
 use engine::ids::{CoreId, ShardId};
 use engine::node::message::{PeerMessage, peer_wire};
 use testkit::random::Random;
@@ -25,6 +27,9 @@ pub const OUTSIDE: u64 = 0;
 
 /// The most cores that a member has.
 pub const CORES_MAX: usize = 3;
+
+/// A link with more than this queued is congested, as in the server.
+const CONGESTED_BYTES: u64 = 1 << 20;
 
 /// Messages on their way to a member. They may outlive the process that they were meant for.
 #[derive(Default)]
@@ -95,6 +100,7 @@ pub struct Network {
     /// Partitioned links, as (from, to).
     pub cut: RefCell<BTreeSet<(u64, u64)>>,
     /// Members that get no messages of one shard's log, as when one core's connection is stuck.
+    /// Heartbeats and elections of log 0 still pass.
     pub starved: RefCell<BTreeSet<(u64, ShardId)>>,
     /// Further messages to drop, in a scripted run.
     pub drops: RefCell<Option<Filter>>,
@@ -104,9 +110,21 @@ pub struct Network {
     pub loss: Cell<u64>,
     /// Arrival time of the last message on each link, in nanoseconds.
     pub last: RefCell<BTreeMap<(u64, u64), u64>>,
+    /// The bandwidth of each link, if it is limited. Urgent messages pass those that wait for it.
+    pub bytes_per_s: Cell<Option<u64>>,
+    /// When each link will have sent what is queued for it, in nanoseconds.
+    pub busy_until: RefCell<BTreeMap<(u64, u64), u64>>,
     pub votes: RefCell<Votes>,
     /// Receives violations of `votes`.
     pub book: Recorder,
+}
+
+/// Whether a message carries entries or acknowledges them.
+pub fn is_replication(message: &LogMessage) -> bool {
+    matches!(
+        message,
+        LogMessage::Append { .. } | LogMessage::Appended { .. }
+    )
 }
 
 /// One core's transport to the other members.
@@ -138,8 +156,10 @@ impl Peers<PeerMessage> for SimPeers {
         };
         let mut inbox = member.inboxes[usize::from(self.core.0)].borrow_mut();
         let executor = executor::current();
+        let queued_ns = self.net.enqueue(self.from, to, &message);
         for message in std::iter::repeat_n(message, copies) {
-            let at = executor.now_ns() + self.net.delay(self.from, to).as_nanos() as u64;
+            let at =
+                executor.now_ns() + queued_ns + self.net.delay(self.from, to).as_nanos() as u64;
             let place = inbox.messages.partition_point(|other| other.0 <= at);
             inbox.messages.insert(place, (at, self.from, message));
             if let Some(receiver) = &inbox.receiver {
@@ -147,15 +167,39 @@ impl Peers<PeerMessage> for SimPeers {
             }
         }
     }
+
+    fn is_congested(&self, to: u64) -> bool {
+        let Some(bytes_per_s) = self.net.bytes_per_s.get() else {
+            return false;
+        };
+        let until = self.net.busy_until.borrow().get(&(self.from, to)).copied();
+        let queued_ns = until
+            .unwrap_or(0)
+            .saturating_sub(executor::current().now_ns());
+        queued_ns / 1_000_000 * bytes_per_s / 1000 > CONGESTED_BYTES
+    }
 }
 
 impl Network {
+    /// Queues `message` for a link, and returns the nanoseconds until it has been sent.
+    fn enqueue(&self, from: u64, to: u64, message: &PeerMessage) -> u64 {
+        let Some(bytes_per_s) = self.bytes_per_s.get().filter(|_| !message.is_urgent()) else {
+            return 0;
+        };
+        let bytes: usize = peer_wire::encode(message).iter().map(Bytes::len).sum();
+        let (now, mut busy_until) = (executor::current().now_ns(), self.busy_until.borrow_mut());
+        let until = busy_until.entry((from, to)).or_default();
+        *until = now.max(*until) + bytes as u64 * 1_000_000_000 / bytes_per_s;
+        *until - now
+    }
+
     /// Whether a fault keeps `message` from its receiver.
     fn blocks(&self, from: u64, to: u64, message: &PeerMessage) -> bool {
         let is_starved = |shard| self.starved.borrow().contains(&(to, shard));
         let drops = self.drops.borrow();
         self.cut.borrow().contains(&(from, to))
-            || matches!(message, PeerMessage::Log(shard, _) if is_starved(*shard))
+            || matches!(message, PeerMessage::Log(shard, it)
+                if is_starved(*shard) && (shard.0 > 0 || is_replication(it)))
             || drops.as_ref().is_some_and(|drops| drops(to, message))
     }
 

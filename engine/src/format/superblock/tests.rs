@@ -28,7 +28,8 @@ fn hex(bytes: &[u8]) -> String {
 
 #[test]
 fn a_superblock_of_version_1_keeps_its_bytes() {
-    let image = block().encode();
+    let payload = KIND.decode(NAME, &block().encode()).unwrap();
+    let image = FORMER_KIND.encode(&payload);
     let used = image.iter().rposition(|byte| *byte != 0).unwrap() + 1;
     assert_eq!(hex(&image[..used]), GOLDEN);
     assert_eq!(Superblock::decode(NAME, &image).unwrap(), block());
@@ -57,11 +58,11 @@ fn any_flipped_bit_or_cut_is_found_and_the_file_named() {
 #[test]
 fn a_newer_superblock_says_so() {
     let mut image = block().encode();
-    put(&mut image, 8, 2u16.to_le_bytes());
+    put(&mut image, 8, 3u16.to_le_bytes());
     let crc = crc32c::crc32c(&image[..28]);
     put(&mut image, 28, crc.to_le_bytes());
     let found = Superblock::decode(NAME, &image).unwrap_err();
-    let expected = "SUPERBLOCK: written by a newer version, format 2; this build reads up to 1";
+    let expected = "SUPERBLOCK: written by a newer version, format 3; this build reads up to 2";
     assert_eq!(found.to_string(), expected);
 }
 

@@ -35,15 +35,15 @@ fn entries_come_back_as_they_went() {
     let payloads = [
         Payload::Blank,
         Payload::Batch(Bytes::from_static(b"batch")),
-        Payload::Members(members()),
-        Payload::Members(Members {
+        Payload::Members(members().into()),
+        Payload::Members(Arc::new(Members {
             pending_voters: BTreeSet::from([7]),
             ..members()
-        }),
-        Payload::Members(Members {
+        })),
+        Payload::Members(Arc::new(Members {
             lineage: 5,
             ..members()
-        }),
+        })),
     ];
     for payload in payloads {
         let entry = Entry { id: AT, payload };
@@ -51,6 +51,18 @@ fn entries_come_back_as_they_went() {
         assert_eq!((head.group, head.term, head.index), (GroupId(2), 4, 9));
         assert_eq!(read_entry(&head, bytes).unwrap(), entry);
     }
+}
+
+/// Those are the founders, whatever has changed since.
+#[test]
+fn the_members_that_format_2_kept_above_group_0_are_not_taken_for_voters() {
+    let (group, image) = (GroupId(1), put_members(&members()));
+    let entry = read_entry(&head(group, MEMBERSHIP, AT), image.clone()).unwrap();
+    assert_eq!(entry.payload, Payload::Blank);
+    assert_eq!(read_checkpointed(group, &image), None);
+    assert_eq!(read_checkpointed(GroupId(0), &image), Some(members()));
+    let own = put_checkpointed(group, &members());
+    assert_eq!(read_checkpointed(group, &own), Some(members()));
 }
 
 #[test]
@@ -87,7 +99,7 @@ fn mutated_payloads_are_refused_or_come_back_as_they_are_read() {
         for kind in 0..=9 {
             let head = head(GroupId(1), kind, AT);
             if let Some(entry) = read_entry(&head, Bytes::copy_from_slice(bytes)) {
-                assert!([NORMAL, BLANK, MEMBERSHIP].contains(&kind));
+                assert!([NORMAL, BLANK, MEMBERSHIP, VOTERS].contains(&kind));
                 assert_eq!(entry.id, AT);
             }
             if let Some((vote, _)) = read_vote(&head, bytes) {

@@ -5,7 +5,7 @@ use crate::auth::{Accounts, Change, LogIn, NAME_BYTES_MAX, Record};
 use crate::env::Env;
 use crate::error::{AuthError, Error};
 use crate::format::effects::Meta;
-use crate::node::core::Core;
+use crate::node::coordinator::Coordinator;
 use crate::node::message::{ChangeAccounts, LogInUser};
 
 /// Maximum size of an encoded change. Every node keeps the names and keys in memory.
@@ -16,7 +16,7 @@ const TOKEN_LETTERS: usize = 16;
 
 const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
-impl<E: Env> Core<E> {
+impl<E: Env> Coordinator<E> {
     pub(super) async fn do_change_accounts(&self, request: ChangeAccounts) -> Result<(), Error> {
         let ChangeAccounts { change, stamp } = request;
         if let Change::AddUser(name, _) | Change::AddRole(name) = &change
@@ -25,10 +25,10 @@ impl<E: Env> Core<E> {
             return Err(Error::RequestTooLarge);
         }
         // Serialize changes so that each is validated against the previous one's result.
-        let _only = self.leadership()?.changes_accounts.lock().await;
+        let _only = self.changes_accounts.lock().await;
         self.context.check_stamp(stamp)?;
         let number = {
-            let state = self.node_state()?.borrow();
+            let state = self.state.borrow();
             let mut after = Accounts::clone(&state.accounts);
             if !after.apply(&change)? {
                 return Ok(());
@@ -43,14 +43,13 @@ impl<E: Env> Core<E> {
     }
 
     pub(super) async fn do_log_in(&self, login: LogInUser) -> Result<String, Error> {
-        let leadership = self.leadership()?;
         let now_ns = self.context.clock.now_ns();
         if !self.context.order.auth().has_room(now_ns) {
             return Err(Error::TooManyRequests);
         }
-        let logins = self.node_state()?.borrow().logins;
-        let number = leadership.last_login.get().max(logins) + 1;
-        leadership.last_login.set(number);
+        let logins = self.state.borrow().logins;
+        let number = self.last_login.get().max(logins) + 1;
+        self.last_login.set(number);
         let token = format!("{}.{number}", self.letters());
         let record = Record::LogIn(LogIn {
             number,

@@ -2,16 +2,13 @@
 
 use std::rc::Rc;
 
-use raft::quorum;
-
 use crate::env::Env;
 use crate::error::Error;
 use crate::format::effects::Meta;
+use crate::node::coordinator::Coordinator;
 use crate::node::coordinator::state::{ALARM_CORRUPT, ALARM_NO_SPACE, THIS_MEMBER};
-use crate::node::core::Core;
 use crate::node::core::context::CoreContext;
 use crate::node::message::{Alarms, SetAlarm};
-use crate::wal::Lane;
 
 /// After a leadership transfer caused by a full disk, this member does not start another for this
 /// long.
@@ -56,7 +53,7 @@ impl CoreContext {
     }
 }
 
-impl<E: Env> Core<E> {
+impl<E: Env> Coordinator<E> {
     /// Transfers leadership because this node's disk is full and other members may still have
     /// space. Returns true if the transfer succeeded or is pending.
     async fn transfer_lead_on_full_disk(self: &Rc<Self>) -> bool {
@@ -84,15 +81,13 @@ impl<E: Env> Core<E> {
     }
 
     /// Whether the other responsive voters form a quorum without this member.
-    fn has_quorum_of_others(self: &Rc<Self>) -> bool {
-        let heard = self.elect(|election, now, _| election.heard(now));
-        let voters = self.context.newest_members.borrow().last_voters();
-        let heard = heard.unwrap_or_default().into_iter();
-        heard.filter(|member| voters.contains(member)).count() >= quorum(voters.len())
+    fn has_quorum_of_others(&self) -> bool {
+        let (responsive, members) = (self.responsive_members(), self.membership().logged);
+        members.has_majority(|member| responsive.contains(&member))
     }
 
     pub(super) fn raised_alarms(&self) -> Result<Alarms, Error> {
-        Ok(self.node_state()?.borrow().alarms.iter().copied().collect())
+        Ok(self.state.borrow().alarms.iter().copied().collect())
     }
 
     /// Raises an alarm or clears all matching alarms. Returns the affected alarms.
@@ -102,12 +97,12 @@ impl<E: Env> Core<E> {
         if is_own && self.context.order.is_full() && self.transfer_lead_on_full_disk().await {
             return Ok(Vec::new());
         }
-        if is_own && self.lane.as_ref().is_some_and(Lane::is_stalled) {
+        if is_own && self.lane.is_stalled() {
             // Each refused write asks again, and the entries would pile up.
             return Err(Error::NoSpace);
         }
         let changing: Vec<(u64, u8)> = {
-            let node_state = self.node_state()?.borrow();
+            let node_state = self.state.borrow();
             if on && !matches!(kind, ALARM_NO_SPACE | ALARM_CORRUPT) {
                 // The log cannot encode other alarm kinds, so ignore them.
                 Vec::new()
@@ -123,11 +118,7 @@ impl<E: Env> Core<E> {
             }
         };
         for (member, kind) in &changing {
-            let is_up = self
-                .node_state()?
-                .borrow()
-                .alarms
-                .contains(&(*member, *kind));
+            let is_up = self.state.borrow().alarms.contains(&(*member, *kind));
             if is_up != on {
                 self.log(Meta::Alarm {
                     member: *member,
@@ -137,9 +128,6 @@ impl<E: Env> Core<E> {
                 .await?;
             }
         }
-        let node_state = self.node_state()?.borrow();
-        self.context.order.set_no_space(node_state.no_space());
-        self.context.order.set_corrupt(node_state.corrupt());
         Ok(changing)
     }
 }

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use crate::env::Env;
 use crate::error::Error;
-use crate::node::core::Core;
+use crate::node::coordinator::Coordinator;
+use crate::node::message::CompactHistory;
 use crate::node::options::AutoCompaction;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -103,8 +104,8 @@ impl Compactor {
     }
 }
 
-impl<E: Env> Core<E> {
-    /// Core 0 task that runs auto-compaction. Returns immediately if it is off.
+impl<E: Env> Coordinator<E> {
+    /// Task that runs auto-compaction. Returns immediately if it is off.
     pub(crate) async fn compact_when_due(self: Rc<Self>) {
         let now = || self.context.clock.now_ns();
         let order = &self.context.order;
@@ -126,7 +127,7 @@ impl<E: Env> Core<E> {
             if order.is_open()
                 && let Some(at) = compactor.look(order.settled(), now())
             {
-                match self.compact(at, false).await {
+                match self.auto_compact(at).await {
                     Ok(_) | Err(Error::Compacted) => {
                         tracing::info!(revision = at, "compacted by --auto-compaction-retention");
                         compactor.done(at, now());
@@ -136,6 +137,14 @@ impl<E: Env> Core<E> {
             }
             compactor.note(order.settled());
         }
+    }
+
+    async fn auto_compact(&self, revision: i64) -> Result<i64, Error> {
+        if self.context.order.corrupt() {
+            return Err(Error::Corrupt);
+        }
+        let physical = false;
+        self.do_compact(CompactHistory { revision, physical }).await
     }
 }
 

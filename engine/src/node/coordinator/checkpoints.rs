@@ -4,21 +4,17 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::env::{Disk, Env};
+use crate::env::Env;
 use crate::error::{Class, Error};
 use crate::format::checkpoint::{LogEnd, Manifest};
 use crate::ids::LaneId;
 use crate::limits::CHECKPOINT_WAL_BYTES;
 use crate::mvcc::checkpoint;
-use crate::node::coordinator::state::Checkpoints;
+use crate::node::coordinator::Coordinator;
 use crate::node::coordinator::transfer::sum_over_logs;
-use crate::node::core::Core;
-use crate::node::core::context::CoreContext;
 use crate::node::counts;
-use crate::node::message::{
-    ReadReplicated, ReleaseCheckpoint, ReleaseLog, Reply, Responder, WriteCheckpoint,
-};
-use crate::wal::{self, Lane};
+use crate::node::message::{ReadProgress, ReleaseCheckpoint, ReleaseLog, WriteCheckpoint};
+use crate::wal;
 
 /// How often to check whether a checkpoint is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -27,12 +23,34 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// log after it. Bounded because startup reads the whole log into memory.
 const HELD_TIMES: u64 = 16;
 
-/// Segments per lane whose disk usage does not count toward the checkpoint threshold, however empty
-/// they are.
-const SEGMENTS_SPARED: u64 = 3;
+/// The node's checkpoint state.
+#[derive(Clone, Debug, Default)]
+pub struct Checkpoints {
+    /// Generation of the last checkpoint started.
+    pub generation: u64,
+    /// Generation of the current checkpoint, if any.
+    pub in_force: Option<u64>,
+    /// Until this time another member needs the current checkpoint and the log after it.
+    pub held_until_ns: u64,
+    /// Another member's checkpoint will be installed at the next start, so none may be written.
+    pub is_install_pending: bool,
+    /// Lanes of a former configuration, to be removed once nothing in them is needed.
+    pub foreign: Vec<LaneId>,
+}
 
-impl<E: Env> Core<E> {
-    /// Core 0 task that checkpoints once the log has grown enough.
+impl Checkpoints {
+    pub fn new(in_force: Option<u64>, foreign: Vec<LaneId>) -> Self {
+        Self {
+            generation: in_force.unwrap_or(0),
+            in_force,
+            foreign,
+            ..Self::default()
+        }
+    }
+}
+
+impl<E: Env> Coordinator<E> {
+    /// Task that checkpoints once the log has grown enough.
     pub async fn checkpoint_when_due(self: Rc<Self>) {
         let mut replicated = BTreeMap::new();
         loop {
@@ -75,7 +93,12 @@ impl<E: Env> Core<E> {
     /// Whether a member has advanced since the last poll, but not to where the logs ended then.
     /// `replicated` holds that poll's entry counts and is updated.
     async fn is_member_catching_up(&self, replicated: &mut BTreeMap<u64, u64>) -> bool {
-        let now = sum_over_logs(self.ask_all(|| ReadReplicated).await.unwrap_or_default());
+        let now = sum_over_logs(
+            self.shards
+                .ask_all(|| ReadProgress)
+                .await
+                .unwrap_or_default(),
+        );
         let before = std::mem::replace(replicated, now);
         let end = before.get(&self.about.member).copied().unwrap_or(0);
         let is_on_its_way = |(member, had): (&u64, &u64)| {
@@ -141,7 +164,7 @@ impl<E: Env> Core<E> {
             settled,
             epoch,
         };
-        let parts = self.ask_all(|| write.clone()).await?;
+        let parts = self.shards.ask_all(|| write.clone()).await?;
         let mut lanes: BTreeMap<u16, LogEnd> = BTreeMap::new();
         for part in &parts {
             let last = lanes.entry(part.end.lane).or_default();
@@ -149,7 +172,7 @@ impl<E: Env> Core<E> {
         }
         let needed = parts.iter().map(|part| part.level).fold(begun_at, u16::max);
         self.context.take_metas();
-        let meta = self.node_state()?.borrow().encode();
+        let meta = self.state.borrow().encode();
         let manifest = Manifest {
             cluster: self.about.cluster,
             member: self.about.member,
@@ -171,7 +194,6 @@ impl<E: Env> Core<E> {
             return Err(error);
         }
         state.in_force = Some(generation);
-        self.note_floor(settled);
         let level = needed.max(self.context.members().level());
         self.context.order.end_level(level);
         counts::add(&self.context.counts.checkpoints, 1);
@@ -180,7 +202,10 @@ impl<E: Env> Core<E> {
 
     /// Releases the files and log covered by a checkpoint that is now durable.
     async fn release(&self, generation: u64, foreign: &mut Vec<LaneId>) -> Result<(), Error> {
-        let needs_other_lanes = self.ask_all(|| ReleaseCheckpoint(generation)).await?;
+        let needs_other_lanes = self
+            .shards
+            .ask_all(|| ReleaseCheckpoint(generation))
+            .await?;
         if self.context.order.is_reserve_released() {
             // Refill the reserve before the log can take the freed space: the next checkpoint has
             // priority.
@@ -190,7 +215,7 @@ impl<E: Env> Core<E> {
         if needs_other_lanes.contains(&true) {
             return Ok(());
         }
-        let released = self.ask_cores(|| ReleaseLog).await?;
+        let released = self.shards.ask_cores(|| ReleaseLog).await?;
         if released.into_iter().all(|all| all) {
             for lane in foreign.drain(..) {
                 let removed =
@@ -199,84 +224,6 @@ impl<E: Env> Core<E> {
             }
         }
         Ok(())
-    }
-
-    /// Releases this core's log below the oldest position its shards need, and responds once the
-    /// files are gone. The response is false if a shard's position is unknown: entries from an
-    /// earlier era are needed until the next checkpoint.
-    pub(crate) fn release_log(self: &Rc<Self>, responder: Responder) {
-        let all_known = self.release_known();
-        let core = self.clone();
-        E::spawn(async move {
-            if let Some(lane) = &core.lane {
-                lane.let_go().await;
-            }
-            core.context.respond(responder, Ok(all_known.erase()));
-        });
-    }
-
-    fn release_known(&self) -> bool {
-        let Some(lane) = &self.lane else { return true };
-        let mut needed = lane.next();
-        for shard in self.owned() {
-            match shard.needed.get() {
-                Some(lsn) => needed = needed.min(lsn),
-                None => return false,
-            }
-        }
-        lane.release(needed);
-        // Log retained for other members does not count toward the next checkpoint.
-        self.released.set(match self.context.is_alone() {
-            true => needed,
-            false => lane.next(),
-        });
-        self.note_log();
-        true
-    }
-
-    /// Publishes the bytes logged since the last checkpoint, or the log's disk usage if that is
-    /// much larger. Each start opens a new segment, so a restart loop would otherwise fill the disk
-    /// with nearly empty segments.
-    pub(crate) fn note_log(&self) {
-        let Some(lane) = &self.lane else { return };
-        let excess = self.context.excess_log_bytes(lane);
-        let bytes = lane.bytes_since(self.released.get()).max(excess);
-        self.context
-            .order
-            .set_log_bytes(self.context.core, bytes as i64);
-    }
-
-    /// Per-core task that periodically publishes the log size and checks disk space.
-    pub async fn watch_log(self: Rc<Self>) {
-        loop {
-            E::sleep(POLL_INTERVAL).await;
-            if self.context.stopped().is_some() {
-                return;
-            }
-            self.note_log();
-            self.poll_disk_space();
-        }
-    }
-}
-
-impl CoreContext {
-    /// Disk space that `lane` takes beyond a few segments and the log retained for other members.
-    pub(crate) fn excess_log_bytes<D: Disk>(&self, lane: &Lane<D>) -> u64 {
-        let kept = match self.is_alone() {
-            true => 0,
-            // Doubled to allow for as much again from an earlier run.
-            false => 2 * self.kept_log_bytes,
-        };
-        let spared = SEGMENTS_SPARED * lane.segment_bytes() + kept;
-        lane.held_bytes().saturating_sub(spared)
-    }
-}
-
-/// Runs a lane until it is stopped or fails; a failed log stops the node.
-pub async fn run_lane<E: Env>(lane: Lane<E::Disk>, context: Rc<CoreContext>) {
-    match lane.run().await {
-        Ok(()) | Err(wal::WalError::Stopped) => {}
-        Err(error) => context.stop(&Error::Storage(error.to_string())),
     }
 }
 

@@ -3,45 +3,65 @@
 //! earlier epoch can still commit, so anything unsettled is void. The shards then resume and the
 //! leader starts assigning revisions.
 
+use std::cell::{Cell, RefCell};
 use std::pin::pin;
 use std::rc::Rc;
 
+use futures::StreamExt;
 use futures::future::select;
+use futures::stream::FuturesUnordered;
 
 use crate::env::Env;
 use crate::error::Error;
-use crate::ids::{Epoch, ShardId};
-use crate::node::core::Core;
+use crate::ids::ShardId;
+use crate::node::coordinator::Coordinator;
 use crate::node::counts;
-use crate::node::message::{DropVoid, EnterEpoch};
+use crate::node::message::{DropVoid, EnterEpoch, TakeLead};
+use crate::node::startup::markers;
 
-impl<E: Env> Core<E> {
+/// How often a winner's patience with its own lag is doubled, from half an election timeout.
+const DOUBLINGS_MAX: u32 = 4;
+
+pub(super) struct Epochs {
+    /// The epoch that each shard has reached.
+    reached: RefCell<Vec<u64>>,
+    is_entering: Cell<bool>,
+    /// Takeovers that this node has given up since the last epoch began.
+    failed_takeovers: Cell<u32>,
+}
+
+impl Epochs {
+    pub fn new(shards: u16, epoch: u64) -> Self {
+        Self {
+            reached: RefCell::new(vec![epoch; usize::from(shards)]),
+            is_entering: Cell::new(false),
+            failed_takeovers: Cell::new(0),
+        }
+    }
+}
+
+impl<E: Env> Coordinator<E> {
     /// Records that `shard` has applied all entries from epochs before `epoch`.
     pub(crate) fn reached_epoch(self: &Rc<Self>, shard: ShardId, epoch: u64) {
-        let Ok(leadership) = self.leadership() else {
-            return;
-        };
-        if let Some(reached) = leadership
+        if let Some(reached) = self
+            .epochs
             .reached
             .borrow_mut()
             .get_mut(usize::from(shard.0))
         {
             *reached = epoch.max(*reached);
         }
-        if !leadership.is_entering.replace(true) {
+        if !self.epochs.is_entering.replace(true) {
             E::spawn(self.clone().enter_epochs());
         }
     }
 
     async fn enter_epochs(self: Rc<Self>) {
-        let Ok(leadership) = self.leadership() else {
-            return;
-        };
         loop {
-            let next = leadership.reached.borrow().iter().min().copied();
+            let next = self.epochs.reached.borrow().iter().min().copied();
             let next = next.filter(|next| *next > self.context.order.epoch());
             let Some(next) = next else {
-                return leadership.is_entering.set(false);
+                return self.epochs.is_entering.set(false);
             };
             if let Err(error) = self.enter_epoch(next).await {
                 // Fatal: this node could never enter a later epoch.
@@ -51,90 +71,118 @@ impl<E: Env> Core<E> {
     }
 
     async fn enter_epoch(self: &Rc<Self>, epoch: u64) -> Result<(), Error> {
+        // If the epoch is another leader's, this node has to stop assigning revisions first.
+        self.observe_leader();
         let order = &self.context.order;
         let settled = order.settled();
         counts::add(&self.context.counts.voided, order.last().abs_diff(settled));
         order.restart(settled);
         // Every shard must drop its void changes before any shard resumes.
-        self.ask_cores(|| DropVoid(settled)).await?;
+        self.shards.ask_cores(|| DropVoid(settled)).await?;
         order.set_epoch(epoch);
-        self.ask_cores(|| EnterEpoch(epoch)).await?;
-        match self.own_term() {
-            Some(term) if Epoch::of_term(term).0 == epoch => self.open(term).await,
-            _ => Ok(()),
+        self.epochs.failed_takeovers.set(0);
+        self.shards.ask_cores(|| EnterEpoch(epoch)).await.map(drop)
+    }
+
+    /// Task of the winner of group 0 in `term`: it takes over the other groups, or gives way.
+    pub(super) async fn lead(self: Rc<Self>, term: u64) {
+        let (to, why) = match self.while_leading(term, self.take_groups(term)).await {
+            Err(_) => return,
+            Ok(Ok(None)) => match self.open(term).await {
+                Ok(()) => return,
+                Err(error) => return self.context.stop(&error),
+            },
+            Ok(Ok(Some(better))) => (Some(better), "it could not complete its logs in time"),
+            Ok(Err(_)) => (None, "it could not win the election for every log"),
+        };
+        self.epochs.failed_takeovers.update(|count| count + 1);
+        self.give_up(term, to, why.to_owned()).await;
+    }
+
+    /// Returns `None` once every shard has applied this leader's fence, or a member that is ahead
+    /// of this one in some log.
+    async fn take_groups(&self, term: u64) -> Result<Option<u64>, Error> {
+        let doublings = self.epochs.failed_takeovers.get().min(DOUBLINGS_MAX);
+        let lead = TakeLead {
+            reign: term,
+            members: self.membership().logged,
+            patience: self.context.timing.election() / 2 * (1 << doublings),
+        };
+        let taken = self
+            .shards
+            .all()
+            .map(|shard| self.shards.ask(shard, lead.clone()));
+        let mut taken: FuturesUnordered<_> = taken.collect();
+        while let Some(better) = taken.next().await {
+            if let Some(better) = better? {
+                return Ok(Some(better));
+            }
         }
+        Ok(None)
     }
 
     /// Propagates leases, alarms and the last compaction to all cores, then starts assigning
     /// revisions.
     async fn open(self: &Rc<Self>, term: u64) -> Result<(), Error> {
         let order = &self.context.order;
-        let (leases, compacted, no_space, corrupt) = {
-            let mut node_state = self.node_state()?.borrow_mut();
-            let now = self.context.clock.now_ns();
-            node_state.leases.promote(now, 0);
-            let leases: Vec<i64> = node_state.leases.list().iter().map(|id| id.0).collect();
-            (
-                leases,
-                node_state.compacted,
-                node_state.no_space(),
-                node_state.corrupt(),
-            )
+        if self.about.is_reduced && self.context.is_alone() {
+            // The forced membership has committed in every log.
+            let unmarked = markers::unmark_forced(&self.disk).await;
+            unmarked.map_err(|error| Error::Storage(error.to_string()))?;
+        }
+        if self.own_term() != Some(term) {
+            return Ok(());
+        }
+        let (leases, compacted) = {
+            let mut state = self.state.borrow_mut();
+            state.leases.promote(self.context.clock.now_ns(), 0);
+            order.set_no_space(state.no_space());
+            order.set_corrupt(state.corrupt());
+            let leases: Vec<i64> = state.leases.list().iter().map(|id| id.0).collect();
+            (leases, state.compacted)
         };
-        order.set_no_space(no_space);
-        order.set_corrupt(corrupt);
         self.publish_leases(&leases, true).await?;
         if compacted > 0 {
             self.propagate_compaction(compacted, false).await?;
         }
         if self.own_term() == Some(term) {
-            self.take_over_members()?;
             order.open();
-            let (revision, epoch) = (order.settled(), order.epoch());
-            let leadership = self.leadership()?;
-            let silence_ms = leadership.change.silence(self.now_ms());
+            let (revision, epoch, silence_ms) = (order.settled(), order.epoch(), self.silence_ms());
             order.set_fail_over_ms(silence_ms.unwrap_or(0));
             tracing::info!(revision, epoch, silence_ms, "this node leads every group");
-            leadership.changed.notify();
             self.notify_leader_change();
+            E::spawn(self.clone().complete_changes(term));
         }
         Ok(())
     }
 
-    /// Waits until this node has caught up with the cluster and can serve clients. Call on core 0
-    /// once every core is running.
-    ///
-    /// # Errors
-    /// The node is stopping.
-    pub async fn catch_up_with_cluster(self: &Rc<Self>) -> Result<(), Error> {
-        while let Err(error) = self.context.leader_revision::<E>().await {
-            self.context.check_running()?;
-            if self.context.is_alone() {
-                let is_open = || self.context.order.is_open().then_some(());
-                let open = pin!(self.leadership()?.changed.until(is_open));
+    /// Waits until this node has caught up with the cluster and can serve clients.
+    pub(crate) async fn catch_up_with_cluster(self: &Rc<Self>) -> Result<(), Error> {
+        let (context, order) = (&self.context, &self.context.order);
+        while let Err(error) = context.leader_revision::<E>().await {
+            context.check_running()?;
+            if context.is_alone() {
+                let is_open = || order.is_open().then_some(());
+                let open = pin!(self.leadership.changed.until(is_open));
                 // The single-member configuration may be stale after a restart, with another member
                 // now leading.
-                let has_others = || (!self.context.is_alone()).then_some(());
-                let others = pin!(self.context.members_changed.until(has_others));
-                let stopped = pin!(self.context.wait_stopped());
-                select(select(open, others), stopped).await;
+                let has_others = || (!context.is_alone()).then_some(());
+                let others = pin!(context.members_changed.until(has_others));
+                select(select(open, others), pin!(context.wait_stopped())).await;
             } else {
                 tracing::warn!(
                     %error,
-                    peer_urls = ?self.about().peer.peer_urls,
+                    peer_urls = ?self.about.peer.peer_urls,
                     "this node waits for a quorum of the members; they have to reach it, too"
                 );
             }
         }
-        self.finish_joining().await?;
         self.wait_published().await?;
-        self.leadership()?.sooner.notify();
-        let order = &self.context.order;
         // Loop because another compaction may commit meanwhile. After `set_ready`, each is
         // propagated as it commits.
         let mut spread = 0;
         loop {
-            let compacted = self.node_state()?.borrow().compacted;
+            let compacted = self.state.borrow().compacted;
             if compacted <= spread || order.is_open() {
                 break;
             }
@@ -142,7 +190,7 @@ impl<E: Env> Core<E> {
             spread = compacted;
         }
         order.set_ready();
-        self.context.log_active_alarms();
+        context.log_active_alarms();
         if order.is_reserve_released() {
             if let Err(error) = self.checkpoint_now().await {
                 let what = "the disk was full at the start, and a checkpoint was not made";

@@ -2,8 +2,8 @@
 //! and votes that the cluster relies on, so it queries its peers first:
 //!
 //! - If the cluster has not started, it participates immediately.
-//! - Otherwise it follows, but neither votes nor counts toward a quorum until it has everything
-//!   that was committed when it joined.
+//! - Otherwise it stays silent until the others have committed a new entry in every log without
+//!   it. It then follows, and votes once it has those entries.
 //! - If it is known to have served before, it is rejected unless `--initial-cluster-state existing`
 //!   confirms that the data loss is intended.
 //!
@@ -11,45 +11,87 @@
 //! may be empty too while the one with the data is down. A restored member does not wait, since
 //! every member with its cluster id started from the same data.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures::future::try_join_all;
+
 use crate::env::Env;
+use crate::env::raft_runtime::{Instant, within};
+use crate::env::signal::Signal;
 use crate::error::Error;
-use crate::group::Group;
-use crate::node::coordinator::state::Joining;
-use crate::node::core::Core;
-use crate::node::message::{JoinReply, PeerMessage};
+use crate::group::types::LogId;
+use crate::node::coordinator::Coordinator;
+use crate::node::message::{JoinReply, PeerMessage, Rejoin, WriteBarrier};
 use crate::node::startup::markers;
 
 /// Interval between queries to the peers.
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
-impl<E: Env> Core<E> {
-    /// Determines whether this member may vote. Runs on core 0 before it participates in elections.
-    pub(super) async fn join_cluster(self: &Rc<Self>) -> Result<(), Error> {
-        let leadership = self.leadership()?;
-        if leadership.joining.get() == Joining::Whole {
-            return Ok(());
+#[derive(Default)]
+pub(super) struct Joining {
+    /// The peers' replies to this member's query.
+    replies: RefCell<BTreeMap<u64, JoinReply>>,
+    /// The entries that this member needs before it votes, once the leader has named them.
+    barriers: RefCell<Option<Vec<LogId>>>,
+    admitted: Signal,
+    /// On a leader, the last process of each member that has asked to be admitted, and the answer
+    /// once there is one.
+    admissions: RefCell<BTreeMap<u64, Admission>>,
+}
+
+type Admission = (u64, Option<Vec<LogId>>);
+
+impl<E: Env> Coordinator<E> {
+    /// Task that makes a member with a new data directory a full one.
+    pub(super) async fn join_cluster(self: Rc<Self>) {
+        if !self.context.order.is_whole()
+            && let Err(error) = self.join().await
+        {
+            // Nothing retries the join. If the node is already stopping, the original error is
+            // kept.
+            self.context.stop(&error);
         }
-        let waits = self.joins_empty() && !self.context.is_alone();
-        let begun_ns = self.context.clock.now_ns();
-        let patience = Duration::from_millis(self.context.timing.election_ms).as_nanos() as u64;
-        let mut is_warned = false;
-        let told = loop {
-            self.context.check_running()?;
-            // They may be replaced meanwhile.
-            let mut others = self.context.members().peers.clone();
-            others.remove(&self.about().member);
-            for other in others.keys() {
-                self.context.peers.send(*other, PeerMessage::AskBegun);
+    }
+
+    async fn join(&self) -> Result<(), Error> {
+        let told = self.ask_whether_begun().await?;
+        if told.values().any(|told| told.has_begun) {
+            if told.values().any(|told| told.has_served) && !self.about.joins_existing {
+                return Err(Error::Identity(format!(
+                    "the data directory is new, and member {:x} has served in cluster {:x} before: \
+                     the others count on what it had; put its data back, or start it with \
+                     --initial-cluster-state existing to have it copy the data of the others",
+                    self.about.member, self.about.cluster
+                )));
             }
+            tracing::info!("the cluster has begun: this member votes when it has caught up");
+            let barriers = self.ask_for_admission().await?;
+            let logs = self.shards.all().zip(barriers);
+            try_join_all(logs.map(|(shard, at)| self.shards.ask(shard, Rejoin(at)))).await?;
+        }
+        // Remove the marker before voting: from then on the cluster relies on this member's data.
+        let unmarked = markers::unmark(&self.disk, markers::JOINING).await;
+        unmarked.map_err(|error| Error::Storage(error.to_string()))?;
+        self.context.order.set_whole();
+        self.group.log().changed().notify();
+        self.roster.changed.notify();
+        Ok(())
+    }
+
+    async fn ask_whether_begun(&self) -> Result<BTreeMap<u64, JoinReply>, Error> {
+        let waits = self.joins_empty() && !self.context.is_alone();
+        let (began, mut is_warned) = (Instant::current(), false);
+        loop {
+            self.context.check_running()?;
+            let others = self.send_to_others(&PeerMessage::AskBegun);
             E::sleep(ASK_EVERY).await;
-            let mut told = leadership.join_answers.borrow().clone();
-            told.retain(|member, told| told.has_begun || others.contains_key(member));
+            let mut told = self.joining.replies.borrow().clone();
+            told.retain(|member, told| told.has_begun || others.contains(member));
             let quorum = others.len().div_ceil(2);
-            let is_late = self.context.clock.now_ns() - begun_ns > patience;
+            let is_late = began.elapsed() > self.context.timing.election();
             let is_known = told.values().any(|told| told.has_begun);
             let is_enough = match waits {
                 // The peers may be empty too, and together they would bootstrap the cluster again.
@@ -59,7 +101,7 @@ impl<E: Env> Core<E> {
                 }
             };
             if is_enough {
-                break told;
+                return Ok(told);
             }
             if waits && is_late && !std::mem::replace(&mut is_warned, true) {
                 tracing::warn!(
@@ -67,134 +109,74 @@ impl<E: Env> Core<E> {
                      until one does, as --initial-cluster-state existing asks for"
                 );
             }
+        }
+    }
+
+    /// Returns the barriers that the leader has committed for this process.
+    async fn ask_for_admission(&self) -> Result<Vec<LogId>, Error> {
+        loop {
+            self.context.check_running()?;
+            self.send_to_others(&PeerMessage::AskAdmission { run: self.run });
+            let barriers = || self.joining.barriers.borrow().clone();
+            let admitted = self.joining.admitted.until(barriers);
+            if let Some(barriers) = within(self.context.timing.heartbeat(), admitted).await {
+                return Ok(barriers);
+            }
+        }
+    }
+
+    /// Commits a barrier in every log for the process `run` of `member`, which answers nothing
+    /// meanwhile. No candidate that it voted for before losing its disk can win after that.
+    pub(super) async fn admit(self: Rc<Self>, member: u64, run: u64) {
+        let admissions = &self.joining.admissions;
+        let known = admissions.borrow().get(&member).cloned();
+        let barriers = match known.filter(|(known, _)| *known == run) {
+            Some((_, barriers)) => barriers,
+            None if self.context.order.is_open() => {
+                admissions.borrow_mut().insert(member, (run, None));
+                let barriers = self.shards.ask_all(|| WriteBarrier).await.ok();
+                let mut admissions = admissions.borrow_mut();
+                admissions.remove(&member);
+                admissions.extend(barriers.clone().map(|it| (member, (run, Some(it)))));
+                barriers
+            }
+            None => None,
         };
-        self.decide_join_state(&told).await
+        if let Some(barriers) = barriers {
+            let admission = PeerMessage::Admission { run, barriers };
+            self.context.peers.send(member, admission);
+        }
+    }
+
+    pub(super) fn on_admission(&self, run: u64, barriers: Vec<LogId>) {
+        if run == self.run && barriers.len() == usize::from(self.context.shards) {
+            self.joining.barriers.borrow_mut().get_or_insert(barriers);
+            self.joining.admitted.notify();
+        }
+    }
+
+    /// Whether this member has its data, or has been admitted to get it.
+    pub(super) fn may_follow(&self) -> bool {
+        self.context.order.is_whole() || self.joining.barriers.borrow().is_some()
     }
 
     /// Whether this member was told to get its data from an existing cluster, not from a restore.
     pub(super) fn joins_empty(&self) -> bool {
-        self.about().joins_existing && !self.is_newly_restored()
-    }
-
-    async fn decide_join_state(&self, told: &BTreeMap<u64, JoinReply>) -> Result<(), Error> {
-        let leadership = self.leadership()?;
-        if !told.values().any(|told| told.has_begun) {
-            return self.finish_joining().await;
-        }
-        if told.values().any(|told| told.has_served) && !self.about().joins_existing {
-            let what = format!(
-                "the data directory is new, and member {:x} has served in cluster {:x} before: the \
-                 others count on what it had; put its data back, or start it with \
-                 --initial-cluster-state existing to have it copy the data of the others",
-                self.about().member,
-                self.about().cluster
-            );
-            self.context.stop(&Error::Identity(what));
-            return self.context.check_running();
-        }
-        tracing::info!("the cluster has begun: this member votes when it has caught up");
-        // A single peer may lag behind this member's promotion, so all of them must agree.
-        let agreeing = told.values().filter(|told| told.is_newcomer).count();
-        let may_have_voted = agreeing + 1 < self.context.members().peers.len();
-        if may_have_voted {
-            // A vote cast before the data loss may still be in flight. Wait until no candidate can
-            // count it.
-            E::sleep(2 * Duration::from_millis(self.context.timing.election_ms)).await;
-        }
-        leadership.joining.set(Joining::Recovers);
-        Ok(())
-    }
-
-    /// Whether this member is still missing entries that the cluster relies on.
-    pub(super) fn recovers(&self) -> bool {
-        let joining = self.leadership().map(|it| it.joining.get());
-        joining.is_ok_and(|joining| joining == Joining::Recovers)
-    }
-
-    /// Marks this member as caught up and eligible to vote.
-    pub(super) async fn finish_joining(&self) -> Result<(), Error> {
-        let leadership = self.leadership()?;
-        if leadership.joining.get() != Joining::Whole {
-            // Remove the marker before voting: from then on the cluster relies on this member's
-            // data.
-            let unmarked = markers::unmark(&self.disk, markers::JOINING).await;
-            unmarked.map_err(|error| Error::Storage(error.to_string()))?;
-            leadership.joining.set(Joining::Whole);
-            self.context.order.set_whole();
-        }
-        Ok(())
-    }
-
-    /// Whether this member is alone by its flags, rather than by removals or by force.
-    pub fn has_never_had_peers(&self) -> bool {
-        let members = self.context.members();
-        self.context.is_alone() && members.removed.is_empty() && !members.was_forced()
-    }
-
-    /// Whether this member is about to begin an empty cluster with others. False except on core 0.
-    pub fn is_founding(&self) -> bool {
-        let is_empty = |group: Group<E>| !group.has_had_leader() && !group.is_restored();
-        let is_new = !self.context.order.is_whole() && !self.about().joins_existing;
-        is_new && self.group_0().is_some_and(is_empty)
-    }
-
-    /// Whether this member was restored and has had no leader since. False except on core 0.
-    pub fn is_newly_restored(&self) -> bool {
-        self.group_0().is_some_and(|group| group.is_restored())
-    }
-
-    /// Whether [`Core::mark_restored`] was ever called for this data directory.
-    pub async fn was_restored(&self) -> bool {
-        // An unreadable marker must not get the member stopped.
-        let is_marked = markers::is_marked(&self.disk, markers::RESTORED).await;
-        is_marked.unwrap_or(true)
-    }
-
-    /// Creates the marker [`markers::RESTORED`].
-    pub async fn mark_restored(&self) {
-        self.mark_or_warn(markers::RESTORED).await;
-    }
-
-    /// Creates the marker [`markers::SPLIT`].
-    pub async fn mark_split(&self) {
-        self.mark_or_warn(markers::SPLIT).await;
-    }
-
-    async fn mark_or_warn(&self, marker: &str) {
-        if let Err(error) = markers::mark(&self.disk, marker).await {
-            tracing::warn!(marker, %error, "cannot create a marker file");
-        }
-    }
-
-    /// Whether to process an election message. A recovering member accepts only heartbeats.
-    pub(super) fn accepts_election_message(&self, message: &raft::Message) -> bool {
-        let joining = self.leadership().map(|it| it.joining.get());
-        match joining.unwrap_or_default() {
-            Joining::Whole => true,
-            Joining::Asks => false,
-            Joining::Recovers => matches!(message, raft::Message::Heartbeat { .. }),
-        }
+        self.about.joins_existing && !self.group.is_restored()
     }
 
     /// Replies to a joining member with whether the cluster has started.
     pub(super) fn reply_to_join_query(&self, member: u64) {
-        let has_begun = self.group_0().is_some_and(|group| group.has_had_leader());
-        let known = self.known_members().peers.remove(&member);
-        let has_served = known.is_some_and(|known| known.has_served());
-        let newest = self.context.latest_members();
-        let is_voter = newest.voters.iter().any(|voters| voters.contains(&member));
+        let members = self.membership().logged;
         let reply = JoinReply {
-            has_begun,
-            has_served,
-            is_newcomer: has_begun && !has_served && !is_voter,
+            has_begun: self.group.has_had_leader(),
+            has_served: members.peers.get(&member).is_some_and(|it| it.has_served()),
         };
         self.context.peers.send(member, PeerMessage::Begun(reply));
     }
 
     /// Records a peer's reply to `AskBegun`.
     pub(super) fn on_join_reply(&self, member: u64, reply: JoinReply) {
-        if let Ok(leadership) = self.leadership() {
-            leadership.join_answers.borrow_mut().insert(member, reply);
-        }
+        self.joining.replies.borrow_mut().insert(member, reply);
     }
 }

@@ -1,314 +1,295 @@
-//! Leader election on core 0. Feeds time and messages to the single election for all groups (crate
-//! `raft`) and dispatches the resulting actions to the shards. `epochs` prepares a new leader to
-//! assign revisions.
+//! Who leads the node's cluster: the leader of group 0. openraft holds that election. This times
+//! its heartbeats and campaigns, and tells the cores of the result. `epochs` prepares a new leader
+//! to assign revisions.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::select;
-use raft::{Action, Election, Position};
 
 use crate::env::Env;
+use crate::env::raft_runtime::{Instant, within};
+use crate::env::signal::Signal;
 use crate::error::Error;
-use crate::group::types::Vote;
-use crate::ids::ShardId;
-use crate::node::coordinator::state::{Joining, Leadership};
-use crate::node::core::Core;
-use crate::node::message::{
-    EndLeadership, FollowLeader, LeadLog, NoteLeader, PeerMessage, SealLog,
-};
+use crate::format::superblock;
+use crate::group::raft::Ballot;
+use crate::node::coordinator::Coordinator;
+use crate::node::message::{EndLeadership, NoteLeader};
 
-impl<E: Env> Core<E> {
-    pub(crate) fn leadership(&self) -> Result<&Leadership, Error> {
-        self.leadership.as_ref().ok_or(Error::NoLeader)
-    }
+/// How often the leader checks which members have answered a heartbeat that it waits for.
+const RESPONSE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
+#[derive(Default)]
+pub(super) struct Leadership {
+    /// Signaled when the leader changes, and when this node starts to assign revisions.
+    pub changed: Signal,
+    /// The last term in which this node led.
+    last_reign: Cell<u64>,
+    /// When it last did.
+    led_until: Cell<Option<Instant>>,
+    /// When its leader was last heard from before the election timer ran out, if it has.
+    silent_since: Cell<Option<Option<Instant>>>,
+    /// The target of this node's leadership transfer.
+    pub asked: Cell<Option<u64>>,
+    /// The data directory is known to have the current format.
+    is_format_raised: Cell<bool>,
+}
+
+/// The state of the election timer.
+struct Timer {
+    /// The vote, whether it is being written, and the last word from a leader, as the timer last
+    /// saw them. A change in any starts it anew.
+    seen: Option<(Ballot, bool, Option<Instant>)>,
+    due: Instant,
+    /// The timer has waited a little longer after a stall of this core.
+    has_waited: bool,
+}
+
+impl<E: Env> Coordinator<E> {
     /// The current term if this node is the leader.
     pub(super) fn own_term(&self) -> Option<u64> {
-        let election = self.leadership().ok()?.election.borrow();
-        (election.leader() == Some(self.about.member)).then(|| election.term())
+        self.context.order.reign()
     }
 
-    /// Core 0 task that drives the election timer.
-    pub(crate) async fn run_election_timer(self: Rc<Self>) {
-        let Ok(leadership) = self.leadership() else {
-            return;
-        };
-        if leadership.joining.get() == Joining::Whole {
-            self.finish_removal_of_other_voter();
-        }
-        if let Err(error) = self.join_cluster().await {
-            // Nothing retries the join. If the node is already stopping, the original error is
-            // kept.
-            return self.context.stop(&error);
-        }
-        // A recovering member does not campaign.
-        while leadership.joining.get() == Joining::Recovers {
-            leadership.sooner.notified().await;
-        }
+    /// Runs `work` for as long as this node leads in `term`.
+    pub(super) async fn while_leading<T>(
+        &self,
+        term: u64,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Error> {
+        let has_ended = || (self.own_term() != Some(term)).then_some(Err(Error::LeaderChanged));
+        let (ended, work) = (self.leadership.changed.until(has_ended), async {
+            Ok(work.await)
+        });
+        select(pin!(work), pin!(ended)).await.factor_first().0
+    }
+
+    /// Task that sends heartbeats while this node leads, and else campaigns when it hears none.
+    pub(super) async fn run_election_timer(self: Rc<Self>) {
+        let (mut timer, order) = (None, &self.context.order);
         while self.context.stopped().is_none() {
-            let reach = self.context.order.settled().max(0) as u64;
-            leadership.change.is_due.set(true);
-            let due = self.elect(|election, now, out| {
-                election.tick(now, reach, out);
-                (election.due(), now)
-            });
-            leadership.change.is_due.set(false);
-            let Some((due, now)) = due else { return };
-            leadership.wakes_at.set(due);
-            match due {
-                u64::MAX => leadership.sooner.notified().await,
-                due if due <= now => E::sleep(Duration::ZERO).await,
-                due => {
-                    let time = E::sleep(Duration::from_millis(due - now));
-                    select(pin!(leadership.sooner.notified()), pin!(time)).await;
-                }
+            self.observe_leader();
+            match self.own_term() {
+                Some(term) => self.send_heartbeats(term).await,
+                None => self.await_election_timeout(&mut timer).await,
             }
         }
         // Stop heartbeats so that the node does not retain leadership during shutdown.
-        self.context.order.beat(0);
+        order.beat(0);
     }
 
-    /// Runs `step` on the election at the current time and executes the resulting actions.
-    pub(super) fn elect<T>(
-        self: &Rc<Self>,
-        step: impl FnOnce(&mut Election, u64, &mut Vec<Action>) -> T,
-    ) -> Option<T> {
-        let leadership = self.leadership().ok()?;
-        let now = self.now_ms();
-        let mut actions = Vec::new();
-        let (found, due) = {
-            let mut election = leadership.election.borrow_mut();
-            let members = self.context.latest_members();
-            if !Arc::ptr_eq(&members, &leadership.electing.borrow()) {
-                election.set_members(now, members.raft_members(), &mut actions);
-                leadership.electing.replace(members);
+    /// Returns when this node no longer leads in `term`.
+    async fn send_heartbeats(self: &Rc<Self>, term: u64) {
+        let (context, timing) = (&self.context, self.context.timing);
+        let has_ended = || (self.group.led_term() != Some(term)).then_some(());
+        let mut patient_since = Instant::current();
+        while self.own_term() == Some(term) && context.stopped().is_none() {
+            let has_others = || (!context.is_alone()).then_some(());
+            context.order.beat(term);
+            let (began, ended) = (
+                Instant::current(),
+                self.group.log().changed().until(has_ended),
+            );
+            if context.is_alone() {
+                select(pin!(ended), pin!(context.members_changed.until(has_others))).await;
+            } else {
+                self.group.send_heartbeats();
+                within(timing.heartbeat(), ended).await;
             }
-            let found = step(&mut election, now, &mut actions);
-            let (term, leader) = (election.term(), election.leader().unwrap_or(0));
-            let order = &self.context.order;
-            let leads = leader == self.about.member && self.context.stopped().is_none();
-            order.beat(if leads { term } else { 0 });
-            if (term, leader) != (order.term(), order.leader()) {
-                order.set_leader(term, leader);
-                self.notify_leader_change();
+            self.observe_leader();
+            // Answers may be waiting to be read after a stall of this core.
+            let is_sole_voter = self.membership().logged.is_sole_voter(self.about.member);
+            if is_sole_voter || began.elapsed() > 2 * timing.heartbeat() {
+                patient_since = Instant::current();
             }
-            (found, election.due())
+            let confirmed = self.group.confirmed_at().unwrap_or_default();
+            if confirmed.max(patient_since).elapsed() > timing.election() {
+                self.step_down(term, "no majority of the members answered in time");
+                self.resign(term);
+            }
+        }
+    }
+
+    /// Waits until something changes or the timer runs out, and then campaigns.
+    async fn await_election_timeout(self: &Rc<Self>, timer: &mut Option<Timer>) {
+        let (group, timing) = (&self.group, self.context.timing);
+        let quarter = timing.election() / 4;
+        let random = self.context.entropy.next_u64() % (quarter.as_micros() as u64).max(1);
+        let jitter = Duration::from_micros(random);
+        let look = || Some((group.ballot(), group.is_voting(), group.heard_at()));
+        let is_alone = self.membership().logged.is_sole_voter(self.about.member);
+        let timer = timer.get_or_insert_with(|| Timer {
+            seen: look().filter(|_| is_alone && self.context.order.is_whole()),
+            due: Instant::current(),
+            has_waited: false,
+        });
+        let seen = std::mem::replace(&mut timer.seen, look());
+        if seen != timer.seen {
+            let has_voted =
+                seen.is_none_or(|it| (it.0, it.1) != (group.ballot(), group.is_voting()));
+            let since = group.heard_at().filter(|_| !has_voted);
+            timer.due = since.unwrap_or_else(Instant::current) + timing.election() + jitter;
+            timer.has_waited = false;
+        }
+        let now = Instant::current();
+        if now > timer.due + timing.heartbeat() && !std::mem::replace(&mut timer.has_waited, true) {
+            // This core was stalled, and heartbeats may be waiting to be read.
+            timer.due = now + timing.heartbeat();
+        } else if now >= timer.due {
+            self.leadership.silent_since.set(Some(group.heard_at()));
+            self.observe_leader();
+            if self.context.order.is_whole() && !group.is_voting() {
+                group.stand_for_election();
+            }
+            // Try again sooner, since there is no leader to disrupt.
+            timer.due = now + quarter + jitter;
+        }
+        let has_changed = || (look() != timer.seen).then_some(());
+        within(timer.due - now, group.log().changed().until(has_changed)).await;
+    }
+
+    /// Brings the node's idea of its leader in line with group 0's.
+    pub(super) fn observe_leader(self: &Rc<Self>) {
+        let (leadership, order) = (&self.leadership, &self.context.order);
+        let (ballot, won) = (self.group.ballot(), self.group.led_term());
+        if let Some(term) = self.own_term().filter(|term| won != Some(*term)) {
+            let why = match leadership.asked.get() {
+                Some(member) => format!("it asked the member {member:x} to"),
+                None => "another member stands for a later term".to_owned(),
+            };
+            self.step_down(term, &why);
+        }
+        let vote = ballot.leader_id;
+        let is_heard = leadership.silent_since.get() != Some(self.group.heard_at());
+        let begins = won.filter(|term| *term > leadership.last_reign.get());
+        let leader = match won {
+            Some(_) if begins.is_some() || self.own_term().is_some() => self.about.member,
+            None if ballot.committed && is_heard => vote.member,
+            _ => 0,
         };
-        actions.into_iter().for_each(|action| self.act(action));
-        if due < leadership.wakes_at.get() {
-            leadership.sooner.notify();
+        // A vote is made known once it is durable. Until then a restart could go back on it.
+        let term = match self.group.is_voting() {
+            true => order.term(),
+            false => vote.term,
+        };
+        let leader = if term == vote.term { leader } else { 0 };
+        if (term, leader) == (order.term(), order.leader()) {
+            return;
         }
-        Some(found)
+        order.set_leader(term, leader);
+        if let Some(term) = begins {
+            leadership.last_reign.set(term);
+            leadership.asked.set(None);
+            order.set_reign(Some(term));
+            let (leader, why) = (format!("{leader:x}"), self.election_reason());
+            tracing::info!(term, leader, why, "this node won the election");
+            E::spawn(self.clone().lead(term));
+        } else if leader != 0 {
+            tracing::info!(
+                term,
+                leader = format!("{leader:x}"),
+                "this node follows a leader"
+            );
+        }
+        if leader != 0 && !leadership.is_format_raised.replace(true) {
+            E::spawn(self.clone().raise_format());
+        }
+        self.notify_leader_change();
     }
 
-    pub(super) fn now_ms(&self) -> u64 {
-        self.context.clock.now_ns() / 1_000_000
-    }
-
-    fn act(self: &Rc<Self>, action: Action) {
-        match action {
-            // A recovering member may have forgotten a promise to another leader, so it must not
-            // acknowledge.
-            Action::Send(_, raft::Message::Heard { .. }) if self.recovers() => {}
-            Action::Send(to, message) => {
-                if let Ok(leadership) = self.leadership() {
-                    leadership.change.sent(to, &message);
-                }
-                self.context.peers.send(to, PeerMessage::Election(message));
-            }
-            Action::Promise { term, vote } => E::spawn(self.clone().promise(term, vote)),
-            Action::Follow(term, leader) => {
-                self.note_leader(term, leader);
-                for shard in self.all_shards() {
-                    self.tell(shard, FollowLeader { term, leader });
-                }
-            }
-            Action::Lead { term, ends } => {
-                self.note_leader(term, self.about.member);
-                if let Ok(leadership) = self.leadership() {
-                    // Round numbers restart in each term.
-                    leadership.confirmed.set(0);
-                }
-                let members = self.context.newest_members.borrow().raft_members();
-                let members = Arc::new(members);
-                for shard in self.all_shards() {
-                    let end = |(voter, ends): (&u64, &Vec<Position>)| {
-                        (*voter, ends[usize::from(shard.0)])
-                    };
-                    let lead = LeadLog {
-                        term,
-                        ends: ends.iter().map(end).collect(),
-                        members: members.clone(),
-                    };
-                    self.tell(shard, lead);
-                }
-            }
-            Action::Inform(member) => self.inform(member),
-            Action::Rest => self.rest(),
-            Action::Confirmed(round) => {
-                if let Ok(leadership) = self.leadership() {
-                    leadership.confirmed.set(round);
-                    leadership.changed.notify();
-                }
+    /// Keeps older builds out of the data directory. Until a member has had a leader, it can go
+    /// back to the build that it ran before.
+    async fn raise_format(self: Rc<Self>) {
+        match superblock::raise(&self.disk).await {
+            Ok(false) => {}
+            Ok(true) => tracing::info!(
+                "upgraded the data directory's format; builds of format 2 cannot open it"
+            ),
+            Err(error) => {
+                tracing::warn!(%error, "cannot record the data directory's format");
+                self.leadership.is_format_raised.set(false);
             }
         }
+    }
+
+    fn election_reason(&self) -> String {
+        match (self.group.asked_by(), self.silence_ms()) {
+            (Some(leader), _) => format!("the leader {leader:x} asked it to"),
+            (None, Some(ms)) => format!("no leader was heard for {ms} ms"),
+            (None, None) => "it has heard of no leader since it was started".to_owned(),
+        }
+    }
+
+    /// Time since this node last led or heard from a leader, if it ever has.
+    pub(super) fn silence_ms(&self) -> Option<u64> {
+        let last = self.group.heard_at().max(self.leadership.led_until.get());
+        last.map(|at| at.elapsed().as_millis() as u64)
     }
 
     /// Notifies all cores of a leadership change.
     pub(super) fn notify_leader_change(&self) {
+        self.leadership.changed.notify();
         for core in self.context.all_cores() {
             self.context.notify_core(core, NoteLeader);
         }
     }
 
-    fn note_leader(&self, term: u64, leader: u64) {
-        let Ok(leadership) = self.leadership() else {
+    /// Stops acting as the leader of `term`, whether or not group 0 has moved on.
+    pub(super) fn step_down(&self, term: u64, why: &str) {
+        if self.own_term() != Some(term) {
             return;
-        };
-        let leader_name = format!("{leader:x}");
-        if leader == self.about.member {
-            let why = leadership.change.election_reason(self.now_ms());
-            tracing::info!(
-                term,
-                leader = leader_name,
-                why,
-                "this node won the election"
-            );
-        } else {
-            tracing::info!(term, leader = leader_name, "this node follows a leader");
         }
-        leadership.changed.notify();
-    }
-
-    /// Persists the term and vote in every shard's log, then reports the log ends to the election.
-    async fn promise(self: Rc<Self>, term: u64, vote: Option<u64>) {
-        let member = vote.unwrap_or(0);
-        match self.ask_all(|| SealLog(Vote { term, member })).await {
-            Ok(ends) => {
-                self.elect(|election, now, out| election.promised(now, term, ends, out));
-            }
-            // A log write failure already stops the node.
-            Err(error) => tracing::debug!(%error, term, "the node stops before it could vote"),
-        }
-    }
-
-    /// Steps down as leader.
-    fn rest(&self) {
-        let was_open = self.context.order.is_open();
-        self.context.order.end();
-        if let Ok(node_state) = self.node_state() {
-            let mut node_state = node_state.borrow_mut();
-            node_state.leases.demote();
-            node_state.granting.clear();
-            node_state.revoking.clear();
-        }
-        let leadership = self.leadership();
-        let why = leadership.map(|it| it.change.step_down_reason(self.now_ms(), was_open));
-        tracing::warn!(why = why.unwrap_or_default(), "this node leads no more");
+        let order = &self.context.order;
+        order.end();
+        order.beat(0);
+        order.set_reign(None);
+        order.set_leader(term, 0);
+        self.leadership.led_until.set(Some(Instant::current()));
+        let mut state = self.state.borrow_mut();
+        state.leases.demote();
+        state.granting.clear();
+        state.revoking.clear();
+        tracing::warn!(why, "this node leads no more");
         for core in self.context.all_cores() {
             self.context.notify_core(core, EndLeadership);
         }
-        if let Ok(leadership) = self.leadership() {
-            leadership.changed.notify();
+        self.notify_leader_change();
+    }
+
+    /// Makes group 0 leave `term`, if this node still leads it there.
+    pub(super) fn resign(&self, term: u64) {
+        if self.group.led_term() == Some(term) {
+            self.group.resign(term);
         }
     }
 
-    /// Records that this node leads the group of `shard` in `term`.
-    pub(crate) fn leads_group(self: &Rc<Self>, shard: ShardId, term: u64) {
-        let Ok(leadership) = self.leadership() else {
-            return;
-        };
-        let are_all = {
-            let mut led = leadership.led.borrow_mut();
-            if led.0 < term {
-                *led = (term, BTreeSet::new());
-            }
-            led.0 == term && led.1.insert(shard) && led.1.len() == usize::from(self.context.shards)
-        };
-        if are_all {
-            self.elect(|election, _, _| election.opened(term));
-        }
+    /// The other members that have caught up and have answered the leader lately.
+    pub(super) fn responsive_members(&self) -> BTreeSet<u64> {
+        let since = Instant::current() - self.context.timing.election();
+        self.group.answered_since(since)
     }
 
-    /// Handles a peer message addressed to core 0.
-    pub(crate) fn receive_for_node(self: &Rc<Self>, from: u64, message: PeerMessage) {
-        match message {
-            PeerMessage::AskBegun => self.reply_to_join_query(from),
-            PeerMessage::Begun(reply) => self.on_join_reply(from, reply),
-            PeerMessage::AskMembers => self.inform(from),
-            PeerMessage::Election(message) if !self.accepts_election_message(&message) => {}
-            PeerMessage::Election(message) => {
-                if let Ok(leadership) = self.leadership() {
-                    leadership.change.received(self.now_ms(), from, &message);
-                    if let raft::Message::Heartbeat { .. } = message {
-                        leadership.is_led.set(true);
-                    }
-                }
-                if let raft::Message::Voted { ends, .. } = &message
-                    && ends.len() != usize::from(self.context.shards)
-                {
-                    tracing::error!(
-                        member = format!("{from:x}"),
-                        "a member has another number of shards: its votes do not count"
-                    );
-                    return;
-                }
-                self.elect(|election, now, out| election.receive(now, from, message, out));
+    /// Sends a heartbeat, and returns whether those that answer it within an election timeout, with
+    /// this member, are `enough`. Only members that have caught up count; an earlier answer may
+    /// predate the loss of a disk.
+    pub(super) async fn probe_members(
+        &self,
+        term: u64,
+        enough: impl Fn(&BTreeSet<u64>) -> bool,
+    ) -> Result<bool, Error> {
+        let began = Instant::current();
+        self.group.send_heartbeats();
+        while self.own_term() == Some(term) {
+            let mut answered = self.group.answered_since(began);
+            answered.insert(self.about.member);
+            if enough(&answered) || began.elapsed() > self.context.timing.election() {
+                return Ok(enough(&answered));
             }
-            PeerMessage::ReadRevision { token, recovers } => {
-                let core = self.clone();
-                E::spawn(async move { core.send_revision(from, token, recovers).await });
-            }
-            PeerMessage::Revision { token, .. } | PeerMessage::CheckpointPart { token, .. } => {
-                let asked = self.leadership().ok();
-                let asked = asked.and_then(|it| it.asked.borrow_mut().remove(&token));
-                if let Some(sender) = asked {
-                    let _ = sender.send(message);
-                }
-            }
-            PeerMessage::Member(peer) => self.member_published(from, *peer),
-            PeerMessage::Members(members) => self.on_members_received(*members),
-            PeerMessage::NeedsCheckpoint => {
-                // A member with a new data directory must pass the join check before it copies
-                // data.
-                let joining = self.leadership().map(|it| it.joining.get());
-                if joining.is_ok_and(|joining| joining != Joining::Asks) {
-                    self.fetch_checkpoint(from);
-                }
-            }
-            PeerMessage::ReadCheckpoint {
-                token,
-                generation,
-                file,
-                offset,
-            } => self.send_checkpoint(from, token, generation, file, offset),
-            PeerMessage::CheckpointEnded { token, outcome } => self.end_send(from, token, outcome),
-            PeerMessage::Log(..) => {}
+            E::sleep(RESPONSE_POLL_INTERVAL).await;
         }
-    }
-
-    /// Records that a checkpoint at `revision` has replaced the earlier log entries.
-    pub(super) fn note_floor(&self, revision: i64) {
-        if let Ok(leadership) = self.leadership() {
-            let revision = revision.max(0) as u64;
-            leadership.election.borrow_mut().set_floor(revision);
-        }
-    }
-
-    /// Per-core task that retransmits replication messages that may have been lost.
-    pub(crate) async fn run_retransmit_timer(self: Rc<Self>) {
-        let context = &self.context;
-        while context.stopped().is_none() {
-            let has_others = || (!context.is_alone()).then_some(());
-            context.members_changed.until(has_others).await;
-            E::sleep(Duration::from_millis(context.timing.heartbeat_ms)).await;
-            for shard in self.owned() {
-                shard.group().inspect(|group| group.remind());
-            }
-        }
+        Err(Error::NoLeader)
     }
 }

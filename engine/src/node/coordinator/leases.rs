@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::format::effects::Meta;
 use crate::ids::LeaseId;
 use crate::lease::Renewal;
-use crate::node::core::Core;
+use crate::node::coordinator::Coordinator;
 use crate::node::counts;
 use crate::node::message::{GrantLease, Lease, PublishLeases, Request, Responder, RevokeLease};
 
@@ -24,7 +24,7 @@ const REVOKE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A wake-up this late counts as a stall. Shorter delays are too small to cost a client its lease.
 const STALL_NS: u64 = 250_000_000;
 
-impl<E: Env> Core<E> {
+impl<E: Env> Coordinator<E> {
     /// Commits a new lease and publishes it to all cores.
     pub(super) async fn grant_lease(&self, grant: GrantLease) -> Result<Lease, Error> {
         let GrantLease { id, ttl_s } = grant;
@@ -32,7 +32,7 @@ impl<E: Env> Core<E> {
             return Err(Error::NoSpace);
         }
         let (id, ttl_s) = {
-            let mut node_state = self.node_state()?.borrow_mut();
+            let mut node_state = self.state.borrow_mut();
             let id = if id == 0 {
                 node_state.leases.pick_id(&*self.context.entropy).0
             } else {
@@ -45,9 +45,7 @@ impl<E: Env> Core<E> {
             (id, ttl_s)
         };
         let logged = self.log(Meta::Grant { id, ttl_s }).await;
-        if let Ok(node_state) = self.node_state() {
-            node_state.borrow_mut().granting.remove(&id);
-        }
+        self.state.borrow_mut().granting.remove(&id);
         logged?;
         counts::add(&self.context.counts.leases_granted, 1);
         self.publish_leases(&[id], false).await?;
@@ -62,7 +60,7 @@ impl<E: Env> Core<E> {
             leases: leases.clone(),
             is_all,
         };
-        self.ask_cores(show).await.map(drop)
+        self.shards.ask_cores(show).await.map(drop)
     }
 
     pub(super) async fn renew_lease(&self, id: i64) -> Result<Lease, Error> {
@@ -70,11 +68,7 @@ impl<E: Env> Core<E> {
         let now = self.context.clock.now_ns();
         loop {
             self.wait_for_revoke(id).await?;
-            let renewal = self
-                .node_state()?
-                .borrow_mut()
-                .leases
-                .renew(LeaseId(id), now);
+            let renewal = self.state.borrow_mut().leases.renew(LeaseId(id), now);
             let ttl_s = match renewal {
                 Renewal::Renewed(ttl_s) => {
                     counts::add(&self.context.counts.leases_renewed, 1);
@@ -93,8 +87,7 @@ impl<E: Env> Core<E> {
     }
 
     pub(super) fn is_revoking(&self, id: i64) -> bool {
-        self.node_state()
-            .is_ok_and(|state| state.borrow().revoking.contains(&id))
+        self.state.borrow().revoking.contains(&id)
     }
 
     /// Waits until a revoke of the lease that is in flight has been applied. The shards have
@@ -118,11 +111,7 @@ impl<E: Env> Core<E> {
         self.wait_for_revoke(id).await?;
         let revision = self.context.order.settled();
         let now = self.context.clock.now_ns();
-        let found = self
-            .node_state()?
-            .borrow()
-            .leases
-            .remaining(LeaseId(id), now);
+        let found = self.state.borrow().leases.remaining(LeaseId(id), now);
         let (ttl_s, granted_s) = found.map_or((-1, 0), |left| {
             (left.left_s.unwrap_or(left.granted_s), left.granted_s)
         });
@@ -130,16 +119,15 @@ impl<E: Env> Core<E> {
     }
 
     pub(crate) fn lease_is_granted(&self, id: i64) -> bool {
-        self.node_state()
-            .is_ok_and(|node_state| node_state.borrow().leases.contains(LeaseId(id)))
+        self.state.borrow().leases.contains(LeaseId(id))
     }
 
     pub(super) fn lease_ids(&self) -> Result<Vec<i64>, Error> {
-        let ids = self.node_state()?.borrow().leases.list();
+        let ids = self.state.borrow().leases.list();
         Ok(ids.into_iter().map(|id| id.0).collect())
     }
 
-    /// Core 0 task that revokes expired leases.
+    /// Task that revokes expired leases.
     pub async fn expire_leases(self: Rc<Self>) {
         loop {
             let began_ns = self.context.clock.now_ns();
@@ -150,18 +138,15 @@ impl<E: Env> Core<E> {
             self.extend_leases_after_stall(began_ns);
             // Let queued revokes drain first, or the same leases would be queued repeatedly.
             // Expire nothing while the order is closed: renewals wait during a transfer.
-            if self.deletes_waiting() >= EXPIRE_MAX || !self.context.order.is_open() {
+            if self.multi_shard.borrow().deletes() >= EXPIRE_MAX || !self.context.order.is_open() {
                 continue;
             }
             let now = self.context.clock.now_ns();
-            let Ok(node_state) = self.node_state() else {
-                return;
-            };
-            let expired = node_state.borrow_mut().leases.expired(now, EXPIRE_MAX);
+            let expired = self.state.borrow_mut().leases.expired(now, EXPIRE_MAX);
             counts::add(&self.context.counts.leases_expired, expired.len() as u64);
             for lease in expired {
                 let revoke = RevokeLease::by_node(lease.0);
-                self.serve_node(revoke.erase(), Responder::Nobody);
+                self.serve(revoke.erase(), Responder::Nobody);
             }
         }
     }
@@ -173,12 +158,8 @@ impl<E: Env> Core<E> {
         if late_ns < STALL_NS {
             return;
         }
-        if let Ok(node_state) = self.node_state() {
-            node_state
-                .borrow_mut()
-                .leases
-                .extend_deadlines(slept_since_ns, late_ns);
-        }
+        let leases = &mut self.state.borrow_mut().leases;
+        leases.extend_deadlines(slept_since_ns, late_ns);
     }
 }
 

@@ -1,57 +1,191 @@
-//! Node-wide work on core 0. Dispatches requests from the cores to the submodules and handles
-//! compactions. Changes take effect only after they commit in group 0's log.
+//! Node-wide work, which only core 0 does: leadership, membership, leases, multi-shard operations,
+//! compactions and checkpoints. Changes take effect only after they commit in group 0's log.
 
 mod accounts;
 mod alarms;
 pub mod auto_compact;
 pub(crate) mod checkpoints;
 mod epochs;
-pub mod hashes;
-pub(crate) mod joining;
-mod leader_change;
-pub(crate) mod leadership;
+mod joining;
+mod leadership;
 mod leases;
-pub(crate) mod members;
-pub(crate) mod multi_shard;
+mod members;
+mod multi_shard;
 mod peer_requests;
 pub(crate) mod queue;
 mod reconfigure;
+mod space;
 pub(crate) mod state;
 mod transfer;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
+use std::task::Waker;
 
 use futures::channel::oneshot;
+use futures::lock::Mutex;
 
+use self::checkpoints::Checkpoints;
+use self::epochs::Epochs;
+use self::joining::Joining;
+use self::leadership::Leadership;
+use self::members::Roster;
+use self::peer_requests::PeerRequests;
+use self::queue::{MultiShardOp, Queue};
+use self::space::Space;
+use self::state::NodeState;
 use crate::env::Env;
 use crate::error::Error;
 use crate::format::effects::Meta;
 use crate::group::Group;
-use crate::ids::{LeaseId, ShardId};
-use crate::node::coordinator::queue::MultiShardOp;
-use crate::node::coordinator::state::NodeState;
-use crate::node::core::Core;
+use crate::group::types::Peer;
+use crate::ids::LeaseId;
+use crate::limits::KEPT_HASHES_MAX;
+use crate::node::core::context::CoreContext;
+use crate::node::core::shards::Shards;
+use crate::node::core::status::About;
+use crate::node::install::attempts::Fetch;
 use crate::node::message::{
     CompactHistory, CompactShard, DefragmentNode, DeleteAcrossShards, EndHeavy, GroupStatus,
-    HashOfCompaction, LeaseTimeLeft, ListAlarms, ListLeases, MakeCheckpoint, NodeRequest,
-    NodeSnapshot, NoteCompaction, ReadGroupStatus, ReadLeaderRevision, ReadMembers, ReadNodeState,
-    RenewLease, Reply, Responder, TransferLeadership, TxnAcrossShards,
+    HashKv, HashOfCompaction, LeaseTimeLeft, ListAlarms, ListLeases, MakeCheckpoint, NodeRequest,
+    NodeSnapshot, NoteCompaction, PeerMessage, ReadGroupStatus, ReadLeaderRevision, ReadMembers,
+    ReadNodeState, RenewLease, Reply, Responder, TransferLeadership, TxnAcrossShards,
 };
+use crate::node::options::Limits;
+use crate::node::shard::Shard;
 use crate::node::txn::effort::TURN_BUDGET_BYTES;
+use crate::wal::Lane;
 
-impl<E: Env> Core<E> {
-    pub(crate) fn node_state(&self) -> Result<&RefCell<NodeState>, Error> {
-        self.context.node_state.as_ref().ok_or(Error::NoLeader)
+/// The owner of the node-wide state. It exists only on core 0.
+pub(crate) struct Coordinator<E: Env> {
+    pub(crate) context: Rc<CoreContext>,
+    pub(crate) shards: Rc<Shards<E>>,
+    pub(crate) about: About,
+    pub(crate) disk: E::Disk,
+    limits: Limits,
+    /// Shard 0, its lane, and its group, which elects the node's leader and logs the membership.
+    shard: Rc<Shard<E>>,
+    lane: Lane<E::Disk>,
+    pub(crate) group: Group,
+    /// Shared with the context, which applies shard 0's committed changes to it.
+    state: Rc<RefCell<NodeState>>,
+    /// A random number that tells this process from any other.
+    pub(crate) run: u64,
+    leadership: Leadership,
+    epochs: Epochs,
+    roster: Roster,
+    joining: Joining,
+    requests: PeerRequests,
+    pub(crate) checkpoints: Mutex<Checkpoints>,
+    pub(crate) fetch: Fetch,
+    /// Other members' requests for parts of the checkpoint, by member and token, and whether the
+    /// part has been sent.
+    pub(crate) part_requests: RefCell<BTreeMap<(u64, u64), bool>>,
+    space: Space<E::Disk>,
+    multi_shard: RefCell<Queue>,
+    multi_shard_waker: RefCell<Option<Waker>>,
+    /// Queued compactions decided by another member. The first is in progress.
+    compactions: RefCell<VecDeque<i64>>,
+    /// Serializes user and role changes.
+    changes_accounts: Mutex<()>,
+    /// Sequence number of the last login this node proposed.
+    last_login: Cell<u64>,
+}
+
+impl<E: Env> Coordinator<E> {
+    /// Returns `None` on a core other than 0. `contacts` are the members at the time this one
+    /// joined, if it has not caught up since.
+    pub(crate) fn new(
+        shards: Rc<Shards<E>>,
+        about: About,
+        limits: Limits,
+        checkpoints: Checkpoints,
+        contacts: BTreeMap<u64, Peer>,
+    ) -> Option<Self> {
+        let shard = shards.get(shards.all().next()?)?.clone();
+        let context = shard.context.clone();
+        let run = context.entropy.next_u64();
+        Some(Self {
+            state: context.node_state.clone()?,
+            group: shard.group()?,
+            lane: shard.lane.clone(),
+            disk: shard.disk.clone(),
+            space: Space::new(shard.disk.clone()),
+            epochs: Epochs::new(context.shards, context.order.epoch()),
+            leadership: Leadership::default(),
+            roster: Roster::new(contacts),
+            joining: Joining::default(),
+            requests: PeerRequests::new(run),
+            checkpoints: Mutex::new(checkpoints),
+            fetch: Fetch::default(),
+            part_requests: RefCell::default(),
+            multi_shard: RefCell::default(),
+            multi_shard_waker: RefCell::default(),
+            compactions: RefCell::default(),
+            changes_accounts: Mutex::default(),
+            last_login: Cell::new(0),
+            context,
+            shards,
+            about,
+            limits,
+            shard,
+            run,
+        })
     }
 
-    /// The group that replicates store-wide state.
-    fn group_0(&self) -> Option<Group<E>> {
-        self.shard(ShardId(0)).and_then(|shard| shard.group())
+    /// Spawns the node-wide tasks, which run until the node stops.
+    pub(crate) fn run(self: &Rc<Self>) {
+        E::spawn(self.clone().run_election_timer());
+        E::spawn(self.clone().join_cluster());
+        E::spawn(self.clone().update_cores());
+        E::spawn(self.clone().publish_member());
+        E::spawn(self.clone().look_for_members());
+        E::spawn(self.clone().run_multi_shard_ops());
+        E::spawn(self.clone().expire_leases());
+        E::spawn(self.clone().compact_when_due());
+        E::spawn(self.clone().checkpoint_when_due());
     }
 
-    /// Handles a node-wide request on core 0 and replies to `responder`.
-    pub(crate) fn serve_node(self: &Rc<Self>, request: NodeRequest, responder: Responder) {
+    /// Drops the queued requests at shutdown, so that their callers get an error.
+    pub(crate) fn let_go(&self) {
+        self.multi_shard.borrow_mut().clear();
+    }
+
+    /// Handles a message from another member that is not for a group.
+    pub(crate) fn receive(self: &Rc<Self>, from: u64, message: PeerMessage) {
+        match message {
+            PeerMessage::AskBegun => self.reply_to_join_query(from),
+            PeerMessage::Begun(reply) => self.on_join_reply(from, reply),
+            PeerMessage::AskAdmission { run } => E::spawn(self.clone().admit(from, run)),
+            PeerMessage::Admission { run, barriers } => self.on_admission(run, barriers),
+            PeerMessage::AskMembers => self.send_members(from),
+            PeerMessage::Member(peer) => self.member_published(from, *peer),
+            PeerMessage::Members(members) => self.on_members_received(*members),
+            PeerMessage::ReadRevision { token } => {
+                E::spawn(self.clone().send_revision(from, token))
+            }
+            PeerMessage::Revision { token, .. } => self.requests.answer(token, message),
+            PeerMessage::CheckpointPart { token, .. } | PeerMessage::CheckpointSent { token } => {
+                self.fetch.note_reply();
+                self.requests.answer(token, message);
+            }
+            PeerMessage::CheckpointBusy => self.fetch.note_reply(),
+            // A member with a new data directory must pass the join check before it copies data.
+            PeerMessage::NeedsCheckpoint if self.may_follow() => self.fetch_checkpoint(from),
+            PeerMessage::ReadCheckpoint {
+                token,
+                generation,
+                file,
+                offset,
+            } => self.send_checkpoint(from, token, generation, file, offset),
+            PeerMessage::CheckpointEnded { token, outcome } => self.end_send(from, token, outcome),
+            PeerMessage::NeedsCheckpoint | PeerMessage::Log(..) => {}
+        }
+    }
+
+    /// Handles a node-wide request and replies to `responder`.
+    pub(crate) fn serve(self: &Rc<Self>, request: NodeRequest, responder: Responder) {
         // The caller may have seen a revision that another core has only just settled.
         self.context.take_metas();
         match request {
@@ -67,56 +201,55 @@ impl<E: Env> Core<E> {
                 self.queue_multi_shard(MultiShardOp::Revoke(revoke), TURN_BUDGET_BYTES, responder);
             }
             NodeRequest::ChangeAccounts(it) => {
-                self.answer_later(responder, async |core| core.do_change_accounts(it).await);
+                self.answer_later(responder, async |this| this.do_change_accounts(it).await);
             }
             NodeRequest::LogIn(login) => {
-                self.answer_later(responder, async |core| core.do_log_in(login).await);
+                self.answer_later(responder, async |this| this.do_log_in(login).await);
             }
             NodeRequest::LeaderRevision(ReadLeaderRevision) => {
-                self.answer_later(responder, async |core| core.find_leader_revision().await);
+                self.answer_later(responder, async |this| this.find_leader_revision().await);
             }
             NodeRequest::GrantLease(grant) => {
-                self.answer_later(responder, async |core| core.grant_lease(grant).await);
+                self.answer_later(responder, async |this| this.grant_lease(grant).await);
             }
             NodeRequest::RenewLease(RenewLease(id)) => {
-                self.answer_later(responder, async move |core| core.renew_lease(id).await);
+                self.answer_later(responder, async move |this| this.renew_lease(id).await);
             }
             NodeRequest::LeaseTimeLeft(LeaseTimeLeft(id)) => {
-                self.answer_later(responder, async move |core| core.time_left(id).await);
+                self.answer_later(responder, async move |this| this.time_left(id).await);
             }
             NodeRequest::ListLeases(ListLeases) => self.answer(responder, self.lease_ids()),
             NodeRequest::Compact(compact) => {
-                self.answer_later(responder, async |core| core.do_compact(compact).await);
+                self.answer_later(responder, async |this| this.do_compact(compact).await);
             }
             NodeRequest::SetAlarm(alarm) => {
-                self.answer_later(responder, async |core| core.set_alarm(alarm).await);
+                self.answer_later(responder, async |this| this.set_alarm(alarm).await);
             }
             NodeRequest::ListAlarms(ListAlarms) => self.answer(responder, self.raised_alarms()),
             NodeRequest::GroupStatus(ReadGroupStatus) => {
                 self.answer(responder, Ok(self.group_status()));
             }
             NodeRequest::HashOfCompaction(HashOfCompaction(revision)) => {
-                let state = self.node_state();
-                let hash = state.map(|state| state.borrow().hashes.get(&revision).copied());
-                self.answer(responder, hash);
+                let hash = self.state.borrow().hashes.get(&revision).copied();
+                self.answer(responder, Ok(hash));
             }
             NodeRequest::Members(ReadMembers) => {
                 self.answer(responder, Ok(Box::new(self.known_members())));
             }
             NodeRequest::ChangeMembers(change) => {
-                self.answer_later(responder, async |core| core.do_change_members(change).await);
+                self.answer_later(responder, async |this| this.do_change_members(change).await);
             }
             NodeRequest::TransferLeadership(TransferLeadership { to }) => {
-                self.answer_later(responder, async move |core| core.do_transfer(to).await);
+                self.answer_later(responder, async move |this| this.do_transfer(to).await);
             }
             NodeRequest::Snapshot(ReadNodeState) => {
                 self.answer(responder, self.node_snapshot().map(Box::new));
             }
             NodeRequest::Checkpoint(MakeCheckpoint) => {
-                self.answer_later(responder, async |core| core.checkpoint_now().await);
+                self.answer_later(responder, async |this| this.checkpoint_now().await);
             }
             NodeRequest::Defragment(DefragmentNode) => {
-                self.answer_later(responder, async |core| core.do_defragment().await);
+                self.answer_later(responder, async |this| this.do_defragment().await);
             }
         }
     }
@@ -131,10 +264,10 @@ impl<E: Env> Core<E> {
         responder: Responder,
         work: impl AsyncFnOnce(&Rc<Self>) -> Result<R, Error> + 'static,
     ) {
-        let core = self.clone();
+        let this = self.clone();
         E::spawn(async move {
-            let reply = work(&core).await;
-            core.answer(responder, reply);
+            let reply = work(&this).await;
+            this.answer(responder, reply);
         });
     }
 
@@ -143,14 +276,14 @@ impl<E: Env> Core<E> {
         if !self.context.order.is_open() {
             return Err(Error::NoLeader);
         }
-        let group_0 = self.shard(ShardId(0)).ok_or(Error::NoLeader)?;
         // Alarms skip admission and use reserved log space, because writes wait on the NOSPACE
         // alarm.
         if !matches!(meta, Meta::Alarm { .. }) {
-            group_0.admit_log()?;
+            self.shard.admit_log()?;
         }
         let (done, committed) = oneshot::channel();
-        self.propose_meta(self.context.order.settled(), meta, Some(done));
+        self.shard
+            .propose_meta(self.context.order.settled(), meta, Some(done));
         let committed = self.context.committed::<E, _, _>(committed).await?;
         committed.map_err(|_| Error::LeaderChanged)
     }
@@ -164,11 +297,9 @@ impl<E: Env> Core<E> {
         if revision > settled {
             return Err(Error::FutureRevision);
         }
-        let hash = self.hash_before_compaction(revision).await;
+        let hash = self.shards.hash_before_compaction(revision).await;
         self.log(Meta::Compact { revision }).await?;
-        if let Some(hash) = hash {
-            self.keep_hash(hash)?;
-        }
+        self.keep_hash(hash);
         self.propagate_compaction(revision, physical).await?;
         Ok(self.context.order.settled())
     }
@@ -176,18 +307,18 @@ impl<E: Env> Core<E> {
     /// Applies a committed compaction on all cores and shards.
     pub(crate) async fn propagate_compaction(&self, at: i64, physical: bool) -> Result<(), Error> {
         self.context.order.set_compacted(at);
-        self.ask_cores(|| NoteCompaction(at)).await?;
+        self.shards.ask_cores(|| NoteCompaction(at)).await?;
         let compact = CompactShard {
             revision: at,
             wait: physical,
         };
-        self.ask_all(|| compact.clone()).await.map(drop)
+        self.shards.ask_all(|| compact.clone()).await.map(drop)
     }
 
     /// Captures the revision, leases and alarms atomically, without yielding.
     fn node_snapshot(&self) -> Result<NodeSnapshot, Error> {
         let revision = self.context.take_metas();
-        let node_state = self.node_state()?.borrow();
+        let node_state = self.state.borrow();
         let now = self.context.clock.now_ns();
         let granted = |id: LeaseId| Some((id.0, node_state.leases.remaining(id, now)?.granted_s));
         Ok(NodeSnapshot {
@@ -206,14 +337,21 @@ impl<E: Env> Core<E> {
     }
 
     pub(super) fn group_status(&self) -> GroupStatus {
-        let group = self.group_0();
-        let at = |group: Group<E>| (group.committed_index(), group.status().1);
-        let (committed, applied) = group.map_or((0, 0), at);
         GroupStatus {
             leader: self.context.order.leader(),
             term: self.context.order.term(),
-            committed,
-            applied,
+            committed: self.group.committed_index(),
+            applied: self.group.status().1,
+        }
+    }
+
+    /// Caches the hash of a committed compaction, evicting the lowest revision if the cache is
+    /// full.
+    fn keep_hash(&self, hash: Option<HashKv>) {
+        let hashes = &mut self.state.borrow_mut().hashes;
+        hashes.extend(hash.map(|hash| (hash.hash_revision, hash)));
+        if hashes.len() > KEPT_HASHES_MAX {
+            hashes.pop_first();
         }
     }
 
@@ -223,22 +361,18 @@ impl<E: Env> Core<E> {
         let mut coming = self.compactions.borrow_mut();
         coming.push_back(revision);
         if coming.len() == 1 {
-            let core = self.clone();
+            let this = self.clone();
             E::spawn(async move {
-                while let Some(next) = { core.compactions.borrow().front().copied() } {
-                    core.follow_one_compaction(next).await;
-                    core.compactions.borrow_mut().pop_front();
+                while let Some(next) = { this.compactions.borrow().front().copied() } {
+                    this.follow_one_compaction(next).await;
+                    this.compactions.borrow_mut().pop_front();
                 }
             });
         }
     }
 
     async fn follow_one_compaction(&self, revision: i64) {
-        if let Some(hash) = self.hash_before_compaction(revision).await
-            && let Err(error) = self.keep_hash(hash)
-        {
-            tracing::debug!(%error, "the hash of a compaction is not kept");
-        }
+        self.keep_hash(self.shards.hash_before_compaction(revision).await);
         if let Err(error) = self.propagate_compaction(revision, false).await {
             tracing::debug!(%error, revision, "a compaction was not carried out");
         }

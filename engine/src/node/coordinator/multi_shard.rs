@@ -2,8 +2,11 @@
 //! on each, takes one revision, sends each shard its part and resumes them. The result is one
 //! revision with several parts, without two-phase commit (docs/design.md, rule 3).
 
+use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
 
 use futures::channel::oneshot;
 use futures::future::join_all;
@@ -12,22 +15,23 @@ use crate::env::Env;
 use crate::error::{AuthError, Error, check_response_size};
 use crate::format::effects::Meta;
 use crate::ids::ShardId;
-use crate::keys::KeyRange;
+use crate::node::coordinator::Coordinator;
 use crate::node::coordinator::queue::{MultiShardOp, Waiting};
-use crate::node::core::Core;
 use crate::node::counts;
 use crate::node::message::{
     Answer, Changed, CommitParts, PauseShard, Permitted, PlanOps, PlanRevoke, Reply, Request,
     Responder, ResumeShard, RevokeLease, ShardRequest, Verdicts,
 };
 use crate::node::request::{Compare, DeleteReply, DeleteRequest, TxnReply, TxnRequest};
-use crate::node::route::shard_of;
 use crate::node::shard::admission::planned_bytes;
 use crate::node::shard::head::{self, Cut};
 use crate::node::shard::read;
 use crate::node::txn::evaluate;
 use crate::node::txn::program::{self, Branch, FlatOp, Plan};
 use crate::node::txn::range_reply::Part;
+
+/// How often a transaction that backpressure holds back looks whether it may run.
+const BACKPRESSURE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Parameters of a running multi-shard operation.
 struct Work {
@@ -62,12 +66,32 @@ impl Ended {
 /// A lease to remove together with an operation's changes, and who waits for that.
 type Revoked = (i64, oneshot::Sender<()>);
 
-impl<E: Env> Core<E> {
-    /// Core 0 task that runs multi-shard operations one at a time.
+impl<E: Env> Coordinator<E> {
+    /// Task that runs multi-shard operations one at a time.
     pub async fn run_multi_shard_ops(self: Rc<Self>) {
         loop {
             let next = self.next_multi_shard().await;
             self.run_multi_shard(next).await;
+        }
+    }
+
+    /// Waits for the next runnable multi-shard operation. Transactions are held back while any
+    /// shard applies backpressure.
+    async fn next_multi_shard(&self) -> Waiting {
+        loop {
+            let next = poll_fn(|cx| {
+                let now = self.context.clock.now_ns();
+                let mut waiting = self.multi_shard.borrow_mut();
+                if waiting.is_empty() {
+                    *self.multi_shard_waker.borrow_mut() = Some(cx.waker().clone());
+                    return Poll::Pending;
+                }
+                Poll::Ready(waiting.next(now, self.context.order.is_behind()))
+            });
+            match next.await {
+                Some(next) => return next,
+                None => E::sleep(BACKPRESSURE_POLL_INTERVAL).await,
+            }
         }
     }
 
@@ -104,16 +128,16 @@ impl<E: Env> Core<E> {
             Ok(Ended::Changed(revision, answer)) => context.respond_at(revision, responder, answer),
             Ok(Ended::Revoked(revision, removed)) => {
                 counts::add(&context.counts.leases_revoked, 1);
-                self.answer_later(responder, async move |core| {
-                    core.context.settled(revision).await?;
-                    let removed = core.context.committed::<E, _, _>(removed).await?;
+                self.answer_later(responder, async move |this| {
+                    this.context.settled(revision).await?;
+                    let removed = this.context.committed::<E, _, _>(removed).await?;
                     removed.map(|()| revision).map_err(|_| Error::LeaderChanged)
                 });
             }
             Err(error) => match revoked.filter(|lease| self.is_revoking(*lease)) {
                 Some(lease) if !matches!(responder, Responder::Nobody) => {
-                    self.answer_later(responder, async move |core| {
-                        core.wait_for_revoke(lease).await?;
+                    self.answer_later(responder, async move |this| {
+                        this.wait_for_revoke(lease).await?;
                         Err::<i64, _>(Error::LeaseNotFound)
                     });
                 }
@@ -124,9 +148,9 @@ impl<E: Env> Core<E> {
 
     async fn try_multi_shard(&self, op: MultiShardOp, room: u64) -> Result<Ended, Error> {
         let (shards, compares): (_, Arc<[Compare]>) = match &op {
-            MultiShardOp::Txn(txn) => (self.shards_of(txn), program::compares(txn).into()),
+            MultiShardOp::Txn(txn) => (self.shards.of_txn(txn), program::compares(txn).into()),
             MultiShardOp::Delete(_) | MultiShardOp::Revoke(_) => {
-                (self.all_shards().collect(), Arc::new([]))
+                (self.shards.all().collect(), Arc::new([]))
             }
         };
         let work = Work {
@@ -173,7 +197,7 @@ impl<E: Env> Core<E> {
                 }
                 // More keys may have been attached since the permission check.
                 if let Some(permitted) = keys
-                    && permitted != self.lease_keys(lease).await?
+                    && permitted != self.shards.lease_keys(lease).await?
                 {
                     return Err(AuthError::StalePermit.into());
                 }
@@ -183,7 +207,7 @@ impl<E: Env> Core<E> {
                 let plans = plans.map_err(|(_, error)| error)?;
                 let (done, removed) = oneshot::channel();
                 let (revision, ..) = self.commit_parts(work, plans, Some((lease, done)))?;
-                self.node_state()?.borrow_mut().revoking.insert(lease);
+                self.state.borrow_mut().revoking.insert(lease);
                 Ok(Ended::Revoked(revision, removed))
             }
         }
@@ -313,7 +337,8 @@ impl<E: Env> Core<E> {
         };
         program::number(&mut plans.iter_mut().collect::<Vec<_>>(), revision);
         let revoked = revoked.map(|(id, done)| {
-            self.propose_meta(revision, Meta::Revoke { id }, Some(done));
+            self.shard
+                .propose_meta(revision, Meta::Revoke { id }, Some(done));
             id
         });
         let mut part = 0;
@@ -331,7 +356,7 @@ impl<E: Env> Core<E> {
                 pieces,
                 revoked,
             };
-            self.tell(*shard, Box::new(commit));
+            self.shards.tell(*shard, Box::new(commit));
         }
         let found = plans.into_iter().flat_map(|plan| plan.parts).collect();
         Ok((revision, found, changed, true))
@@ -342,39 +367,12 @@ impl<E: Env> Core<E> {
         work: &Work,
         request: impl Fn() -> R,
     ) -> Result<Vec<R::Reply>, Error> {
-        let replies = work.shards.iter().map(|shard| self.ask(*shard, request()));
+        let replies = work
+            .shards
+            .iter()
+            .map(|shard| self.shards.ask(*shard, request()));
         join_all(replies).await.into_iter().collect()
     }
-
-    /// Shards that a transaction may read or write, ascending.
-    pub(crate) fn shards_of(&self, txn: &TxnRequest) -> Vec<ShardId> {
-        let mut shards = std::collections::BTreeSet::new();
-        let all = visit(txn, &mut |range| match range {
-            KeyRange::One(key) => {
-                shards.insert(shard_of(key, self.context.shards));
-                true
-            }
-            KeyRange::Span(..) | KeyRange::From(_) => false,
-        });
-        if all {
-            shards.into_iter().collect()
-        } else {
-            self.all_shards().collect()
-        }
-    }
-}
-
-/// Calls `f` on each range in the transaction until it returns false. Returns true if it never did.
-fn visit(txn: &TxnRequest, f: &mut impl FnMut(&KeyRange) -> bool) -> bool {
-    use crate::node::request::Op;
-    txn.compare.iter().all(|compare| f(&compare.range))
-        && txn.success.iter().chain(&txn.failure).all(|op| match op {
-            Op::Range(request) => f(&request.range),
-            Op::Put(request) => f(&KeyRange::One(request.key.clone())),
-            Op::Delete { request, .. } => f(&request.range),
-            Op::Txn(inner) => visit(inner, f),
-            Op::Refused(_) => true,
-        })
 }
 
 fn conclude(compares: &[Compare], all: &[Verdicts]) -> Vec<bool> {

@@ -1,31 +1,23 @@
-//! Membership changes, run by the leader's core 0 (docs/design.md, rule 11). A voter change takes
-//! two steps: a quorum of the old voters commits the decision, then a second entry puts it in force
-//! as soon as it is appended. The next change waits until every log has an entry replicated to a
-//! quorum of the new voters. Errors and their precedence follow etcd (`etcdserver/server.go`,
-//! `membership/cluster.go`).
+//! Membership changes, run by the leader (docs/design.md, rule 11). Errors and their precedence
+//! follow etcd (`etcdserver/server.go`, `membership/cluster.go`).
 //!
 //! A member cannot catch up without a quorum of the others (rule 12), so no change may make the
 //! quorum depend on a member that has yet to catch up. A new voter therefore stays pending until it
 //! has, and every voter change needs a response from a quorum of the new voters.
 
 use std::collections::BTreeSet;
-use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{Either, select};
-use raft::quorum;
+use futures::future::try_join_all;
 
 use crate::env::Env;
+use crate::env::raft_runtime::within;
 use crate::error::Error;
-use crate::group::GroupError;
-use crate::group::types::{Members, Payload, Peer};
-use crate::node::core::Core;
-use crate::node::message::{
-    ChangeMembers, ReadProgress, SetGroupMembers, UpdateMembers, WriteBarrier,
-};
-use crate::node::startup::markers;
+use crate::group::types::{Members, Payload, Peer, majority};
+use crate::node::coordinator::Coordinator;
+use crate::node::message::{ChangeMembers, ReadProgress, SetGroupMembers};
 
 /// A member must be connected this long to count as healthy, as in etcd.
 const STEADY: Duration = Duration::from_secs(5);
@@ -33,197 +25,127 @@ const STEADY: Duration = Duration::from_secs(5);
 /// How long a change waits for the previous one to reach every log. Matches etcd's request timeout.
 const PRIOR_CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often a change checks which voters have responded.
-const RESPONSE_POLL_INTERVAL: Duration = Duration::from_millis(2);
-
 /// To be promoted, a learner needs at least [`READY_PARTS`] / `ALL_PARTS` of the leader's entries.
 const ALL_PARTS: u64 = 10;
 const READY_PARTS: u64 = 9;
 
-impl<E: Env> Core<E> {
+impl<E: Env> Coordinator<E> {
     pub(super) async fn do_change_members(
         self: &Rc<Self>,
         change: ChangeMembers,
     ) -> Result<Box<Members>, Error> {
-        let leadership = self.leadership()?;
         // Serialize changes so that each starts from the previous one's result.
-        let _only = leadership.changes_members.lock().await;
+        let _only = self.roster.changes.lock().await;
         let is_promotion = matches!(change, ChangeMembers::Promote(_));
         let made = self.make_change(change).await;
-        leadership.adding.borrow_mut().clear();
         if is_promotion {
             self.context.counts.promotion(made.as_ref().err());
         }
-        made
+        made.map(|()| Box::new(self.known_members()))
     }
 
-    async fn make_change(self: &Rc<Self>, change: ChangeMembers) -> Result<Box<Members>, Error> {
-        if !self.context.order.is_open() {
-            return Err(Error::NoLeader);
-        }
-        let before = self.context.latest_members();
-        if before.voters.len() > 1 {
-            // A change built on a decision would log its voters without activating them.
-            return Err(Error::Unhealthy);
-        }
+    /// Logs the change in group 0, as a joint configuration if the voters change, and waits until
+    /// [`Coordinator::complete_changes`] has done the rest.
+    async fn make_change(self: &Rc<Self>, change: ChangeMembers) -> Result<(), Error> {
+        let term = self.own_term().filter(|_| self.context.order.is_open());
+        let term = term.ok_or(Error::NoLeader)?;
+        let prior = within(PRIOR_CHANGE_TIMEOUT, self.wait_complete(term)).await;
+        prior
+            .ok_or(Error::Unhealthy)?
+            .map_err(|_| Error::NoLeader)?;
+        let before = self.membership().committed;
         self.check_ready(&before, &change).await?;
         let mut after = changed(&before, &change, self.limits.learners_max)?;
         if after == *before {
-            return Ok(Box::new(self.known_members()));
+            return Ok(());
         }
+        after.version += 1;
         if after.lineage == 0 {
             after.lineage = self.context.entropy.next_u64().max(1);
         }
         let voters = after.last_voters();
-        if voters != before.last_voters() && !self.has_quorum_of(&voters).await? {
-            return Err(match change {
-                ChangeMembers::Promote(_) => Error::LearnerNotReady,
-                _ => Error::Unhealthy,
-            });
-        }
-        let own = self.about().member;
-        if after.removed.contains(&own) {
-            // The leader does not remove itself; its successor does.
-            self.do_transfer(0).await?;
-            return Err(Error::NoLeader);
-        }
-        if after.peers.len() > before.peers.len() {
-            // Every core must leave single-member mode before another member can be part of a
-            // quorum.
-            let met = Arc::new(after.clone());
-            self.leadership()?.adding.replace(after.peers.clone());
-            self.ask_cores(|| UpdateMembers(met.clone())).await?;
-        }
-        if voters == before.last_voters() {
-            let is_one_more = after.peers.len() != before.peers.len();
-            self.log_members(after).await?;
-            if is_one_more {
-                self.take_part();
+        if voters != before.last_voters() {
+            let is_ready =
+                |answered: &BTreeSet<u64>| after.has_majority(|id| answered.contains(&id));
+            if !self.probe_members(term, is_ready).await? {
+                return Err(match change {
+                    ChangeMembers::Promote(_) => Error::LearnerNotReady,
+                    _ => Error::Unhealthy,
+                });
             }
-        } else {
-            self.wait_taken_over().await?;
-            let mut decided = Members {
+            if !voters.contains(&self.about.member) {
+                // The leader does not remove itself; its successor does.
+                self.do_transfer(0).await?;
+                return Err(Error::NoLeader);
+            }
+            let mut joint = Members {
+                version: after.version,
                 voters: vec![before.last_voters(), voters],
                 pending_voters: after.pending_voters,
                 lineage: after.lineage,
                 ..Members::clone(&before)
             };
-            decided.peers.extend(after.peers);
-            self.log_members(decided.clone()).await?;
-            self.enforce(decided)?;
+            joint.peers.extend(after.peers);
+            after = joint;
         }
-        Ok(Box::new(self.known_members()))
+        self.log_members(term, after).await?;
+        self.wait_complete(term).await
     }
 
     /// Appends the membership to group 0's log and waits for it to commit.
-    async fn log_members(&self, members: Members) -> Result<(), Error> {
-        let group = self.group_0().ok_or(Error::NoLeader)?;
-        let written = Box::pin(group.write(Payload::Members(members)));
-        let written = self.context.committed::<E, _, _>(written).await?;
-        written.map_err(|error| match error {
-            GroupError::NotLeading(_) => Error::LeaderChanged,
-            GroupError::Log(..) => Error::Storage(error.to_string()),
-        })
+    async fn log_members(&self, term: u64, members: Members) -> Result<(), Error> {
+        let written = self.group.write(term, Payload::Members(Arc::new(members)));
+        let written = self.while_leading(term, written).await?;
+        written.map(drop).map_err(|_| Error::LeaderChanged)
     }
 
-    /// Puts the decided voter set in force.
-    fn enforce(self: &Rc<Self>, decided: Members) -> Result<(), Error> {
-        let group = self.group_0().ok_or(Error::NoLeader)?;
-        let noted = group.append_members(decided.enforced().with_updated_level());
-        noted.map_err(|error| Error::Storage(error.to_string()))?;
-        self.take_part();
-        Ok(())
-    }
-
-    /// At startup, puts in force a logged decision that leaves this node as the only voter of two.
-    /// The other may have exited on hearing of an activation that a crash then took from this log.
-    /// The decision cannot be undone, because every quorum of two includes this node.
-    pub(super) fn finish_removal_of_other_voter(&self) {
-        let members = self.context.latest_members();
-        if members.voters.len() > 1 && members.last_voters() == [self.about().member].into() {
-            let enforced = Members::clone(&members).enforced();
-            self.context.learn_members(&enforced);
-        }
-    }
-
-    /// Switches all groups led by this node to the newest membership. A background barrier records
-    /// when every log has an entry replicated to a quorum of the new voters.
-    fn take_part(self: &Rc<Self>) {
-        let members = self.context.newest_members.borrow().raft_members();
-        let version = members.version;
-        let names = |ids: &[u64]| ids.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>();
-        let (voters, learners) = (names(&members.voters), names(&members.learners));
-        tracing::info!(version, ?voters, ?learners, "the members have changed");
-        let members = Arc::new(members);
-        self.elect(|_, _, _| ());
-        for shard in self.all_shards() {
-            self.tell(shard, SetGroupMembers(members.clone()));
-        }
-        let core = self.clone();
-        E::spawn(async move {
-            if core.ask_all(|| WriteBarrier).await.is_ok() {
-                core.taken_over(version);
-            }
-        });
-    }
-
-    /// Records that every log has an entry replicated to a quorum of the voters of `version`.
-    pub(super) fn taken_over(&self, version: u64) {
-        if let Ok(leadership) = self.leadership() {
-            // The barriers of two versions may be reported in either order.
-            leadership
-                .taken_over
-                .update(|known| known.max(Some(version)));
-            leadership.changed.notify();
-        }
-    }
-
-    async fn wait_taken_over(&self) -> Result<(), Error> {
-        let leadership = self.leadership()?;
-        let version = self.context.newest_members.borrow().version;
-        let look = || {
-            let is_over = leadership.taken_over.get() == Some(version);
-            (is_over || !self.context.order.is_open()).then_some(())
+    /// Waits until every group and core has the newest membership, and that is not a joint one.
+    async fn wait_complete(&self, term: u64) -> Result<(), Error> {
+        let is_complete = || {
+            let newest = Some((term, self.membership().logged.version));
+            (self.roster.completed.get() == newest).then_some(())
         };
-        let waited = pin!(leadership.changed.until(look));
-        match select(waited, pin!(E::sleep(PRIOR_CHANGE_TIMEOUT))).await {
-            Either::Left(_) if self.context.order.is_open() => Ok(()),
-            Either::Left(_) => Err(Error::NoLeader),
-            Either::Right(_) => Err(Error::Unhealthy),
-        }
+        self.while_leading(term, self.roster.changed.until(is_complete))
+            .await
     }
 
-    /// Completes any membership change that the previous leader decided. Called on a new leader
-    /// once it has applied its logs, so every log has an entry from its term on a quorum of the
-    /// voters.
-    pub(super) fn take_over_members(self: &Rc<Self>) -> Result<(), Error> {
-        let Some(group) = self.group_0() else {
-            return Ok(());
+    /// Task of the leader of `term` that carries each membership that commits in group 0 to the
+    /// other groups, whichever leader logged it. Group 0 leaves a joint configuration last, so its
+    /// winner has a quorum in every group, however far the change has come.
+    pub(super) async fn complete_changes(self: Rc<Self>, term: u64) {
+        let is_due = || {
+            let members = self.membership().committed;
+            (self.roster.completed.get() != Some((term, members.version))).then_some(members)
         };
-        let members = group.members();
-        self.context.learn_members(&members);
-        if group.raft_members() == members.raft_members() {
-            self.taken_over(members.version);
-        } else {
-            // A learner came or went by an entry that this node had not applied when elected.
-            self.take_part();
-        }
-        if members.voters.len() > 1 {
-            return self.enforce(members);
-        }
-        if self.about().is_reduced {
-            // The reduced membership exists only in this process's memory so far.
-            let noted = group.append_members(members);
-            noted.map_err(|error| Error::Storage(error.to_string()))?;
-            let core = self.clone();
-            E::spawn(async move {
-                if core.ask_all(|| WriteBarrier).await.is_ok()
-                    && let Err(error) = markers::unmark_forced(&core.disk).await
-                {
-                    core.context.stop(&Error::Storage(error.to_string()));
+        let completing = async {
+            loop {
+                let members = self.group.log().changed().until(is_due).await;
+                if self.complete(term, &members).await.is_err() {
+                    E::sleep(self.context.timing.heartbeat()).await;
                 }
-            });
+            }
+        };
+        let _ = self.while_leading::<()>(term, completing).await;
+    }
+
+    async fn complete(self: &Rc<Self>, term: u64, members: &Members) -> Result<(), Error> {
+        let goal = Arc::new(members.clone().completed().with_updated_level());
+        if !goal.is_full_voter(self.about.member) {
+            return self.do_transfer(0).await.and(Err(Error::NoLeader));
         }
+        // Every core must leave single-member mode before another member can be part of a quorum.
+        self.wait_for_cores(&goal).await;
+        let set = SetGroupMembers {
+            reign: term,
+            members: goal.clone(),
+        };
+        let others = self.shards.all().skip(1);
+        try_join_all(others.map(|shard| self.shards.ask(shard, set.clone()))).await?;
+        if members.is_joint() {
+            return self.log_members(term, Members::clone(&goal)).await;
+        }
+        self.roster.completed.set(Some((term, members.version)));
+        self.roster.changed.notify();
         Ok(())
     }
 
@@ -244,46 +166,21 @@ impl<E: Env> Core<E> {
         if !self.limits.strict_reconfig {
             return Ok(());
         }
-        let heard = self.elect(|election, now, _| election.heard(now));
-        let peers = &self.context.peers;
-        let mut heard = heard.unwrap_or_default();
+        let (peers, voters) = (&self.context.peers, before.last_voters());
+        let mut heard: Vec<u64> = (&self.responsive_members() & &voters).into_iter().collect();
         // Treat a disconnected member as inactive so that it can be removed right after it exits.
         heard.retain(|id| !peers.connected_for(*id).is_zero());
         let steady = heard
             .iter()
             .filter(|id| peers.connected_for(**id) >= STEADY);
         let connected = 1 + steady.count();
-        check_health(before, self.about().member, &heard, connected, change)
-    }
-
-    /// Whether a quorum of `voters` responds to a new heartbeat within an election timeout. Only
-    /// members that have caught up do; an earlier response may predate the loss of a disk.
-    pub(super) async fn has_quorum_of(
-        self: &Rc<Self>,
-        voters: &BTreeSet<u64>,
-    ) -> Result<bool, Error> {
-        let term = self.own_term();
-        let round = self.elect(|election, _, out| election.confirm(out));
-        let round = round.flatten().ok_or(Error::NoLeader)?;
-        let deadline = self.now_ms() + self.context.timing.election_ms;
-        while self.own_term() == term {
-            let election = &self.leadership()?.election;
-            let is_ready = |id: &&u64| election.borrow().has_confirmed(**id, round);
-            if voters.iter().filter(is_ready).count() >= quorum(voters.len()) {
-                return Ok(true);
-            }
-            if self.now_ms() > deadline {
-                return Ok(false);
-            }
-            E::sleep(RESPONSE_POLL_INTERVAL).await;
-        }
-        Err(Error::NoLeader)
+        check_health(before, self.about.member, &heard, connected, change)
     }
 
     async fn check_learner(&self, member: u64) -> Result<(), Error> {
         let (mut has, mut all) = (None, 0);
-        for progress in self.ask_all(|| ReadProgress).await? {
-            all += progress.get(&self.about().member).copied().unwrap_or(0);
+        for progress in self.shards.ask_all(|| ReadProgress).await? {
+            all += progress.get(&self.about.member).copied().unwrap_or(0);
             if let Some(len) = progress.get(&member) {
                 *has.get_or_insert(0) += len;
             }
@@ -316,10 +213,10 @@ fn check_health(
         ChangeMembers::Add { is_learner, .. } => {
             let (count, started) = started(0);
             let is_second = (count, started) == (1, 1);
-            if !is_learner && !is_second && started < quorum(count + 1) {
+            if !is_learner && !is_second && started < majority(count + 1) {
                 return Err(Error::NotEnoughStarted);
             }
-            match count > 1 && connected < quorum(count + 1) {
+            match count > 1 && connected < majority(count + 1) {
                 true => Err(Error::Unhealthy),
                 false => Ok(()),
             }
@@ -327,7 +224,7 @@ fn check_health(
         ChangeMembers::Remove(member) if members.is_learner(*member) => Ok(()),
         ChangeMembers::Remove(member) => {
             let (count, started) = started(*member);
-            if started < quorum(count) {
+            if started < majority(count) {
                 return Err(Error::NotEnoughStarted);
             }
             let is_active = *member == own || heard.contains(member);
@@ -338,7 +235,7 @@ fn check_health(
         }
         ChangeMembers::Promote(_) => {
             let (count, started) = started(0);
-            match started + 1 < quorum(count + 1) {
+            match started + 1 < majority(count + 1) {
                 true => Err(Error::NotEnoughStarted),
                 false => Ok(()),
             }

@@ -1,23 +1,15 @@
-//! Node-wide state owned by core 0: leases, alarms, leadership and compactions. The core drives it
-//! and applies changes only once they are committed.
+//! The replicated state that has no revision: leases, alarms, users and the last compaction. Core 0
+//! keeps it, and applies changes only once they are committed.
 
-use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use futures::channel::oneshot;
-use futures::lock::Mutex;
-use raft::Election;
-
 use crate::auth::Accounts;
-use crate::env::signal::{Notify, Signal};
 use crate::error::Error;
 use crate::format::effects::Meta;
-use crate::group::types::{Members, Peer};
-use crate::ids::{LaneId, LeaseId, ShardId};
+use crate::ids::LeaseId;
 use crate::lease::Table;
-use crate::node::coordinator::leader_change::LeaderChange;
-use crate::node::message::{HashKv, JoinReply, PeerMessage, PendingMeta};
+use crate::node::message::{HashKv, PendingMeta};
 
 /// etcd's enum value for the NOSPACE alarm.
 pub const ALARM_NO_SPACE: u8 = 1;
@@ -26,136 +18,6 @@ pub const ALARM_CORRUPT: u8 = 2;
 
 /// Placeholder for the local member id in alarms that the node raises itself.
 pub const THIS_MEMBER: u64 = u64::MAX;
-
-/// Core 0's checkpoint state.
-#[derive(Clone, Debug, Default)]
-pub struct Checkpoints {
-    /// Generation of the last checkpoint started.
-    pub generation: u64,
-    /// Generation of the current checkpoint, if any.
-    pub in_force: Option<u64>,
-    /// Until this time another member needs the current checkpoint and the log after it.
-    pub held_until_ns: u64,
-    /// Another member's checkpoint will be installed at the next start, so none may be written.
-    pub is_install_pending: bool,
-    /// Lanes of a former configuration, to be removed once nothing in them is needed.
-    pub foreign: Vec<LaneId>,
-}
-
-/// Core 0's election and membership state.
-pub struct Leadership {
-    pub(super) election: RefCell<Election>,
-    /// Wakes the election timer task before its deadline `wakes_at` (milliseconds).
-    pub(super) sooner: Notify,
-    pub(super) wakes_at: Cell<u64>,
-    /// Cause of the current leader change, for logging.
-    pub(super) change: LeaderChange,
-    /// Signaled when the leader changes or a quorum confirms this node's leadership.
-    pub(super) changed: Signal,
-    pub(super) confirmed: Cell<u64>,
-    /// A term and the shards whose groups this node leads in it.
-    pub(super) led: RefCell<(u64, BTreeSet<ShardId>)>,
-    /// The epoch that each shard has reached.
-    pub(super) reached: RefCell<Vec<u64>>,
-    pub(super) is_entering: Cell<bool>,
-    /// This member's join state and the peers' replies to its join query.
-    pub(super) joining: Cell<Joining>,
-    pub(super) join_answers: RefCell<BTreeMap<u64, JoinReply>>,
-    /// Serializes membership changes.
-    pub(super) changes_members: Mutex<()>,
-    /// The members that will result from the addition in progress.
-    pub(super) adding: RefCell<BTreeMap<u64, Peer>>,
-    /// The newest committed membership, which the cores may not have yet.
-    pub(super) for_cores: RefCell<Arc<Members>>,
-    /// The members at the time this one joined. It stays connected to them while it replays
-    /// memberships from before their time.
-    pub(super) contacts: BTreeMap<u64, Peer>,
-    /// Serializes user and role changes.
-    pub(super) changes_accounts: Mutex<()>,
-    /// Sequence number of the last login this node proposed.
-    pub(super) last_login: Cell<u64>,
-    /// Membership version in which a quorum has all committed entries of every log. Valid only on
-    /// the leader.
-    pub(super) taken_over: Cell<Option<u64>>,
-    /// A heartbeat has arrived since the last check.
-    pub(super) is_led: Cell<bool>,
-    /// The last such check found no leader.
-    pub(super) is_lost: Cell<bool>,
-    /// The attributes each peer last published.
-    pub(super) last_reported: RefCell<BTreeMap<u64, Peer>>,
-    /// This member's attributes are in the replicated log.
-    pub(super) is_published: Cell<bool>,
-    /// The membership last passed to the election.
-    pub(super) electing: RefCell<Arc<Members>>,
-    /// Pending peer requests by token. Tokens start at a random value because responses to a
-    /// previous process may still be in flight.
-    pub(super) asked: RefCell<BTreeMap<u64, oneshot::Sender<PeerMessage>>>,
-    pub(super) last_token: Cell<u64>,
-    /// Distinguishes checkpoint parts sent by this process from those of another process.
-    pub(crate) run: u64,
-    /// A checkpoint is being fetched from a peer.
-    pub(crate) is_fetching: Cell<bool>,
-    /// The last peer that sent `NeedsCheckpoint` during the fetch.
-    pub(crate) next_source: Cell<Option<u64>>,
-    /// Consecutive fetches that failed for lack of disk space.
-    pub(crate) full_tries: Cell<u32>,
-}
-
-impl Leadership {
-    /// Starts with no leader and all shards at `epoch`.
-    pub(crate) fn new(
-        election: Election,
-        shards: u16,
-        epoch: u64,
-        joining: Joining,
-        contacts: BTreeMap<u64, Peer>,
-        token: u64,
-    ) -> Self {
-        Self {
-            joining: Cell::new(joining),
-            join_answers: RefCell::default(),
-            election: RefCell::new(election),
-            sooner: Notify::default(),
-            wakes_at: Cell::new(0),
-            change: LeaderChange::default(),
-            changed: Signal::default(),
-            confirmed: Cell::new(0),
-            led: RefCell::default(),
-            reached: RefCell::new(vec![epoch; usize::from(shards)]),
-            is_entering: Cell::new(false),
-            changes_members: Mutex::default(),
-            changes_accounts: Mutex::default(),
-            last_login: Cell::new(0),
-            contacts,
-            adding: RefCell::default(),
-            for_cores: RefCell::default(),
-            taken_over: Cell::new(None),
-            is_led: Cell::new(false),
-            is_lost: Cell::new(false),
-            last_reported: RefCell::default(),
-            is_published: Cell::new(false),
-            electing: RefCell::default(),
-            asked: RefCell::default(),
-            last_token: Cell::new(token),
-            run: token,
-            is_fetching: Cell::new(false),
-            next_source: Cell::new(None),
-            full_tries: Cell::new(0),
-        }
-    }
-}
-
-/// A member's join state.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Joining {
-    /// Has its data, or is bootstrapping the cluster.
-    #[default]
-    Whole,
-    /// Asking its peers whether the cluster has started.
-    Asks,
-    /// Catching up on entries committed before it joined.
-    Recovers,
-}
 
 /// Store-wide state. One per node, on core 0.
 pub struct NodeState {

@@ -157,7 +157,7 @@ impl<E: Env> Core<E> {
         request: Box<TxnRequest>,
         room: u64,
     ) -> Result<Changed<Box<TxnRequest>, Box<TxnReply>>, Error> {
-        let shard = match core.shards_of(&request).as_slice() {
+        let shard = match core.shards.of_txn(&request).as_slice() {
             [] => ShardId(0),
             [shard] => *shard,
             _ => return core.ask_node(TxnAcrossShards { request, room }).await,

@@ -55,13 +55,11 @@ pub struct CoreContext {
     pub quota_bytes: u64,
     /// The level of this release ([`crate::level`]).
     pub level: u16,
-    pub(super) member: u64,
+    pub(crate) member: u64,
     pub(super) is_alone: Cell<bool>,
     pub(super) members: RefCell<Arc<Members>>,
     /// Signaled when [`CoreContext::members`] changes, including peer URLs.
     pub members_changed: Signal,
-    /// The newest known membership, possibly uncommitted. Core 0 only.
-    pub(crate) newest_members: RefCell<Arc<Members>>,
     /// Transport to the other members.
     pub peers: Rc<dyn Peers<PeerMessage>>,
     /// Signaled when [`Order::leader`] or [`Order::is_open`] changes.
@@ -70,7 +68,7 @@ pub struct CoreContext {
     /// Watchers of this core's connections.
     pub watching: Watching,
     /// Leases, alarms and compaction; on core 0 only.
-    pub node_state: Option<RefCell<NodeState>>,
+    pub node_state: Option<Rc<RefCell<NodeState>>>,
     /// Authentication and permission checks.
     pub guard: Guard,
     /// This core's metrics counters.
@@ -171,14 +169,13 @@ impl CoreContext {
             clock: parts.clock,
             entropy: parts.entropy,
             batch_delay: parts.batch_delay,
-            node_state: parts.node_state.map(RefCell::new),
+            node_state: parts.node_state.map(|it| Rc::new(RefCell::new(it))),
             timing: parts.timing,
             kept_log_bytes: parts.kept_log_bytes,
             quota_bytes: parts.quota_bytes,
             level: parts.level,
             member: parts.member,
             is_alone: Cell::new(!parts.members.has_others(parts.member)),
-            newest_members: RefCell::new(parts.members.clone()),
             members: RefCell::new(parts.members),
             members_changed: Signal::default(),
             peers: parts.peers,

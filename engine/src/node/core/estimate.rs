@@ -19,7 +19,7 @@ impl<E: Env> Core<E> {
     /// # Errors
     /// Too many requests are in flight, or the node is stopping.
     pub(crate) async fn weigh(&self, reads: Reads) -> Result<u64, Error> {
-        let costs = self.ask_all(|| WeighReads(reads.clone())).await?;
+        let costs = self.shards.ask_all(|| WeighReads(reads.clone())).await?;
         Ok(costs.into_iter().fold(0, u64::saturating_add))
     }
 }

@@ -11,15 +11,9 @@ impl CoreContext {
         self.is_alone.get()
     }
 
-    /// This core's view of the membership.
+    /// The committed membership, and the addresses of any member that a quorum may soon need.
     pub fn members(&self) -> Arc<Members> {
         self.members.borrow().clone()
-    }
-
-    /// The newest membership that this node has seen in its log or from a peer. Its voters are in
-    /// force, but the rest may never commit. Core 0 only.
-    pub fn latest_members(&self) -> Arc<Members> {
-        self.newest_members.borrow().clone()
     }
 
     /// Replaces this core's view of the membership.
@@ -28,14 +22,5 @@ impl CoreContext {
         self.order.raise_level(members.level());
         *self.members.borrow_mut() = members;
         self.members_changed.notify();
-    }
-
-    /// Adopts a membership from the log or from a peer, unless a newer one is known. Its voter set
-    /// takes effect immediately. Core 0 only.
-    pub(crate) fn learn_members(&self, members: &Members) {
-        let mut newest = self.newest_members.borrow_mut();
-        if members.version >= newest.version && **newest != *members {
-            *newest = Arc::new(members.clone());
-        }
     }
 }

@@ -8,7 +8,7 @@ use crate::error::{AuthError, Error};
 use crate::format::effects::Meta;
 use crate::node::coordinator::state::NodeState;
 use crate::node::core::context::CoreContext;
-use crate::node::message::{Message, PendingMeta};
+use crate::node::message::{Message, NodeEvent, PendingMeta};
 
 impl CoreContext {
     /// Queues a committed meta and applies it as soon as its revision is settled. Only a revoke is
@@ -54,7 +54,7 @@ impl CoreContext {
             && done.is_none()
             && self.order.is_ready()
         {
-            self.send(self.core, Message::Compacted(revision));
+            self.send(self.core, Message::Node(NodeEvent::Compacted(revision)));
         }
         match meta {
             Meta::Auth(record) => self.auth_committed(&record, state),

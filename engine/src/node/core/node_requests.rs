@@ -12,8 +12,8 @@ use crate::node::core::Core;
 use crate::node::core::context::CoreContext;
 use crate::node::counts;
 use crate::node::message::{
-    ChangeAccounts, CompactHistory, DefragmentNode, GrantLease, Lease, LeaseKeys, LeaseTimeLeft,
-    ListLeases, LogInUser, RenewLease, RevokeLease, SetAlarm,
+    ChangeAccounts, CompactHistory, DefragmentNode, GrantLease, Lease, LeaseTimeLeft, ListLeases,
+    LogInUser, RenewLease, RevokeLease, SetAlarm,
 };
 use crate::watch::{CreateRequest, Hub, Response, StreamId};
 
@@ -77,10 +77,7 @@ impl<E: Env> Core<E> {
     /// # Errors
     /// Too many requests are in flight, or the node is stopping.
     pub async fn lease_keys(&self, id: i64) -> Result<Vec<Bytes>, Error> {
-        let keys = self.ask_all(|| LeaseKeys(id)).await?;
-        let mut keys: Vec<Bytes> = keys.into_iter().flatten().collect();
-        keys.sort();
-        Ok(keys)
+        self.shards.lease_keys(id).await
     }
 
     /// Changes users or roles. Returns once the change is in effect on every core of this node.

@@ -61,7 +61,7 @@ impl<E: Env> Core<E> {
             _ if context.shards == 1 && !request.range.is_empty() => ShardId(0),
             _ => return None,
         };
-        let (shard, current) = (self.shard(shard)?, context.order.settled());
+        let (shard, current) = (self.shards.get(shard)?, context.order.settled());
         let at = self.read_revision(request, current).ok()?;
         match read::range(shard, request, at) {
             Ok(Some(Permitted::Done(found))) => {
@@ -204,7 +204,7 @@ impl<E: Env> Core<E> {
             }
             _ if request.range.is_empty() => Vec::new(),
             _ if self.context.shards == 1 => vec![self.ask(ShardId(0), read()).await?],
-            _ => self.ask_all(read).await?,
+            _ => self.shards.ask_all(read).await?,
         };
         Ok(Permitted::all(found).map(|found| {
             let count = found.iter().map(|found| found.count).sum();

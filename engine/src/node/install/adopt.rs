@@ -8,7 +8,7 @@ use crate::format::checkpoint::Manifest;
 use crate::format::document;
 use crate::format::fault::{Fault, IoContext, join};
 use crate::format::identity::Identity;
-use crate::format::superblock::Superblock;
+use crate::format::superblock::{self, Superblock};
 use crate::mvcc::checkpoint::CheckpointError;
 use crate::mvcc::{checkpoint, pages};
 use crate::node::upkeep::reserve;
@@ -95,6 +95,7 @@ async fn install<D: Disk>(disk: &D, superblock: &Superblock) -> Result<(), Check
     };
     let mut manifest = Manifest::decode(&path, &image)?;
     Identity::new(manifest.cluster, manifest.member).check(&identity, &path)?;
+    superblock::raise(disk).await?;
     let former = checkpoint::load_manifest(disk, identity).await?;
     // The local log is kept, so its recorded minimum end positions still apply.
     manifest.lanes = former.map(|former| former.lanes).unwrap_or_default();

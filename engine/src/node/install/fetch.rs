@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
-use thiserror::Error as ThisError;
 
+use super::error::FetchError;
 use super::files::{IncomingFile, IndexRewriter, PageRewriter, Rewriter};
 use super::merge::{covered_len, merge};
 use super::{PART_BYTES, adopt};
 use crate::env::Env;
+use crate::env::raft_runtime::within;
 use crate::error::{Class, Error};
 use crate::format::checkpoint::{FileImage, IndexHead, Manifest, ShardImage};
 use crate::format::fault::Fault;
@@ -22,13 +23,14 @@ use crate::format::identity::Identity;
 use crate::format::page::PageLocation;
 use crate::ids::ShardId;
 use crate::limits::{BLOCK_BYTES, DOCUMENT_BYTES_MAX};
-use crate::mvcc::checkpoint::{CheckpointError, load_manifest};
+use crate::mvcc::checkpoint::load_manifest;
 use crate::mvcc::pages;
-use crate::node::core::Core;
+use crate::node::coordinator::Coordinator;
 use crate::node::message::{CheckpointFile, PeerMessage, ReadProgress};
 use crate::node::transfers::Outcome;
 
-/// Timeout and number of attempts for fetching one part.
+/// A part is asked for again after this long, and given up after this many requests in a row that
+/// got no word from the peer.
 const PART_TIMEOUT: Duration = Duration::from_secs(2);
 const TRIES: usize = 15;
 
@@ -47,38 +49,6 @@ const PARTS_AHEAD: usize = 4;
 
 /// Page files fetched concurrently. With only one, the two disks would wait for each other.
 const FILES_AT_ONCE: usize = 2;
-
-/// Why a fetch failed. The peer's next `NeedsCheckpoint` triggers a retry.
-#[derive(Clone, Debug, ThisError, PartialEq, Eq)]
-enum FetchError {
-    #[error("the other member answers no more")]
-    Silence,
-    #[error("it has made another one meanwhile")]
-    Gone,
-    #[error("it cannot read its own")]
-    Unreadable,
-    #[error("it is of another cluster, or of another number of shards")]
-    Foreign,
-    #[error("this member has all that is in it")]
-    Known,
-    #[error(transparent)]
-    Fault(#[from] Fault),
-    #[error(transparent)]
-    Own(#[from] CheckpointError),
-}
-
-impl FetchError {
-    /// The local disk fault, if that was the cause.
-    fn own_fault(&self) -> Option<&Fault> {
-        match self {
-            Self::Fault(fault) | Self::Own(CheckpointError::Fault(fault)) => {
-                let is_own = matches!(fault, Fault::NoSpace { .. } | Fault::Io { .. });
-                is_own.then_some(fault)
-            }
-            _ => None,
-        }
-    }
-}
 
 /// Bytes fetched of each page file, by path. Page files are append-only for the life of the sending
 /// process, so this progress carries over to its next checkpoint.
@@ -102,27 +72,24 @@ struct Source<'a> {
     copied: &'a Copied,
 }
 
-impl<E: Env> Core<E> {
+impl<E: Env> Coordinator<E> {
     /// Starts fetching the checkpoint of `from`, whose log no longer has the entries this member
     /// needs.
     pub(crate) fn fetch_checkpoint(self: &Rc<Self>, from: u64) {
-        let Ok(leadership) = self.leadership() else {
-            return;
-        };
-        leadership.next_source.set(Some(from));
-        if leadership.is_fetching.replace(true) {
+        self.fetch.next_source.set(Some(from));
+        if self.fetch.is_running.replace(true) {
             return;
         }
-        let core = self.clone();
+        let this = self.clone();
         E::spawn(async move {
-            let others = core.context.newest_members.borrow().last_voters();
+            let others = this.context.members().last_voters();
             let others = others.into_iter();
-            let others = others.filter(|member| ![from, core.about.member].contains(member));
+            let others = others.filter(|member| ![from, this.about.member].contains(member));
             let mut is_full = false;
             for from in [from].into_iter().chain(others) {
-                let error = match core.copy_or_clear(from).await {
-                    // `is_fetching` stays set, so no other fetch starts before the restart.
-                    Ok(()) => return core.context.stop(&Error::Replaced),
+                let error = match this.copy_or_clear(from).await {
+                    // `is_running` stays set, so no other fetch starts before the restart.
+                    Ok(()) => return this.context.stop(&Error::Replaced),
                     Err(error) => error,
                 };
                 let is_theirs = matches!(
@@ -135,29 +102,26 @@ impl<E: Env> Core<E> {
                 }
                 match error.own_fault() {
                     Some(fault) if fault.class() == Class::Fatal => {
-                        return core.context.stop(&fault.clone().into());
+                        return this.context.stop(&fault.clone().into());
                     }
                     fault => is_full = fault.is_some(),
                 }
                 break;
             }
-            core.back_off_fetch(is_full).await;
+            this.back_off_fetch(is_full).await;
         });
     }
 
     /// Delays the next fetch. Backs off exponentially while the local disk is full, because each
     /// attempt wastes the peer's I/O.
     async fn back_off_fetch(&self, is_full: bool) {
-        let Ok(leadership) = self.leadership() else {
-            return;
-        };
         let tries = match is_full {
-            true => (leadership.full_tries.get() + 1).min(FULL_TRIES_MAX),
+            true => (self.fetch.full_tries.get() + 1).min(FULL_TRIES_MAX),
             false => 0,
         };
-        leadership.full_tries.set(tries);
+        self.fetch.full_tries.set(tries);
         E::sleep(PART_TIMEOUT * (1 << tries)).await;
-        leadership.is_fetching.set(false);
+        self.fetch.is_running.set(false);
     }
 
     /// Fetches a member's checkpoint, removing the partial files on failure.
@@ -289,7 +253,7 @@ impl<E: Env> Core<E> {
         let is_kept = |path: &str| source.copied.borrow().contains_key(path);
         adopt::remove_parts(&self.disk, shards, is_kept).await?;
         let mut named = BTreeSet::new();
-        for shard in self.all_shards() {
+        for shard in self.shards.all() {
             let image = &mut manifest.shards[usize::from(shard.0)];
             image.index_checksum = self.fetch_shard(source, shard, *image, &mut named).await?;
         }
@@ -302,7 +266,11 @@ impl<E: Env> Core<E> {
 
     /// Whether the checkpoint covers entries of any log that this member has not applied.
     async fn lacks(&self, manifest: &Manifest) -> bool {
-        let progress = self.ask_all(|| ReadProgress).await.unwrap_or_default();
+        let progress = self
+            .shards
+            .ask_all(|| ReadProgress)
+            .await
+            .unwrap_or_default();
         let own = |progress: &BTreeMap<u64, u64>| progress.get(&self.about.member).copied();
         let mut groups = progress.iter().map(own).zip(&manifest.groups);
         groups.any(|(own, group)| own.unwrap_or(0) < covered_len(group))
@@ -310,7 +278,7 @@ impl<E: Env> Core<E> {
 
     /// Whether a member other than `asked` has offered its checkpoint.
     fn has_other_source(&self, asked: u64) -> bool {
-        let next = self.leadership().ok().and_then(|it| it.next_source.get());
+        let next = self.fetch.next_source.get();
         next.is_some_and(|next| next != asked)
     }
 
@@ -454,28 +422,31 @@ impl<E: Env> Core<E> {
         file: CheckpointFile,
         offset: u64,
     ) -> Result<(Version, Bytes), FetchError> {
-        for tries in 0..TRIES {
+        let (mut request, mut unanswered) = (self.begin_request(), 0);
+        for tries in 0.. {
             let is_beside_another = tries >= TRIES_BESIDE_ANOTHER && self.has_other_source(from);
-            if is_beside_another || self.context.stopped().is_some() {
+            if unanswered == TRIES || is_beside_another || self.context.stopped().is_some() {
                 break;
             }
-            let question = |token| PeerMessage::ReadCheckpoint {
-                token,
+            let question = PeerMessage::ReadCheckpoint {
+                token: request.token,
                 generation: wanted,
                 file,
                 offset,
             };
-            match self.ask_member(from, PART_TIMEOUT, question).await {
-                Some(PeerMessage::CheckpointPart { generation: 0, .. }) => {
-                    return Err(FetchError::Gone);
-                }
-                Some(PeerMessage::CheckpointPart {
-                    generation,
+            self.context.peers.send(from, question);
+            let replies = self.fetch.replies.get();
+            match within(PART_TIMEOUT, &mut request.response).await {
+                Some(Ok(PeerMessage::CheckpointPart {
+                    generation: generation @ 1..,
                     run,
                     bytes,
                     ..
-                }) => return Ok((Version { generation, run }, bytes)),
-                _ => {}
+                })) => return Ok((Version { generation, run }, bytes)),
+                Some(Ok(PeerMessage::CheckpointSent { .. })) => request = self.begin_request(),
+                Some(_) => return Err(FetchError::Gone),
+                None if self.fetch.replies.get() > replies => unanswered = 0,
+                None => unanswered += 1,
             }
         }
         Err(FetchError::Silence)

@@ -16,6 +16,8 @@
 use std::time::Duration;
 
 pub(crate) mod adopt;
+pub(crate) mod attempts;
+mod error;
 pub(crate) mod fetch;
 mod files;
 mod merge;

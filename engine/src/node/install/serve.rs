@@ -8,10 +8,14 @@ use bytes::Bytes;
 use super::{HELD, PART_BYTES};
 use crate::env::{Disk, DiskFile, Env, OpenMode};
 use crate::mvcc::{checkpoint, pages};
-use crate::node::coordinator::state::Checkpoints;
-use crate::node::core::Core;
+use crate::node::coordinator::Coordinator;
+use crate::node::coordinator::checkpoints::Checkpoints;
+use crate::node::core::context::CoreContext;
 use crate::node::message::{CheckpointFile, PeerMessage};
 use crate::node::transfers::{Outcome, Transfers};
+
+/// A peer's requests are remembered this far back, which covers all that it has in flight.
+const REMEMBERED: u64 = 64;
 
 impl CheckpointFile {
     /// The file's path in checkpoint `generation`, relative to the disk root.
@@ -24,9 +28,19 @@ impl CheckpointFile {
     }
 }
 
-impl<E: Env> Core<E> {
+impl CoreContext {
+    /// The transfers of this member's checkpoint to its peers. A peer that dies reports nothing, so
+    /// its transfer fails after a silence of [`HELD`].
+    pub(crate) fn checkpoint_sends(&self) -> RefMut<'_, Transfers> {
+        let mut sends = self.counts.checkpoints_sent.borrow_mut();
+        sends.fail_idle(self.clock.now_ns().saturating_sub(HELD.as_nanos() as u64));
+        sends
+    }
+}
+
+impl<E: Env> Coordinator<E> {
     /// Sends a peer one part of the current checkpoint, or an empty reply if `generation` is no
-    /// longer current. The first part of the manifest is sent whatever its generation. Core 0 only.
+    /// longer current. The first part of the manifest is sent whatever its generation.
     pub(crate) fn send_checkpoint(
         self: &Rc<Self>,
         to: u64,
@@ -35,26 +49,37 @@ impl<E: Env> Core<E> {
         file: CheckpointFile,
         offset: u64,
     ) {
-        let Ok(leadership) = self.leadership() else {
-            return;
-        };
-        self.sends().note_activity(to, self.context.clock.now_ns());
-        let (core, run) = (self.clone(), leadership.run);
+        let (context, now) = (&self.context, self.context.clock.now_ns());
+        context.checkpoint_sends().note_activity(to, now);
+        // The peer asks again if a checkpoint is being written or the link is slow.
+        let mut requests = self.part_requests.borrow_mut();
+        if let Some(is_sent) = requests.get(&(to, token)) {
+            let reply = match is_sent {
+                true => PeerMessage::CheckpointSent { token },
+                false => PeerMessage::CheckpointBusy,
+            };
+            return context.peers.send(to, reply);
+        }
+        requests.retain(|(member, old), _| *member != to || old.abs_diff(token) < REMEMBERED);
+        requests.insert((to, token), false);
+        let (this, run) = (self.clone(), self.run);
         E::spawn(async move {
-            let (generation, bytes) = core.read_checkpoint(generation, file, offset).await;
+            let (generation, bytes) = this.read_checkpoint(generation, file, offset).await;
+            this.part_requests.borrow_mut().insert((to, token), true);
             let part = PeerMessage::CheckpointPart {
                 token,
                 generation,
                 run,
                 bytes,
             };
-            core.context.peers.send(to, part);
+            this.context.peers.send(to, part);
         });
     }
 
     /// Counts the outcome that a peer reports, and acknowledges a completed copy.
     pub(crate) fn end_send(&self, to: u64, token: u64, outcome: Outcome) {
-        self.sends().end(to, outcome, self.context.clock.now_ns());
+        let now = self.context.clock.now_ns();
+        self.context.checkpoint_sends().end(to, outcome, now);
         if outcome == Outcome::Copied {
             let empty = PeerMessage::CheckpointPart {
                 token,
@@ -64,19 +89,6 @@ impl<E: Env> Core<E> {
             };
             self.context.peers.send(to, empty);
         }
-    }
-
-    /// The transfers of this member's checkpoint to its peers. Core 0 only.
-    pub fn checkpoints_sent(&self) -> Transfers {
-        self.sends().clone()
-    }
-
-    /// A peer that dies reports nothing, so its transfer fails after a silence of [`HELD`].
-    fn sends(&self) -> RefMut<'_, Transfers> {
-        let now = self.context.clock.now_ns();
-        let mut sends = self.context.counts.checkpoints_sent.borrow_mut();
-        sends.fail_idle(now.saturating_sub(HELD.as_nanos() as u64));
-        sends
     }
 
     /// Defers the next checkpoint, and with it the purge, for [`HELD`] from now.

@@ -32,15 +32,11 @@ impl ShardRequest {
     /// As [`Ask::room`].
     pub fn room(&self) -> Option<usize> {
         match self {
-            Self::SealLog(_)
-            | Self::FollowLeader(_)
-            | Self::LeadLog(_)
+            Self::TakeLead(_)
             | Self::Progress(_)
-            | Self::ForgetMember(_)
-            | Self::ReadDurable(_)
-            | Self::ReadReplicated(_)
             | Self::SetGroupMembers(_)
             | Self::WriteBarrier(_)
+            | Self::Rejoin(_)
             | Self::Pause(_)
             | Self::Plan(_)
             | Self::PlanRevoke(_)

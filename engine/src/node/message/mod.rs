@@ -13,12 +13,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::channel::oneshot;
-use raft::Position;
 
 use crate::error::Error;
 use crate::event::Event;
 use crate::format::effects::Meta;
-use crate::group::types::Members;
+use crate::group::types::{LogId, Members};
 use crate::ids::{CoreId, Revision, ShardId};
 use crate::mvcc::dump::DumpBatch;
 use crate::node::core::load::LoadReservation;
@@ -98,15 +97,11 @@ requests! {
     Txn(TxnInShard) -> Changed<Box<TxnRequest>, Box<TxnReply>>,
     Range(RangeInShard) -> Permitted<ShardRun>,
     Weigh(WeighReads) -> u64,
-    SealLog(SealLog) -> Position,
-    FollowLeader(FollowLeader) -> (),
-    LeadLog(LeadLog) -> (),
+    TakeLead(TakeLead) -> Option<u64>,
     Progress(ReadProgress) -> BTreeMap<u64, u64>,
-    ForgetMember(ForgetMember) -> u64,
-    ReadDurable(ReadDurable) -> u64,
-    ReadReplicated(ReadReplicated) -> BTreeMap<u64, u64>,
     SetGroupMembers(SetGroupMembers) -> (),
-    WriteBarrier(WriteBarrier) -> (),
+    WriteBarrier(WriteBarrier) -> LogId,
+    Rejoin(Rejoin) -> (),
     Pause(PauseShard) -> Permitted<Verdicts>,
     Plan(PlanOps) -> Permitted<ShardPlan>,
     PlanRevoke(PlanRevoke) -> Permitted<ShardPlan>,
@@ -174,7 +169,8 @@ replies! {
     Done(()),
     Flag(bool),
     Revision(i64),
-    LogEnd(Position),
+    Entry(LogId),
+    Member(Option<u64>),
     Count(u64),
     Put(PutReply),
     Delete(Changed<DeleteRequest, DeleteReply>),
@@ -277,19 +273,23 @@ pub enum Message {
         from: u64,
         message: PeerMessage,
     },
-    /// To core 0: this node leads the group of `shard` in `term`.
-    Leads { shard: ShardId, term: u64 },
-    /// To core 0: `shard` has applied all entries from epochs before `epoch`.
-    Reached { shard: ShardId, epoch: u64 },
-    /// To core 0: a compaction decided by another member has committed.
-    Compacted(i64),
-    /// To core 0: this node must stop, so transfer leadership rather than wait for an election
-    /// timeout.
-    Abdicate,
-    /// To core 0: a membership change has committed.
-    Members(Arc<Members>),
+    /// To core 0.
+    Node(NodeEvent),
     /// A revision that the receiving core is waiting for has settled.
     Settled,
+}
+
+/// What core 0 has to know of.
+#[derive(Debug)]
+pub enum NodeEvent {
+    /// `shard` has applied all entries from epochs before `epoch`.
+    Reached { shard: ShardId, epoch: u64 },
+    /// This node, which leads group 0 in the term `reign`, cannot commit in the group of `shard`.
+    GroupLost { shard: ShardId, reign: u64 },
+    /// A compaction decided by another member has committed.
+    Compacted(i64),
+    /// This node must stop, so transfer leadership rather than wait for an election timeout.
+    Abdicate,
 }
 
 /// The destination of a response.

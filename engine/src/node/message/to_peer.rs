@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use crate::group::message::LogMessage;
-use crate::group::types::{Members, Peer};
+use crate::group::message::{Head, LogMessage};
+use crate::group::types::{LogId, Members, Peer};
 use crate::ids::ShardId;
 use crate::node::transfers::Outcome;
 
@@ -20,9 +20,7 @@ pub enum CheckpointFile {
 /// A message from one member to another. Core 0 handles all but `Log`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerMessage {
-    /// Leader election and heartbeats.
-    Election(raft::Message),
-    /// Log replication for a shard, handled by the core that owns it.
+    /// For a shard's Raft group, handled by the core that owns it.
     Log(ShardId, LogMessage),
     /// The sender's attributes, for the leader to append to the log.
     Member(Box<Peer>),
@@ -34,9 +32,6 @@ pub enum PeerMessage {
     ReadRevision {
         /// Chosen by the sender and echoed in the reply.
         token: u64,
-        /// The sender has lost its data. Before replying, the leader discards the sender's
-        /// acknowledgments in every log.
-        recovers: bool,
     },
     /// Reply to `ReadRevision`.
     Revision {
@@ -44,15 +39,24 @@ pub enum PeerMessage {
         token: u64,
         /// The leader's settled revision.
         revision: i64,
-        /// The last applied entry of group 0.
+        /// The last committed entry of group 0.
         index: u64,
-        /// For a recovering member, the number of committed entries in each log. Otherwise empty.
-        committed: Vec<u64>,
     },
     /// Asks whether the cluster has started.
     AskBegun,
     /// Reply to `AskBegun`.
     Begun(JoinReply),
+    /// The sender has a new data directory, and asks the leader to let it follow.
+    AskAdmission {
+        /// Id of the sending process, echoed in the reply.
+        run: u64,
+    },
+    /// Reply to `AskAdmission`.
+    Admission {
+        run: u64,
+        /// For each log, an entry that was appended after the request and is committed.
+        barriers: Vec<LogId>,
+    },
     /// The receiver needs entries that the sender has only in its checkpoint.
     NeedsCheckpoint,
     /// Requests a part of the receiver's checkpoint.
@@ -71,6 +75,14 @@ pub enum PeerMessage {
         token: u64,
         outcome: Outcome,
     },
+    /// Reply to a repeated `ReadCheckpoint` whose part is not ready yet.
+    CheckpointBusy,
+    /// Reply to a repeated `ReadCheckpoint` whose part was sent. It travels behind the part, so if
+    /// the request is still open when it arrives, the part was lost.
+    CheckpointSent {
+        /// The request's token.
+        token: u64,
+    },
     /// Reply to `ReadCheckpoint` and, without contents, to `CheckpointEnded`.
     CheckpointPart {
         /// The request's token.
@@ -88,23 +100,26 @@ pub enum PeerMessage {
 impl PeerMessage {
     /// A leader heartbeat for `term` whose acknowledgment confirms no reads.
     pub fn heartbeat(term: u64) -> Self {
-        Self::Election(raft::Message::Heartbeat { term, round: 0 })
+        let head = Head {
+            term,
+            ..Head::default()
+        };
+        Self::Log(ShardId(0), LogMessage::Heartbeat { token: 0, head })
     }
 
-    /// Whether this is a small message that must not queue behind log entries. `TakeOver` is
-    /// excluded because its target should receive the entries first.
+    /// Whether this is a small message that must not queue behind log entries.
     pub fn is_urgent(&self) -> bool {
         match self {
-            Self::Election(message) => !matches!(message, raft::Message::TakeOver { .. }),
+            Self::Log(_, message) => message.is_urgent(),
             Self::ReadRevision { .. } | Self::Revision { .. } => true,
             _ => false,
         }
     }
 
-    /// The leader's term if this is a heartbeat.
+    /// The leader's term if this is a heartbeat of group 0.
     pub fn heartbeat_term(&self) -> Option<u64> {
         match self {
-            Self::Election(raft::Message::Heartbeat { term, .. }) => Some(*term),
+            Self::Log(ShardId(0), LogMessage::Heartbeat { head, .. }) => Some(head.term),
             _ => None,
         }
     }
@@ -117,7 +132,4 @@ pub struct JoinReply {
     pub has_begun: bool,
     /// The joining member has served clients before.
     pub has_served: bool,
-    /// The joining member has neither served nor been a voter. If all members say so, it has never
-    /// voted: a quorum of them would have logged its promotion.
-    pub is_newcomer: bool,
 }

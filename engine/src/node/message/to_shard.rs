@@ -1,15 +1,13 @@
 //! Shard requests other than puts, and their replies.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-
-use raft::Position;
+use std::time::Duration;
 
 use crate::error::Error;
 use crate::event::Event;
 use crate::format::checkpoint::{GroupImage, LogEnd, ShardImage};
 use crate::format::effects::Change;
-use crate::group::types::Vote;
+use crate::group::types::{LogId, Members};
 use crate::keys::KeyRange;
 use crate::mvcc::hash::HashRecord;
 use crate::mvcc::read::Run;
@@ -98,52 +96,36 @@ pub struct CommitParts {
     pub revoked: Option<i64>,
 }
 
-/// Enters the vote's term and persists the vote. Replies with the log's end once it is durable.
+/// Makes this node the leader of the shard's group, and commits its fence. Replies `None` once the
+/// shard has applied that, or with the member whose entries did not come in time.
 #[derive(Clone, Debug)]
-pub struct SealLog(pub Vote);
-
-/// Starts accepting entries from `leader` in `term`.
-#[derive(Clone, Debug)]
-pub struct FollowLeader {
-    pub term: u64,
-    pub leader: u64,
+pub struct TakeLead {
+    /// The term in which this node leads group 0.
+    pub reign: u64,
+    /// The members in group 0's log.
+    pub members: Arc<Members>,
+    /// How long to wait for entries that another member has.
+    pub patience: Duration,
 }
 
-/// Starts leading the shard's group in a term that this node has won.
+/// Gives the shard's group these voters and learners. Replies once that is committed.
 #[derive(Clone, Debug)]
-pub struct LeadLog {
-    pub term: u64,
-    /// Each voter's log end.
-    pub ends: BTreeMap<u64, Position>,
-    /// The group's voters and learners.
-    pub members: Arc<raft::Members>,
+pub struct SetGroupMembers {
+    /// The term in which this node leads group 0.
+    pub reign: u64,
+    pub members: Arc<Members>,
 }
 
-/// Replaces the voters and learners of the shard's group.
-#[derive(Clone, Debug)]
-pub struct SetGroupMembers(pub Arc<raft::Members>);
-
-/// Appends an entry and replies when it commits. All earlier entries are then durable on a quorum
-/// of the current voters.
+/// Appends an empty entry and replies with its id when it has committed.
 #[derive(Clone, Debug)]
 pub struct WriteBarrier;
 
-/// Discards the acknowledgments of a member that has lost its data. Returns the number of
-/// committed entries.
+/// Lets a member with a new data directory follow. Replies once it has stored this barrier.
 #[derive(Clone, Debug)]
-pub struct ForgetMember(pub u64);
+pub struct Rejoin(pub LogId);
 
-/// Gets the number of committed entries that are durable on this node.
-#[derive(Clone, Debug)]
-pub struct ReadDurable;
-
-/// Gets the number of entries that each member has stored, the leader included. Unlike
-/// [`ReadProgress`] it counts those of a recovering member. Empty on a follower.
-#[derive(Clone, Debug)]
-pub struct ReadReplicated;
-
-/// Gets the number of each member's entries that count toward a quorum. A follower reports only its
-/// own applied count.
+/// Gets the number of entries that each member has stored. A follower reports only its own applied
+/// count.
 #[derive(Clone, Debug)]
 pub struct ReadProgress;
 

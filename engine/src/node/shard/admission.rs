@@ -8,7 +8,6 @@ use crate::node::core::context::CoreContext;
 use crate::node::shard::Shard;
 use crate::node::txn::effort::Stop;
 use crate::node::txn::program::{Plan, Planned};
-use crate::wal::Lane;
 
 /// When the log cannot allocate another segment, the last 1/N of the current one is reserved for
 /// admitted writes and checkpoints.
@@ -96,7 +95,7 @@ impl<E: Env> Shard<E> {
     /// Rejects a plan that is too large for a log that cannot grow, where it would wait forever.
     pub(crate) fn admit_length(&self, plan: &Plan) -> Result<(), Error> {
         let logged = |planned: &Planned| change_bytes(&planned.change) as u64;
-        let is_starved = self.with_lane(false, Lane::is_starved);
+        let is_starved = self.lane.is_starved();
         if is_starved && plan.changes.iter().map(logged).sum::<u64>() > self.log_left() / 2 {
             return Err(self.context.no_room());
         }
@@ -110,19 +109,12 @@ impl<E: Env> Shard<E> {
 
     /// Whether the log can grow or has more than `1 / part` of a segment left.
     fn log_has_left(&self, part: u64) -> bool {
-        self.with_lane(true, |lane| {
-            !lane.is_starved() || lane.left_bytes() > lane.segment_bytes() / part
-        })
+        let lane = &self.lane;
+        !lane.is_starved() || lane.left_bytes() > lane.segment_bytes() / part
     }
 
     fn log_left(&self) -> u64 {
-        self.with_lane(u64::MAX, Lane::left_bytes)
-    }
-
-    fn with_lane<T>(&self, none: T, look: impl FnOnce(&Lane<E::Disk>) -> T) -> T {
-        let group = self.group.borrow();
-        let lane = group.as_ref().map(|group| group.log().lane());
-        lane.map_or(none, look)
+        self.lane.left_bytes()
     }
 }
 

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use crate::env::Env;
 use crate::error::Error;
 use crate::event::{Event, KeyValue, Previous};
-use crate::group::types::Payload;
 use crate::ids::Revision;
 use crate::limits::STEP_KEYS;
 use crate::mvcc::hash::{HashParams, HashWalk};
@@ -16,7 +15,7 @@ use crate::mvcc::read::Step;
 use crate::mvcc::{PageId, Version};
 use crate::node::message::{
     Answer, CompactShard, DefragmentShard, HashShard, HashShare, History, PastEvents, RangeInShard,
-    ReadDump, ReleaseCheckpoint, Reply, ResumeShard, RewindDump, SealLog, ShardRequest,
+    ReadDump, Rejoin, ReleaseCheckpoint, Reply, ResumeShard, RewindDump, ShardRequest,
     WriteBarrier,
 };
 use crate::node::shard::Shard;
@@ -62,19 +61,13 @@ impl<E: Env> Shard<E> {
                 self.release(generation).await?;
                 self.needs_other_lanes().erase()
             }
-            ShardRequest::SealLog(SealLog(vote)) => {
+            ShardRequest::TakeLead(lead) => self.take_lead(lead).await?.erase(),
+            ShardRequest::SetGroupMembers(set) => self.set_group_members(set).await?.erase(),
+            ShardRequest::WriteBarrier(WriteBarrier) => self.write_barrier().await?.erase(),
+            ShardRequest::Rejoin(Rejoin(barrier)) => {
                 let group = self.group().ok_or(Error::Stopped)?;
-                // Unproposed batches belong to the old term and must not be proposed in a later
-                // one.
-                self.head.borrow_mut().drop_batches();
-                let end = group.vote(vote).await;
-                end.map_err(|error| Error::Storage(error.to_string()))?
-                    .erase()
-            }
-            ShardRequest::WriteBarrier(WriteBarrier) => {
-                let group = self.group().ok_or(Error::Stopped)?;
-                let written = group.write(Payload::Blank).await;
-                written.map_err(|_| Error::LeaderChanged)?.erase()
+                group.rejoin(barrier).await;
+                ().erase()
             }
             ShardRequest::Resume(ResumeShard) => {
                 self.resume();

@@ -1,15 +1,11 @@
 //! Write backpressure. While a shard stages data faster than it can seal it into pages, new writes
 //! are parked rather than rejected. Checked on submission and after page writes.
 
-use std::future::poll_fn;
 use std::rc::Rc;
-use std::task::Poll;
 use std::time::Duration;
 
 use crate::env::Env;
 use crate::node::check;
-use crate::node::coordinator::queue::Waiting;
-use crate::node::core::Core;
 use crate::node::message::ShardRequest;
 use crate::node::shard::Shard;
 use crate::node::upkeep::state::Upkeep;
@@ -85,28 +81,6 @@ impl<E: Env> Shard<E> {
             shard.admits_soon.set(false);
             shard.admit_parked();
         });
-    }
-}
-
-impl<E: Env> Core<E> {
-    /// Waits for the next runnable multi-shard operation. Transactions are held back while any
-    /// shard applies backpressure.
-    pub(crate) async fn next_multi_shard(&self) -> Waiting {
-        loop {
-            let next = poll_fn(|cx| {
-                let now = self.context.clock.now_ns();
-                let mut waiting = self.multi_shard.borrow_mut();
-                if waiting.is_empty() {
-                    *self.multi_shard_waker.borrow_mut() = Some(cx.waker().clone());
-                    return Poll::Pending;
-                }
-                Poll::Ready(waiting.next(now, self.context.order.is_behind()))
-            });
-            match next.await {
-                Some(next) => return next,
-                None => E::sleep(POLL_INTERVAL).await,
-            }
-        }
     }
 }
 

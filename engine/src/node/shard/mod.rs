@@ -6,13 +6,14 @@ pub(crate) mod background;
 pub(crate) mod backpressure;
 pub(crate) mod head;
 pub(crate) mod large;
+mod lead;
 mod outcome;
 pub(crate) mod read;
 pub(crate) mod replicate;
 pub(crate) mod store;
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -37,6 +38,7 @@ use crate::node::request::{DeleteRequest, PutReply, PutRequest, TxnRequest};
 use crate::node::shard::admission::planned_bytes;
 use crate::node::shard::head::Head;
 use crate::node::shard::large::LargePut;
+use crate::node::shard::lead::Lead;
 use crate::node::shard::outcome::{needs_permit, refusal};
 use crate::node::shard::store::{Store, Wanted, pair};
 use crate::node::txn::effort::{Attempts, Stop, TURN_BUDGET_BYTES};
@@ -44,7 +46,7 @@ use crate::node::txn::evaluate::Evaluation;
 use crate::node::txn::program::{self, FlatOp};
 use crate::node::txn::range_reply::Part;
 use crate::node::upkeep::state::Upkeep;
-use crate::wal::Lsn;
+use crate::wal::{Lane, Lsn};
 
 pub(crate) use crate::node::shard::outcome::Outcome;
 
@@ -57,12 +59,13 @@ pub struct Shard<E: Env> {
     /// Background maintenance state.
     pub upkeep: Upkeep,
     pub(crate) disk: E::Disk,
+    pub(crate) lane: Lane<E::Disk>,
     /// Cluster and member ids written into the shard's files.
     pub(crate) identity: Identity,
     /// The oldest lane frame that this shard's group needs. `None` retains all frames.
     pub(crate) needed: Cell<Option<Lsn>>,
     pub(crate) head: RefCell<Head>,
-    pub(crate) group: RefCell<Option<Group<E>>>,
+    pub(crate) group: RefCell<Option<Group>>,
     /// A large put that is being applied.
     pub(crate) large: RefCell<LargePut>,
     /// Revision and epoch of the checkpoint that this node started from.
@@ -70,10 +73,7 @@ pub struct Shard<E: Env> {
     pub(crate) epoch: Cell<u64>,
     /// The latest epoch reached in the log, possibly not entered yet.
     pub(crate) reached: Cell<u64>,
-    /// The last term that this node won.
-    pub(crate) won: Cell<u64>,
-    /// The term of the current epoch if this node leads it, otherwise 0.
-    pub(crate) led: Cell<u64>,
+    lead: Lead,
     paused: Cell<bool>,
     /// Writes waiting on a pause or backpressure. Bounded by the cores' in-flight limits.
     pub(crate) parked: RefCell<VecDeque<(Attempts, ShardRequest, Responder)>>,
@@ -86,7 +86,7 @@ impl<E: Env> Shard<E> {
     pub fn new(
         id: ShardId,
         context: Rc<CoreContext>,
-        disk: E::Disk,
+        (disk, lane): (E::Disk, Lane<E::Disk>),
         identity: Identity,
         store: Store<E::Disk>,
         floor: (i64, u64),
@@ -95,6 +95,7 @@ impl<E: Env> Shard<E> {
             id,
             context,
             disk,
+            lane,
             identity,
             needed: Cell::new(None),
             store: RefCell::new(store),
@@ -105,8 +106,7 @@ impl<E: Env> Shard<E> {
             floor,
             epoch: Cell::new(floor.1),
             reached: Cell::new(floor.1),
-            won: Cell::new(0),
-            led: Cell::new(0),
+            lead: Lead::default(),
             paused: Cell::new(false),
             parked: RefCell::default(),
             admits_soon: Cell::new(false),
@@ -114,7 +114,7 @@ impl<E: Env> Shard<E> {
     }
 
     /// The Raft group, or `None` before it is opened.
-    pub fn group(&self) -> Option<Group<E>> {
+    pub fn group(&self) -> Option<Group> {
         self.group.borrow().clone()
     }
 
@@ -224,13 +224,9 @@ impl<E: Env> Shard<E> {
                 self.close_dump(*id);
                 Outcome::now(())
             }
-            ShardRequest::FollowLeader(_)
-            | ShardRequest::LeadLog(_)
-            | ShardRequest::SetGroupMembers(_)
-            | ShardRequest::ForgetMember(_)
-            | ShardRequest::ReadReplicated(_)
-            | ShardRequest::ReadDurable(_) => self.in_group(request),
-            ShardRequest::Progress(ReadProgress) => Outcome::now(self.progress()),
+            ShardRequest::Progress(ReadProgress) => {
+                Outcome::now(self.group().map(|it| it.progress()).unwrap_or_default())
+            }
             ShardRequest::HashKeeps(HashKeeps { at, compacting }) => {
                 Outcome::now(keeps_any(&self.store.borrow().index, *at, *compacting))
             }
@@ -462,27 +458,6 @@ impl<E: Env> Shard<E> {
     pub(crate) fn resume(self: &Rc<Self>) {
         self.paused.set(false);
         self.admit_parked();
-    }
-
-    /// Rejects the parked writes after this node has lost leadership.
-    pub(crate) fn refuse_parked(&self) {
-        let parked = std::mem::take(&mut *self.parked.borrow_mut());
-        for (_, _, responder) in parked {
-            self.context.respond(responder, Err(Error::NoLeader));
-        }
-    }
-
-    fn progress(&self) -> BTreeMap<u64, u64> {
-        let Some(group) = self.group() else {
-            return BTreeMap::new();
-        };
-        let mut all = group.progress();
-        let own = match group.leads() {
-            true => group.status().0 + 1,
-            false => group.applied_len(),
-        };
-        all.insert(self.identity.member.0, own);
-        all
     }
 
     /// Whether a multi-shard operation has paused this shard.

@@ -10,19 +10,15 @@ use bytes::Bytes;
 use crate::env::Env;
 use crate::error::Error;
 use crate::event::Event;
-use crate::format::effects::{BatchReader, BatchWriter, Broken, Change, Meta, Record};
+use crate::format::effects::{BatchReader, Broken, Change, Meta, Record};
+use crate::group::Owner;
 use crate::group::message::LogMessage;
-use crate::group::types::{LogId, Members, Payload};
-use crate::group::{GroupError, Owner};
-use crate::ids::{CoreId, Epoch, ShardId};
+use crate::group::types::LogId;
+use crate::ids::{CoreId, ShardId};
 use crate::limits::UNSETTLED_MAX;
 use crate::node::counts;
-use crate::node::message::{
-    FollowLeader, ForgetMember, Message, PeerMessage, PendingMeta, SetGroupMembers, ShardRequest,
-    Staged,
-};
+use crate::node::message::{Message, NodeEvent, PeerMessage, PendingMeta, Staged};
 use crate::node::shard::Shard;
-use crate::node::shard::outcome::Outcome;
 
 /// After a batch of at least this many operations, the next waits `batch_delay` for more.
 const GROUP_COMMIT_MIN_OPS: usize = 4;
@@ -31,21 +27,6 @@ const GROUP_COMMIT_MIN_OPS: usize = 4;
 pub(crate) struct GroupOwner<E: Env>(pub(crate) Weak<Shard<E>>);
 
 impl<E: Env> Owner for GroupOwner<E> {
-    fn fence(&self, term: u64) -> Bytes {
-        let mut batch = BatchWriter::new();
-        if let Some(shard) = self.0.upgrade() {
-            shard.won.set(term);
-            let leads = Message::Leads {
-                shard: shard.id,
-                term,
-            };
-            shard.context.send(CoreId(0), leads);
-            let nonce = shard.context.entropy.next_u64();
-            batch.fence(shard.identity.member.0, nonce);
-        }
-        batch.finish(Epoch::of_term(term).0)
-    }
-
     fn apply(&self, at: LogId, batch: Bytes) -> Result<bool, Error> {
         let shard = self.0.upgrade().ok_or(Error::Stopped)?;
         shard.committed(at, batch)
@@ -53,11 +34,17 @@ impl<E: Env> Owner for GroupOwner<E> {
 
     fn passed(&self, at: LogId) {
         if let Some(shard) = self.0.upgrade() {
-            shard.upkeep.logged(at, None);
+            shard.upkeep.logged(at, shard.epoch.get(), None);
         }
     }
 
-    fn counts(&self) -> bool {
+    fn node_term(&self) -> u64 {
+        self.0
+            .upgrade()
+            .map_or(0, |shard| shard.context.order.term())
+    }
+
+    fn is_whole(&self) -> bool {
         let shard = self.0.upgrade();
         shard.is_some_and(|shard| shard.context.order.is_whole())
     }
@@ -77,25 +64,6 @@ impl<E: Env> Owner for GroupOwner<E> {
         if let Some(shard) = self.0.upgrade() {
             let message = PeerMessage::NeedsCheckpoint;
             shard.context.peers.send(member, message);
-        }
-    }
-
-    // Every log starts with the membership, but only group 0's records later changes.
-
-    fn members_logged(&self, members: &Members) {
-        if let Some(shard) = self.0.upgrade()
-            && shard.id == ShardId(0)
-        {
-            shard.context.learn_members(members);
-        }
-    }
-
-    fn members_committed(&self, members: &Members) {
-        if let Some(shard) = self.0.upgrade()
-            && shard.id == ShardId(0)
-        {
-            let members = Message::Members(members.clone().into());
-            shard.context.send(CoreId(0), members);
         }
     }
 
@@ -157,15 +125,15 @@ impl<E: Env> Shard<E> {
             counts::add(&self.context.counts.batches, 1);
             counts::add(&self.context.counts.batched, batch.records() as u64);
             batch.set_level(self.context.members().level());
-            let batch = Payload::Batch(batch.finish(self.epoch.get()));
-            match group.propose(batch).await {
-                Ok(()) => {}
+            let batch = batch.finish(self.epoch.get());
+            if self
+                .lead
+                .write(|term| group.propose(term, batch))
+                .await
+                .is_err()
+            {
                 // The staged changes are void and are dropped when the next epoch starts.
-                Err(GroupError::NotLeading(_)) => counts::add(&self.context.counts.failed, 1),
-                Err(error @ GroupError::Log(..)) => {
-                    return GroupOwner(Rc::downgrade(&self))
-                        .fail(Error::Storage(error.to_string()));
-                }
+                counts::add(&self.context.counts.failed, 1);
             }
         }
     }
@@ -194,10 +162,10 @@ impl<E: Env> Shard<E> {
             self.context.order.raise_level(level);
         }
         if reader.is_fence() {
-            self.upkeep.logged(at, None);
+            self.upkeep.logged(at, self.epoch.get(), None);
             return Ok(true);
         }
-        if at.term == self.led.get() {
+        if self.lead.has_staged(at) {
             self.show(reader.records(), at);
             return Ok(true);
         }
@@ -208,8 +176,8 @@ impl<E: Env> Shard<E> {
     fn reach(&self, epoch: u64) {
         if self.reached.replace(epoch) != epoch {
             let shard = self.id;
-            self.context
-                .send(CoreId(0), Message::Reached { shard, epoch });
+            let reached = NodeEvent::Reached { shard, epoch };
+            self.context.send(CoreId(0), Message::Node(reached));
         }
     }
 
@@ -236,7 +204,7 @@ impl<E: Env> Shard<E> {
             }
         }
         let last = revisions.last().copied().max(after);
-        self.upkeep.logged(log_id, last);
+        self.upkeep.logged(log_id, self.epoch.get(), last);
         let order = &self.context.order;
         self.settle(events, revisions, |revision| {
             order.part_committed(*revision)
@@ -298,7 +266,7 @@ impl<E: Env> Shard<E> {
                 parts.push((revision, count));
             }
         }
-        self.upkeep.logged(at, last);
+        self.upkeep.logged(at, self.epoch.get(), last);
         let order = &self.context.order;
         let count = |(revision, count): &(i64, u32)| order.part_followed(*revision, *count);
         self.settle(events, parts, count);
@@ -351,33 +319,6 @@ impl<E: Env> Shard<E> {
         self.note_staged();
     }
 
-    /// Forwards core 0's leadership and membership commands to the group.
-    pub(crate) fn in_group(&self, request: &ShardRequest) -> Outcome {
-        let Some(group) = self.group() else {
-            return Outcome::now(());
-        };
-        match request {
-            ShardRequest::FollowLeader(FollowLeader { term, leader }) => {
-                group.follow(*term, *leader);
-            }
-            ShardRequest::LeadLog(lead) => {
-                group.lead(lead.term, lead.ends.clone(), (*lead.members).clone());
-            }
-            ShardRequest::SetGroupMembers(SetGroupMembers(members)) => {
-                group.set_members((**members).clone())
-            }
-            ShardRequest::ForgetMember(ForgetMember(member)) => {
-                return Outcome::now(group.forget(*member));
-            }
-            ShardRequest::ReadDurable(_) => return Outcome::now(group.durably_committed()),
-            ShardRequest::ReadReplicated(_) => {
-                return Outcome::now(group.replicated(self.identity.member.0));
-            }
-            _ => {}
-        }
-        Outcome::now(())
-    }
-
     /// Resumes applying entries once enough has been sealed. If sealing made no progress, applies
     /// one batch anyway: the staged changes may need later entries to settle or become void.
     pub(crate) fn apply_waiting(&self, has_worked: bool) {
@@ -406,13 +347,7 @@ impl<E: Env> Shard<E> {
     /// Enters `epoch` once all shards have reached it.
     pub(crate) fn enter(&self, epoch: u64) {
         self.epoch.set(epoch);
-        // Update `led` only now: entries from this node's previous term were already staged and had
-        // to be published without staging them again.
-        let won = self.won.get();
-        self.led.set(match Epoch::of_term(won).0 == epoch {
-            true => won,
-            false => 0,
-        });
+        self.lead.enter_epoch();
         self.apply();
     }
 }

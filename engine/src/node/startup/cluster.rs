@@ -1,29 +1,27 @@
-//! Cluster state recovered at startup: the membership, the last vote, and the level required to
-//! read the data.
+//! Cluster state recovered at startup: the membership, and the level required to read the data.
 
 use std::collections::BTreeMap;
-use std::iter::once;
+use std::sync::Arc;
 
 use crate::env::Disk;
 use crate::error::Error;
 use crate::format::checkpoint::Manifest;
 use crate::format::effects;
-use crate::group::codec::{self, position};
+use crate::group::codec;
 use crate::group::recovered::GroupLog;
-use crate::group::types::{Entry, Members, Payload, Peer};
+use crate::group::types::{Entry, LogId, Members, Membership, Payload, Peer};
+use crate::ids::GroupId;
 use crate::level;
-use crate::node::startup::{BootError, NodeOptions, markers};
+use crate::node::startup::{BootError, NodeOptions, covered, markers};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Cluster {
-    /// The newest membership, less the removals that are not known to be committed.
-    pub members: Members,
-    /// The membership as of the checkpoint.
-    pub committed: Members,
-    /// The latest term in the logs.
-    pub term: u64,
-    /// This node's vote in `term`.
-    pub vote: Option<u64>,
+    /// The membership as of the checkpoint, or else the initial one.
+    pub first: Arc<Members>,
+    /// The membership at the end of group 0's log, `decreed` included.
+    pub membership: Membership,
+    /// The entry to append to group 0's log, if this start founds or forces a cluster.
+    pub decreed: Option<Entry>,
     /// The data directory is new.
     pub is_joining: bool,
     /// The members at the time this one joined, if it has not caught up since.
@@ -36,7 +34,7 @@ impl Cluster {
     /// The members as of a checkpoint.
     pub(super) fn kept(manifest: Option<&Manifest>) -> Option<Members> {
         let group = manifest?.groups.first()?;
-        codec::read_members(group.membership.clone().into())
+        codec::read_checkpointed(GroupId(0), &group.membership)
     }
 
     pub(super) async fn recover<D: Disk>(
@@ -51,36 +49,32 @@ impl Cluster {
             false => None,
         };
         let contacts = joined.clone().unwrap_or_default().peers;
-        // All groups share one term and vote because one node leads them all.
-        let last = logs.iter().max_by_key(|log| log.term());
-        let term = last.map_or(0, GroupLog::term);
-        let vote = last.and_then(|log| log.vote);
-        let vote = vote.filter(|vote| vote.term == term && vote.member != 0);
-        let logged = logs[0].entries.iter().rev().filter_map(members_in);
-        let kept = Self::kept(manifest);
-        let newer = |a: Members, b: Members| if b.version > a.version { b } else { a };
-        let committed = kept
-            .clone()
-            .or(joined)
-            .unwrap_or_else(|| options.first_members());
-        let members = logged.take(1).cloned().chain(kept).reduce(newer);
-        let members = members.unwrap_or_else(|| committed.clone());
-        let replayed = replayed(&logs[0], 0, manifest).filter_map(members_in);
-        let members = without_doubtful_removals(members, once(&committed).chain(replayed));
+        let first = Self::kept(manifest).or(joined);
+        let first = Arc::new(first.unwrap_or_else(|| options.first_members()));
+        let mut logged = replayed(&logs[0], 0, manifest).filter_map(Entry::members);
+        let mut next_newest = || logged.next_back().unwrap_or(&first).clone();
+        let (logged, committed) = (next_newest(), next_newest());
+        // All founders write the same first entry, each by itself.
+        let founds = logs[0].last().is_none() && !(is_joining && options.joins_existing);
+        let decreed = founds.then(|| Entry {
+            id: LogId::default(),
+            payload: Payload::Members(first.clone()),
+        });
         Ok(Self {
-            members: members.with_peers(&contacts),
-            committed,
-            term,
-            vote: vote.map(|vote| vote.member),
+            first,
+            membership: Membership::new(committed, logged),
+            decreed,
             is_joining,
             contacts,
             level: 0,
         })
     }
 
-    /// Drops all members but `own`, for `--force-new-cluster`.
-    pub(super) fn reduce_to(&mut self, own: u64) {
-        for (id, peer) in self.members.peers.iter().filter(|(id, _)| **id != own) {
+    /// Drops all members but `own`, for `--force-new-cluster`, by an entry at the end of group 0's
+    /// `log` in a term above `term_min`.
+    pub(super) fn reduce_to(&mut self, own: u64, log: &GroupLog, term_min: u64) {
+        let before = Members::clone(&self.membership.logged);
+        for (id, peer) in before.peers.iter().filter(|(id, _)| **id != own) {
             tracing::warn!(
                 member = format!("{id:x}"),
                 name = peer.name,
@@ -88,7 +82,14 @@ impl Cluster {
                 "--force-new-cluster dropped a member"
             );
         }
-        self.members = std::mem::take(&mut self.members).reduced_to(own);
+        let reduced = Arc::new(before.reduced_to(own));
+        let id = LogId {
+            term: log.term().max(term_min) + 1,
+            index: LogId::len(log.last()),
+        };
+        let payload = Payload::Members(reduced.clone());
+        self.decreed = Some(Entry { id, payload });
+        self.membership = Membership::new(reduced.clone(), reduced);
     }
 
     /// Computes the level required to read the membership and the entries to replay.
@@ -109,10 +110,10 @@ impl Cluster {
             })
         });
         // A downgrade in the log does not make an earlier checkpoint readable.
-        let of_checkpoint = manifest.map(|_| self.committed.level());
+        let of_checkpoint = manifest.map(|_| self.first.level());
         self.level = levels
             .chain(of_checkpoint)
-            .fold(self.members.level(), u16::max);
+            .fold(self.membership.logged.level(), u16::max);
         let (needed, has) = (self.level, options.level());
         match needed > has {
             true => Err(BootError::Outdated(Error::outdated(needed, has))),
@@ -127,28 +128,8 @@ fn replayed<'a>(
     group: usize,
     manifest: Option<&Manifest>,
 ) -> impl DoubleEndedIterator<Item = &'a Entry> + use<'a> {
-    let covered = manifest.and_then(|manifest| manifest.groups.get(group));
-    let covered = covered.and_then(|group| group.last.as_ref()).map(position);
+    let covered = covered(manifest, group);
     log.entries.iter().filter(move |it| Some(it.id) > covered)
-}
-
-/// Undoes the removals in `newest` that may never commit. `history` has the memberships that led to
-/// it, oldest first. The voters change only after all before has committed, so those of an older
-/// version do not matter.
-fn without_doubtful_removals<'a>(
-    newest: Members,
-    history: impl DoubleEndedIterator<Item = &'a Members>,
-) -> Members {
-    let version = newest.version;
-    let earlier = history.rev().filter(|it| it.version == version);
-    earlier.fold(newest, Members::without_removals_since)
-}
-
-fn members_in(entry: &Entry) -> Option<&Members> {
-    match &entry.payload {
-        Payload::Members(members) => Some(members),
-        Payload::Batch(_) | Payload::Blank => None,
-    }
 }
 
 impl NodeOptions {

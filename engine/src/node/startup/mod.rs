@@ -232,10 +232,11 @@ pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeI
     checkpoint::remove_others(disk, manifest.as_ref().map(|m| m.generation)).await?;
     let mut cluster = Cluster::recover(disk, &logs, manifest.as_deref(), options).await?;
     cluster.check_level(&logs, manifest.as_deref(), options)?;
-    let is_restored = manifest.is_some() && logs.iter().all(|log| log.terms().end().term == 0);
+    let is_from_term_0 = |log: &GroupLog| log.last().is_none_or(|last| last.term == 0);
+    let is_restored = manifest.is_some() && logs.iter().all(is_from_term_0);
     if options.is_reduced && (is_restored || !cluster.is_joining) {
-        cluster.reduce_to(superblock.member);
-        cluster.term = cluster.term.max(options.reduced_term);
+        superblock::raise(disk).await?;
+        cluster.reduce_to(superblock.member, &logs[0], options.reduced_term);
         // There are no peers left to query. The marker stays until the new membership is in the
         // log.
         cluster.is_joining = false;

@@ -7,24 +7,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::select;
-use raft::Election;
 
 use crate::env::Env;
 use crate::error::Error;
 use crate::format::checkpoint::Manifest;
 use crate::format::identity::Identity;
 use crate::format::superblock::Superblock;
-use crate::group::codec::position;
+use crate::group::codec::{self, position};
 use crate::group::recovered::GroupLog;
-use crate::group::types::{LogId, Peer};
+use crate::group::types::{LogId, Members, Peer};
 use crate::group::{Group, Start};
 use crate::ids::{CoreId, LaneId, ShardId};
 use crate::limits::{NODE_STAGED_BYTES, PAGE_HANDLES_MAX, PAGE_HANDLES_NODE, STAGED_BYTES_MIN};
 use crate::mvcc::pages::PageOptions;
-use crate::node::coordinator::checkpoints;
-use crate::node::coordinator::state::{Checkpoints, Joining, Leadership, NodeState};
+use crate::node::coordinator::Coordinator;
+use crate::node::coordinator::checkpoints::Checkpoints;
+use crate::node::coordinator::state::NodeState;
 use crate::node::core::context::{ContextParts, CoreContext};
 use crate::node::core::load::LoadMax;
+use crate::node::core::log_usage::run_lane;
+use crate::node::core::shards::Shards;
 use crate::node::core::status::About;
 use crate::node::core::{Core, CoreParts};
 use crate::node::options::WAL_DIR;
@@ -83,33 +85,25 @@ pub async fn prepare<E: Env>(
         let disk = outside.disk.clone();
         let store = load::<E>(&disk, &superblock, manifest, id, &leases, options).await?;
         let floor = (base.settled, base.epoch);
-        let shard = Shard::new(id, context.clone(), disk, identity, store, floor);
+        let lane = lane.clone().expect("shards are dealt to cores with a log");
+        let shard = Shard::new(id, context.clone(), (disk, lane), identity, store, floor);
         let shard = Rc::new(shard);
-        let lane = lane.as_ref().expect("shards are dealt to cores with a log");
-        open_group(&shard, lane, log, &cluster, &base, options)?;
+        open_group(&shard, log, &cluster, base, options).await?;
         shards[id.0 as usize] = Some(shard);
     }
-    let generation = manifest.map_or(0, |manifest| manifest.generation);
-    let leadership =
-        (core == CoreId(0)).then(|| leadership(&outside, &superblock, manifest, &cluster, options));
-    let parts = CoreParts {
-        context,
-        limits: options.limits.clone(),
-        about: about(&superblock, options),
+    let shards = Rc::new(Shards::new(context, shards));
+    let (about, limits) = (about(&superblock, options), options.limits.clone());
+    let checkpoints = Checkpoints::new(manifest.map(|manifest| manifest.generation), foreign);
+    let (own, contacts) = (shards.clone(), cluster.contacts);
+    Ok(Rc::new(Core::new(CoreParts {
+        coordinator: Coordinator::new(own, about.clone(), limits.clone(), checkpoints, contacts),
+        limits,
+        about,
         shards,
         leases,
         lane,
         disk: outside.disk,
-        checkpoints: Checkpoints {
-            generation,
-            in_force: manifest.map(|manifest| manifest.generation),
-            held_until_ns: 0,
-            is_install_pending: false,
-            foreign,
-        },
-        leadership,
-    };
-    Ok(Rc::new(Core::new(parts)))
+    })))
 }
 
 fn about(superblock: &Superblock, options: &NodeOptions) -> About {
@@ -123,48 +117,6 @@ fn about(superblock: &Superblock, options: &NodeOptions) -> About {
         joins_existing: options.joins_existing,
         is_reduced: options.is_reduced,
     }
-}
-
-fn leadership<E: Env>(
-    outside: &CoreEnv<E>,
-    superblock: &Superblock,
-    manifest: Option<&Manifest>,
-    cluster: &Cluster,
-    options: &NodeOptions,
-) -> Leadership {
-    let mut election = election(outside, superblock.member, cluster, options);
-    let (floor, epoch) = manifest.map_or((0, 0), |m| (m.settled, m.epoch));
-    election.set_floor(floor as u64);
-    let joining = match cluster.is_joining {
-        true => Joining::Asks,
-        false => Joining::Whole,
-    };
-    let token = outside.entropy.next_u64();
-    Leadership::new(
-        election,
-        superblock.shards,
-        epoch,
-        joining,
-        cluster.contacts.clone(),
-        token,
-    )
-}
-
-fn election<E: Env>(
-    outside: &CoreEnv<E>,
-    member: u64,
-    cluster: &Cluster,
-    options: &NodeOptions,
-) -> Election {
-    let timing = raft::Timing {
-        heartbeat: options.timing.heartbeat_ms,
-        election: options.timing.election_ms,
-    };
-    let now = outside.clock.now_ns() / 1_000_000;
-    let seed = outside.entropy.next_u64();
-    let promised = (cluster.term, cluster.vote);
-    let members = cluster.members.raft_members();
-    Election::new(member, members, timing, promised, now, seed)
 }
 
 /// Opens the log. Each start creates a segment, so repeated restarts could fill the disk. If this
@@ -214,6 +166,7 @@ struct Base {
     epoch: u64,
     generation: u64,
     applied: Option<LogId>,
+    members: Option<Members>,
 }
 
 impl Base {
@@ -224,6 +177,7 @@ impl Base {
                 epoch: 0,
                 generation: 0,
                 applied: None,
+                members: None,
             };
         };
         let group = manifest.groups.get(id.0 as usize);
@@ -233,6 +187,7 @@ impl Base {
             epoch: manifest.epoch,
             generation: manifest.generation,
             applied,
+            members: group.and_then(|it| codec::read_checkpointed(id.group(), &it.membership)),
         }
     }
 }
@@ -277,7 +232,7 @@ fn context<E: Env>(
         quota_bytes: options.limits.quota_bytes,
         level: options.level(),
         member: superblock.member,
-        members: Arc::new(cluster.members.clone()),
+        members: Arc::new(cluster.membership.reachable().with_peers(&cluster.contacts)),
         peers: outside.peers.clone(),
         clock: outside.clock.clone(),
         entropy: outside.entropy.clone(),
@@ -316,12 +271,11 @@ async fn load<E: Env>(
     Ok(store)
 }
 
-fn open_group<E: Env>(
+async fn open_group<E: Env>(
     shard: &Rc<Shard<E>>,
-    lane: &Lane<E::Disk>,
     log: GroupLog,
     cluster: &Cluster,
-    base: &Base,
+    base: Base,
     options: &NodeOptions,
 ) -> Result<(), BootError> {
     shard.upkeep.set_covered(base.applied);
@@ -333,20 +287,25 @@ fn open_group<E: Env>(
     let seal_bytes = options.limits.seal_bytes.min(staged_max / 4);
     shard.upkeep.seal_bytes.set(seal_bytes);
     shard.upkeep.staged_bytes_max.set(staged_max);
-    let start = Start {
+    let (members, decreed) = match shard.id {
+        ShardId(0) => (Some(cluster.first.clone()), cluster.decreed.clone()),
+        _ => (base.members.map(Arc::new), None),
+    };
+    let start = Start::<E> {
         id: shard.id.group(),
         member: shard.identity.member.0,
-        joins: cluster.is_joining && options.joins_existing,
-        term: cluster.term,
-        lane: lane.clone(),
+        timing: options.timing,
+        lane: shard.lane.clone(),
         log,
-        applied: base.applied,
-        members: cluster.members.clone(),
-        members_committed: cluster.committed.clone(),
+        covered: base.applied,
+        members,
+        decreed,
         unapplied_bytes_max: staged_max,
+        seed: shard.context.entropy.next_u64(),
         owner: Rc::new(GroupOwner(Rc::downgrade(shard))),
     };
-    *shard.group.borrow_mut() = Some(Group::open(start)?);
+    let group = Group::open(start).await?;
+    shard.group.replace(Some(group));
     Ok(())
 }
 
@@ -358,7 +317,7 @@ impl<E: Env> Core<E> {
             let order = self.context.order.clone();
             lane.leave_free(move || order.missing());
             let context = self.context.clone();
-            E::spawn(checkpoints::run_lane::<E>(lane.clone(), context));
+            E::spawn(run_lane::<E>(lane.clone(), context));
         }
         for shard in self.owned() {
             E::spawn(shard.clone().propose());
@@ -367,16 +326,8 @@ impl<E: Env> Core<E> {
         E::spawn(self.clone().catch_up());
         E::spawn(self.clone().notify_progress());
         E::spawn(self.clone().watch_log());
-        E::spawn(self.clone().run_retransmit_timer());
-        if self.context.core == CoreId(0) {
-            E::spawn(self.clone().run_election_timer());
-            E::spawn(self.clone().publish_member());
-            E::spawn(self.clone().look_for_members());
-            E::spawn(self.clone().run_multi_shard_ops());
-            E::spawn(self.clone().expire_leases());
-            E::spawn(self.clone().compact_when_due());
-            E::spawn(self.clone().checkpoint_when_due());
-        }
+        E::spawn(self.clone().run_ticks());
+        self.coordinator.iter().for_each(Coordinator::run);
     }
 
     /// Stops this core: fails all pending requests and marks the end of the log. Gives up after a

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use crate::env::Env;
 use crate::error::{Class, Error};
 use crate::format::checkpoint::{GroupImage, IndexHead, LogPosition, ShardImage};
-use crate::group::types::LogId;
+use crate::group::types::{LogId, Members};
 use crate::group::{Group, codec};
 use crate::limits::STEP_KEYS;
 use crate::mvcc::Key;
@@ -29,10 +29,9 @@ impl<E: Env> Shard<E> {
         epoch: u64,
     ) -> Result<ShardPart, Error> {
         self.upkeep.begun.set(generation);
-        let group = self.group().ok_or(Error::Stopped)?;
-        let lane = group.log().lane().clone();
         let last = self.upkeep.covered(settled, epoch);
-        let membership = codec::put_members(&group.lasting_members()).to_vec();
+        let members = self.group().ok_or(Error::Stopped)?.members_at(last);
+        let encode = |members: &Members| codec::put_checkpointed(self.id.group(), members);
         if let Err(error) = self.seal_all(settled).await {
             return Err(self.page_error(&error));
         }
@@ -50,14 +49,14 @@ impl<E: Env> Shard<E> {
         };
         let group = GroupImage {
             last: last.map(position),
-            membership,
+            membership: members.as_deref().map(encode).unwrap_or_default(),
         };
-        let end = lane.end();
+        let level = members.map_or(0, |members| members.level);
         Ok(ShardPart {
             shard,
             group,
-            end,
-            level: self.upkeep.level_needed(),
+            end: self.lane.end(),
+            level: self.upkeep.level_needed().max(level),
         })
     }
 
@@ -110,16 +109,15 @@ impl<E: Env> Shard<E> {
     pub(crate) async fn release(self: &Rc<Self>, generation: u64) -> Result<(), Error> {
         let group = self.group().ok_or(Error::Stopped)?;
         let storage = |error: String| Error::Storage(error);
-        let lane = group.log().lane().clone();
-        if let Some(at) = self.purge_point(&group) {
-            let purged = group.checkpointed(at);
-            purged.map_err(|e| storage(e.to_string()))?;
+        let (lane, purge) = (&self.lane, self.purge_point(&group));
+        if let Some(covered) = self.upkeep.covered.get() {
+            group.checkpointed(covered, purge);
         }
         let before = lane.next();
-        let mut restated = group.log().rewrite_hard_state().await;
+        let mut restated = group.log().rewrite_hard_state(lane).await;
         if restated == Err(WalError::NoSpace) {
             lane.make_room().await;
-            restated = group.log().rewrite_hard_state().await;
+            restated = group.log().rewrite_hard_state(lane).await;
         }
         match restated {
             Ok(()) => {}
@@ -127,8 +125,8 @@ impl<E: Env> Shard<E> {
             Err(error) if error.class() == Class::Retry => return Ok(()),
             Err(error) => return Err(storage(error.to_string())),
         }
-        let needed = group.log().oldest_needed().map(|lsn| lsn.min(before));
-        self.needed.set(needed);
+        let needed = group.log().oldest_needed(lane.next());
+        self.needed.set(needed.map(|lsn| lsn.min(before)));
         let pages = self.store.borrow().pages.clone();
         if let Err(error) = pages.remove_retired(generation).await {
             return Err(self.page_error(&error));
@@ -139,8 +137,8 @@ impl<E: Env> Shard<E> {
 
     /// Returns the entry to purge through, now that a checkpoint is durable. A cluster retains
     /// covered entries for lagging members.
-    fn purge_point(&self, group: &Group<E>) -> Option<LogId> {
-        let (context, lane) = (&self.context, group.log().lane());
+    fn purge_point(&self, group: &Group) -> Option<LogId> {
+        let (context, lane) = (&self.context, &self.lane);
         let is_far = |lsn| context.is_alone() || lane.bytes_since(lsn) >= context.kept_log_bytes;
         let retained_enough = self.upkeep.to_purge(lane.next(), is_far);
         // A recovered entry holds all segments of earlier runs, however empty, and each start adds

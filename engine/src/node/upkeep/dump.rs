@@ -152,7 +152,7 @@ impl<E: Env> Dump<E> {
             given: None,
         };
         let id = dump.id;
-        let opened = core.ask_all(|| OpenDump(id)).await?;
+        let opened = core.shards.ask_all(|| OpenDump(id)).await?;
         dump.compacted = opened.into_iter().fold(dump.compacted, i64::max);
         // Read the revision and leases atomically on core 0, after sweeping is suspended. They are
         // consistent because a lease is removed only after the deletion of its keys has settled.
@@ -162,7 +162,7 @@ impl<E: Env> Dump<E> {
             at: dump.kept.revision,
             compacted: dump.compacted,
         };
-        core.ask_all(|| gather.clone()).await?;
+        core.shards.ask_all(|| gather.clone()).await?;
         Ok(dump)
     }
 
@@ -181,7 +181,7 @@ impl<E: Env> Dump<E> {
     /// # Errors
     /// The node is stopping.
     pub async fn rewind(&mut self, values: bool) -> Result<(), Error> {
-        self.core.ask_all(|| RewindDump(self.id)).await?;
+        self.core.shards.ask_all(|| RewindDump(self.id)).await?;
         (self.values, self.given) = (values, None);
         self.heap.clear();
         self.feeds.clear();

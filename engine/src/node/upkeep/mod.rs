@@ -8,7 +8,6 @@ mod quota;
 pub mod reserve;
 pub(crate) mod sealing;
 pub(crate) mod shortage;
-pub(crate) mod space;
 pub(crate) mod state;
 
 use std::rc::Rc;

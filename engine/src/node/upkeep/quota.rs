@@ -34,7 +34,7 @@ impl CoreContext {
     }
 
     /// Bytes of garbage in page files, and of retired files, that may wait for later.
-    pub(super) fn slack_bytes(&self) -> u64 {
+    pub(crate) fn slack_bytes(&self) -> u64 {
         match self.quota_bytes {
             0 => QUOTA_BYTES_DEFAULT / SLACK_PARTS,
             quota => quota / SLACK_PARTS,
@@ -63,7 +63,7 @@ impl<E: Env> Core<E> {
         let revision = order.compacted();
         if revision > 0 {
             let wait = true;
-            let swept = self.ask_all(|| CompactShard { revision, wait });
+            let swept = self.shards.ask_all(|| CompactShard { revision, wait });
             select(pin!(swept), pin!(E::sleep(SWEEP_TIMEOUT))).await;
             if !self.context.exceeds_quota(cost) {
                 return Ok(());

@@ -7,13 +7,10 @@ use std::rc::Rc;
 use futures::channel::oneshot;
 use futures::lock::Mutex;
 
-use crate::env::Disk;
 use crate::env::signal::Notify;
 use crate::error::Error;
 use crate::group::types::LogId;
-use crate::ids::Epoch;
 use crate::mvcc::dump::DumpWalk;
-use crate::node::upkeep::reserve::Reserve;
 use crate::node::upkeep::shortage::SpaceShortage;
 use crate::wal::Lsn;
 
@@ -23,8 +20,8 @@ pub(crate) type Dumps = RefCell<BTreeMap<u64, Rc<RefCell<DumpWalk>>>>;
 /// State of the background work on one shard.
 #[derive(Default)]
 pub struct Upkeep {
-    /// Entries applied since the last checkpoint, and the last revision in each.
-    pub(crate) logged: RefCell<VecDeque<(LogId, Option<i64>)>>,
+    /// Entries applied since the last checkpoint, the epoch then, and the last revision in each.
+    logged: RefCell<VecDeque<(LogId, u64, Option<i64>)>>,
     /// The newest entry that a checkpoint may cover.
     pub(crate) covered: Cell<Option<LogId>>,
     /// The highest level ([`crate::level`]) of any applied batch, and the last entry with that
@@ -61,9 +58,9 @@ pub struct Upkeep {
 }
 
 impl Upkeep {
-    /// Records an applied entry and its highest revision `last`.
-    pub fn logged(&self, log_id: LogId, last: Option<i64>) {
-        self.logged.borrow_mut().push_back((log_id, last));
+    /// Records an entry that was applied in `epoch`, and its highest revision `last`.
+    pub fn logged(&self, log_id: LogId, epoch: u64, last: Option<i64>) {
+        self.logged.borrow_mut().push_back((log_id, epoch, last));
     }
 
     /// Records the level of an applied batch.
@@ -84,7 +81,7 @@ impl Upkeep {
 
     /// Caps the recorded revisions at `settled`, since those above it are void.
     pub fn clamp(&self, settled: i64) {
-        for (_, last) in self.logged.borrow_mut().iter_mut() {
+        for (_, _, last) in self.logged.borrow_mut().iter_mut() {
             *last = last.map(|last| last.min(settled));
         }
     }
@@ -94,9 +91,9 @@ impl Upkeep {
     /// every log, or the other shards would wait for this one forever after a restart.
     pub fn covered(&self, settled: i64, epoch: u64) -> Option<LogId> {
         let mut logged = self.logged.borrow_mut();
-        while let Some((log_id, last)) = logged.front().copied()
+        while let Some((log_id, applied_in, last)) = logged.front().copied()
             && last.is_none_or(|last| last <= settled)
-            && Epoch::of_term(log_id.term).0 <= epoch
+            && applied_in <= epoch
         {
             self.covered.set(Some(log_id));
             logged.pop_front();
@@ -129,43 +126,5 @@ impl Upkeep {
     /// Wakes the background task.
     pub fn wake(&self) {
         self.wanted.notify();
-    }
-}
-
-/// Settled revision, compaction revision, and used and live bytes. A change means that another
-/// checkpoint might free space.
-pub(crate) type Found = (i64, i64, (i64, i64));
-
-/// A core's disk space state.
-pub(crate) struct Space<D: Disk> {
-    /// Used on core 0 only.
-    pub(crate) reserve: Reserve<D>,
-    /// Shortage of space for the reserve.
-    pub(crate) reserve_lack: SpaceShortage,
-    /// The last attempt to allocate the reserve hit a disk error.
-    pub(crate) is_faulty: Cell<bool>,
-    /// Shortage of space for a log segment.
-    pub(crate) log_lack: SpaceShortage,
-    /// The state after the last checkpoint on a full disk.
-    pub(crate) tried: Cell<Option<Found>>,
-    pub(crate) rests_until_ns: Cell<u64>,
-    /// A leadership transfer caused by a full disk is in progress. Core 0 only.
-    pub(crate) is_yielding: Cell<bool>,
-    /// No further such transfer starts before this time.
-    pub(crate) keeps_lead_until_ns: Cell<u64>,
-}
-
-impl<D: Disk> Space<D> {
-    pub fn new(disk: D) -> Self {
-        Self {
-            reserve: Reserve::new(disk),
-            reserve_lack: SpaceShortage::default(),
-            is_faulty: Cell::new(false),
-            log_lack: SpaceShortage::default(),
-            tried: Cell::new(None),
-            rests_until_ns: Cell::new(0),
-            is_yielding: Cell::new(false),
-            keeps_lead_until_ns: Cell::new(0),
-        }
     }
 }

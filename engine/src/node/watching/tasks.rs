@@ -37,7 +37,7 @@ impl<E: Env> Core<E> {
             .order
             .set_interest(self.context.core, wanted.max(self.context.interest()));
         // Barrier: once a core replies, it sends events for everything it evaluates.
-        self.ask_cores(|| InterestBarrier).await?;
+        self.shards.ask_cores(|| InterestBarrier).await?;
         if !self.context.watching.is_open() {
             // Changes evaluated before the barrier may have no events. Wait for them to settle.
             while self.context.order.settled() < self.context.order.last() {
@@ -111,7 +111,7 @@ impl<E: Env> Core<E> {
                 let shard = shard_of(key, self.context.shards);
                 vec![self.ask(shard, wanted).await?]
             }
-            _ => self.ask_all(|| wanted.clone()).await?,
+            _ => self.shards.ask_all(|| wanted.clone()).await?,
         };
         let mut events = Vec::new();
         let mut through = job.through;

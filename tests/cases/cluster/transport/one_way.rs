@@ -57,19 +57,19 @@ fn members_change_to_tls_with_one_restart_each() {
     authority.make("member", 1, &["127.0.0.1"]);
     let flags = flags(&authority, "member", "");
     let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap().unwrap();
-    for at in 0..3 {
-        targets[at].secure_peers();
-        targets[at].set_extra(&words(&flags));
+    for (at, target) in targets.iter_mut().enumerate() {
+        target.secure_peers();
+        target.set_extra(&words(&flags));
         run(async {
-            let (id, peer_urls) = (id(&targets[at]).await, vec![targets[at].peer_url()]);
+            let (id, peer_urls) = (id(target).await, vec![target.peer_url()]);
             let request = pb::MemberUpdateRequest { id, peer_urls };
-            let client = connect(&targets[at]).await;
+            let client = connect(target).await;
             let told = change::<pb::MemberUpdateResponse>(&client, "MemberUpdate", &request);
             told.await.unwrap();
         });
-        targets[at].stop().unwrap();
-        targets[at].restart().unwrap();
-        write(&targets[at], &at.to_string());
+        target.stop().unwrap();
+        target.restart().unwrap();
+        write(target, &at.to_string());
     }
 }
 

@@ -5,12 +5,12 @@ use std::rc::Rc;
 use engine::env::{MemoryDisk, Peers};
 use engine::error::Error;
 use engine::format::identity::Identity;
-use engine::group::types::Peer;
+use engine::group::types::{Peer, majority};
 use engine::ids::ShardId;
 use engine::node::message::PeerMessage;
 use engine::node::startup::BootError;
 
-use super::{Cluster, ClusterPlan};
+use super::{Cluster, ClusterPlan, logged_members};
 use crate::sim::network::{CORES_MAX, Member, SimPeers};
 use crate::sim::node::{self, SimCore};
 use crate::sim::tasks::spawn_in;
@@ -126,10 +126,10 @@ impl Cluster {
     /// Voters that have left do not count: a restart can make a member forget their removal.
     fn has_voter_to_spare(&self, member: &Member) -> bool {
         member.cores.borrow().as_ref().is_none_or(|cores| {
-            let members = cores[0].context().latest_members();
+            let members = logged_members(cores);
             members.voters.iter().all(|voters| {
                 let there = self.members().filter(|it| voters.contains(&it.id));
-                there.count() > raft::quorum(voters.len())
+                there.count() > majority(voters.len())
             })
         })
     }

@@ -7,7 +7,7 @@ use engine::error::Error;
 use engine::group::types::Members;
 use engine::node::message::ChangeMembers;
 
-use super::Cluster;
+use super::{Cluster, logged_members};
 use crate::sim::invariants::healing::Deadline;
 use crate::sim::network::{Member, OUTSIDE};
 use crate::sim::node::SimCore;
@@ -53,7 +53,7 @@ impl Cluster {
         let Some((life, cores)) = self.net.choose(true) else {
             return;
         };
-        let voters = cores[0].context().latest_members().raft_members().voters;
+        let voters = Vec::from_iter(logged_members(&cores).last_voters());
         let to = self.fate.borrow_mut().pick(&voters);
         let to = if to == cores[0].about().member { 0 } else { to };
         self.summary.borrow_mut().transfers += 1;

@@ -8,52 +8,85 @@ use engine::group::types::{Entry, Payload};
 use engine::node::message::{CheckpointFile, PeerMessage};
 use engine::node::request::PutRequest;
 use engine::node::route::shard_of;
-use raft::Message;
 
 use super::*;
 use crate::sim::client;
-use crate::sim::clock::SimEnv;
-use crate::sim::node::SimCore;
+use crate::sim::network::is_replication;
 use crate::sim::workload::Request;
 
 mod bounds;
 mod checkpoints;
 mod leases;
+mod liveness;
+mod members;
 mod mistakes;
 mod resizes;
 mod stalls;
+mod steps;
 mod transfers;
 
 /// Runs `script` on `nodes` members with two shards, none started yet, under several schedules.
 /// Afterwards the cluster must heal and pass the audit.
 fn scenario(nodes: u64, script: impl Fn(&Cluster)) {
-    for seed in 0..4 {
-        let plan = ClusterPlan {
-            nodes,
-            clients: 0,
-            learners: false,
-            ..ClusterPlan::new(seed)
-        };
-        let mut cluster = Cluster::new(&plan);
-        cluster.shape.shards = Some(2);
-        cluster.kept_log_bytes.set(1 << 10);
-        cluster.net.loss.set(u64::MAX);
-        let clients = cluster.start_load(&plan);
-        script(&cluster);
-        cluster.heal_and_audit(clients, seed).unwrap();
+    (0..4).for_each(|seed| run_script(nodes, seed, |_| (), &script));
+}
+
+/// One run of a scenario, with a chance to change the members' `shape` first.
+fn run_script(nodes: u64, seed: u64, shape: impl Fn(&mut Shape), script: impl Fn(&Cluster)) {
+    let plan = ClusterPlan {
+        nodes,
+        clients: 0,
+        learners: false,
+        ..ClusterPlan::new(seed)
+    };
+    let mut cluster = Cluster::new(&plan);
+    cluster.shape.shards = Some(2);
+    shape(&mut cluster.shape);
+    cluster.kept_log_bytes.set(1 << 10);
+    cluster.net.loss.set(u64::MAX);
+    cluster.net.bytes_per_s.set(None);
+    let clients = cluster.start_load(&plan);
+    script(&cluster);
+    cluster.heal_and_audit(clients, seed).unwrap();
+}
+
+fn key_in(shard: u16) -> String {
+    let mut keys = (0..100).map(|number| format!("k{number:02}"));
+    keys.find(|key| shard_of(key.as_bytes(), 2).0 == shard)
+        .unwrap()
+}
+
+fn is_for_group(message: &PeerMessage) -> bool {
+    matches!(message, PeerMessage::Log(..))
+}
+
+/// Whether a message carries entries of any log, or acknowledges them.
+fn replicates(message: &PeerMessage) -> bool {
+    matches!(message, PeerMessage::Log(_, it) if is_replication(it))
+}
+
+/// The shard of a message with entries, and the length of the log that it makes.
+fn extends(message: &PeerMessage) -> Option<(u16, u64)> {
+    match message {
+        PeerMessage::Log(shard, LogMessage::Append { entries, .. }) => {
+            Some((shard.0, entries.last()?.id.index + 1))
+        }
+        _ => None,
     }
 }
 
 /// A running member's Raft group 0.
-fn group_0(member: &Member) -> Group<SimEnv> {
+fn group_0(member: &Member) -> Group {
     let cores = member.cores.borrow().clone().unwrap();
     cores[0].owned().next().unwrap().group().unwrap()
 }
 
-/// Makes `to` campaign although it lags, as it may when it wins an ordinary election.
+/// Makes `to` campaign although it lags in a log above 0, as it may
+/// when it wins an ordinary election.
 fn force_transfer(leader: &SimCore, to: u64) {
     let term = leader.context().order.term();
-    let take_over = PeerMessage::Election(Message::TakeOver { term });
+    let take_over = LogMessage::TakeOver { term, last: None };
+    let take_over = PeerMessage::Log(engine::ids::ShardId(0), take_over);
     leader.context().peers.send(to, take_over);
 }
 
@@ -94,10 +127,14 @@ impl Cluster {
     }
 
     fn put_with_lease(&self, shard: u16, lease: i64) -> Option<i64> {
-        let mut keys = (0..100).map(|number| format!("k{number:02}"));
-        let key = keys.find(|key| shard_of(key.as_bytes(), 2).0 == shard)?;
-        self.request(Request::Put(PutRequest {
-            key: key.into(),
+        let asked = self.begin_put(shard, lease)?;
+        self.wait(1);
+        asked.take().flatten()
+    }
+
+    fn begin_put(&self, shard: u16, lease: i64) -> Option<JoinHandle<Option<i64>>> {
+        self.begin_request(Request::Put(PutRequest {
+            key: key_in(shard).into(),
             value: vec![1; 4096].into(),
             lease,
             ..PutRequest::default()
@@ -160,7 +197,7 @@ impl Cluster {
     fn withhold(&self, missed: &[(&Member, u16)]) {
         let missed: Vec<(u64, u16)> = missed.iter().map(|(it, shard)| (it.id, *shard)).collect();
         self.drop_if(move |to, message| match message {
-            PeerMessage::Log(shard, LogMessage::Entries { .. }) => missed.contains(&(to, shard.0)),
+            PeerMessage::Log(shard, LogMessage::Append { .. }) => missed.contains(&(to, shard.0)),
             message => matches!(message, PeerMessage::NeedsCheckpoint),
         });
     }
@@ -174,7 +211,7 @@ impl Cluster {
 fn a_wiped_member_regains_what_it_helped_commit_beyond_the_settled_revision() {
     // The shard of a message that carries a put.
     let put_in = |message: &PeerMessage| match message {
-        PeerMessage::Log(shard, LogMessage::Entries { entries, .. }) => {
+        PeerMessage::Log(shard, LogMessage::Append { entries, .. }) => {
             let is_put = |it: &Entry| matches!(&it.payload, Payload::Batch(it) if it.len() > 4096);
             entries.iter().any(is_put).then_some(shard.0)
         }
@@ -198,6 +235,7 @@ fn a_removal_does_not_leave_the_quorum_to_a_member_that_has_not_caught_up() {
     scenario(3, |cluster| {
         let [_, wiped, other] = cluster.started();
         // The leader has heard from both within its timeout.
+        cluster.withhold(&[(wiped, 1)]);
         cluster.wipe(wiped);
         cluster.change_members(other.id, false);
         assert_eq!(cluster.changed(), Err(Error::Unhealthy));
@@ -291,177 +329,6 @@ fn a_checkpoint_is_copied_from_another_member_when_the_first_has_left() {
         cluster.crash(source, true);
         cluster.wait(60);
         assert!(wiped.serves.get());
-    });
-}
-
-#[test]
-fn a_member_that_was_removed_from_two_exits_when_it_starts_again() {
-    scenario(2, |cluster| {
-        let [_, removed] = cluster.started();
-        cluster.change_members(removed.id, false);
-        cluster.wait(5);
-        cluster.changed().unwrap();
-        assert!(!removed.is_member.replace(true));
-        cluster.started::<1>();
-        assert!(!removed.is_member.get());
-    });
-}
-
-/// The other member exits as soon as it hears of the activation, which a crash may still take from
-/// the leader's log.
-#[test]
-fn the_survivor_of_two_needs_only_the_decision_to_remove_the_other() {
-    scenario(2, |cluster| {
-        let [survivor, removed] = cluster.started();
-        cluster.drop_if(|_, it| matches!(it, PeerMessage::Log(_, LogMessage::Has { .. })));
-        cluster.change_members(removed.id, false);
-        cluster.wait(1);
-        cluster.retire(removed);
-        cluster.crash(survivor, true);
-        cluster.start(survivor);
-        cluster.wait(10);
-        assert!(cluster.put(0).is_some());
-    });
-}
-
-#[test]
-fn a_removal_that_was_truncated_sends_nobody_away() {
-    scenario(3, |cluster| {
-        let [leader] = cluster.started();
-        let (added, members) = cluster.add();
-        cluster.isolate(leader);
-        cluster.change_members(added.id, false);
-        cluster.wait(10);
-        // It hears no leader, so it asks everybody for the members.
-        let id = added.id;
-        cluster.net.cut.take();
-        cluster.drop_if(move |to, it| to == id && matches!(it, PeerMessage::Election(_)));
-        cluster.start_added(added, &members);
-        cluster.wait(10);
-        assert!(added.is_member.get());
-    });
-}
-
-#[test]
-fn a_restarted_leader_does_not_take_a_removal_in_its_log_for_committed() {
-    scenario(3, |cluster| {
-        let [leader] = cluster.started();
-        let learner = cluster.add_learner();
-        cluster.drop_if(|_, it| matches!(it, PeerMessage::Log(..)));
-        cluster.change_members(learner.id, false);
-        cluster.wait(1);
-        cluster.crash(leader, true);
-        cluster.net.drops.take();
-        cluster.wait(10);
-        // Neither hears the successor, so the learner asks everybody for the members.
-        let ids = [leader.id, learner.id];
-        cluster.drop_if(move |to, it| {
-            ids.contains(&to) && matches!(it, PeerMessage::Election(_) | PeerMessage::Log(..))
-        });
-        cluster.start(leader);
-        cluster.wait(10);
-        assert!(learner.is_member.get());
-    });
-}
-
-#[test]
-fn a_leader_that_was_elected_without_a_new_members_entry_replicates_to_it() {
-    scenario(3, |cluster| {
-        let [leader, behind, _] = cluster.started();
-        let id = behind.id;
-        cluster.drop_if(move |to, it| to == id && matches!(it, PeerMessage::Log(..)));
-        let (added, members) = cluster.add();
-        let cores = cluster.net.serving(leader.id).unwrap();
-        let term = cores[0].context().order.term();
-        cluster.drop_if(move |to, it| {
-            matches!(it, PeerMessage::Log(_, LogMessage::Entries { term: of, .. }) if *of == term)
-                && to == id
-        });
-        force_transfer(&cores[0], id);
-        assert_eq!(cluster.elected::<1>()[0].id, id);
-        cluster.start_added(added, &members);
-    });
-}
-
-/// It writes one barrier for the new member and one for the removal, which may end in either order.
-#[test]
-fn a_leader_that_finds_an_addition_and_a_removal_in_its_log_can_change_voters_again() {
-    scenario(3, |cluster| {
-        let [leader, behind, other] = cluster.started();
-        let cores = cluster.net.serving(leader.id).unwrap();
-        let (id, term) = (behind.id, cores[0].context().order.term());
-        cluster.drop_if(move |to, it| to == id && matches!(it, PeerMessage::Log(..)));
-        let (added, members) = cluster.add();
-        // The decision reaches the other member, but cannot commit in this term.
-        cluster.drop_if(move |to, it| match it {
-            PeerMessage::Log(_, LogMessage::Entries { term: of, .. }) => *of == term && to == id,
-            PeerMessage::Log(_, LogMessage::Has { term: of, .. }) => *of == term,
-            _ => false,
-        });
-        cluster.change_members(other.id, false);
-        cluster.pass(Duration::from_millis(100)).unwrap();
-        force_transfer(&cores[0], id);
-        assert_eq!(cluster.elected::<1>()[0].id, id);
-        cluster.start_added(added, &members);
-        cluster.wait(10);
-        assert!(added.serves.get());
-    });
-}
-
-#[test]
-fn a_member_that_joins_after_the_founders_have_left_keeps_its_peers_through_a_restart() {
-    // It restarts with no entries, or with only the founders' membership.
-    for entries in [0, 1] {
-        scenario(1, |cluster| {
-            let [founder] = cluster.started();
-            let (second, members) = cluster.add();
-            cluster.start_added(second, &members);
-            // The first request only makes the founder hand over.
-            for _ in 0..2 {
-                cluster.wait(5);
-                cluster.change_members(founder.id, false);
-                let _ = cluster.changed();
-            }
-            cluster.wait(5);
-            assert!(!founder.is_member.get());
-            let (third, members) = cluster.add();
-            cluster.drop_if(move |_, it| {
-                matches!(it, PeerMessage::Log(_, LogMessage::Entries { window, .. })
-                    if window.end > entries)
-            });
-            cluster.start_added(third, &members);
-            cluster.wait(5);
-            cluster.crash(third, true);
-            // As with the real flags, from which the ID of an added member cannot be derived.
-            third.named.replace(Some(vec![99]));
-        });
-    }
-}
-
-#[test]
-fn a_wiped_learner_is_not_promoted_into_a_quorum_that_needs_it() {
-    scenario(1, |cluster| {
-        cluster.started::<1>();
-        let learner = cluster.add_learner();
-        cluster.wipe(learner);
-        cluster.change_members(learner.id, true);
-        assert_eq!(cluster.changed(), Err(Error::LearnerNotReady));
-    });
-}
-
-#[test]
-fn a_learner_serves_again_after_its_promotion_was_truncated() {
-    scenario(3, |cluster| {
-        let [leader] = cluster.started();
-        let learner = cluster.add_learner();
-        let id = learner.id;
-        cluster.drop_if(move |to, it| to != id && matches!(it, PeerMessage::Log(..)));
-        cluster.change_members(id, true);
-        cluster.wait(1);
-        cluster.crash(leader, true);
-        cluster.crash(learner, true);
-        cluster.net.drops.take();
-        cluster.wait(10);
     });
 }
 

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use engine::group::message::LogMessage;
+use engine::group::types::majority;
 use engine::node::message::PeerMessage;
-use raft::Message;
 
-use super::Cluster;
+use super::{Cluster, logged_members};
 use crate::sim::tasks::spawn_in;
 
 /// The transfer begins this long after the request, whose patience ends after 7 s.
@@ -22,13 +22,14 @@ impl Cluster {
         let Some((_, cores)) = self.net.choose(true) else {
             return Ok(());
         };
-        let members = cores[0].context().latest_members().raft_members();
+        let members = logged_members(&cores);
+        let voters = members.last_voters();
         let own = cores[0].about().member;
-        let Some(&last) = members.voters.iter().rfind(|id| **id != own) else {
+        let Some(&last) = voters.iter().rfind(|id| **id != own) else {
             return Ok(());
         };
         self.summary.borrow_mut().stalled += 1;
-        self.stall_across_transfer(|| self.change_members(last, !members.learners.is_empty()))
+        self.stall_across_transfer(|| self.change_members(last, members.peers.len() > voters.len()))
     }
 
     /// Stalls what `begin` asks of the leader. Does nothing unless the leader has a possible
@@ -37,7 +38,7 @@ impl Cluster {
         let Some((life, cores)) = self.net.choose(true) else {
             return Ok(());
         };
-        let voters = cores[0].context().latest_members().raft_members().voters;
+        let voters = logged_members(&cores).last_voters();
         let own = cores[0].about().member;
         let leader = self.net.members.iter().find(|it| it.id == own);
         let (Some(leader), Some(&target)) = (leader, voters.iter().find(|id| **id != own)) else {
@@ -47,13 +48,11 @@ impl Cluster {
         self.net
             .drops
             .replace(Some(Box::new(move |to, it| match it {
-                PeerMessage::Log(shard, LogMessage::Entries { .. }) => shard.0 == 0 && to != target,
-                it => matches!(it, PeerMessage::Election(Message::TakeOver { .. })),
+                PeerMessage::Log(shard, LogMessage::Append { .. }) => shard.0 == 0 && to != target,
+                it => matches!(it, PeerMessage::Log(_, LogMessage::TakeOver { .. })),
             })));
         let hung = leader.disk_hangs.get();
-        leader
-            .disk_hangs
-            .set(hung || raft::quorum(voters.len()) <= 2);
+        leader.disk_hangs.set(hung || majority(voters.len()) <= 2);
         begin();
         self.pass(TRANSFER_AFTER)?;
         if leader.life.get() == life {

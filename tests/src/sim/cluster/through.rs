@@ -1,100 +1,125 @@
-//! Changes sent to any node. Like the server, a follower forwards them once and responds when its
-//! own reads reflect the change.
+//! Changes sent to any node, which gets them to the leader with the server's own code.
 
+use std::cell::Cell;
+use std::future::pending;
 use std::rc::Rc;
 use std::time::Duration;
 
+use engine::error::Error;
 use engine::keys::KeyRange;
+use engine::node::core::forward::LeaderCall;
 use engine::node::request::RangeRequest;
 
 use crate::sim::client::{self, Recorder};
 use crate::sim::invariants::linearizability::not_older;
-use crate::sim::network::{Member, Network};
+use crate::sim::network::Network;
 use crate::sim::node::SimCore;
 use crate::sim::tasks::{self, spawn_in};
 use crate::sim::workload::Request;
 
-/// Maximum wait for a change to become visible; a partitioned node may take longer.
-const SHOWN_MAX: Duration = Duration::from_secs(5);
-
-/// Retry interval while no leader is reachable: the longest that the server uses.
+/// How often a client looks for a node that serves, and how long it waits for a response.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const DEADLINE: Duration = Duration::from_secs(15);
 
-/// The receiving node and the node that it believes is the leader.
-struct Route {
-    asked: u64,
-    asked_life: u64,
-    asked_cores: Rc<Vec<SimCore>>,
-    leader: u64,
-    leader_life: u64,
-    leader_cores: Rc<Vec<SimCore>>,
+/// A request on the node that took it.
+struct Call {
+    net: Rc<Network>,
+    cores: Rc<Vec<SimCore>>,
+    at: usize,
+    request: Request,
+    book: Recorder,
+    /// An attempt has ended in a way that leaves open whether it was executed.
+    may_have_run: Rc<Cell<bool>>,
 }
 
 /// Sends a request through a random node. If that node or the leader dies meanwhile, the outcome is
 /// unknown.
 pub(super) async fn send_via_any(net: &Rc<Network>, request: Request, book: &Recorder) {
-    let way = loop {
-        match way(net) {
-            Some(way) => break way,
+    let (life, cores) = loop {
+        match net.choose(false) {
+            Some(found) => break found,
             None => tasks::sleep(LOOK_AGAIN).await,
         }
     };
-    let at = net.random.borrow_mut().below(way.leader_cores.len() as u64) as usize;
-    if way.asked != way.leader {
-        tasks::sleep(net.delay(way.asked, way.leader)).await;
-    }
-    if !lives(net, way.leader, way.leader_life) {
-        return;
-    }
-    let noted = book.clone();
-    let done = spawn_in(way.leader_life, async move {
-        client::ask(&way.leader_cores, at, request, &noted).await
-    });
-    let Ok(Some(revision)) = done.await else {
-        return;
+    let at = net.random.borrow_mut().below(cores.len() as u64) as usize;
+    let call = Call {
+        net: net.clone(),
+        cores: cores.clone(),
+        at,
+        request,
+        book: book.clone(),
+        may_have_run: Rc::default(),
     };
-    if way.asked == way.leader || net.cut.borrow().contains(&(way.leader, way.asked)) {
-        return;
+    let answered = spawn_in(life, async move { cores[at].run_on_leader(call).await });
+    let _ = tasks::timeout(DEADLINE, answered).await;
+}
+
+impl Call {
+    /// One attempt, on a node that may or may not lead.
+    fn attempt(&self, cores: Rc<Vec<SimCore>>) -> impl Future<Output = Outcome> + use<> {
+        let (request, book) = (self.request.clone(), self.book.clone());
+        let (at, may_have_run) = (self.at % cores.len(), self.may_have_run.clone());
+        async move {
+            if !cores[at].context().order.is_open() {
+                return Err(Error::NoLeader);
+            }
+            if may_have_run.replace(true) {
+                book.check(Err(format!(
+                    "{request:?} was sent again after it may have run"
+                )));
+            }
+            let outcome = client::attempt(&cores, at, request, &book).await;
+            may_have_run.set(outcome != Err(Error::NoLeader));
+            outcome
+        }
     }
-    tasks::sleep(net.delay(way.leader, way.asked)).await;
-    if !lives(net, way.asked, way.asked_life) {
-        return;
+}
+
+/// The revision of a change that has one.
+type Outcome = Result<Option<i64>, Error>;
+
+impl LeaderCall for Call {
+    type Reply = Option<i64>;
+    type Failure = Error;
+
+    async fn run_here(&self) -> Outcome {
+        self.attempt(self.cores.clone()).await
     }
-    let noted = book.clone();
-    let shown = spawn_in(way.asked_life, async move {
-        let core = &way.asked_cores[at % way.asked_cores.len()];
+
+    async fn send(&self, leader: u64) -> Option<Outcome> {
+        let (net, own) = (&self.net, self.cores[0].about().member);
+        let member = net.members.iter().find(|member| member.id == leader)?;
+        let (life, cores) = (member.life.get(), net.serving(leader)?);
+        let is_cut = |from, to| net.cut.borrow().contains(&(from, to));
+        tasks::sleep(net.delay(own, leader)).await;
+        if is_cut(own, leader) {
+            return pending().await;
+        }
+        // A process that dies closes its connections.
+        let outcome = match member.life.get() == life {
+            true => spawn_in(life, self.attempt(cores)).await.ok(),
+            false => None,
+        };
+        tasks::sleep(net.delay(leader, own)).await;
+        if is_cut(leader, own) {
+            return pending().await;
+        }
+        Some(outcome.unwrap_or(Err(Error::LeaderChanged)))
+    }
+
+    async fn wait_visible(&self, revision: &Option<i64>) {
+        let (core, Some(revision)) = (&self.cores[self.at], *revision) else {
+            return;
+        };
         core.wait_write_visible(revision, false).await;
         let mut range = RangeRequest::all(KeyRange::One("k00".into()));
         range.serializable = true;
         if let Ok(read) = core.range(&range).await {
-            noted.check(not_older(Some(read.revision), revision));
+            self.book.check(not_older(Some(read.revision), revision));
         }
-    });
-    let _ = tasks::timeout(SHOWN_MAX, shown).await;
-}
-
-/// Whether member `id` is still running as process `life`.
-fn lives(net: &Network, id: u64, life: u64) -> bool {
-    let mut members = net.members.iter();
-    members.any(|member| member.id == id && member.life.get() == life)
-}
-
-fn way(net: &Network) -> Option<Route> {
-    let (asked_life, asked_cores) = net.choose(false)?;
-    let asked = asked_cores[0].about().member;
-    let leader = asked_cores[0].context().order.leader();
-    let serves = |member: &&Member| member.id == leader && member.serves.get();
-    let member = net.members.iter().find(serves)?;
-    if net.cut.borrow().contains(&(asked, leader)) {
-        return None;
     }
-    let leader_cores = member.cores.borrow().clone()?;
-    Some(Route {
-        asked,
-        asked_life,
-        asked_cores,
-        leader,
-        leader_life: member.life.get(),
-        leader_cores,
-    })
+
+    fn timed_out(&self) -> Error {
+        Error::Timeout
+    }
 }

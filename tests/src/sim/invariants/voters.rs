@@ -1,51 +1,43 @@
-//! Elections and commits use the same voters. A version of the membership names one voter set, in a
-//! leader's election and in each of its logs, and a quiet leader uses one version in all of them.
+//! Whoever wins group 0 has a quorum in every group: each voter set of any log is one of log 0's.
+//! A quiet leader has the same single set in all of them.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use crate::sim::node::SimCore;
 
-/// The voters of each membership version, as first seen on a leader.
-#[derive(Default)]
-pub struct Voters(BTreeMap<u64, Vec<u64>>);
+type Sets = Vec<BTreeSet<u64>>;
 
-impl Voters {
-    /// Checks a node that assigns revisions. Its cores learn of a change one by one, so they may
-    /// use different versions.
-    pub fn observe(&mut self, cores: &[SimCore]) -> Result<(), String> {
-        in_use(cores).try_for_each(|members| self.record(members))
-    }
+/// Checks a node that assigns revisions.
+pub fn check(cores: &[SimCore]) -> Result<(), String> {
+    let all = in_use(cores);
+    all.iter().try_for_each(|other| is_covered(&all[0], other))
+}
 
-    fn record(&mut self, members: raft::Members) -> Result<(), String> {
-        let (version, voters) = (members.version, members.voters);
-        let first = self.0.entry(version).or_insert_with(|| voters.clone());
-        match *first == voters {
-            true => Ok(()),
-            false => Err(format!(
-                "version {version} of the members has the voters {first:?} and also {voters:?}"
-            )),
-        }
+fn is_covered(first: &Sets, other: &Sets) -> Result<(), String> {
+    match other.iter().all(|voters| first.contains(voters)) {
+        true => Ok(()),
+        false => Err(format!("{first:?} elect, but {other:?} commit")),
     }
 }
 
 /// Checks a leader that has had no change of members in flight for a while.
 pub fn check_quiet(cores: &[SimCore]) -> Result<(), String> {
-    let latest = cores[0].context().latest_members();
-    if latest.voters.len() > 1 {
-        return Err(format!("{:?} was decided and not activated", latest.voters));
-    }
-    let elects = latest.raft_members().voters;
-    match in_use(cores).find(|members| members.voters != elects) {
-        Some(other) => Err(format!("{elects:?} elect, but {:?} commit", other.voters)),
-        None => Ok(()),
+    match in_use(cores).into_iter().find(|sets| sets.len() > 1) {
+        Some(sets) => Err(format!("the change {sets:?} was never completed")),
+        None => check(cores),
     }
 }
 
-/// The members that a node's election uses, then those of each log.
-fn in_use(cores: &[SimCore]) -> impl Iterator<Item = raft::Members> {
+/// The voters of each log that the node leads, starting with log 0. Empty if it has lost that one.
+fn in_use(cores: &[SimCore]) -> Vec<Sets> {
     let shards = cores.iter().flat_map(|core| core.owned());
-    let logs = shards.filter_map(|shard| Some(shard.group()?.raft_members()));
-    std::iter::once(cores[0].context().latest_members().raft_members()).chain(logs)
+    let mut groups = shards.filter_map(|shard| shard.group()).peekable();
+    if groups.peek().is_none_or(|first| first.led_term().is_none()) {
+        return Vec::new();
+    }
+    let led = groups.filter(|group| group.led_term().is_some());
+    led.filter_map(|group| Some(group.membership()?.logged.voters.clone()))
+        .collect()
 }
 
 #[cfg(test)]
@@ -54,16 +46,11 @@ mod tests {
     use crate::sim::invariants::examples::assert_violation;
 
     #[test]
-    fn two_voter_sets_under_one_version_are_detected() {
-        let members = |version, voters: &[u64]| raft::Members {
-            version,
-            voters: voters.to_vec(),
-            learners: Vec::new(),
-        };
-        let mut voters = Voters::default();
-        voters.record(members(1, &[11, 12, 13])).unwrap();
-        voters.record(members(2, &[11, 12])).unwrap();
-        voters.record(members(1, &[11, 12, 13])).unwrap();
-        assert_violation(voters.record(members(1, &[11, 12])), "and also [11, 12]");
+    fn a_log_with_voters_that_log_0_does_not_have_is_detected() {
+        let (old, new) = (BTreeSet::from([11, 12, 13]), BTreeSet::from([11, 12]));
+        let joint = vec![old.clone(), new.clone()];
+        is_covered(&joint, &vec![old.clone()]).unwrap();
+        is_covered(&joint, &vec![new.clone()]).unwrap();
+        assert_violation(is_covered(&vec![new], &vec![old]), "13}] commit");
     }
 }

@@ -1,40 +1,48 @@
-//! A member keeps its vote, also through restarts: it votes for one candidate in a term, and then
-//! supports no leader of an earlier term.
+//! A member keeps its vote in each group, also through restarts: it votes for one candidate in a
+//! term, and then supports no leader of an earlier term.
 
 use std::collections::BTreeMap;
 
-use engine::group::message::LogMessage;
+use engine::group::message::{LogMessage, VoteKind};
+use engine::ids::ShardId;
 use engine::node::message::PeerMessage;
-use raft::Message;
 
-/// The term and the candidate of the last vote that each member has sent.
+/// The term and the candidate of the latest vote that each member has sent in each group.
 #[derive(Default)]
-pub struct Votes(BTreeMap<u64, (u64, u64)>);
+pub struct Votes(BTreeMap<(u64, ShardId), (u64, u64)>);
 
 impl Votes {
     /// Checks a message that `member` sends, whether or not it arrives.
     pub fn sent(&mut self, member: u64, to: u64, message: &PeerMessage) -> Result<(), String> {
-        match message {
-            PeerMessage::Election(Message::Voted { term, .. }) => {
-                self.observe(member, *term)?;
-                match self.0.insert(member, (*term, to)) {
-                    Some((before, other)) if before == *term && other != to => Err(format!(
-                        "node {member} voted for {other} and {to} in term {term}"
-                    )),
-                    _ => Ok(()),
-                }
-            }
-            PeerMessage::Election(Message::Heard { term, .. })
-            | PeerMessage::Log(_, LogMessage::Has { term, .. }) => self.observe(member, *term),
-            _ => Ok(()),
+        let PeerMessage::Log(
+            shard,
+            LogMessage::Voted {
+                kind: VoteKind::Election | VoteKind::Transfer(_),
+                is_granted: true,
+                ballot,
+                ..
+            },
+        ) = message
+        else {
+            return Ok(());
+        };
+        let term = ballot.leader_id.term;
+        let vote = self.0.entry((member, *shard)).or_insert((term, to));
+        if vote.0 == term && vote.1 != to {
+            let other = vote.1;
+            return Err(format!(
+                "node {member} voted for {other} and {to} in term {term} of log {shard}"
+            ));
         }
+        *vote = (term, to).max(*vote);
+        Ok(())
     }
 
     /// Checks the term that `member` is in.
-    pub fn observe(&self, member: u64, term: u64) -> Result<(), String> {
-        match self.0.get(&member) {
+    pub fn observe(&self, member: u64, shard: ShardId, term: u64) -> Result<(), String> {
+        match self.0.get(&(member, shard)) {
             Some((voted, _)) if term < *voted => Err(format!(
-                "node {member} voted in term {voted} and is back in term {term}"
+                "node {member} voted in term {voted} of log {shard} and is back in term {term}"
             )),
             _ => Ok(()),
         }
@@ -42,25 +50,35 @@ impl Votes {
 
     /// Releases a member that lost its disk. Rule 12 keeps its earlier votes from doing harm.
     pub fn forget(&mut self, member: u64) {
-        self.0.remove(&member);
+        self.0.retain(|(voter, _), _| *voter != member);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use engine::group::raft::Ballot;
+
     use super::*;
     use crate::sim::invariants::examples::assert_violation;
 
     #[test]
     fn a_second_vote_and_an_earlier_term_are_detected() {
-        let ends = Vec::new();
-        let vote = PeerMessage::Election(Message::Voted { term: 5, ends });
-        let heard = |term| PeerMessage::Election(Message::Heard { term, round: 0 });
+        let vote = |shard| {
+            let voted = LogMessage::Voted {
+                token: 0,
+                kind: VoteKind::Election,
+                is_granted: true,
+                ballot: Ballot::new(5, 12),
+                last: None,
+            };
+            PeerMessage::Log(ShardId(shard), voted)
+        };
         let mut votes = Votes::default();
-        votes.sent(11, 12, &vote).unwrap();
-        votes.sent(11, 12, &vote).unwrap();
-        votes.sent(11, 13, &heard(5)).unwrap();
-        assert_violation(votes.sent(11, 13, &heard(4)), "back in term 4");
-        assert_violation(votes.sent(11, 13, &vote), "for 12 and 13");
+        votes.sent(11, 12, &vote(0)).unwrap();
+        votes.sent(11, 12, &vote(0)).unwrap();
+        votes.sent(11, 13, &vote(1)).unwrap();
+        votes.observe(11, ShardId(0), 5).unwrap();
+        assert_violation(votes.observe(11, ShardId(0), 4), "back in term 4");
+        assert_violation(votes.sent(11, 13, &vote(0)), "for 12 and 13");
     }
 }

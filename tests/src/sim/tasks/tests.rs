@@ -45,3 +45,8 @@ fn sleepers_wake_in_the_order_of_their_deadlines() {
         assert_eq!(*woken.borrow(), [10, 20, 30]);
     });
 }
+
+#[test]
+fn the_simulator_passes_openrafts_suite_for_runtimes() {
+    engine::env::raft_runtime::check::<crate::sim::clock::SimEnv>(|future| run(future));
+}

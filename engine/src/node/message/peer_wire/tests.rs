@@ -4,90 +4,94 @@
 use testkit::random::Random;
 
 use super::*;
-use crate::group::types::{LogId, Payload, Peer};
+use crate::group::message::{self, Head, LogEnd, LogMessage, VoteKind};
+use crate::group::raft::Ballot;
+use crate::group::types::{Entry, Payload, Peer};
+use crate::group::wire::PIECE_BYTES;
+
+const AT: LogId = LogId { term: 6, index: 39 };
+
+const HEAD: Head = Head {
+    term: 7,
+    after: Some(AT),
+    committed: None,
+};
+
+fn append(head: Head, entries: &[(u64, Payload)]) -> LogMessage {
+    let entry = |(index, (term, payload)): (u64, &(u64, Payload))| Entry {
+        id: LogId { term: *term, index },
+        payload: payload.clone(),
+    };
+    LogMessage::Append {
+        token: u64::MAX,
+        number: 2,
+        head,
+        entries: (40..).zip(entries).map(entry).collect(),
+    }
+}
+
+#[rustfmt::skip]
+fn log_samples() -> Vec<LogMessage> {
+    let members = Members::first([(5, Peer::default())].into(), &[].into());
+    let (token, number, term, last) = (1, 2, 7, Some(AT));
+    let (ballot, members) = (Ballot::new_committed(8, 5), std::sync::Arc::new(members));
+    let entries = [
+        (6, Payload::Blank),
+        (7, Payload::Batch(vec![1; 3 * PIECE_BYTES].into())),
+        (7, Payload::Members(members.clone())),
+        (7, Payload::Batch(Bytes::from_static(b"few"))),
+    ];
+    let end = LogEnd { last, term, is_whole: true, may_campaign: false };
+    let mut all = vec![
+        append(HEAD, &entries),
+        LogMessage::Heartbeat { token, head: HEAD },
+        LogMessage::AskHeartbeat,
+        LogMessage::AskEnd { token },
+        LogMessage::End { token, end },
+        LogMessage::Campaign { reign: 3, term, members },
+        LogMessage::TakeOver { term, last: None },
+        LogMessage::Commit(HEAD),
+    ];
+    let refusals = [message::Outcome::Lacks(AT), message::Outcome::Refused(ballot)];
+    for outcome in refusals.into_iter().chain([message::Outcome::Accepted]) {
+        all.push(LogMessage::Appended { token, number, term, outcome });
+        all.push(LogMessage::Heard { token, term, outcome, is_whole: true });
+    }
+    for kind in [VoteKind::PreVote, VoteKind::Election, VoteKind::Transfer(3)] {
+        all.push(LogMessage::AskVote { token, kind, term, last });
+        all.push(LogMessage::Voted { token, kind, is_granted: true, ballot, last });
+    }
+    all
+}
 
 fn samples() -> Vec<PeerMessage> {
-    let at = |term, len| Position { term, len };
-    let entry = |index, payload| Entry {
-        id: LogId { term: 7, index },
-        payload,
-    };
-    let window = Window {
-        after: at(6, 40),
-        end: 43,
-        committed: 39,
-    };
-    let entries = vec![
-        entry(40, Payload::Blank),
-        entry(41, Payload::Batch(vec![1; 3 * PIECE_BYTES].into())),
-        entry(42, Payload::Batch(Bytes::from_static(b"few"))),
-    ];
-    let ends = vec![at(1, 2), at(3, 4)];
     let log = |message| PeerMessage::Log(ShardId(513), message);
-    let elections = [
-        Election::PreVote {
-            term: 1,
-            reach: 2,
-            members: 3,
-        },
-        Election::PreVoted { term: 1 },
-        Election::Vote {
-            term: 1,
-            takes_over: true,
-            members: 3,
-        },
-        Election::Voted { term: 1, ends },
-        Election::Refused { term: 1 },
-        Election::Heartbeat { term: 1, round: 9 },
-        Election::Heard { term: 1, round: 9 },
-        Election::TakeOver { term: 1 },
-    ];
-    let mut all: Vec<PeerMessage> = elections.into_iter().map(PeerMessage::Election).collect();
+    let mut all: Vec<PeerMessage> = log_samples().into_iter().map(log).collect();
     all.extend([
         PeerMessage::AskMembers,
-        log(LogMessage::Fetch {
-            term: 7,
-            end: at(5, 6),
-        }),
-        log(LogMessage::Entries {
-            term: 7,
-            window,
-            entries,
-        }),
-        log(LogMessage::Has {
-            term: 7,
-            had: Ack {
-                len: 3,
-                committed: 2,
-                counts: true,
-            },
-        }),
-        log(LogMessage::Apart {
-            term: 7,
-            after: 5,
-            retry: Position { term: 2, len: 1 },
-        }),
+        PeerMessage::AskAdmission { run: 4 },
+        PeerMessage::Admission {
+            run: 4,
+            barriers: vec![AT, AT],
+        },
+        PeerMessage::CheckpointBusy,
+        PeerMessage::CheckpointSent { token: 9 },
         PeerMessage::Member(Box::new(Peer {
             name: "m1".to_owned(),
             peer_urls: vec!["http://a:1".to_owned()],
             client_urls: vec!["http://a:2".to_owned(), "http://b:2".to_owned()],
             level: 8,
         })),
-        PeerMessage::ReadRevision {
-            token: 8,
-            recovers: true,
-        },
+        PeerMessage::ReadRevision { token: 8 },
         PeerMessage::Revision {
             token: 8,
             revision: 77,
             index: 5,
-            committed: vec![6, 3],
         },
         PeerMessage::AskBegun,
         PeerMessage::Begun(JoinReply {
             has_begun: true,
             has_served: false,
-            is_newcomer: true,
         }),
         PeerMessage::NeedsCheckpoint,
         PeerMessage::CheckpointPart {
@@ -142,22 +146,25 @@ fn a_cut_or_changed_message_is_refused_or_read_and_does_no_harm() {
 }
 
 #[test]
-fn entries_that_end_beyond_the_last_index_are_rejected() {
-    let mut tried = 0;
-    for mut message in samples() {
-        if let PeerMessage::Log(
-            _,
-            LogMessage::Entries {
-                window, entries, ..
+fn entries_that_no_leader_could_have_are_rejected() {
+    let beyond = Some(LogId {
+        index: u64::MAX,
+        ..AT
+    });
+    for message in [
+        append(
+            Head {
+                after: beyond,
+                ..HEAD
             },
-        ) = &mut message
-            && !entries.is_empty()
-        {
-            entries.truncate(1);
-            window.after.len = u64::MAX;
-            assert_eq!(decode(joined(&message)), None);
-            tried += 1;
-        }
+            &[(7, Payload::Blank)],
+        ),
+        append(Head { term: 5, ..HEAD }, &[]),
+        append(HEAD, &[(8, Payload::Blank)]),
+        append(HEAD, &[(5, Payload::Blank)]),
+        append(HEAD, &[(7, Payload::Blank), (6, Payload::Blank)]),
+    ] {
+        let message = PeerMessage::Log(ShardId(0), message);
+        assert_eq!(decode(joined(&message)), None, "{message:?}");
     }
-    assert!(tried > 0);
 }

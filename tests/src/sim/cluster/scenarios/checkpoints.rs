@@ -1,7 +1,5 @@
 //! Copying, merging and installing another member's checkpoint.
 
-use engine::ids::ShardId;
-
 use super::*;
 
 impl Cluster {
@@ -99,7 +97,15 @@ fn a_member_installs_a_checkpoint_although_its_disk_has_filled_since_the_copy() 
 /// Otherwise it would copy one checkpoint after another for as long as the load lasts.
 #[test]
 fn the_log_after_a_copied_checkpoint_is_kept_while_its_receiver_works_through_it() {
-    scenario(3, |cluster| {
+    let roomy =
+        |shape: &mut Shape| (shape.segment_bytes, shape.checkpoint_bytes) = (4 << 20, 1 << 20);
+    // Large enough for a message of its own.
+    let put = Request::Put(PutRequest {
+        key: key_in(0).into(),
+        value: vec![1; 150 << 10].into(),
+        ..PutRequest::default()
+    });
+    run_script(3, 0, roomy, |cluster| {
         let [leader, slow, _] = cluster.started();
         cluster.purge_logs();
         cluster.wipe(slow);
@@ -107,11 +113,10 @@ fn the_log_after_a_copied_checkpoint_is_kept_while_its_receiver_works_through_it
         let allowed = Rc::new(Cell::new(group_0(leader).status().0));
         let (id, limit) = (slow.id, allowed.clone());
         cluster.drop_if(move |to, it| {
-            matches!(it, PeerMessage::Log(ShardId(0), LogMessage::Entries { window, .. })
-                if to == id && window.end > window.after.len.max(limit.get()))
+            to == id && extends(it).is_some_and(|(shard, len)| shard == 0 && len > limit.get())
         });
         for _ in 0..15 {
-            (0..3).for_each(|_| assert!(cluster.put(0).is_some()));
+            (0..3).for_each(|_| assert!(cluster.request(put.clone()).is_some()));
             allowed.update(|len| len + 1);
         }
         assert_eq!(cluster.summary.borrow().replaced, 1);

@@ -59,6 +59,7 @@ fn a_wiped_member_whose_flags_still_say_new_is_refused() {
         assert!(cluster.put(0).is_some());
         cluster.crash(wiped, true);
         wiped.disk.replace(MemoryDisk::new(0));
+        cluster.net.votes.borrow_mut().forget(wiped.id);
         cluster.start(wiped);
         let refusal = cluster.pass(Duration::from_secs(10)).unwrap_err();
         assert!(refusal.contains("has served in cluster"), "{refusal}");
@@ -78,7 +79,7 @@ fn a_member_without_a_leader_believes_only_strangers_of_its_own_lineage() {
         cluster.wait(10);
         let cores = cluster.net.serving(lost.id).unwrap();
         let introduced = spawn_in(lost.life.get(), async move {
-            let own = cores[0].context().latest_members();
+            let own = logged_members(&cores);
             let theirs = Members {
                 version: own.version + 1,
                 lineage: own.lineage ^ 2,
@@ -86,7 +87,8 @@ fn a_member_without_a_leader_believes_only_strangers_of_its_own_lineage() {
             };
             assert!(cores[0].wants_introductions() && own.lineage != 0);
             cores[0].receive_introduction(theirs);
-            cores[0].context().latest_members() == own
+            tasks::sleep(Duration::from_secs(1)).await;
+            *cores[0].context().members() == *own
         });
         assert!(cluster.drive("the introduction", introduced).unwrap());
     });
@@ -107,9 +109,18 @@ fn a_forced_survivor_leads_alone_and_sends_the_former_members_away() {
         // The decision outlives the flag.
         cluster.crash(survivor, true);
         cluster.start(survivor);
-        cluster.wait(5);
-        cluster.started::<1>();
-        assert!(!leader.is_member.get() && !other.is_member.get());
+        let serves = || {
+            let cores = survivor.cores.borrow().clone()?;
+            assert!(cores[0].context().members().was_forced());
+            survivor.serves.get().then_some(())
+        };
+        cluster.drive_until("the survivor", serves).unwrap();
+        // One at a time: together they are a quorum, which may elect before it is refused.
+        for former in [leader, other] {
+            cluster.start(former);
+            cluster.wait(5);
+            assert!(!former.is_member.get());
+        }
         let (added, members) = cluster.add();
         cluster.start_added(added, &members);
         assert!(cluster.put(1).is_some());

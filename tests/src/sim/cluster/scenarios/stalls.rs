@@ -38,12 +38,12 @@ fn a_promotion_that_commits_after_a_failed_transfer_loses_no_write() {
         cluster.net.starved.replace([(c.id, ShardId(0))].into());
         cluster.net.drops.take();
         let cores = cluster.net.serving(a.id).unwrap();
-        while cores[0].context().latest_members().voters.len() < 2 {
+        while logged_members(&cores).voters.len() < 2 {
             cluster.pass(Duration::from_millis(10)).unwrap();
         }
         cluster.pass(Duration::from_millis(6500)).unwrap();
         let transfer = cluster.transfer(a, b);
-        cluster.drop_if(|_, it| matches!(it, PeerMessage::Election(Message::TakeOver { .. })));
+        cluster.drop_if(|_, it| matches!(it, PeerMessage::Log(_, LogMessage::TakeOver { .. })));
         cluster.wait(2);
         assert_eq!(transfer.take(), Some(Err(Error::Timeout)));
         a.disk_hangs.set(false);
@@ -69,8 +69,11 @@ fn a_removal_that_commits_after_a_failed_transfer_is_activated() {
         cluster.stall_change_of_voters().unwrap();
         cluster.wait(5);
         let cores = cluster.net.serving(leader.id).unwrap();
-        let members = cores[0].context().latest_members();
-        assert_eq!(members.raft_members().voters.len(), 4);
+        let members = logged_members(&cores);
+        assert_eq!(
+            members.voters.iter().map(|it| it.len()).collect::<Vec<_>>(),
+            [4]
+        );
     });
 }
 

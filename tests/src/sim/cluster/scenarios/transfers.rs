@@ -49,7 +49,7 @@ fn a_member_that_lags_is_not_made_leader() {
 fn a_transfer_that_fails_late_does_not_count_against_leases() {
     scenario(3, |cluster| {
         let [leader, deaf, _] = cluster.started();
-        cluster.drop_if(|_, it| matches!(it, PeerMessage::Election(Message::TakeOver { .. })));
+        cluster.drop_if(|_, it| matches!(it, PeerMessage::Log(_, LogMessage::TakeOver { .. })));
         cluster.request(Request::Grant { id: 1, ttl_s: 2 });
         cluster.pass(Duration::from_millis(500)).unwrap();
         let transfer = cluster.transfer(leader, deaf);

@@ -1,0 +1,305 @@
+//! Passes other members' requests to openraft and sends its answers back. A member with a new data
+//! directory is held back here: it answers no leader before it is admitted, and no candidate
+//! before it has caught up (docs/design.md, rule 12).
+
+use std::cell::Cell;
+
+use futures::FutureExt;
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest,
+};
+
+use super::Group;
+use super::message::{Head, LogMessage, Outcome, VoteKind};
+use super::raft::{Ballot, REQUESTS_MAX, Types};
+use super::types::{Entry, LogId};
+use crate::env::raft_runtime::{Instant, spawn, spawn_boxed};
+use crate::error::Error;
+
+/// A replica's state as a follower.
+#[derive(Default)]
+pub(super) struct Inbound {
+    unapplied_bytes_max: u64,
+    /// Requests that openraft has not answered yet.
+    pending: Cell<usize>,
+    /// The first term in which a member that is not whole may follow.
+    admitted_from: Cell<Option<u64>>,
+    /// When a leader was last heard from.
+    heard_at: Cell<Option<Instant>>,
+    /// When openraft last saw a heartbeat.
+    passed_on_at: Cell<Instant>,
+    /// The leader that has just asked this node to take over.
+    asked_by: Cell<Option<u64>>,
+}
+
+impl Inbound {
+    pub fn new(unapplied_bytes_max: u64) -> Self {
+        Self {
+            unapplied_bytes_max,
+            ..Self::default()
+        }
+    }
+}
+
+impl Group {
+    /// When a leader was last heard from.
+    pub fn heard_at(&self) -> Option<Instant> {
+        self.0.inbound.heard_at.get()
+    }
+
+    /// The leader that asked this node to take over, unless one has been heard from since.
+    pub fn asked_by(&self) -> Option<u64> {
+        self.0.inbound.asked_by.get()
+    }
+
+    /// Lets a member with a new data directory follow, and waits until it has `barrier`: an entry
+    /// that the others have committed without it since it started.
+    pub async fn rejoin(&self, barrier: LogId) {
+        self.0.inbound.admitted_from.set(Some(barrier.term));
+        let is_committed = || (self.0.committed.get() > barrier.index).then_some(());
+        self.0.log.advanced().until(is_committed).await;
+        self.wait_durable(barrier.index).await;
+    }
+
+    /// Handles a message from this group's replica on member `from`.
+    pub fn receive(&self, from: u64, message: LogMessage) {
+        if let Some(token) = message.answers() {
+            return self.0.network.calls.deliver(token, from, message);
+        }
+        match message {
+            LogMessage::Append {
+                token,
+                number,
+                head,
+                entries,
+            } if self.may_follow(from, head) => {
+                self.on_append(from, (token, number), head, entries)
+            }
+            LogMessage::Heartbeat { token, head } if self.may_follow(from, head) => {
+                self.on_heartbeat(from, token, head);
+            }
+            LogMessage::Commit(head) if self.may_follow(from, head) => self.pass_on(from, head),
+            LogMessage::AskHeartbeat => self.send_heartbeats(),
+            LogMessage::AskEnd { token } => {
+                let end = self.log_end();
+                self.0.owner.send(from, LogMessage::End { token, end });
+            }
+            _ if !self.0.owner.is_whole() => {}
+            LogMessage::AskVote {
+                token,
+                kind,
+                term,
+                last,
+            } => self.on_vote_request(from, token, kind, Ballot::new(term, from), last),
+            LogMessage::Campaign {
+                reign,
+                term,
+                members,
+            } if reign >= self.0.owner.node_term() && self.0.id.0 > 0 => {
+                self.campaign(reign, term, members);
+            }
+            LogMessage::TakeOver { term, last } => self.on_take_over(from, term, last),
+            _ => {}
+        }
+    }
+
+    /// Whether to process a leader's message. If so, records that the leader is alive.
+    fn may_follow(&self, from: u64, head: Head) -> bool {
+        let (state, inbound) = (&self.0, &self.0.inbound);
+        let is_admitted = inbound
+            .admitted_from
+            .get()
+            .is_some_and(|it| head.term >= it);
+        if !is_admitted && !state.owner.is_whole() {
+            return false;
+        }
+        if head.term < self.ballot().leader_id.term {
+            // openraft refuses it.
+            return true;
+        }
+        let committed = head.after.filter(|at| at.index < state.committed.get());
+        let own = committed.and_then(|at| state.log.entries().id_at(at.index));
+        if let Some(own) = own.filter(|own| Some(*own) != committed) {
+            state.owner.fail(Error::Damaged(format!(
+                "group {}: entry {} of member {from:x} is not the one that is committed here; \
+                 one of the two logs is damaged",
+                state.id, own.index
+            )));
+            return false;
+        }
+        let now = Instant::current();
+        let before = inbound.heard_at.replace(Some(now));
+        if state.id.0 == 0 && before.is_none_or(|at| now - at >= state.timing.election()) {
+            state.log.changed().notify();
+        }
+        true
+    }
+
+    fn on_append(&self, from: u64, (token, number): (u64, u64), head: Head, entries: Vec<Entry>) {
+        // Backpressure: the leader finds out that the entries were dropped, and sends them again.
+        if !entries.is_empty() && self.is_apply_backlog_full() {
+            return;
+        }
+        let term = head.term;
+        let answer = move |outcome| LogMessage::Appended {
+            token,
+            number,
+            term,
+            outcome,
+        };
+        self.append(from, head, entries, answer);
+    }
+
+    /// Whether unapplied entries exceed their memory limit while some of them are committed.
+    fn is_apply_backlog_full(&self) -> bool {
+        let (state, most) = (&self.0, self.0.inbound.unapplied_bytes_max);
+        let (applied, entries) = (state.applied.get(), state.log.entries());
+        applied < state.committed.get()
+            && entries.cached_bytes() as u64 > most
+            && entries.bytes_from(applied) as u64 > most
+    }
+
+    /// openraft answers only once the entries before are durable, which would put every read behind
+    /// a sync. All that a heartbeat asks is whether the vote still stands, and the log store learns
+    /// of a new vote before any candidate does.
+    fn on_heartbeat(&self, from: u64, token: u64, head: Head) {
+        let (state, inbound) = (&self.0, &self.0.inbound);
+        let (term, is_whole) = (head.term, state.owner.is_whole());
+        let answer = move |outcome| LogMessage::Heard {
+            token,
+            term,
+            outcome,
+            is_whole,
+        };
+        let matches = |at: LogId| {
+            Some(at) <= state.log.purged() || state.log.entries().id_at(at.index) == Some(at)
+        };
+        if self.ballot() != Ballot::new_committed(term, from) || !head.after.is_none_or(matches) {
+            return self.append(from, head, Vec::new(), answer);
+        }
+        state.owner.send(from, answer(Outcome::Accepted));
+        inbound.asked_by.set(None);
+        // openraft still needs some of them, for its lease and for the commit index.
+        let now = Instant::current();
+        if now - inbound.passed_on_at.get() >= state.timing.heartbeat() / 2
+            || LogId::len(head.committed) > state.committed.get()
+        {
+            inbound.passed_on_at.set(now);
+            self.pass_on(from, head);
+        }
+    }
+
+    /// Gives openraft a request without entries, and ignores its answer.
+    fn pass_on(&self, from: u64, head: Head) {
+        let request = request(from, head, Vec::new());
+        self.raft().append_entries(request).now_or_never();
+    }
+
+    fn append(
+        &self,
+        from: u64,
+        head: Head,
+        entries: Vec<Entry>,
+        answer: impl FnOnce(Outcome) -> LogMessage + 'static,
+    ) {
+        let raft = self.raft();
+        self.serve(from, async move {
+            let outcome = match raft.append_entries(request(from, head, entries)).await {
+                Ok(AppendEntriesResponse::Success) => Outcome::Accepted,
+                Ok(AppendEntriesResponse::Conflict) => Outcome::Lacks(head.after?),
+                Ok(AppendEntriesResponse::HigherVote(ballot)) => Outcome::Refused(ballot),
+                Ok(AppendEntriesResponse::PartialSuccess(_)) | Err(_) => return None,
+            };
+            Some(answer(outcome))
+        });
+    }
+
+    fn on_vote_request(
+        &self,
+        from: u64,
+        token: u64,
+        kind: VoteKind,
+        vote: Ballot,
+        last: Option<LogId>,
+    ) {
+        // A deposed leader must not take groups away from its successor.
+        let is_stale = |reign| self.0.id.0 > 0 && reign < self.0.owner.node_term();
+        if matches!(kind, VoteKind::Transfer(reign) if is_stale(reign)) {
+            return;
+        }
+        let request = VoteRequest {
+            vote,
+            last_log_id: last.map(Into::into),
+            leadership_transfer: matches!(kind, VoteKind::Transfer(_)),
+        };
+        let raft = self.raft();
+        self.serve(from, async move {
+            let response = match kind {
+                VoteKind::PreVote => raft.pre_vote(request).await.ok()?,
+                VoteKind::Election | VoteKind::Transfer(_) => raft.vote(request).await.ok()?,
+            };
+            Some(LogMessage::Voted {
+                token,
+                kind,
+                is_granted: response.vote_granted,
+                ballot: response.vote,
+                last: response.last_log_id.map(Into::into),
+            })
+        });
+    }
+
+    fn on_take_over(&self, from: u64, term: u64, last: Option<LogId>) {
+        let (raft, leader) = (self.raft(), Ballot::new_committed(term, from));
+        if self.ballot() != leader {
+            return;
+        }
+        self.0.inbound.asked_by.set(Some(from));
+        self.0.inbound.heard_at.set(Some(Instant::current()));
+        let request = TransferLeaderRequest::new(leader, self.0.member, last.map(Into::into));
+        // The leader asks again if nothing comes of it.
+        spawn(async move { drop(raft.handle_transfer_leader(request).await) });
+    }
+
+    /// Runs a call to openraft and sends the answer to `from`. Drops it if too many are waiting.
+    fn serve(&self, from: u64, call: impl Future<Output = Option<LogMessage>> + 'static) {
+        let pending = &self.0.inbound.pending;
+        if pending.get() >= REQUESTS_MAX {
+            return;
+        }
+        pending.set(pending.get() + 1);
+        let group = self.clone();
+        let mut task = Box::pin(async move {
+            let answer = call.await;
+            group.0.inbound.pending.update(|pending| pending - 1);
+            answer
+                .into_iter()
+                .for_each(|it| group.0.owner.send(from, it));
+        });
+        // The first poll queues the request, so openraft gets them in the order of arrival.
+        if task.as_mut().now_or_never().is_none() {
+            spawn_boxed(task);
+        }
+    }
+
+    /// The groups above 0 have no regular heartbeats. A follower asks for one after its start, and
+    /// when it may have missed the news of a commit.
+    pub(super) fn ask_heartbeat_if_behind(&self, leader: Option<u64>) {
+        let state = &self.0;
+        let is_behind = self.heard_at().is_none_or(|at| {
+            state.committed.get() < LogId::len(state.log.last())
+                && at.elapsed() >= state.timing.heartbeat()
+        });
+        if let Some(leader) = leader.filter(|_| is_behind && state.id.0 > 0) {
+            state.owner.send(leader, LogMessage::AskHeartbeat);
+        }
+    }
+}
+
+fn request(leader: u64, head: Head, entries: Vec<Entry>) -> AppendEntriesRequest<Types> {
+    AppendEntriesRequest {
+        vote: Ballot::new_committed(head.term, leader),
+        prev_log_id: head.after.map(Into::into),
+        entries,
+        leader_commit: head.committed.map(Into::into),
+    }
+}

@@ -1,0 +1,225 @@
+//! Streams entries to one member without waiting for each acknowledgement.
+//!
+//! Nothing is sent again because it is late, which would clog a slow link. A quiet member gets a
+//! probe behind the entries instead, and its answer shows whether they were lost.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
+
+use futures::{Stream, StreamExt};
+use openraft::AnyError;
+use openraft::errors::{RPCError, Unreachable};
+use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+
+use super::calls::{Call, Event};
+use super::log_store::LogStore;
+use super::message::{Head, LogMessage, Outcome};
+use super::owner::Owner;
+use super::raft::Types;
+use super::types::{Entry, LogId};
+
+/// Limits on what a member has not acknowledged.
+const MESSAGES_MAX: usize = 256;
+const BYTES_MAX: usize = 16 << 20;
+
+type Item = Result<StreamAppendResult<Types>, RPCError<Types>>;
+
+/// Takes openraft's requests and yields the member's answers.
+pub(super) struct Pipeline<S> {
+    /// `None` once there will be no more.
+    requests: Option<S>,
+    to: u64,
+    call: Call,
+    owner: Rc<dyn Owner>,
+    log: LogStore,
+    unanswered: VecDeque<Sent>,
+    unanswered_bytes: usize,
+    last_number: u64,
+    /// The last entry that the member has acknowledged to this pipeline.
+    matched: Option<LogId>,
+    /// No answer has come since the last tick.
+    is_quiet: bool,
+    /// `requests` had nothing when last polled, and so wakes this task for new entries.
+    is_drained: bool,
+}
+
+struct Sent {
+    number: u64,
+    head: Head,
+    /// The last entry that the member has once it accepts the message.
+    last: Option<LogId>,
+    bytes: usize,
+}
+
+impl Head {
+    pub(super) fn of(request: &AppendEntriesRequest<Types>) -> Self {
+        Self {
+            term: request.vote.leader_id.term,
+            after: request.prev_log_id.map(Into::into),
+            committed: request.leader_commit.map(Into::into),
+        }
+    }
+}
+
+impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
+    pub fn new(requests: S, to: u64, call: Call, owner: Rc<dyn Owner>, log: LogStore) -> Self {
+        Self {
+            requests: Some(requests),
+            to,
+            call,
+            owner,
+            log,
+            unanswered: VecDeque::new(),
+            unanswered_bytes: 0,
+            last_number: 0,
+            matched: None,
+            is_quiet: false,
+            is_drained: false,
+        }
+    }
+
+    fn has_room(&self) -> bool {
+        self.unanswered.is_empty()
+            || (self.unanswered.len() < MESSAGES_MAX
+                && self.unanswered_bytes < BYTES_MAX
+                && !self.owner.is_congested(self.to))
+    }
+
+    /// Whether the next request could only announce a commit, while an answer is due. The news can
+    /// go with the next entries, or after that answer in a message that needs none.
+    fn may_defer(&self) -> bool {
+        let has_sent_all = |sent: &Sent| sent.last == self.log.last();
+        self.is_drained && !self.is_quiet && self.unanswered.back().is_some_and(has_sent_all)
+    }
+
+    fn send_requests(&mut self, cx: &mut Context<'_>) -> Option<Item> {
+        while self.has_room() && !self.may_defer() {
+            let polled = self.requests.as_mut()?.poll_next_unpin(cx);
+            self.is_drained = polled.is_pending();
+            let request = match polled {
+                Poll::Ready(Some(request)) => request,
+                Poll::Ready(None) => return self.requests.take().and(None),
+                Poll::Pending => return None,
+            };
+            let (head, entries) = (Head::of(&request), request.entries);
+            if entries.is_empty() && head.after < self.log.purged() {
+                return Some(failure("the next entries are purged"));
+            }
+            let is_in_step = self.unanswered.is_empty() && self.matched.is_some();
+            if entries.is_empty() && is_in_step && head.after == self.matched {
+                // If it is lost, the member asks for a heartbeat.
+                self.owner.send(self.to, LogMessage::Commit(head));
+                continue;
+            }
+            let bytes = entries.iter().map(Entry::batch_bytes).sum();
+            self.last_number += 1;
+            self.unanswered_bytes += bytes;
+            self.is_quiet &= !self.unanswered.is_empty();
+            self.unanswered.push_back(Sent {
+                number: self.last_number,
+                head,
+                last: entries.last().map(|entry| entry.id).or(head.after),
+                bytes,
+            });
+            self.send(head, entries);
+        }
+        None
+    }
+
+    fn send(&self, head: Head, entries: Vec<Entry>) {
+        let append = LogMessage::Append {
+            token: self.call.token,
+            number: self.last_number,
+            head,
+            entries,
+        };
+        self.owner.send(self.to, append);
+    }
+
+    fn on_tick(&mut self) -> Option<Item> {
+        let (first, last) = (self.unanswered.front()?, self.unanswered.back()?);
+        // openraft purges nothing that a stream may need, and a member that hangs would need it
+        // forever.
+        if first.head.after < self.log.purged() {
+            return Some(failure("the unacknowledged entries are purged"));
+        }
+        let head = Head {
+            after: last.last,
+            ..last.head
+        };
+        if std::mem::replace(&mut self.is_quiet, true) && !self.owner.is_congested(self.to) {
+            self.send(head, Vec::new());
+        }
+        None
+    }
+
+    /// openraft takes an answer as proof of leadership for the time of the latest request that it
+    /// could be for. So that a late answer confirms no read, it gets none that is ambiguous.
+    fn on_answer(&mut self, number: u64, outcome: Outcome) -> Option<Item> {
+        let sent = self.unanswered.iter().find(|sent| sent.number == number)?;
+        self.is_quiet = false;
+        let refusal = match outcome {
+            Outcome::Accepted => return self.on_accepted(number),
+            Outcome::Refused(ballot) => StreamAppendError::HigherVote(ballot),
+            Outcome::Lacks(id) if sent.head.after == Some(id) => {
+                StreamAppendError::Conflict(id.into())
+            }
+            Outcome::Lacks(_) => return Some(failure("entries were lost")),
+        };
+        Some(Ok(Err(refusal)))
+    }
+
+    fn on_accepted(&mut self, number: u64) -> Option<Item> {
+        let mut matched = None;
+        while let Some(sent) = self.unanswered.pop_front_if(|sent| sent.number <= number) {
+            self.unanswered_bytes -= sent.bytes;
+            let next = self.unanswered.front();
+            if next.is_none_or(|next| next.last != sent.last) {
+                matched = Some(sent.last);
+            }
+        }
+        self.matched = matched.unwrap_or(self.matched);
+        matched.map(|last| Ok(Ok(last.map(Into::into))))
+    }
+}
+
+fn failure(why: &str) -> Item {
+    Err(Unreachable::new(&AnyError::error(why)).into())
+}
+
+impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Stream for Pipeline<S> {
+    type Item = Item;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Item>> {
+        loop {
+            // Answers go first, before a request with the same last entry could hold them back.
+            let event = match self.call.poll(cx, self.unanswered.is_empty()) {
+                Poll::Ready(event) => event,
+                Poll::Pending => {
+                    if let Some(failure) = self.send_requests(cx) {
+                        return Poll::Ready(Some(failure));
+                    }
+                    if self.requests.is_none() && self.unanswered.is_empty() {
+                        return Poll::Ready(None);
+                    }
+                    ready!(self.call.poll(cx, self.unanswered.is_empty()))
+                }
+            };
+            let item = match event {
+                Event::Tick => self.on_tick(),
+                Event::Answer(
+                    from,
+                    LogMessage::Appended {
+                        number, outcome, ..
+                    },
+                ) if from == self.to => self.on_answer(number, outcome),
+                Event::Answer(..) => None,
+            };
+            if item.is_some() {
+                return Poll::Ready(item);
+            }
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! What the server asks a core about the cluster and this member's place in it.
+
+use std::rc::Rc;
+
+use crate::env::Env;
+use crate::error::Error;
+use crate::group::types::{Members, Membership};
+use crate::node::coordinator::Coordinator;
+use crate::node::core::Core;
+use crate::node::message::{ChangeMembers, MakeCheckpoint, ReadMembers, TransferLeadership};
+use crate::node::startup::markers;
+use crate::node::transfers::Transfers;
+
+impl<E: Env> Core<E> {
+    /// Returns the locally known members, including this one.
+    ///
+    /// # Errors
+    /// The node is stopping.
+    pub async fn members(&self) -> Result<Members, Error> {
+        self.ask_node(ReadMembers).await.map(|members| *members)
+    }
+
+    /// Linearizable form of [`Core::members`]: includes every change acknowledged before the call.
+    ///
+    /// # Errors
+    /// The node is stopping, there is no leader, or the leader did not respond.
+    pub async fn newest_members(&self) -> Result<Members, Error> {
+        self.context.leader_revision::<E>().await?;
+        self.members().await
+    }
+
+    /// Changes the membership or a member's attributes and returns the resulting members.
+    ///
+    /// # Errors
+    /// This node is not the leader, the change is invalid, or it would leave the cluster without a
+    /// healthy quorum.
+    pub async fn change_members(&self, change: ChangeMembers) -> Result<Members, Error> {
+        self.ask_node(change).await.map(|members| *members)
+    }
+
+    /// Transfers leadership to `to`, or to the member with the most complete logs if `to` is 0.
+    /// In-flight requests complete first; new requests wait for the next leader. The target has an
+    /// election timeout for each step: catching up, storing the last entries, and taking over. `Ok`
+    /// means that this node no longer leads; its successor may be another member, or not known yet.
+    ///
+    /// # Errors
+    /// This node is not the leader, or it still is when the time is up.
+    pub async fn hand_over(&self, to: u64) -> Result<(), Error> {
+        self.ask_node(TransferLeadership { to }).await
+    }
+
+    /// Writes a checkpoint, using the space reserve if the disk is full.
+    ///
+    /// # Errors
+    /// The disk is full (the previous checkpoint stays current) or has failed (the node stops).
+    /// `NoLeader` if the node has not caught up or is about to install a copied checkpoint.
+    pub async fn checkpoint_now(&self) -> Result<(), Error> {
+        self.ask_node(MakeCheckpoint).await
+    }
+
+    /// Waits until this node has caught up with the cluster and can serve clients. Call on core 0
+    /// once every core is running.
+    ///
+    /// # Errors
+    /// The node is stopping.
+    pub async fn catch_up_with_cluster(self: &Rc<Self>) -> Result<(), Error> {
+        let coordinator = self.coordinator.as_ref().ok_or(Error::Stopped)?;
+        coordinator.catch_up_with_cluster().await
+    }
+
+    /// The membership in group 0's log. `None` except on core 0.
+    pub fn membership(&self) -> Option<Membership> {
+        self.coordinator.as_deref().map(Coordinator::membership)
+    }
+
+    /// Whether this member is alone by its flags, rather than by removals or by force.
+    pub fn has_never_had_peers(&self) -> bool {
+        let members = self.context.members();
+        self.context.is_alone() && members.removed.is_empty() && !members.was_forced()
+    }
+
+    /// Whether this member is about to begin an empty cluster with others. False except on core 0.
+    pub fn is_founding(&self) -> bool {
+        let is_empty = |it: &Coordinator<E>| !it.group.has_had_leader() && !it.group.is_restored();
+        let is_new = !self.context.order.is_whole() && !self.about.joins_existing;
+        is_new && self.coordinator.as_deref().is_some_and(is_empty)
+    }
+
+    /// Whether this member was restored and has had no leader since. False except on core 0.
+    pub fn is_newly_restored(&self) -> bool {
+        let coordinator = self.coordinator.as_deref();
+        coordinator.is_some_and(|it| it.group.is_restored())
+    }
+
+    /// Whether [`Core::mark_restored`] was ever called for this data directory.
+    pub async fn was_restored(&self) -> bool {
+        // An unreadable marker must not get the member stopped.
+        let is_marked = markers::is_marked(&self.disk, markers::RESTORED).await;
+        is_marked.unwrap_or(true)
+    }
+
+    /// Creates the marker [`markers::RESTORED`].
+    pub async fn mark_restored(&self) {
+        self.mark_or_warn(markers::RESTORED).await;
+    }
+
+    /// Creates the marker [`markers::SPLIT`].
+    pub async fn mark_split(&self) {
+        self.mark_or_warn(markers::SPLIT).await;
+    }
+
+    async fn mark_or_warn(&self, marker: &str) {
+        if let Err(error) = markers::mark(&self.disk, marker).await {
+            tracing::warn!(marker, %error, "cannot create a marker file");
+        }
+    }
+
+    /// Whether this node has long been without a leader, so that all the members it knows may have
+    /// been replaced. Always false except on core 0.
+    pub fn wants_introductions(&self) -> bool {
+        self.coordinator
+            .as_deref()
+            .is_some_and(Coordinator::is_lost)
+    }
+
+    /// Handles the membership of a caller that this node does not know as a member. It is believed
+    /// only if it has this node's [`Members::lineage`], or if this node joins without any data.
+    pub fn receive_introduction(self: &Rc<Self>, members: Members) {
+        if let Some(coordinator) = &self.coordinator {
+            coordinator.on_introduction(members);
+        }
+    }
+
+    /// The transfers of this member's checkpoint to its peers. Core 0 only.
+    pub fn checkpoints_sent(&self) -> Transfers {
+        self.context.checkpoint_sends().clone()
+    }
+}

@@ -1,0 +1,38 @@
+//! Why a checkpoint was not copied.
+
+use thiserror::Error as ThisError;
+
+use crate::format::fault::Fault;
+use crate::mvcc::checkpoint::CheckpointError;
+
+/// Why a fetch failed. The peer's next `NeedsCheckpoint` triggers a retry.
+#[derive(Clone, Debug, ThisError, PartialEq, Eq)]
+pub(super) enum FetchError {
+    #[error("the other member answers no more")]
+    Silence,
+    #[error("it has made another one meanwhile")]
+    Gone,
+    #[error("it cannot read its own")]
+    Unreadable,
+    #[error("it is of another cluster, or of another number of shards")]
+    Foreign,
+    #[error("this member has all that is in it")]
+    Known,
+    #[error(transparent)]
+    Fault(#[from] Fault),
+    #[error(transparent)]
+    Own(#[from] CheckpointError),
+}
+
+impl FetchError {
+    /// The local disk fault, if that was the cause.
+    pub fn own_fault(&self) -> Option<&Fault> {
+        match self {
+            Self::Fault(fault) | Self::Own(CheckpointError::Fault(fault)) => {
+                let is_own = matches!(fault, Fault::NoSpace { .. } | Fault::Io { .. });
+                is_own.then_some(fault)
+            }
+            _ => None,
+        }
+    }
+}
