@@ -36,6 +36,7 @@ pub use error::WalError;
 pub use lane::{Lane, LaneStats, Observer, Stage};
 pub use recover::{
     LaneImage, LaneTail, Recovered, TailSegment, any_lane, era_after, recover, remove_lane,
+    sync_lane,
 };
 
 /// A frame's sequence number in its lane. Consecutive from 1; 0 means before the first frame.

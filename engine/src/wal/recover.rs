@@ -110,6 +110,23 @@ pub fn era_after(images: &[LaneImage]) -> u64 {
     images.iter().map(|image| image.tail.era).max().unwrap_or(0) + 1
 }
 
+/// Makes the frames of a recovered lane durable, if no [`super::Lane`] continues it. After a kill
+/// they may be only in a volatile cache, and other lanes are about to build on them.
+///
+/// # Errors
+/// `Io`.
+pub async fn sync_lane<D: Disk>(disk: &D, dir: &str, lane: LaneId) -> Result<(), WalError> {
+    let dir = names::lane_dir(dir, lane);
+    let names = disk.list(&dir).await.io_context("list", &dir)?;
+    for number in names.iter().filter_map(|name| names::segment_of(name)) {
+        let path = names::segment(&dir, number);
+        let opened = disk.open(&path, OpenMode::WRITE).await;
+        let file = opened.io_context("open", &path)?;
+        file.sync().await.io_context("sync", &path)?;
+    }
+    Ok(())
+}
+
 /// Removes a lane's segments, oldest first. A checkpoint must cover them all.
 ///
 /// # Errors

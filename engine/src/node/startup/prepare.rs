@@ -38,7 +38,7 @@ use crate::node::startup::small_volume::{DiskCapacity, free_bytes};
 use crate::node::startup::{BootError, CoreEnv, CoreImage, NodeOptions, stored_index};
 use crate::node::task::yield_now;
 use crate::node::upkeep::reserve;
-use crate::wal::{Lane, LaneTail};
+use crate::wal::{Lane, LaneTail, sync_lane};
 
 /// Timeout for closing the log at shutdown.
 const CLOSE_MAX: Duration = Duration::from_secs(2);
@@ -68,6 +68,9 @@ pub async fn prepare<E: Env>(
     room.fit(&mut options);
     let options = &options;
     let identity = superblock.identity();
+    for unused in &foreign {
+        sync_lane(&outside.disk, WAL_DIR, *unused).await?;
+    }
     let lane = if core.0 < options.lanes {
         Some(lane(&outside, core, era, identity, tail, room, options).await?)
     } else {

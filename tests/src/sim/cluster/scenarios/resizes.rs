@@ -47,3 +47,22 @@ fn a_busy_lane_does_not_release_the_log_of_a_quiet_shard_that_has_left_it() {
 fn a_quiet_lane_that_keeps_the_old_log_of_a_busy_shard_does_not_stop_a_start() {
     restart_after_a_move(1);
 }
+
+#[test]
+fn a_write_that_a_kill_left_unsynced_in_a_lane_that_is_given_up_survives_a_power_cut() {
+    let script = |cluster: &Cluster| {
+        cluster.members().for_each(|it| it.executors.set((2, 2)));
+        let [member] = cluster.started();
+        let operations = || member.disk.borrow().operations();
+        let before = operations();
+        cluster.begin_put(1, 0).unwrap();
+        let is_written = || (operations() > before).then_some(());
+        cluster.drive_until("the write", is_written).unwrap();
+        cluster.crash(member, false);
+        member.executors.set((1, 1));
+        cluster.started::<1>();
+        assert!(cluster.put(1).is_some());
+        cluster.crash(member, true);
+    };
+    (0..8).for_each(|seed| run_script(1, seed, |it| it.durable_writes = false, script));
+}
