@@ -16,7 +16,7 @@ mod interrupted;
 mod refused;
 
 /// The archives of one member that have an `expected.json`.
-const SINGLE: [&str; 7] = [
+const SINGLE: [&str; 10] = [
     "format1-restored",
     "format1-stopped",
     "format1-torn",
@@ -24,9 +24,12 @@ const SINGLE: [&str; 7] = [
     "format2-restored",
     "format2-stopped",
     "format2-torn",
+    "format3-restored",
+    "format3-stopped",
+    "format3-torn",
 ];
 
-const CLUSTER: &str = "format2-cluster";
+const CLUSTERS: [&str; 2] = ["format2-cluster", "format3-cluster"];
 
 /// The archive without one, and the revision of its last change.
 const OLDEST: (&str, i64) = ("0.1.0-1", 107);
@@ -36,7 +39,7 @@ fn every_archive_has_a_test() {
     let name = |file: fs::DirEntry| file.file_name().into_string().unwrap();
     let names = fs::read_dir(archive::dir()).unwrap().flatten().map(name);
     let archives = names.filter_map(|name| Some(name.strip_suffix(".tar.gz")?.to_owned()));
-    let tested = SINGLE.into_iter().chain([CLUSTER, OLDEST.0]);
+    let tested = SINGLE.into_iter().chain(CLUSTERS).chain([OLDEST.0]);
     let tested: BTreeSet<String> = tested.map(str::to_owned).collect();
     assert_eq!(archives.collect::<BTreeSet<_>>(), tested);
 }
@@ -64,10 +67,16 @@ fn stores_of_format_2_open_whole() {
 }
 
 #[test]
-fn a_killed_cluster_of_format_2_opens_whole() {
+fn stores_of_format_3_open_whole() {
+    let names = SINGLE.iter().filter(|name| name.starts_with("format3"));
+    names.for_each(|name| opens_whole(name));
+}
+
+#[test]
+fn killed_clusters_open_whole() {
     // The members' stored peer ports are free in a network namespace of this test's own.
     if let Some(_network) = Hosts::new(0).unwrap() {
-        opens_whole(CLUSTER);
+        CLUSTERS.into_iter().for_each(opens_whole);
     }
 }
 
