@@ -1,5 +1,4 @@
-//! Measures each tuning profile on a plain and a throttled disk and prints the tables of
-//! docs/tuning.md.
+//! Measures each tuning profile on a plain and a throttled disk and prints the tables.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

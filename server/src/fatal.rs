@@ -2,8 +2,8 @@
 //! message with the remedy. Only this module exits the process; it is called at boot, by the
 //! watchdog and on disk failure.
 //!
-//! Panics are for bugs and exits are for problems in the environment. `docs/exit-codes.md` lists
-//! the codes for operators, and a test keeps it in sync.
+//! Panics are for bugs and exits are for problems in the environment.
+//! `docs/reference/exit-codes.md` lists the codes for operators, and a test keeps it in sync.
 
 pub mod boot;
 pub mod lock;
@@ -97,7 +97,7 @@ pub enum Exit {
 pub const UNAVAILABLE_AFTER: Duration = Duration::from_secs(30);
 
 impl Exit {
-    /// Exit code and name, as in `docs/exit-codes.md`. A name's code must never change.
+    /// Exit code and name, as in `docs/reference/exit-codes.md`. A name's code must never change.
     const fn code_and_name(&self) -> (u8, &'static str) {
         match self {
             Self::BadConfig(_) => (10, "BadConfig"),

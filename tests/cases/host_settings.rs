@@ -334,7 +334,7 @@ fn every_setting_says_what_it_changes_and_why() {
 #[test]
 fn the_unit_restarts_after_the_codes_that_the_documents_name() {
     let root = directory().join("../..");
-    let documents = std::fs::read_to_string(root.join("docs/exit-codes.md")).unwrap();
+    let documents = std::fs::read_to_string(root.join("docs/reference/exit-codes.md")).unwrap();
     let (_, rest) = documents.split_once("`RestartPreventExitStatus=").unwrap();
     let (codes, _) = rest.split_once('`').unwrap();
     let line = format!("\nRestartPreventExitStatus={codes}\n");

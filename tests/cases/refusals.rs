@@ -1,5 +1,5 @@
 //! Startup errors: Stoa prints one line with the reason and exits with the code from
-//! `docs/exit-codes.md`.
+//! `docs/reference/exit-codes.md`.
 #![allow(clippy::unwrap_used)]
 
 use std::net::TcpListener;

@@ -104,7 +104,7 @@ fn no_file_names_a_path_of_one_machine() {
 #[test]
 fn files_and_rules_that_are_cited_exist() {
     let files = files();
-    let design = std::fs::read_to_string(root().join("docs/design.md")).unwrap();
+    let protocol = std::fs::read_to_string(root().join("docs/internals/protocol.md")).unwrap();
     let names: Vec<&str> = files.iter().map(|(name, _)| name.as_str()).collect();
     let told = |name: &str| name.ends_with(".md") || name.ends_with(".rs");
     let cited = files
@@ -114,7 +114,7 @@ fn files_and_rules_that_are_cited_exist() {
         cited
             .flat_map(|(name, path)| {
                 let text = std::fs::read_to_string(path).unwrap();
-                cited::missing(name, &text, &names, &design)
+                cited::missing(name, &text, &names, &protocol)
             })
             .collect(),
     );
@@ -122,7 +122,7 @@ fn files_and_rules_that_are_cited_exist() {
 
 #[test]
 fn unsafe_code_is_listed_with_its_reasons() {
-    let listed = std::fs::read_to_string(root().join("docs/security.md")).unwrap();
+    let listed = std::fs::read_to_string(root().join("docs/internals/architecture.md")).unwrap();
     let is_shipped = |name: &str| {
         !["tests/", "testkit/"]
             .iter()
@@ -135,7 +135,7 @@ fn unsafe_code_is_listed_with_its_reasons() {
         .filter(|(name, _)| !listed.contains(&format!("`{name}`")))
         .map(|(name, _)| name)
         .collect();
-    assert!(missing.is_empty(), "docs/security.md lacks {missing:?}");
+    assert!(missing.is_empty(), "architecture.md lacks {missing:?}");
 }
 
 /// `tests/bugs/find` applies them.
@@ -434,7 +434,7 @@ fn asserts_are_counted_by_the_line_of_code() {
 
 #[test]
 fn a_citation_of_nothing_is_found() {
-    let files = ["engine/src/wal/lane.rs", "docs/design.md"];
+    let files = ["engine/src/wal/lane.rs", "docs/protocol.md"];
     let missing =
         |name: &str, text: &str| cited::missing(name, text, &files, "**Rule 7: x.**").len();
     for wrong in [
@@ -444,13 +444,13 @@ fn a_citation_of_nothing_is_found() {
     ] {
         assert_eq!(missing("docs/a.md", wrong), 1, "{wrong}");
     }
-    assert_eq!(missing("engine/src/a.rs", "// docs/design.md, rule 8\n"), 1);
+    assert_eq!(missing("engine/src/a.rs", "// protocol.md, rule 8\n"), 1);
     for right in [
         "see `lane.rs`, `wal/lane.rs`, `engine/src/wal` and `NAME.rs`",
-        "[page](design.md) and [there](https://x.org/gone.md)",
+        "[page](protocol.md) and [there](https://x.org/gone.md)",
     ] {
         assert_eq!(missing("docs/a.md", right), 0, "{right}");
     }
-    assert_eq!(missing("engine/src/a.rs", "// docs/design.md, rule 7\n"), 0);
+    assert_eq!(missing("engine/src/a.rs", "// protocol.md, rule 7\n"), 0);
     assert_eq!(missing("engine/src/a.rs", "let a = \"`gone.rs`\";\n"), 0);
 }

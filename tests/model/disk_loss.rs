@@ -1,4 +1,4 @@
-//! A member of one Raft group loses its disk and rejoins (docs/design.md, rule 12).
+//! A member of one Raft group loses its disk and rejoins (protocol.md, rule 12).
 //!
 //! Every request that was ever sent may arrive at any later time, also more than once. An answer
 //! counts at once and for ever, which is the worst that a late one can do: its sender may have lost

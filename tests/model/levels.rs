@@ -1,4 +1,4 @@
-//! A model of upgrades and downgrades between two releases (docs/design.md, rule 13).
+//! A model of upgrades and downgrades between two releases (protocol.md, rule 13).
 //!
 //! The other models cover agreement, so all entries here are committed. Log 0 holds memberships and
 //! log 1 holds batches. Anything written at the new level uses an encoding that the old release

@@ -1,4 +1,4 @@
-//! Changes of voters across two groups (docs/design.md, rule 11).
+//! Changes of voters across two groups (protocol.md, rule 11).
 //!
 //! Group 0 is taken to be correct: its winner has the committed configuration or the one logged
 //! after it, and any quorum of that may be all that is left running. Group 1 has a log on each

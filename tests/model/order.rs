@@ -1,4 +1,4 @@
-//! One order from two Raft groups with leaders of their own (docs/design.md, rules 3 to 10).
+//! One order from two Raft groups with leaders of their own (protocol.md, rules 3 to 10).
 //!
 //! A group is taken to be correct: it has one leader at a time and a log with a committed prefix,
 //! and a new leader keeps any prefix of the rest. A change of leader is the moment at which the new

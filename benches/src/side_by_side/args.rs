@@ -73,7 +73,7 @@ pub struct Args {
     /// Output files, in addition to the terminal.
     #[command(flatten)]
     pub outputs: Outputs,
-    /// Writes the tables to this file as Markdown, as they go into docs/performance.md; - is
+    /// Writes the tables to this file as Markdown, as they go into the manual; - is
     /// standard output, with the summary on standard error
     #[arg(long, value_name = "FILE")]
     pub markdown: Option<PathBuf>,

@@ -1,4 +1,4 @@
-//! The tables as they go into docs/performance.md, with the command, the machine and the date.
+//! The tables as they go into the manual, with the command, the machine and the date.
 
 use loadgen::machine::Machine;
 use loadgen::report::{Part, Run, Table, number};

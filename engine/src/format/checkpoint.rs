@@ -62,7 +62,7 @@ pub const CHUNK_HEAD_BYTES: usize = 28;
 const INDEX_MAGIC: [u8; 8] = *b"STOAINDX";
 const CHUNK_MAGIC: u32 = u32::from_le_bytes(*b"CHNK");
 
-/// Describes one checkpoint of all shards and groups (docs/design.md, rule 10).
+/// Describes one checkpoint of all shards and groups (protocol.md, rule 10).
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Manifest {
     pub cluster: u64,

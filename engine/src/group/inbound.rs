@@ -1,6 +1,6 @@
 //! Passes other members' requests to openraft and sends its answers back. A member with a new data
 //! directory is held back here: it answers no leader before it is admitted, and no candidate
-//! before it has caught up (docs/design.md, rule 12).
+//! before it has caught up (protocol.md, rule 12).
 
 use std::cell::Cell;
 

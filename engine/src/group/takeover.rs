@@ -1,4 +1,4 @@
-//! Moves a group's leadership to where it is wanted (docs/design.md, rule 6). This only decides who
+//! Moves a group's leadership to where it is wanted (protocol.md, rule 6). This only decides who
 //! campaigns and when. Any choice is safe, because openraft holds the elections.
 
 use std::cell::{Cell, RefCell};

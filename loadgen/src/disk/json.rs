@@ -1,4 +1,4 @@
-//! JSON output. `docs/disk.md` documents the keys.
+//! JSON output. `docs/reference/loadgen.md` documents the keys.
 
 use serde_json::{Value, json};
 

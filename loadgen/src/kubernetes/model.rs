@@ -1,6 +1,6 @@
 //! Models the load a Kubernetes cluster puts on etcd: object counts, sizes and change rates.
 //! `kubernetes` simulates it and `capacity` uses it for sizing. The published sources of the
-//! figures are in `docs/kubernetes.md`.
+//! figures are in `docs/reference/loadgen.md`.
 
 use std::fmt;
 

@@ -1,5 +1,5 @@
 //! Renders a report as JSON: common run metadata plus the command's own keys. Documented in
-//! docs/loadgen.md.
+//! docs/reference/loadgen.md.
 
 use std::io;
 

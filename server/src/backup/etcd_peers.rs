@@ -50,7 +50,7 @@ pub fn check_stopped(urls: &[&str], tls: Option<&Tls>, assume_stopped: bool) -> 
                         "the member at {url} still runs etcd, and Stoa and etcd cannot share a \
                          cluster. Nothing was changed: start etcd here again, so that the cluster \
                          keeps its quorum. To migrate the members, stop all of them, then start \
-                         Stoa on each (docs/moving.md)"
+                         Stoa on each (docs/operate/migrate.md)"
                     ));
                 }
             }
@@ -62,7 +62,7 @@ pub fn check_stopped(urls: &[&str], tls: Option<&Tls>, assume_stopped: bool) -> 
             return Err(format!(
                 "cannot tell whether etcd still runs at {}. Nothing was changed. To migrate the \
                  members, stop all of them, then start Stoa on each; if you have checked that etcd \
-                 runs on none, add --assume-etcd-stopped (docs/moving.md)",
+                 runs on none, add --assume-etcd-stopped (docs/operate/migrate.md)",
                 unknown.join(", ")
             ));
         }

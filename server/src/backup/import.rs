@@ -181,7 +181,7 @@ fn check_applied(log: &EtcdLog, has_others: bool, found: &EtcdDir<'_>) -> Result
              members, put any key, and stop all of them. If etcd cannot get a quorum, take the \
              member with the highest commit index (here {}): start etcd there with \
              --force-new-cluster, put any key, stop it, start Stoa, and add the others as new \
-             members (docs/moving.md)",
+             members (docs/operate/migrate.md)",
             log.committed
         ),
     };

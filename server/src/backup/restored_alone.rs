@@ -26,7 +26,7 @@ pub fn check_flags(config: &Config) -> Result<(), Exit> {
          discovery names others, so each host would serve a cluster of its own. Restore again on \
          every member into an empty directory, with that member's --name, --initial-cluster, \
          --initial-cluster-token and --initial-advertise-peer-urls; or, to run this member alone, \
-         start it once with --force-new-cluster (docs/moving.md)",
+         start it once with --force-new-cluster (docs/operate/migrate.md)",
         config.data_dir.display()
     )))
 }

@@ -326,7 +326,7 @@ fn a_profile_is_read_at_once() {
 #[test]
 fn the_documentation_lists_every_flag() {
     use clap::CommandFactory;
-    let page = include_str!("../../../docs/flags.md");
+    let page = include_str!("../../../docs/reference/flags.md");
     let (acted_on, known) = page
         .split_once("## Flags of etcd that are refused")
         .unwrap();

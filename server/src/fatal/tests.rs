@@ -64,7 +64,7 @@ fn one_of_each() -> Vec<Exit> {
 
 #[test]
 fn the_documentation_lists_exactly_these_names_and_codes() {
-    let page = include_str!("../../../docs/exit-codes.md");
+    let page = include_str!("../../../docs/reference/exit-codes.md");
     let mut documented = BTreeMap::new();
     for line in page.lines().filter(|line| line.starts_with("| ")) {
         let cells: Vec<_> = line.split('|').map(str::trim).collect();

@@ -1,6 +1,6 @@
 //! One member's disk is full or corrupt. That member reports the specific error, the others
-//! continue, and it is recovered as docs/exit-codes.md describes. Stoa only: etcd exits on a full
-//! disk and has different files.
+//! continue, and it is recovered as docs/reference/exit-codes.md describes. Stoa only: etcd exits
+//! on a full disk and has different files.
 #![allow(clippy::unwrap_used)]
 
 use std::path::PathBuf;

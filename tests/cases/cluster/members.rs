@@ -120,7 +120,7 @@ pub(super) fn of_one(kind: &Kind, newcomers: usize) -> Option<Vec<Target>> {
     Some(targets)
 }
 
-/// For docs/performance.md. Not asserted, because it depends on the machine.
+/// For docs/reference/performance.md. Not asserted, because it depends on the machine.
 fn print_pause(log: &ClientLog, targets: &[Target]) {
     let pause = log.longest_pause(..);
     let server = if targets[0].is_stoa() { "stoa" } else { "etcd" };

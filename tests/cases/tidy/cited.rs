@@ -1,4 +1,4 @@
-//! Checks that the files and design rules cited in documents and comments exist.
+//! Checks that the files and protocol rules cited in documents and comments exist.
 
 use crate::rules::Finding;
 use crate::scan;
@@ -11,8 +11,8 @@ const ROOTS: [&str; 9] = [
 /// Folders of etcd's own sources, which comments cite, too.
 const ETCD: [&str; 2] = ["server/etcdserver", "server/storage"];
 
-/// Returns the citations in file `name` that match neither `files` nor a rule in `design`.
-pub fn missing(name: &str, text: &str, files: &[&str], design: &str) -> Vec<Finding> {
+/// Returns the citations in file `name` that match neither `files` nor a rule in `protocol`.
+pub fn missing(name: &str, text: &str, files: &[&str], protocol: &str) -> Vec<Finding> {
     let is_rust = name.ends_with(".rs");
     let comments: Vec<String> = match is_rust {
         true => scan::lines(text)
@@ -36,8 +36,8 @@ pub fn missing(name: &str, text: &str, files: &[&str], design: &str) -> Vec<Find
             }
         }
         for rule in rules(line) {
-            if !design.contains(&format!("**Rule {rule}:")) {
-                note(format!("cites rule {rule}, which docs/design.md has not"));
+            if !protocol.contains(&format!("**Rule {rule}:")) {
+                note(format!("cites rule {rule}, which protocol.md has not"));
             }
         }
     }
@@ -84,9 +84,9 @@ fn before(file: &str, cited: &str) -> bool {
     file[..file.len() - cited.len()].ends_with('/')
 }
 
-/// The rule numbers cited on a line that mentions the design document.
+/// The rule numbers cited on a line that mentions protocol.md.
 fn rules(line: &str) -> Vec<u32> {
-    if !line.contains("docs/design.md") {
+    if !line.contains("protocol.md") {
         return Vec::new();
     }
     let after = line

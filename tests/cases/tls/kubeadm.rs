@@ -1,5 +1,5 @@
 //! Replaces a kubeadm-installed etcd with Stoa, using the commands and the manifest patch in
-//! `docs/security.md`.
+//! `docs/operate/kubernetes.md`.
 
 use std::path::Path;
 use std::process::Command;
@@ -13,7 +13,7 @@ use tests::snapshots::{said, text};
 
 use super::etcdctl;
 
-const DOC: &str = include_str!("../../../docs/security.md");
+const DOC: &str = include_str!("../../../docs/operate/kubernetes.md");
 
 /// Tells `kubeadm join` where to reach a member.
 const ANNOTATION: &str = "kubeadm.kubernetes.io/etcd.advertise-client-urls";

@@ -1,4 +1,4 @@
-//! Checkpoints on disk: one index file per shard and one manifest for all of them (docs/design.md,
+//! Checkpoints on disk: one index file per shard and one manifest for all of them (protocol.md,
 //! rule 10). Shards write them in bounded steps, and recovery reads them.
 //!
 //! The files are `<generation>-<shard>.index` and `MANIFEST` in `checkpoint/`. Crash safety depends

@@ -1,4 +1,4 @@
-//! Epoch transitions, identical on every node (docs/design.md, rules 6 and 7). Each shard applies
+//! Epoch transitions, identical on every node (protocol.md, rules 6 and 7). Each shard applies
 //! its log up to the new leader's fence and waits. Once all shards are there, no entry from an
 //! earlier epoch can still commit, so anything unsettled is void. The shards then resume and the
 //! leader starts assigning revisions.

@@ -1,4 +1,4 @@
-//! Joining with a new data directory (docs/design.md, rule 12). The member may have lost entries
+//! Joining with a new data directory (protocol.md, rule 12). The member may have lost entries
 //! and votes that the cluster relies on, so it queries its peers first:
 //!
 //! - If the cluster has not started, it participates immediately.

@@ -1,6 +1,6 @@
 //! Multi-shard operations. Core 0 runs them one at a time: it pauses the shards involved, evaluates
 //! on each, takes one revision, sends each shard its part and resumes them. The result is one
-//! revision with several parts, without two-phase commit (docs/design.md, rule 3).
+//! revision with several parts, without two-phase commit (protocol.md, rule 3).
 
 use std::future::poll_fn;
 use std::rc::Rc;
@@ -298,7 +298,7 @@ impl<E: Env> Coordinator<E> {
     /// revision is taken. If nothing changes, the shards stay paused.
     ///
     /// A revoked lease's removal goes into log 0 ahead of a part of the revision, so the deletion
-    /// of its keys cannot settle without it (docs/design.md, rule 8).
+    /// of its keys cannot settle without it (protocol.md, rule 8).
     #[allow(clippy::type_complexity)]
     fn commit_parts(
         &self,

@@ -1,5 +1,5 @@
 //! Request/response exchanges between members, mainly to get the leader's settled revision for
-//! linearizable reads (docs/design.md, rules 5 and 9).
+//! linearizable reads (protocol.md, rules 5 and 9).
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

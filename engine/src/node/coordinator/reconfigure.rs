@@ -1,4 +1,4 @@
-//! Membership changes, run by the leader (docs/design.md, rule 11). Errors and their precedence
+//! Membership changes, run by the leader (protocol.md, rule 11). Errors and their precedence
 //! follow etcd (`etcdserver/server.go`, `membership/cluster.go`).
 //!
 //! A member cannot catch up without a quorum of the others (rule 12), so no change may make the

@@ -1,5 +1,5 @@
 //! Finds the revision for a linearizable read on any node: the leader's settled revision, with
-//! leadership confirmed by a quorum (docs/design.md, rules 5 and 9). Each core has one lookup in
+//! leadership confirmed by a quorum (protocol.md, rules 5 and 9). Each core has one lookup in
 //! flight; reads that arrive meanwhile are batched into the next.
 
 use std::pin::pin;

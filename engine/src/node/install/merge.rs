@@ -1,4 +1,4 @@
-//! Merges two members' checkpoints (docs/striped-log.md, "Checkpoints of other members").
+//! Merges two members' checkpoints (protocol.md, "Checkpoints of other members").
 //!
 //! Checkpoints are not totally ordered: the one at the earlier revision may cover more of some log.
 //! A member cannot give up what its own covers, because it may have purged those entries. Nor can

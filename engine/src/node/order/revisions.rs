@@ -1,6 +1,6 @@
 //! The node's only revision allocator, and the settled revision.
 //!
-//! Implements rule 7 of docs/design.md within one epoch: revision r + 1 is settled when all its
+//! Implements rule 7 of protocol.md within one epoch: revision r + 1 is settled when all its
 //! parts are committed and r is settled. Each revision has a ring slot that counts its uncommitted
 //! parts, and the core that commits a part advances the settled revision as far as possible.
 //! Nothing commits between epochs, and revisions still unsettled then are void

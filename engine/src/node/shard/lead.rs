@@ -1,5 +1,5 @@
 //! A shard's part in its node's leadership: it takes over its group, commits the fence, and from
-//! then on proposes in that one term of the group (docs/design.md, rule 6).
+//! then on proposes in that one term of the group (protocol.md, rule 6).
 
 use std::cell::Cell;
 use std::pin::pin;

@@ -259,7 +259,7 @@ impl<E: Env> Shard<E> {
                 }
                 Record::Fence { .. } => continue,
             };
-            // Skip records that are in the checkpoint or void (docs/design.md, rule 10).
+            // Skip records that are in the checkpoint or void (protocol.md, rule 10).
             if revision > floor && reader.epoch() >= epoch {
                 last = last.max(Some(revision));
                 self.stage_followed(revision, &changes, &mut events);

@@ -1,5 +1,5 @@
 //! A shard's role in a checkpoint. Each shard writes its index at one settled revision, core 0
-//! commits the manifest, and each shard then releases the data it covers (docs/design.md, rule 10).
+//! commits the manifest, and each shard then releases the data it covers (protocol.md, rule 10).
 
 use std::rc::Rc;
 

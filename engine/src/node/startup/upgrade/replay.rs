@@ -1,4 +1,4 @@
-//! Determines which records of a format 1 log took effect (docs/design.md, rule 7). Its only member
+//! Determines which records of a format 1 log took effect (protocol.md, rule 7). Its only member
 //! commits every entry that is on its disk, but a revision exists only if all its parts are there,
 //! from one epoch that is not older than that of the revision before.
 
