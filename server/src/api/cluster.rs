@@ -103,6 +103,18 @@ impl Api {
         }))
     }
 
+    /// The response to a removal of this member that has committed.
+    pub(super) async fn own_removal_reply(&self, meta: &Metadata) -> Result<Reply, Status> {
+        // Another client's call may have been the one that took effect.
+        self.store(meta).await?.check_admin()?;
+        let mut members = listed(&self.core.context().members());
+        members.retain(|member| member.id != self.member);
+        Ok(Reply::encode(&pb::MemberRemoveResponse {
+            header: self.member_header(),
+            members,
+        }))
+    }
+
     pub(super) async fn member_promote(
         &self,
         message: Bytes,

@@ -1,9 +1,12 @@
 //! Forwards leader-only calls from a follower to the leader and relays the response. The engine
 //! decides when and to whom (`engine/src/node/core/forward.rs`).
 
+use std::pin::pin;
+
 use bytes::Bytes;
 use engine::error::Error;
 use engine::node::core::forward::LeaderCall;
+use futures::future::{Either, select};
 use prost::Message;
 use prost::encoding::{decode_key, decode_varint};
 use proto::etcdserverpb as pb;
@@ -174,6 +177,8 @@ impl Api {
             Method::Authenticate => self.verify_before_forwarding(message).await?,
             _ => message,
         };
+        let removes_itself = method == Method::MemberRemove
+            && decode::<pb::MemberRemoveRequest>(message.clone())?.id == self.member;
         let call = Forwarded {
             api: self,
             links,
@@ -181,7 +186,23 @@ impl Api {
             message,
             meta,
         };
-        self.core.run_on_leader(call).await
+        match removes_itself {
+            true => Box::pin(self.remove_itself(call)).await,
+            false => self.core.run_on_leader(call).await,
+        }
+    }
+
+    /// Responds on the leader's behalf once this member is told of its removal.
+    async fn remove_itself(&self, call: Forwarded<'_>) -> Result<Reply, Status> {
+        let meta = call.meta;
+        let (told, answer) = (self.removal.wait(), self.core.run_on_leader(call));
+        if let Either::Right((answer, _)) = select(pin!(told), pin!(answer)).await {
+            let has_stopped = self.core.context().stopped() == Some(Error::Removed);
+            if answer.is_ok() || !(has_stopped || self.removal.is_announced()) {
+                return answer;
+            }
+        }
+        self.own_removal_reply(meta).await
     }
 
     /// Waits until the effect of a forwarded call is visible on this member.

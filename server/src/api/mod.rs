@@ -20,6 +20,7 @@ mod lock;
 mod maintenance;
 mod queue;
 mod queue_watch;
+pub mod removal;
 mod store;
 mod watch;
 
@@ -48,6 +49,7 @@ pub struct Api {
     /// Connections for forwarding calls to the leader. `None` in an `Api` that serves forwarded
     /// calls.
     links: Option<Rc<Links>>,
+    removal: Arc<removal::Removal>,
     queues: Rc<queue_watch::QueueWatches>,
     auth: Arc<Authenticator>,
     /// Streams that end when there is no leader.
@@ -76,6 +78,7 @@ impl Api {
             member: about.member,
             header: HeaderBase::new(about.cluster, about.member),
             links: None,
+            removal: Arc::default(),
             auth,
             leader_watch: Rc::default(),
             limits: RequestLimits {
@@ -88,8 +91,9 @@ impl Api {
 
     /// Enables forwarding to the leader and spawns the task that detects leader loss.
     #[must_use]
-    pub fn with_links(mut self, links: Rc<Links>) -> Self {
+    pub fn with_links(mut self, links: Rc<Links>, removal: Arc<removal::Removal>) -> Self {
         self.links = Some(links);
+        self.removal = removal;
         self.core
             .spawn(self.leader_watch.clone().watch(self.core.clone()));
         self

@@ -7,6 +7,7 @@ use runtime::watchdog::StallCounts;
 use tuning::Profile;
 
 use super::endpoints::Endpoints;
+use crate::api::removal::Removal;
 use crate::auth::Authenticator;
 use crate::config::{Config, Destination};
 use crate::metrics::Metrics;
@@ -16,6 +17,7 @@ use crate::peer::home::Home;
 use crate::tls::Tls;
 
 pub(super) struct Common {
+    pub removal: Arc<Removal>,
     pub order: Arc<Order>,
     /// Random per start, to distinguish two processes running as the same member.
     pub run: u64,

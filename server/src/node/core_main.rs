@@ -30,6 +30,7 @@ use super::options;
 use super::serving::Serving;
 use super::startup_barrier::{Coordinator, CoreHandle, StartupMessage};
 use crate::Core;
+use crate::api::removal::Removal;
 use crate::config::{Config, Destination};
 use crate::fatal::boot::boot_exit;
 use crate::fatal::{self, Exit};
@@ -50,6 +51,9 @@ const DRAIN_MAX: Duration = Duration::from_secs(7);
 
 /// Delay before exiting on a disk failure, so that the node can notify its peers.
 const ABDICATE_GRACE: Duration = Duration::from_millis(20);
+
+/// Delay before a member that was asked to remove itself exits, so that its response gets out.
+const REMOVAL_GRACE: Duration = Duration::from_secs(1);
 
 /// Retry interval for binding the peer port on a node that started alone.
 const LISTEN_AGAIN: Duration = Duration::from_secs(1);
@@ -221,7 +225,11 @@ async fn start(
     };
     let core = prepare::prepare::<NodeEnv>(*share, place, options).await?;
     handle.meet(|| StartupMessage::Run).await;
-    let broken = stop_when_broken(core.clone(), common.config.data_dir.clone());
+    let broken = stop_when_broken(
+        core.clone(),
+        common.config.data_dir.clone(),
+        common.removal.clone(),
+    );
     drop(spawn_scheduled(broken));
     connect(&core, &links, common, outside.accepted);
     if id == CoreId(0) {
@@ -350,7 +358,7 @@ async fn receive(core: Rc<Core>, mut inbox: MailboxReceiver<Message>) {
     }
 }
 
-async fn stop_when_broken(core: Rc<Core>, dir: PathBuf) {
+async fn stop_when_broken(core: Rc<Core>, dir: PathBuf, removal: Arc<Removal>) {
     let context = core.context();
     let error = context.wait_stopped().await;
     if error.class() == Class::Fatal && error != Error::Removed && !context.is_alone() {
@@ -368,7 +376,12 @@ async fn stop_when_broken(core: Rc<Core>, dir: PathBuf) {
             let received = context.counts.checkpoints_received.take();
             crate::reexec::request(Some(transfers::variable(&received)))
         }
-        Error::Removed => fatal::exit(&Exit::MemberRemoved),
+        Error::Removed => {
+            if removal.announce() {
+                core.sleep(REMOVAL_GRACE).await;
+            }
+            fatal::exit(&Exit::MemberRemoved)
+        }
         other => fatal::exit(&Exit::DiskFailed(format!("the log ended: {other}"))),
     }
 }

@@ -80,6 +80,7 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     let metrics = Metrics::new(cores, config.member_id.0);
     credentials::reload_on_change([&tls, &peer_tls], &metrics);
     let common = Arc::new(Common {
+        removal: Arc::default(),
         peer_addresses,
         to_cores,
         order: Arc::new(Order::new(cores)),

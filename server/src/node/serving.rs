@@ -35,7 +35,8 @@ impl Serving {
     pub fn new(core: &Rc<Core>, links: Rc<Links>, common: &Common) -> Self {
         let flags = &common.config.flags;
         let request_bytes_max = flags.max_request_bytes as usize;
-        let api = Api::new(core.clone(), request_bytes_max, common.auth.clone()).with_links(links);
+        let api = Api::new(core.clone(), request_bytes_max, common.auth.clone())
+            .with_links(links, common.removal.clone());
         let limits = options::call_limits(&common.config);
         let cores = usize::from(core.context().cores);
         let limits = limits.shared_by(cores, super::memory::usable());

@@ -352,3 +352,26 @@ fn a_member_that_has_just_stopped_is_removed_at_once() {
         });
     }
 }
+
+/// A pod's stop hook does this.
+#[test]
+fn a_member_answers_the_call_that_removes_it() {
+    for kind in [Kind::Stoa(1), Kind::Stoa(4)] {
+        let mut targets = Target::cluster(&kind, 3, &[]).unwrap().unwrap();
+        // A follower, then the leader.
+        for after_leader in [1, 0] {
+            let goes = (run(Target::leader(&targets)) + after_leader) % targets.len();
+            let mut gone = targets.remove(goes);
+            run(async {
+                let id = id(&gone).await;
+                let (own, request) = (connect(&gone).await, pb::MemberRemoveRequest { id });
+                let told = change::<pb::MemberRemoveResponse>(&own, "MemberRemove", &request).await;
+                let left = told.unwrap().members;
+                assert_eq!(left.len(), targets.len(), "{left:?}");
+                assert!(left.iter().all(|member| member.id != id), "{left:?}");
+            });
+            let ended = gone.wait_exit(WAIT_TIMEOUT).unwrap().unwrap();
+            assert_eq!(ended.code(), Some(24));
+        }
+    }
+}
