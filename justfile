@@ -17,11 +17,11 @@ lint:
     cargo fmt --all --check
     cargo clippy --workspace --all-targets --locked -- -D warnings
     RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --locked
-    cargo test -p tests --test tidy
+    cargo test -p stoa-tests --test tidy
 
 # All tests, or the whole-system cases whose names have the words given
 test *names:
-    cargo test {{ if names == "" { "--workspace" } else { "-p tests --test cases" } }} {{names}}
+    cargo test {{ if names == "" { "--workspace" } else { "-p stoa-tests --test cases" } }} {{names}}
 
 # Real etcd 3.7.3, its tools and h2spec, which tests and benches compare with
 peer:
@@ -29,16 +29,16 @@ peer:
 
 # One seed of the simulator
 sim seed:
-    cargo run --profile sim -p tests -- sim {{seed}}
+    cargo run --profile sim -p stoa-tests -- sim {{seed}}
 
 # Stoa and etcd under the same load, in one run
 side-by-side *flags:
-    cargo run --release -p benches -- side_by_side {{flags}}
+    cargo run --release -p stoa-benches -- side_by_side {{flags}}
 
-# Searches with AFL++ for bytes that break a decoder; the directories of fuzz/corpus are its targets
+# Searches with AFL++ for bytes that break a decoder; the directories of tests/fuzz/corpus are its targets
 fuzz target *flags:
-    cargo afl build -p fuzz --features afl --example fuzz --target-dir target/afl
-    cargo afl fuzz -i fuzz/corpus/{{target}} -o target/afl/{{target}} {{flags}} target/afl/debug/examples/fuzz {{target}}
+    cargo afl build -p stoa-fuzz --features afl --example fuzz --target-dir target/afl
+    cargo afl fuzz -i tests/fuzz/corpus/{{target}} -o target/afl/{{target}} {{flags}} target/afl/debug/examples/fuzz {{target}}
 
 # Known holes in dependencies, their licences and where they come from
 audit:

@@ -1,5 +1,5 @@
 //! Benchmarks `engine/src/format/effects.rs`: encoding a batch of puts, and decoding it as a
-//! follower or a replay does. Run with `cargo bench -p benches --bench effects`.
+//! follower or a replay does. Run with `cargo bench -p stoa-benches --bench effects`.
 #![allow(missing_docs)]
 
 use std::hint::black_box;

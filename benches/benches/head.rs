@@ -1,7 +1,7 @@
 //! Benchmarks change evaluation on a shard with 100,000 keys (`engine/src/node/shard/mod.rs`,
 //! `evaluate.rs`, `head.rs`): staging the change, building its event and appending its effects to
 //! the Raft batch. Batches commit outside the timed section, on the simulator's executor and an
-//! in-memory disk. Run with `cargo bench -p benches --bench head`.
+//! in-memory disk. Run with `cargo bench -p stoa-benches --bench head`.
 #![allow(missing_docs)]
 
 use std::cell::Cell;

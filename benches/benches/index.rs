@@ -1,5 +1,5 @@
 //! Benchmarks `engine/src/mvcc/index` and `engine/src/mvcc/read.rs` over 200,000 keys: staging a
-//! version, key lookup, range count and range read. Run with `cargo bench -p benches --bench
+//! version, key lookup, range count and range read. Run with `cargo bench -p stoa-benches --bench
 //! index`.
 #![allow(missing_docs)]
 

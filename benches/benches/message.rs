@@ -1,5 +1,5 @@
 //! Benchmarks `server/src/grpc/message.rs`: decoding messages from whole and fragmented socket
-//! reads. Run with `cargo bench -p benches --bench message`.
+//! reads. Run with `cargo bench -p stoa-benches --bench message`.
 #![allow(missing_docs)]
 
 use bytes::{BufMut, Bytes, BytesMut};

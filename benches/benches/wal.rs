@@ -1,5 +1,5 @@
 //! Benchmarks the CPU cost of `engine/src/wal`: appending and flushing 64 frames on an in-memory
-//! disk. Run with `cargo bench -p benches --bench wal`.
+//! disk. Run with `cargo bench -p stoa-benches --bench wal`.
 #![allow(missing_docs)]
 
 use std::pin::pin;

@@ -1,5 +1,5 @@
 //! Benchmarks `engine/src/watch`: delivering an event that matches 1 of 10,000 watchers, and one
-//! that matches all of 100. Run with `cargo bench -p benches --bench watch`.
+//! that matches all of 100. Run with `cargo bench -p stoa-benches --bench watch`.
 #![allow(missing_docs)]
 
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Validates `stoa-loadgen disk` against fio by alternating the two on one disk for each pattern:
-//! `cargo run --release -p loadgen --example disk_against_fio -- --dir DIR`. Prints the medians
-//! over all rounds as a table. Exits with 1 if a rate differs by more than 10%.
+//! `cargo run --release -p stoa-loadgen --example disk_against_fio -- --dir DIR`. Prints the
+//! medians over all rounds as a table. Exits with 1 if a rate differs by more than 10%.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 use std::io;

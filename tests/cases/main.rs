@@ -1,5 +1,5 @@
 //! All tests that run servers, tools or the simulator. They form one binary, so that it links once
-//! and waiting tests overlap with busy ones. Filter by name, as in `cargo test -p tests --test
+//! and waiting tests overlap with busy ones. Filter by name, as in `cargo test -p stoa-tests --test
 //! cases etcdctl::`.
 
 mod beside_etcd;

@@ -1,5 +1,5 @@
 //! Simulator tests: random seeds, a crash at every disk operation, and disabled fsyncs. For more,
-//! run `cargo run -p tests -- sim SEED`.
+//! run `cargo run -p stoa-tests -- sim SEED`.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod cluster;

@@ -1,6 +1,6 @@
 //! Moves snapshots between Stoa and real etcd in both directions with etcd's tools; data,
 //! revisions, leases and hashes must match. For a million keys and for gigabytes, run `cargo run
-//! --release -p tests -- snapshot_bars`.
+//! --release -p stoa-tests -- snapshot_bars`.
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
 mod cut;

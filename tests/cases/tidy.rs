@@ -123,11 +123,7 @@ fn files_and_rules_that_are_cited_exist() {
 #[test]
 fn unsafe_code_is_listed_with_its_reasons() {
     let listed = std::fs::read_to_string(root().join("docs/internals/architecture.md")).unwrap();
-    let is_shipped = |name: &str| {
-        !["tests/", "testkit/"]
-            .iter()
-            .any(|dir| name.starts_with(dir))
-    };
+    let is_shipped = |name: &str| !name.starts_with("tests/");
     let is_unsafe = |source: &str| source.lines().any(|line| line.contains("// SAFETY: "));
     let missing: Vec<_> = rust_files()
         .into_iter()
@@ -165,7 +161,14 @@ fn every_planted_bug_still_fits() {
 fn engine_depends_on_no_runtime() {
     let output = Command::new(env!("CARGO"))
         .args([
-            "tree", "--locked", "-p", "engine", "-e", "normal", "--prefix", "none",
+            "tree",
+            "--locked",
+            "-p",
+            "stoa-engine",
+            "-e",
+            "normal",
+            "--prefix",
+            "none",
         ])
         .current_dir(root())
         .output()
@@ -176,7 +179,7 @@ fn engine_depends_on_no_runtime() {
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
-    assert!(text.starts_with("engine "), "{text}");
+    assert!(text.starts_with("stoa-engine "), "{text}");
     assert_eq!(runtimes(&text), Vec::<&str>::new());
 }
 

@@ -154,7 +154,7 @@ impl Args {
         };
         let disks: Vec<&str> = self.disk.iter().map(|disk| disk.name()).collect();
         let command = format!(
-            "cargo run --release -p benches -- side_by_side --rounds {} --duration {} --warm-up {}",
+            "cargo run --release -p stoa-benches -- side_by_side --rounds {} --duration {} --warm-up {}",
             self.rounds,
             span(self.duration),
             span(self.warm_up)

@@ -152,7 +152,7 @@ impl Results {
         let means = mean(Pattern::Wal).zip(mean(Pattern::WalWriteSync));
         match (profile.map(|profile| profile.wal.durable_writes), means) {
             (Some(DurableWrites::WriteSync), _) => Pattern::WalWriteSync,
-            // The margin is the server's (`runtime/src/disk/durable.rs`).
+            // The margin is the server's (`server/runtime/src/disk/durable.rs`).
             (Some(DurableWrites::Auto), Some((dsync, synced))) if synced + synced / 3 < dsync => {
                 Pattern::WalWriteSync
             }

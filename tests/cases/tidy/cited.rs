@@ -4,8 +4,8 @@ use crate::rules::Finding;
 use crate::scan;
 
 /// Folders of the repository that a cited path may begin with.
-const ROOTS: [&str; 9] = [
-    "engine/", "http2/", "server/", "loadgen/", "tests/", "benches/", "tuning/", "docs/", ".ci/",
+const ROOTS: [&str; 8] = [
+    "engine/", "server/", "loadgen/", "tests/", "benches/", "tuning/", "docs/", ".ci/",
 ];
 
 /// Folders of etcd's own sources, which comments cite, too.

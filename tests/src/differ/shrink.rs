@@ -172,7 +172,7 @@ pub fn text(report: &Report) -> String {
     for difference in report.differences.iter().take(3) {
         out.push_str(&format!("{difference}\n"));
     }
-    out.push_str("the script (cargo run -p tests -- differ --script FILE):\n");
+    out.push_str("the script (cargo run -p stoa-tests -- differ --script FILE):\n");
     for step in &report.steps {
         // Reads have no effect, so print only a final one, which may be the step that differs.
         let is_read = matches!(step, Step::Call(Call::Range(_)));

@@ -1,5 +1,5 @@
-//! Test tools, one subcommand each, such as `cargo run --profile sim -p tests -- sim 1`. `--help`
-//! lists the flags of each.
+//! Test tools, one subcommand each, such as `cargo run --profile sim -p stoa-tests -- sim 1`.
+//! `--help` lists the flags of each.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod differ;

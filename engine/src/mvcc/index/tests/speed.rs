@@ -1,4 +1,4 @@
-//! Timings only. Run with `cargo test --release -p engine speed -- --ignored --nocapture`.
+//! Timings only. Run with `cargo test --release -p stoa-engine speed -- --ignored --nocapture`.
 
 use std::hint::black_box;
 

@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 pub fn stoa() -> io::Result<PathBuf> {
     static FOUND: OnceLock<Result<PathBuf, String>> = OnceLock::new();
     FOUND
-        .get_or_init(|| find("STOA_BIN", "server", "stoa").map_err(|e| e.to_string()))
+        .get_or_init(|| find("STOA_BIN", "stoa", "stoa").map_err(|e| e.to_string()))
         .clone()
         .map_err(io::Error::other)
 }
@@ -20,7 +20,7 @@ pub fn loadgen() -> io::Result<PathBuf> {
     static FOUND: OnceLock<Result<PathBuf, String>> = OnceLock::new();
     FOUND
         .get_or_init(|| {
-            find("STOA_LOADGEN_BIN", "loadgen", "stoa-loadgen").map_err(|e| e.to_string())
+            find("STOA_LOADGEN_BIN", "stoa-loadgen", "stoa-loadgen").map_err(|e| e.to_string())
         })
         .clone()
         .map_err(io::Error::other)

@@ -2,7 +2,7 @@
 //! target accepts any bytes and fails by panicking, in the decoder or in an assertion on the
 //! decoded value.
 //!
-//! `cargo test -p fuzz` runs each target on `corpus/NAME` and on thousands of mutations of it.
+//! `cargo test -p stoa-fuzz` runs each target on `corpus/NAME` and on thousands of mutations of it.
 //! `just fuzz NAME` runs AFL++ until stopped. Add a crashing input to the corpus together with its
 //! fix.
 
