@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use engine::node::cost::ReadCost;
 use engine::keys::KeyRange;
 use engine::node::message::{DeleteInShard, Request, Responder, ShardRequest, TxnInShard};
 use engine::node::request::{
@@ -19,7 +20,7 @@ use tests::sim::world::World;
 
 const KEYS: usize = 100_000;
 /// Bytes a change may use without a permit.
-const ROOM: u64 = 1 << 20;
+const BUDGET: ReadCost = ReadCost::from_bytes(1 << 20);
 
 /// Changes evaluated before they are committed together.
 const BATCH: usize = 64;
@@ -150,7 +151,7 @@ impl Filled {
         };
         let txn = TxnInShard {
             request: Box::new(request),
-            room: ROOM,
+            budget: BUDGET,
         };
         txn.erase()
     }
@@ -164,7 +165,7 @@ fn delete(n: usize) -> ShardRequest {
     };
     let delete = DeleteInShard {
         request,
-        room: ROOM,
+        budget: BUDGET,
     };
     delete.erase()
 }

@@ -4,10 +4,12 @@
 use thiserror::Error;
 
 pub use auth::AuthError;
+pub use io::IoFailure;
 
 use crate::limits::RESPONSE_BYTES_MAX;
 
 mod auth;
+mod io;
 
 /// How a caller should handle an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,13 +125,16 @@ pub enum Error {
     Identity(String),
     #[error(transparent)]
     Auth(#[from] AuthError),
-    /// A disk operation failed, so the node must stop. The message gives the file and offset.
-    #[error("{0}")]
-    Storage(String),
-    /// The disk returned corrupt data, none of which is served. The message gives the file and
-    /// offset.
+    /// A disk operation failed, so the node must stop.
+    #[error(transparent)]
+    Io(Box<IoFailure>),
+    /// Stored data is invalid, and none of it is served. The message gives the file and offset, or
+    /// the log entry.
     #[error("{0}")]
     Damaged(String),
+    /// An invariant of this program is broken.
+    #[error("internal error: {0}")]
+    Internal(String),
 }
 
 /// Checks that a response of `bytes` bytes is small enough to send.
@@ -182,7 +187,8 @@ impl Error {
             Self::LearnerNotReady | Self::NotEnoughStarted | Self::Unhealthy => Class::Retry,
             Self::NoSpace | Self::Corrupt | Self::TooManyRequests | Self::NoLeader => Class::Retry,
             Self::LeaderChanged | Self::Stopped | Self::Replaced | Self::Timeout => Class::Unknown,
-            Self::Storage(_)
+            Self::Io(_)
+            | Self::Internal(_)
             | Self::Damaged(_)
             | Self::Identity(_)
             | Self::Outdated(_)

@@ -164,7 +164,7 @@ pub const LEASE_TTL_MAX_S: i64 = 9_000_000_000;
 pub const KEPT_HASHES_MAX: usize = 10;
 
 /// Above this in-use size, compaction skips its hash, which would have to read the whole store.
-pub const HASHED_COMPACTION_BYTES_MAX: i64 = 64 << 20;
+pub const HASHED_COMPACTION_BYTES_MAX: u64 = 64 << 20;
 
 /// Size at which a watch response is split, if the watcher enabled fragmentation.
 pub const WATCH_FRAGMENT_BYTES: usize = 2 << 20;

@@ -9,10 +9,11 @@ pub mod boot;
 pub mod lock;
 
 use std::fmt;
-use std::io::Write;
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use engine::error::{Error, IoFailure};
 use runtime::descriptors;
 
 /// The reason for a fatal exit. Codes below 10 are reserved for the system and shells.
@@ -123,6 +124,19 @@ impl Exit {
         }
     }
 
+    /// The exit for an `error` that stopped the engine, whose data is in `dir`.
+    pub fn of_engine(dir: &Path, error: Error) -> Self {
+        match error {
+            Error::Io(failure) => Self::of_disk(dir, &failure),
+            Error::Damaged(what) => Self::Corruption(what),
+            Error::Identity(what) => Self::IdentityMismatch(what),
+            Error::Outdated(what) => Self::OutdatedRelease(what),
+            Error::NoSpace => Self::NoSpace("the log".to_owned()),
+            Error::Removed => Self::MemberRemoved,
+            other => Self::DiskFailed(other.to_string()),
+        }
+    }
+
     pub const fn code(&self) -> u8 {
         self.code_and_name().0
     }
@@ -139,43 +153,44 @@ impl Exit {
 
     pub fn of_listener(
         addr: impl fmt::Display,
-        error: &std::io::Error,
+        error: &io::Error,
         flag: &'static str,
     ) -> Self {
         let (address, why) = (addr.to_string(), error.to_string());
         match error.kind() {
-            std::io::ErrorKind::AddrInUse => Self::PortInUse { address, flag },
+            ErrorKind::AddrInUse => Self::PortInUse { address, flag },
             _ => Self::ListenFailed { address, flag, why },
         }
     }
 
     /// Classifies an I/O error. `what` names the file and, if known, the offset.
-    pub fn of_io(what: &str, error: &std::io::Error) -> Self {
-        let why = error.to_string();
-        Self::of_errno(error.raw_os_error(), what.as_ref(), &why)
+    pub fn of_io(what: &str, error: &io::Error) -> Self {
+        Self::of_host(error, what.as_ref(), error.to_string())
             .unwrap_or_else(|| Self::DiskFailed(format!("{what}: {error}")))
     }
 
-    /// Classifies an engine storage error under `dir` by the OS error number in `text`.
-    pub fn of_storage(dir: &Path, text: String) -> Self {
-        let number = text.rsplit_once("(os error ");
-        let number = number.and_then(|(_, rest)| rest.split(')').next()?.parse().ok());
-        Self::of_errno(number, dir, &text).unwrap_or(Self::DiskFailed(text))
+    fn of_disk(dir: &Path, failure: &IoFailure) -> Self {
+        Self::of_host(&failure.source, dir, failure.to_string())
+            .unwrap_or_else(|| Self::DiskFailed(failure.to_string()))
     }
 
-    /// Classifies the error numbers that do not indicate a device failure. `None` for all others.
-    fn of_errno(number: Option<i32>, at: &Path, why: &str) -> Option<Self> {
-        Some(match number? {
-            libc::ENOSPC | libc::EDQUOT => Self::NoSpace(format!("{} ({why})", at.display())),
-            libc::EROFS | libc::EACCES | libc::EPERM => Self::DataDirUnusable {
-                dir: at.into(),
-                why: why.to_owned(),
-            },
-            libc::EMFILE | libc::ENFILE => Self::TooFewDescriptors {
+    /// Classifies the errors that come from the host's limits and permissions, not from a device.
+    fn of_host(error: &io::Error, at: &Path, why: String) -> Option<Self> {
+        Some(match (error.kind(), error.raw_os_error()) {
+            (ErrorKind::StorageFull | ErrorKind::QuotaExceeded, _) => {
+                Self::NoSpace(format!("{} ({why})", at.display()))
+            }
+            (ErrorKind::ReadOnlyFilesystem | ErrorKind::PermissionDenied, _) => {
+                let dir = at.into();
+                Self::DataDirUnusable { dir, why }
+            }
+            (ErrorKind::FileTooLarge, _) => {
+                Self::FileSizeLimited(format!("{}: {why}", at.display()))
+            }
+            (_, Some(libc::EMFILE | libc::ENFILE)) => Self::TooFewDescriptors {
                 have: descriptors::limit(),
                 kept: descriptors::RESERVED_FDS,
             },
-            libc::EFBIG => Self::FileSizeLimited(format!("{}: {why}", at.display())),
             _ => return None,
         })
     }
@@ -190,7 +205,7 @@ pub fn exit(reason: &Exit) -> ! {
     tracing::error!(exit_code = reason.code(), name = reason.name(), "{reason}");
     crate::log::flush(FLUSH_MAX);
     // Exit even if writing to stderr fails.
-    let _ = writeln!(std::io::stderr(), "{}", reason.line());
+    let _ = writeln!(io::stderr(), "{}", reason.line());
     std::process::exit(i32::from(reason.code()))
 }
 

@@ -84,6 +84,10 @@ fn no_files_import_each_other_in_a_circle() {
     let files: Vec<_> = files.filter(|(name, _)| !rules::is_test(name)).collect();
     let circles = imports::circles(&files);
     assert!(circles.is_empty(), "{circles:#?}");
+    for root in ["engine/src/node/", "server/src/"] {
+        let circles = imports::folder_circles(&files, root);
+        assert!(circles.is_empty(), "{root}: {circles:#?}");
+    }
 }
 
 #[test]
@@ -146,9 +150,7 @@ fn every_planted_bug_still_fits() {
         assert!(is_described, "{name} does not say what it changes");
         let mut git = Command::new("git");
         let checked = git.args(["apply", "--check"]).arg(path).current_dir(root());
-        let Ok(checked) = checked.output() else {
-            return testkit::skip::skip("there is no git to apply patches with");
-        };
+        let checked = checked.output().expect("this test needs git");
         let why = String::from_utf8_lossy(&checked.stderr);
         assert!(
             checked.status.success(),
@@ -197,25 +199,6 @@ fn runtimes(tree: &str) -> Vec<&str> {
     ];
     let names = tree.lines().filter_map(|line| line.split(' ').next());
     names.filter(|name| RUNTIMES.contains(name)).collect()
-}
-
-/// Informational, not enforced: the aim is 15 asserts per 1,000 lines of engine code.
-#[test]
-#[allow(clippy::print_stdout)]
-fn asserts_in_engine_are_counted() {
-    let engine = |name: &str| name.starts_with("engine/src/") && !rules::is_test(name);
-    let counts: Vec<_> = rust_files()
-        .iter()
-        .filter(|(name, _)| engine(name))
-        .map(|(_, source)| rules::asserts(source))
-        .collect();
-    let code: usize = counts.iter().map(|(code, _)| code).sum();
-    let asserts: usize = counts.iter().map(|(_, asserts)| asserts).sum();
-    assert!(code > 0);
-    println!(
-        "engine: {asserts} asserts in {code} lines, {} in 1,000",
-        asserts * 1000 / code
-    );
 }
 
 // The tests below check each rule against violations and harmless lookalikes.
@@ -342,9 +325,25 @@ fn circles_of_imports_are_found() {
     // A cycle through a re-export.
     files[4].1 = "use super::{\n    Two,\n};".to_owned();
     let found = imports::circles(&files);
-    let names: Vec<_> = found.keys().map(String::as_str).collect();
+    let names: Vec<_> = found.keys().copied().collect();
     assert_eq!(names, ["a/src/x.rs", "a/src/y.rs"]);
-    assert_eq!(found["a/src/y.rs"].first().unwrap(), "a/src/x.rs");
+    assert_eq!(found["a/src/y.rs"].first().unwrap(), &"a/src/x.rs");
+}
+
+#[test]
+fn folders_that_import_each_other_are_found() {
+    let file = |name: &str, source: &str| (format!("a/src/{name}"), source.to_owned());
+    let mut files = vec![
+        file("x/one.rs", "use crate::y::low::Low;"),
+        file("x/two.rs", ""),
+        file("y/low.rs", ""),
+        file("y/high.rs", ""),
+    ];
+    assert!(imports::folder_circles(&files, "a/src/").is_empty());
+    files[3].1 = "use crate::x::two::Two;".to_owned();
+    assert!(imports::circles(&files).is_empty());
+    let found = imports::folder_circles(&files, "a/src/");
+    assert_eq!(found.into_keys().collect::<Vec<_>>(), ["x", "y"]);
 }
 
 #[test]
@@ -427,12 +426,6 @@ fn paths_of_a_machine_and_runtimes_are_found() {
         runtimes("engine v0.1.0\nbytes v1.0.0\ntokio v1.0.0 (*)\n"),
         ["tokio"]
     );
-}
-
-#[test]
-fn asserts_are_counted_by_the_line_of_code() {
-    let source = "//! A.\n\nfn f() {\n    assert!(a); // why\n    debug_assert_eq!(a, b);\n}\n";
-    assert_eq!(rules::asserts(source), (4, 2));
 }
 
 #[test]

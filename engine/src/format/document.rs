@@ -116,7 +116,7 @@ pub async fn replace<D: Disk>(
     // The rename has happened, so never return `NoSpace`, which implies the old document is
     // current.
     let synced = disk.sync_dir_waiting(dir).await;
-    synced.map_err(|error| Fault::fatal_io(dir, "sync of the directory", &error))
+    synced.map_err(|error| Fault::fatal_io(dir, "sync the directory", &error))
 }
 
 /// Creates and syncs the file at `path`, but not its directory.
@@ -135,7 +135,7 @@ pub async fn read<D: Disk>(disk: &D, path: &str) -> Result<Option<bytes::Bytes>,
     let Some(file) = opened.io_context("open", path)? else {
         return Ok(None);
     };
-    let len = file.len().await.io_context("length", path)?;
+    let len = file.len().await.io_context("find the length", path)?;
     if len > DOCUMENT_BYTES_MAX as u64 {
         return Err(Fault::corrupt(path, len, "length of the file"));
     }

@@ -5,7 +5,7 @@ use std::io;
 
 use thiserror::Error;
 
-use crate::error::{Class, Error};
+use crate::error::{Class, Error, IoFailure};
 
 /// A file error. It is `Clone` so that callers who share one read can share its result.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
@@ -52,41 +52,25 @@ pub enum Fault {
         member: u64,
     },
     /// An I/O error that cannot be retried. The node must stop.
-    #[error("{path}: {action} failed: {text}")]
-    Io {
-        kind: io::ErrorKind,
-        path: String,
-        action: &'static str,
-        text: String,
-    },
+    #[error(transparent)]
+    Io(IoFailure),
 }
-
-/// Linux's errno for a full device, for disks that report it without an error kind.
-const ENOSPC: i32 = 28;
 
 impl Fault {
     /// Converts an I/O error. A full disk or exceeded quota becomes the retryable `NoSpace`.
     pub fn io(path: &str, action: &'static str, error: &io::Error) -> Self {
-        let full = matches!(
-            error.kind(),
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
-        ) || error.raw_os_error() == Some(ENOSPC);
-        if full {
-            return Self::NoSpace {
+        let failure = IoFailure::new(path, action, error);
+        match failure.is_no_space() {
+            true => Self::NoSpace {
                 path: path.to_owned(),
-            };
+            },
+            false => Self::Io(failure),
         }
-        Self::fatal_io(path, action, error)
     }
 
     /// Like [`Fault::io`], but always fatal, even if the disk is merely full.
     pub fn fatal_io(path: &str, action: &'static str, error: &io::Error) -> Self {
-        Self::Io {
-            kind: error.kind(),
-            path: path.to_owned(),
-            action,
-            text: error.to_string(),
-        }
+        Self::Io(IoFailure::new(path, action, error))
     }
 
     pub fn corrupt(path: &str, offset: u64, what: impl Into<String>) -> Self {
@@ -103,6 +87,16 @@ impl Fault {
             path: path.to_owned(),
             found,
             supported,
+        }
+    }
+
+    /// For a step that cannot wait for space: a full disk stops the node, too.
+    pub fn into_fatal(self) -> Error {
+        match self {
+            Self::NoSpace { path } => {
+                Self::fatal_io(&path, "write", &io::ErrorKind::StorageFull.into()).into()
+            }
+            other => other.into(),
         }
     }
 
@@ -129,8 +123,12 @@ impl From<Fault> for Error {
     fn from(fault: Fault) -> Self {
         match fault {
             Fault::NoSpace { .. } => Self::NoSpace,
-            Fault::Corrupt { .. } => Self::Damaged(fault.to_string()),
-            other => Self::Storage(other.to_string()),
+            Fault::Io(failure) => Self::Io(Box::new(failure)),
+            // The start has checked the format and the owner of the files.
+            Fault::Corrupt { .. }
+            | Fault::Newer { .. }
+            | Fault::Older { .. }
+            | Fault::Foreign { .. } => Self::Damaged(fault.to_string()),
         }
     }
 }

@@ -117,11 +117,11 @@ impl<'a> KvFields<'a> {
             at = rest;
             match tag {
                 0x0a => fields.key = take_bytes(&mut at)?,
-                0x10 => fields.create_revision = take_varint(&mut at)? as i64,
-                0x18 => fields.mod_revision = take_varint(&mut at)? as i64,
-                0x20 => fields.version = take_varint(&mut at)? as i64,
+                0x10 => fields.create_revision = varint::take(&mut at)? as i64,
+                0x18 => fields.mod_revision = varint::take(&mut at)? as i64,
+                0x20 => fields.version = varint::take(&mut at)? as i64,
                 0x2a => fields.value = take_bytes(&mut at)?,
-                0x30 => fields.lease = take_varint(&mut at)? as i64,
+                0x30 => fields.lease = varint::take(&mut at)? as i64,
                 _ => return None,
             }
         }
@@ -134,7 +134,7 @@ impl<'a> KvFields<'a> {
 pub fn entry_key(entry: &[u8]) -> &[u8] {
     let inner = || {
         let mut at = entry.get(1..)?;
-        take_varint(&mut at)?;
+        varint::take(&mut at)?;
         let (&tag, mut rest) = at.split_first()?;
         (tag == 0x0a).then(|| take_bytes(&mut rest))?
     };
@@ -179,21 +179,8 @@ fn write_bytes_field(out: &mut Vec<u8>, tag: u8, value: &[u8]) {
     }
 }
 
-/// Reads a varint. As in protobuf, bits beyond the 64th are dropped.
-fn take_varint(at: &mut &[u8]) -> Option<u64> {
-    let mut value = 0;
-    for (i, &byte) in at.iter().enumerate().take(10) {
-        value |= u64::from(byte & 0x7f) << (7 * i);
-        if byte < 0x80 {
-            *at = &at[i + 1..];
-            return Some(value);
-        }
-    }
-    None
-}
-
 fn take_bytes<'a>(at: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let len = take_varint(at)?;
+    let len = varint::take(at)?;
     varint::take_slice(at, len)
 }
 

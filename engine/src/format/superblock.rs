@@ -77,7 +77,7 @@ pub async fn create<D: Disk>(disk: &D, block: &Superblock, dirs: &[&str]) -> Res
     for dir in dirs {
         disk.make_dir(dir)
             .await
-            .io_context("create of the directory", dir)?;
+            .io_context("create the directory", dir)?;
         let mut child = *dir;
         while let Some((parent, _)) = child.rsplit_once('/') {
             parents.insert(parent);
@@ -91,7 +91,7 @@ pub async fn create<D: Disk>(disk: &D, block: &Superblock, dirs: &[&str]) -> Res
     for parent in parents {
         disk.sync_dir(parent)
             .await
-            .io_context("sync of the directory", parent)?;
+            .io_context("sync the directory", parent)?;
     }
     document::replace(disk, "", NAME, TEMP, &block.encode()).await
 }

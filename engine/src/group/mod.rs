@@ -123,7 +123,7 @@ impl Group {
         let fail = move |error| {
             // A stopped lane reports the cause itself.
             if error != WalError::Stopped {
-                reports.fail(Error::Storage(format!("group {id}: {error}")));
+                reports.fail(Error::from(error));
             }
         };
         let checkpoint = (covered, start.members.clone());
@@ -391,7 +391,7 @@ impl Group {
         if index >= state.committed.get() {
             return Ok(None);
         }
-        let lost = || Error::Storage(format!("group {}: entry {index} is missing", state.id));
+        let lost = || Error::Internal(format!("group {}: entry {index} is missing", state.id));
         let entry = state.log.cached(index).ok_or_else(lost)?;
         let bytes = entry.batch_bytes();
         match entry.payload {

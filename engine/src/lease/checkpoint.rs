@@ -37,10 +37,10 @@ impl Table {
     /// Inverse of [`Table::encode`]. The table starts in follower mode.
     ///
     /// # Errors
-    /// [`Error::Storage`] with the offset of the malformed data.
+    /// [`Error::Damaged`] with the offset of the malformed data.
     pub fn decode(bytes: &[u8], ttl_min_s: i64) -> Result<Self, Error> {
         let broken = |what: &str, offset: usize| {
-            Err(Error::Storage(format!(
+            Err(Error::Damaged(format!(
                 "lease table: {what} at offset {offset}"
             )))
         };

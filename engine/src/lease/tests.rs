@@ -379,7 +379,7 @@ fn broken_checkpoints_are_refused_with_the_place() {
     table.grant(LeaseId(2), 60, 0).unwrap();
     let good = table.encode();
     let error = |bytes: &[u8]| match Table::decode(bytes, 2) {
-        Err(Error::Storage(text)) => text,
+        Err(Error::Damaged(text)) => text,
         other => panic!("{other:?}"),
     };
     for len in 0..good.len() {

@@ -46,8 +46,6 @@ pub struct Counts {
     pub voided: Cell<u64>,
     /// Whether a peer's checkpoint is being fetched or about to be installed; on core 0.
     pub is_installing: Cell<bool>,
-    /// Checkpoints that peers fetched from this member; on core 0.
-    pub(crate) checkpoints_sent: RefCell<Transfers>,
     /// Checkpoints that this member fetched; on core 0.
     pub checkpoints_received: RefCell<Transfers>,
     /// Proposals that failed.

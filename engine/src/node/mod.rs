@@ -1,34 +1,44 @@
 //! Combines a node's shards into one store, with a single revision order and multi-shard
-//! transactions and ranges.
+//! transactions and ranges. From the top down, each part uses only those after it:
 //!
-//! - [`core`](mod@core) routes client requests to the shards and holds responses until they are
-//!   settled
-//! - [`shard`] evaluates one shard's writes, replicates them through its Raft group and applies
-//!   them
-//! - `txn` implements transaction semantics as plain functions
+//! - [`startup`] recovers from disk and starts the cores
+//! - [`core`](mod@core) takes clients' requests and routes them to the shards
 //! - [`coordinator`] does node-wide work on core 0: leadership, membership, multi-shard operations,
 //!   leases, alarms, compaction, checkpoints
-//! - `watching` delivers events to a core's watchers
-//! - [`upkeep`] does a shard's background work: pages, checkpoints, disk space, dumps
-//! - `install` transfers a checkpoint to a member that needs entries no log retains
-//! - [`startup`] recovers from disk and starts the cores
+//! - `install` holds the files of a checkpoint that is copied from another member
+//! - [`shard`] evaluates one shard's writes, replicates them through its Raft group, applies them,
+//!   and does its background work
+//! - [`context`] holds responses and watch events until their revision is settled
+//! - [`message`] has what cores and members send each other
+//! - `txn` implements transaction semantics as plain functions, at a [`cost`]
+//! - [`shared`] is what all cores read directly, such as the [`order`] and the disk [`space`]
 //!
 //! The server starts a node with [`startup`] and then calls [`core::Core`].
 
 pub mod check;
+pub mod context;
 pub mod coordinator;
 pub mod core;
+pub mod cost;
 pub mod counts;
+pub(crate) mod hashes;
 pub(crate) mod install;
+pub mod load;
+pub mod markers;
 pub mod message;
 pub mod options;
 pub mod order;
 pub mod request;
 pub mod route;
 pub mod shard;
+pub mod shards;
+pub mod shared;
+pub mod space;
 pub mod startup;
+pub(crate) mod state;
+pub(crate) mod steps;
+pub(crate) mod store;
 pub(crate) mod task;
 pub mod transfers;
 pub(crate) mod txn;
-pub mod upkeep;
 pub(crate) mod watching;

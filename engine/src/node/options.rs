@@ -1,12 +1,100 @@
-//! Node configuration: limits, retention and the log directory.
+//! Node configuration: identity, limits, retention and the log directory.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::limits;
-pub use crate::node::core::load::LoadMax;
+use crate::format::identity::Identity;
+use crate::group::Timing;
+use crate::group::types::{Members, Peer};
+pub use crate::node::load::LoadMax;
+use crate::wal::LaneOptions;
+use crate::{level, limits};
 
 /// Directory of the WAL's lanes.
 pub const WAL_DIR: &str = "wal";
+
+/// Startup configuration of a node.
+#[derive(Clone, Debug)]
+pub struct NodeOptions {
+    /// Cluster and member ids for a new data directory.
+    pub identity: Identity,
+    /// This member's name, URLs and level.
+    pub peer: Peer,
+    /// The other initial members of a new cluster.
+    pub others: BTreeMap<u64, Peer>,
+    /// The initial members that are learners. A joining member does not vote until its log lists it
+    /// as a voter.
+    pub learners: BTreeSet<u64>,
+    /// Allows a member with a new data directory to resync from its peers even if it has served
+    /// before.
+    pub joins_existing: bool,
+    /// `--force-new-cluster`: this member is the only one from now on.
+    pub is_reduced: bool,
+    /// With `is_reduced`, the lowest term to continue from, since the others may be ahead.
+    pub reduced_term: u64,
+    /// Requested shard count. `None` accepts the data directory's.
+    pub shards: Option<u16>,
+    /// Shard count for a new data directory if `shards` is `None`.
+    pub new_shards: u16,
+    /// Number of cores on this node.
+    pub cores: u16,
+    /// Number of cores that own shards and a log, in `1..=cores`. On devices where concurrent
+    /// fsyncs block each other, one shared log is faster than several.
+    pub lanes: u16,
+    /// Recorded in a new superblock.
+    pub created_by: String,
+    /// Request limits and quota.
+    pub limits: Limits,
+    /// Election timing.
+    pub timing: Timing,
+    /// Minimum lease TTL in seconds. Shorter grants are raised to it.
+    pub ttl_min_s: i64,
+    /// Write-ahead log options.
+    pub lane: LaneOptions,
+    pub watch: crate::watch::Settings,
+    /// Page cache size for all shards combined.
+    pub page_cache_bytes: u64,
+    /// How long a batch waits for more operations before it is proposed.
+    pub batch_delay: Duration,
+}
+
+impl NodeOptions {
+    /// The level of this release.
+    pub fn level(&self) -> u16 {
+        self.peer.level.max(level::FIRST)
+    }
+
+    pub(crate) fn first_members(&self) -> Members {
+        let mut peers = self.others.clone();
+        // Every member must write the same initial entry, so each publishes its level and client
+        // URLs later.
+        let own = Peer {
+            client_urls: Vec::new(),
+            level: match peers.is_empty() {
+                true => self.level(),
+                false => 0,
+            },
+            ..self.peer.clone()
+        };
+        peers.insert(self.identity.member.0, own);
+        Members::first(peers, &self.learners)
+    }
+}
+
+/// This node's identity and join options.
+#[derive(Clone, Debug, Default)]
+pub struct About {
+    /// The cluster's id.
+    pub cluster: u64,
+    /// This member's id.
+    pub member: u64,
+    /// This member's name and URLs.
+    pub peer: Peer,
+    /// As [`NodeOptions::joins_existing`].
+    pub joins_existing: bool,
+    /// As [`NodeOptions::is_reduced`].
+    pub is_reduced: bool,
+}
 
 /// Limits and tuning parameters passed to every core.
 #[derive(Clone, Debug)]

@@ -5,18 +5,14 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-use crate::error::Class;
+use crate::error::{Class, Error, IoFailure};
+use crate::format::fault::Fault;
 
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum WalError {
     /// An I/O error. Unless space was lacking, the lane rejects all appends after a failed write.
-    #[error("{file}: cannot {act}: {text}")]
-    Io {
-        act: &'static str,
-        file: Arc<str>,
-        kind: io::ErrorKind,
-        text: Arc<str>,
-    },
+    #[error(transparent)]
+    Io(IoFailure),
     /// Durable data failed validation.
     #[error("{file}: offset {offset}: {what}")]
     Corrupt {
@@ -100,10 +96,7 @@ impl WalError {
     /// Whether the disk is full or the quota is exceeded.
     pub fn is_no_space(&self) -> bool {
         match self {
-            Self::Io { kind, .. } => matches!(
-                kind,
-                io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
-            ),
+            Self::Io(failure) => failure.is_no_space(),
             error => *error == Self::NoSpace,
         }
     }
@@ -113,7 +106,7 @@ impl WalError {
             Self::NoSpace | Self::Busy => Class::Retry,
             Self::TooLarge { .. } | Self::Released(_) | Self::NoSuchFrame { .. } => Class::Caller,
             Self::Stopped => Class::Unknown,
-            Self::Io { .. }
+            Self::Io(_)
             | Self::Corrupt { .. }
             | Self::LostSegment { .. }
             | Self::EndsEarly { .. }
@@ -127,6 +120,33 @@ impl WalError {
     }
 }
 
+/// For a log error that stops the node, so even a lack of space is fatal.
+impl From<WalError> for Error {
+    fn from(error: WalError) -> Self {
+        match error {
+            WalError::Io(failure) => Self::Io(Box::new(failure)),
+            WalError::NoSpace => Fault::NoSpace {
+                path: "wal".to_owned(),
+            }
+            .into_fatal(),
+            WalError::Corrupt { .. }
+            | WalError::LostSegment { .. }
+            | WalError::EndsEarly { .. }
+            | WalError::NewerFormat { .. }
+            | WalError::OlderFormat { .. }
+            | WalError::OtherCluster { .. }
+            | WalError::OtherMember { .. } => Self::Damaged(error.to_string()),
+            WalError::Stopped => Self::Stopped,
+            WalError::Busy
+            | WalError::TooLarge { .. }
+            | WalError::Released(_)
+            | WalError::NoSuchFrame { .. }
+            | WalError::Exists(_)
+            | WalError::Misuse(_) => Self::Internal(error.to_string()),
+        }
+    }
+}
+
 /// Adds the attempted action and the file to an I/O error.
 pub(super) trait IoContext<T> {
     fn io_context(self, act: &'static str, file: &str) -> Result<T, WalError>;
@@ -134,12 +154,7 @@ pub(super) trait IoContext<T> {
 
 impl<T> IoContext<T> for io::Result<T> {
     fn io_context(self, act: &'static str, file: &str) -> Result<T, WalError> {
-        self.map_err(|error| WalError::Io {
-            act,
-            file: file.into(),
-            kind: error.kind(),
-            text: error.to_string().into(),
-        })
+        self.map_err(|error| WalError::Io(IoFailure::new(file, act, &error)))
     }
 }
 

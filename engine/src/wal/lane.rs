@@ -106,7 +106,7 @@ impl<D: Disk> Lane<D> {
         check(&options, era, lane, after.as_ref())?;
         disk.make_dir(&dir)
             .await
-            .io_context("make the directory", &dir)?;
+            .io_context("create the directory", &dir)?;
         for above in names::with_parents(&dir) {
             disk.sync_dir(above)
                 .await

@@ -262,7 +262,7 @@ async fn open<D: Disk>(
         }
         return Ok(None);
     }
-    let len = file.len().await.io_context("find the length of", &path)?;
+    let len = file.len().await.io_context("find the length", &path)?;
     if len < header.bytes {
         return corrupt(&path, len, "the file is shorter than its header says");
     }

@@ -30,7 +30,7 @@ pub(super) async fn fill<D: Disk>(
     let new = names::filling(dir, number);
     none_if_missing(disk.remove(&new).await).io_context("remove", &new)?;
     let free = disk.free_bytes(dir).await;
-    let free = free.io_context("find the free space of", dir)?;
+    let free = free.io_context("find the free space", dir)?;
     if free < options.segment_bytes.saturating_add(left_free) {
         return Err(WalError::NoSpace);
     }
@@ -56,7 +56,7 @@ async fn write_new<D: Disk>(disk: &D, path: &str, bytes: u64) -> Result<(), WalE
     let file = opened.io_context("create", path)?;
     env::write_zeros(&file, 0, bytes)
         .await
-        .io_context("fill", path)?;
+        .io_context("fill with zeros", path)?;
     file.sync().await.io_context("sync", path)
 }
 
@@ -92,7 +92,7 @@ pub(super) async fn take_over<D: Disk>(
             .open(&path, mode(options))
             .await
             .io_context("open", &path)?;
-        let bytes = file.len().await.io_context("find the length of", &path)?;
+        let bytes = file.len().await.io_context("find the length", &path)?;
         all_whole &= bytes == options.segment_bytes;
         ready.push((number, file));
     }

@@ -4,6 +4,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use engine::node::message::LogInUser;
 use engine::auth::{Change, Permission, ROOT, User};
 use engine::error::{AuthError, Error};
 use prost::Message;
@@ -146,7 +147,9 @@ impl Api {
                 let token = jwt.make(&request.name, revision);
                 return token.ok_or_else(|| Status::new(Code::Unknown, VERIFY_ONLY));
             }
-            match self.core.log_in(request.name.clone(), revision).await {
+            let user = request.name.clone();
+let login = LogInUser { user, revision };
+match self.core.context().ask_node(login).await {
                 Err(Error::Auth(AuthError::StalePermit)) => {}
                 done => return Ok(done?),
             }

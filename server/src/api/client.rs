@@ -90,7 +90,7 @@ impl Client {
         // Boxed because the future is recursive: `Api::ask` also dispatches locks and elections.
         let answer: LocalBoxFuture<'_, Result<Reply, Status>> =
             Box::pin(self.api.ask(method, request, &self.meta));
-        let broken = |error| Error::Storage(format!("an answer of one's own: {error}"));
+        let broken = |error| Error::Internal(format!("cannot decode a local response: {error}"));
         Ok(R::decode(answer.await?.message()).map_err(broken)?)
     }
 }

@@ -1,6 +1,7 @@
 //! Estimates the size of a response by scanning the request before it is decoded. A malformed
 //! request needs no estimate, because decoding rejects it.
 
+use engine::format::varint;
 use prost::encoding::{DecodeContext, skip_field};
 
 use crate::grpc::{Cost, Method};
@@ -148,12 +149,12 @@ impl Field<'_> {
 /// Iterates over a message's fields, stopping at the first that it cannot parse.
 fn fields(mut rest: &[u8]) -> impl Iterator<Item = Field<'_>> {
     std::iter::from_fn(move || {
-        let tag = varint(&mut rest)?;
+        let tag = varint::take(&mut rest)?;
         let (mut value, mut bytes): (u64, &[u8]) = (0, &[]);
         match tag & 7 {
-            0 => value = varint(&mut rest)?,
+            0 => value = varint::take(&mut rest)?,
             2 => {
-                let len = usize::try_from(varint(&mut rest)?).ok()?;
+                let len = usize::try_from(varint::take(&mut rest)?).ok()?;
                 (bytes, rest) = rest.split_at_checked(len)?;
             }
             // The decoder's own routine, so that it accepts nothing that stops this scan.
@@ -168,15 +169,6 @@ fn fields(mut rest: &[u8]) -> impl Iterator<Item = Field<'_>> {
             bytes,
         })
     })
-}
-
-fn varint(rest: &mut &[u8]) -> Option<u64> {
-    let (&first, after) = rest.split_first()?;
-    if first < 0x80 {
-        *rest = after;
-        return Some(u64::from(first));
-    }
-    prost::encoding::decode_varint(rest).ok()
 }
 
 #[cfg(test)]

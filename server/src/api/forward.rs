@@ -5,7 +5,7 @@ use std::pin::pin;
 
 use bytes::Bytes;
 use engine::error::Error;
-use engine::node::core::forward::LeaderCall;
+use engine::node::core::leader::LeaderCall;
 use futures::future::{Either, select};
 use prost::Message;
 use prost::encoding::{decode_key, decode_varint};
@@ -219,7 +219,7 @@ impl Api {
     /// undelivered write as a failed proposal.
     fn leader_timeout_status(&self, method: Method) -> Status {
         let context = self.core.context();
-        let is_known = context.order.leader() != 0;
+        let is_known = context.status.leader() != 0;
         if let Method::LeaseKeepAlive | Method::LeaseTimeToLive = method {
             return match is_known {
                 true => Error::Timeout.into(),

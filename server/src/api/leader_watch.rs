@@ -44,7 +44,7 @@ impl LeaderWatch {
     /// leader.
     pub(super) async fn watch(self: Rc<Self>, core: Rc<Core>) {
         let context = core.context();
-        let has_leader = || context.order.leader() != 0;
+        let has_leader = || context.status.leader() != 0;
         let changed = &context.leader_changed;
         let patience = ELECTIONS_MAX * Duration::from_millis(context.timing.election_ms);
         loop {

@@ -45,7 +45,7 @@ impl Api {
             errors: status.errors,
             db_size_in_use: status.db_size_in_use,
             is_learner: self.is_learner(),
-            storage_version: version::of_level(self.core.context().order.level()),
+            storage_version: version::of_level(self.core.context().data_level.get()),
             db_size_quota: quota,
             downgrade_info: Some(pb::DowngradeInfo {
                 enabled: target.is_some(),
@@ -182,7 +182,7 @@ impl Api {
         let request: pb::MoveLeaderRequest = decode(message)?;
         self.store(meta).await?.check_admin()?;
         let own = self.core.about().member;
-        if self.core.context().order.leader() != own {
+        if self.core.context().status.leader() != own {
             let text = "etcdserver: not leader";
             return Err(Status::new(Code::FailedPrecondition, text));
         }
@@ -202,7 +202,7 @@ impl Api {
                 Error::Timeout => Status::new(Code::Unknown, TRANSFER_TIMED_OUT),
                 other => other.into(),
             })?;
-            if self.core.context().order.leader() != request.target_id {
+            if self.core.context().status.leader() != request.target_id {
                 return Err(Status::new(Code::Unknown, TRANSFER_TIMED_OUT));
             }
         }

@@ -273,7 +273,7 @@ impl Api {
 
     /// Rejects a `hasleader` call if no leader is known.
     fn check_leader(&self, meta: &Metadata) -> Result<(), Status> {
-        match meta.require_leader && self.core.context().order.leader() == 0 {
+        match meta.require_leader && self.core.context().status.leader() == 0 {
             true => Err(Error::NoLeader.into()),
             false => Ok(()),
         }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use engine::error::Error;
 use engine::event::Event;
 use engine::keys::KeyRange;
-use engine::node::core::node_requests::WatchStream;
+use engine::node::core::watches::WatchStream;
 use engine::node::request::{Order, RangeReply, RangeRequest, SortTarget};
 use engine::watch::{CreateRequest, Kind, Response as WatchResponse};
 use futures::channel::oneshot;
@@ -108,7 +108,7 @@ pub(super) fn revision(header: Option<pb::ResponseHeader>) -> i64 {
 
 pub(super) fn pairs(reply: &RangeReply) -> Result<Vec<mvccpb::KeyValue>, Error> {
     let decoded = pb::RangeResponse::decode(reply.kvs.concat().as_slice());
-    let broken = |error| Error::Storage(format!("a range of one's own: {error}"));
+    let broken = |error| Error::Internal(format!("cannot decode a local range: {error}"));
     Ok(decoded.map_err(broken)?.kvs)
 }
 
@@ -249,7 +249,7 @@ impl Changes {
                 }
                 Kind::Canceled { .. } => return Ok(None),
                 Kind::Refused { .. } => return Err(Error::TooManyRequests),
-                Kind::Failed { reason } => return Err(Error::Storage(reason.to_string())),
+                Kind::Failed { reason } => return Err(Error::Internal(reason.to_string())),
                 Kind::Created | Kind::Progress => {}
             }
         }

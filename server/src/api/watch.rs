@@ -7,7 +7,7 @@ use std::task::{Poll, ready};
 
 use bytes::Bytes;
 use engine::error::Error;
-use engine::node::core::node_requests::WatchStream;
+use engine::node::core::watches::WatchStream;
 use engine::watch::{CreateRequest, Response};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use engine::format::superblock;
 use engine::mvcc::{checkpoint, pages};
 use engine::node::options::WAL_DIR;
-use engine::node::startup::markers::{JOINING, RESTORING};
+use engine::node::markers::{JOINING, RESTORING};
 
 use super::etcd;
 use crate::fatal::{Exit, lock};

@@ -11,8 +11,8 @@ use engine::auth::Accounts;
 use engine::error::Error;
 use engine::group::types::Peer;
 use engine::level::LEVEL;
-use engine::node::core::status::About;
-use engine::node::upkeep::dump::{Dump, NodeSnapshot};
+use engine::node::options::About;
+use engine::node::core::dump::{Dump, NodeSnapshot};
 use runtime::NodeEnv;
 use sha2::{Digest, Sha256};
 
@@ -65,7 +65,7 @@ pub async fn run<F: From<Error>>(
         writer.end();
     }
     let written = writer.finish();
-    written.map_err(|what| F::from(Error::Storage(what.to_owned())))?;
+    written.map_err(|what| F::from(Error::Internal(what.to_owned())))?;
     out.drain(&mut writer, 0, &mut send).await?;
     send(out.hash.finalize().to_vec(), 0).await
 }

@@ -10,7 +10,7 @@ use clap::Args;
 use engine::format::superblock::Superblock;
 use engine::group::types::{Members, Peer};
 use engine::ids::MemberId;
-use engine::node::startup::markers::RESTORING;
+use engine::node::markers::RESTORING;
 
 use super::file::SnapshotFile;
 use super::fingerprint::Fingerprint;

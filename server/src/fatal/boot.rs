@@ -1,5 +1,6 @@
 //! Maps errors from opening or creating a data directory to exit reasons.
 
+use engine::error::IoFailure;
 use engine::format::fault::Fault;
 use engine::mvcc::checkpoint::CheckpointError;
 use engine::mvcc::pages::PageError;
@@ -10,9 +11,10 @@ use super::Exit;
 
 /// Classifies an I/O error at startup. A missing file or a wrong file type counts as corruption:
 /// the device is not at fault and a restart would not help.
-fn io_exit(kind: std::io::ErrorKind, path: &str, text: String) -> Exit {
+fn io_exit(failure: &IoFailure) -> Exit {
     use std::io::ErrorKind;
-    match kind {
+    let (path, text) = (&*failure.path, failure.to_string());
+    match failure.source.kind() {
         ErrorKind::NotFound
         | ErrorKind::IsADirectory
         | ErrorKind::NotADirectory
@@ -53,7 +55,7 @@ pub fn boot_exit(error: &BootError) -> Exit {
                 oldest,
             } => format(path, u32::from(*found), format!("from {oldest} on")),
             Fault::Foreign { .. } => Exit::IdentityMismatch(text),
-            Fault::Io { kind, path, .. } => io_exit(*kind, path, text),
+            Fault::Io(failure) => io_exit(failure),
         },
         BootError::Wal(wal) => match wal {
             WalError::NoSpace => Exit::NoSpace("the log".to_owned()),
@@ -65,7 +67,7 @@ pub fn boot_exit(error: &BootError) -> Exit {
                 found,
                 oldest,
             } => format(file, *found, format!("from {oldest} on")),
-            WalError::Io { kind, file, .. } => io_exit(*kind, file, text),
+            WalError::Io(failure) => io_exit(failure),
             WalError::OtherCluster { .. } | WalError::OtherMember { .. } => {
                 Exit::IdentityMismatch(text)
             }

@@ -118,14 +118,23 @@ fn a_full_disk_is_told_apart_from_a_broken_one() {
 fn what_the_engine_says_of_its_disk_is_named_as_at_the_start() {
     let named = |errno| {
         let error = std::io::Error::from_raw_os_error(errno);
-        let text = format!("wal/0: writing failed: {error} (what to do)");
-        Exit::of_storage("data".as_ref(), text).name()
+        // The runtime adds advice, which drops the number and keeps the kind.
+        let error = std::io::Error::new(error.kind(), "with advice");
+        let failure = Box::new(IoFailure::new("wal/0", "write", &error));
+        Exit::of_engine("data".as_ref(), Error::Io(failure)).name()
     };
     assert_eq!(named(libc::EROFS), "DataDirUnusable");
     assert_eq!(named(libc::EFBIG), "FileSizeLimited");
     assert_eq!(named(libc::EIO), "DiskFailed");
-    let other = Exit::of_storage("data".as_ref(), "the log ended".to_owned());
-    assert_eq!(other.name(), "DiskFailed");
+}
+
+#[test]
+fn the_text_of_an_error_does_not_choose_the_exit_code() {
+    let text = "key \"(os error 28)\"";
+    let named = |error| Exit::of_engine("data".as_ref(), error).name();
+    assert_eq!(named(Error::Damaged(text.to_owned())), "Corruption");
+    let failure = IoFailure::new("wal/0", "read", &std::io::Error::other(text));
+    assert_eq!(named(Error::Io(Box::new(failure))), "DiskFailed");
 }
 
 #[test]

@@ -136,7 +136,7 @@ impl Pages {
         if let Some(name) = names.find(|name| !exclude(name)) {
             return Some(format!("ALARM {name}"));
         }
-        if !serializable && self.core.context().order.leader() == 0 {
+        if !serializable && self.core.context().status.leader() == 0 {
             return Some("RAFT NO LEADER".to_owned());
         }
         let error = self.read(serializable).await.err()?;
@@ -301,7 +301,7 @@ fn version_page(core: &Core) -> String {
     let versions = Versions {
         etcdserver: version::RELEASE.etcd.clone(),
         etcdcluster: version::of_level(context.members().level()),
-        storage: version::of_level(context.order.level()),
+        storage: version::of_level(context.data_level.get()),
         stoa: version::OWN,
     };
     serde_json::to_string(&versions).unwrap_or_default()

@@ -93,7 +93,7 @@ pub fn publish_state(core: &Core, block: &CoreMetrics, calls: &Counters, shared:
         cached += store.pages.stats().cached_bytes as i64;
     }
     let watch = context.watching.with(|hub| hub.counts());
-    let (heavy, most) = context.heavy.running();
+    let (heavy, most) = core.heavy_requests();
     let logged = core.lane().map_or(0, |lane| lane.stats().bytes);
     for (gauge, value) in [
         (&block.keys, keys),
@@ -165,10 +165,10 @@ pub async fn publish_node(core: &Core, metrics: &Metrics) {
     };
     let order = &core.context().order;
     node.has_leader.set(i64::from(status.leader != 0));
-    node.leader_changes.set(order.leader_changes());
+    node.leader_changes.set(core.context().status.leader_changes());
     let accounts = core.context().guard.accounts();
     node.epoch.set(order.epoch() as i64);
-    node.fail_over_ms.set(order.fail_over_ms() as i64);
+    node.fail_over_ms.set(core.context().status.fail_over_ms() as i64);
     node.auth_revision.set(accounts.revision as i64);
     node.is_leader
         .set(i64::from(status.leader == core.about().member));
@@ -181,7 +181,7 @@ pub async fn publish_node(core: &Core, metrics: &Metrics) {
     node.data_in_use_bytes.set(status.db_size_in_use);
     node.current_revision.set(status.revision);
     node.compact_revision.set(order.compacted());
-    node.disk_full.set(i64::from(order.is_full()));
+    node.disk_full.set(i64::from(core.context().space.is_full()));
     node.unsettled_revisions.set(order.last() - order.settled());
     if let Ok(alarms) = core.alarms().await {
         node.set_alarms(alarms);

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use engine::node::order::Order;
+use engine::node::shared::Shared;
 use runtime::watchdog::StallCounts;
 use tuning::Profile;
 
@@ -18,7 +18,7 @@ use crate::tls::Tls;
 
 pub(super) struct Common {
     pub removal: Arc<Removal>,
-    pub order: Arc<Order>,
+    pub shared: Shared,
     /// Random per start, to distinguish two processes running as the same member.
     pub run: u64,
     /// Read once the store exists.

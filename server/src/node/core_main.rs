@@ -114,12 +114,12 @@ pub(super) async fn run(id: CoreId, input: Input) {
 /// timeout.
 async fn give_up_lead(core: &Core) {
     let context = core.context();
-    if context.is_alone() || context.order.leader() != core.about().member {
+    if context.is_alone() || context.status.leader() != core.about().member {
         return;
     }
     // The call also fails if another transfer was faster.
     if let Err(error) = core.hand_over(0).await
-        && context.order.leader() == core.about().member
+        && context.status.leader() == core.about().member
     {
         return tracing::warn!(%error, "leadership transfer failed at shutdown");
     }
@@ -141,7 +141,7 @@ async fn open_disk(config: &Config, tuning: &Profile) -> Result<DirectDisk, Boot
         .await
         .map_err(|error| {
             let dir = dir.display().to_string();
-            BootError::Fault(Fault::io(&dir, "opening the data directory", &error))
+            BootError::Fault(Fault::io(&dir, "open the data directory", &error))
         })?;
     let disk = disk.with_memory_limit(memory::usable() / MEMORY_PARTS);
     Ok(match tuning.wal.durable_writes {
@@ -164,7 +164,7 @@ fn link_up(id: CoreId, options: &NodeOptions, common: &Common) -> Rc<Links> {
     let links = Rc::new(Links::new(others.clone()));
     if let Some(others) = others {
         let interval = Duration::from_millis(options.timing.heartbeat_ms);
-        if let Err(error) = backup_heartbeat::watch(common.order.clone(), others, tls, interval) {
+        if let Err(error) = backup_heartbeat::watch(common.shared.status.clone(), others, tls, interval) {
             tracing::warn!(%error, "nobody sends heartbeats while core 0 is busy");
         }
     }
@@ -217,7 +217,7 @@ async fn start(
     let links = link_up(id, options, common);
     let place = startup::CoreEnv {
         disk,
-        order: common.order.clone(),
+        shared: common.shared.clone(),
         mail: Rc::new(outside.outbox),
         peers: links.clone(),
         clock: Rc::new(MonotonicClock::new()),
@@ -366,11 +366,6 @@ async fn stop_when_broken(core: Rc<Core>, dir: PathBuf, removal: Arc<Removal>) {
         core.sleep(ABDICATE_GRACE).await;
     }
     match error {
-        Error::Storage(what) => fatal::exit(&Exit::of_storage(&dir, what)),
-        Error::Identity(what) => fatal::exit(&Exit::IdentityMismatch(what)),
-        Error::Outdated(what) => fatal::exit(&Exit::OutdatedRelease(what)),
-        Error::Damaged(what) => fatal::exit(&Exit::Corruption(what)),
-        Error::NoSpace => fatal::exit(&Exit::NoSpace("the log".to_owned())),
         Error::Stopped => {}
         Error::Replaced => {
             let received = context.counts.checkpoints_received.take();
@@ -382,6 +377,6 @@ async fn stop_when_broken(core: Rc<Core>, dir: PathBuf, removal: Arc<Removal>) {
             }
             fatal::exit(&Exit::MemberRemoved)
         }
-        other => fatal::exit(&Exit::DiskFailed(format!("the log ended: {other}"))),
+        other => fatal::exit(&Exit::of_engine(&dir, other)),
     }
 }

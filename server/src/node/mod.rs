@@ -25,7 +25,7 @@ use endpoints::Endpoints;
 use engine::env::Entropy;
 use engine::ids::CoreId;
 use engine::node::message::Message;
-use engine::node::order::Order;
+use engine::node::shared::Shared;
 use runtime::clock::ThreadEntropy;
 use runtime::executor::{self, Ending, ExecutorConfig, Executors, RuntimeError};
 use runtime::mailbox::Mailboxes;
@@ -83,7 +83,7 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
         removal: Arc::default(),
         peer_addresses,
         to_cores,
-        order: Arc::new(Order::new(cores)),
+        shared: Shared::new(cores, config.quota_bytes.unwrap_or(0)),
         run: ThreadEntropy.next_u64(),
         home: Default::default(),
         metrics,

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use engine::mvcc::{checkpoint, pages};
 use engine::node::options::WAL_DIR;
-use engine::node::startup::markers::{INITIALIZING, RESTORING};
+use engine::node::markers::{INITIALIZING, RESTORING};
 
 use crate::backup::etcd;
 use crate::config::ClusterState;

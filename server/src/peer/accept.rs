@@ -169,7 +169,7 @@ async fn reject_peer(
     let is_judged = !is_final && SplitGuard::is_interested(core);
     if is_judged {
         why.code = hello::STRANGER;
-    } else if why.code == hello::DATA_MISMATCH && !core.context().order.is_whole() {
+    } else if why.code == hello::DATA_MISMATCH && !core.context().status.is_recovered() {
         // This node has not caught up either, so its rejection must not be fatal to the peer.
         why.code = Code::FailedPrecondition;
     }

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use engine::node::message::{PeerMessage, peer_wire};
-use engine::node::order::Order;
+use engine::node::shared::status::MemberStatus;
 
 use super::frame::{self, Kind};
 use super::hello::{Hello, Lane};
@@ -57,7 +57,7 @@ impl Others {
 /// # Errors
 /// The thread cannot be spawned.
 pub fn watch(
-    order: Arc<Order>,
+    status: Arc<MemberStatus>,
     others: Others,
     tls: Option<Arc<Tls>>,
     interval: Duration,
@@ -66,7 +66,7 @@ pub fn watch(
         runtime::affinity::unpin();
         let (mut last, mut missed) = (0, 0);
         loop {
-            let (term, beats) = order.pulse();
+            let (term, beats) = status.pulse();
             missed = if beats == last { missed + 1 } else { 0 };
             last = beats;
             let is_alone = others.get().is_empty();
@@ -76,8 +76,8 @@ pub fn watch(
                     "core 0 is busy: its heartbeats are sent by another thread"
                 );
                 for other in others.get().clone() {
-                    let (order, tls) = (order.clone(), tls.clone());
-                    let sending = move || send_to(&other, tls.as_deref(), &order, interval);
+                    let (status, tls) = (status.clone(), tls.clone());
+                    let sending = move || send_to(&other, tls.as_deref(), &status, interval);
                     // If the spawn fails, the worst outcome is a new election.
                     let _ = named().spawn(sending);
                 }
@@ -96,8 +96,8 @@ fn named() -> thread::Builder {
 }
 
 /// Sends heartbeats until core 0 resumes or `SENT_MAX` is reached.
-fn send_to(other: &Other, tls: Option<&Tls>, order: &Order, interval: Duration) -> io::Result<()> {
-    let pulse = order.pulse();
+fn send_to(other: &Other, tls: Option<&Tls>, status: &MemberStatus, interval: Duration) -> io::Result<()> {
+    let pulse = status.pulse();
     let mut io = connect(other, tls)?;
     let (lane, hello) = (Lane::Backup, other.hello);
     io.write_all(&Hello { lane, ..hello }.encode())?;
@@ -107,7 +107,7 @@ fn send_to(other: &Other, tls: Option<&Tls>, order: &Order, interval: Duration) 
         .flatten()
         .collect();
     for _ in 0..SENT_MAX {
-        if order.pulse() != pulse {
+        if status.pulse() != pulse {
             break;
         }
         io.write_all(&beat)?;
@@ -157,9 +157,9 @@ mod tests {
             hello: OWN,
             urls: vec![Url::parse(&url).expect("well formed")],
         }]);
-        let order = Arc::new(Order::new(1));
-        order.beat(9);
-        watch(order.clone(), others, None, Duration::from_millis(5)).expect("a thread");
+        let order = Arc::new(MemberStatus::default());
+        status.beat(9);
+        watch(status.clone(), others, None, Duration::from_millis(5)).expect("a thread");
         let (mut io, _) = member.accept().expect("it connects");
         let mut request = vec![0; upgrade::request(&Url::parse(&url).unwrap()).len()];
         io.read_exact(&mut request).expect("it asks");
@@ -178,7 +178,7 @@ mod tests {
         };
         let message = peer_wire::decode(frame.payload).expect("a message");
         assert_eq!(message.heartbeat_term(), Some(9));
-        order.beat(9);
+        status.beat(9);
         io.read_to_end(&mut Vec::new()).expect("it ends");
     }
 }

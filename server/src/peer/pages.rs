@@ -46,7 +46,7 @@ pub async fn answer(io: &mut dyn Duplex, path: &str, core: &Core) -> io::Result<
         "/version" => Some(json!({
             "etcdserver": version::RELEASE.etcd,
             "etcdcluster": version::of_level(core.context().members().level()),
-            "storage": version::of_level(core.context().order.level()),
+            "storage": version::of_level(core.context().data_level.get()),
         })),
         _ => None,
     };

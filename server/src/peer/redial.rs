@@ -195,7 +195,7 @@ impl Dialer<'_> {
         let context = self.link.local.core.context();
         match refusal.code {
             hello::REMOVED => context.stop(&Error::Removed),
-            hello::DATA_MISMATCH if !context.order.is_whole() => {
+            hello::DATA_MISMATCH if !context.status.is_recovered() => {
                 if self.link.local.core.is_founding() || self.is_outnumbered() {
                     context.stop(&Error::Identity(refusal.message.to_string()));
                 }

@@ -75,8 +75,8 @@ fn full_for_a_while(seed: u64) -> usize {
     };
     until(&|| told.borrow().2 == 4, "clients of a full disk");
     world.disk.set_free_bytes(1 << 30);
-    let order = cores[0].context().order.clone();
-    until(&|| !order.is_full(), "there is room again");
+    let space = cores[0].context().space.clone();
+    until(&|| !space.is_full(), "there is room again");
     let after = spawn({
         let (core, keys) = (cores[0].clone(), told.borrow().0.clone());
         async move {

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use engine::error::Error;
 use engine::keys::KeyRange;
-use engine::node::core::load::LoadMax;
+use engine::node::load::LoadMax;
 use engine::node::message::RevokeLease;
 use engine::node::request::{DeleteRequest, Op, PutRequest, TxnRequest};
 use tests::sim::node::{self, Shape};
@@ -149,9 +149,9 @@ fn what_is_refused_is_refused_whole_and_the_rest_goes_on() {
 fn deletes_and_revokes_pass_transactions_that_wait_for_pages() {
     let mut world = World::new(1);
     let core = world.boot(two_cores()).unwrap()[0].clone();
-    let order = core.context().order.clone();
+    let status = core.context().status.clone();
     let done = Rc::new(RefCell::new(Vec::new()));
-    order.note_behind(true);
+    status.note_behind(true);
     let (waits, tells) = (core.clone(), done.clone());
     drop(spawn(async move {
         let put = |key: usize| {
@@ -182,6 +182,6 @@ fn deletes_and_revokes_pass_transactions_that_wait_for_pages() {
     }));
     step_until(&mut world, || !done.borrow().is_empty());
     assert_eq!(*done.borrow(), ["deleted"]);
-    order.note_behind(false);
+    status.note_behind(false);
     step_until(&mut world, || done.borrow().len() == 2);
 }

@@ -9,10 +9,29 @@ const REEXPORTS_MAX: usize = 8;
 /// A module path, such as `engine::wal::writer`.
 type Path = Vec<String>;
 
-/// Returns the import graph that remains after repeatedly removing files without incoming or
-/// without outgoing edges; empty if there is no cycle. A module and its submodules may use each
-/// other.
-pub fn circles(files: &[(String, String)]) -> BTreeMap<String, BTreeSet<String>> {
+/// What each file or folder imports.
+type Graph<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
+
+/// Returns the files that lie on import cycles. A module and its submodules may use each other.
+pub fn circles(files: &[(String, String)]) -> Graph<'_> {
+    cycles(imports(files))
+}
+
+/// As [`circles`], for the modules directly below `root`, each with all that is in its folder.
+pub fn folder_circles<'a>(files: &'a [(String, String)], root: &str) -> Graph<'a> {
+    let folder = |file: &'a str| file.strip_prefix(root)?.split(['/', '.']).next();
+    let mut folders = Graph::new();
+    for (file, uses) in imports(files) {
+        if let Some(own) = folder(file) {
+            let others = uses.into_iter().filter_map(folder).filter(|it| *it != own);
+            folders.entry(own).or_default().extend(others);
+        }
+    }
+    assert!(folders.len() > 1, "{root} was not found");
+    cycles(folders)
+}
+
+fn imports(files: &[(String, String)]) -> Graph<'_> {
     let modules: BTreeMap<Path, (&str, Vec<Path>)> = files
         .iter()
         .filter_map(|(name, source)| {
@@ -20,7 +39,7 @@ pub fn circles(files: &[(String, String)]) -> BTreeMap<String, BTreeSet<String>>
             Some((module, (name.as_str(), uses(&scan::lines(source)))))
         })
         .collect();
-    let mut imports: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    let mut imports = Graph::new();
     for (module, (name, uses)) in &modules {
         let found = uses.iter().filter_map(|path| {
             let path = absolute(&modules, module, path)?;
@@ -30,22 +49,23 @@ pub fn circles(files: &[(String, String)]) -> BTreeMap<String, BTreeSet<String>>
         });
         imports.insert(name, found.collect());
     }
+    imports
+}
+
+/// What remains after repeatedly removing nodes without incoming or without outgoing edges.
+fn cycles(mut imports: Graph<'_>) -> Graph<'_> {
     loop {
         let targets: BTreeSet<&str> = imports.values().flatten().copied().collect();
         let before = imports.len();
         imports.retain(|name, uses| !uses.is_empty() && targets.contains(name));
         if imports.len() == before {
-            break;
+            return imports;
         }
         let left: BTreeSet<&str> = imports.keys().copied().collect();
         for uses in imports.values_mut() {
             uses.retain(|name| left.contains(name));
         }
     }
-    let owned = |uses: BTreeSet<&str>| uses.into_iter().map(str::to_owned).collect();
-    let all = imports.into_iter();
-    all.map(|(name, uses)| (name.to_owned(), owned(uses)))
-        .collect()
 }
 
 /// The module path of a source file; `None` outside a crate's `src`.

@@ -321,20 +321,3 @@ pub fn machine_paths(path: &str, text: &str) -> Vec<Finding> {
     }
     found
 }
-
-/// Code lines and asserts of a file, comments and blank lines not counted.
-pub fn asserts(source: &str) -> (usize, usize) {
-    let lines = scan::lines(source);
-    let code = lines
-        .iter()
-        .filter(|line| !line.code.trim().is_empty())
-        .count();
-    let is_assert = |word: &str| word.starts_with("assert") || word.starts_with("debug_assert");
-    let asserts = lines.iter().map(|line| {
-        let is_macro = |(at, word): &(usize, &str)| line.code[at + word.len()..].starts_with('!');
-        scan::words(&line.code)
-            .filter(|word| is_assert(word.1) && is_macro(word))
-            .count()
-    });
-    (code, asserts.sum())
-}

@@ -449,18 +449,18 @@ fn describe(member: &Member) -> String {
     let Some(cores) = cores else {
         return format!("node {} is not there", member.id);
     };
-    let order = &cores[0].context().order;
+    let (order, status) = (&cores[0].context().order, &cores[0].context().status);
     let groups = cores.iter().flat_map(|core| core.owned());
     let groups: Vec<String> = groups.map(|shard| shard.describe()).collect();
     format!(
         "node {}: term {}, leader {}, settled {} of {}, {}, caught up: {}; {:?}; {}",
         member.id,
-        order.term(),
-        order.leader(),
+        status.term(),
+        status.leader(),
         order.settled(),
         order.last(),
         if order.is_open() { "open" } else { "closed" },
-        order.is_whole(),
+        status.is_recovered(),
         cores[0].membership(),
         groups.join("; ")
     )

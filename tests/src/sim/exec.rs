@@ -227,14 +227,9 @@ fn decode(reply: &RangeReply) -> Result<Vec<KeyValue>, String> {
 
 /// Length of the first entry: a tag byte, a varint length and the payload.
 fn entry_len(bytes: &[u8]) -> Option<usize> {
-    let mut len = 0;
-    for (at, byte) in bytes.get(1..)?.iter().enumerate().take(5) {
-        len |= usize::from(byte & 0x7f) << (7 * at);
-        if byte & 0x80 == 0 {
-            return Some(2 + at + len);
-        }
-    }
-    None
+    let mut rest = bytes.get(1..)?;
+    let len = usize::try_from(engine::format::varint::take(&mut rest)?).ok()?;
+    Some(bytes.len() - rest.len() + len)
 }
 
 fn verdict(compare: &Compare, state: &State) -> bool {

@@ -14,10 +14,10 @@ use engine::group::Timing;
 use engine::group::types::Peer;
 use engine::ids::CoreId;
 use engine::node::core::Core;
-use engine::node::core::load::LoadMax;
+use engine::node::load::LoadMax;
 use engine::node::message::{Message, PeerMessage};
 use engine::node::options::Limits;
-use engine::node::order::Order;
+use engine::node::shared::Shared;
 use engine::node::startup::prepare::prepare;
 use engine::node::startup::{self, BootError, CoreEnv, NodeOptions};
 use engine::wal::LaneOptions;
@@ -183,7 +183,7 @@ pub async fn start(
     let options = Rc::new(options);
     let cores = options.cores;
     let image = startup::read_node(&disk, &options).await?;
-    let order = Arc::new(Order::new(cores));
+    let shared = Shared::new(cores, options.limits.quota_bytes);
     let row = || (0..cores).map(|_| Queue::default()).collect();
     let bags: Queues = Rc::new((0..cores).map(|_| row()).collect());
     let preparing: Vec<_> = image
@@ -192,7 +192,7 @@ pub async fn start(
         .map(|image| {
             let place: CoreEnv<SimEnv> = CoreEnv {
                 disk: disk.clone(),
-                order: order.clone(),
+                shared: shared.clone(),
                 mail: Rc::new(SimMail {
                     from: image.core.0 as usize,
                     bags: bags.clone(),

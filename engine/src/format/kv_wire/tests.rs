@@ -46,7 +46,7 @@ fn varint_lengths_are_right_at_every_step() {
             write_varint(&mut out, value);
             assert_eq!(varint_len(value), out.len(), "{value}");
             let mut rest = &out[..];
-            assert_eq!(take_varint(&mut rest), Some(value));
+            assert_eq!(varint::take(&mut rest), Some(value));
             assert!(rest.is_empty());
         }
     }

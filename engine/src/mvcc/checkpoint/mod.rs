@@ -60,7 +60,7 @@ impl From<CheckpointError> for Error {
     fn from(error: CheckpointError) -> Self {
         match error {
             CheckpointError::Fault(fault) => fault.into(),
-            other => Self::Storage(other.to_string()),
+            other => Self::Internal(other.to_string()),
         }
     }
 }
@@ -74,7 +74,7 @@ pub async fn commit<D: Disk>(disk: &D, manifest: &Manifest) -> Result<(), Checkp
     // The index files' directory entries must be durable before the manifest's.
     disk.sync_dir(DIR)
         .await
-        .io_context("sync of the directory", DIR)?;
+        .io_context("sync the directory", DIR)?;
     document::replace(disk, DIR, NAME, TEMP, &manifest.encode()).await?;
     match remove_others(disk, Some(manifest.generation)).await {
         // Some file systems need free space to remove a file. The next checkpoint retries.
@@ -93,7 +93,7 @@ pub async fn load_manifest<D: Disk>(
 ) -> Result<Option<Manifest>, CheckpointError> {
     document::remove_leftover(disk, DIR, TEMP).await?;
     let synced = none_if_missing(disk.sync_dir(DIR).await);
-    if synced.io_context("sync of the directory", DIR)?.is_none() {
+    if synced.io_context("sync the directory", DIR)?.is_none() {
         return Ok(None);
     }
     let path = manifest_path();

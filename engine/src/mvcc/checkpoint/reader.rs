@@ -39,7 +39,7 @@ impl<D: Disk> IndexReader<D> {
         let path = index_path(head.generation, head.shard);
         let opened = disk.open(&path, OpenMode::READ).await;
         let file = opened.io_context("open", &path)?;
-        let len = file.len().await.io_context("length", &path)?;
+        let len = file.len().await.io_context("find the length", &path)?;
         let mut reader = Self {
             file,
             path,

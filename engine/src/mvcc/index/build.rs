@@ -136,7 +136,7 @@ impl Builder {
 }
 
 fn damaged(what: &str, key: &[u8]) -> Error {
-    Error::Storage(format!(
+    Error::Damaged(format!(
         "index of a checkpoint: {what} at key {}",
         key.escape_ascii()
     ))

@@ -201,7 +201,7 @@ impl<D: Disk> Inner<D> {
         if !writer.begun.is_empty() {
             let dir = &self.options.dir;
             let synced = self.disk.sync_dir(dir).await;
-            synced.io_context("sync of the directory", dir)?;
+            synced.io_context("sync the directory", dir)?;
         }
         Ok(sealed)
     }

@@ -44,7 +44,7 @@ impl<E: Env> Coordinator<E> {
 
     pub(super) async fn do_log_in(&self, login: LogInUser) -> Result<String, Error> {
         let now_ns = self.context.clock.now_ns();
-        if !self.context.order.auth().has_room(now_ns) {
+        if !self.context.auth.has_room(now_ns) {
             return Err(Error::TooManyRequests);
         }
         let logins = self.state.borrow().logins;

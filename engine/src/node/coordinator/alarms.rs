@@ -6,52 +6,12 @@ use crate::env::Env;
 use crate::error::Error;
 use crate::format::effects::Meta;
 use crate::node::coordinator::Coordinator;
-use crate::node::coordinator::state::{ALARM_CORRUPT, ALARM_NO_SPACE, THIS_MEMBER};
-use crate::node::core::context::CoreContext;
 use crate::node::message::{Alarms, SetAlarm};
+use crate::node::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE, THIS_MEMBER};
 
 /// After a leadership transfer caused by a full disk, this member does not start another for this
 /// long.
 const KEEPS_LEAD_NS: u64 = 60_000_000_000;
-
-impl CoreContext {
-    /// Logs that an alarm of `member` was raised or cleared. The sizes are this member's.
-    pub(crate) fn log_alarm(&self, member: u64, kind: u8, on: bool) {
-        let (alarm, effect) = match kind {
-            ALARM_NO_SPACE => ("NOSPACE", "puts and lease grants are refused"),
-            _ => ("CORRUPT", "writes are refused"),
-        };
-        let members = self.members();
-        let member_name = members.peers.get(&member).map(|peer| peer.name.as_str());
-        let member = format!("{member:x}");
-        let (db_size_bytes, in_use_bytes) = self.order.bytes();
-        match on {
-            true => tracing::warn!(
-                alarm,
-                member,
-                member_name,
-                effect,
-                db_size_bytes,
-                in_use_bytes,
-                quota_bytes = self.quota_bytes,
-                disk_full = self.order.is_full(),
-                "alarm raised"
-            ),
-            false => tracing::info!(alarm, member, member_name, in_use_bytes, "alarm cleared"),
-        }
-    }
-
-    /// Logs the alarms that are active when this member starts to serve. Those that came and went
-    /// during the replay of its log are history.
-    pub(crate) fn log_active_alarms(&self) {
-        let Some(state) = &self.node_state else {
-            return;
-        };
-        for (member, kind) in &state.borrow().alarms {
-            self.log_alarm(*member, *kind, true);
-        }
-    }
-}
 
 impl<E: Env> Coordinator<E> {
     /// Transfers leadership because this node's disk is full and other members may still have
@@ -94,7 +54,7 @@ impl<E: Env> Coordinator<E> {
     pub(super) async fn set_alarm(self: &Rc<Self>, alarm: SetAlarm) -> Result<Alarms, Error> {
         let SetAlarm { member, kind, on } = alarm;
         let is_own = (member, kind, on) == (THIS_MEMBER, ALARM_NO_SPACE, true);
-        if is_own && self.context.order.is_full() && self.transfer_lead_on_full_disk().await {
+        if is_own && self.context.space.is_full() && self.transfer_lead_on_full_disk().await {
             return Ok(Vec::new());
         }
         if is_own && self.lane.is_stalled() {

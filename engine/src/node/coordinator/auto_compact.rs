@@ -110,7 +110,7 @@ impl<E: Env> Coordinator<E> {
         let now = || self.context.clock.now_ns();
         let order = &self.context.order;
         let mode = self.limits.auto_compaction;
-        while mode != AutoCompaction::Off && !order.is_ready() {
+        while mode != AutoCompaction::Off && !self.context.status.is_ready() {
             if self.context.stopped().is_some() {
                 return;
             }
@@ -140,9 +140,7 @@ impl<E: Env> Coordinator<E> {
     }
 
     async fn auto_compact(&self, revision: i64) -> Result<i64, Error> {
-        if self.context.order.corrupt() {
-            return Err(Error::Corrupt);
-        }
+        self.context.alarms.check_not_corrupt()?;
         let physical = false;
         self.do_compact(CompactHistory { revision, physical }).await
     }

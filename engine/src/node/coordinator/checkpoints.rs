@@ -14,6 +14,7 @@ use crate::node::coordinator::Coordinator;
 use crate::node::coordinator::transfer::sum_over_logs;
 use crate::node::counts;
 use crate::node::message::{ReadProgress, ReleaseCheckpoint, ReleaseLog, WriteCheckpoint};
+use crate::node::options::WAL_DIR;
 use crate::wal;
 
 /// How often to check whether a checkpoint is due.
@@ -58,7 +59,7 @@ impl<E: Env> Coordinator<E> {
             if self.context.stopped().is_some() {
                 return;
             }
-            if !self.context.order.is_ready() {
+            if !self.context.status.is_ready() {
                 continue;
             }
             let is_held = {
@@ -71,9 +72,9 @@ impl<E: Env> Coordinator<E> {
             }
             let times = if is_held { HELD_TIMES } else { 1 };
             let most = self.limits.checkpoint_bytes.saturating_mul(times);
-            let is_long = self.context.order.log_bytes() as u64 > most;
+            let is_long = self.context.space.log_bytes() > most;
             // The cluster is downgrading to a release that cannot read the existing log.
-            let is_newer = self.context.order.level() > self.context.members().level();
+            let is_newer = self.context.data_level.get() > self.context.members().level();
             if !is_long && !is_newer && !self.may_free() {
                 continue;
             }
@@ -116,13 +117,13 @@ impl<E: Env> Coordinator<E> {
     pub async fn checkpoint_now(&self) -> Result<(), Error> {
         let mut state = self.checkpoints.lock().await;
         // Log replay is incomplete until the node has caught up.
-        if !self.context.order.is_ready() || state.is_install_pending {
+        if !self.context.status.is_ready() || state.is_install_pending {
             return Err(Error::NoLeader);
         }
-        self.context.order.turn_checkpoint();
+        self.context.space.turn_checkpoint();
         let made = self.checkpoint_or_spend(&mut state).await;
-        self.context.order.turn_checkpoint();
-        if self.context.order.is_reserve_released() || self.context.order.missing() > 0 {
+        self.context.space.turn_checkpoint();
+        if self.context.space.is_reserve_released() || self.context.space.reserve_shortfall() > 0 {
             self.refill_reserve().await;
         }
         made
@@ -130,7 +131,7 @@ impl<E: Env> Coordinator<E> {
 
     async fn checkpoint_or_spend(&self, state: &mut Checkpoints) -> Result<(), Error> {
         let mut made = Err(Error::NoSpace);
-        if !self.context.order.is_full() {
+        if !self.context.space.is_full() {
             made = self.try_checkpoint(state).await;
         }
         if made == Err(Error::NoSpace) {
@@ -140,7 +141,7 @@ impl<E: Env> Coordinator<E> {
         made
     }
 
-    /// Makes one attempt for [`Core::checkpoint_now`] in the currently free space. Removes the
+    /// Makes one attempt for [`Coordinator::checkpoint_now`] in the currently free space. Removes the
     /// partial files if it runs out.
     async fn try_checkpoint(&self, state: &mut Checkpoints) -> Result<(), Error> {
         let made = self.make_checkpoint(state).await;
@@ -156,7 +157,7 @@ impl<E: Env> Coordinator<E> {
         // Entries from earlier epochs above the settled revision are void.
         let epoch = self.context.order.epoch();
         let settled = self.context.order.settled();
-        self.context.order.begin_level();
+        self.context.data_level.begin_checkpoint();
         // A downgrade that commits from now on does not change what this checkpoint needs.
         let begun_at = self.context.members().level();
         let write = WriteCheckpoint {
@@ -189,13 +190,13 @@ impl<E: Env> Coordinator<E> {
             if error.class() != Class::Fatal {
                 return Err(Error::NoSpace);
             }
-            let error = Error::Storage(error.to_string());
+            let error = Error::from(error);
             self.context.stop(&error);
             return Err(error);
         }
         state.in_force = Some(generation);
         let level = needed.max(self.context.members().level());
-        self.context.order.end_level(level);
+        self.context.data_level.end_checkpoint(level);
         counts::add(&self.context.counts.checkpoints, 1);
         self.release(generation, &mut state.foreign).await
     }
@@ -206,7 +207,7 @@ impl<E: Env> Coordinator<E> {
             .shards
             .ask_all(|| ReleaseCheckpoint(generation))
             .await?;
-        if self.context.order.is_reserve_released() {
+        if self.context.space.is_reserve_released() {
             // Refill the reserve before the log can take the freed space: the next checkpoint has
             // priority.
             self.refill_reserve().await;
@@ -218,9 +219,7 @@ impl<E: Env> Coordinator<E> {
         let released = self.shards.ask_cores(|| ReleaseLog).await?;
         if released.into_iter().all(|all| all) {
             for lane in foreign.drain(..) {
-                let removed =
-                    wal::remove_lane(&self.disk, crate::node::options::WAL_DIR, lane).await;
-                removed.map_err(|error| Error::Storage(error.to_string()))?;
+                wal::remove_lane(&self.disk, WAL_DIR, lane).await?;
             }
         }
         Ok(())

@@ -13,11 +13,12 @@ use futures::stream::FuturesUnordered;
 
 use crate::env::Env;
 use crate::error::Error;
+use crate::format::fault::Fault;
 use crate::ids::ShardId;
 use crate::node::coordinator::Coordinator;
 use crate::node::counts;
+use crate::node::markers;
 use crate::node::message::{DropVoid, EnterEpoch, TakeLead};
-use crate::node::startup::markers;
 
 /// How often a winner's patience with its own lag is doubled, from half an election timeout.
 const DOUBLINGS_MAX: u32 = 4;
@@ -128,7 +129,7 @@ impl<E: Env> Coordinator<E> {
         if self.about.is_reduced && self.context.is_alone() {
             // The forced membership has committed in every log.
             let unmarked = markers::unmark_forced(&self.disk).await;
-            unmarked.map_err(|error| Error::Storage(error.to_string()))?;
+            unmarked.map_err(Fault::into_fatal)?;
         }
         if self.own_term() != Some(term) {
             return Ok(());
@@ -136,8 +137,7 @@ impl<E: Env> Coordinator<E> {
         let (leases, compacted) = {
             let mut state = self.state.borrow_mut();
             state.leases.promote(self.context.clock.now_ns(), 0);
-            order.set_no_space(state.no_space());
-            order.set_corrupt(state.corrupt());
+            self.context.alarms.publish(&state.alarms);
             let leases: Vec<i64> = state.leases.list().iter().map(|id| id.0).collect();
             (leases, state.compacted)
         };
@@ -148,7 +148,9 @@ impl<E: Env> Coordinator<E> {
         if self.own_term() == Some(term) {
             order.open();
             let (revision, epoch, silence_ms) = (order.settled(), order.epoch(), self.silence_ms());
-            order.set_fail_over_ms(silence_ms.unwrap_or(0));
+            self.context
+                .status
+                .set_fail_over_ms(silence_ms.unwrap_or(0));
             tracing::info!(revision, epoch, silence_ms, "this node leads every group");
             self.notify_leader_change();
             E::spawn(self.clone().complete_changes(term));
@@ -189,9 +191,9 @@ impl<E: Env> Coordinator<E> {
             self.propagate_compaction(compacted, false).await?;
             spread = compacted;
         }
-        order.set_ready();
+        context.status.set_ready();
         context.log_active_alarms();
-        if order.is_reserve_released() {
+        if context.space.is_reserve_released() {
             if let Err(error) = self.checkpoint_now().await {
                 let what = "the disk was full at the start, and a checkpoint was not made";
                 tracing::warn!(%error, "{what}");

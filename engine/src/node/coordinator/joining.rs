@@ -22,10 +22,11 @@ use crate::env::Env;
 use crate::env::raft_runtime::{Instant, within};
 use crate::env::signal::Signal;
 use crate::error::Error;
+use crate::format::fault::Fault;
 use crate::group::types::LogId;
 use crate::node::coordinator::Coordinator;
+use crate::node::markers;
 use crate::node::message::{JoinReply, PeerMessage, Rejoin, WriteBarrier};
-use crate::node::startup::markers;
 
 /// Interval between queries to the peers.
 const ASK_EVERY: Duration = Duration::from_millis(50);
@@ -47,7 +48,7 @@ type Admission = (u64, Option<Vec<LogId>>);
 impl<E: Env> Coordinator<E> {
     /// Task that makes a member with a new data directory a full one.
     pub(super) async fn join_cluster(self: Rc<Self>) {
-        if !self.context.order.is_whole()
+        if !self.context.status.is_recovered()
             && let Err(error) = self.join().await
         {
             // Nothing retries the join. If the node is already stopping, the original error is
@@ -74,8 +75,8 @@ impl<E: Env> Coordinator<E> {
         }
         // Remove the marker before voting: from then on the cluster relies on this member's data.
         let unmarked = markers::unmark(&self.disk, markers::JOINING).await;
-        unmarked.map_err(|error| Error::Storage(error.to_string()))?;
-        self.context.order.set_whole();
+        unmarked.map_err(Fault::into_fatal)?;
+        self.context.status.set_recovered();
         self.group.log().changed().notify();
         self.roster.changed.notify();
         Ok(())
@@ -157,7 +158,7 @@ impl<E: Env> Coordinator<E> {
 
     /// Whether this member has its data, or has been admitted to get it.
     pub(super) fn may_follow(&self) -> bool {
-        self.context.order.is_whole() || self.joining.barriers.borrow().is_some()
+        self.context.status.is_recovered() || self.joining.barriers.borrow().is_some()
     }
 
     /// Whether this member was told to get its data from an existing cluster, not from a restore.

@@ -51,7 +51,7 @@ struct Timer {
 impl<E: Env> Coordinator<E> {
     /// The current term if this node is the leader.
     pub(super) fn own_term(&self) -> Option<u64> {
-        self.context.order.reign()
+        self.context.status.reign()
     }
 
     /// Runs `work` for as long as this node leads in `term`.
@@ -69,7 +69,7 @@ impl<E: Env> Coordinator<E> {
 
     /// Task that sends heartbeats while this node leads, and else campaigns when it hears none.
     pub(super) async fn run_election_timer(self: Rc<Self>) {
-        let (mut timer, order) = (None, &self.context.order);
+        let (mut timer, status) = (None, &self.context.status);
         while self.context.stopped().is_none() {
             self.observe_leader();
             match self.own_term() {
@@ -78,7 +78,7 @@ impl<E: Env> Coordinator<E> {
             }
         }
         // Stop heartbeats so that the node does not retain leadership during shutdown.
-        order.beat(0);
+        status.beat(0);
     }
 
     /// Returns when this node no longer leads in `term`.
@@ -88,7 +88,7 @@ impl<E: Env> Coordinator<E> {
         let mut patient_since = Instant::current();
         while self.own_term() == Some(term) && context.stopped().is_none() {
             let has_others = || (!context.is_alone()).then_some(());
-            context.order.beat(term);
+            context.status.beat(term);
             let (began, ended) = (
                 Instant::current(),
                 self.group.log().changed().until(has_ended),
@@ -122,7 +122,7 @@ impl<E: Env> Coordinator<E> {
         let look = || Some((group.ballot(), group.is_voting(), group.heard_at()));
         let is_alone = self.membership().logged.is_sole_voter(self.about.member);
         let timer = timer.get_or_insert_with(|| Timer {
-            seen: look().filter(|_| is_alone && self.context.order.is_whole()),
+            seen: look().filter(|_| is_alone && self.context.status.is_recovered()),
             due: Instant::current(),
             has_waited: false,
         });
@@ -141,7 +141,7 @@ impl<E: Env> Coordinator<E> {
         } else if now >= timer.due {
             self.leadership.silent_since.set(Some(group.heard_at()));
             self.observe_leader();
-            if self.context.order.is_whole() && !group.is_voting() {
+            if self.context.status.is_recovered() && !group.is_voting() {
                 group.stand_for_election();
             }
             // Try again sooner, since there is no leader to disrupt.
@@ -153,7 +153,7 @@ impl<E: Env> Coordinator<E> {
 
     /// Brings the node's idea of its leader in line with group 0's.
     pub(super) fn observe_leader(self: &Rc<Self>) {
-        let (leadership, order) = (&self.leadership, &self.context.order);
+        let (leadership, status) = (&self.leadership, &self.context.status);
         let (ballot, won) = (self.group.ballot(), self.group.led_term());
         if let Some(term) = self.own_term().filter(|term| won != Some(*term)) {
             let why = match leadership.asked.get() {
@@ -172,18 +172,18 @@ impl<E: Env> Coordinator<E> {
         };
         // A vote is made known once it is durable. Until then a restart could go back on it.
         let term = match self.group.is_voting() {
-            true => order.term(),
+            true => status.term(),
             false => vote.term,
         };
         let leader = if term == vote.term { leader } else { 0 };
-        if (term, leader) == (order.term(), order.leader()) {
+        if (term, leader) == (status.term(), status.leader()) {
             return;
         }
-        order.set_leader(term, leader);
+        status.set_leader(term, leader);
         if let Some(term) = begins {
             leadership.last_reign.set(term);
             leadership.asked.set(None);
-            order.set_reign(Some(term));
+            status.set_reign(Some(term));
             let (leader, why) = (format!("{leader:x}"), self.election_reason());
             tracing::info!(term, leader, why, "this node won the election");
             E::spawn(self.clone().lead(term));
@@ -242,11 +242,11 @@ impl<E: Env> Coordinator<E> {
         if self.own_term() != Some(term) {
             return;
         }
-        let order = &self.context.order;
-        order.end();
-        order.beat(0);
-        order.set_reign(None);
-        order.set_leader(term, 0);
+        let status = &self.context.status;
+        self.context.order.end();
+        status.beat(0);
+        status.set_reign(None);
+        status.set_leader(term, 0);
         self.leadership.led_until.set(Some(Instant::current()));
         let mut state = self.state.borrow_mut();
         state.leases.demote();

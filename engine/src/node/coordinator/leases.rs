@@ -28,7 +28,7 @@ impl<E: Env> Coordinator<E> {
     /// Commits a new lease and publishes it to all cores.
     pub(super) async fn grant_lease(&self, grant: GrantLease) -> Result<Lease, Error> {
         let GrantLease { id, ttl_s } = grant;
-        if self.context.order.no_space() {
+        if self.context.alarms.no_space() {
             return Err(Error::NoSpace);
         }
         let (id, ttl_s) = {

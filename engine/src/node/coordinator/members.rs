@@ -88,7 +88,7 @@ impl<E: Env> Coordinator<E> {
             true => told.clone(),
             false => membership.reachable(),
         };
-        match self.context.order.is_whole() {
+        match self.context.status.is_recovered() {
             true => view,
             false => view.with_peers(&self.roster.contacts),
         }
@@ -142,7 +142,7 @@ impl<E: Env> Coordinator<E> {
     pub(super) async fn wait_published(&self) -> Result<(), Error> {
         let (context, roster) = (&self.context, &self.roster);
         let is_published = || roster.is_published.get() || context.is_alone();
-        let look = || (context.order.is_whole() && is_published()).then_some(());
+        let look = || (context.status.is_recovered() && is_published()).then_some(());
         select(
             pin!(roster.changed.until(look)),
             pin!(context.wait_stopped()),
@@ -165,7 +165,7 @@ impl<E: Env> Coordinator<E> {
         };
         let is_leveled = || own().is_some_and(|own| own.level == context.level);
         // Catch up first: once the member has published, the cluster relies on its data.
-        let is_due = || context.order.is_whole() && (!context.is_alone() || !is_leveled());
+        let is_due = || context.status.is_recovered() && (!context.is_alone() || !is_leveled());
         roster.changed.until(|| is_due().then_some(())).await;
         let is_known =
             |own: &Peer| own.client_urls == about.client_urls && own.level == about.level;
@@ -183,9 +183,9 @@ impl<E: Env> Coordinator<E> {
                 let own = ChangeMembers::Describe(self.about.member, self.own_member());
                 // The loop retries on failure.
                 let _ = self.do_change_members(own).await;
-            } else if order.leader() != 0 {
+            } else if context.status.leader() != 0 {
                 let member = PeerMessage::Member(Box::new(self.own_member()));
-                context.peers.send(order.leader(), member);
+                context.peers.send(context.status.leader(), member);
             }
             E::sleep(PUBLISH_EVERY).await;
         }
@@ -267,7 +267,7 @@ impl<E: Env> Coordinator<E> {
             .lineage
             .max(self.membership().logged.lineage)
         {
-            0 => self.joins_empty() && !self.context.order.is_whole(),
+            0 => self.joins_empty() && !self.context.status.is_recovered(),
             own => own == members.lineage,
         };
         if is_kin && self.is_lost() && members.peers.contains_key(&self.about.member) {

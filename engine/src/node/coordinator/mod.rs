@@ -6,16 +6,18 @@ mod alarms;
 pub mod auto_compact;
 pub(crate) mod checkpoints;
 mod epochs;
+mod fetch_checkpoint;
 mod joining;
 mod leadership;
 mod leases;
 mod members;
 mod multi_shard;
 mod peer_requests;
+mod permits;
 pub(crate) mod queue;
 mod reconfigure;
+mod send_checkpoint;
 mod space;
-pub(crate) mod state;
 mod transfer;
 
 use std::cell::{Cell, RefCell};
@@ -32,9 +34,9 @@ use self::joining::Joining;
 use self::leadership::Leadership;
 use self::members::Roster;
 use self::peer_requests::PeerRequests;
+use self::permits::Permits;
 use self::queue::{MultiShardOp, Queue};
 use self::space::Space;
-use self::state::NodeState;
 use crate::env::Env;
 use crate::error::Error;
 use crate::format::effects::Meta;
@@ -42,9 +44,9 @@ use crate::group::Group;
 use crate::group::types::Peer;
 use crate::ids::LeaseId;
 use crate::limits::KEPT_HASHES_MAX;
-use crate::node::core::context::CoreContext;
-use crate::node::core::shards::Shards;
-use crate::node::core::status::About;
+use crate::node::context::CoreContext;
+use crate::node::cost::ReadCost;
+use crate::node::hashes;
 use crate::node::install::attempts::Fetch;
 use crate::node::message::{
     CompactHistory, CompactShard, DefragmentNode, DeleteAcrossShards, EndHeavy, GroupStatus,
@@ -52,9 +54,12 @@ use crate::node::message::{
     NodeSnapshot, NoteCompaction, PeerMessage, ReadGroupStatus, ReadLeaderRevision, ReadMembers,
     ReadNodeState, RenewLease, Reply, Responder, TransferLeadership, TxnAcrossShards,
 };
-use crate::node::options::Limits;
+use crate::node::options::{About, Limits};
 use crate::node::shard::Shard;
-use crate::node::txn::effort::TURN_BUDGET_BYTES;
+use crate::node::shards::Shards;
+use crate::node::space::reserve::Reserve;
+use crate::node::state::NodeState;
+use crate::node::transfers::Transfers;
 use crate::wal::Lane;
 
 /// The owner of the node-wide state. It exists only on core 0.
@@ -82,6 +87,10 @@ pub(crate) struct Coordinator<E: Env> {
     /// Other members' requests for parts of the checkpoint, by member and token, and whether the
     /// part has been sent.
     pub(crate) part_requests: RefCell<BTreeMap<(u64, u64), bool>>,
+    /// Transfers of the checkpoint to other members.
+    sends: RefCell<Transfers>,
+    /// The permits for heavy work.
+    pub(crate) permits: Permits,
     space: Space<E::Disk>,
     multi_shard: RefCell<Queue>,
     multi_shard_waker: RefCell<Option<Waker>>,
@@ -111,7 +120,7 @@ impl<E: Env> Coordinator<E> {
             group: shard.group()?,
             lane: shard.lane.clone(),
             disk: shard.disk.clone(),
-            space: Space::new(shard.disk.clone()),
+            space: Space::new(Reserve::new(shard.disk.clone(), context.space.clone())),
             epochs: Epochs::new(context.shards, context.order.epoch()),
             leadership: Leadership::default(),
             roster: Roster::new(contacts),
@@ -120,6 +129,8 @@ impl<E: Env> Coordinator<E> {
             checkpoints: Mutex::new(checkpoints),
             fetch: Fetch::default(),
             part_requests: RefCell::default(),
+            sends: RefCell::default(),
+            permits: Permits::new(context.clone()),
             multi_shard: RefCell::default(),
             multi_shard_waker: RefCell::default(),
             compactions: RefCell::default(),
@@ -148,7 +159,7 @@ impl<E: Env> Coordinator<E> {
     }
 
     /// Drops the queued requests at shutdown, so that their callers get an error.
-    pub(crate) fn let_go(&self) {
+    pub(crate) fn drop_queued(&self) {
         self.multi_shard.borrow_mut().clear();
     }
 
@@ -189,16 +200,16 @@ impl<E: Env> Coordinator<E> {
         // The caller may have seen a revision that another core has only just settled.
         self.context.take_metas();
         match request {
-            NodeRequest::BeginHeavy(begin) => self.context.heavy_begin(begin.cost, responder),
-            NodeRequest::EndHeavy(EndHeavy(cost)) => self.context.heavy_end(cost),
-            NodeRequest::Txn(TxnAcrossShards { request, room }) => {
-                self.queue_multi_shard(MultiShardOp::Txn(request), room, responder);
+            NodeRequest::BeginHeavy(begin) => self.permits.begin(begin.cost, responder),
+            NodeRequest::EndHeavy(EndHeavy(cost)) => self.permits.end(cost),
+            NodeRequest::Txn(TxnAcrossShards { request, budget }) => {
+                self.queue_multi_shard(MultiShardOp::Txn(request), budget, responder);
             }
-            NodeRequest::Delete(DeleteAcrossShards { request, room }) => {
-                self.queue_multi_shard(MultiShardOp::Delete(request), room, responder);
+            NodeRequest::Delete(DeleteAcrossShards { request, budget }) => {
+                self.queue_multi_shard(MultiShardOp::Delete(request), budget, responder);
             }
             NodeRequest::RevokeLease(revoke) => {
-                self.queue_multi_shard(MultiShardOp::Revoke(revoke), TURN_BUDGET_BYTES, responder);
+                self.queue_multi_shard(MultiShardOp::Revoke(revoke), ReadCost::TURN, responder);
             }
             NodeRequest::ChangeAccounts(it) => {
                 self.answer_later(responder, async |this| this.do_change_accounts(it).await);
@@ -297,7 +308,7 @@ impl<E: Env> Coordinator<E> {
         if revision > settled {
             return Err(Error::FutureRevision);
         }
-        let hash = self.shards.hash_before_compaction(revision).await;
+        let hash = hashes::before_compaction(&self.shards, revision).await;
         self.log(Meta::Compact { revision }).await?;
         self.keep_hash(hash);
         self.propagate_compaction(revision, physical).await?;
@@ -338,8 +349,8 @@ impl<E: Env> Coordinator<E> {
 
     pub(super) fn group_status(&self) -> GroupStatus {
         GroupStatus {
-            leader: self.context.order.leader(),
-            term: self.context.order.term(),
+            leader: self.context.status.leader(),
+            term: self.context.status.term(),
             committed: self.group.committed_index(),
             applied: self.group.status().1,
         }
@@ -372,7 +383,7 @@ impl<E: Env> Coordinator<E> {
     }
 
     async fn follow_one_compaction(&self, revision: i64) {
-        self.keep_hash(self.shards.hash_before_compaction(revision).await);
+        self.keep_hash(hashes::before_compaction(&self.shards, revision).await);
         if let Err(error) = self.propagate_compaction(revision, false).await {
             tracing::debug!(%error, revision, "a compaction was not carried out");
         }

@@ -17,13 +17,14 @@ use crate::format::effects::Meta;
 use crate::ids::ShardId;
 use crate::node::coordinator::Coordinator;
 use crate::node::coordinator::queue::{MultiShardOp, Waiting};
+use crate::node::cost::ReadCost;
 use crate::node::counts;
 use crate::node::message::{
     Answer, Changed, CommitParts, PauseShard, Permitted, PlanOps, PlanRevoke, Reply, Request,
     Responder, ResumeShard, RevokeLease, ShardRequest, Verdicts,
 };
 use crate::node::request::{Compare, DeleteReply, DeleteRequest, TxnReply, TxnRequest};
-use crate::node::shard::admission::planned_bytes;
+use crate::node::shard::admission::{admit_to_node, planned_bytes};
 use crate::node::shard::head::{self, Cut};
 use crate::node::shard::read;
 use crate::node::txn::evaluate;
@@ -37,8 +38,8 @@ const BACKPRESSURE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 struct Work {
     shards: Vec<ShardId>,
     compares: Arc<[Compare]>,
-    /// Memory budget per shard in bytes.
-    room: u64,
+    /// Memory budget per shard.
+    budget: ReadCost,
     /// Version of the accounts that authorized the operation, or 0 if it was not checked.
     stamp: u64,
     /// Epoch in which the operation started. If the epoch changes, the data it read may be void.
@@ -86,7 +87,7 @@ impl<E: Env> Coordinator<E> {
                     *self.multi_shard_waker.borrow_mut() = Some(cx.waker().clone());
                     return Poll::Pending;
                 }
-                Poll::Ready(waiting.next(now, self.context.order.is_behind()))
+                Poll::Ready(waiting.next(now, self.context.status.is_behind()))
             });
             match next.await {
                 Some(next) => return next,
@@ -95,10 +96,15 @@ impl<E: Env> Coordinator<E> {
         }
     }
 
-    pub(crate) fn queue_multi_shard(&self, op: MultiShardOp, room: u64, responder: Responder) {
+    pub(crate) fn queue_multi_shard(
+        &self,
+        op: MultiShardOp,
+        budget: ReadCost,
+        responder: Responder,
+    ) {
         let waiting = Waiting {
             op,
-            room,
+            budget,
             responder,
         };
         let now = self.context.clock.now_ns();
@@ -113,7 +119,7 @@ impl<E: Env> Coordinator<E> {
     async fn run_multi_shard(self: &Rc<Self>, waiting: Waiting) {
         let Waiting {
             op,
-            room,
+            budget,
             responder,
         } = waiting;
         let revoked = match &op {
@@ -121,7 +127,7 @@ impl<E: Env> Coordinator<E> {
             MultiShardOp::Txn(_) | MultiShardOp::Delete(_) => None,
         };
         let context = &self.context;
-        match self.try_multi_shard(op, room).await {
+        match self.try_multi_shard(op, budget).await {
             Ok(Ended::Unchanged(revision, answer)) => {
                 context.respond_unchanged::<E>(revision, responder, answer);
             }
@@ -146,7 +152,7 @@ impl<E: Env> Coordinator<E> {
         }
     }
 
-    async fn try_multi_shard(&self, op: MultiShardOp, room: u64) -> Result<Ended, Error> {
+    async fn try_multi_shard(&self, op: MultiShardOp, budget: ReadCost) -> Result<Ended, Error> {
         let (shards, compares): (_, Arc<[Compare]>) = match &op {
             MultiShardOp::Txn(txn) => (self.shards.of_txn(txn), program::compares(txn).into()),
             MultiShardOp::Delete(_) | MultiShardOp::Revoke(_) => {
@@ -156,7 +162,7 @@ impl<E: Env> Coordinator<E> {
         let work = Work {
             shards,
             compares,
-            room,
+            budget,
             stamp: match &op {
                 MultiShardOp::Txn(txn) => txn.stamp,
                 MultiShardOp::Delete(delete) => delete.stamp,
@@ -166,7 +172,7 @@ impl<E: Env> Coordinator<E> {
         };
         let pause = || PauseShard {
             compares: work.compares.clone(),
-            room,
+            budget,
         };
         let done = match self.ask_each(&work, pause).await {
             Ok(verdicts) => self.run_paused(&work, op, Permitted::all(verdicts)).await,
@@ -184,7 +190,7 @@ impl<E: Env> Coordinator<E> {
         &self,
         work: &Work,
         op: MultiShardOp,
-        verdicts: Result<Vec<Verdicts>, u64>,
+        verdicts: Result<Vec<Verdicts>, ReadCost>,
     ) -> Result<Ended, Error> {
         match op {
             MultiShardOp::Txn(txn) => self.txn_paused(work, txn, verdicts).await,
@@ -217,21 +223,21 @@ impl<E: Env> Coordinator<E> {
         &self,
         work: &Work,
         txn: Box<TxnRequest>,
-        verdicts: Result<Vec<Verdicts>, u64>,
+        verdicts: Result<Vec<Verdicts>, ReadCost>,
     ) -> Result<Ended, Error> {
-        let again = |txn, bytes| {
-            let answer = Changed::<Box<TxnRequest>, Box<TxnReply>>::NeedsPermit(txn, bytes);
+        let again = |txn, cost| {
+            let answer = Changed::<Box<TxnRequest>, Box<TxnReply>>::NeedsPermit(txn, cost);
             Ok(Ended::Unchanged(0, answer.erase()))
         };
         let verdicts = match verdicts {
             Ok(verdicts) => conclude(&work.compares, &verdicts),
-            Err(bytes) => return again(txn, bytes),
+            Err(cost) => return again(txn, cost),
         };
         let (branch, flat) = program::decide((*txn).clone(), &verdicts);
         let flat: Arc<[FlatOp]> = flat.into();
         let plans = match self.plans(work, &flat).await? {
             Ok(plans) => plans,
-            Err(bytes) => return again(txn, bytes),
+            Err(cost) => return again(txn, cost),
         };
         let (revision, parts, changed, done) = self.commit_parts(work, plans, None)?;
         let reply = answer_txn(&branch, &flat, parts, &changed, revision);
@@ -243,8 +249,8 @@ impl<E: Env> Coordinator<E> {
         let flat: Arc<[FlatOp]> = Arc::new([FlatOp::Delete(request.clone())]);
         let plans = match self.plans(work, &flat).await? {
             Ok(plans) => plans,
-            Err(bytes) => {
-                let answer = Changed::<_, DeleteReply>::NeedsPermit(request, bytes);
+            Err(cost) => {
+                let answer = Changed::<_, DeleteReply>::NeedsPermit(request, cost);
                 return Ok(Ended::Unchanged(0, answer.erase()));
             }
         };
@@ -255,20 +261,20 @@ impl<E: Env> Coordinator<E> {
         Ok(Ended::of(done, revision, answer.erase()))
     }
 
-    /// Plans `ops` on every shard involved. The inner `Err` holds the bytes required if that needs
+    /// Plans `ops` on every shard involved. The inner `Err` holds the cost if that needs
     /// a permit. As in etcd, the error of the first failing operation wins.
     async fn plans(
         &self,
         work: &Work,
         ops: &Arc<[FlatOp]>,
-    ) -> Result<Result<Vec<Plan>, u64>, Error> {
+    ) -> Result<Result<Vec<Plan>, ReadCost>, Error> {
         let plan = || PlanOps {
             ops: ops.clone(),
-            room: work.room,
+            budget: work.budget,
         };
         let found = match Permitted::all(self.ask_each(work, plan).await?) {
             Ok(found) => found,
-            Err(bytes) => return Ok(Err(bytes)),
+            Err(cost) => return Ok(Err(cost)),
         };
         let mut plans = Vec::with_capacity(found.len());
         let mut refused = Vec::new();
@@ -283,10 +289,10 @@ impl<E: Env> Coordinator<E> {
         match refused.into_iter().min_by_key(|(op, _)| *op) {
             Some((_, error)) => Err(error),
             None => {
-                let told = plans.iter().map(|plan| plan.told).sum();
-                check_response_size(told)?;
-                Ok(if told > work.room {
-                    Err(told)
+                let response_cost: ReadCost = plans.iter().map(|plan| plan.response_cost).sum();
+                check_response_size(response_cost.bytes())?;
+                Ok(if response_cost > work.budget {
+                    Err(response_cost)
                 } else {
                     Ok(plans)
                 })
@@ -322,7 +328,7 @@ impl<E: Env> Coordinator<E> {
         }
         // Each shard has admitted its share and accepts no other change until resumed.
         let bytes = plans.iter().map(planned_bytes).sum();
-        self.context.admit(bytes)?;
+        admit_to_node(&self.context, bytes)?;
         let revision = if changed.is_empty() { order.last() } else { 0 };
         let cuts_of = |plan: &Plan| head::cuts(plan.changes.iter().map(|c| &c.change));
         let mut cuts: Vec<Vec<Cut>> = plans.iter().map(cuts_of).collect();

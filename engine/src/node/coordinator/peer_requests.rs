@@ -135,10 +135,10 @@ impl<E: Env> Coordinator<E> {
     /// commit index, so that changes without a revision are visible.
     async fn try_leader_revision(self: &Rc<Self>) -> Option<i64> {
         let leadership = &self.leadership;
-        let leader = self.context.order.leader();
+        let leader = self.context.status.leader();
         let is_open = || self.context.order.is_open();
-        let is_another = || (self.context.order.leader() != leader).then_some(());
-        let is_nobody = || match self.context.order.leader() {
+        let is_another = || (self.context.status.leader() != leader).then_some(());
+        let is_nobody = || match self.context.status.leader() {
             0 => true,
             leader => leader == self.about.member && !is_open(),
         };

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use crate::node::cost::ReadCost;
 use crate::node::message::{Responder, RevokeLease};
 use crate::node::request::{DeleteRequest, TxnRequest};
 
@@ -23,8 +24,8 @@ pub enum MultiShardOp {
 /// A queued operation.
 pub struct Waiting {
     pub op: MultiShardOp,
-    /// Memory budget per shard in bytes.
-    pub room: u64,
+    /// Memory budget per shard.
+    pub budget: ReadCost,
     pub responder: Responder,
 }
 

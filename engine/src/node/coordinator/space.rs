@@ -8,8 +8,8 @@ use super::Coordinator;
 use crate::env::{Disk, Env};
 use crate::error::Error;
 use crate::node::message::DefragmentShard;
-use crate::node::upkeep::reserve::Reserve;
-use crate::node::upkeep::shortage::SpaceShortage;
+use crate::node::space::reserve::Reserve;
+use crate::node::space::shortage::SpaceShortage;
 
 /// Delay between checkpoints on a full disk, as a multiple of the last one's duration.
 const BACKOFF_FACTOR: u64 = 4;
@@ -19,15 +19,13 @@ const FAILURE_BACKOFF_NS: u64 = 5_000_000_000;
 
 /// Settled revision, compaction revision, and used and live bytes. A change means that another
 /// checkpoint might free space.
-type Found = (i64, i64, (i64, i64));
+type Found = (i64, i64, u64, u64);
 
-/// The node's disk space state.
+/// The reserve, and the pace of the attempts to free space.
 pub(super) struct Space<D: Disk> {
     pub(super) reserve: Reserve<D>,
     /// Shortage of space for the reserve.
     pub(super) reserve_lack: SpaceShortage,
-    /// The last attempt to allocate the reserve hit a disk error.
-    pub(super) is_faulty: Cell<bool>,
     /// The state after the last checkpoint on a full disk.
     tried: Cell<Option<Found>>,
     pub(super) rests_until_ns: Cell<u64>,
@@ -38,11 +36,10 @@ pub(super) struct Space<D: Disk> {
 }
 
 impl<D: Disk> Space<D> {
-    pub fn new(disk: D) -> Self {
+    pub fn new(reserve: Reserve<D>) -> Self {
         Self {
-            reserve: Reserve::new(disk),
+            reserve,
             reserve_lack: SpaceShortage::default(),
-            is_faulty: Cell::new(false),
             tried: Cell::new(None),
             rests_until_ns: Cell::new(0),
             is_yielding: Cell::new(false),
@@ -55,22 +52,23 @@ impl<E: Env> Coordinator<E> {
     /// Whether a checkpoint should be made to free space: whatever it can on a full disk, otherwise
     /// a large amount of retired page files, unless another member is copying the last one.
     pub(crate) fn may_free(&self) -> bool {
-        let (order, now) = (&self.context.order, self.context.clock.now_ns());
-        let doomed = order.unwritten().1 as u64;
-        let is_due = if order.is_full() {
-            doomed > 0 || self.space.tried.get() != Some(self.found())
+        let (space, now) = (&self.context.space, self.context.clock.now_ns());
+        let obsolete = space.obsolete_bytes();
+        let is_due = if space.is_full() {
+            obsolete > 0 || self.space.tried.get() != Some(self.found())
         } else {
             self.space.tried.set(None);
             let state = self.checkpoints.try_lock();
             let is_free = state.is_some_and(|state| state.held_until_ns <= now);
-            is_free && doomed > self.context.slack_bytes()
+            is_free && obsolete > space.slack_bytes()
         };
         is_due && now >= self.space.rests_until_ns.get()
     }
 
     fn found(&self) -> Found {
-        let order = &self.context.order;
-        (order.settled(), order.compacted(), order.bytes())
+        let (order, space) = (&self.context.order, &self.context.space);
+        let (used, live) = (space.used_bytes(), space.live_bytes());
+        (order.settled(), order.compacted(), used, live)
     }
 
     /// Records a checkpoint's outcome and sets the delay before the next attempt.
@@ -86,40 +84,16 @@ impl<E: Env> Coordinator<E> {
 
     /// Releases the disk reserve. The caller must hold the checkpoint lock.
     pub(crate) async fn release_reserve(&self) -> Result<(), Error> {
-        self.context.order.set_reserve_released(true);
-        self.context
-            .order
-            .set_reserve_shortfall(self.limits.reserve_total_bytes());
-        Ok(self.space.reserve.spend().await?)
+        Ok(self.space.reserve.release(&self.limits).await?)
     }
 
     /// Refills the disk reserve as far as space allows. The caller must hold the checkpoint lock.
     pub(crate) async fn refill_reserve(&self) {
-        let order = &self.context.order;
-        let unwritten = order.unwritten().0.max(0) as u64;
-        // Keep a minimum, because staged data may be written between two checks.
-        let checkpoint = (unwritten + unwritten / 4).max(self.limits.reserve_checkpoint_bytes);
-        let wanted = checkpoint + self.limits.reserve_bytes;
-        self.space
-            .reserve
-            .note_stalls(order.log_stalls(), self.limits.reserve_bytes / 2);
-        let missing = match self.space.reserve.hold(wanted).await {
-            Ok(held) => wanted.saturating_sub(held),
-            Err(fault) => {
-                if !self.space.is_faulty.replace(true) {
-                    tracing::warn!(%fault, "no space can be kept back for a full disk");
-                }
-                // The disk may still have space, so do not reject writes.
-                order.set_reserve_released(false);
-                return order.set_reserve_shortfall(wanted);
-            }
-        };
-        self.space.is_faulty.set(false);
-        order.set_reserve_shortfall(missing);
-        order.set_reserve_released(false);
-        let what = "the space kept back for checkpoints";
-        let lack = &self.space.reserve_lack;
-        self.context.record_space_check(lack, missing == 0, what);
+        if let Some(is_complete) = self.space.reserve.refill(&self.limits).await {
+            let what = "the space kept back for checkpoints";
+            let lack = &self.space.reserve_lack;
+            self.context.record_space_check(lack, is_complete, what);
+        }
     }
 
     /// Rewrites fragmented pages and frees the space. On a full disk it uses the reserve, one shard
@@ -129,14 +103,14 @@ impl<E: Env> Coordinator<E> {
     /// The disk has too little space or has failed.
     pub(crate) async fn do_defragment(&self) -> Result<(), Error> {
         loop {
-            let before = self.context.order.bytes().0;
-            let rewritten = match self.context.order.is_full() {
+            let before = self.context.space.used_bytes();
+            let rewritten = match self.context.space.is_full() {
                 true => self.rewrite_in_reserve().await,
                 false => self.rewrite_all().await,
             };
             self.checkpoint_now().await?;
             match rewritten {
-                Err(Error::NoSpace) if self.context.order.bytes().0 < before => {}
+                Err(Error::NoSpace) if self.context.space.used_bytes() < before => {}
                 rewritten => return rewritten,
             }
         }

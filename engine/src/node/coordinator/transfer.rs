@@ -94,7 +94,9 @@ impl<E: Env> Coordinator<E> {
         if let Some(drained) = within(patience, drained).await {
             leadership.asked.set(Some(to));
             // As in etcd, this node must know the new leader by the time the call returns.
-            let is_over = || (self.own_term() != Some(term) && order.leader() != 0).then_some(());
+            let is_over = || {
+                (self.own_term() != Some(term) && self.context.status.leader() != 0).then_some(())
+            };
             let over = async {
                 if drained.is_ok() {
                     self.ask_to_lead(term, to).await;

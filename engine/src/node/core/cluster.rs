@@ -5,26 +5,49 @@ use std::rc::Rc;
 use crate::env::Env;
 use crate::error::Error;
 use crate::group::types::{Members, Membership};
+use crate::node::context::CoreContext;
 use crate::node::coordinator::Coordinator;
-use crate::node::core::Core;
-use crate::node::message::{ChangeMembers, MakeCheckpoint, ReadMembers, TransferLeadership};
-use crate::node::startup::markers;
+use crate::node::markers;
+use crate::node::message::{ChangeMembers, ReadMembers, TransferLeadership};
 use crate::node::transfers::Transfers;
 
-impl<E: Env> Core<E> {
+/// Runs the membership requests of a core's clients and peers.
+pub struct Cluster<E: Env> {
+    context: Rc<CoreContext>,
+    disk: E::Disk,
+    /// On core 0 only.
+    coordinator: Option<Rc<Coordinator<E>>>,
+}
+
+impl<E: Env> Cluster<E> {
+    pub(super) fn new(
+        context: Rc<CoreContext>,
+        disk: E::Disk,
+        coordinator: Option<Rc<Coordinator<E>>>,
+    ) -> Self {
+        Self {
+            context,
+            disk,
+            coordinator,
+        }
+    }
+
     /// Returns the locally known members, including this one.
     ///
     /// # Errors
     /// The node is stopping.
     pub async fn members(&self) -> Result<Members, Error> {
-        self.ask_node(ReadMembers).await.map(|members| *members)
+        self.context
+            .ask_node(ReadMembers)
+            .await
+            .map(|members| *members)
     }
 
-    /// Linearizable form of [`Core::members`]: includes every change acknowledged before the call.
+    /// Linearizable form of [`Cluster::members`]: includes every change acknowledged before the call.
     ///
     /// # Errors
     /// The node is stopping, there is no leader, or the leader did not respond.
-    pub async fn newest_members(&self) -> Result<Members, Error> {
+    pub async fn linearizable_members(&self) -> Result<Members, Error> {
         self.context.leader_revision::<E>().await?;
         self.members().await
     }
@@ -35,7 +58,7 @@ impl<E: Env> Core<E> {
     /// This node is not the leader, the change is invalid, or it would leave the cluster without a
     /// healthy quorum.
     pub async fn change_members(&self, change: ChangeMembers) -> Result<Members, Error> {
-        self.ask_node(change).await.map(|members| *members)
+        self.context.ask_node(change).await.map(|members| *members)
     }
 
     /// Transfers leadership to `to`, or to the member with the most complete logs if `to` is 0.
@@ -46,16 +69,7 @@ impl<E: Env> Core<E> {
     /// # Errors
     /// This node is not the leader, or it still is when the time is up.
     pub async fn hand_over(&self, to: u64) -> Result<(), Error> {
-        self.ask_node(TransferLeadership { to }).await
-    }
-
-    /// Writes a checkpoint, using the space reserve if the disk is full.
-    ///
-    /// # Errors
-    /// The disk is full (the previous checkpoint stays current) or has failed (the node stops).
-    /// `NoLeader` if the node has not caught up or is about to install a copied checkpoint.
-    pub async fn checkpoint_now(&self) -> Result<(), Error> {
-        self.ask_node(MakeCheckpoint).await
+        self.context.ask_node(TransferLeadership { to }).await
     }
 
     /// Waits until this node has caught up with the cluster and can serve clients. Call on core 0
@@ -63,7 +77,7 @@ impl<E: Env> Core<E> {
     ///
     /// # Errors
     /// The node is stopping.
-    pub async fn catch_up_with_cluster(self: &Rc<Self>) -> Result<(), Error> {
+    pub async fn catch_up(&self) -> Result<(), Error> {
         let coordinator = self.coordinator.as_ref().ok_or(Error::Stopped)?;
         coordinator.catch_up_with_cluster().await
     }
@@ -82,8 +96,8 @@ impl<E: Env> Core<E> {
     /// Whether this member is about to begin an empty cluster with others. False except on core 0.
     pub fn is_founding(&self) -> bool {
         let is_empty = |it: &Coordinator<E>| !it.group.has_had_leader() && !it.group.is_restored();
-        let is_new = !self.context.order.is_whole() && !self.about.joins_existing;
-        is_new && self.coordinator.as_deref().is_some_and(is_empty)
+        let founds = |it: &Coordinator<E>| !it.about.joins_existing && is_empty(it);
+        !self.context.status.is_recovered() && self.coordinator.as_deref().is_some_and(founds)
     }
 
     /// Whether this member was restored and has had no leader since. False except on core 0.
@@ -92,7 +106,7 @@ impl<E: Env> Core<E> {
         coordinator.is_some_and(|it| it.group.is_restored())
     }
 
-    /// Whether [`Core::mark_restored`] was ever called for this data directory.
+    /// Whether [`Cluster::mark_restored`] was ever called for this data directory.
     pub async fn was_restored(&self) -> bool {
         // An unreadable marker must not get the member stopped.
         let is_marked = markers::is_marked(&self.disk, markers::RESTORED).await;
@@ -125,14 +139,17 @@ impl<E: Env> Core<E> {
 
     /// Handles the membership of a caller that this node does not know as a member. It is believed
     /// only if it has this node's [`Members::lineage`], or if this node joins without any data.
-    pub fn receive_introduction(self: &Rc<Self>, members: Members) {
+    pub fn receive_introduction(&self, members: Members) {
         if let Some(coordinator) = &self.coordinator {
             coordinator.on_introduction(members);
         }
     }
 
-    /// The transfers of this member's checkpoint to its peers. Core 0 only.
+    /// The transfers of this member's checkpoint to its peers. Empty except on core 0.
     pub fn checkpoints_sent(&self) -> Transfers {
-        self.context.checkpoint_sends().clone()
+        let coordinator = self.coordinator.as_ref();
+        coordinator
+            .map(|it| it.checkpoint_sends().clone())
+            .unwrap_or_default()
     }
 }

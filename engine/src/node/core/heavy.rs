@@ -13,51 +13,14 @@ use futures::channel::oneshot;
 use crate::env::Env;
 use crate::error::Error;
 use crate::ids::CoreId;
-use crate::limits::HEAVY_WAITING_MAX;
-use crate::node::core::Core;
-use crate::node::core::context::CoreContext;
-use crate::node::message::{Ask, BeginHeavy, EndHeavy, Message, Reply, Request, Responder};
-
-impl CoreContext {
-    /// Grants a permit for `cost` bytes, or queues the request until it fits. Core 0 only.
-    pub(crate) fn heavy_begin(&self, cost: u64, responder: Responder) {
-        let heavy = &self.heavy;
-        let mut waiting = heavy.waiting.borrow_mut();
-        if waiting.is_empty() && heavy.admits(cost, self.cores) {
-            heavy.begin(cost);
-            self.respond(responder, Ok(().erase()));
-        } else if waiting.len() < HEAVY_WAITING_MAX {
-            waiting.push_back((cost, responder));
-        } else {
-            self.respond(responder, Err(Error::TooManyRequests));
-        }
-    }
-
-    /// Releases a permit of `cost` bytes and admits queued requests. Core 0 only.
-    pub(crate) fn heavy_end(&self, cost: u64) {
-        let heavy = &self.heavy;
-        heavy.running.set(heavy.running.get().saturating_sub(1));
-        heavy.bytes.set(heavy.bytes.get().saturating_sub(cost));
-        loop {
-            let next = {
-                let mut waiting = heavy.waiting.borrow_mut();
-                match waiting.front() {
-                    Some((cost, _)) if heavy.admits(*cost, self.cores) => waiting.pop_front(),
-                    _ => return,
-                }
-            };
-            if let Some((cost, responder)) = next {
-                heavy.begin(cost);
-                self.respond(responder, Ok(().erase()));
-            }
-        }
-    }
-}
+use crate::node::context::CoreContext;
+use crate::node::cost::ReadCost;
+use crate::node::message::{Ask, BeginHeavy, EndHeavy, Message, Request};
 
 /// A permit for heavy work, released on drop.
 struct Permit {
     context: Rc<CoreContext>,
-    cost: u64,
+    cost: ReadCost,
 }
 
 impl Drop for Permit {
@@ -72,41 +35,32 @@ impl Drop for Permit {
     }
 }
 
-impl<E: Env> Core<E> {
-    /// Runs `work` under a permit for `cost` bytes. `request_bytes` is the memory the request holds
-    /// while it waits.
-    ///
-    /// # Errors
-    /// `work` failed, too many requests are waiting, or the node is stopping.
-    pub(crate) async fn heavy<T: 'static, F>(
-        self: &Rc<Self>,
-        cost: u64,
-        request_bytes: usize,
-        work: impl FnOnce(Rc<Self>) -> F + 'static,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<T, Error>> + 'static,
-    {
-        let (tell, told) = oneshot::channel();
-        let core = self.clone();
-        E::spawn(async move {
-            let begin = BeginHeavy {
-                cost,
-                request_bytes,
-            };
-            let permit = match core.ask_node(begin).await {
-                Ok(()) => Permit {
-                    context: core.context.clone(),
-                    cost,
-                },
-                Err(error) => return drop(tell.send(Err(error))),
-            };
-            if !tell.is_canceled() {
-                let result = work(core).await;
-                let _ = tell.send(result);
-            }
-            drop(permit);
-        });
-        told.await.unwrap_or(Err(Error::Stopped))
-    }
+/// Runs `work` under a permit for `cost`. `request_bytes` is the memory the request holds while it
+/// waits.
+///
+/// # Errors
+/// `work` failed, too many requests are waiting, or the node is stopping.
+pub(super) async fn with_permit<E: Env, T: 'static>(
+    context: &Rc<CoreContext>,
+    cost: ReadCost,
+    request_bytes: usize,
+    work: impl AsyncFnOnce() -> Result<T, Error> + 'static,
+) -> Result<T, Error> {
+    let (sender, receiver) = oneshot::channel();
+    let context = context.clone();
+    E::spawn(async move {
+        let begin = BeginHeavy {
+            cost,
+            request_bytes,
+        };
+        let permit = match context.ask_node(begin).await {
+            Ok(()) => Permit { context, cost },
+            Err(error) => return drop(sender.send(Err(error))),
+        };
+        if !sender.is_canceled() {
+            let _ = sender.send(work().await);
+        }
+        drop(permit);
+    });
+    receiver.await.unwrap_or(Err(Error::Stopped))
 }

@@ -1,51 +1,51 @@
-//! One core of the node. It owns some shards, routes local and cross-core requests to them, and
-//! serves its client connections. The server holds one in an `Rc` on each executor.
+//! One core of the node. It owns some shards and dispatches the messages that reach it. Each kind
+//! of client request has a type of its own here. The server holds one `Core` on each executor.
 
-pub mod changes;
-mod cluster;
-pub mod context;
-pub(crate) mod estimate;
-pub mod forward;
-mod full_disk;
-mod hashes;
-pub mod heavy;
-mod known_members;
-pub mod leader_revision;
-pub mod load;
-pub(crate) mod log_usage;
-mod metas;
-pub mod node_requests;
-pub mod permits;
+pub mod cluster;
+pub mod dump;
+mod heavy;
+pub mod leader;
+pub mod leases;
+mod log;
+pub mod maintenance;
+mod quota;
 pub mod reads;
-pub mod shards;
-pub mod status;
+pub mod watches;
+pub mod writes;
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::rc::Rc;
+use std::time::Duration;
 
+use self::cluster::Cluster;
+use self::leader::Leader;
+use self::leases::Leases;
+use self::log::Log;
+use self::maintenance::Maintenance;
+use self::reads::Reads;
+use self::watches::Watches;
+use self::writes::Writes;
 use crate::env::Env;
 use crate::error::Error;
-use crate::ids::{CoreId, ShardId};
+use crate::ids::CoreId;
+use crate::node::context::CoreContext;
 use crate::node::coordinator::Coordinator;
-use crate::node::core::context::CoreContext;
-use crate::node::core::shards::Shards;
-use crate::node::core::status::About;
 use crate::node::message::{
     Ask, CoreRequest, DropVoid, EndLeadership, EnterEpoch, InterestBarrier, Message, NodeEvent,
-    NodeRequest, NoteCompaction, NoteLeader, PeerMessage, PublishCounts, PublishLeases, ReleaseLog,
-    Reply, Request, Responder, ShardRequest, UpdateMembers,
+    NoteCompaction, NoteLeader, PeerMessage, PublishCounts, PublishLeases, ReleaseLog, Reply,
+    Responder, UpdateMembers,
 };
-use crate::node::options::Limits;
+use crate::node::options::{About, Limits};
 use crate::node::shard::Shard;
-use crate::node::shard::store::Leases;
-use crate::node::upkeep::shortage::SpaceShortage;
-use crate::wal::{Lane, Lsn};
+use crate::node::shards::Shards;
+use crate::node::store::KnownLeases;
+use crate::wal::Lane;
 
 pub(crate) struct CoreParts<E: Env> {
     pub limits: Limits,
     pub about: About,
     pub shards: Rc<Shards<E>>,
-    pub leases: Leases,
+    pub leases: KnownLeases,
     pub lane: Option<Lane<E::Disk>>,
     pub disk: E::Disk,
     pub coordinator: Option<Coordinator<E>>,
@@ -53,36 +53,95 @@ pub(crate) struct CoreParts<E: Env> {
 
 /// Handle to one core, and the entry point for its clients' requests.
 pub struct Core<E: Env> {
-    pub(crate) context: Rc<CoreContext>,
-    pub(crate) limits: Limits,
-    pub(crate) about: About,
-    pub(crate) lane: Option<Lane<E::Disk>>,
-    released: Cell<Lsn>,
-    /// Shortage of space for a log segment.
-    log_lack: SpaceShortage,
-    disk: E::Disk,
-    pub(crate) shards: Rc<Shards<E>>,
+    pub reads: Rc<Reads<E>>,
+    pub writes: Writes<E>,
+    pub leases: Leases<E>,
+    pub watches: Rc<Watches<E>>,
+    pub maintenance: Maintenance<E>,
+    pub cluster: Cluster<E>,
+    pub leader: Leader<E>,
+    context: Rc<CoreContext>,
+    about: About,
+    shards: Rc<Shards<E>>,
+    /// `None` if the core owns no shards.
+    log: Option<Rc<Log<E>>>,
     /// On core 0 only.
-    pub(crate) coordinator: Option<Rc<Coordinator<E>>>,
-    leases: Leases,
+    coordinator: Option<Rc<Coordinator<E>>>,
+    known_leases: KnownLeases,
     report: RefCell<Option<Rc<dyn Fn()>>>,
 }
 
 impl<E: Env> Core<E> {
     pub(crate) fn new(parts: CoreParts<E>) -> Self {
+        let (shards, limits, disk) = (parts.shards, parts.limits, parts.disk);
+        let (context, coordinator) = (shards.context.clone(), parts.coordinator.map(Rc::new));
+        let reads = Rc::new(Reads::new(&shards));
+        let log = |lane| Log::new(&shards, lane, disk.clone(), limits.reserve_total_bytes());
         Self {
-            context: parts.shards.context.clone(),
-            limits: parts.limits,
+            writes: Writes::new(&shards, reads.clone(), limits.txn_ops_max),
+            reads,
+            leases: Leases::new(&shards),
+            watches: Rc::new(Watches::new(&shards)),
+            maintenance: Maintenance::new(&shards),
+            log: parts.lane.map(log).map(Rc::new),
+            cluster: Cluster::new(context.clone(), disk, coordinator.clone()),
+            leader: Leader::new(context.clone()),
+            context,
             about: parts.about,
-            released: Cell::new(parts.lane.as_ref().map_or(Lsn(0), Lane::next)),
-            lane: parts.lane,
-            log_lack: SpaceShortage::default(),
-            disk: parts.disk,
-            shards: parts.shards,
-            coordinator: parts.coordinator.map(Rc::new),
-            leases: parts.leases,
+            shards,
+            coordinator,
+            known_leases: parts.leases,
             report: RefCell::default(),
         }
+    }
+
+    /// Spawns this core's tasks, which run until the node stops. Call only once all cores are
+    /// prepared, or their writes could use the space that another lane needs to open.
+    pub fn run(self: &Rc<Self>) {
+        self.log.iter().for_each(|log| log.run());
+        for shard in self.owned() {
+            E::spawn(shard.clone().propose());
+            E::spawn(shard.clone().maintain());
+        }
+        E::spawn(self.watches.clone().catch_up());
+        E::spawn(self.watches.clone().notify_progress());
+        self.log.iter().for_each(|log| E::spawn(log.clone().poll()));
+        E::spawn(self.clone().run_ticks());
+        self.coordinator.iter().for_each(Coordinator::run);
+    }
+
+    /// Stops this core: fails all pending, queued and parked requests, and closes the log.
+    pub async fn stop(&self) {
+        self.context.stop(&Error::Stopped);
+        self.coordinator.iter().for_each(|it| it.drop_queued());
+        for shard in self.owned() {
+            shard.parked.borrow_mut().clear();
+        }
+        if let Some(log) = &self.log {
+            log.close().await;
+        }
+    }
+
+    /// This node's identity.
+    pub fn about(&self) -> &About {
+        &self.about
+    }
+
+    /// The current and peak number of heavy requests on the node. Zero except on core 0.
+    pub fn heavy_requests(&self) -> (usize, usize) {
+        let coordinator = self.coordinator.as_ref();
+        coordinator.map_or((0, 0), |it| it.permits.running())
+    }
+
+    /// Resolves after `duration`.
+    pub fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + use<E> {
+        E::sleep(duration)
+    }
+
+    /// Spawns a task on this core that outlives a canceled caller. Use it for work that needs
+    /// cleanup on cancellation.
+    pub fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+        E::spawn(task);
     }
 
     /// The shards this core owns.
@@ -90,14 +149,9 @@ impl<E: Env> Core<E> {
         self.shards.owned()
     }
 
-    /// All shards of the cluster.
-    pub fn all_shards(&self) -> impl Iterator<Item = ShardId> + use<E> {
-        self.shards.all()
-    }
-
     /// This core's log, for metrics. `None` if the core owns no shards.
     pub fn lane(&self) -> Option<&Lane<E::Disk>> {
-        self.lane.as_ref()
+        self.log.as_ref().map(|log| &log.lane)
     }
 
     /// State shared by this core and its shards.
@@ -108,38 +162,6 @@ impl<E: Env> Core<E> {
     /// The settled revision.
     pub fn revision(&self) -> i64 {
         self.context.order.settled()
-    }
-
-    /// Sends a request to a shard on any core and waits for the reply.
-    ///
-    /// # Errors
-    /// The shard returned an error, too many requests are in flight, or the node is stopping.
-    pub fn ask<R: Request<Erased = ShardRequest>>(
-        &self,
-        shard: ShardId,
-        request: R,
-    ) -> impl Future<Output = Result<R::Reply, Error>> {
-        self.shards.ask(shard, request)
-    }
-
-    /// Drops queued and parked requests at shutdown so that their callers get an error.
-    pub(crate) fn let_go(&self) {
-        self.coordinator.iter().for_each(|it| it.let_go());
-        for shard in self.owned() {
-            shard.parked.borrow_mut().clear();
-        }
-    }
-
-    /// Sends a node-wide request to core 0 and waits for the reply.
-    ///
-    /// # Errors
-    /// The request failed, too many requests are in flight, or the node is stopping.
-    pub(crate) async fn ask_node<R: Request<Erased = NodeRequest>>(
-        &self,
-        request: R,
-    ) -> Result<R::Reply, Error> {
-        let receiver = self.context.ask(CoreId(0), Ask::Node(request.erase()))?;
-        R::Reply::restore(receiver.await.map_err(|_| Error::Stopped)??)
     }
 
     /// Registers the callback that publishes this core's metrics on request.
@@ -203,7 +225,7 @@ impl<E: Env> Core<E> {
     }
 
     /// Task that has this core's groups repeat what may have been lost.
-    pub(crate) async fn run_ticks(self: Rc<Self>) {
+    async fn run_ticks(self: Rc<Self>) {
         let context = &self.context;
         while context.stopped().is_none() {
             let has_others = || (!context.is_alone()).then_some(());
@@ -240,7 +262,7 @@ impl<E: Env> Core<E> {
         match request {
             CoreRequest::InterestBarrier(InterestBarrier) => {}
             CoreRequest::PublishLeases(PublishLeases { leases, is_all }) => {
-                let mut known = self.leases.borrow_mut();
+                let mut known = self.known_leases.borrow_mut();
                 if is_all {
                     known.clear();
                 }
@@ -255,7 +277,7 @@ impl<E: Env> Core<E> {
                 self.owned().for_each(|shard| shard.enter(epoch));
             }
             CoreRequest::NoteLeader(NoteLeader) => self.context.leader_changed.notify(),
-            CoreRequest::UpdateMembers(UpdateMembers(members)) => self.context.meet(members),
+            CoreRequest::UpdateMembers(UpdateMembers(members)) => self.context.set_members(members),
             CoreRequest::EndLeadership(EndLeadership) => {
                 self.owned().for_each(|shard| shard.stop_leading());
                 self.context.fail_waiting();
@@ -267,16 +289,13 @@ impl<E: Env> Core<E> {
                 let report = self.report.borrow().clone();
                 report.inspect(|report| report());
             }
-            CoreRequest::ReleaseLog(ReleaseLog) => return self.release_log(responder),
+            CoreRequest::ReleaseLog(ReleaseLog) => {
+                return match &self.log {
+                    Some(log) => log.release(responder),
+                    None => self.context.respond(responder, Ok(true.erase())),
+                };
+            }
         }
         self.context.respond(responder, Ok(().erase()));
-    }
-
-    /// Rejects writes while the CORRUPT alarm is active.
-    pub(crate) fn check_not_corrupt(&self) -> Result<(), Error> {
-        match self.context.order.corrupt() {
-            true => Err(Error::Corrupt),
-            false => Ok(()),
-        }
     }
 }

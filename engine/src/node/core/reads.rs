@@ -1,5 +1,5 @@
-//! Linearizable and serializable reads over all shards at one settled revision (rule 5 of the
-//! design).
+//! Linearizable and serializable reads over all shards at one settled revision
+//! (protocol.md, rule 5).
 
 use std::rc::Rc;
 
@@ -9,25 +9,41 @@ use crate::event::KeyValue;
 use crate::format::kv_wire::KvFields;
 use crate::ids::ShardId;
 use crate::keys::KeyRange;
-use crate::limits::{HEAVY_BYTES, READ_TURN_BYTES, READ_TURN_KEYS};
+use crate::limits::{READ_TURN_BYTES, READ_TURN_KEYS};
 use crate::mvcc::read::{Ordered, Run, Sort, merge};
 use crate::node::check;
-use crate::node::core::{Core, estimate};
+use crate::node::context::CoreContext;
+use crate::node::core::heavy::with_permit;
+use crate::node::cost::{ReadCost, large_reads_of_txn};
 use crate::node::counts;
-use crate::node::message::{Permitted, RangeInShard, cost};
+use crate::node::message::{Permitted, RangeInShard, size};
 use crate::node::request::{
     Compare, CompareTarget, Op, OpReply, RangeReply, RangeRequest, ReadStrategy, TxnReply,
     TxnRequest,
 };
 use crate::node::route::shard_of;
 use crate::node::shard::read;
+use crate::node::shards::Shards;
 use crate::node::txn::evaluate;
 use crate::node::txn::program;
 
-/// A read's result, or `Err` with its cost in bytes if it needs a permit, or a larger one.
-type Found<T> = Result<T, u64>;
+/// A read's result, or `Err` with its cost if it needs a permit, or a larger one.
+type Found<T> = Result<T, ReadCost>;
 
-impl<E: Env> Core<E> {
+/// Runs the ranges and read-only transactions of a core's clients.
+pub struct Reads<E: Env> {
+    context: Rc<CoreContext>,
+    shards: Rc<Shards<E>>,
+}
+
+impl<E: Env> Reads<E> {
+    pub(super) fn new(shards: &Rc<Shards<E>>) -> Self {
+        Self {
+            context: shards.context.clone(),
+            shards: shards.clone(),
+        }
+    }
+
     /// Reads keys.
     ///
     /// # Errors
@@ -38,9 +54,9 @@ impl<E: Env> Core<E> {
         if let Some(reply) = self.range_fast_path(request) {
             return Ok(reply);
         }
-        let bytes = |request: &RangeRequest| cost::alone(&request.range);
-        let read = async |core: &Self, request: &_, permit: Option<u64>| {
-            core.try_range(request, permit.is_some()).await
+        let bytes = |request: &RangeRequest| size::alone(&request.range);
+        let read = async |reads: &Self, request: &_, permit: Option<ReadCost>| {
+            reads.try_range(request, permit.is_some()).await
         };
         // Boxed, so that the future of a call that only reads a key stays small.
         Box::pin(self.permitted(request.clone(), bytes, read)).await
@@ -79,7 +95,7 @@ impl<E: Env> Core<E> {
         self: &Rc<Self>,
         request: Q,
         bytes: impl Fn(&Q) -> usize,
-        read: impl AsyncFn(&Self, &Q, Option<u64>) -> Result<Found<R>, Error> + 'static,
+        read: impl AsyncFn(&Self, &Q, Option<ReadCost>) -> Result<Found<R>, Error> + 'static,
     ) -> Result<R, Error> {
         let mut cost = match read(self, &request, None).await? {
             Ok(reply) => return Ok(reply),
@@ -88,15 +104,14 @@ impl<E: Env> Core<E> {
         let request_bytes = bytes(&request);
         let shared = Rc::new((request, read));
         loop {
-            let shared = shared.clone();
-            let work = move |core: Rc<Self>| async move {
+            let (this, shared) = (self.clone(), shared.clone());
+            let work = async move || {
                 let (request, read) = &*shared;
-                read(&core, request, Some(cost)).await
+                read(&this, request, Some(cost)).await
             };
-            match self.heavy(cost, request_bytes, work).await? {
+            match with_permit::<E, _>(&self.context, cost, request_bytes, work).await? {
                 Ok(reply) => return Ok(reply),
-                // At least doubling keeps the retries few.
-                Err(more) => cost = more.max(cost.saturating_mul(2)),
+                Err(more) => cost = more.max(cost.doubled()),
             }
         }
     }
@@ -200,10 +215,14 @@ impl<E: Env> Core<E> {
         };
         let found = match &request.range {
             KeyRange::One(key) => {
-                vec![self.ask(shard_of(key, self.context.shards), read()).await?]
+                vec![
+                    self.shards
+                        .ask(shard_of(key, self.context.shards), read())
+                        .await?,
+                ]
             }
             _ if request.range.is_empty() => Vec::new(),
-            _ if self.context.shards == 1 => vec![self.ask(ShardId(0), read()).await?],
+            _ if self.context.shards == 1 => vec![self.shards.ask(ShardId(0), read()).await?],
             _ => self.shards.ask_all(read).await?,
         };
         Ok(Permitted::all(found).map(|found| {
@@ -214,9 +233,9 @@ impl<E: Env> Core<E> {
     }
 
     /// Runs a read-only transaction, with all compares and reads at one settled revision.
-    pub(crate) async fn read_txn(self: &Rc<Self>, request: TxnRequest) -> Result<TxnReply, Error> {
-        self.permitted(request, check::txn_bytes, async |core, request, permit| {
-            core.try_read_txn(request, permit).await
+    pub(super) async fn read_txn(self: &Rc<Self>, request: TxnRequest) -> Result<TxnReply, Error> {
+        self.permitted(request, check::txn_bytes, async |reads, request, permit| {
+            reads.try_read_txn(request, permit).await
         })
         .await
     }
@@ -224,7 +243,7 @@ impl<E: Env> Core<E> {
     async fn try_read_txn(
         &self,
         request: &TxnRequest,
-        permit: Option<u64>,
+        permit: Option<ReadCost>,
     ) -> Result<Found<TxnReply>, Error> {
         loop {
             let is_serializable = program::is_serializable(request);
@@ -240,7 +259,7 @@ impl<E: Env> Core<E> {
         &self,
         request: &TxnRequest,
         current: i64,
-        permit: Option<u64>,
+        permit: Option<ReadCost>,
     ) -> Result<Found<TxnReply>, Error> {
         let is_heavy = permit.is_some();
         let mut succeeded = true;
@@ -250,8 +269,8 @@ impl<E: Env> Core<E> {
                 // The permit must also cover the other compares and whichever branch follows.
                 Err(_) => {
                     let compares = request.compare.iter().map(read_of);
-                    let reads = compares.chain(estimate::of_txn(request)).collect();
-                    return Ok(Err(self.weigh(reads).await?));
+                    let reads = compares.chain(large_reads_of_txn(request)).collect();
+                    return Ok(Err(self.shards.weigh(reads).await?));
                 }
             }
         }
@@ -274,13 +293,13 @@ impl<E: Env> Core<E> {
                         responses.push(OpReply::Range(reply));
                     }
                     // One permit covers all reads in the branch.
-                    Err(more) => cost = Some(cost.unwrap_or(0) + more),
+                    Err(more) => cost = Some(more + cost.unwrap_or_default()),
                 }
                 check_response_size(bytes)?;
-                if outgrows(permit, bytes, branch.len() - done - 1) {
-                    // Extrapolate the cost from the average so far.
-                    let all = (bytes + cost.unwrap_or(0)) / (done as u64 + 1);
-                    return Ok(Err(all.saturating_mul(branch.len() as u64)));
+                let read = ReadCost::from_bytes(bytes);
+                if read.outgrows(permit, branch.len() - done - 1) {
+                    let so_far = read + cost.unwrap_or_default();
+                    return Ok(Err(so_far.extrapolated(done + 1, branch.len())));
                 }
             }
         }
@@ -306,14 +325,6 @@ impl<E: Env> Core<E> {
             evaluate::conclude_pairs(compare, pairs)
         }))
     }
-}
-
-/// Whether a transaction that has read `bytes`, with `reads_left` to go, must start again with a
-/// permit or a larger one. A permit's size is an estimate that omits small reads.
-fn outgrows(permit: Option<u64>, bytes: u64, reads_left: usize) -> bool {
-    // A permit for the whole budget already runs alone.
-    bytes > READ_TURN_BYTES as u64
-        && permit.is_none_or(|room| bytes > room && room < HEAVY_BYTES && reads_left > 0)
 }
 
 /// The read that evaluates `compare`.
@@ -353,21 +364,5 @@ fn pair(fields: KvFields<'_>) -> KeyValue {
         mod_revision: fields.mod_revision,
         version: fields.version,
         lease: fields.lease,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_small_permit_does_not_cover_a_large_transaction() {
-        let much = 2 * READ_TURN_BYTES as u64;
-        assert!(outgrows(None, much, 0));
-        assert!(outgrows(Some(1000), much, 1));
-        assert!(!outgrows(Some(1000), 2000, 1), "still a light read");
-        assert!(!outgrows(Some(1000), much, 0), "already complete");
-        assert!(!outgrows(Some(much), much, 1));
-        assert!(!outgrows(Some(HEAVY_BYTES), 2 * HEAVY_BYTES, 1));
     }
 }

@@ -11,10 +11,10 @@ use crate::format::identity::Identity;
 use crate::format::superblock::{self, Superblock};
 use crate::mvcc::checkpoint::CheckpointError;
 use crate::mvcc::{checkpoint, pages};
-use crate::node::upkeep::reserve;
+use crate::node::space::reserve;
 
 /// Suffix of fetched files that are not installed yet.
-pub(super) const INCOMING: &str = ".incoming";
+pub(crate) const INCOMING: &str = ".incoming";
 
 const MANIFEST: &str = "MANIFEST.incoming";
 const TEMP: &str = "MANIFEST.incoming.new";
@@ -35,7 +35,7 @@ async fn incoming<D: Disk>(disk: &D, dir: &str) -> Result<Vec<String>, Fault> {
 }
 
 /// Removes all fetched files.
-pub(super) async fn clear<D: Disk>(disk: &D, shards: u16) -> Result<(), Fault> {
+pub(crate) async fn clear<D: Disk>(disk: &D, shards: u16) -> Result<(), Fault> {
     // Remove the manifest first: its presence implies that the other files exist.
     document::remove_leftover(disk, checkpoint::DIR, MANIFEST).await?;
     sync(disk, checkpoint::DIR).await?;
@@ -43,7 +43,7 @@ pub(super) async fn clear<D: Disk>(disk: &D, shards: u16) -> Result<(), Fault> {
 }
 
 /// Removes the files of an incomplete fetch, except paths for which `stays` is true.
-pub(super) async fn remove_parts<D: Disk>(
+pub(crate) async fn remove_parts<D: Disk>(
     disk: &D,
     shards: u16,
     stays: impl Fn(&str) -> bool,
@@ -61,7 +61,7 @@ pub(super) async fn remove_parts<D: Disk>(
 
 /// Commits a fetch: fsyncs the directories, then writes the manifest. All files must already be
 /// durable.
-pub(super) async fn complete<D: Disk>(disk: &D, manifest: &Manifest) -> Result<(), Fault> {
+pub(crate) async fn complete<D: Disk>(disk: &D, manifest: &Manifest) -> Result<(), Fault> {
     for dir in dirs(manifest.shards.len() as u16) {
         sync(disk, &dir).await?;
     }
@@ -119,5 +119,5 @@ async fn install<D: Disk>(disk: &D, superblock: &Superblock) -> Result<(), Check
 async fn sync<D: Disk>(disk: &D, dir: &str) -> Result<(), Fault> {
     disk.sync_dir(dir)
         .await
-        .io_context("sync of the directory", dir)
+        .io_context("sync the directory", dir)
 }

@@ -4,13 +4,13 @@ use std::cell::Cell;
 
 #[derive(Default)]
 pub(crate) struct Fetch {
-    pub(super) is_running: Cell<bool>,
+    pub(crate) is_running: Cell<bool>,
     /// The last peer that sent `NeedsCheckpoint`.
-    pub(super) next_source: Cell<Option<u64>>,
+    pub(crate) next_source: Cell<Option<u64>>,
     /// Consecutive attempts that failed for lack of disk space.
-    pub(super) full_tries: Cell<u32>,
+    pub(crate) full_tries: Cell<u32>,
     /// Replies to any request for a part. While they come, the peer is alive and the link moves.
-    pub(super) replies: Cell<u64>,
+    pub(crate) replies: Cell<u64>,
 }
 
 impl Fetch {

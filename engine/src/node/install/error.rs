@@ -7,7 +7,7 @@ use crate::mvcc::checkpoint::CheckpointError;
 
 /// Why a fetch failed. The peer's next `NeedsCheckpoint` triggers a retry.
 #[derive(Clone, Debug, ThisError, PartialEq, Eq)]
-pub(super) enum FetchError {
+pub(crate) enum FetchError {
     #[error("the other member answers no more")]
     Silence,
     #[error("it has made another one meanwhile")]
@@ -29,7 +29,7 @@ impl FetchError {
     pub fn own_fault(&self) -> Option<&Fault> {
         match self {
             Self::Fault(fault) | Self::Own(CheckpointError::Fault(fault)) => {
-                let is_own = matches!(fault, Fault::NoSpace { .. } | Fault::Io { .. });
+                let is_own = matches!(fault, Fault::NoSpace { .. } | Fault::Io(_));
                 is_own.then_some(fault)
             }
             _ => None,

@@ -14,7 +14,7 @@ use crate::format::stream::FileWriter;
 use crate::limits::BLOCK_BYTES;
 
 /// Verifies a file's contents and rewrites them for a new owner.
-pub(super) trait Rewriter {
+pub(crate) trait Rewriter {
     /// Drains the complete records at the front of `from` and appends their rewritten form to `to`.
     ///
     /// # Errors
@@ -23,7 +23,7 @@ pub(super) trait Rewriter {
 }
 
 /// A file being received in parts.
-pub(super) struct IncomingFile<D: Disk, S> {
+pub(crate) struct IncomingFile<D: Disk, S> {
     signer: S,
     /// Bytes not yet consumed by the signer.
     received: Vec<u8>,
@@ -75,7 +75,7 @@ impl<D: Disk, S: Rewriter> IncomingFile<D, S> {
 
 /// Rewrites a shard's index file. Chunk checksums are chained from the header, which contains the
 /// owner, so all of them change.
-pub(super) struct IndexRewriter {
+pub(crate) struct IndexRewriter {
     head: IndexHead,
     owner: Identity,
     path: String,
@@ -171,7 +171,7 @@ impl Rewriter for IndexRewriter {
 }
 
 /// Rewrites a page file.
-pub(super) struct PageRewriter {
+pub(crate) struct PageRewriter {
     /// Expected identity and position of the next received page.
     pub place: PageLocation,
     pub owner: Identity,

@@ -7,14 +7,14 @@
 use crate::format::checkpoint::{GroupImage, Manifest};
 
 /// Number of entries that a checkpoint covers in one group's log.
-pub(super) fn covered_len(group: &GroupImage) -> u64 {
+pub(crate) fn covered_len(group: &GroupImage) -> u64 {
     group.last.map_or(0, |last| last.index + 1)
 }
 
 /// Returns `base` extended by the entries that `other` covers. `base` provides the keys and must
 /// not be at an earlier revision. The extra entries then hold only revisions that it has, void
 /// ones, and changes without a revision, whose result is in the manifest that covers more of log 0.
-pub(super) fn merge(mut base: Manifest, other: Manifest) -> Manifest {
+pub(crate) fn merge(mut base: Manifest, other: Manifest) -> Manifest {
     assert!(base.settled >= other.settled, "the keys are the newer ones");
     // At the same revision, only one of the two may have entered the next epoch.
     base.epoch = base.epoch.max(other.epoch);

@@ -2,10 +2,10 @@
 //! no log retains:
 //!
 //! 1. The peer that no longer has the entries sends `PeerMessage::NeedsCheckpoint`.
-//! 2. `fetch` copies the peer's checkpoint file by file, next to the local one. The peer keeps
-//!    running and defers new checkpoints unless its log grows too long or it needs disk space
-//!    (`serve`). If it does write one, only the difference is copied. Every file records its owner,
-//!    so `files` verifies and rewrites each. No file is needed if the local checkpoint has all the
+//! 2. The coordinator copies the peer's checkpoint file by file, next to the local one. The peer
+//!    keeps running and defers new checkpoints unless its log grows too long or it needs disk
+//!    space. If it does write one, only the difference is copied. Every file records its owner, so
+//!    `files` verifies and rewrites each. No file is needed if the local checkpoint has all the
 //!    peer's revisions.
 //! 3. `merge` makes one manifest of the two, which covers what either did.
 //! 4. The node stops with [`Error::Replaced`](crate::error::Error::Replaced) and is restarted.
@@ -17,15 +17,13 @@ use std::time::Duration;
 
 pub(crate) mod adopt;
 pub(crate) mod attempts;
-mod error;
-pub(crate) mod fetch;
-mod files;
-mod merge;
-pub(crate) mod serve;
+pub(crate) mod error;
+pub(crate) mod files;
+pub(crate) mod merge;
 
 /// How long new checkpoints are deferred after the receiver's last progress. It restarts after the
 /// copy and then needs the log that follows this checkpoint.
-const HELD: Duration = Duration::from_secs(30);
+pub(crate) const HELD: Duration = Duration::from_secs(30);
 
 /// Size of one transferred part. Client writes queue behind each part being written to disk.
-const PART_BYTES: usize = 256 << 10;
+pub(crate) const PART_BYTES: usize = 256 << 10;

@@ -2,14 +2,13 @@
 //! ([`Request`]). In transit both are erased to the enums below, which only this module and the
 //! request handlers wrap and unwrap.
 
-pub(crate) mod cost;
 pub mod peer_wire;
+pub(crate) mod size;
 mod to_node;
 mod to_peer;
 mod to_shard;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::channel::oneshot;
@@ -20,9 +19,10 @@ use crate::format::effects::Meta;
 use crate::group::types::{LogId, Members};
 use crate::ids::{CoreId, Revision, ShardId};
 use crate::mvcc::dump::DumpBatch;
-use crate::node::core::load::LoadReservation;
+use crate::node::cost::ReadCost;
+use crate::node::load::LoadReservation;
 use crate::node::request::{
-    DeleteReply, DeleteRequest, PutReply, PutRequest, RangeRequest, TxnReply, TxnRequest,
+    DeleteReply, DeleteRequest, PutReply, PutRequest, TxnReply, TxnRequest,
 };
 
 pub use to_node::*;
@@ -81,7 +81,7 @@ macro_rules! replies {
                 match answer {
                     Answer::$name(reply) => Ok(reply),
                     other => {
-                        Err(Error::Storage(format!("an answer of the wrong kind: {other:?}")))
+                        Err(Error::Internal(format!("unexpected reply type: {other:?}")))
                     }
                 }
             }
@@ -96,7 +96,7 @@ requests! {
     Delete(DeleteInShard) -> Changed<DeleteRequest, DeleteReply>,
     Txn(TxnInShard) -> Changed<Box<TxnRequest>, Box<TxnReply>>,
     Range(RangeInShard) -> Permitted<ShardRun>,
-    Weigh(WeighReads) -> u64,
+    Weigh(WeighReads) -> ReadCost,
     TakeLead(TakeLead) -> Option<u64>,
     Progress(ReadProgress) -> BTreeMap<u64, u64>,
     SetGroupMembers(SetGroupMembers) -> (),
@@ -171,7 +171,7 @@ replies! {
     Revision(i64),
     Entry(LogId),
     Member(Option<u64>),
-    Count(u64),
+    Cost(ReadCost),
     Put(PutReply),
     Delete(Changed<DeleteRequest, DeleteReply>),
     Txn(Changed<Box<TxnRequest>, Box<TxnReply>>),
@@ -199,8 +199,8 @@ replies! {
 pub enum Changed<Q, R> {
     /// The request was executed.
     Done(R),
-    /// Nothing changed. Retry the request with a heavy permit for at least this many bytes.
-    NeedsPermit(Q, u64),
+    /// Nothing changed. Retry the request with a heavy permit for at least this cost.
+    NeedsPermit(Q, ReadCost),
 }
 
 /// The reply to a request that may turn out to be heavy.
@@ -208,19 +208,19 @@ pub enum Changed<Q, R> {
 pub enum Permitted<T> {
     /// The request was executed.
     Done(T),
-    /// Not executed. The request needs a permit for about this many bytes.
-    Heavy(u64),
+    /// Not executed. The request needs a permit for about this cost.
+    Heavy(ReadCost),
 }
 
 impl<T> Permitted<T> {
-    /// Collects the shards' replies. If any needs a permit, returns `Err` with the total bytes.
-    pub fn all(replies: Vec<Self>) -> Result<Vec<T>, u64> {
+    /// Collects the shards' replies. If any needs a permit, returns `Err` with the total cost.
+    pub fn all(replies: Vec<Self>) -> Result<Vec<T>, ReadCost> {
         let mut heavy = None;
         let mut done = Vec::with_capacity(replies.len());
         for reply in replies {
             match reply {
                 Self::Done(found) => done.push(found),
-                Self::Heavy(bytes) => heavy = Some(bytes.saturating_add(heavy.unwrap_or(0))),
+                Self::Heavy(cost) => heavy = Some(cost + heavy.unwrap_or_default()),
             }
         }
         heavy.map_or(Ok(done), Err)
@@ -333,6 +333,3 @@ pub struct PendingMeta {
     /// Signaled when it has been applied. Only its proposer has one.
     pub done: Option<oneshot::Sender<()>>,
 }
-
-/// The reads of a transaction, shared between shards.
-pub type Reads = Arc<[RangeRequest]>;

@@ -6,7 +6,9 @@ use bytes::Bytes;
 
 use crate::auth::{Accounts, Change};
 use crate::group::types::{Members, Peer};
+use crate::node::cost::ReadCost;
 use crate::node::request::{DeleteRequest, TxnRequest};
+use crate::node::shared::alarms::{ALARM_NO_SPACE, THIS_MEMBER};
 
 /// Barrier: after replying, the core has seen the other cores' watch interest and sends them
 /// events.
@@ -62,30 +64,29 @@ pub struct ReleaseLog;
 /// Acquires a permit for heavy work. The reply grants it.
 #[derive(Clone, Debug)]
 pub struct BeginHeavy {
-    /// Estimated memory for the work, in bytes.
-    pub cost: u64,
+    pub cost: ReadCost,
     /// Memory that the request holds while waiting.
     pub request_bytes: usize,
 }
 
-/// Releases a permit of this many bytes.
+/// Releases a permit of this cost.
 #[derive(Clone, Debug)]
-pub struct EndHeavy(pub u64);
+pub struct EndHeavy(pub ReadCost);
 
 /// A transaction over several shards.
 #[derive(Clone, Debug)]
 pub struct TxnAcrossShards {
     pub request: Box<TxnRequest>,
-    /// Memory budget per shard in bytes.
-    pub room: u64,
+    /// Memory budget per shard.
+    pub budget: ReadCost,
 }
 
 /// A delete over several shards.
 #[derive(Clone, Debug)]
 pub struct DeleteAcrossShards {
     pub request: DeleteRequest,
-    /// Memory budget per shard in bytes.
-    pub room: u64,
+    /// Memory budget per shard.
+    pub budget: ReadCost,
 }
 
 /// Revokes a lease and deletes its keys. Replies with the revision of the deletion.
@@ -179,6 +180,15 @@ pub struct SetAlarm {
     pub kind: u8,
     /// True to raise, false to clear.
     pub on: bool,
+}
+
+impl SetAlarm {
+    /// Raises NOSPACE for this member.
+    pub(crate) const OWN_NO_SPACE: Self = Self {
+        member: THIS_MEMBER,
+        kind: ALARM_NO_SPACE,
+        on: true,
+    };
 }
 
 /// Lists the active alarms.

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use crate::group::message::{Head, LogMessage};
 use crate::group::types::{LogId, Members, Peer};
 use crate::ids::ShardId;
+use crate::mvcc::{checkpoint, pages};
 use crate::node::transfers::Outcome;
 
 /// A file of a checkpoint.
@@ -132,4 +133,15 @@ pub struct JoinReply {
     pub has_begun: bool,
     /// The joining member has served clients before.
     pub has_served: bool,
+}
+
+impl CheckpointFile {
+    /// The file's path in checkpoint `generation`, relative to the disk root.
+    pub(crate) fn path(self, generation: u64) -> String {
+        match self {
+            Self::Manifest => checkpoint::manifest_path(),
+            Self::Index(shard) => checkpoint::index_path(generation, shard),
+            Self::Pages(shard, number) => pages::path(shard, number),
+        }
+    }
 }

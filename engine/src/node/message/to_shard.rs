@@ -11,26 +11,25 @@ use crate::group::types::{LogId, Members};
 use crate::keys::KeyRange;
 use crate::mvcc::hash::HashRecord;
 use crate::mvcc::read::Run;
+use crate::node::cost::ReadCost;
 use crate::node::request::{Compare, DeleteRequest, RangeRequest, TxnRequest};
 use crate::node::txn::evaluate::Verdict;
 use crate::node::txn::program::{FlatOp, Plan};
-
-use super::Reads;
 
 /// A delete whose keys are all in the shard.
 #[derive(Clone, Debug)]
 pub struct DeleteInShard {
     pub request: DeleteRequest,
-    /// Memory budget in bytes.
-    pub room: u64,
+    /// Memory budget.
+    pub budget: ReadCost,
 }
 
 /// A transaction whose keys are all in the shard.
 #[derive(Clone, Debug)]
 pub struct TxnInShard {
     pub request: Box<TxnRequest>,
-    /// Memory budget in bytes.
-    pub room: u64,
+    /// Memory budget.
+    pub budget: ReadCost,
 }
 
 /// A read at a settled revision.
@@ -52,17 +51,17 @@ pub struct ShardRun {
     pub count: i64,
 }
 
-/// Estimates the memory in bytes needed for these reads.
+/// Estimates the cost of these reads.
 #[derive(Clone, Debug)]
-pub struct WeighReads(pub Reads);
+pub struct WeighReads(pub Arc<[RangeRequest]>);
 
 /// Evaluates `compares` and pauses the shard until [`CommitParts`] or [`ResumeShard`] arrives.
 #[derive(Clone, Debug)]
 pub struct PauseShard {
     /// The compares of a transaction over several shards.
     pub compares: Arc<[Compare]>,
-    /// Memory budget in bytes.
-    pub room: u64,
+    /// Memory budget.
+    pub budget: ReadCost,
 }
 
 /// One shard's result for each compare.
@@ -72,8 +71,8 @@ pub type Verdicts = Vec<Verdict>;
 #[derive(Clone, Debug)]
 pub struct PlanOps {
     pub ops: Arc<[FlatOp]>,
-    /// Memory budget in bytes.
-    pub room: u64,
+    /// Memory budget.
+    pub budget: ReadCost,
 }
 
 /// Plans the effects of revoking this lease on a paused shard.

@@ -111,21 +111,6 @@ fn what_another_node_gave_out_settles_as_what_this_one_did() {
     assert_eq!(order.settled(), 5);
 }
 
-/// The reported level must never suggest a release that could not read the log and would fail to
-/// start.
-#[test]
-fn what_is_logged_while_a_checkpoint_is_written_counts_for_the_level() {
-    let order = Order::new(2);
-    order.raise_level(8);
-    order.begin_level();
-    order.end_level(7);
-    assert_eq!(order.level(), 7);
-    order.begin_level();
-    order.raise_level(8);
-    order.end_level(7);
-    assert_eq!(order.level(), 8);
-}
-
 /// `snapshot restore --bump-revision` reaches revisions that do not fit a slot's tag.
 #[test]
 fn very_high_revisions_settle_one_by_one() {

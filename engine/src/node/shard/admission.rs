@@ -4,7 +4,7 @@
 use crate::env::Env;
 use crate::error::Error;
 use crate::format::effects::change_bytes;
-use crate::node::core::context::CoreContext;
+use crate::node::context::CoreContext;
 use crate::node::shard::Shard;
 use crate::node::txn::effort::Stop;
 use crate::node::txn::program::{Plan, Planned};
@@ -20,40 +20,37 @@ const DELETES_KEPT: u64 = 2;
 /// Fixed quota cost of a put in addition to its key and value, as in etcd.
 const PUT_COST_BYTES: usize = 256;
 
-impl CoreContext {
-    /// Node-wide admission checks. `bytes` is as in [`Shard::admit`].
-    pub(crate) fn admit(&self, bytes: usize) -> Result<(), Error> {
-        let order = &self.order;
-        if !order.is_open() {
-            return Err(Error::NoLeader);
-        }
-        if !order.has_room() {
-            return Err(Error::TooManyRequests);
-        }
-        if bytes == 0 {
-            return Ok(());
-        }
-        if order.no_space() {
-            return Err(Error::NoSpace);
-        }
-        if order.is_full() {
-            self.raise_no_space();
-            return Err(self.no_room());
-        }
-        if self.exceeds_quota((bytes + PUT_COST_BYTES) as u64) {
-            self.raise_no_space();
-            return Err(Error::NoSpace);
-        }
-        Ok(())
+/// Node-wide admission checks. `bytes` is as in [`Shard::admit`].
+pub(crate) fn admit_to_node(context: &CoreContext, bytes: usize) -> Result<(), Error> {
+    if !context.order.is_open() {
+        return Err(Error::NoLeader);
     }
+    if !context.order.has_room() {
+        return Err(Error::TooManyRequests);
+    }
+    if bytes == 0 {
+        return Ok(());
+    }
+    if context.alarms.no_space() {
+        return Err(Error::NoSpace);
+    }
+    if context.space.is_full() {
+        context.raise_no_space();
+        return Err(no_room(context));
+    }
+    if context.space.exceeds_quota((bytes + PUT_COST_BYTES) as u64) {
+        context.raise_no_space();
+        return Err(Error::NoSpace);
+    }
+    Ok(())
+}
 
-    /// The error for a write on a full disk. Other members may have space, so `NoLeader` makes the
-    /// caller wait for a leadership transfer or the NOSPACE alarm.
-    fn no_room(&self) -> Error {
-        match self.is_alone() || self.order.no_space() {
-            true => Error::NoSpace,
-            false => Error::NoLeader,
-        }
+/// The error for a write on a full disk. Other members may have space, so `NoLeader` makes the
+/// caller wait for a leadership transfer or the NOSPACE alarm.
+fn no_room(context: &CoreContext) -> Error {
+    match context.is_alone() || context.alarms.no_space() {
+        true => Error::NoSpace,
+        false => Error::NoLeader,
     }
 }
 
@@ -65,7 +62,7 @@ impl<E: Env> Shard<E> {
         if bytes > 0 && self.upkeep.has_backpressure() {
             return Err(Error::TooManyRequests);
         }
-        self.context.admit(bytes)
+        admit_to_node(&self.context, bytes)
     }
 
     /// Admission checks for any log entry, and the only ones for metas, which need only log space.
@@ -75,7 +72,7 @@ impl<E: Env> Shard<E> {
             return Err(Error::NoLeader);
         }
         if !self.log_has_left(CHANGES_KEPT) {
-            return Err(self.context.no_room());
+            return Err(no_room(&self.context));
         }
         Ok(())
     }
@@ -97,7 +94,7 @@ impl<E: Env> Shard<E> {
         let logged = |planned: &Planned| change_bytes(&planned.change) as u64;
         let is_starved = self.lane.is_starved();
         if is_starved && plan.changes.iter().map(logged).sum::<u64>() > self.log_left() / 2 {
-            return Err(self.context.no_room());
+            return Err(no_room(&self.context));
         }
         Ok(())
     }

@@ -20,7 +20,7 @@ use crate::node::message::{
 };
 use crate::node::shard::Shard;
 use crate::node::shard::read;
-use crate::node::shard::store::{Store, pair};
+use crate::node::store::{Store, pair};
 
 impl<E: Env> Shard<E> {
     /// Handles the requests that [`Shard::submit`] cannot complete synchronously.
@@ -74,8 +74,8 @@ impl<E: Env> Shard<E> {
                 ().erase()
             }
             other => {
-                let what = format!("a shard does this at once: {other:?}");
-                return Err(Error::Storage(what));
+                let what = format!("not a background request: {other:?}");
+                return Err(Error::Internal(what));
             }
         })
     }

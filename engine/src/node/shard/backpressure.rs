@@ -8,7 +8,7 @@ use crate::env::Env;
 use crate::node::check;
 use crate::node::message::ShardRequest;
 use crate::node::shard::Shard;
-use crate::node::upkeep::state::Upkeep;
+use crate::node::shard::upkeep::state::Upkeep;
 
 /// Delay between rounds of admitting parked writes. It lets one round stage its data before the
 /// next checks the staged size.
@@ -35,16 +35,16 @@ impl<E: Env> Shard<E> {
 
     /// False on a full disk, where waiting would not help.
     fn is_much(&self, staged: u64) -> bool {
-        staged > self.upkeep.staged_bytes_max.get() && !self.context.order.is_full()
+        staged > self.upkeep.staged_bytes_max.get() && !self.context.space.is_full()
     }
 
     /// Updates the backpressure state. Called whenever the staged size changes.
     pub(crate) fn update_backpressure(&self, staged: u64) {
         let upkeep = &self.upkeep;
-        let log_is_short = self.log_is_short() && !self.context.order.is_full();
+        let log_is_short = self.log_is_short() && !self.context.space.is_full();
         let behind = self.is_much(staged) || log_is_short;
         if upkeep.behind.replace(behind) != behind {
-            self.context.order.note_behind(behind);
+            self.context.status.note_behind(behind);
             if behind && log_is_short {
                 self.context.ask_checkpoint();
             }

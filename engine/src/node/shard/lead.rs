@@ -74,7 +74,7 @@ impl<E: Env> Shard<E> {
     pub(super) async fn take_lead(&self, lead: TakeLead) -> Result<Option<u64>, Error> {
         let group = self.group().ok_or(Error::Stopped)?;
         // This runs in a task of its own, so a later message may have overtaken it.
-        if self.context.order.reign() != Some(lead.reign) {
+        if self.context.status.reign() != Some(lead.reign) {
             return Err(Error::NoLeader);
         }
         self.lead.set_reign(Some(lead.reign));
@@ -143,7 +143,7 @@ impl<E: Env> Shard<E> {
     /// Called every heartbeat interval.
     pub(crate) fn tick(&self) {
         let Some(group) = self.group() else { return };
-        let leader = self.context.order.leader();
+        let leader = self.context.status.leader();
         group.tick(Some(leader).filter(|id| ![0, self.context.member].contains(id)));
         let is_deposed = self
             .lead

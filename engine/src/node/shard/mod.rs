@@ -10,7 +10,7 @@ mod lead;
 mod outcome;
 pub(crate) mod read;
 pub(crate) mod replicate;
-pub(crate) mod store;
+pub mod upkeep;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -26,26 +26,26 @@ use crate::group::Group;
 use crate::ids::ShardId;
 use crate::mvcc::PageId;
 use crate::mvcc::hash::keeps_any;
-use crate::node::core::context::CoreContext;
-use crate::node::core::estimate;
+use crate::node::context::CoreContext;
+use crate::node::cost::ReadCost;
 use crate::node::counts;
 use crate::node::message::{
     Changed, CloseDump, CommitParts, HashKeeps, LeaseKeys, OpenDump, PauseShard, Permitted,
     PlanOps, PlanRevoke, ReadProgress, Responder, ShardPlan, ShardRequest, WeighReads,
 };
-use crate::node::order::Interest;
 use crate::node::request::{DeleteRequest, PutReply, PutRequest, TxnRequest};
 use crate::node::shard::admission::planned_bytes;
 use crate::node::shard::head::Head;
 use crate::node::shard::large::LargePut;
 use crate::node::shard::lead::Lead;
 use crate::node::shard::outcome::{needs_permit, refusal};
-use crate::node::shard::store::{Store, Wanted, pair};
-use crate::node::txn::effort::{Attempts, Stop, TURN_BUDGET_BYTES};
+use crate::node::shard::upkeep::state::Upkeep;
+use crate::node::shared::watchers::Interest;
+use crate::node::store::{Store, Wanted, pair};
+use crate::node::txn::effort::{Attempts, Stop};
 use crate::node::txn::evaluate::Evaluation;
 use crate::node::txn::program::{self, FlatOp};
 use crate::node::txn::range_reply::Part;
-use crate::node::upkeep::state::Upkeep;
 use crate::wal::{Lane, Lsn};
 
 pub(crate) use crate::node::shard::outcome::Outcome;
@@ -165,8 +165,8 @@ impl<E: Env> Shard<E> {
                 let answer = refusal(&request, op, error);
                 self.context.respond(responder, answer);
             }
-            Err(Stop::Heavy(bytes)) => {
-                let answer = needs_permit(request, bytes);
+            Err(Stop::Heavy(cost)) => {
+                let answer = needs_permit(request, cost);
                 self.context.respond(responder, answer);
             }
             Err(Stop::Missing(pages)) => self.load_and_retry(pages, before, request, responder),
@@ -182,8 +182,8 @@ impl<E: Env> Shard<E> {
         let refused = |why| Stop::Refused(0, why);
         Ok(match request {
             ShardRequest::Put(request) => return self.put(request),
-            ShardRequest::Delete(delete) => return self.delete(&delete.request, delete.room),
-            ShardRequest::Txn(txn) => return self.txn(&txn.request, txn.room, before),
+            ShardRequest::Delete(delete) => return self.delete(&delete.request, delete.budget),
+            ShardRequest::Txn(txn) => return self.txn(&txn.request, txn.budget, before),
             ShardRequest::Range(read) if !read.is_heavy => {
                 let found = read::range(self, &read.request, read.at);
                 found
@@ -191,22 +191,24 @@ impl<E: Env> Shard<E> {
                     .map_or(Outcome::Background, Outcome::now)
             }
             ShardRequest::Weigh(WeighReads(reads)) => {
-                Outcome::now(estimate::cost_of_all(&self.store.borrow(), reads))
+                let store = self.store.borrow();
+                let costs = reads.iter().map(|read| ReadCost::of_range(&store, read));
+                Outcome::now(costs.sum::<ReadCost>())
             }
-            ShardRequest::Pause(PauseShard { compares, room }) => {
+            ShardRequest::Pause(PauseShard { compares, budget }) => {
                 self.paused.set(true);
                 let store = self.store.borrow();
-                let verdicts = self.evaluation(&store, *room).compare(compares, before)?;
+                let verdicts = self.evaluation(&store, *budget).compare(compares, before)?;
                 Outcome::now(Permitted::Done(verdicts))
             }
-            ShardRequest::Plan(PlanOps { ops, room }) => {
-                let plan = self.evaluation(&self.store.borrow(), *room).plan(ops)?;
+            ShardRequest::Plan(PlanOps { ops, budget }) => {
+                let plan = self.evaluation(&self.store.borrow(), *budget).plan(ops)?;
                 Outcome::now(Permitted::<ShardPlan>::Done(Ok(self.admit_plan(plan)?)))
             }
             ShardRequest::PlanRevoke(PlanRevoke(lease)) => {
                 let store = self.store.borrow();
                 let plan = self
-                    .evaluation(&store, TURN_BUDGET_BYTES)
+                    .evaluation(&store, ReadCost::TURN)
                     .plan_revoke(*lease)?;
                 Outcome::now(Permitted::<ShardPlan>::Done(Ok(self.admit_plan(plan)?)))
             }
@@ -265,9 +267,13 @@ impl<E: Env> Shard<E> {
         });
     }
 
-    fn evaluation<'a>(&self, store: &'a Store<E::Disk>, room: u64) -> Evaluation<'a, E::Disk> {
-        let previous = self.context.order.interest_of_any() == Interest::Previous;
-        Evaluation::new(store, self.id, self.context.shards, previous, room)
+    fn evaluation<'a>(
+        &self,
+        store: &'a Store<E::Disk>,
+        budget: ReadCost,
+    ) -> Evaluation<'a, E::Disk> {
+        let previous = self.context.watchers.interest_of_any() == Interest::Previous;
+        Evaluation::new(store, self.id, self.context.shards, previous, budget)
     }
 
     /// The hot path: no list of operations is built.
@@ -278,7 +284,7 @@ impl<E: Env> Shard<E> {
         if request.lease != 0 && !store.lease_exists(request.lease) {
             return Err(refuse(Error::LeaseNotFound));
         }
-        let previous = self.context.order.interest_of_any() == Interest::Previous;
+        let previous = self.context.watchers.interest_of_any() == Interest::Previous;
         let mut missing = Vec::new();
         let before = store
             .index
@@ -330,11 +336,11 @@ impl<E: Env> Shard<E> {
         Ok(Outcome::at(revision, PutReply { revision, prev }))
     }
 
-    fn delete(&self, request: &DeleteRequest, room: u64) -> Result<Outcome, Stop> {
+    fn delete(&self, request: &DeleteRequest, budget: ReadCost) -> Result<Outcome, Stop> {
         let permitted = self.context.check_stamp(request.stamp);
         permitted.map_err(|error| Stop::Refused(0, error))?;
         let ops = [FlatOp::Delete(request.clone())];
-        let (revision, parts, changed) = self.run(&ops, room, |_| None)?;
+        let (revision, parts, changed) = self.run(&ops, budget, |_| None)?;
         let is_changed = !changed.is_empty();
         let parts = parts.into_iter().map(|(_, part)| part).collect();
         let reply = program::delete_reply(parts, revision, revision);
@@ -342,12 +348,17 @@ impl<E: Env> Shard<E> {
         Ok(Outcome::of(is_changed, revision, reply))
     }
 
-    fn txn(&self, request: &TxnRequest, room: u64, before: &mut Attempts) -> Result<Outcome, Stop> {
+    fn txn(
+        &self,
+        request: &TxnRequest,
+        budget: ReadCost,
+        before: &mut Attempts,
+    ) -> Result<Outcome, Stop> {
         let permitted = self.context.check_stamp(request.stamp);
         permitted.map_err(|error| Stop::Refused(0, error))?;
         let compares = program::compares(request);
         let verdicts = self
-            .evaluation(&self.store.borrow(), room)
+            .evaluation(&self.store.borrow(), budget)
             .compare(&compares, before)?;
         let verdicts: Vec<bool> = compares
             .iter()
@@ -358,7 +369,7 @@ impl<E: Env> Shard<E> {
             .collect();
         let (branch, flat) = program::decide(request.clone(), &verdicts);
         let order = &self.context.order;
-        let (revision, parts, changed) = self.run(&flat, room, |flat| {
+        let (revision, parts, changed) = self.run(&flat, budget, |flat| {
             crate::node::shard::read::check_revisions(flat, order.last(), order.compacted())
         })?;
         let grouped = program::group_parts(flat.len(), parts);
@@ -373,11 +384,11 @@ impl<E: Env> Shard<E> {
     fn run(
         &self,
         flat: &[FlatOp],
-        room: u64,
+        budget: ReadCost,
         check: impl FnOnce(&[FlatOp]) -> Option<(usize, Error)>,
     ) -> Result<(i64, Vec<(usize, Part)>, Vec<usize>), Stop> {
         let mut store = self.store.borrow_mut();
-        let plan = self.evaluation(&store, room).plan(flat);
+        let plan = self.evaluation(&store, budget).plan(flat);
         // etcd checks operations in order, so the earliest failure wins.
         let mut plan = match (plan, check(flat)) {
             (Err(Stop::Refused(first, why)), Some((op, _))) if first < op => {
@@ -434,7 +445,7 @@ impl<E: Env> Shard<E> {
 
     /// The level of event detail that watchers on any core need.
     pub(crate) fn wanted_events(&self) -> Option<Wanted> {
-        match self.context.order.interest_of_any() {
+        match self.context.watchers.interest_of_any() {
             Interest::None => None,
             Interest::Events => Some(Wanted::Event),
             Interest::Previous => Some(Wanted::Previous),

@@ -1,21 +1,22 @@
 //! Outcomes of one attempt at a shard request.
 
 use crate::error::Error;
+use crate::node::cost::ReadCost;
 use crate::node::message::{Answer, Changed, Permitted, Reply, ShardPlan, ShardRequest, Verdicts};
 use crate::node::request::{DeleteReply, TxnReply};
 
 /// Builds the response to a request that needs a permit. A write is handed back for the retry.
-pub(super) fn needs_permit(request: ShardRequest, bytes: u64) -> Result<Answer, Error> {
+pub(super) fn needs_permit(request: ShardRequest, cost: ReadCost) -> Result<Answer, Error> {
     match request {
         ShardRequest::Txn(txn) => {
-            Ok(Changed::<_, Box<TxnReply>>::NeedsPermit(txn.request, bytes).erase())
+            Ok(Changed::<_, Box<TxnReply>>::NeedsPermit(txn.request, cost).erase())
         }
         ShardRequest::Delete(delete) => {
-            Ok(Changed::<_, DeleteReply>::NeedsPermit(delete.request, bytes).erase())
+            Ok(Changed::<_, DeleteReply>::NeedsPermit(delete.request, cost).erase())
         }
-        ShardRequest::Pause(_) => Ok(Permitted::<Verdicts>::Heavy(bytes).erase()),
+        ShardRequest::Pause(_) => Ok(Permitted::<Verdicts>::Heavy(cost).erase()),
         ShardRequest::Plan(_) | ShardRequest::PlanRevoke(_) => {
-            Ok(Permitted::<ShardPlan>::Heavy(bytes).erase())
+            Ok(Permitted::<ShardPlan>::Heavy(cost).erase())
         }
         _ => Err(Error::TooManyRequests),
     }

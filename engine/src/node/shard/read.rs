@@ -9,11 +9,12 @@ use crate::mvcc::PageId;
 use crate::mvcc::index::Counter;
 use crate::mvcc::pages::{Pages, Pinned};
 use crate::mvcc::read::{Ask, Budget, Joining, Ordered, Reader, Run, Selector, Sort, Step};
-use crate::node::core::permits::Steps;
+use crate::node::cost::ReadCost;
 use crate::node::message::{Permitted, ShardRun};
 use crate::node::request::{RangeRequest, ReadStrategy, SortTarget};
 use crate::node::shard::Shard;
-use crate::node::shard::store::Store;
+use crate::node::steps::Steps;
+use crate::node::store::Store;
 use crate::node::txn::program::FlatOp;
 
 /// Read budget between yields.
@@ -21,9 +22,6 @@ const TURN: Budget = Budget {
     keys: READ_TURN_KEYS,
     bytes: READ_TURN_BYTES,
 };
-
-/// Approximate memory per entry, excluding its key and value.
-const ENTRY_BYTES: u64 = 96;
 
 /// Reads a small range synchronously or classifies it as heavy. Returns `None` if it needs to load
 /// pages or sort by value.
@@ -43,7 +41,7 @@ pub(crate) fn range<E: Env>(
         let count = count as i64;
         Ok(Some(Permitted::Done(ShardRun { run, count })))
     };
-    let heavy = || Ok(Some(Permitted::Heavy(cost(&store, request))));
+    let heavy = || Ok(Some(Permitted::Heavy(ReadCost::of_range(&store, request))));
     let Some(count) = store.index.count_within(&request.range, at, TURN.keys) else {
         return heavy();
     };
@@ -97,7 +95,10 @@ pub(crate) async fn range_in_steps<E: Env>(
         }
         // Every step has a fresh budget, so steps cut short by cache misses have to be added up.
         if !is_heavy && (step == Step::More || reading.bytes() > TURN.bytes) {
-            return Ok(Permitted::Heavy(cost(&shard.store.borrow(), request)));
+            return Ok(Permitted::Heavy(ReadCost::of_range(
+                &shard.store.borrow(),
+                request,
+            )));
         }
         reading.prune::<E>(steps).await;
         match step {
@@ -118,29 +119,6 @@ fn most<D: Disk>(store: &Store<D>, request: &RangeRequest, count: u64) -> u64 {
         }
         ReadStrategy::ByKey | ReadStrategy::Cut(_) => count,
     }
-}
-
-/// Estimates a read's memory in bytes, including the cross-shard merge: sort state for each scanned
-/// key, plus twice the response size.
-pub(crate) fn cost<D: Disk>(store: &Store<D>, request: &RangeRequest) -> u64 {
-    let keys = store.index.count_at_most(&request.range);
-    let wanted = match usize::try_from(request.limit) {
-        Ok(limit) if limit > 0 => keys.min(limit as u64),
-        _ => keys,
-    };
-    let value = match request.is_keys_only() || request.count_only {
-        true => 0,
-        false => store.mean_value_bytes(),
-    };
-    let kept = match request.way() {
-        _ if request.count_only => 0,
-        // `Reading::prune` lets this many accumulate, whatever the limit.
-        ReadStrategy::Sorted(sort) if sort.target == SortTarget::Value => {
-            keys.min(2 * (wanted + TURN.keys as u64))
-        }
-        _ => wanted,
-    };
-    keys * 16 + kept * 2 * (ENTRY_BYTES + store.index.mean_key_bytes() + value)
 }
 
 /// A range read in progress on one shard.

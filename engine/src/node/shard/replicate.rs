@@ -41,12 +41,12 @@ impl<E: Env> Owner for GroupOwner<E> {
     fn node_term(&self) -> u64 {
         self.0
             .upgrade()
-            .map_or(0, |shard| shard.context.order.term())
+            .map_or(0, |shard| shard.context.status.term())
     }
 
     fn is_whole(&self) -> bool {
         let shard = self.0.upgrade();
-        shard.is_some_and(|shard| shard.context.order.is_whole())
+        shard.is_some_and(|shard| shard.context.status.is_recovered())
     }
 
     fn on_slow_disk(&self) {
@@ -145,7 +145,7 @@ impl<E: Env> Shard<E> {
     /// The batch is malformed or needs a newer release.
     fn committed(self: &Rc<Self>, at: LogId, batch: Bytes) -> Result<bool, Error> {
         let group = self.id;
-        let broken = |e: Broken| Error::Storage(format!("group {group} entry {at}: {e}"));
+        let broken = |e: Broken| Error::Damaged(format!("group {group} entry {at}: {e}"));
         let reader = BatchReader::new(batch).map_err(broken)?;
         let (epoch, level) = (reader.epoch(), reader.level());
         if level > self.context.level {
@@ -159,7 +159,7 @@ impl<E: Env> Shard<E> {
         if level > 0 {
             // The leader's cores learn of a downgrade one by one, so a batch may still have the old
             // level.
-            self.context.order.raise_level(level);
+            self.context.data_level.raise(level);
         }
         if reader.is_fence() {
             self.upkeep.logged(at, self.epoch.get(), None);

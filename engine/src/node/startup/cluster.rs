@@ -11,8 +11,8 @@ use crate::group::codec;
 use crate::group::recovered::GroupLog;
 use crate::group::types::{Entry, LogId, Members, Membership, Payload, Peer};
 use crate::ids::GroupId;
-use crate::level;
-use crate::node::startup::{BootError, NodeOptions, covered, markers};
+use crate::node::markers;
+use crate::node::startup::{BootError, NodeOptions, covered};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Cluster {
@@ -130,27 +130,4 @@ fn replayed<'a>(
 ) -> impl DoubleEndedIterator<Item = &'a Entry> + use<'a> {
     let covered = covered(manifest, group);
     log.entries.iter().filter(move |it| Some(it.id) > covered)
-}
-
-impl NodeOptions {
-    /// The level of this release.
-    pub fn level(&self) -> u16 {
-        self.peer.level.max(level::FIRST)
-    }
-
-    pub(super) fn first_members(&self) -> Members {
-        let mut peers = self.others.clone();
-        // Every member must write the same initial entry, so each publishes its level and client
-        // URLs later.
-        let own = Peer {
-            client_urls: Vec::new(),
-            level: match peers.is_empty() {
-                true => self.level(),
-                false => 0,
-            },
-            ..self.peer.clone()
-        };
-        peers.insert(self.identity.member.0, own);
-        Members::first(peers, &self.learners)
-    }
 }

@@ -6,20 +6,18 @@
 //!    their groups.
 //! 3. `Core::run` runs on every core once all are prepared. Core 0 then takes part in elections,
 //!    and the shards apply committed entries, starting with a replay from the checkpoint.
-//! 4. `Core::catch_up_with_cluster` returns on core 0 when the node can serve clients.
+//! 4. `Cluster::catch_up` returns on core 0 when the node can serve clients.
 
+mod checks;
 mod cluster;
-pub mod markers;
 pub mod prepare;
 pub mod restore;
-pub(crate) mod small_volume;
 mod stored_index;
 pub mod upgrade;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use thiserror::Error as ThisError;
 
@@ -27,22 +25,22 @@ use crate::env::{Clock, Disk, Entropy, Env, Mail, Peers};
 use crate::error::Error;
 use crate::format::checkpoint::Manifest;
 use crate::format::fault::{Fault, join};
-use crate::format::identity::Identity;
 use crate::format::superblock::{self, Superblock};
-use crate::group::Timing;
 use crate::group::codec::position;
 use crate::group::recovered::GroupLog;
-use crate::group::types::{LogId, Peer};
+use crate::group::types::LogId;
 use crate::ids::{CoreId, GroupId, LaneId, ShardId};
 use crate::mvcc::{checkpoint, pages};
 use crate::node::install;
+use crate::node::markers;
 use crate::node::message::{Message, PeerMessage};
-use crate::node::options::{Limits, WAL_DIR};
-use crate::node::order::Order;
+pub use crate::node::options::NodeOptions;
+use crate::node::options::WAL_DIR;
 use crate::node::route;
+use crate::node::shared::Shared;
+use crate::node::space::capacity::DiskCapacity;
 use crate::node::startup::cluster::Cluster;
-use crate::node::startup::small_volume::DiskCapacity;
-use crate::wal::{self, LaneImage, LaneOptions, LaneTail};
+use crate::wal::{self, LaneImage, LaneTail};
 
 /// Why a node did not start.
 #[derive(Clone, Debug, ThisError, PartialEq, Eq)]
@@ -95,51 +93,6 @@ impl From<Error> for BootError {
     }
 }
 
-/// Startup configuration of a node.
-#[derive(Clone, Debug)]
-pub struct NodeOptions {
-    /// Cluster and member ids for a new data directory.
-    pub identity: Identity,
-    /// This member's name, URLs and level.
-    pub peer: Peer,
-    /// The other initial members of a new cluster.
-    pub others: BTreeMap<u64, Peer>,
-    /// The initial members that are learners. A joining member does not vote until its log lists it
-    /// as a voter.
-    pub learners: BTreeSet<u64>,
-    /// Allows a member with a new data directory to resync from its peers even if it has served
-    /// before.
-    pub joins_existing: bool,
-    /// `--force-new-cluster`: this member is the only one from now on.
-    pub is_reduced: bool,
-    /// With `is_reduced`, the lowest term to continue from, since the others may be ahead.
-    pub reduced_term: u64,
-    /// Requested shard count. `None` accepts the data directory's.
-    pub shards: Option<u16>,
-    /// Shard count for a new data directory if `shards` is `None`.
-    pub new_shards: u16,
-    /// Number of cores on this node.
-    pub cores: u16,
-    /// Number of cores that own shards and a log, in `1..=cores`. On devices where concurrent
-    /// fsyncs block each other, one shared log is faster than several.
-    pub lanes: u16,
-    /// Recorded in a new superblock.
-    pub created_by: String,
-    /// Request limits and quota.
-    pub limits: Limits,
-    /// Election timing.
-    pub timing: Timing,
-    /// Minimum lease TTL in seconds. Shorter grants are raised to it.
-    pub ttl_min_s: i64,
-    /// Write-ahead log options.
-    pub lane: LaneOptions,
-    pub watch: crate::watch::Settings,
-    /// Page cache size for all shards combined.
-    pub page_cache_bytes: u64,
-    /// How long a batch waits for more operations before it is proposed.
-    pub batch_delay: Duration,
-}
-
 /// A node's state as recovered from disk.
 #[derive(Debug)]
 pub struct NodeImage {
@@ -150,7 +103,7 @@ pub struct NodeImage {
     cluster: Cluster,
     tails: Vec<LaneTail>,
     era: u64,
-    room: DiskCapacity,
+    capacity: DiskCapacity,
 }
 
 /// One core's share of a `NodeImage`.
@@ -165,15 +118,14 @@ pub struct CoreImage {
     pub(crate) tail: Option<LaneTail>,
     pub(crate) era: u64,
     pub(crate) foreign: Vec<LaneId>,
-    pub(crate) room: DiskCapacity,
+    pub(crate) capacity: DiskCapacity,
 }
 
 /// A core's injected dependencies: disk, clock, randomness, and transports to other cores and
 /// members.
 pub struct CoreEnv<E: Env> {
     pub disk: E::Disk,
-    /// The node-wide revision order.
-    pub order: Arc<Order>,
+    pub shared: Shared,
     /// Cross-core mailboxes.
     pub mail: Rc<dyn Mail<Message>>,
     /// Transport to the other members.
@@ -187,14 +139,14 @@ pub struct CoreEnv<E: Env> {
 /// # Errors
 /// The data is damaged, unreadable or in a newer format.
 pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeImage, BootError> {
-    markers::check_no_restore(disk).await?;
+    checks::check_no_restore(disk).await?;
     if !options.is_reduced {
-        markers::check_no_split(disk).await?;
+        checks::check_no_split(disk).await?;
     }
     let superblock = match superblock::load(disk).await? {
         Some(found) => check_superblock(found, options)?,
         None => {
-            markers::check_is_new(disk).await?;
+            checks::check_is_new(disk).await?;
             create(disk, options).await?
         }
     };
@@ -241,8 +193,8 @@ pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeI
         // log.
         cluster.is_joining = false;
     }
-    let mut room = DiskCapacity::find(disk).await?;
-    room.begin_logs(disk, options).await?;
+    let mut capacity = DiskCapacity::find(disk).await?;
+    capacity.begin_logs(disk, options).await?;
     Ok(NodeImage {
         superblock,
         cluster,
@@ -250,7 +202,7 @@ pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeI
         logs,
         tails,
         era,
-        room,
+        capacity,
     })
 }
 
@@ -438,7 +390,7 @@ impl NodeImage {
                 tail: None,
                 era: self.era,
                 foreign: Vec::new(),
-                room: self.room,
+                capacity: self.capacity,
             })
             .collect();
         for (shard, log) in self.logs.into_iter().enumerate() {

@@ -1,12 +1,8 @@
 //! Per-core startup: opens the lane, loads the shards' indexes and groups, and spawns the
 //! background tasks. See [`crate::node::startup`] for the sequence.
 
-use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
-
-use futures::future::select;
 
 use crate::env::Env;
 use crate::error::Error;
@@ -20,28 +16,22 @@ use crate::group::{Group, Start};
 use crate::ids::{CoreId, LaneId, ShardId};
 use crate::limits::{NODE_STAGED_BYTES, PAGE_HANDLES_MAX, PAGE_HANDLES_NODE, STAGED_BYTES_MIN};
 use crate::mvcc::pages::PageOptions;
+use crate::node::context::{ContextParts, CoreContext};
 use crate::node::coordinator::Coordinator;
 use crate::node::coordinator::checkpoints::Checkpoints;
-use crate::node::coordinator::state::NodeState;
-use crate::node::core::context::{ContextParts, CoreContext};
-use crate::node::core::load::LoadMax;
-use crate::node::core::log_usage::run_lane;
-use crate::node::core::shards::Shards;
-use crate::node::core::status::About;
 use crate::node::core::{Core, CoreParts};
-use crate::node::options::WAL_DIR;
+use crate::node::load::LoadMax;
+use crate::node::options::{About, WAL_DIR};
 use crate::node::shard::Shard;
 use crate::node::shard::replicate::GroupOwner;
-use crate::node::shard::store::{Leases, Store};
+use crate::node::shards::Shards;
+use crate::node::space::capacity::DiskCapacity;
 use crate::node::startup::cluster::Cluster;
-use crate::node::startup::small_volume::{DiskCapacity, free_bytes};
 use crate::node::startup::{BootError, CoreEnv, CoreImage, NodeOptions, stored_index};
+use crate::node::state::NodeState;
+use crate::node::store::{KnownLeases, Store};
 use crate::node::task::yield_now;
-use crate::node::upkeep::reserve;
 use crate::wal::{Lane, LaneTail, sync_lane};
-
-/// Timeout for closing the log at shutdown.
-const CLOSE_MAX: Duration = Duration::from_secs(2);
 
 /// Opens this core's lane, if it has one, and its shards with their groups.
 ///
@@ -61,18 +51,18 @@ pub async fn prepare<E: Env>(
         tail,
         era,
         foreign,
-        room,
+        capacity,
     } = image;
     let mut options = options.clone();
     options.shards = Some(superblock.shards);
-    room.fit(&mut options);
+    capacity.fit(&mut options);
     let options = &options;
     let identity = superblock.identity();
     for unused in &foreign {
         sync_lane(&outside.disk, WAL_DIR, *unused).await?;
     }
     let lane = if core.0 < options.lanes {
-        Some(lane(&outside, core, era, identity, tail, room, options).await?)
+        Some(lane(&outside, core, era, identity, tail, capacity, options).await?)
     } else {
         None
     };
@@ -80,7 +70,7 @@ pub async fn prepare<E: Env>(
     let context = context(core, &superblock, manifest, &cluster, &outside, options)?;
     let context = Rc::new(context);
 
-    let leases: Leases = Rc::default();
+    let leases: KnownLeases = Rc::default();
     let mut shards = Vec::new();
     shards.resize_with(superblock.shards as usize, || None);
     for (id, log) in logs {
@@ -122,16 +112,14 @@ fn about(superblock: &Superblock, options: &NodeOptions) -> About {
     }
 }
 
-/// Opens the log. Each start creates a segment, so repeated restarts could fill the disk. If this
-/// start used the reserve, or there is no space to refill it and create another segment, schedules
-/// a checkpoint to release old segments before serving clients.
+/// Opens the log, in the space of the reserve if necessary.
 async fn lane<E: Env>(
     outside: &CoreEnv<E>,
     core: CoreId,
     era: u64,
     identity: Identity,
     tail: Option<LaneTail>,
-    mut room: DiskCapacity,
+    mut capacity: DiskCapacity,
     options: &NodeOptions,
 ) -> Result<Lane<E::Disk>, BootError> {
     let create = || {
@@ -139,27 +127,17 @@ async fn lane<E: Env>(
         Lane::create(disk, dir, LaneId(core.0), era, identity, tail, options.lane)
     };
     let lane = match create().await {
-        // A disk quota does not show in the free space that `room` went by.
+        // A disk quota does not show in the free space that `capacity` went by.
         Err(error) if error.is_no_space() => {
-            reserve::spend(&outside.disk).await?;
-            (room.kept, room.is_spent) = (0, true);
+            capacity.spend_reserve(&outside.disk).await?;
             create().await?
         }
         created => created?,
     };
-    let missing = options
-        .limits
-        .reserve_total_bytes()
-        .saturating_sub(room.kept);
-    let spare = match lane.stats().ready {
-        0 => options.lane.segment_bytes,
-        _ => 0,
-    };
-    let free = free_bytes(&outside.disk, WAL_DIR).await?;
-    if room.is_spent || free < missing.saturating_add(spare) {
-        outside.order.set_reserve_released(true);
-    }
-    outside.order.set_reserve_shortfall(missing);
+    let space = &outside.shared.space;
+    capacity
+        .publish(space, (&outside.disk, &lane), options)
+        .await?;
     Ok(lane)
 }
 
@@ -205,11 +183,17 @@ fn context<E: Env>(
 ) -> Result<CoreContext, Error> {
     if core == CoreId(0) {
         // Must happen before any core replays its log.
-        outside.order.restart(manifest.map_or(1, |m| m.settled));
-        outside.order.set_epoch(manifest.map_or(0, |m| m.epoch));
-        outside.order.raise_level(cluster.level);
+        outside
+            .shared
+            .order
+            .restart(manifest.map_or(1, |m| m.settled));
+        outside
+            .shared
+            .order
+            .set_epoch(manifest.map_or(0, |m| m.epoch));
+        outside.shared.data_level.raise(cluster.level);
         if !cluster.is_joining {
-            outside.order.set_whole();
+            outside.shared.status.set_recovered();
         }
     }
     let node_state = match (core, manifest) {
@@ -218,7 +202,7 @@ fn context<E: Env>(
         _ => None,
     };
     if let Some(node_state) = &node_state {
-        let auth = outside.order.auth();
+        let auth = &outside.shared.auth;
         auth.set_ttl_ns(options.limits.token_ttl.as_nanos() as u64);
         auth.set_logins(node_state.logins);
         auth.publish(node_state.accounts.clone());
@@ -228,11 +212,10 @@ fn context<E: Env>(
         cores: options.cores,
         lanes: options.lanes,
         shards: superblock.shards,
-        order: Arc::clone(&outside.order),
+        shared: outside.shared.clone(),
         mail: outside.mail.clone(),
         timing: options.timing,
         kept_log_bytes: options.limits.kept_log_bytes,
-        quota_bytes: options.limits.quota_bytes,
         level: options.level(),
         member: superblock.member,
         members: Arc::new(cluster.membership.reachable().with_peers(&cluster.contacts)),
@@ -255,7 +238,7 @@ async fn load<E: Env>(
     superblock: &Superblock,
     manifest: Option<&Manifest>,
     id: ShardId,
-    leases: &Leases,
+    leases: &KnownLeases,
     options: &NodeOptions,
 ) -> Result<Store<E::Disk>, BootError> {
     let identity = superblock.identity();
@@ -310,37 +293,4 @@ async fn open_group<E: Env>(
     let group = Group::open(start).await?;
     shard.group.replace(Some(group));
     Ok(())
-}
-
-impl<E: Env> Core<E> {
-    /// Spawns this core's tasks, which run until the node stops. Call only once all cores are
-    /// prepared, or their writes could use the space that another lane needs to open.
-    pub fn run(self: &Rc<Self>) {
-        if let Some(lane) = &self.lane {
-            let order = self.context.order.clone();
-            lane.leave_free(move || order.missing());
-            let context = self.context.clone();
-            E::spawn(run_lane::<E>(lane.clone(), context));
-        }
-        for shard in self.owned() {
-            E::spawn(shard.clone().propose());
-            E::spawn(shard.clone().maintain());
-        }
-        E::spawn(self.clone().catch_up());
-        E::spawn(self.clone().notify_progress());
-        E::spawn(self.clone().watch_log());
-        E::spawn(self.clone().run_ticks());
-        self.coordinator.iter().for_each(Coordinator::run);
-    }
-
-    /// Stops this core: fails all pending requests and marks the end of the log. Gives up after a
-    /// timeout if the disk hangs.
-    pub async fn stop(&self) {
-        self.context.stop(&Error::Stopped);
-        self.let_go();
-        if let Some(lane) = &self.lane {
-            lane.stop();
-            select(pin!(lane.ended()), pin!(E::sleep(CLOSE_MAX))).await;
-        }
-    }
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::join;
 
+use crate::node::state::NodeState;
 use crate::auth::Accounts;
 use crate::env::Disk;
 use crate::format::checkpoint::{GroupImage, IndexHead, LogEnd, LogPosition, Manifest, ShardImage};
@@ -25,11 +26,11 @@ use crate::limits::{BLOCK_BYTES, STEP_KEYS};
 use crate::mvcc::checkpoint::{self, IndexWriter};
 use crate::mvcc::pages::{PageOptions, Pages, SealRecord};
 use crate::mvcc::{Index, Key, Value, Version};
-use crate::node::coordinator::state::{ALARM_CORRUPT, ALARM_NO_SPACE, NodeState};
+use crate::node::markers::{self, RESTORING};
 use crate::node::options::WAL_DIR;
 use crate::node::route::shard_of;
+use crate::node::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE};
 use crate::node::startup::cluster::Cluster;
-use crate::node::startup::markers::{self, RESTORING};
 use crate::node::startup::{self, BootError};
 use crate::wal::{self, Lane, LaneOptions};
 
@@ -387,7 +388,7 @@ pub async fn is_unused_and_alone<D: Disk>(disk: &D) -> Result<bool, BootError> {
 }
 
 fn io(dir: &str, error: &std::io::Error) -> Fault {
-    Fault::io(dir, "make the directory", error)
+    Fault::io(dir, "create the directory", error)
 }
 
 /// Rejects records that no valid store could contain.

@@ -10,44 +10,38 @@ use crate::error::{Error, check_response_size};
 use crate::ids::Revision;
 use crate::limits::{
     CHANGE_KEYS_MAX, CHANGE_PREVIOUS_BYTES, CHANGE_TURN_KEYS, PAGE_BYTES, PAGE_READS_MAX,
-    READ_TURN_BYTES,
 };
 use crate::mvcc::pages::Pinned;
 use crate::mvcc::{Index, Key, PageId, Version};
-use crate::node::shard::store::Store;
+use crate::node::cost::ReadCost;
+use crate::node::store::Store;
 
 /// Why an evaluation did not finish.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Stop {
     /// These pages have to be loaded first.
     Missing(Vec<PageId>),
-    /// The request needs a heavy permit for at least this many bytes.
-    Heavy(u64),
+    /// The request needs a heavy permit for at least this cost.
+    Heavy(ReadCost),
     /// The request fails with this operation index and error.
     Refused(usize, Error),
 }
-
-/// Memory budget in bytes for a write without a heavy permit.
-pub const TURN_BUDGET_BYTES: u64 = READ_TURN_BYTES as u64;
 
 /// Loaded pages may exceed the response budget by this factor, because they are shared and backed
 /// by disk.
 const PAGES_FACTOR: u64 = 4;
 
 /// Maximum page bytes that compares load per attempt, and in total without a permit.
-const COMPARED_BYTES: u64 = TURN_BUDGET_BYTES * PAGES_FACTOR;
+const COMPARED_BYTES: u64 = ReadCost::TURN.bytes() * PAGES_FACTOR;
 
 /// Page bytes that compares may load on the first attempt: one round of concurrent reads.
 const COMPARED_FIRST_BYTES: u64 = (PAGE_READS_MAX * PAGE_BYTES) as u64;
 
-/// Approximate memory per pair, excluding its key and value.
-const PAIR_BYTES: usize = 96;
-
 /// Resources used so far by one evaluation.
 #[derive(Debug)]
 pub struct Effort {
-    room: u64,
-    told: u64,
+    budget: ReadCost,
+    response_cost: ReadCost,
     /// Pages to load, with their approximate sizes in bytes.
     missing: BTreeMap<PageId, u64>,
     missing_bytes: u64,
@@ -59,11 +53,11 @@ pub struct Effort {
 }
 
 impl Effort {
-    /// `room` is the budget in bytes: the size of the caller's permit, or [`TURN_BUDGET_BYTES`].
-    pub fn new(room: u64) -> Self {
+    /// `budget` is the caller's permit, or [`ReadCost::TURN`].
+    pub fn new(budget: ReadCost) -> Self {
         Self {
-            room,
-            told: 0,
+            budget,
+            response_cost: ReadCost::default(),
             missing: BTreeMap::new(),
             missing_bytes: 0,
             looked: 0,
@@ -108,14 +102,15 @@ impl Effort {
     }
 
     /// Charges a response pair to the budget. Returns false once it is exceeded.
-    pub fn tell(&mut self, key_bytes: usize, value_bytes: usize) -> bool {
-        self.told += (PAIR_BYTES + key_bytes + value_bytes) as u64;
-        self.told <= self.room
+    pub fn charge(&mut self, key_bytes: usize, value_bytes: usize) -> bool {
+        self.response_cost =
+            self.response_cost + ReadCost::of_pair(key_bytes as u64, value_bytes as u64);
+        self.response_cost <= self.budget
     }
 
-    /// Response bytes so far.
-    pub fn told(&self) -> u64 {
-        self.told
+    /// The cost of the response so far.
+    pub fn response_cost(&self) -> ReadCost {
+        self.response_cost
     }
 
     /// Whether to load another previous value for watchers. The first is always loaded; watchers
@@ -128,7 +123,7 @@ impl Effort {
 
     /// Remaining key scan budget.
     pub fn keys_left(&self) -> u64 {
-        match self.room > TURN_BUDGET_BYTES {
+        match self.budget.needs_permit() {
             true => u64::MAX,
             false => CHANGE_TURN_KEYS.saturating_sub(self.looked),
         }
@@ -157,13 +152,18 @@ impl Effort {
     /// The request needs a permit, or its response is too large.
     pub fn pass(&mut self, keys: u64) -> Result<(), Stop> {
         if keys > self.keys_left() {
-            return Err(Stop::Heavy(0));
+            return Err(Stop::Heavy(ReadCost::default()));
         }
         self.passed = self.passed.max(keys);
-        check_response_size(self.told).map_err(|error| Stop::Refused(usize::MAX, error))?;
-        let is_heavy = self.told > self.room || self.missing_bytes > self.room * PAGES_FACTOR;
+        check_response_size(self.response_cost.bytes())
+            .map_err(|error| Stop::Refused(usize::MAX, error))?;
+        let pages_max = self.budget.bytes() * PAGES_FACTOR;
+        let is_heavy = self.response_cost > self.budget || self.missing_bytes > pages_max;
         match is_heavy {
-            true => Err(Stop::Heavy(self.told.max(self.missing_bytes))),
+            true => Err(Stop::Heavy(
+                self.response_cost
+                    .max(ReadCost::from_bytes(self.missing_bytes)),
+            )),
             false => Ok(()),
         }
     }
@@ -223,8 +223,10 @@ impl Attempts {
     pub(crate) fn compared(&mut self, effort: &Effort) -> Result<(), Stop> {
         self.is_comparing = !effort.missing.is_empty();
         self.compared_bytes += effort.missing_bytes;
-        match self.compared_bytes > COMPARED_BYTES && effort.room <= TURN_BUDGET_BYTES {
-            true => Err(Stop::Heavy(effort.missing_bytes.max(COMPARED_BYTES))),
+        match self.compared_bytes > COMPARED_BYTES && !effort.budget.needs_permit() {
+            true => Err(Stop::Heavy(ReadCost::from_bytes(
+                effort.missing_bytes.max(COMPARED_BYTES),
+            ))),
             false => Ok(()),
         }
     }

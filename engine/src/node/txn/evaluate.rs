@@ -17,9 +17,10 @@ use crate::ids::ShardId;
 use crate::keys::KeyRange;
 use crate::mvcc::Version;
 use crate::mvcc::read::Filter;
+use crate::node::cost::ReadCost;
 use crate::node::request::{Compare, CompareResult, CompareTarget, DeleteRequest, PutRequest};
 use crate::node::route;
-use crate::node::shard::store::{Store, pair};
+use crate::node::store::{Store, pair};
 use crate::node::txn::effort::{Attempts, Effort, Seen, Stop};
 use crate::node::txn::program::{FlatOp, Plan, Planned};
 use crate::node::txn::range_reply::{PENDING, Part};
@@ -94,20 +95,20 @@ pub struct Evaluation<'a, D: Disk> {
 }
 
 impl<'a, D: Disk> Evaluation<'a, D> {
-    /// Starts an evaluation with a budget of `room` bytes. With `previous`, it also requires the
+    /// Starts an evaluation with a budget of `budget` bytes. With `previous`, it also requires the
     /// pages of previous values.
     pub fn new(
         store: &'a Store<D>,
         shard: ShardId,
         shards: u16,
         previous: bool,
-        room: u64,
+        budget: ReadCost,
     ) -> Self {
         Self {
             store,
             shard,
             shards,
-            effort: Effort::new(room),
+            effort: Effort::new(budget),
             own: BTreeMap::new(),
             previous,
         }
@@ -230,7 +231,7 @@ impl<'a, D: Disk> Evaluation<'a, D> {
                 FlatOp::Range(_) | FlatOp::Put(_) | FlatOp::Delete(_) => {}
             }
         }
-        plan.told = self.effort.told();
+        plan.response_cost = self.effort.response_cost();
         self.effort.finish(plan)
     }
 
@@ -339,7 +340,7 @@ impl<'a, D: Disk> Evaluation<'a, D> {
         plan.changes.push(Planned { op, change });
         let prev = if request.prev_kv { before } else { None };
         if let Some(prev) = &prev {
-            self.effort.tell(prev.key.len(), prev.value.len());
+            self.effort.charge(prev.key.len(), prev.value.len());
         }
         plan.parts.push((op, Part::Put { prev }));
         self.effort.done(0)

@@ -3,6 +3,7 @@
 //! multi-shard transactions.
 
 use crate::format::effects::Change;
+use crate::node::cost::ReadCost;
 use crate::node::request::{
     Compare, DeleteReply, DeleteRequest, Op, OpReply, PutReply, PutRequest, RangeRequest, TxnReply,
     TxnRequest,
@@ -33,8 +34,8 @@ pub struct Plan {
     pub parts: Vec<(usize, Part)>,
     /// Ordered by operation, then by key.
     pub changes: Vec<Planned>,
-    /// Approximate response size in bytes.
-    pub told: u64,
+    /// The cost of the response.
+    pub response_cost: ReadCost,
 }
 
 /// The chosen branch, as a tree with the shape of the response.

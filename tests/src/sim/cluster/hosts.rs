@@ -148,7 +148,7 @@ impl Cluster {
     /// immediately once the cluster is healed.
     pub(super) fn end_failed(&self) {
         for member in &self.net.members {
-            let is_of_disk = |error: &Error| matches!(error, Error::Storage(_));
+            let is_of_disk = |error: &Error| matches!(error, Error::Io(_));
             let has_failed = member.stopped().iter().any(is_of_disk);
             let was_refused = member.has_failed.replace(false);
             if was_refused && member.is_rotten.get() {

@@ -230,6 +230,6 @@ pub(super) fn named(id: u64) -> Peer {
 /// Whether a member is running and has all the data that the others rely on.
 fn is_whole(member: &Member) -> bool {
     let cores = member.cores.borrow();
-    let is_whole = |cores: &Rc<Vec<SimCore>>| cores[0].context().order.is_whole();
+    let is_whole = |cores: &Rc<Vec<SimCore>>| cores[0].context().status.is_recovered();
     !member.is_wiped.get() && !member.is_rotten.get() && cores.as_ref().is_some_and(is_whole)
 }

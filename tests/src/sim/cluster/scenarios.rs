@@ -84,7 +84,7 @@ fn group_0(member: &Member) -> Group {
 /// Makes `to` campaign although it lags in a log above 0, as it may
 /// when it wins an ordinary election.
 fn force_transfer(leader: &SimCore, to: u64) {
-    let term = leader.context().order.term();
+    let term = leader.context().status.term();
     let take_over = LogMessage::TakeOver { term, last: None };
     let take_over = PeerMessage::Log(engine::ids::ShardId(0), take_over);
     leader.context().peers.send(to, take_over);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use engine::error::Error;
 use engine::keys::KeyRange;
-use engine::node::core::forward::LeaderCall;
+use engine::node::core::leader::LeaderCall;
 use engine::node::request::RangeRequest;
 
 use crate::sim::client::{self, Recorder};

@@ -8,7 +8,7 @@ const SECOND: u64 = 1_000_000_000;
 fn push(queue: &mut Queue, op: MultiShardOp, now_ns: u64) {
     let waiting = Waiting {
         op,
-        room: 0,
+        budget: Default::default(),
         responder: Responder::Nobody,
     };
     queue.push(waiting, now_ns);

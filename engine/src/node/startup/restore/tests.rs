@@ -12,10 +12,10 @@ use crate::env::memory::MemoryDisk;
 use crate::group::Timing;
 use crate::group::types::Peer;
 use crate::mvcc::checkpoint::{IndexReader, load_manifest};
+use crate::node::markers::RESTORING;
 use crate::node::options::Limits;
 use crate::node::route::HASH_NAME;
 use crate::node::startup::NodeOptions;
-use crate::node::startup::markers::RESTORING;
 
 const SHARDS: u16 = 3;
 
@@ -88,7 +88,7 @@ fn every_record_is_in_the_index_of_its_shard() {
                 .granted_s
         });
         assert_eq!((leases, node_state.compacted), ([100, 5], 3));
-        assert!(node_state.no_space());
+        assert!(node_state.alarms.iter().any(|(_, kind)| *kind == ALARM_NO_SPACE));
         let mut found = Vec::new();
         for (shard, image) in (0..).map(ShardId).zip(&manifest.shards) {
             let head = IndexHead {

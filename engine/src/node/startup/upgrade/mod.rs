@@ -17,7 +17,7 @@ use rkyv::rancor;
 
 use self::replay::Replayed;
 use super::restore::{Part, RestorePut, RestoreRecord, begin_log};
-use super::small_volume::free_bytes;
+use crate::node::space::check_room_for_upgrade;
 use super::{BootError, check_checkpoint, check_wal_is_there, stored_index};
 use crate::auth::Accounts;
 use crate::env::{Disk, DiskFile, OpenMode};
@@ -33,8 +33,8 @@ use crate::ids::{Revision, ShardId};
 use crate::limits::SEAL_BYTES;
 use crate::mvcc::checkpoint;
 use crate::mvcc::pages::{self, PageOptions};
-use crate::node::coordinator::state::NodeState;
 use crate::node::options::WAL_DIR;
+use crate::node::state::NodeState;
 
 /// The payload is the new manifest, still without the end of the log.
 const PENDING: document::Kind = document::Kind {
@@ -103,7 +103,7 @@ async fn pending<D: Disk>(disk: &D) -> Result<Option<Manifest>, Fault> {
 
 async fn sync_checkpoint_dir<D: Disk>(disk: &D) -> Result<(), Fault> {
     let synced = disk.sync_dir(checkpoint::DIR).await;
-    synced.map_err(|error| Fault::io(checkpoint::DIR, "sync of the directory", &error))
+    synced.map_err(|error| Fault::io(checkpoint::DIR, "sync the directory", &error))
 }
 
 /// Writes the pages and index files of a checkpoint of everything, and returns its manifest.
@@ -234,12 +234,7 @@ async fn check_space<D: Disk>(
     let changes = replayed.changes.iter().flatten();
     let needed = indexes.map(|shard| shard.index_bytes).sum::<u64>()
         + changes.map(|(_, it)| change_bytes(it) as u64).sum::<u64>();
-    match free_bytes(disk, pages::DIR).await? {
-        free if free < needed => Err(Fault::NoSpace {
-            path: format!("upgrading the data directory ({needed} bytes needed, {free} free)"),
-        }),
-        _ => Ok(()),
-    }
+    check_room_for_upgrade(disk, needed).await
 }
 
 async fn write_shard<D: Disk>(

@@ -13,8 +13,8 @@ use crate::keys::KeyRange;
 use crate::mvcc::read::Filter;
 use crate::mvcc::{Key, Version};
 use crate::node::request::{RangeRequest, ReadStrategy, SortTarget};
-use crate::node::shard::store::Store;
-use crate::node::shard::store::pair;
+use crate::node::store::Store;
+use crate::node::store::pair;
 use crate::node::txn::effort::Effort;
 use crate::node::txn::effort::Stop;
 use crate::node::txn::range_reply::Part;
@@ -181,7 +181,7 @@ impl<D: Disk> Evaluation<'_, D> {
             looked += 1;
             if let Some(put) = own {
                 found.push(own_pair(key, put));
-                if !self.effort.tell(key.len(), put.value.len()) {
+                if !self.effort.charge(key.len(), put.value.len()) {
                     break;
                 }
             }
@@ -210,7 +210,7 @@ fn read<D: Disk>(
 /// Charges a stored pair to the response budget, even if its value is not loaded yet.
 fn tell(effort: &mut Effort, version: &Version, key: &Key, with_value: bool) -> bool {
     let value_bytes = if with_value { version.value_len() } else { 0 };
-    effort.tell(key.len(), value_bytes)
+    effort.charge(key.len(), value_bytes)
 }
 
 /// Converts a range to `BTreeMap` bounds. An empty range maps to the empty key, which is never

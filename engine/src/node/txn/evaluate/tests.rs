@@ -15,13 +15,13 @@ use crate::limits::{CHANGE_KEYS_MAX, CHANGE_PREVIOUS_BYTES, CHANGE_TURN_KEYS, PA
 use crate::mvcc::index::Builder;
 use crate::mvcc::pages::{PageOptions, Pages, SealRecord};
 use crate::mvcc::{Index, PageId, Value, Version};
+use crate::node::cost::ReadCost;
 use crate::node::request::{
     Compare, CompareResult, CompareTarget, DeleteRequest, Order, PutRequest, RangeRequest,
     SortTarget,
 };
-use crate::node::shard::read;
-use crate::node::shard::store::Store;
-use crate::node::txn::effort::{Attempts, TURN_BUDGET_BYTES};
+use crate::node::store::Store;
+use crate::node::txn::effort::Attempts;
 use crate::node::txn::program::FlatOp;
 use crate::node::txn::range_reply::Part;
 
@@ -109,12 +109,12 @@ fn compare(
     disk: &MemoryDisk,
     store: &Store<MemoryDisk>,
     compares: &[Compare],
-    room: u64,
+    budget: ReadCost,
 ) -> (Result<Vec<Verdict>, Stop>, Vec<usize>) {
     let mut attempts = Attempts::default();
     let mut loads = Vec::new();
     loop {
-        let evaluation = Evaluation::new(store, ShardId(0), 1, false, room);
+        let evaluation = Evaluation::new(store, ShardId(0), 1, false, budget);
         match evaluation.compare(compares, &mut attempts) {
             Err(Stop::Missing(pages)) => {
                 loads.push(pages.len());
@@ -134,7 +134,7 @@ const PAGES: usize = 600;
 fn a_compare_of_values_that_fails_at_the_first_key_loads_few_pages() {
     let (disk, store) = cold(PAGES as i64, PAGE_BYTES / 2 + 1);
     let is_x = value_is(CompareResult::Equal, b"x");
-    let (verdicts, loads) = compare(&disk, &store, &[is_x], TURN_BUDGET_BYTES);
+    let (verdicts, loads) = compare(&disk, &store, &[is_x], ReadCost::TURN);
     assert_eq!(verdicts.unwrap(), [Verdict::Fails]);
     assert_eq!(loads, [16]);
 }
@@ -146,10 +146,10 @@ fn a_compare_of_values_that_holds_is_tried_few_times_and_holds_few_pages_at_once
         value_is(CompareResult::NotEqual, b"x"),
         value_is(CompareResult::Greater, b"a"),
     ];
-    let (verdicts, loads) = compare(&disk, &store, &compares, TURN_BUDGET_BYTES);
+    let (verdicts, loads) = compare(&disk, &store, &compares, ReadCost::TURN);
     assert!(matches!(verdicts, Err(Stop::Heavy(_))), "{verdicts:?}");
     assert!(loads.iter().sum::<usize>() <= 256, "{loads:?}");
-    let (verdicts, loads) = compare(&disk, &store, &compares, 2 * TURN_BUDGET_BYTES);
+    let (verdicts, loads) = compare(&disk, &store, &compares, ReadCost::TURN.doubled());
     assert_eq!(verdicts.unwrap(), [Verdict::Holds, Verdict::Holds]);
     assert!(loads.iter().all(|pages| *pages <= 256), "{loads:?}");
     assert_eq!(loads.iter().sum::<usize>(), PAGES, "{loads:?}");
@@ -165,7 +165,7 @@ fn compares_that_fail_are_decided_once() {
         ..value_is(CompareResult::Equal, b"x")
     };
     let compares: Vec<_> = (0..24).map(one).collect();
-    let (verdicts, loads) = compare(&disk, &store, &compares, 2 * TURN_BUDGET_BYTES);
+    let (verdicts, loads) = compare(&disk, &store, &compares, ReadCost::TURN.doubled());
     assert_eq!(verdicts.unwrap(), [Verdict::Fails; 24]);
     assert_eq!(loads.iter().sum::<usize>(), 24, "{loads:?}");
 }
@@ -178,7 +178,7 @@ fn a_value_that_changes_between_two_attempts_is_compared_again() {
         let mut attempts = Attempts::default();
         let compares = [value_is(CompareResult::NotEqual, b"x")];
         for attempt in 0.. {
-            let evaluation = Evaluation::new(&store, ShardId(0), 1, false, TURN_BUDGET_BYTES);
+            let evaluation = Evaluation::new(&store, ShardId(0), 1, false, ReadCost::TURN);
             let missing = match evaluation.compare(&compares, &mut attempts) {
                 Err(Stop::Missing(pages)) => pages,
                 done => {
@@ -217,7 +217,7 @@ fn former_values_that_are_loaded_for_watchers_are_bounded_in_bytes() {
         prev_kv: false,
         stamp: 0,
     });
-    let evaluation = || Evaluation::new(&store, ShardId(0), 1, true, TURN_BUDGET_BYTES);
+    let evaluation = || Evaluation::new(&store, ShardId(0), 1, true, ReadCost::TURN);
     let most = CHANGE_PREVIOUS_BYTES / VALUE_BYTES;
     let deleted = evaluation().plan(&[delete]).unwrap_err();
     assert_eq!(missing(deleted).len(), most);
@@ -243,7 +243,7 @@ fn one_range_at_a_former_revision_may_look_at_all_keys() {
         keys_only: true,
         ..RangeRequest::all(all())
     });
-    let evaluation = Evaluation::new(&store, ShardId(0), 1, false, 1 << 40);
+    let evaluation = Evaluation::new(&store, ShardId(0), 1, false, ReadCost::from_bytes(1 << 40));
     let plan = evaluation.plan(&ops).unwrap();
     let (_, Part::Range { kvs, count }) = &plan.parts[1] else {
         panic!("{:?}", plan.parts[1]);
@@ -263,7 +263,7 @@ fn a_page_of_many_keys_at_a_former_revision_needs_no_permit() {
         limit: 1,
         ..RangeRequest::all(all())
     });
-    let evaluation = Evaluation::new(&store, ShardId(0), 1, false, TURN_BUDGET_BYTES);
+    let evaluation = Evaluation::new(&store, ShardId(0), 1, false, ReadCost::TURN);
     let plan = evaluation.plan(&ops).unwrap();
     let (_, Part::Range { kvs, count }) = &plan.parts[1] else {
         panic!("{:?}", plan.parts[1]);
@@ -295,6 +295,6 @@ fn a_sort_by_value_is_charged_for_the_values_that_it_does_not_return() {
             order: Some(Order::Descend),
             ..RangeRequest::all(all())
         };
-        assert!(read::cost(&store, &request) >= 100 * 10_000, "{request:?}");
+        assert!(ReadCost::of_range(&store, &request).bytes() >= 100 * 10_000, "{request:?}");
     }
 }

@@ -7,7 +7,7 @@ use super::*;
 
 impl Cluster {
     fn term(&self) -> Option<u64> {
-        Some(self.net.choose(true)?.1[0].context().order.term())
+        Some(self.net.choose(true)?.1[0].context().status.term())
     }
 
     /// Milliseconds until a node assigns revisions.

@@ -72,7 +72,7 @@ fn a_leader_that_finds_an_addition_and_a_removal_in_its_log_can_change_voters_ag
     scenario(3, |cluster| {
         let [leader, next, other] = cluster.started();
         let cores = cluster.net.serving(leader.id).unwrap();
-        let term = cores[0].context().order.term();
+        let term = cores[0].context().status.term();
         let (added, members) = cluster.add();
         // The joint configuration reaches the other members, but cannot commit in this term.
         cluster.drop_if(move |_, it| {

@@ -1,0 +1,135 @@
+//! Finds the revision for a linearizable read on any node: the leader's settled revision, with
+//! leadership confirmed by a quorum (protocol.md, rules 5 and 9). Each core has one lookup in
+//! flight; reads that arrive meanwhile are batched into the next.
+
+use std::cell::{Cell, RefCell};
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures::channel::oneshot;
+use futures::future::{Either, select};
+
+use crate::env::Env;
+use crate::error::Error;
+use crate::node::context::CoreContext;
+use crate::node::counts;
+use crate::node::message::{Answer, ReadLeaderRevision, Responder};
+
+/// Timeout for a proposal's outcome after losing leadership. Two election timeouts are added.
+const OUTCOME_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// This core's pending requests for the leader's revision.
+#[derive(Default)]
+pub(super) struct LeaderRevision {
+    is_asked: Cell<bool>,
+    waiting: RefCell<Vec<oneshot::Sender<Result<i64, Error>>>>,
+}
+
+impl CoreContext {
+    /// Waits for a change without a revision to commit. After losing leadership the wait is bounded
+    /// by etcd's timeout, because the outcome is unknown until there is a quorum again. A leader
+    /// keeps waiting even while a transfer has closed the order: if that fails, nobody but the
+    /// caller would finish the change.
+    ///
+    /// # Errors
+    /// Timed out. The change may or may not commit.
+    pub(crate) async fn committed<E: Env, T, X>(
+        &self,
+        mut change: impl Future<Output = Result<T, X>> + Unpin,
+    ) -> Result<Result<T, X>, Error> {
+        let patience = OUTCOME_TIMEOUT + 2 * Duration::from_millis(self.timing.election_ms);
+        let leads = || self.status.leader() == self.member && self.stopped().is_none();
+        loop {
+            match select(change, pin!(E::sleep(patience))).await {
+                Either::Left((ended, _)) => return Ok(ended),
+                Either::Right(((), waiting)) if leads() => change = waiting,
+                Either::Right(_) => return Err(Error::Timeout),
+            }
+        }
+    }
+
+    /// Returns a locally settled revision that covers every change acknowledged by any member
+    /// before the call.
+    ///
+    /// # Errors
+    /// There is no leader, or it did not respond.
+    pub(crate) async fn leader_revision<E: Env>(self: &Rc<Self>) -> Result<i64, Error> {
+        self.check_running()?;
+        if self.is_alone() {
+            // A sole member needs no leadership confirmation.
+            return match self.order.is_open() {
+                true => Ok(self.order.settled()),
+                false => Err(Error::NoLeader),
+            };
+        }
+        let (sender, receiver) = oneshot::channel();
+        self.leader_revision.waiting.borrow_mut().push(sender);
+        if !self.leader_revision.is_asked.replace(true) {
+            E::spawn(self.clone().ask_leader_revisions());
+        }
+        receiver.await.map_err(|_| Error::Stopped)?
+    }
+
+    async fn ask_leader_revisions(self: Rc<Self>) {
+        loop {
+            let waiting = std::mem::take(&mut *self.leader_revision.waiting.borrow_mut());
+            if waiting.is_empty() {
+                return self.leader_revision.is_asked.set(false);
+            }
+            let found = self.ask_leader_revision().await;
+            match &found {
+                Ok(_) | Err(Error::Stopped) => {}
+                Err(Error::Timeout) => counts::add(&self.counts.read_indexes_slow, 1),
+                Err(_) => counts::add(&self.counts.read_indexes_failed, 1),
+            }
+            for sender in waiting {
+                let _ = sender.send(found.clone());
+            }
+        }
+    }
+
+    async fn ask_leader_revision(&self) -> Result<i64, Error> {
+        let revision = self.ask_node(ReadLeaderRevision).await?;
+        self.wait_settled(revision).await;
+        self.check_running()?;
+        Ok(revision)
+    }
+
+    /// Responds to a request that changed nothing, once the `revision` it read is settled and
+    /// leadership has been confirmed after the evaluation.
+    pub(crate) fn respond_unchanged<E: Env>(
+        self: &Rc<Self>,
+        revision: i64,
+        responder: Responder,
+        answer: Answer,
+    ) {
+        if self.is_alone() {
+            return self.respond_at(revision, responder, answer);
+        }
+        let (context, epoch) = (self.clone(), self.order.epoch());
+        E::spawn(async move {
+            let holds = context.confirm_read::<E>(revision, epoch).await;
+            context.respond(responder, holds.map(|()| answer));
+        });
+    }
+
+    /// Waits until the state read at `revision` is settled and no other leader can have changed it.
+    ///
+    /// # Errors
+    /// This node lost leadership. Nothing was written, so retrying on the next leader is safe.
+    pub(crate) async fn confirm_read<E: Env>(
+        self: &Rc<Self>,
+        revision: i64,
+        epoch: u64,
+    ) -> Result<(), Error> {
+        self.leader_revision::<E>().await?;
+        if !self.order.is_open() || self.order.epoch() != epoch {
+            return Err(Error::NoLeader);
+        }
+        match self.settled(revision).await {
+            Err(Error::LeaderChanged) => Err(Error::NoLeader),
+            ended => ended,
+        }
+    }
+}

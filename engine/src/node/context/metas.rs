@@ -1,0 +1,156 @@
+//! Applies committed metas, the changes without a revision (grants, revokes, compactions, alarms,
+//! users). Core 0 only.
+
+use std::sync::Arc;
+
+use crate::auth::Record;
+use crate::error::{AuthError, Error};
+use crate::format::effects::Meta;
+use crate::node::context::CoreContext;
+use crate::node::message::{Message, NodeEvent, PendingMeta};
+use crate::node::shared::alarms::ALARM_NO_SPACE;
+use crate::node::state::NodeState;
+
+impl CoreContext {
+    /// Queues a committed meta and applies it as soon as its revision is settled. Only a revoke is
+    /// logged before that, and later metas do not wait for it.
+    pub fn meta_committed(&self, pending: PendingMeta) {
+        if let Some(state) = &self.node_state {
+            let coming = &mut state.borrow_mut().coming;
+            let place = coming.partition_point(|other| other.after <= pending.after);
+            coming.insert(place, pending);
+        }
+        self.take_metas();
+        self.publish();
+    }
+
+    /// Applies the queued metas whose revision has settled, and returns the settled revision that
+    /// the node's state then belongs to.
+    pub(crate) fn take_metas(&self) -> i64 {
+        let settled = self.order.settled();
+        let Some(state) = &self.node_state else {
+            return settled;
+        };
+        let is_due = |pending: &mut PendingMeta| pending.after <= settled;
+        while let Some(pending) = { state.borrow_mut().coming.pop_front_if(is_due) } {
+            self.apply_meta(pending, &mut state.borrow_mut());
+        }
+        settled
+    }
+
+    /// Drops the metas whose revision is void. Called between epochs.
+    pub(crate) fn drop_void_metas(&self) {
+        self.take_metas();
+        if let Some(state) = &self.node_state {
+            state.borrow_mut().coming.clear();
+        }
+        self.publish();
+    }
+
+    fn apply_meta(&self, pending: PendingMeta, state: &mut NodeState) {
+        let PendingMeta { meta, done, .. } = pending;
+        let done = done.filter(|done| !done.is_canceled());
+        // A proposer that is still waiting passes its compaction on to the shards itself.
+        if let Meta::Compact { revision } = meta
+            && done.is_none()
+            && self.status.is_ready()
+        {
+            self.send(self.core, Message::Node(NodeEvent::Compacted(revision)));
+        }
+        match meta {
+            Meta::Auth(record) => self.auth_committed(&record, state),
+            Meta::Alarm { member, kind, on } => {
+                if state.alarms.contains(&(member, kind)) != on && self.status.is_ready() {
+                    self.log_alarm(member, kind, on);
+                }
+                state.commit(meta, self.clock.now_ns());
+            }
+            other => state.commit(other, self.clock.now_ns()),
+        }
+        self.alarms.publish(&state.alarms);
+        if let Some(done) = done {
+            let _ = done.send(());
+        }
+    }
+
+    /// Logs that an alarm of `member` was raised or cleared. The sizes are this member's.
+    fn log_alarm(&self, member: u64, kind: u8, on: bool) {
+        let (alarm, effect) = match kind {
+            ALARM_NO_SPACE => ("NOSPACE", "puts and lease grants are refused"),
+            _ => ("CORRUPT", "writes are refused"),
+        };
+        let members = self.members();
+        let member_name = members.peers.get(&member).map(|peer| peer.name.as_str());
+        let member = format!("{member:x}");
+        let (db_size_bytes, in_use_bytes) = (self.space.used_bytes(), self.space.live_bytes());
+        match on {
+            true => tracing::warn!(
+                alarm,
+                member,
+                member_name,
+                effect,
+                db_size_bytes,
+                in_use_bytes,
+                quota_bytes = self.space.quota_bytes(),
+                disk_full = self.space.is_full(),
+                "alarm raised"
+            ),
+            false => tracing::info!(alarm, member, member_name, in_use_bytes, "alarm cleared"),
+        }
+    }
+
+    /// Logs the alarms that are active when this member starts to serve. Those that came and went
+    /// during the replay of its log are history.
+    pub(crate) fn log_active_alarms(&self) {
+        let Some(state) = &self.node_state else {
+            return;
+        };
+        for (member, kind) in &state.borrow().alarms {
+            self.log_alarm(*member, *kind, true);
+        }
+    }
+
+    /// Applies a user change, role change or login, and publishes it to all cores.
+    fn auth_committed(&self, record: &[u8], state: &mut NodeState) {
+        let published = &self.auth;
+        match Record::decode(record) {
+            Some(Record::Change(number, change)) => {
+                // Skip replayed changes.
+                if number <= state.accounts.number {
+                    return;
+                }
+                let accounts = Arc::make_mut(&mut state.accounts);
+                accounts.number = number;
+                if let Err(error) = accounts.apply(&change) {
+                    tracing::error!(%error, "a change of users or roles was logged that cannot be");
+                }
+                // Invalidate tokens first: peers trust this node's authentication at the new
+                // revision.
+                change
+                    .revokes_tokens_of()
+                    .inspect(|user| published.log_out(user));
+                published.publish(state.accounts.clone());
+            }
+            Some(Record::LogIn(login)) => {
+                state.logins = state.logins.max(login.number);
+                let accounts = &state.accounts;
+                let holds = accounts.is_enabled && accounts.revision == login.revision;
+                // As in etcd, tokens do not survive a restart, so replay does not restore them.
+                if holds && self.status.is_ready() {
+                    published.log_in(&login, self.clock.now_ns());
+                }
+                published.set_logins(login.number);
+            }
+            None => tracing::error!("an entry about users and roles makes no sense"),
+        }
+    }
+
+    /// # Errors
+    /// Users or roles have changed since the request was authorized at `stamp`.
+    pub(crate) fn check_stamp(&self, stamp: u64) -> Result<(), Error> {
+        match stamp == 0 || stamp == self.auth.version() {
+            true => Ok(()),
+            false => Err(AuthError::StalePermit.into()),
+        }
+    }
+}

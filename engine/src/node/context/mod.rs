@@ -1,0 +1,499 @@
+//! State shared by the shards of one core: the revision order, cross-core mailboxes, responses
+//! waiting for their revision to settle, and watchers. Not generic over the environment.
+
+mod full_disk;
+mod leader_revision;
+mod metas;
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::channel::oneshot;
+use slab::Slab;
+
+use self::leader_revision::LeaderRevision;
+use crate::auth::{Guard, SharedAuth};
+use crate::env::signal::Signal;
+use crate::env::{Clock, Entropy, Mail, Peers};
+use crate::error::Error;
+use crate::event::Event;
+use crate::group::Timing;
+use crate::group::types::Members;
+use crate::ids::{CoreId, ShardId};
+use crate::node::counts::{self, Counts};
+use crate::node::load::{Load, LoadMax, LoadReservation};
+use crate::node::message::{
+    Answer, Ask, CoreRequest, MakeCheckpoint, Message, NodeRequest, PeerMessage, Reply, Request,
+    Responder, ShardRequest, TransferLeadership,
+};
+use crate::node::order::Order;
+use crate::node::shared::Shared;
+use crate::node::shared::alarms::ActiveAlarms;
+use crate::node::shared::data_level::DataLevel;
+use crate::node::shared::status::MemberStatus;
+use crate::node::shared::watchers::{Interest, Watchers};
+use crate::node::space::{DiskSpace, Sizes};
+use crate::node::state::NodeState;
+use crate::node::steps::Steps;
+use crate::node::watching::Watching;
+
+/// Receives the response to a request.
+pub type Receiver = oneshot::Receiver<Result<Answer, Error>>;
+
+/// State shared by the shards of a core.
+pub struct CoreContext {
+    pub core: CoreId,
+    /// Number of cores on this node.
+    pub cores: u16,
+    /// Cores `0..lanes` own shards.
+    pub lanes: u16,
+    /// Total number of shards.
+    pub shards: u16,
+    /// The node-wide state, as in [`Shared`].
+    pub order: Arc<Order>,
+    pub status: Arc<MemberStatus>,
+    pub space: Arc<DiskSpace>,
+    pub alarms: Arc<ActiveAlarms>,
+    pub data_level: Arc<DataLevel>,
+    pub watchers: Arc<Watchers>,
+    pub auth: Arc<SharedAuth>,
+    pub clock: Rc<dyn Clock>,
+    pub entropy: Rc<dyn Entropy>,
+    /// How long a batch waits for more operations before it is proposed.
+    pub batch_delay: Duration,
+    /// Heartbeat interval and election timeout.
+    pub timing: Timing,
+    /// Bytes of each log retained after a checkpoint for lagging members.
+    pub kept_log_bytes: u64,
+    /// The level of this release ([`crate::level`]).
+    pub level: u16,
+    pub(crate) member: u64,
+    is_alone: Cell<bool>,
+    members: RefCell<Arc<Members>>,
+    /// Signaled when [`CoreContext::members`] changes, including peer URLs.
+    pub members_changed: Signal,
+    /// Transport to the other members.
+    pub peers: Rc<dyn Peers<PeerMessage>>,
+    /// Signaled when [`MemberStatus::leader`] or [`Order::is_open`] changes.
+    pub leader_changed: Signal,
+    leader_revision: LeaderRevision,
+    /// Watchers of this core's connections.
+    pub watching: Watching,
+    /// Leases, alarms and compaction; on core 0 only.
+    pub node_state: Option<Rc<RefCell<NodeState>>>,
+    /// Authentication and permission checks.
+    pub guard: Guard,
+    /// This core's metrics counters.
+    pub counts: Counts,
+    /// Schedules the steps of heavy work on this core.
+    pub steps: Steps,
+    mail: Rc<dyn Mail<Message>>,
+    waiters: RefCell<VecDeque<Waiter>>,
+    asked: RefCell<Slab<PendingRequest>>,
+    load: Rc<Load>,
+    stopped: RefCell<Option<Error>>,
+    on_stop: Signal,
+    sizes: RefCell<BTreeMap<ShardId, Sizes>>,
+}
+
+/// A pending cross-core request and its load reservation.
+struct PendingRequest {
+    sender: oneshot::Sender<Result<Answer, Error>>,
+    held: Option<LoadReservation>,
+}
+
+struct Waiter {
+    revision: i64,
+    responder: Responder,
+    answer: Answer,
+}
+
+/// Constructor arguments for [`CoreContext`].
+pub struct ContextParts {
+    pub core: CoreId,
+    /// Number of cores on this node.
+    pub cores: u16,
+    /// Cores `0..lanes` own shards.
+    pub lanes: u16,
+    /// Total number of shards.
+    pub shards: u16,
+    pub shared: Shared,
+    /// Cross-core mailboxes.
+    pub mail: Rc<dyn Mail<Message>>,
+    /// Heartbeat interval and election timeout.
+    pub timing: Timing,
+    /// Bytes of each log retained after a checkpoint for lagging members.
+    pub kept_log_bytes: u64,
+    /// The level of this release ([`crate::level`]).
+    pub level: u16,
+    /// This member's id.
+    pub member: u64,
+    /// The membership. Excludes this member if it was removed.
+    pub members: Arc<Members>,
+    /// Transport to the other members.
+    pub peers: Rc<dyn Peers<PeerMessage>>,
+    pub clock: Rc<dyn Clock>,
+    pub entropy: Rc<dyn Entropy>,
+    /// How long a batch waits for more operations before it is proposed.
+    pub batch_delay: Duration,
+    pub watch: crate::watch::Settings,
+    /// Core 0's leases, alarms and compaction.
+    pub node_state: Option<NodeState>,
+    /// Limits on in-flight requests.
+    pub load_max: LoadMax,
+}
+
+impl CoreContext {
+    pub fn new(parts: ContextParts) -> Self {
+        Self {
+            core: parts.core,
+            cores: parts.cores,
+            lanes: parts.lanes,
+            shards: parts.shards,
+            watching: Watching::new(parts.watch, parts.cores),
+            guard: Guard::new(parts.shared.auth.clone()),
+            order: parts.shared.order,
+            status: parts.shared.status,
+            space: parts.shared.space,
+            alarms: parts.shared.alarms,
+            data_level: parts.shared.data_level,
+            watchers: parts.shared.watchers,
+            auth: parts.shared.auth,
+            clock: parts.clock,
+            entropy: parts.entropy,
+            batch_delay: parts.batch_delay,
+            node_state: parts.node_state.map(|it| Rc::new(RefCell::new(it))),
+            timing: parts.timing,
+            kept_log_bytes: parts.kept_log_bytes,
+            level: parts.level,
+            member: parts.member,
+            is_alone: Cell::new(!parts.members.has_others(parts.member)),
+            members: RefCell::new(parts.members),
+            members_changed: Signal::default(),
+            peers: parts.peers,
+            leader_changed: Signal::default(),
+            leader_revision: LeaderRevision::default(),
+            counts: Counts::default(),
+            steps: Steps::default(),
+            mail: parts.mail,
+            waiters: RefCell::default(),
+            asked: RefCell::default(),
+            load: Load::new(parts.load_max),
+            stopped: RefCell::default(),
+            on_stop: Signal::default(),
+            sizes: RefCell::default(),
+        }
+    }
+
+    pub fn all_cores(&self) -> impl Iterator<Item = CoreId> + use<> {
+        (0..self.cores).map(CoreId)
+    }
+
+    /// Whether this node is the only member.
+    pub fn is_alone(&self) -> bool {
+        self.is_alone.get()
+    }
+
+    /// The committed membership, and the addresses of any member that a quorum may soon need.
+    pub fn members(&self) -> Arc<Members> {
+        self.members.borrow().clone()
+    }
+
+    /// Replaces this core's view of the membership.
+    pub(crate) fn set_members(&self, members: Arc<Members>) {
+        self.is_alone.set(!members.has_others(self.member));
+        self.data_level.raise(members.level());
+        *self.members.borrow_mut() = members;
+        self.members_changed.notify();
+    }
+
+    /// Sends a message to a core, which may be this one.
+    pub fn send(&self, to: CoreId, message: Message) {
+        counts::add(&self.counts.mail, 1);
+        self.mail.send(to, message);
+    }
+
+    /// Sends a request to `core` and returns the receiver for its response.
+    ///
+    /// # Errors
+    /// Too many requests are in flight, or the node is stopping.
+    pub fn ask(&self, core: CoreId, ask: Ask) -> Result<Receiver, Error> {
+        self.check_running()?;
+        let held = self.load.hold(ask.reserved_bytes())?;
+        let (sender, receiver) = oneshot::channel();
+        let token = self
+            .asked
+            .borrow_mut()
+            .insert(PendingRequest { sender, held });
+        self.send(
+            core,
+            Message::Ask {
+                from: self.core,
+                token,
+                ask,
+            },
+        );
+        Ok(receiver)
+    }
+
+    /// Sends a node-wide request to core 0 and waits for the reply.
+    ///
+    /// # Errors
+    /// The request failed, too many requests are in flight, or the node is stopping.
+    pub async fn ask_node<R: Request<Erased = NodeRequest>>(
+        &self,
+        request: R,
+    ) -> Result<R::Reply, Error> {
+        let receiver = self.ask(CoreId(0), Ask::Node(request.erase()))?;
+        R::Reply::restore(receiver.await.map_err(|_| Error::Stopped)??)
+    }
+
+    /// Sends a one-way request to a shard on another core. Never rejected: it belongs to work that
+    /// was already admitted, and dropping it would stall the shard.
+    pub fn tell(&self, core: CoreId, shard: ShardId, request: ShardRequest) {
+        self.send(core, Message::Tell { shard, request });
+    }
+
+    /// Sends a one-way request to a core. Never rejected.
+    pub(crate) fn notify_core(&self, core: CoreId, request: impl Request<Erased = CoreRequest>) {
+        let request = request.erase();
+        self.send(core, Message::NotifyCore(request));
+    }
+
+    /// Admits a request for a shard on this core and creates its response channel.
+    ///
+    /// # Errors
+    /// Too many requests are in flight, or the node is stopping.
+    pub fn local(&self, request: &ShardRequest) -> Result<(Responder, Receiver), Error> {
+        self.check_running()?;
+        let held = self.load.hold(request.reserved_bytes())?;
+        let (sender, receiver) = oneshot::channel();
+        Ok((Responder::Local(sender, held), receiver))
+    }
+
+    /// Delivers a response from another core.
+    pub fn answered(&self, token: usize, answer: Result<Answer, Error>) {
+        let asked = self.asked.borrow_mut().try_remove(token);
+        if let Some(PendingRequest { sender, held }) = asked {
+            drop(held);
+            // The receiver is gone if the client disconnected.
+            let _ = sender.send(answer);
+        }
+    }
+
+    /// Sends a response to the requester immediately.
+    pub fn respond(&self, responder: Responder, answer: Result<Answer, Error>) {
+        match responder {
+            Responder::Local(sender, held) => {
+                drop(held);
+                let _ = sender.send(answer);
+            }
+            Responder::Remote { core, token } => {
+                self.send(core, Message::Answer { token, answer });
+            }
+            Responder::Nobody => {}
+        }
+    }
+
+    /// Sends the response once `revision` is settled.
+    pub fn respond_at(&self, revision: i64, responder: Responder, answer: Answer) {
+        if let Some(error) = self.stopped.borrow().clone() {
+            return self.respond(responder, Err(error));
+        }
+        if revision <= self.order.settled() {
+            return self.respond(responder, Ok(answer));
+        }
+        {
+            let mut waiters = self.waiters.borrow_mut();
+            let mut at = waiters.len();
+            // Search from the back: only responses to multi-shard operations and no-ops arrive out
+            // of revision order.
+            while at > 0 && waiters[at - 1].revision > revision {
+                at -= 1;
+            }
+            waiters.insert(
+                at,
+                Waiter {
+                    revision,
+                    responder,
+                    answer,
+                },
+            );
+        }
+        self.publish();
+    }
+
+    /// Number of responses waiting for their revision to settle.
+    pub fn waiting(&self) -> usize {
+        self.waiters.borrow().len()
+    }
+
+    /// Waits until `revision` is settled.
+    ///
+    /// # Errors
+    /// This node lost leadership or stopped first.
+    pub async fn settled(&self, revision: i64) -> Result<(), Error> {
+        let (sender, receiver) = oneshot::channel();
+        self.respond_at(revision, Responder::Local(sender, None), ().erase());
+        receiver.await.map_err(|_| Error::Stopped)?.map(|_| ())
+    }
+
+    /// Waits until `revision` is settled or the node stops, across leader changes.
+    pub async fn wait_settled(&self, revision: i64) {
+        while self.settled(revision).await == Err(Error::LeaderChanged) {}
+    }
+
+    /// Fails all waiters on unsettled revisions. The outcome of their writes is unknown.
+    pub fn fail_waiting(&self) {
+        let settled = self.order.settled();
+        let is_open = |waiter: &mut Waiter| waiter.revision > settled;
+        while let Some(waiter) = { self.waiters.borrow_mut().pop_back_if(is_open) } {
+            counts::add(&self.counts.failed, 1);
+            self.respond(waiter.responder, Err(Error::LeaderChanged));
+        }
+    }
+
+    /// Handles a batch of watch events from another core.
+    pub fn take_event_batch(&self, from: CoreId, epoch: u64, events: Vec<Event>) {
+        self.watching.take_events(epoch, events);
+        self.watching.count_event_batch(from);
+        self.settle();
+    }
+
+    /// Processes this core's metas, responses and watch events up to the settled revision.
+    pub fn settle(&self) {
+        loop {
+            let settled = self.order.settled();
+            self.take_metas();
+            self.release(settled);
+            self.watching
+                .deliver(&self.order, &self.watchers, self.core);
+            self.publish();
+            if self.order.settled() == settled {
+                return;
+            }
+        }
+    }
+
+    /// Wakes waiting cores after this one has advanced the settled revision.
+    pub fn wake_other_cores(&self) {
+        for core in self.all_cores() {
+            if core != self.core && self.order.tell(core.0.into()) {
+                self.send(core, Message::Settled);
+            }
+        }
+    }
+
+    fn release(&self, settled: i64) {
+        loop {
+            let waiter = {
+                let mut waiters = self.waiters.borrow_mut();
+                match waiters.front() {
+                    Some(front) if front.revision <= settled => waiters.pop_front(),
+                    _ => return,
+                }
+            };
+            if let Some(waiter) = waiter {
+                self.respond(waiter.responder, Ok(waiter.answer));
+            }
+        }
+    }
+
+    /// Publishes the lowest revision this core is waiting for, so that the core that settles it
+    /// sends a wake-up. Rechecks afterwards in case it settled concurrently.
+    fn publish(&self) {
+        let front = self.waiters.borrow().front().map(|waiter| waiter.revision);
+        let event = self.watching.next_unsettled();
+        let state = self.node_state.as_ref();
+        let meta = state.and_then(|state| state.borrow().coming.front().map(|it| it.after));
+        let next = [front, event, meta].into_iter().flatten().min();
+        self.order.wait_for(self.core.0.into(), next);
+        if next.is_some_and(|revision| revision <= self.order.settled())
+            && self.order.tell(self.core.0.into())
+        {
+            self.send(self.core, Message::Settled);
+        }
+    }
+
+    /// Which watch events this core needs.
+    pub fn interest(&self) -> Interest {
+        self.watchers.interest(self.core)
+    }
+
+    /// Sends events of this core's shards, committed in `epoch`, to every core that has watchers.
+    pub fn send_events(&self, epoch: u64, events: Vec<Event>) {
+        if events.is_empty() {
+            return;
+        }
+        for core in self.all_cores() {
+            if core != self.core && self.watchers.interest(core) != Interest::None {
+                self.watchers.event_batch(self.core, core);
+                let (from, events) = (self.core, events.clone());
+                self.send(
+                    core,
+                    Message::Events {
+                        from,
+                        epoch,
+                        events,
+                    },
+                );
+            }
+        }
+        if self.interest() != Interest::None {
+            self.watching.take_events(epoch, events);
+            // Another core may settle them with a part that has no events.
+            self.publish();
+        }
+    }
+
+    /// Requests a checkpoint so that log segments can be released.
+    pub fn ask_checkpoint(&self) {
+        drop(self.ask(CoreId(0), Ask::Node(MakeCheckpoint.erase())));
+    }
+
+    /// Requests a leadership transfer because this node's disk lags behind its followers'.
+    pub fn hand_over(&self) {
+        drop(self.ask(CoreId(0), Ask::Node(TransferLeadership { to: 0 }.erase())));
+    }
+
+    /// Records a shard's storage usage and publishes the core's totals.
+    pub(crate) fn account(&self, shard: ShardId, size: Sizes) {
+        let mut sizes = self.sizes.borrow_mut();
+        sizes.insert(shard, size);
+        self.space.publish(self.core, sizes.values().copied());
+    }
+
+    /// Stops permanently, failing all pending requests with `error`.
+    pub fn stop(&self, error: &Error) {
+        self.stopped
+            .borrow_mut()
+            .get_or_insert_with(|| error.clone());
+        self.on_stop.notify();
+        self.order.end();
+        for waiter in std::mem::take(&mut *self.waiters.borrow_mut()) {
+            self.respond(waiter.responder, Err(error.clone()));
+        }
+        for asked in std::mem::take(&mut *self.asked.borrow_mut()) {
+            let _ = asked.1.sender.send(Err(error.clone()));
+        }
+    }
+
+    /// The stop reason, or `None` while the node is running.
+    pub fn stopped(&self) -> Option<Error> {
+        self.stopped.borrow().clone()
+    }
+
+    /// Waits until the node stops and returns the reason.
+    pub async fn wait_stopped(&self) -> Error {
+        self.on_stop.until(|| self.stopped()).await
+    }
+
+    /// # Errors
+    /// The node is stopping.
+    pub fn check_running(&self) -> Result<(), Error> {
+        self.stopped.borrow().clone().map_or(Ok(()), Err)
+    }
+}

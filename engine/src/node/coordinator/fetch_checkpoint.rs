@@ -1,0 +1,454 @@
+//! Fetches another member's checkpoint. Runs on core 0.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream::{self, StreamExt};
+
+use crate::env::Env;
+use crate::env::raft_runtime::within;
+use crate::error::{Class, Error};
+use crate::format::checkpoint::{FileImage, IndexHead, Manifest, ShardImage};
+use crate::format::fault::Fault;
+use crate::format::identity::Identity;
+use crate::format::page::PageLocation;
+use crate::ids::ShardId;
+use crate::limits::{BLOCK_BYTES, DOCUMENT_BYTES_MAX};
+use crate::mvcc::checkpoint::load_manifest;
+use crate::mvcc::pages;
+use crate::node::coordinator::Coordinator;
+use crate::node::install::error::FetchError;
+use crate::node::install::files::{IncomingFile, IndexRewriter, PageRewriter, Rewriter};
+use crate::node::install::merge::{covered_len, merge};
+use crate::node::install::{PART_BYTES, adopt};
+use crate::node::message::{CheckpointFile, PeerMessage, ReadProgress};
+use crate::node::transfers::Outcome;
+
+/// A part is asked for again after this long, and given up after this many requests in a row that
+/// got no word from the peer.
+const PART_TIMEOUT: Duration = Duration::from_secs(2);
+const TRIES: usize = 15;
+
+/// How long the restart waits for the sender to acknowledge a completed copy.
+const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Attempts when another member also offers a checkpoint. The unresponsive one may have left the
+/// cluster.
+const TRIES_BESIDE_ANOTHER: usize = 3;
+
+/// Maximum backoff doublings after a checkpoint did not fit on the disk (about a minute).
+const FULL_TRIES_MAX: u32 = 5;
+
+/// Part requests in flight per file.
+const PARTS_AHEAD: usize = 4;
+
+/// Page files fetched concurrently. With only one, the two disks would wait for each other.
+const FILES_AT_ONCE: usize = 2;
+
+/// Bytes fetched of each page file, by path. Page files are append-only for the life of the sending
+/// process, so this progress carries over to its next checkpoint.
+type Copied = RefCell<BTreeMap<String, u64>>;
+
+/// Identifies a peer's checkpoint and the process serving it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Version {
+    generation: u64,
+    run: u64,
+}
+
+/// The checkpoint that is being copied.
+struct Source<'a> {
+    member: u64,
+    version: Version,
+    settled: i64,
+    /// The sender's identity in the files, which is replaced with `owner`.
+    identity: Identity,
+    owner: Identity,
+    copied: &'a Copied,
+}
+
+impl<E: Env> Coordinator<E> {
+    /// Starts fetching the checkpoint of `from`, whose log no longer has the entries this member
+    /// needs.
+    pub(crate) fn fetch_checkpoint(self: &Rc<Self>, from: u64) {
+        self.fetch.next_source.set(Some(from));
+        if self.fetch.is_running.replace(true) {
+            return;
+        }
+        let this = self.clone();
+        E::spawn(async move {
+            let others = this.context.members().last_voters();
+            let others = others.into_iter();
+            let others = others.filter(|member| ![from, this.about.member].contains(member));
+            let mut is_full = false;
+            for from in [from].into_iter().chain(others) {
+                let error = match this.copy_or_clear(from).await {
+                    // `is_running` stays set, so no other fetch starts before the restart.
+                    Ok(()) => return this.context.stop(&Error::Replaced),
+                    Err(error) => error,
+                };
+                let is_theirs = matches!(
+                    error,
+                    FetchError::Fault(Fault::Corrupt { .. }) | FetchError::Unreadable
+                );
+                if is_theirs {
+                    // Another member may have an undamaged checkpoint.
+                    continue;
+                }
+                match error.own_fault() {
+                    Some(fault) if fault.class() == Class::Fatal => {
+                        return this.context.stop(&fault.clone().into());
+                    }
+                    fault => is_full = fault.is_some(),
+                }
+                break;
+            }
+            this.back_off_fetch(is_full).await;
+        });
+    }
+
+    /// Delays the next fetch. Backs off exponentially while the local disk is full, because each
+    /// attempt wastes the peer's I/O.
+    async fn back_off_fetch(&self, is_full: bool) {
+        let tries = match is_full {
+            true => (self.fetch.full_tries.get() + 1).min(FULL_TRIES_MAX),
+            false => 0,
+        };
+        self.fetch.full_tries.set(tries);
+        E::sleep(PART_TIMEOUT * (1 << tries)).await;
+        self.fetch.is_running.set(false);
+    }
+
+    /// Fetches a member's checkpoint, removing the partial files on failure.
+    async fn copy_or_clear(&self, from: u64) -> Result<(), FetchError> {
+        let from_name = format!("{from:x}");
+        tracing::warn!(
+            from = from_name,
+            "this member lacks what no log has any more: it copies a checkpoint"
+        );
+        self.context.counts.is_installing.set(true);
+        let copied = self.copy_and_count(from).await;
+        self.context.counts.is_installing.set(copied.is_ok());
+        match copied {
+            Ok(settled) => {
+                tracing::warn!(
+                    settled,
+                    "the checkpoint is copied: the node starts again with it"
+                );
+                Ok(())
+            }
+            Err(error) => {
+                tracing::warn!(from = from_name, %error, "no checkpoint was copied");
+                // Free the disk space.
+                if let Err(fault) = adopt::clear(&self.disk, self.context.shards).await {
+                    tracing::warn!(%fault, "what was copied of it stays");
+                }
+                Err(error)
+            }
+        }
+    }
+
+    /// Fetches a member's checkpoint and records the outcome in the metrics of both members.
+    async fn copy_and_count(&self, from: u64) -> Result<i64, FetchError> {
+        let clock = &self.context.clock;
+        let received = &self.context.counts.checkpoints_received;
+        received.borrow_mut().note_activity(from, clock.now_ns());
+        let copied = self.copy_checkpoint(from).await;
+        let outcome = match &copied {
+            Ok(_) => Outcome::Copied,
+            Err(FetchError::Known) => Outcome::Needless,
+            Err(_) => Outcome::Failed,
+        };
+        received.borrow_mut().end(from, outcome, clock.now_ns());
+        let report = |token: u64| PeerMessage::CheckpointEnded { token, outcome };
+        if copied.is_ok() {
+            // The restart would discard a report that is still queued.
+            self.ask_member(from, REPORT_TIMEOUT, report).await;
+        } else {
+            self.context.peers.send(from, report(0));
+        }
+        copied
+    }
+
+    /// Fetches a member's checkpoint and returns the revision of the merged one. If the member
+    /// writes a new one meanwhile, switches to it and fetches only the difference.
+    async fn copy_checkpoint(&self, from: u64) -> Result<i64, FetchError> {
+        adopt::clear(&self.disk, self.context.shards).await?;
+        let copied = Copied::default();
+        let (mut gone, mut run) = (None, None);
+        loop {
+            let (version, image) = self.fetch_manifest(from).await?;
+            if gone == Some(version) {
+                return Err(FetchError::Unreadable);
+            }
+            if run.replace(version.run) != Some(version.run) {
+                copied.borrow_mut().clear();
+            }
+            match self.copy(from, version, &image, &copied).await {
+                Err(FetchError::Gone) => gone = Some(version),
+                done => return done,
+            }
+        }
+    }
+
+    /// Merges the checkpoint with the manifest `image` into the local one, for the next start.
+    async fn copy(
+        &self,
+        from: u64,
+        version: Version,
+        image: &[u8],
+        copied: &Copied,
+    ) -> Result<i64, FetchError> {
+        let path = CheckpointFile::Manifest.path(version.generation);
+        let mut theirs = Manifest::decode(&path, image)?;
+        let is_expected = theirs.cluster == self.about.cluster && theirs.member == from;
+        if !is_expected || theirs.shards.len() != usize::from(self.context.shards) {
+            return Err(FetchError::Foreign);
+        }
+        if !self.lacks(&theirs).await {
+            // The peer's view of this member's progress is out of date.
+            return Err(FetchError::Known);
+        }
+        // A local checkpoint could purge entries that the merged one does not cover. The lock also
+        // delays members that copy from this one, but those are at earlier revisions and this one
+        // waits only for a later one, so no two wait for each other.
+        let mut state = self.checkpoints.lock().await;
+        let owner = Identity::new(self.about.cluster, self.about.member);
+        let merged = match load_manifest(&self.disk, owner).await? {
+            Some(own) if own.settled >= theirs.settled => {
+                adopt::remove_parts(&self.disk, self.context.shards, |_| false).await?;
+                merge(own, theirs)
+            }
+            own => {
+                let source = Source {
+                    member: from,
+                    version,
+                    settled: theirs.settled,
+                    identity: Identity::new(theirs.cluster, theirs.member),
+                    owner,
+                    copied,
+                };
+                self.fetch_files(&source, &mut theirs).await?;
+                own.into_iter().fold(theirs, merge)
+            }
+        };
+        adopt::complete(&self.disk, &merged).await?;
+        state.is_install_pending = true;
+        Ok(merged.settled)
+    }
+
+    /// Copies the files of a checkpoint, and changes its `manifest` to describe the copies.
+    async fn fetch_files(
+        &self,
+        source: &Source<'_>,
+        manifest: &mut Manifest,
+    ) -> Result<(), FetchError> {
+        let shards = self.context.shards;
+        // Remove leftovers from an earlier attempt.
+        let is_kept = |path: &str| source.copied.borrow().contains_key(path);
+        adopt::remove_parts(&self.disk, shards, is_kept).await?;
+        let mut named = BTreeSet::new();
+        for shard in self.shards.all() {
+            let image = &mut manifest.shards[usize::from(shard.0)];
+            image.index_checksum = self.fetch_shard(source, shard, *image, &mut named).await?;
+        }
+        adopt::remove_parts(&self.disk, shards, |path| named.contains(path)).await?;
+        manifest.member = self.about.member;
+        // These positions refer to the peer's log.
+        manifest.lanes.clear();
+        Ok(())
+    }
+
+    /// Whether the checkpoint covers entries of any log that this member has not applied.
+    async fn lacks(&self, manifest: &Manifest) -> bool {
+        let progress = self
+            .shards
+            .ask_all(|| ReadProgress)
+            .await
+            .unwrap_or_default();
+        let own = |progress: &BTreeMap<u64, u64>| progress.get(&self.about.member).copied();
+        let mut groups = progress.iter().map(own).zip(&manifest.groups);
+        groups.any(|(own, group)| own.unwrap_or(0) < covered_len(group))
+    }
+
+    /// Whether a member other than `asked` has offered its checkpoint.
+    fn has_other_source(&self, asked: u64) -> bool {
+        let next = self.fetch.next_source.get();
+        next.is_some_and(|next| next != asked)
+    }
+
+    /// Fetches the manifest of a member's current checkpoint.
+    async fn fetch_manifest(&self, from: u64) -> Result<(Version, Vec<u8>), FetchError> {
+        let (mut image, mut begun, mut generation) = (Vec::new(), None, 0);
+        loop {
+            let offset = image.len() as u64;
+            let file = CheckpointFile::Manifest;
+            let (version, part) = self.fetch_part(from, generation, file, offset).await?;
+            if *begun.get_or_insert(version) != version {
+                return Err(FetchError::Gone);
+            }
+            generation = version.generation;
+            image.extend_from_slice(&part);
+            if part.len() < PART_BYTES || image.len() > DOCUMENT_BYTES_MAX {
+                return Ok((version, image));
+            }
+        }
+    }
+
+    /// Copies index and pages of a shard, and adds their paths to `named`. Returns the checksum of
+    /// the index.
+    async fn fetch_shard(
+        &self,
+        source: &Source<'_>,
+        shard: ShardId,
+        image: ShardImage,
+        named: &mut BTreeSet<String>,
+    ) -> Result<u32, FetchError> {
+        let head = IndexHead {
+            identity: source.identity,
+            shard,
+            generation: source.version.generation,
+            settled: source.settled,
+        };
+        let file = CheckpointFile::Index(shard);
+        let path = file.path(source.version.generation);
+        let signer = IndexRewriter::new(head, source.owner, &path);
+        let mut index = IncomingFile::create(&self.disk, &path, signer).await?;
+        self.fetch_parts(source, file, 0..image.index_bytes, &mut index)
+            .await?;
+        let signer = index.finish().await?;
+        let (came, checksum) = signer.checksums();
+        let footer = signer.footer.filter(|_| came == image.index_checksum);
+        let footer = footer.ok_or_else(|| Fault::corrupt(&path, 0, "checksum of the file"))?;
+        named.insert(path);
+        let paths = footer
+            .files
+            .iter()
+            .map(|file| pages::path(shard, file.number));
+        named.extend(paths);
+        let files = stream::iter(footer.files);
+        let files = files.map(|file| self.fetch_pages(source, shard, file));
+        let mut files = pin!(files.buffer_unordered(FILES_AT_ONCE));
+        while let Some(fetched) = files.next().await {
+            fetched?;
+        }
+        Ok(checksum)
+    }
+
+    /// Fetches the missing tail of a page file. Keeps the progress if interrupted.
+    async fn fetch_pages(
+        &self,
+        source: &Source<'_>,
+        shard: ShardId,
+        pages: FileImage,
+    ) -> Result<(), FetchError> {
+        let file = CheckpointFile::Pages(shard, pages.number);
+        let path = file.path(source.version.generation);
+        let bytes = u64::from(pages.blocks) * BLOCK_BYTES as u64;
+        let have = source.copied.borrow().get(&path).copied().unwrap_or(0);
+        if have == bytes {
+            return Ok(());
+        }
+        let signer = PageRewriter {
+            place: PageLocation {
+                identity: source.identity,
+                shard,
+                file: pages.number,
+                block: (have / BLOCK_BYTES as u64) as u32,
+            },
+            owner: source.owner,
+            path: path.clone(),
+        };
+        let mut incoming = IncomingFile::go_on(&self.disk, &path, signer, have).await?;
+        let fetched = self.fetch_parts(source, file, have..bytes, &mut incoming);
+        let fetched = match fetched.await {
+            // The file's end is unknown after a failed write.
+            Err(error) if error.own_fault().is_some() => return Err(error),
+            fetched => fetched,
+        };
+        let have = incoming.keep().await?;
+        if have > 0 {
+            source.copied.borrow_mut().insert(path.clone(), have);
+        }
+        fetched?;
+        match have == bytes {
+            true => Ok(()),
+            false => Err(Fault::corrupt(&path, have, "the file breaks off").into()),
+        }
+    }
+
+    async fn fetch_parts<S: Rewriter>(
+        &self,
+        source: &Source<'_>,
+        file: CheckpointFile,
+        bytes: Range<u64>,
+        incoming: &mut IncomingFile<E::Disk, S>,
+    ) -> Result<(), FetchError> {
+        let end = bytes.end;
+        let parts = stream::iter(bytes.step_by(PART_BYTES)).map(async |offset| {
+            let (member, version) = (source.member, source.version);
+            let part = self.fetch_part(member, version.generation, file, offset);
+            match part.await? {
+                (from, part) if from == version => Ok((offset, part)),
+                _ => Err(FetchError::Gone),
+            }
+        });
+        // Overlap local writes with the peer's reads and sends.
+        let mut parts = pin!(parts.buffered(PARTS_AHEAD));
+        while let Some(part) = parts.next().await {
+            let (offset, part) = part?;
+            // The file may have grown since the checkpoint.
+            let len = PART_BYTES.min((end - offset) as usize);
+            let part = part.get(..len);
+            let early = || {
+                let path = file.path(source.version.generation);
+                Fault::corrupt(&path, offset, "the file ends early")
+            };
+            let part = part.ok_or_else(early)?;
+            incoming.push(part).await?;
+        }
+        Ok(())
+    }
+
+    async fn fetch_part(
+        &self,
+        from: u64,
+        wanted: u64,
+        file: CheckpointFile,
+        offset: u64,
+    ) -> Result<(Version, Bytes), FetchError> {
+        let (mut request, mut unanswered) = (self.begin_request(), 0);
+        for tries in 0.. {
+            let is_beside_another = tries >= TRIES_BESIDE_ANOTHER && self.has_other_source(from);
+            if unanswered == TRIES || is_beside_another || self.context.stopped().is_some() {
+                break;
+            }
+            let question = PeerMessage::ReadCheckpoint {
+                token: request.token,
+                generation: wanted,
+                file,
+                offset,
+            };
+            self.context.peers.send(from, question);
+            let replies = self.fetch.replies.get();
+            match within(PART_TIMEOUT, &mut request.response).await {
+                Some(Ok(PeerMessage::CheckpointPart {
+                    generation: generation @ 1..,
+                    run,
+                    bytes,
+                    ..
+                })) => return Ok((Version { generation, run }, bytes)),
+                Some(Ok(PeerMessage::CheckpointSent { .. })) => request = self.begin_request(),
+                Some(_) => return Err(FetchError::Gone),
+                None if self.fetch.replies.get() > replies => unanswered = 0,
+                None => unanswered += 1,
+            }
+        }
+        Err(FetchError::Silence)
+    }
+}

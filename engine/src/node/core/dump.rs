@@ -1,0 +1,156 @@
+//! Dumps the whole store at one settled revision for snapshots. Each shard produces its records,
+//! and the requesting core merges them.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::rc::Rc;
+
+use crate::env::Env;
+use crate::error::Error;
+use crate::ids::{Revision, ShardId};
+use crate::mvcc::dump::{DumpBatch, DumpHead};
+use crate::node::core::Core;
+pub use crate::node::message::NodeSnapshot;
+use crate::node::message::{CloseDump, GatherDump, OpenDump, ReadDump, ReadNodeState, RewindDump};
+use crate::node::shards::Shards;
+
+/// An open dump, closed on drop.
+pub struct Dump<E: Env> {
+    shards: Rc<Shards<E>>,
+    id: u64,
+    kept: NodeSnapshot,
+    compacted: i64,
+    values: bool,
+    feeds: Vec<Feed>,
+    /// The next record of each shard.
+    heap: BinaryHeap<Reverse<(Revision, usize)>>,
+    /// The shard whose record was returned last.
+    given: Option<usize>,
+}
+
+/// Records received from one shard and not yet returned.
+#[derive(Default)]
+struct Feed {
+    batch: DumpBatch,
+    next: usize,
+    offset: usize,
+}
+
+impl<E: Env> Dump<E> {
+    /// Opens a dump at the current settled revision.
+    ///
+    /// # Errors
+    /// Too many dumps or requests are in progress, or the node is stopping.
+    pub async fn open(core: &Core<E>) -> Result<Self, Error> {
+        let mut dump = Self {
+            shards: core.shards.clone(),
+            id: core.context.entropy.next_u64(),
+            kept: NodeSnapshot::default(),
+            compacted: 0,
+            values: false,
+            feeds: Vec::new(),
+            heap: BinaryHeap::new(),
+            given: None,
+        };
+        let id = dump.id;
+        let opened = core.shards.ask_all(|| OpenDump(id)).await?;
+        dump.compacted = opened.into_iter().fold(dump.compacted, i64::max);
+        // Read the revision and leases atomically on core 0, after sweeping is suspended. They are
+        // consistent because a lease is removed only after the deletion of its keys has settled.
+        dump.kept = *core.context.ask_node(ReadNodeState).await?;
+        let gather = GatherDump {
+            id,
+            at: dump.kept.revision,
+            compacted: dump.compacted,
+        };
+        core.shards.ask_all(|| gather.clone()).await?;
+        Ok(dump)
+    }
+
+    /// The node-wide state at the dump's revision.
+    pub fn kept(&self) -> &NodeSnapshot {
+        &self.kept
+    }
+
+    /// The compaction revision, 0 before the first.
+    pub fn compacted(&self) -> i64 {
+        self.compacted
+    }
+
+    /// Seeks to the first record. `values` selects whether records include their bytes.
+    ///
+    /// # Errors
+    /// The node is stopping.
+    pub async fn rewind(&mut self, values: bool) -> Result<(), Error> {
+        self.shards.ask_all(|| RewindDump(self.id)).await?;
+        (self.values, self.given) = (values, None);
+        self.heap.clear();
+        self.feeds.clear();
+        for place in 0..usize::from(self.shards.context.shards) {
+            self.feeds.push(Feed::default());
+            self.refill(place).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the next record across all shards in revision order, or `None` at the end. The bytes
+    /// are an encoded `mvccpb.KeyValue`.
+    ///
+    /// # Errors
+    /// A page cannot be read, or the node is stopping.
+    pub async fn next(&mut self) -> Result<Option<(DumpHead, &[u8])>, Error> {
+        if let Some(place) = self.given.take() {
+            self.refill(place).await?;
+        }
+        let Some(Reverse((_, place))) = self.heap.pop() else {
+            return Ok(None);
+        };
+        self.given = Some(place);
+        let feed = &mut self.feeds[place];
+        let head = feed.batch.heads[feed.next];
+        feed.next += 1;
+        let bytes = if self.values {
+            let start = feed.offset;
+            feed.offset += head.len as usize;
+            &feed.batch.bytes[start..feed.offset]
+        } else {
+            &[]
+        };
+        Ok(Some((head, bytes)))
+    }
+
+    /// Pushes a shard's next record onto the heap, fetching another batch if needed.
+    async fn refill(&mut self, place: usize) -> Result<(), Error> {
+        let feed = &self.feeds[place];
+        let is_first = feed.batch.heads.is_empty();
+        if feed.next == feed.batch.heads.len() && (is_first || !feed.batch.is_last) {
+            let read = ReadDump {
+                id: self.id,
+                values: self.values,
+            };
+            let batch = *self.shards.ask(ShardId(place as u16), read).await?;
+            self.feeds[place] = Feed {
+                batch,
+                ..Feed::default()
+            };
+        }
+        let feed = &self.feeds[place];
+        if let Some(head) = feed.batch.heads.get(feed.next) {
+            self.heap.push(Reverse((head.revision, place)));
+        }
+        Ok(())
+    }
+}
+
+impl<E: Env> Drop for Dump<E> {
+    fn drop(&mut self) {
+        E::spawn(close(self.shards.clone(), self.id));
+    }
+}
+
+async fn close<E: Env>(shards: Rc<Shards<E>>, id: u64) {
+    for shard in shards.all() {
+        // Exempt from admission control, so this fails only if the node is stopping.
+        let _ = shards.ask(shard, CloseDump(id)).await;
+    }
+}

@@ -1,0 +1,146 @@
+//! Gets a call to the leader, from whichever member took it. A call that may have executed is never
+//! retried: if the connection or the leadership is lost before the response, the outcome is
+//! unknown.
+
+use std::marker::PhantomData;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures::future::{Either, select};
+
+use crate::env::Env;
+use crate::error::Error;
+use crate::node::context::CoreContext;
+
+/// A call waits this long plus two election timeouts for a leader, as in etcd.
+const LEADER_MAX: Duration = Duration::from_secs(5);
+
+/// The retry interval while no leader is reachable doubles between these. A leadership transfer
+/// takes a few milliseconds.
+const LOOK_AGAIN_MIN: Duration = Duration::from_millis(1);
+const LOOK_AGAIN_MAX: Duration = Duration::from_millis(20);
+
+/// A call that only the leader can run. One that fails with [`Error::NoLeader`] has done nothing.
+pub trait LeaderCall {
+    type Reply;
+    type Failure: From<Error> + PartialEq;
+
+    /// Runs the call on this node.
+    fn run_here(&self) -> impl Future<Output = Result<Self::Reply, Self::Failure>>;
+
+    /// Sends the call to `leader`. `None` if it was not sent.
+    fn send(&self, leader: u64)
+    -> impl Future<Output = Option<Result<Self::Reply, Self::Failure>>>;
+
+    /// Waits until this node's reads reflect a call that another has run.
+    fn wait_visible(&self, reply: &Self::Reply) -> impl Future<Output = ()>;
+
+    /// The failure of a call that reached no leader in time.
+    fn timed_out(&self) -> Self::Failure;
+}
+
+/// The cluster's leader as a core sees it. That may be this node.
+pub struct Leader<E: Env> {
+    context: Rc<CoreContext>,
+    env: PhantomData<E>,
+}
+
+impl<E: Env> Leader<E> {
+    pub(super) fn new(context: Rc<CoreContext>) -> Self {
+        let env = PhantomData;
+        Self { context, env }
+    }
+
+    /// Waits until every change acknowledged by any member before the call is visible on this node,
+    /// including changes without a revision.
+    ///
+    /// # Errors
+    /// There is no leader, or it did not respond.
+    pub async fn catch_up(&self) -> Result<(), Error> {
+        self.context.leader_revision::<E>().await.map(drop)
+    }
+
+    /// Confirms that a rejection based on this node's data is valid: waits until its leadership in
+    /// `epoch` is confirmed and all revisions it has assigned are settled.
+    ///
+    /// # Errors
+    /// This node lost leadership, and the next leader may decide differently.
+    pub async fn confirm_refusal(&self, epoch: u64) -> Result<(), Error> {
+        let last = self.context.order.last();
+        self.context.confirm_read::<E>(last, epoch).await
+    }
+
+    /// Waits until this node has applied the leader's write at `revision` and, if `has_more`, the
+    /// leader's changes without a revision. As in etcd, a member responds to a write only once its
+    /// own reads reflect it.
+    pub async fn wait_write_visible(&self, revision: i64, has_more: bool) {
+        if has_more {
+            // The response is valid even if no leader can be reached.
+            let _ = self.context.leader_revision::<E>().await;
+        }
+        self.context.wait_settled(revision).await;
+    }
+
+    /// Runs `call` on the leader, waiting for one if necessary.
+    ///
+    /// # Errors
+    /// The call failed, no leader took it in time, or its leader was lost.
+    pub async fn run<C: LeaderCall>(&self, call: C) -> Result<C::Reply, C::Failure> {
+        let (order, status) = (&self.context.order, &self.context.status);
+        let mut late = pin!(E::sleep(LEADER_MAX + 2 * self.context.timing.election()));
+        let mut interval = LOOK_AGAIN_MIN;
+        let is_unled = |failure: &C::Failure| *failure == Error::NoLeader.into();
+        loop {
+            if order.is_open() {
+                match call.run_here().await {
+                    Err(failure) if is_unled(&failure) => {}
+                    answered => return answered,
+                }
+            }
+            let leader = status.leader();
+            if leader != 0 && leader != self.context.member {
+                match select(pin!(call.send(leader)), pin!(self.given_up(leader))).await {
+                    // The target is no longer, or not yet, the leader.
+                    Either::Left((Some(Err(failure)), _)) if is_unled(&failure) => {}
+                    Either::Left((Some(answer), _)) => {
+                        if let Ok(reply) = &answer {
+                            // A member that lags far behind responds anyway at the deadline.
+                            select(pin!(call.wait_visible(reply)), late.as_mut()).await;
+                        }
+                        return answer;
+                    }
+                    Either::Left((None, _)) => {}
+                    Either::Right((error, _)) => return Err(error.into()),
+                }
+            }
+            let again = pin!(E::sleep(interval));
+            interval = LOOK_AGAIN_MAX.min(2 * interval);
+            if let Either::Right(_) = select(again, late.as_mut()).await {
+                return Err(call.timed_out());
+            }
+        }
+    }
+
+    /// Resolves once no response from `leader` can be expected: an election timeout after another
+    /// member became leader, or after `LEADER_MAX` without a leader. The grace period covers
+    /// leadership transfer, where the old leader responds first, but on a different connection than
+    /// the one that announces its successor. Watching the connection is not enough, because a hung
+    /// process keeps it open.
+    async fn given_up(&self, leader: u64) -> Error {
+        let (status, changed) = (&self.context.status, &self.context.leader_changed);
+        loop {
+            let is_another = || (status.leader() != leader).then_some(());
+            changed.until(is_another).await;
+            let found = pin!(changed.until(|| Some(status.leader()).filter(|now| *now != 0)));
+            match select(found, pin!(E::sleep(LEADER_MAX))).await {
+                Either::Left((now, _)) if now == leader => {}
+                Either::Left(_) => {
+                    E::sleep(self.context.timing.election()).await;
+                    return Error::LeaderChanged;
+                }
+                Either::Right(_) => return Error::Timeout,
+            }
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! Operators' requests: status, alarms, compaction, defragmentation, checkpoints and hashes.
+
+use std::rc::Rc;
+
+use crate::env::Env;
+use crate::error::Error;
+use crate::node::context::CoreContext;
+use crate::node::core::heavy::with_permit;
+use crate::node::cost::ReadCost;
+use crate::node::hashes;
+use crate::node::message::{
+    CompactHistory, DefragmentNode, HashKv, HashOfCompaction, ListAlarms, MakeCheckpoint,
+    ReadGroupStatus, SetAlarm,
+};
+use crate::node::shards::Shards;
+use crate::node::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE};
+
+/// etcd's `StatusResponse`, without versions.
+#[derive(Clone, Debug, Default)]
+pub struct Status {
+    /// The settled revision.
+    pub revision: i64,
+    /// Bytes on disk or about to be written.
+    pub db_size: i64,
+    /// The part of `db_size` that is live data.
+    pub db_size_in_use: i64,
+    /// Leader of group 0, 0 for none.
+    pub leader: u64,
+    /// Combined progress of the logs. As in etcd, it never decreases and is never below the
+    /// revision. Cluster restore tools rely on this.
+    pub raft_index: u64,
+    /// Term of group 0.
+    pub raft_term: u64,
+    /// Like `raft_index`, but for applied entries.
+    pub raft_applied_index: u64,
+    /// Active alarms and other errors, formatted as in etcd.
+    pub errors: Vec<String>,
+    /// The quota in bytes, or 0 for unlimited.
+    pub quota: u64,
+}
+
+impl Status {
+    /// The quota as reported to clients. Unlimited is -1 as in etcd, whose alerts divide by it.
+    pub fn reported_quota(&self) -> i64 {
+        match self.quota {
+            0 => -1,
+            bytes => i64::try_from(bytes).unwrap_or(i64::MAX),
+        }
+    }
+}
+
+/// Runs the maintenance requests of a core's clients.
+pub struct Maintenance<E: Env> {
+    context: Rc<CoreContext>,
+    shards: Rc<Shards<E>>,
+}
+
+impl<E: Env> Maintenance<E> {
+    pub(super) fn new(shards: &Rc<Shards<E>>) -> Self {
+        Self {
+            context: shards.context.clone(),
+            shards: shards.clone(),
+        }
+    }
+
+    /// Returns this node's status.
+    ///
+    /// # Errors
+    /// The node is stopping.
+    pub async fn status(&self) -> Result<Status, Error> {
+        let space = &self.context.space;
+        let (db_size, db_size_in_use) = (space.used_bytes() as i64, space.live_bytes() as i64);
+        let group = self.context.ask_node(ReadGroupStatus).await?;
+        // A leader may have been elected since core 0 replied.
+        let leader = match group.leader {
+            0 => self.context.status.leader(),
+            leader => leader,
+        };
+        let mut errors = Vec::new();
+        if leader == 0 {
+            errors.push(Error::NoLeader.to_string());
+        }
+        for (member, kind) in self.alarms().await? {
+            let name = match kind {
+                ALARM_NO_SPACE => "NOSPACE".to_owned(),
+                ALARM_CORRUPT => "CORRUPT".to_owned(),
+                other => other.to_string(),
+            };
+            // Matches protobuf's text format, which omits zero fields.
+            let of = if member == 0 {
+                String::new()
+            } else {
+                format!("memberID:{member} ")
+            };
+            errors.push(format!("{of}alarm:{name}"));
+        }
+        let revision = self.context.order.settled();
+        // Each shard has its own log of batched entries, so only the revision counts all changes.
+        let changes = u64::try_from(revision).unwrap_or(0);
+        Ok(Status {
+            revision,
+            db_size,
+            db_size_in_use,
+            leader,
+            raft_index: changes + group.committed,
+            raft_term: group.term,
+            raft_applied_index: changes + group.applied,
+            errors,
+            quota: space.quota_bytes(),
+        })
+    }
+
+    /// Returns the active alarms as `(member, etcd alarm type)`.
+    ///
+    /// # Errors
+    /// The node is stopping.
+    pub async fn alarms(&self) -> Result<Vec<(u64, u8)>, Error> {
+        self.context.ask_node(ListAlarms).await
+    }
+
+    /// Compacts the history below `revision` and returns the store's revision. With `physical`,
+    /// waits for the sweep to finish.
+    ///
+    /// # Errors
+    /// `revision` is already compacted or in the future.
+    pub async fn compact(&self, revision: i64, physical: bool) -> Result<i64, Error> {
+        self.context.alarms.check_not_corrupt()?;
+        self.context
+            .ask_node(CompactHistory { revision, physical })
+            .await
+    }
+
+    /// Raises (`on`) or clears alarms and returns those affected. When clearing, a `member` or
+    /// `kind` of 0 matches all.
+    ///
+    /// # Errors
+    /// This node is not the leader.
+    pub async fn set_alarm(
+        &self,
+        kind: u8,
+        member: u64,
+        on: bool,
+    ) -> Result<Vec<(u64, u8)>, Error> {
+        self.context.ask_node(SetAlarm { member, kind, on }).await
+    }
+
+    /// Rewrites fragmented pages now and releases the freed disk space.
+    ///
+    /// # Errors
+    /// The disk is full or has failed.
+    pub async fn defragment(&self) -> Result<(), Error> {
+        self.context.ask_node(DefragmentNode).await
+    }
+
+    /// Writes a checkpoint, using the space reserve if the disk is full.
+    ///
+    /// # Errors
+    /// The disk is full (the previous checkpoint stays current) or has failed (the node stops).
+    /// `NoLeader` if the node has not caught up or is about to install a copied checkpoint.
+    pub async fn checkpoint_now(&self) -> Result<(), Error> {
+        self.context.ask_node(MakeCheckpoint).await
+    }
+
+    /// Computes etcd's HashKV at `revision`. 0 means the current revision; a negative revision
+    /// precedes all records.
+    ///
+    /// # Errors
+    /// The revision is compacted or in the future.
+    pub async fn hash_kv(&self, revision: i64) -> Result<HashKv, Error> {
+        let current = self.context.order.settled();
+        if revision > current {
+            return Err(Error::FutureRevision);
+        }
+        // Includes 0: as in etcd, the cached hash of a compaction at 0 is returned instead of the
+        // current hash.
+        let is_compacted = revision >= 0 && revision <= self.context.order.compacted();
+        if is_compacted
+            && let Some(kept) = self.context.ask_node(HashOfCompaction(revision)).await?
+        {
+            return Ok(HashKv {
+                revision: current,
+                ..kept
+            });
+        }
+        let cost = ReadCost::of_hash(self.context.space.live_bytes());
+        let shards = self.shards.clone();
+        with_permit::<E, _>(&self.context, cost, 0, async move || {
+            let order = &shards.context.order;
+            if revision > 0 && revision < order.compacted() {
+                return Err(Error::Compacted);
+            }
+            let current = order.settled();
+            let at = if revision == 0 { current } else { revision };
+            let hash = hashes::at(&shards, at, false).await?;
+            Ok(HashKv {
+                revision: current,
+                ..hash
+            })
+        })
+        .await
+    }
+}

@@ -1,0 +1,249 @@
+//! A core's watch streams, and the tasks behind them: subscribing to the shards' events, reading
+//! history for lagging watchers, and periodic progress notifications.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use crate::env::Env;
+use crate::error::Error;
+use crate::event::Event;
+use crate::keys::KeyRange;
+use crate::node::context::CoreContext;
+use crate::node::counts;
+use crate::node::message::{History, InterestBarrier};
+use crate::node::route::shard_of;
+use crate::node::shards::Shards;
+use crate::node::shared::watchers::Interest;
+use crate::node::task::yield_now;
+use crate::watch::{CatchUp, CreateRequest, Hub, Job, Response, StreamId};
+
+/// Maximum interval between checks for due progress notifications.
+const PROGRESS_EVERY: Duration = Duration::from_millis(500);
+
+/// Minimum interval between those checks.
+const PROGRESS_EVERY_MIN: Duration = Duration::from_millis(50);
+
+/// Responses taken from a watch stream at a time.
+const WATCH_DRAIN_MAX: usize = 128;
+
+/// Serves the watches of a core's clients.
+pub struct Watches<E: Env> {
+    context: Rc<CoreContext>,
+    shards: Rc<Shards<E>>,
+}
+
+impl<E: Env> Watches<E> {
+    pub(super) fn new(shards: &Rc<Shards<E>>) -> Self {
+        Self {
+            context: shards.context.clone(),
+            shards: shards.clone(),
+        }
+    }
+
+    /// Opens a watch stream for connection `owner`. A connection's watchers share one limit. The
+    /// server's internal watchers use owner 0.
+    pub fn open(self: &Rc<Self>, owner: u64) -> WatchStream<E> {
+        let random = self.context.entropy.next_u64();
+        WatchStream {
+            watches: self.clone(),
+            id: self.context.watching.open_stream(owner, random),
+        }
+    }
+
+    /// Subscribes this core to all shards' events, with previous values if `previous`. On return,
+    /// every event after the hub's delivered revision either arrives here or is read from history.
+    async fn want_events(&self, previous: bool) -> Result<(), Error> {
+        let wanted = if previous {
+            Interest::Previous
+        } else {
+            Interest::Events
+        };
+        if self.context.interest() >= wanted && self.context.watching.is_open() {
+            return Ok(());
+        }
+        self.context
+            .watchers
+            .set_interest(self.context.core, wanted.max(self.context.interest()));
+        // Barrier: once a core replies, it sends events for everything it evaluates.
+        self.shards.ask_cores(|| InterestBarrier).await?;
+        if !self.context.watching.is_open() {
+            // Changes evaluated before the barrier may have no events. Wait for them to settle.
+            while self.context.order.settled() < self.context.order.last() {
+                let seen = self.context.order.last();
+                match self.context.settled(seen).await {
+                    Ok(()) => break,
+                    // The revision may be void, so check again.
+                    Err(Error::LeaderChanged) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        if !self.context.watching.is_open() {
+            let compacted = self.context.order.compacted();
+            self.context
+                .watching
+                .open(self.context.order.settled(), compacted);
+            self.context.settle();
+        }
+        Ok(())
+    }
+
+    /// Task that reads history for lagging watchers. Live delivery never waits for it.
+    pub(super) async fn catch_up(self: Rc<Self>) {
+        loop {
+            match self.context.watching.next_catch_up().await {
+                CatchUp::Read(job) => self.read_history(job).await,
+                CatchUp::Again | CatchUp::Idle => {}
+            }
+            yield_now::<E>().await;
+        }
+    }
+
+    async fn read_history(&self, job: Job) {
+        let id = job.id;
+        match self.history(&job).await {
+            Ok((events, through)) => {
+                self.context
+                    .watching
+                    .with(|hub| hub.complete_job(id, events, through));
+            }
+            Err(error @ (Error::Damaged(_) | Error::Io(_) | Error::Internal(_))) => {
+                tracing::error!(%error, "the history of a watcher cannot be read");
+                let reason = error.to_string();
+                self.context.watching.with(|hub| hub.broken(id, &reason));
+            }
+            Err(error) => {
+                tracing::debug!(%error, "history for a watcher could not be read");
+                self.context.watching.with(|hub| hub.failed(id));
+                if self.context.stopped().is_some() {
+                    // Retrying cannot succeed once the node has stopped.
+                    std::future::pending::<()>().await;
+                }
+            }
+        }
+    }
+
+    async fn history(&self, job: &Job) -> Result<(Vec<Event>, i64), Error> {
+        let wanted = History {
+            range: job.range.clone(),
+            from: job.from,
+            through: job.through,
+            no_put: job.filters.no_put,
+            no_delete: job.filters.no_delete,
+            previous: job.prev_kv,
+            revisions_max: job.revisions_max,
+            bytes_max: job.bytes_max,
+        };
+        let found = match &job.range {
+            KeyRange::One(key) => {
+                let shard = shard_of(key, self.context.shards);
+                vec![self.shards.ask(shard, wanted).await?]
+            }
+            _ => self.shards.ask_all(|| wanted.clone()).await?,
+        };
+        let mut events = Vec::new();
+        let mut through = job.through;
+        for mut past in found {
+            events.append(&mut past.events);
+            through = through.min(past.through);
+        }
+        events.retain(|event| event.revision.main <= through);
+        events.sort_by_key(|event| event.revision);
+        Ok((events, through))
+    }
+
+    /// Task that sends periodic progress notifications.
+    pub(super) async fn notify_progress(self: Rc<Self>) {
+        let grain = self.context.watching.with(|hub| hub.progress_grain_ns());
+        let every = Duration::from_nanos(grain).clamp(PROGRESS_EVERY_MIN, PROGRESS_EVERY);
+        loop {
+            E::sleep(every).await;
+            if self.context.stopped().is_some() {
+                return;
+            }
+            let now = self.context.clock.now_ns();
+            self.context.watching.with(|hub| hub.progress_tick(now));
+            if self.context.watching.close_if_idle() {
+                self.context
+                    .watchers
+                    .set_interest(self.context.core, Interest::None);
+            }
+        }
+    }
+}
+
+/// One client's watches. The stream closes on drop.
+pub struct WatchStream<E: Env> {
+    watches: Rc<Watches<E>>,
+    id: StreamId,
+}
+
+impl<E: Env> WatchStream<E> {
+    /// Adds a watcher. Its responses arrive through [`WatchStream::next`].
+    ///
+    /// # Errors
+    /// The node is stopping.
+    pub async fn create(&self, request: &CreateRequest) -> Result<(), Error> {
+        let _coming = self.watches.context.watching.coming();
+        self.watches.want_events(request.prev_kv).await?;
+        let settled = self.watches.context.order.settled();
+        let CoreContext {
+            watching,
+            watchers,
+            core,
+            ..
+        } = &*self.watches.context;
+        let elsewhere = watchers.held_elsewhere(*core);
+        watching.create(self.id, request, settled, elsewhere);
+        self.note_held();
+        Ok(())
+    }
+
+    /// Rejects a create request with etcd's `reason`, in order with the other responses.
+    pub fn refuse(&self, reason: String) {
+        let refuse = |hub: &mut Hub| hub.refuse(self.id, reason);
+        self.watches.context.watching.with(refuse);
+    }
+
+    /// Cancels a watcher.
+    pub fn cancel(&self, watch_id: i64) {
+        let settled = self.watches.context.order.settled();
+        self.watches
+            .context
+            .watching
+            .with(|hub| hub.cancel(self.id, watch_id, settled));
+        self.note_held();
+    }
+
+    /// Publishes the memory held by this core's watchers.
+    fn note_held(&self) {
+        let context = &self.watches.context;
+        context
+            .watchers
+            .set_held_bytes(context.core, context.watching.held_bytes());
+    }
+
+    /// Requests a progress notification.
+    pub fn progress(&self) {
+        self.watches
+            .context
+            .watching
+            .with(|hub: &mut Hub| hub.progress_request(self.id));
+    }
+
+    /// Waits for the next batch of responses.
+    pub async fn next(&self) -> Vec<Response> {
+        let context = &self.watches.context;
+        let responses = context.watching.next(self.id, WATCH_DRAIN_MAX).await;
+        let events = responses.iter().map(Response::event_count).sum::<usize>();
+        counts::add(&context.counts.events, events as u64);
+        responses
+    }
+}
+
+impl<E: Env> Drop for WatchStream<E> {
+    fn drop(&mut self) {
+        self.watches.context.watching.close_stream(self.id);
+        self.note_held();
+    }
+}

@@ -1,0 +1,195 @@
+//! In-flight requests are bounded in count and bytes, and each reservation is released once.
+#![allow(clippy::unwrap_used)]
+
+use bytes::Bytes;
+
+use super::{Load, LoadMax};
+use crate::node::cost::ReadCost;
+use crate::error::Error;
+use crate::keys::KeyRange;
+use crate::limits::{CORE_REQUEST_BYTES_MIN, NODE_REQUEST_BYTES};
+use crate::node::message::{
+    Ask, BeginHeavy, DeleteAcrossShards, DeleteInShard, InterestBarrier, LeaseKeys, MakeCheckpoint,
+    NoteCompaction, PauseShard, RangeInShard, Request, ResumeShard, ShardRequest,
+    TransferLeadership, TxnAcrossShards, TxnInShard,
+};
+use crate::node::request::{
+    Compare, CompareResult, CompareTarget, DeleteRequest, Op, PutRequest, RangeRequest, TxnRequest,
+};
+
+/// Bytes that a shard request reserves.
+fn of(request: impl Request<Erased = ShardRequest>) -> Option<usize> {
+    request.erase().reserved_bytes()
+}
+
+fn put(len: usize) -> PutRequest {
+    PutRequest {
+        key: "k".into(),
+        value: vec![0; len].into(),
+        ..PutRequest::default()
+    }
+}
+
+#[test]
+fn requests_are_bounded_in_number_and_bytes_until_they_are_answered() {
+    let load = Load::new(LoadMax {
+        requests: 3,
+        bytes: 4000,
+    });
+    let first = load.hold(of(put(1000))).unwrap();
+    let second = load.hold(of(put(2000))).unwrap();
+    let refused = load.hold(of(put(1000))).unwrap_err();
+    assert_eq!(refused, Error::TooManyRequests);
+    drop(first);
+    let third = load.hold(of(put(1000))).unwrap();
+    let fourth = load.hold(of(LeaseKeys(1))).unwrap();
+    assert_eq!(load.requests(), 3);
+    assert!(load.hold(of(LeaseKeys(1))).is_err(), "three are held");
+    drop((second, third, fourth));
+    assert_eq!(load.requests(), 0);
+    let alone = load.hold(of(put(9000))).unwrap();
+    assert!(load.hold(of(put(1))).is_err(), "it is let in alone");
+    drop(alone);
+}
+
+#[test]
+fn all_branches_of_a_transaction_count() {
+    let load = Load::new(LoadMax {
+        requests: 9,
+        bytes: 5000,
+    });
+    let txn = |len| TxnRequest {
+        success: vec![Op::Put(put(1))],
+        failure: vec![Op::Txn(Box::new(TxnRequest {
+            failure: vec![Op::Put(put(len))],
+            ..TxnRequest::default()
+        }))],
+        ..TxnRequest::default()
+    };
+    let across = TxnAcrossShards {
+        request: Box::new(txn(4000)),
+        budget: ReadCost::TURN,
+    };
+    let held = load.hold(Ask::Node(across.erase()).reserved_bytes());
+    let inside = || TxnInShard {
+        request: Box::new(txn(800)),
+        budget: ReadCost::TURN,
+    };
+    assert!(load.hold(of(inside())).is_err());
+    drop(held);
+    assert!(load.hold(of(inside())).is_ok());
+}
+
+/// Regression test: deletes with megabyte keys that waited for pages were bounded only by count.
+#[test]
+fn keys_of_reads_and_deletes_count_and_short_ones_pass_puts_that_wait() {
+    let load = Load::new(LoadMax {
+        requests: 99,
+        bytes: 10_000,
+    });
+    let range = |len| KeyRange::Span(vec![b'a'; len].into(), vec![b'b'; len].into());
+    let delete = |len| DeleteRequest {
+        range: range(len),
+        prev_kv: false,
+        stamp: 0,
+    };
+    let delete_in_shard = |len| DeleteInShard {
+        request: delete(len),
+        budget: ReadCost::TURN,
+    };
+    let delete_across_shards = |len| DeleteAcrossShards {
+        request: delete(len),
+        budget: ReadCost::TURN,
+    };
+    let raw_end = || Bytes::from_static(b"b");
+    let compare = |len| Compare {
+        range: range(len),
+        result: CompareResult::Equal,
+        target: CompareTarget::Version(0),
+    };
+    let txn = |success, compare| {
+        let txn = TxnRequest {
+            success,
+            compare,
+            ..TxnRequest::default()
+        };
+        let request = Box::new(txn);
+        of(TxnInShard { request, budget: ReadCost::TURN })
+    };
+    let deletes = |len| Op::Delete {
+        request: delete(len),
+        raw_end: raw_end(),
+    };
+    let reads = |len| Box::new(RangeRequest::all(range(len)));
+    let asks = |len| {
+        [
+            of(delete_in_shard(len)),
+            Ask::Node(delete_across_shards(len).erase()).reserved_bytes(),
+            txn(vec![deletes(len)], vec![]),
+            txn(vec![Op::Range(*reads(len))], vec![]),
+            txn(vec![], vec![compare(len)]),
+            of(RangeInShard {
+                request: reads(len),
+                at: 1,
+                is_heavy: false,
+            }),
+        ]
+    };
+    let _waits = load.hold(of(put(8000))).unwrap();
+    for (long, short) in asks(2000).into_iter().zip(asks(100)) {
+        assert!(load.hold(long).is_err(), "{long:?}");
+        assert!(load.hold(short).is_ok(), "{short:?}");
+    }
+    let waits = |request_bytes| {
+        let begin = BeginHeavy {
+            cost: ReadCost::TURN,
+            request_bytes,
+        };
+        Ask::Node(begin.erase()).reserved_bytes()
+    };
+    assert!(load.hold(waits(1 << 20)).is_err());
+    assert!(load.hold(waits(4000)).is_ok());
+    let _more = load.hold(of(put(1300))).unwrap();
+    assert!(load.hold(of(put(1))).is_err());
+    assert!(load.hold(of(delete_in_shard(100))).is_ok());
+}
+
+#[test]
+fn what_the_node_asks_of_itself_is_never_refused() {
+    let load = Load::new(LoadMax {
+        requests: 0,
+        bytes: 0,
+    });
+    assert!(load.hold(of(LeaseKeys(1))).is_err());
+    let pause = PauseShard {
+        compares: [].into(),
+        budget: ReadCost::TURN,
+    };
+    for room in [
+        of(pause),
+        of(ResumeShard),
+        Ask::Core(InterestBarrier.erase()).reserved_bytes(),
+        Ask::Core(NoteCompaction(1).erase()).reserved_bytes(),
+    ] {
+        assert!(load.hold(room).unwrap().is_none());
+    }
+}
+
+#[test]
+fn a_core_has_its_share_and_room_for_the_largest_request() {
+    assert_eq!(LoadMax::of_core(2).bytes, NODE_REQUEST_BYTES / 2);
+    assert_eq!(LoadMax::of_core(64).bytes, CORE_REQUEST_BYTES_MIN);
+}
+
+/// The requests that fill the core may be waiting for exactly these, which are sent only once.
+#[test]
+fn a_full_core_can_still_ask_for_a_checkpoint_or_another_leader() {
+    let load = Load::new(LoadMax {
+        requests: 1,
+        bytes: 1,
+    });
+    let _full = load.hold(of(put(1))).unwrap();
+    for request in [MakeCheckpoint.erase(), TransferLeadership { to: 0 }.erase()] {
+        assert!(load.hold(Ask::Node(request).reserved_bytes()).is_ok());
+    }
+}

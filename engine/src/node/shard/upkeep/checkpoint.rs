@@ -1,0 +1,183 @@
+//! A shard's role in a checkpoint. Each shard writes its index at one settled revision, core 0
+//! commits the manifest, and each shard then releases the data it covers (protocol.md, rule 10).
+
+use std::rc::Rc;
+
+use crate::env::{Disk, Env};
+use crate::error::{Class, Error};
+use crate::format::checkpoint::{GroupImage, IndexHead, LogPosition, ShardImage};
+use crate::group::types::{LogId, Members};
+use crate::group::{Group, codec};
+use crate::limits::STEP_KEYS;
+use crate::mvcc::Key;
+use crate::mvcc::checkpoint::{CheckpointError, IndexWriter};
+use crate::mvcc::pages::PageError;
+use crate::node::context::CoreContext;
+use crate::node::message::ShardPart;
+use crate::node::shard::Shard;
+use crate::node::task::yield_now;
+use crate::wal::{Lane, WalError};
+
+/// Segments per lane whose disk usage does not count toward the checkpoint threshold, however empty
+/// they are.
+const SEGMENTS_SPARED: u64 = 3;
+
+/// Disk space that `lane` takes beyond a few segments and the log retained for other members.
+pub(crate) fn excess_log_bytes<D: Disk>(context: &CoreContext, lane: &Lane<D>) -> u64 {
+    let kept = match context.is_alone() {
+        true => 0,
+        // Doubled to allow for as much again from an earlier run.
+        false => 2 * context.kept_log_bytes,
+    };
+    let spared = SEGMENTS_SPARED * lane.segment_bytes() + kept;
+    lane.held_bytes().saturating_sub(spared)
+}
+
+impl<E: Env> Shard<E> {
+    /// Writes this shard's index as of `settled`.
+    ///
+    /// # Errors
+    /// The disk is full (the previous checkpoint stays current) or has failed (the node stops).
+    pub(crate) async fn checkpoint(
+        self: &Rc<Self>,
+        generation: u64,
+        settled: i64,
+        epoch: u64,
+    ) -> Result<ShardPart, Error> {
+        self.upkeep.begun.set(generation);
+        let last = self.upkeep.covered(settled, epoch);
+        let members = self.group().ok_or(Error::Stopped)?.members_at(last);
+        let encode = |members: &Members| codec::put_checkpointed(self.id.group(), members);
+        if let Err(error) = self.seal_all(settled).await {
+            return Err(self.page_error(&error));
+        }
+        let shard = self
+            .write_index(generation, settled)
+            .await
+            .map_err(|error| match error.class() {
+                Class::Fatal => Error::from(error),
+                _ => Error::NoSpace,
+            })?;
+        let position = |at: LogId| LogPosition {
+            term: at.term,
+            node: 0,
+            index: at.index,
+        };
+        let group = GroupImage {
+            last: last.map(position),
+            membership: members.as_deref().map(encode).unwrap_or_default(),
+        };
+        let level = members.map_or(0, |members| members.level);
+        Ok(ShardPart {
+            shard,
+            group,
+            end: self.lane.end(),
+            level: self.upkeep.level_needed().max(level),
+        })
+    }
+
+    async fn write_index(
+        &self,
+        generation: u64,
+        settled: i64,
+    ) -> Result<ShardImage, CheckpointError> {
+        let pages = self.store.borrow().pages.clone();
+        let head = IndexHead {
+            identity: self.identity,
+            shard: self.id,
+            generation,
+            settled,
+        };
+        let mut writer = IndexWriter::create(&self.disk, head).await?;
+        let mut after: Option<Key> = None;
+        loop {
+            let mut failed = Ok(());
+            after = {
+                let store = self.store.borrow();
+                store
+                    .index
+                    .dump_step(after.as_ref(), settled, STEP_KEYS, &mut |key, versions| {
+                        if failed.is_ok() {
+                            failed = writer.push(key, versions);
+                        }
+                    })
+            };
+            failed?;
+            writer.write_out().await?;
+            if after.is_none() {
+                break;
+            }
+            yield_now::<E>().await;
+        }
+        let summary = writer.finish(&pages.files()).await?;
+        Ok(ShardImage {
+            index_bytes: summary.bytes,
+            index_checksum: summary.checksum,
+            next_file: pages.next_file(),
+        })
+    }
+
+    /// Purges the log up to the durable checkpoint `generation` and releases unreferenced segments
+    /// and page files.
+    ///
+    /// # Errors
+    /// The group or the disk failed.
+    pub(crate) async fn release(self: &Rc<Self>, generation: u64) -> Result<(), Error> {
+        let group = self.group().ok_or(Error::Stopped)?;
+        let (lane, purge) = (&self.lane, self.purge_point(&group));
+        if let Some(covered) = self.upkeep.covered.get() {
+            group.checkpointed(covered, purge);
+        }
+        let before = lane.next();
+        let mut restated = group.log().rewrite_hard_state(lane).await;
+        if restated == Err(WalError::NoSpace) {
+            lane.make_room().await;
+            restated = group.log().rewrite_hard_state(lane).await;
+        }
+        match restated {
+            Ok(()) => {}
+            // A full log: nothing is released this time.
+            Err(error) if error.class() == Class::Retry => return Ok(()),
+            Err(error) => return Err(error.into()),
+        }
+        let needed = group.log().oldest_needed(lane.next());
+        self.needed.set(needed.map(|lsn| lsn.min(before)));
+        let pages = self.store.borrow().pages.clone();
+        if let Err(error) = pages.remove_retired(generation).await {
+            return Err(self.page_error(&error));
+        }
+        self.account();
+        Ok(())
+    }
+
+    /// Returns the entry to purge through, now that a checkpoint is durable. A cluster retains
+    /// covered entries for lagging members.
+    fn purge_point(&self, group: &Group) -> Option<LogId> {
+        let (context, lane) = (&self.context, &self.lane);
+        let is_far = |lsn| context.is_alone() || lane.bytes_since(lsn) >= context.kept_log_bytes;
+        let retained_enough = self.upkeep.to_purge(lane.next(), is_far);
+        // A recovered entry holds all segments of earlier runs, however empty, and each start adds
+        // one. A quiet member would never log enough to release them. If the shard has moved, the
+        // entry holds up every lane.
+        let recovered = match excess_log_bytes(context, lane) > 0 || group.log().has_moved() {
+            true => group.log().last_recovered().min(self.upkeep.covered.get()),
+            false => None,
+        };
+        retained_enough.max(recovered)
+    }
+
+    /// Whether this shard still needs frames, its vote perhaps, from a lane that it has left.
+    pub(crate) fn needs_other_lanes(&self) -> bool {
+        let has_moved = self.group().is_some_and(|group| group.log().has_moved());
+        has_moved && self.needed.get().is_none()
+    }
+
+    /// A full disk is recoverable. Any other error stops the node.
+    fn page_error(&self, error: &PageError) -> Error {
+        if error.class() == Class::Fatal {
+            self.fail(error);
+            return Error::from(error.clone());
+        }
+        Error::NoSpace
+    }
+}

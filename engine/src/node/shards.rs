@@ -1,0 +1,167 @@
+//! Sends requests from one core to any shard, or to all cores.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::join_all;
+
+use crate::env::Env;
+use crate::error::Error;
+use crate::ids::{CoreId, ShardId};
+use crate::keys::KeyRange;
+use crate::node::context::CoreContext;
+use crate::node::cost::ReadCost;
+use crate::node::message::{
+    Ask, CoreRequest, LeaseKeys, Reply, Request, Responder, ShardRequest, WeighReads,
+};
+use crate::node::request::{Op, RangeRequest, TxnRequest};
+use crate::node::route::shard_of;
+use crate::node::shard::Shard;
+
+/// The node's shards as one core reaches them: its own directly, the others by mail.
+pub struct Shards<E: Env> {
+    pub(crate) context: Rc<CoreContext>,
+    /// By shard; `None` for those of other cores.
+    own: Vec<Option<Rc<Shard<E>>>>,
+}
+
+impl<E: Env> Shards<E> {
+    pub(crate) fn new(context: Rc<CoreContext>, own: Vec<Option<Rc<Shard<E>>>>) -> Self {
+        assert_eq!(
+            own.len(),
+            usize::from(context.shards),
+            "every shard has a place"
+        );
+        Self { context, own }
+    }
+
+    /// The shards this core owns.
+    pub fn owned(&self) -> impl Iterator<Item = &Rc<Shard<E>>> {
+        self.own.iter().flatten()
+    }
+
+    /// All shards of the cluster.
+    pub fn all(&self) -> impl Iterator<Item = ShardId> + use<E> {
+        (0..self.context.shards).map(ShardId)
+    }
+
+    pub(crate) fn owner(&self, shard: ShardId) -> CoreId {
+        shard.core(self.context.lanes)
+    }
+
+    /// The shard, if this core owns it.
+    pub(crate) fn get(&self, shard: ShardId) -> Option<&Rc<Shard<E>>> {
+        self.own.get(usize::from(shard.0))?.as_ref()
+    }
+
+    /// Sends a request to a shard on any core and waits for the reply.
+    ///
+    /// # Errors
+    /// The shard returned an error, too many requests are in flight, or the node is stopping.
+    pub async fn ask<R: Request<Erased = ShardRequest>>(
+        &self,
+        shard: ShardId,
+        request: R,
+    ) -> Result<R::Reply, Error> {
+        let request = request.erase();
+        let receiver = match self.get(shard) {
+            Some(own) => {
+                let (responder, receiver) = self.context.local(&request)?;
+                own.submit(request, responder);
+                receiver
+            }
+            None => {
+                let ask = Ask::Shard(shard, request);
+                self.context.ask(self.owner(shard), ask)?
+            }
+        };
+        R::Reply::restore(receiver.await.map_err(|_| Error::Stopped)??)
+    }
+
+    /// Sends a request to all shards concurrently. Returns the replies in shard order.
+    ///
+    /// # Errors
+    /// See [`Shards::ask`].
+    pub(crate) async fn ask_all<R: Request<Erased = ShardRequest>>(
+        &self,
+        request: impl Fn() -> R,
+    ) -> Result<Vec<R::Reply>, Error> {
+        let all = self.all().map(|shard| self.ask(shard, request()));
+        join_all(all).await.into_iter().collect()
+    }
+
+    /// Sends a one-way request to a shard. Never rejected.
+    pub(crate) fn tell(&self, shard: ShardId, request: impl Request<Erased = ShardRequest>) {
+        let request = request.erase();
+        match self.get(shard) {
+            Some(own) => own.submit(request, Responder::Nobody),
+            None => self.context.tell(self.owner(shard), shard, request),
+        }
+    }
+
+    /// Sends a request to every core, including this one, and collects the replies.
+    ///
+    /// # Errors
+    /// The node is stopping.
+    pub(crate) async fn ask_cores<R: Request<Erased = CoreRequest>>(
+        &self,
+        request: impl Fn() -> R,
+    ) -> Result<Vec<R::Reply>, Error> {
+        let asked = self.context.all_cores().map(|core| {
+            let receiver = self.context.ask(core, Ask::Core(request().erase()));
+            async { R::Reply::restore(receiver?.await.map_err(|_| Error::Stopped)??) }
+        });
+        join_all(asked).await.into_iter().collect()
+    }
+
+    /// Returns the keys attached to a lease, sorted. Empty if the lease does not exist.
+    ///
+    /// # Errors
+    /// Too many requests are in flight, or the node is stopping.
+    pub(crate) async fn lease_keys(&self, id: i64) -> Result<Vec<Bytes>, Error> {
+        let keys = self.ask_all(|| LeaseKeys(id)).await?;
+        let mut keys: Vec<Bytes> = keys.into_iter().flatten().collect();
+        keys.sort();
+        Ok(keys)
+    }
+
+    /// Estimates the cost of `reads` across all shards.
+    ///
+    /// # Errors
+    /// Too many requests are in flight, or the node is stopping.
+    pub(crate) async fn weigh(&self, reads: Vec<RangeRequest>) -> Result<ReadCost, Error> {
+        let reads: Arc<[RangeRequest]> = reads.into();
+        let costs = self.ask_all(|| WeighReads(reads.clone())).await?;
+        Ok(costs.into_iter().sum())
+    }
+
+    /// Shards that a transaction may read or write, ascending.
+    pub(crate) fn of_txn(&self, txn: &TxnRequest) -> Vec<ShardId> {
+        let mut shards = std::collections::BTreeSet::new();
+        let all = visit(txn, &mut |range| match range {
+            KeyRange::One(key) => {
+                shards.insert(shard_of(key, self.context.shards));
+                true
+            }
+            KeyRange::Span(..) | KeyRange::From(_) => false,
+        });
+        if all {
+            shards.into_iter().collect()
+        } else {
+            self.all().collect()
+        }
+    }
+}
+
+/// Calls `f` on each range in the transaction until it returns false. Returns true if it never did.
+fn visit(txn: &TxnRequest, f: &mut impl FnMut(&KeyRange) -> bool) -> bool {
+    txn.compare.iter().all(|compare| f(&compare.range))
+        && txn.success.iter().chain(&txn.failure).all(|op| match op {
+            Op::Range(request) => f(&request.range),
+            Op::Put(request) => f(&KeyRange::One(request.key.clone())),
+            Op::Delete { request, .. } => f(&request.range),
+            Op::Txn(inner) => visit(inner, f),
+            Op::Refused(_) => true,
+        })
+}

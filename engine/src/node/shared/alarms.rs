@@ -1,0 +1,45 @@
+//! Which kinds of alarm are active, for the checks that precede every write.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+
+use crate::error::Error;
+
+/// etcd's enum value for the NOSPACE alarm.
+pub const ALARM_NO_SPACE: u8 = 1;
+/// etcd's enum value for the CORRUPT alarm.
+pub const ALARM_CORRUPT: u8 = 2;
+
+/// Placeholder for the local member id in alarms that the node raises itself.
+pub const THIS_MEMBER: u64 = u64::MAX;
+
+/// A copy of core 0's alarm list, without the members.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+pub struct ActiveAlarms {
+    no_space: AtomicBool,
+    corrupt: AtomicBool,
+}
+
+impl ActiveAlarms {
+    /// Whether the NOSPACE alarm is active.
+    pub fn no_space(&self) -> bool {
+        self.no_space.load(SeqCst)
+    }
+
+    /// # Errors
+    /// The CORRUPT alarm is active, which rejects all writes.
+    pub fn check_not_corrupt(&self) -> Result<(), Error> {
+        match self.corrupt.load(SeqCst) {
+            true => Err(Error::Corrupt),
+            false => Ok(()),
+        }
+    }
+
+    /// Publishes the kinds of `alarms`, which are `(member, kind)`.
+    pub(crate) fn publish(&self, alarms: &BTreeSet<(u64, u8)>) {
+        let has = |wanted| alarms.iter().any(|(_, kind)| *kind == wanted);
+        self.no_space.store(has(ALARM_NO_SPACE), SeqCst);
+        self.corrupt.store(has(ALARM_CORRUPT), SeqCst);
+    }
+}

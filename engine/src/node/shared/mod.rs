@@ -1,0 +1,44 @@
+//! What all cores of a node read without sending a message. Each part has one subject and lies on
+//! cache lines of its own; only `auth` takes locks.
+
+pub mod alarms;
+pub mod data_level;
+pub mod status;
+pub mod watchers;
+
+use std::sync::Arc;
+
+use self::alarms::ActiveAlarms;
+use self::data_level::DataLevel;
+use self::status::MemberStatus;
+use self::watchers::Watchers;
+use crate::auth::SharedAuth;
+use crate::node::order::Order;
+use crate::node::space::DiskSpace;
+
+/// Handles to the node-wide state. Create one per node and clone it for each core.
+#[derive(Clone, Debug)]
+pub struct Shared {
+    pub order: Arc<Order>,
+    pub status: Arc<MemberStatus>,
+    pub space: Arc<DiskSpace>,
+    pub alarms: Arc<ActiveAlarms>,
+    pub data_level: Arc<DataLevel>,
+    pub watchers: Arc<Watchers>,
+    pub auth: Arc<SharedAuth>,
+}
+
+impl Shared {
+    /// The state of a node with `cores` cores. `quota_bytes` is 0 for no quota.
+    pub fn new(cores: u16, quota_bytes: u64) -> Self {
+        Self {
+            order: Arc::new(Order::new(cores)),
+            status: Arc::default(),
+            space: Arc::new(DiskSpace::new(cores, quota_bytes)),
+            alarms: Arc::default(),
+            data_level: Arc::default(),
+            watchers: Arc::new(Watchers::new(cores)),
+            auth: Arc::default(),
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! The node's disk space: what the data takes, the quota, the reserve, and whether the disk is
+//! full. Only this folder asks how much is free and draws the conclusions; the log's writer is told
+//! how much to leave.
+//!
+//! The quota limits the live data: every version that no compaction has removed. Unlike the size of
+//! the files, that is the same on every member and for any number of shards.
+
+pub(crate) mod capacity;
+pub mod reserve;
+pub(crate) mod shortage;
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+
+use crate::env::Disk;
+use crate::format::fault::{Fault, IoContext};
+use crate::ids::CoreId;
+use crate::limits::{PAGE_BYTES, QUOTA_BYTES_DEFAULT};
+use crate::mvcc::pages;
+
+/// Garbage of up to 1/N of the quota is not worth collecting early.
+const SLACK_PARTS: u64 = 8;
+
+/// Storage usage of a shard, or of a core's shards.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Sizes {
+    /// Bytes on disk or about to be written.
+    pub used: u64,
+    /// The part of `used` that is live data, which the quota limits.
+    pub live: u64,
+    /// Bytes that a checkpoint would write.
+    pub unwritten: u64,
+    /// Bytes of page files that the next checkpoint will delete.
+    pub obsolete: u64,
+}
+
+/// What one core has published.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct CoreSizes {
+    used: AtomicU64,
+    live: AtomicU64,
+    unwritten: AtomicU64,
+    obsolete: AtomicU64,
+    log: AtomicU64,
+}
+
+/// One per node, shared by all cores.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+pub struct DiskSpace {
+    quota_bytes: u64,
+    cores: Box<[CoreSizes]>,
+    /// Shortages that count as a full disk.
+    shortages: AtomicU64,
+    /// Counts checkpoint starts and ends, successful or not. Odd while one is in progress.
+    checkpoint_turns: AtomicU64,
+    is_reserve_released: AtomicBool,
+    reserve_shortfall: AtomicU64,
+    /// Rises whenever a core deletes the reserve because a log write found no space.
+    log_stalls: AtomicU64,
+}
+
+impl DiskSpace {
+    pub(crate) fn new(cores: u16, quota_bytes: u64) -> Self {
+        Self {
+            quota_bytes,
+            cores: (0..cores).map(|_| CoreSizes::default()).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Publishes the total of `shards`, which are those of `core`.
+    pub(crate) fn publish(&self, core: CoreId, shards: impl Iterator<Item = Sizes>) {
+        let mut all = Sizes::default();
+        for shard in shards {
+            all.used += shard.used;
+            all.live += shard.live;
+            all.unwritten += shard.unwritten;
+            all.obsolete += shard.obsolete;
+        }
+        let core = &self.cores[core.0 as usize];
+        core.used.store(all.used, SeqCst);
+        core.live.store(all.live, SeqCst);
+        core.unwritten.store(all.unwritten, SeqCst);
+        core.obsolete.store(all.obsolete, SeqCst);
+    }
+
+    /// Publishes the bytes `core` has logged since the last checkpoint.
+    pub(crate) fn set_log_bytes(&self, core: CoreId, bytes: u64) {
+        self.cores[core.0 as usize].log.store(bytes, SeqCst);
+    }
+
+    fn sum(&self, of: impl Fn(&CoreSizes) -> &AtomicU64) -> u64 {
+        self.cores.iter().map(|core| of(core).load(SeqCst)).sum()
+    }
+
+    /// Bytes of data on disk or about to be written.
+    pub fn used_bytes(&self) -> u64 {
+        self.sum(|core| &core.used)
+    }
+
+    /// The part of [`DiskSpace::used_bytes`] that is live data.
+    pub fn live_bytes(&self) -> u64 {
+        self.sum(|core| &core.live)
+    }
+
+    /// Bytes that a checkpoint would write.
+    pub fn unwritten_bytes(&self) -> u64 {
+        self.sum(|core| &core.unwritten)
+    }
+
+    /// Bytes of page files that the next checkpoint will delete.
+    pub fn obsolete_bytes(&self) -> u64 {
+        self.sum(|core| &core.obsolete)
+    }
+
+    /// Bytes logged since the last checkpoint.
+    pub fn log_bytes(&self) -> u64 {
+        self.sum(|core| &core.log)
+    }
+
+    /// `--quota-backend-bytes`, 0 for none.
+    pub fn quota_bytes(&self) -> u64 {
+        self.quota_bytes
+    }
+
+    /// Whether `bytes` more would exceed the quota.
+    pub(crate) fn exceeds_quota(&self, bytes: u64) -> bool {
+        self.quota_bytes > 0 && self.live_bytes() + bytes > self.quota_bytes
+    }
+
+    /// Whether the files take more than three quarters of the quota.
+    pub(crate) fn is_near_quota(&self) -> bool {
+        let quota = self.quota_bytes;
+        quota > 0 && self.used_bytes() > quota - quota / 4
+    }
+
+    /// Bytes of garbage in page files, and of obsolete files, that may wait for later.
+    pub(crate) fn slack_bytes(&self) -> u64 {
+        match self.quota_bytes {
+            0 => QUOTA_BYTES_DEFAULT / SLACK_PARTS,
+            quota => quota / SLACK_PARTS,
+        }
+    }
+
+    /// Whether the log, the pages or the reserve are out of space. Puts are rejected meanwhile.
+    pub fn is_full(&self) -> bool {
+        self.shortages.load(SeqCst) > 0
+    }
+
+    /// Whether the reserve has been released for a checkpoint. Nothing else may use that space
+    /// meanwhile.
+    pub fn is_reserve_released(&self) -> bool {
+        self.is_reserve_released.load(SeqCst)
+    }
+
+    /// The bytes that the reserve lacked at the last check. Log preallocation leaves them free.
+    pub fn reserve_shortfall(&self) -> u64 {
+        self.reserve_shortfall.load(SeqCst)
+    }
+
+    /// Called when a checkpoint starts, and again once it has ended and freed its space.
+    pub(crate) fn turn_checkpoint(&self) {
+        self.checkpoint_turns.fetch_add(1, SeqCst);
+    }
+}
+
+/// Checks free space before pages are written, because a failed write would also consume space.
+///
+/// # Errors
+/// There is no space for `bytes` of values, or the disk failed.
+pub(crate) async fn check_room_for_pages<D: Disk>(disk: &D, bytes: u64) -> Result<(), Fault> {
+    if free_bytes(disk, pages::DIR).await? < bytes + bytes / 8 + PAGE_BYTES as u64 {
+        let path = pages::DIR.to_owned();
+        return Err(Fault::NoSpace { path });
+    }
+    Ok(())
+}
+
+/// Checks free space before a store of an older format is rewritten.
+///
+/// # Errors
+/// Fewer than `needed` bytes are free, or the disk failed.
+pub(crate) async fn check_room_for_upgrade<D: Disk>(disk: &D, needed: u64) -> Result<(), Fault> {
+    match free_bytes(disk, pages::DIR).await? {
+        free if free < needed => Err(Fault::NoSpace {
+            path: format!("upgrading the data directory ({needed} bytes needed, {free} free)"),
+        }),
+        _ => Ok(()),
+    }
+}
+
+/// Bytes that are free for files in `dir`.
+async fn free_bytes<D: Disk>(disk: &D, dir: &str) -> Result<u64, Fault> {
+    let free = disk.free_bytes(dir).await;
+    free.io_context("find the free space", dir)
+}

@@ -1,0 +1,74 @@
+//! Refuses a data directory that a marker file, or the lack of a superblock, shows to be unusable.
+
+use std::io::ErrorKind;
+
+use crate::env::Disk;
+use crate::format::superblock;
+use crate::mvcc::{checkpoint, pages};
+use crate::node::markers::{INITIALIZING, RESTORING, SPLIT, is_marked};
+use crate::node::options::WAL_DIR;
+use crate::node::startup::BootError;
+use crate::wal;
+
+/// Rejects a directory left by an interrupted restore.
+///
+/// # Errors
+/// The restore marker exists, or the disk failed.
+pub(crate) async fn check_no_restore<D: Disk>(disk: &D) -> Result<(), BootError> {
+    if !is_marked(disk, RESTORING).await? {
+        return Ok(());
+    }
+    let what = format!(
+        "{RESTORING}: a snapshot was being restored into this data directory, and that did not \
+         end; remove all that is in it, and restore again"
+    );
+    Err(BootError::Broken(what))
+}
+
+/// Checks that no former peer has stopped this member.
+///
+/// # Errors
+/// The [`SPLIT`] marker exists, or the disk failed.
+pub(crate) async fn check_no_split<D: Disk>(disk: &D) -> Result<(), BootError> {
+    match is_marked(disk, SPLIT).await? {
+        true => Err(BootError::Split),
+        false => Ok(()),
+    }
+}
+
+/// Checks that a directory without a superblock is new or only partly initialized.
+///
+/// # Errors
+/// The directory has lost its superblock, or the disk failed.
+pub(crate) async fn check_is_new<D: Disk>(disk: &D) -> Result<(), BootError> {
+    // An interrupted initialization leaves only empty directories.
+    let in_the_making = is_marked(disk, INITIALIZING).await?;
+    let found = match wal::any_lane(disk, WAL_DIR).await? {
+        Some(lane) => Some(lane),
+        None => match checkpoint::any_file(disk).await? {
+            Some(file) => Some(file),
+            None => pages::any_file(disk).await?,
+        },
+    };
+    let Some(found) = found.or(part(disk, in_the_making).await) else {
+        return Ok(());
+    };
+    let what = format!(
+        "{}: the file is missing, and there is data of a server in {found}; \
+         if --data-dir and --wal-dir are the ones that are meant, put the file back",
+        superblock::NAME
+    );
+    Err(BootError::Broken(what))
+}
+
+/// Returns a subdirectory left by a completed initialization, if any.
+async fn part<D: Disk>(disk: &D, in_the_making: bool) -> Option<String> {
+    for part in [WAL_DIR, checkpoint::DIR, pages::DIR] {
+        let listed = disk.list(part).await;
+        let is_absent = listed.is_err_and(|error| error.kind() == ErrorKind::NotFound);
+        if !is_absent && !in_the_making {
+            return Some(part.to_owned());
+        }
+    }
+    None
+}
