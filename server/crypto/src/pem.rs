@@ -92,9 +92,7 @@ pub fn blocks(file: &[u8]) -> Vec<Block> {
 pub fn private_key(file: &[u8]) -> Result<Vec<u8>, String> {
     let mut blocks = blocks(file).into_iter();
     let block = blocks.find(|block| block.label.ends_with("PRIVATE KEY"));
-    let der = block
-        .ok_or("there is no private key in it (PEM)")?
-        .decode()?;
+    let der = block.ok_or("no PEM private key found")?.decode()?;
     crate::to_pkcs8(&der).ok_or_else(unsupported_key)
 }
 

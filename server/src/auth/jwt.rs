@@ -1,9 +1,7 @@
 //! JSON Web Tokens (RFC 7519) with etcd's claims: `username`, `revision` and `exp`. The signing
 //! algorithm comes from the flag, never from the token.
 //!
-//! The `jsonwebtoken` crate is not used because it would add a second crypto library next to
-//! `ring`, which TLS uses: either one that needs more than a C compiler, or an RSA implementation
-//! with an open advisory.
+//! The `jsonwebtoken` crate is not used because it lacks `ES512`, which etcd accepts.
 
 mod keys;
 
@@ -35,7 +33,7 @@ struct Claims<'a> {
 
 /// The claims read from a token. Times may be fractional.
 #[derive(Deserialize)]
-struct Claimed {
+struct ReceivedClaims {
     exp: Option<f64>,
     nbf: Option<f64>,
     revision: f64,
@@ -61,25 +59,23 @@ impl Jwt {
     /// A one-line message naming the file and the problem.
     pub fn load(config: JwtConfig) -> Result<Arc<Self>, String> {
         let files = config.public_key.iter().chain(&config.private_key);
-        let watched = Watched::new("the keys of tokens", files.cloned().collect());
+        let watched = Watched::new("JWT keys", files.cloned().collect());
         let keys = Keys::load(&config)?;
         let jwt = Arc::new(Self {
             keys: RwLock::new(Arc::new(keys)),
             config,
         });
-        let fresh = jwt.clone();
-        spawn_watcher("the keys of tokens", move || {
-            fresh.reload_on_change(watched)
-        });
+        let shared = jwt.clone();
+        spawn_watcher("JWT keys", move || shared.reload_on_change(watched));
         Ok(jwt)
     }
 
     fn reload_on_change(&self, mut watched: Watched) {
         loop {
             std::thread::sleep(POLL_INTERVAL);
-            if let Some(keys) = watched.look(|| Keys::load(&self.config)) {
-                let mut present = self.keys.write().unwrap_or_else(PoisonError::into_inner);
-                *present = Arc::new(keys);
+            if let Some(keys) = watched.load_if_changed(|| Keys::load(&self.config)) {
+                let mut current = self.keys.write().unwrap_or_else(PoisonError::into_inner);
+                *current = Arc::new(keys);
             }
         }
     }
@@ -118,29 +114,30 @@ impl Jwt {
 
     fn caller_at(&self, token: &str, now_s: u64) -> Option<Caller> {
         read(token, now_s, |method, message, signature| {
-            method == self.config.method && self.keys().is_signed(message, signature)
+            method == self.config.method && self.keys().verify(message, signature)
         })
     }
 }
 
-/// Returns the token's user if the token is valid at `now_s` and `is_signed` accepts its algorithm,
+/// Returns the token's user if the token is valid at `now_s` and `verify` accepts its algorithm,
 /// signed message and signature.
 pub fn read(
     token: &str,
     now_s: u64,
-    is_signed: impl FnOnce(&str, &[u8], &[u8]) -> bool,
+    verify: impl FnOnce(&str, &[u8], &[u8]) -> bool,
 ) -> Option<Caller> {
     let (message, signature) = token.rsplit_once('.')?;
     let (header, claims) = message.split_once('.')?;
     let part = |text: &str| URL_SAFE_NO_PAD.decode(text).ok();
     let header: Header = serde_json::from_slice(&part(header)?).ok()?;
-    if !is_signed(&header.alg, message.as_bytes(), &part(signature)?) {
+    if !verify(&header.alg, message.as_bytes(), &part(signature)?) {
         return None;
     }
-    let claims: Claimed = serde_json::from_slice(&part(claims)?).ok()?;
+    let claims: ReceivedClaims = serde_json::from_slice(&part(claims)?).ok()?;
     let now = now_s as f64;
-    let holds = claims.exp.is_none_or(|exp| now < exp) && claims.nbf.is_none_or(|nbf| nbf <= now);
-    holds.then(|| Caller {
+    let is_current =
+        claims.exp.is_none_or(|exp| now < exp) && claims.nbf.is_none_or(|nbf| nbf <= now);
+    is_current.then(|| Caller {
         user: claims.username.into(),
         revision: Some(claims.revision as u64),
     })

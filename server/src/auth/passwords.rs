@@ -18,16 +18,16 @@ use crate::workers::Workers;
 const WAITING_MAX: usize = 128;
 
 /// Maximum number of cached verified passwords.
-const KNOWN_MAX: usize = 16 << 10;
+const VERIFIED_MAX: usize = 16 << 10;
 
 /// Dummy hash for unknown users, so that timing does not reveal whether a user exists.
-const NOBODY: &str = "abcdefghijklmnopqrstuuabcdefghijklmnopqrstuvwxyzabcde";
+const DUMMY_HASH: &str = "abcdefghijklmnopqrstuuabcdefghijklmnopqrstuvwxyzabcde";
 
 /// A digest of bcrypt hash and password, keyed with a per-process secret.
-type Mark = [u8; 32];
+type Fingerprint = [u8; 32];
 
 enum Job {
-    Check(String, String, Mark, oneshot::Sender<bool>),
+    Check(String, String, Fingerprint, oneshot::Sender<bool>),
     Hash(String, u32, oneshot::Sender<Option<Vec<u8>>>),
 }
 
@@ -36,13 +36,13 @@ enum Job {
 pub struct Passwords {
     cost: u32,
     key: [u8; 32],
-    known: Arc<Mutex<HashSet<Mark>>>,
+    verified: Arc<Mutex<HashSet<Fingerprint>>>,
     /// Started on first use.
     threads: OnceLock<Workers<Job>>,
 }
 
-fn lock(known: &Mutex<HashSet<Mark>>) -> MutexGuard<'_, HashSet<Mark>> {
-    known.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(verified: &Mutex<HashSet<Fingerprint>>) -> MutexGuard<'_, HashSet<Fingerprint>> {
+    verified.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Passwords {
@@ -51,7 +51,7 @@ impl Passwords {
         Self {
             cost,
             key: rand::random(),
-            known: Arc::default(),
+            verified: Arc::default(),
             threads: OnceLock::new(),
         }
     }
@@ -61,16 +61,16 @@ impl Passwords {
     /// # Errors
     /// The queue is full.
     pub async fn check(&self, hash: Option<&[u8]>, password: String) -> Result<bool, Error> {
-        let nobody = || format!("$2b${:02}${NOBODY}", self.cost);
+        let dummy = || format!("$2b${:02}${DUMMY_HASH}", self.cost);
         let hash = hash.map(|hash| String::from_utf8_lossy(hash).into_owned());
-        let hash = hash.unwrap_or_else(nobody);
-        let mark = self.mark(&hash, &password);
-        if lock(&self.known).contains(&mark) {
+        let hash = hash.unwrap_or_else(dummy);
+        let fingerprint = self.fingerprint(&hash, &password);
+        if lock(&self.verified).contains(&fingerprint) {
             return Ok(true);
         }
-        let (tell, told) = oneshot::channel();
-        self.add(Job::Check(hash, password, mark, tell))?;
-        told.await.map_err(|_| Error::Stopped)
+        let (reply, result) = oneshot::channel();
+        self.add(Job::Check(hash, password, fingerprint, reply))?;
+        result.await.map_err(|_| Error::Stopped)
     }
 
     /// The cost that this member gives the hashes of its clients' new passwords.
@@ -83,12 +83,12 @@ impl Passwords {
     /// # Errors
     /// The queue is full.
     pub async fn hash(&self, password: String, cost: u32) -> Result<Option<Vec<u8>>, Error> {
-        let (tell, told) = oneshot::channel();
-        self.add(Job::Hash(password, cost, tell))?;
-        told.await.map_err(|_| Error::Stopped)
+        let (reply, result) = oneshot::channel();
+        self.add(Job::Hash(password, cost, reply))?;
+        result.await.map_err(|_| Error::Stopped)
     }
 
-    fn mark(&self, hash: &str, password: &str) -> Mark {
+    fn fingerprint(&self, hash: &str, password: &str) -> Fingerprint {
         let mut digest = Sha256::new();
         digest.update(self.key);
         digest.update((hash.len() as u64).to_le_bytes());
@@ -106,33 +106,33 @@ impl Passwords {
         if let Some(threads) = self.threads.get() {
             return Ok(threads);
         }
-        let known = self.known.clone();
-        let threads = Workers::start(WAITING_MAX, move |job| do_job(job, &known))?;
+        let verified = self.verified.clone();
+        let threads = Workers::start(WAITING_MAX, move |job| do_job(job, &verified))?;
         Ok(self.threads.get_or_init(|| threads))
     }
 }
 
-fn do_job(job: Job, known: &Mutex<HashSet<Mark>>) {
+fn do_job(job: Job, verified: &Mutex<HashSet<Fingerprint>>) {
     match job {
-        Job::Check(hash, password, mark, tell) => {
-            if tell.is_canceled() {
+        Job::Check(hash, password, fingerprint, reply) => {
+            if reply.is_canceled() {
                 return;
             }
             // Another job may have verified the same password in the meantime.
-            let is_right =
-                lock(known).contains(&mark) || bcrypt::verify(password, &hash).unwrap_or_default();
-            if is_right {
-                let mut known = lock(known);
-                if known.len() >= KNOWN_MAX {
-                    known.clear();
+            let is_match = lock(verified).contains(&fingerprint)
+                || bcrypt::verify(password, &hash).unwrap_or_default();
+            if is_match {
+                let mut verified = lock(verified);
+                if verified.len() >= VERIFIED_MAX {
+                    verified.clear();
                 }
-                known.insert(mark);
+                verified.insert(fingerprint);
             }
-            let _ = tell.send(is_right);
+            let _ = reply.send(is_match);
         }
-        Job::Hash(password, cost, tell) => {
+        Job::Hash(password, cost, reply) => {
             let hash = (password.len() <= LENGTH_MAX).then(|| bcrypt::hash(password, cost));
-            let _ = tell.send(hash.and_then(Result::ok).map(String::into_bytes));
+            let _ = reply.send(hash.and_then(Result::ok).map(String::into_bytes));
         }
     }
 }

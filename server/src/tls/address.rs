@@ -23,7 +23,7 @@ pub async fn check(names: &AltNames, from: IpAddr) -> Result<(), String> {
         let (sender, receiver) = oneshot::channel();
         // The system resolver blocks, so run it on a separate thread.
         let started = start(move || {
-            let _ = sender.send(is_one_of(from, &hosts));
+            let _ = sender.send(belongs_to(from, &hosts));
         });
         started.map_err(|error| format!("cannot look up the names of {from}: {error}"))?;
         if receiver.await == Ok(true) {
@@ -38,12 +38,12 @@ pub async fn check(names: &AltNames, from: IpAddr) -> Result<(), String> {
 }
 
 /// Whether `address` belongs to one of `hosts`, by reverse or forward lookup.
-fn is_one_of(address: IpAddr, hosts: &[String]) -> bool {
+fn belongs_to(address: IpAddr, hosts: &[String]) -> bool {
     let found = dns_lookup::lookup_addr(&address).ok();
     let found = found.as_deref().map(|name| name.trim_end_matches('.'));
     let listed = std::fs::read_to_string(HOSTS).unwrap_or_default();
     let mut found = found.into_iter().chain(listed_names(&listed, address));
-    found.any(|found| hosts.iter().any(|name| is_named(found, name)))
+    found.any(|found| hosts.iter().any(|name| matches_name(found, name)))
         || hosts.iter().any(|host| has_address(host, address))
 }
 
@@ -54,8 +54,8 @@ fn listed_names(listed: &str, address: IpAddr) -> impl Iterator<Item = &str> {
         .map(|line| line.split('#').next().unwrap_or_default());
     let names = lines.filter_map(move |line| {
         let mut words = line.split_whitespace();
-        let is_it = words.next()?.parse() == Ok(address);
-        is_it.then_some(words)
+        let is_match = words.next()?.parse() == Ok(address);
+        is_match.then_some(words)
     });
     names.flatten()
 }
@@ -70,7 +70,7 @@ fn has_address(host: &str, address: IpAddr) -> bool {
 }
 
 /// As in etcd, `*.` matches any number of labels.
-fn is_named(host: &str, name: &str) -> bool {
+fn matches_name(host: &str, name: &str) -> bool {
     match name.strip_prefix('*') {
         Some(end) if end.starts_with('.') => host.ends_with(end),
         _ => host == name,
@@ -88,9 +88,9 @@ mod tests {
         };
         let own: IpAddr = [127, 0, 0, 1].into();
         // A documentation address (RFC 5737), which has no name.
-        let strange: IpAddr = [192, 0, 2, 1].into();
-        assert!(is_one_of(own, &hosts(&["other.invalid", "localhost"])));
-        assert!(!is_one_of(strange, &hosts(&["localhost", "*.invalid"])));
+        let unnamed: IpAddr = [192, 0, 2, 1].into();
+        assert!(belongs_to(own, &hosts(&["other.invalid", "localhost"])));
+        assert!(!belongs_to(unnamed, &hosts(&["localhost", "*.invalid"])));
     }
 
     #[test]

@@ -37,11 +37,11 @@ pub fn revoked(file: &[u8]) -> Option<Serials> {
 }
 
 /// Generates a key and a self-signed certificate for the given host names and addresses.
-pub fn make(cert: &Path, key: &Path, hosts: Vec<String>, years: u32) -> Result<(), String> {
+pub fn generate(cert: &Path, key: &Path, hosts: Vec<String>, years: u32) -> Result<(), String> {
     let now = OffsetDateTime::now_utc();
     let expiry = now.checked_add(Duration::days(365 * i64::from(years)));
     let expiry = expiry.ok_or("--self-signed-cert-validity ends after 9999; give fewer years")?;
-    let made = || -> Result<(String, String), rcgen::Error> {
+    let sign = || -> Result<(String, String), rcgen::Error> {
         let mut params = CertificateParams::new(hosts)?;
         (params.not_before, params.not_after) = (now, expiry);
         params
@@ -55,7 +55,7 @@ pub fn make(cert: &Path, key: &Path, hosts: Vec<String>, years: u32) -> Result<(
         Ok((params.self_signed(&pair)?.pem(), pair.serialize_pem()))
     };
     let (certificate, pair) =
-        made().map_err(|error| format!("no certificate was made: {error}"))?;
+        sign().map_err(|error| format!("cannot generate a certificate: {error}"))?;
     let write = |path: &Path, text: &str| {
         let dir = path.parent().unwrap_or(Path::new("."));
         let name = path.file_name().unwrap_or_default().to_string_lossy();

@@ -31,13 +31,13 @@ pub fn server(
         true => builder.with_client_cert_verifier(Arc::new(Verifier::new(config, material))),
         false => builder.with_no_client_auth(),
     };
-    let mut made = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(pair)));
-    made.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
+    let mut built = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(pair)));
+    built.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
     // Each configuration has its own ticket key, so a reload forces full handshakes.
-    made.ticketer = Arc::new(Tickets::new(&material.roots)?);
+    built.ticketer = Arc::new(Tickets::new(&material.roots)?);
     // Disable TLS 1.2 session ID resumption, which would bypass the certificate expiry check.
-    made.session_storage = Arc::new(NoServerSessionStorage {});
-    Ok(Arc::new(made))
+    built.session_storage = Arc::new(NoServerSessionStorage {});
+    Ok(Arc::new(built))
 }
 
 /// The configuration for outgoing connections.
@@ -53,11 +53,11 @@ pub fn client(
     let builder = builder
         .dangerous()
         .with_custom_certificate_verifier(verifier);
-    let mut made = match material.client_pair.clone() {
+    let mut built = match material.client_pair.clone() {
         Some(pair) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(pair))),
         None => builder.with_no_client_auth(),
     };
     // A resumed session would skip the check of the server's certificate.
-    made.resumption = Resumption::disabled();
-    Ok(Arc::new(made))
+    built.resumption = Resumption::disabled();
+    Ok(Arc::new(built))
 }

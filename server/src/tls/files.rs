@@ -11,14 +11,14 @@ use rustls::sign::CertifiedKey;
 use super::certificate::{self, Serials};
 
 const CERTIFICATE: &str = "CERTIFICATE";
-const NO_CERTIFICATE: &str = "there is no certificate in it (PEM)";
+const NO_CERTIFICATE: &str = "no PEM certificate found";
 
-fn fault(path: &Path, why: impl Display) -> String {
+fn file_error(path: &Path, why: impl Display) -> String {
     format!("{}: {why}", path.display())
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {
-    std::fs::read(path).map_err(|error| fault(path, error))
+    std::fs::read(path).map_err(|error| file_error(path, error))
 }
 
 fn parse(block: &pem::Block) -> Result<Certificate, String> {
@@ -34,12 +34,12 @@ pub fn certificates(path: &Path) -> Result<Vec<Certificate>, String> {
     for block in pem::blocks(&read(path)?) {
         match parse(&block) {
             Ok(certificate) => found.push(certificate),
-            Err(why) if block.label == CERTIFICATE => return Err(fault(path, why)),
+            Err(why) if block.label == CERTIFICATE => return Err(file_error(path, why)),
             Err(_) => {}
         }
     }
     match found.is_empty() {
-        true => Err(fault(path, NO_CERTIFICATE)),
+        true => Err(file_error(path, NO_CERTIFICATE)),
         false => Ok(found),
     }
 }
@@ -66,15 +66,17 @@ pub fn roots(path: Option<&Path>) -> Result<Arc<[Certificate]>, String> {
 pub fn key_pair(cert: &Path, key_file: &Path) -> Result<Arc<CertifiedKey>, String> {
     let mut blocks = pem::blocks(&read(cert)?);
     blocks.retain(|block| block.label == CERTIFICATE);
-    let leaf = blocks.first().ok_or_else(|| fault(cert, NO_CERTIFICATE))?;
-    let leaf = parse(leaf).map_err(|why| fault(cert, why))?;
+    let leaf = blocks
+        .first()
+        .ok_or_else(|| file_error(cert, NO_CERTIFICATE))?;
+    let leaf = parse(leaf).map_err(|why| file_error(cert, why))?;
     let chain: Result<_, _> = blocks
         .iter()
         .map(|it| it.decode().map(Into::into))
         .collect();
-    let chain = chain.map_err(|why| fault(cert, why))?;
-    let key = pem::private_key(&read(key_file)?).map_err(|why| fault(key_file, why))?;
-    let key = crypto::load_key(&key).ok_or_else(|| fault(key_file, pem::unsupported_key()))?;
+    let chain = chain.map_err(|why| file_error(cert, why))?;
+    let key = pem::private_key(&read(key_file)?).map_err(|why| file_error(key_file, why))?;
+    let key = crypto::load_key(&key).ok_or_else(|| file_error(key_file, pem::unsupported_key()))?;
     if key.public_key().as_deref() != Some(leaf.spki.as_slice()) {
         let (cert, key) = (cert.display(), key_file.display());
         return Err(format!("{key} is not the key of the certificate {cert}"));
@@ -85,5 +87,5 @@ pub fn key_pair(cert: &Path, key_file: &Path) -> Result<Arc<CertifiedKey>, Strin
 /// The serial numbers in a CRL file.
 pub fn revoked(path: &Path) -> Result<Arc<Serials>, String> {
     let serials = certificate::revoked(&read(path)?).map(Arc::new);
-    serials.ok_or_else(|| fault(path, "it is no list of revoked certificates (DER or PEM)"))
+    serials.ok_or_else(|| file_error(path, "not a certificate revocation list in DER or PEM"))
 }

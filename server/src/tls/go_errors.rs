@@ -10,7 +10,9 @@ pub fn of(error: &io::Error) -> String {
         .get_ref()
         .and_then(|inner| inner.downcast_ref::<Error>());
     let known = match inner {
-        Some(Error::AlertReceived(alert)) => return format!("remote error: tls: {}", told(*alert)),
+        Some(Error::AlertReceived(alert)) => {
+            return format!("remote error: tls: {}", alert_text(*alert));
+        }
         Some(Error::NoCertificatesPresented) => "tls: client didn't provide a certificate",
         Some(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
             "tls: failed to verify certificate: x509: certificate signed by unknown authority"
@@ -26,12 +28,14 @@ pub fn of(error: &io::Error) -> String {
         Some(Error::InvalidCertificate(CertificateError::Other(why))) => {
             return format!("tls: failed to verify certificate: x509: {why}");
         }
+        // rustls's own text, for a peer that exits without `close_notify`, links to its manual.
+        _ if error.kind() == io::ErrorKind::UnexpectedEof => "connection closed by peer",
         _ => return error.to_string(),
     };
     known.to_owned()
 }
 
-fn told(alert: Alert) -> String {
+fn alert_text(alert: Alert) -> String {
     let known = match alert {
         Alert::HandshakeFailure => "handshake failure",
         Alert::BadCertificate => "bad certificate",
@@ -61,5 +65,14 @@ mod tests {
         let refused = Error::InvalidCertificate(CertificateError::NotValidForName);
         assert_eq!(of(refused), "client certificate authentication failed");
         assert_eq!(super::of(&io::Error::other("else")), "else");
+    }
+
+    #[test]
+    fn eof_is_reported_as_a_closed_connection() {
+        let eof = io::Error::new(
+            io::ErrorKind::UnexpectedEof,
+            "no close_notify: see the manual",
+        );
+        assert_eq!(of(&eof), "connection closed by peer");
     }
 }

@@ -14,7 +14,7 @@ use tokio_rustls::server::TlsStream;
 use crate::workers::Workers;
 
 /// Read size. Fits a client's first flight, and usually its second.
-const READ: usize = 4 << 10;
+const READ_BYTES: usize = 4 << 10;
 
 /// Worker queue capacity. Further handshakes wait for a slot until they time out.
 const WAITING_MAX: usize = 1 << 10;
@@ -44,7 +44,7 @@ where
     let new = ServerConnection::new(config.clone());
     let mut connection = new.map_err(io::Error::other)?;
     while connection.is_handshaking() {
-        let mut received = vec![0; READ];
+        let mut received = vec![0; READ_BYTES];
         let len = io.read(&mut received).await?;
         if len == 0 {
             return Err(ErrorKind::UnexpectedEof.into());

@@ -12,7 +12,7 @@ use super::files;
 use super::watched::Watched;
 use crate::config::tls::TlsConfig;
 
-/// What verifies the other side, and what is shown on outgoing connections.
+/// What verifies the other side, and what is presented on outgoing connections.
 #[derive(Debug)]
 pub struct Material {
     pub client_pair: Option<Arc<CertifiedKey>>,
@@ -60,13 +60,13 @@ impl Reloader {
         let optional = |file: &Option<PathBuf>| file.iter().cloned().collect();
         Ok(Self {
             // First, so that a change during the load is noticed.
-            server_files: Watched::new("the TLS certificate and key", server),
+            server_files: Watched::new("TLS certificate and key", server),
             client_files: Watched::new(
-                "the TLS client certificate and key",
+                "TLS client certificate and key",
                 client.into_iter().flatten().collect(),
             ),
-            ca_file: Watched::new("the trusted CAs", optional(&config.trusted_ca)),
-            crl_file: Watched::new("the revoked certificates", optional(&config.crl)),
+            ca_file: Watched::new("trusted CAs", optional(&config.trusted_ca)),
+            crl_file: Watched::new("CRL", optional(&config.crl)),
             server_pair: files::key_pair(&config.cert, &config.key)?,
             material: Material::load(config, config.client.is_some())?,
         })
@@ -76,16 +76,18 @@ impl Reloader {
     pub fn reload(&mut self, config: &TlsConfig) -> bool {
         let mut is_new = self.reload_crl(config);
         let server = || files::key_pair(&config.cert, &config.key);
-        if let Some(pair) = self.server_files.look(server) {
+        if let Some(pair) = self.server_files.load_if_changed(server) {
             (self.server_pair, is_new) = (pair, true);
         }
         if let Some((cert, key)) = &config.client
-            && let Some(pair) = self.client_files.look(|| files::key_pair(cert, key))
+            && let Some(pair) = self
+                .client_files
+                .load_if_changed(|| files::key_pair(cert, key))
         {
             (self.material.client_pair, is_new) = (Some(pair), true);
         }
         let roots = || files::roots(config.trusted_ca.as_deref());
-        if let Some(roots) = self.ca_file.look(roots) {
+        if let Some(roots) = self.ca_file.load_if_changed(roots) {
             (self.material.roots, is_new) = (roots, true);
         }
         is_new

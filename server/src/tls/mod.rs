@@ -31,7 +31,7 @@ use material::{Material, Reloader};
 use watched::{POLL_INTERVAL, spawn_watcher};
 
 /// Number of file polls between certificate expiry reports.
-const LOOKS: u32 = 150;
+const POLLS_PER_REPORT: u32 = 150;
 
 /// The ALPN name of HTTP/1.1.
 const HTTP_1: &[u8] = b"http/1.1";
@@ -40,10 +40,10 @@ const HTTP_1: &[u8] = b"http/1.1";
 #[derive(Debug)]
 pub struct Tls {
     config: TlsConfig,
-    made: RwLock<RustlsConfigs>,
+    current: RwLock<RustlsConfigs>,
     provider: Arc<CryptoProvider>,
     files: Mutex<Reloader>,
-    shown: PresentedCerts,
+    presented: PresentedCerts,
 }
 
 /// The rustls configurations built from the files.
@@ -51,13 +51,13 @@ pub struct Tls {
 struct RustlsConfigs {
     server: Arc<ServerConfig>,
     /// Like `server`, but offers only HTTP/1.1.
-    pages: Arc<ServerConfig>,
+    http1_server: Arc<ServerConfig>,
     /// For outgoing peer connections.
     client: Option<Arc<ClientConfig>>,
 }
 
 impl RustlsConfigs {
-    fn of(
+    fn new(
         config: &TlsConfig,
         files: &Reloader,
         provider: &Arc<CryptoProvider>,
@@ -65,16 +65,16 @@ impl RustlsConfigs {
         let (pair, material) = (files.server_pair.clone(), &files.material);
         let server = configs::server(config, pair, material, provider.clone())?;
         let client = || -> Result<_, String> {
-            let made = configs::client(config, material, provider.clone())?;
-            let mut made = Arc::unwrap_or_clone(made);
-            made.alpn_protocols = vec![HTTP_1.to_vec()];
-            Ok(Arc::new(made))
+            let client = configs::client(config, material, provider.clone())?;
+            let mut client = Arc::unwrap_or_clone(client);
+            client.alpn_protocols = vec![HTTP_1.to_vec()];
+            Ok(Arc::new(client))
         };
-        let mut pages = ServerConfig::clone(&server);
-        pages.alpn_protocols = vec![HTTP_1.to_vec()];
+        let mut http1_server = ServerConfig::clone(&server);
+        http1_server.alpn_protocols = vec![HTTP_1.to_vec()];
         Ok(Self {
             server,
-            pages: Arc::new(pages),
+            http1_server: Arc::new(http1_server),
             client: config.client.is_some().then(client).transpose()?,
         })
     }
@@ -103,10 +103,10 @@ impl Tls {
         let provider = offer::provider(&config.offer)?;
         let files = Reloader::load(&config)?;
         Ok(Arc::new(Self {
-            made: RwLock::new(RustlsConfigs::of(&config, &files, &provider)?),
+            current: RwLock::new(RustlsConfigs::new(&config, &files, &provider)?),
             provider,
             files: Mutex::new(files),
-            shown: PresentedCerts::default(),
+            presented: PresentedCerts::default(),
             config,
         }))
     }
@@ -121,22 +121,22 @@ impl Tls {
         ];
         let files = files.into_iter().flatten();
         let files = files.map(|file| expiry::of_file(file));
-        files.chain(self.shown.days_left()).collect()
+        files.chain(self.presented.days_left()).collect()
     }
 
     /// Starts a thread that reloads changed files. It also passes the days until expiry to `report`
     /// and warns about certificates that expire soon.
     pub fn reload_on_change(self: &Arc<Self>, report: impl Fn(DaysLeft) + Send + 'static) {
         let tls = self.clone();
-        spawn_watcher("certificates", move || {
-            let mut told = DaysLeft::new();
+        spawn_watcher("TLS files", move || {
+            let mut warned = DaysLeft::new();
             loop {
                 let left = tls.days_left();
-                expiry::warn(&left, &mut told);
+                expiry::warn(&left, &mut warned);
                 report(left);
-                for _ in 0..LOOKS {
+                for _ in 0..POLLS_PER_REPORT {
                     std::thread::sleep(POLL_INTERVAL);
-                    if tls.look() || tls.shown.take_new() {
+                    if tls.reload_if_changed() || tls.presented.take_new() {
                         break;
                     }
                 }
@@ -145,25 +145,25 @@ impl Tls {
     }
 
     /// Reloads the files if they changed. Returns whether the configuration was replaced.
-    fn look(&self) -> bool {
+    fn reload_if_changed(&self) -> bool {
         let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
         if !files.reload(&self.config) {
             return false;
         }
-        match RustlsConfigs::of(&self.config, &files, &self.provider) {
-            Ok(made) => *self.made.write().unwrap_or_else(PoisonError::into_inner) = made,
+        match RustlsConfigs::new(&self.config, &files, &self.provider) {
+            Ok(new) => *self.current.write().unwrap_or_else(PoisonError::into_inner) = new,
             Err(error) => tracing::error!(error, "cannot apply the reloaded TLS files"),
         }
         true
     }
 
-    fn made(&self) -> RustlsConfigs {
-        let made = self.made.read();
-        made.unwrap_or_else(PoisonError::into_inner).clone()
+    fn current(&self) -> RustlsConfigs {
+        let current = self.current.read();
+        current.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Performs the server handshake. The client's certificate must match `peer`, if that is given
-    /// and the check is not switched off. HTTP/2 is offered only if `has_calls`.
+    /// and the check is not switched off. HTTP/2 is offered only if `offers_http2`.
     ///
     /// # Errors
     /// The client's certificate is missing or rejected, or the handshake is malformed.
@@ -171,26 +171,26 @@ impl Tls {
         &self,
         io: IO,
         peer: Option<SocketAddr>,
-        has_calls: bool,
+        offers_http2: bool,
     ) -> io::Result<server::TlsStream<IO>>
     where
         IO: AsyncRead + AsyncWrite + Unpin,
     {
-        let made = self.made();
-        let config = match has_calls {
-            true => made.server,
-            false => made.pages,
+        let current = self.current();
+        let config = match offers_http2 {
+            true => current.server,
+            false => current.http1_server,
         };
         let io = handshake::accept(config, io).await?;
-        let Some([own, ..]) = io.get_ref().1.peer_certificates() else {
+        let Some([leaf, ..]) = io.get_ref().1.peer_certificates() else {
             return Ok(io);
         };
-        let own = Certificate::parse(own).map_err(io::Error::other)?;
+        let leaf = Certificate::parse(leaf).map_err(io::Error::other)?;
         if let (true, Some(peer)) = (self.config.checks_addresses, peer) {
-            let checked = address::check(own.alt_names(), peer.ip()).await;
+            let checked = address::check(leaf.alt_names(), peer.ip()).await;
             checked.map_err(io::Error::other)?;
         }
-        self.shown.add(&own);
+        self.presented.add(&leaf);
         Ok(io)
     }
 
@@ -206,15 +206,15 @@ impl Tls {
     where
         IO: AsyncRead + AsyncWrite + Unpin,
     {
-        handshake::wrap(self.made().pages, io, connection).await
+        handshake::wrap(self.current().http1_server, io, connection).await
     }
 
     /// The user named by the client certificate, if certificate authentication is enabled. As in
     /// etcd, a certificate without a common name yields the empty user name.
     pub fn user_of<IO>(&self, io: &server::TlsStream<IO>) -> Option<Arc<str>> {
-        let shown = io.get_ref().1.peer_certificates()?;
-        let own = shown.first().filter(|_| self.config.names_users)?;
-        Some(Certificate::parse(own).ok()?.common_name.into())
+        let chain = io.get_ref().1.peer_certificates()?;
+        let leaf = chain.first().filter(|_| self.config.names_users)?;
+        Some(Certificate::parse(leaf).ok()?.common_name.into())
     }
 
     /// Performs the client handshake with the member at `host`.
@@ -225,7 +225,7 @@ impl Tls {
     where
         IO: AsyncRead + AsyncWrite + Unpin,
     {
-        let (client, host) = self.to(host)?;
+        let (client, host) = self.client_for(host)?;
         let connecting = TlsConnector::from(client).connect(host, io);
         match connecting.into_fallible().await {
             Ok(io) => Ok(io),
@@ -243,13 +243,13 @@ impl Tls {
         io: IO,
         host: &str,
     ) -> io::Result<StreamOwned<ClientConnection, IO>> {
-        let (client, host) = self.to(host)?;
+        let (client, host) = self.client_for(host)?;
         let connection = ClientConnection::new(client, host).map_err(io::Error::other)?;
         Ok(StreamOwned::new(connection, io))
     }
 
-    fn to(&self, host: &str) -> io::Result<(Arc<ClientConfig>, ServerName<'static>)> {
-        let client = self.made().client;
+    fn client_for(&self, host: &str) -> io::Result<(Arc<ClientConfig>, ServerName<'static>)> {
+        let client = self.current().client;
         let client = client.ok_or_else(|| io::Error::from(io::ErrorKind::Unsupported))?;
         let host = self.config.server_name.as_deref().unwrap_or(host);
         let host = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
@@ -278,16 +278,19 @@ fn ensure_self_signed(
                 let moved = std::fs::rename(file, &former);
                 moved.map_err(|error| format!("{}: {error}", file.display()))?;
             }
-            tracing::warn!(why, "a certificate that was made before is set aside");
+            tracing::warn!(
+                error = why,
+                "existing auto-TLS certificate or key is unusable; renamed both to *.pem.former"
+            );
         }
-        certificate::make(cert, key, hosts(), years)?;
-        tracing::warn!(file = %cert.display(), years, "made a certificate");
+        certificate::generate(cert, key, hosts(), years)?;
+        tracing::warn!(file = %cert.display(), years, "generated a self-signed certificate");
     }
     if config.asks_for_cert {
         tracing::warn!(
             file = %cert.display(),
-            "certificates of others are not asked for beside one that is made here: anybody may \
-             connect"
+            "auto-TLS disables certificate authentication, so anyone can connect; give a \
+             certificate and key file to enable it"
         );
     }
     Ok(TlsConfig {

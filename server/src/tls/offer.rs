@@ -36,7 +36,7 @@ pub fn provider(offer: &Offer) -> Result<Arc<CryptoProvider>, String> {
         }
         tracing::warn!(
             suite = asked,
-            "a cipher suite is not offered, since it is not safe"
+            "ignoring an insecure cipher suite in --cipher-suites"
         );
     }
     let is_asked = |suite: &SupportedCipherSuite| {

@@ -15,10 +15,10 @@ use super::*;
 use crate::config::tests::config;
 
 /// A directory with a certificate and its key.
-fn made() -> tempfile::TempDir {
+fn dir_with_key_pair() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let files = [dir.path().join("c.pem"), dir.path().join("k.pem")];
-    certificate::make(&files[0], &files[1], vec!["localhost".to_owned()], 1).unwrap();
+    certificate::generate(&files[0], &files[1], vec!["localhost".to_owned()], 1).unwrap();
     dir
 }
 
@@ -34,7 +34,7 @@ fn load(dir: &Path, flags: &str) -> Result<Arc<Tls>, String> {
 
 #[test]
 fn what_is_wrong_with_a_file_is_said_by_its_name() {
-    let dir = made();
+    let dir = dir_with_key_pair();
     let path = |name: &str| dir.path().join(name);
     load(dir.path(), "").unwrap();
     std::fs::write(
@@ -52,18 +52,15 @@ fn what_is_wrong_with_a_file_is_said_by_its_name() {
             "other.pem is not the key of the certificate",
         ),
         ("--cert-file DIR/none.pem", "none.pem: No such file"),
-        (
-            "--cert-file DIR/text",
-            "text: there is no certificate in it",
-        ),
-        ("--key-file DIR/text", "text: there is no private key in it"),
+        ("--cert-file DIR/text", "text: no PEM certificate found"),
+        ("--key-file DIR/text", "text: no PEM private key found"),
         (
             "--trusted-ca-file DIR/text",
-            "text: there is no certificate in it",
+            "text: no PEM certificate found",
         ),
         (
             "--trusted-ca-file DIR/c.pem --client-crl-file DIR/text",
-            "text: it is no list of revoked certificates",
+            "text: not a certificate revocation list",
         ),
         ("--cipher-suites TLS_NONE", "unexpected TLS cipher suite"),
     ] {
@@ -77,10 +74,10 @@ fn what_is_wrong_with_a_file_is_said_by_its_name() {
 
 #[test]
 fn suites_have_the_names_that_go_gives_them() {
-    let dir = made();
+    let dir = dir_with_key_pair();
     let suites = |flags: &str| {
         let tls = load(dir.path(), flags).unwrap();
-        let server = tls.made().server;
+        let server = tls.current().server;
         server.crypto_provider().cipher_suites.len()
     };
     let all = suites("");
@@ -97,22 +94,22 @@ fn suites_have_the_names_that_go_gives_them() {
 
 #[test]
 fn files_that_change_are_read_again_and_bad_ones_are_not_taken() {
-    let dir = made();
+    let dir = dir_with_key_pair();
     let tls = load(dir.path(), "").unwrap();
-    let server = || Arc::as_ptr(&tls.made().server);
+    let server = || Arc::as_ptr(&tls.current().server);
     let before = server();
-    tls.look();
+    tls.reload_if_changed();
     assert_eq!(server(), before);
     std::fs::write(dir.path().join("c.pem"), "text").unwrap();
-    tls.look();
-    tls.look();
+    tls.reload_if_changed();
+    tls.reload_if_changed();
     assert_eq!(server(), before);
     let pair = KeyPair::generate().unwrap();
     let own = CertificateParams::default().self_signed(&pair).unwrap();
     std::fs::write(dir.path().join("c.pem"), own.pem()).unwrap();
     std::fs::write(dir.path().join("k.pem"), pair.serialize_pem()).unwrap();
-    tls.look();
-    tls.look();
+    tls.reload_if_changed();
+    tls.reload_if_changed();
     assert_ne!(server(), before);
 }
 
@@ -159,7 +156,7 @@ fn connect(
 
 #[test]
 fn a_session_is_resumed_until_the_certificate_of_the_client_expires() {
-    let dir = made();
+    let dir = dir_with_key_pair();
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
@@ -169,7 +166,7 @@ fn a_session_is_resumed_until_the_certificate_of_the_client_expires() {
         "--trusted-ca-file DIR/ca.pem --client-cert-auth",
     )
     .unwrap();
-    let mut server = (*tls.made().server).clone();
+    let mut server = (*tls.current().server).clone();
     let now = OffsetDateTime::now_utc();
     // Set the server's clock back so that a full handshake accepts an expired certificate.
     let then = now - time::Duration::days(20);
@@ -210,11 +207,11 @@ fn a_session_is_resumed_until_the_certificate_of_the_client_expires() {
 /// rustls consumes nothing after a `close_notify`. A worker that insisted would spin forever.
 #[test]
 fn bytes_after_a_close_notify_do_not_occupy_a_handshake_worker() {
-    let dir = made();
+    let dir = dir_with_key_pair();
     let tls = load(dir.path(), "--trusted-ca-file DIR/c.pem").unwrap();
     let mut config = tls.config.clone();
     config.client = Some((config.cert.clone(), config.key.clone()));
-    let (mut server, mut client) = connect(&tls.made().server, &client_config(&config).unwrap());
+    let (mut server, mut client) = connect(&tls.current().server, &client_config(&config).unwrap());
     let mut wire = Vec::new();
     client.send_close_notify();
     client.write_tls(&mut wire).unwrap();
@@ -229,7 +226,7 @@ fn a_validity_beyond_the_calendar_is_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("file");
     for years in [10_000, u32::MAX] {
-        let error = certificate::make(&file, &file, Vec::new(), years).unwrap_err();
+        let error = certificate::generate(&file, &file, Vec::new(), years).unwrap_err();
         assert!(error.contains("--self-signed-cert-validity"), "{error}");
     }
 }

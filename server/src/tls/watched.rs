@@ -14,11 +14,15 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(400);
 /// Inode, length and mtime of each file; `None` for a missing file.
 type Stamps = BTreeMap<PathBuf, Option<(u64, u64, i64, i64)>>;
 
-/// Runs `looking` on a background thread. If the thread cannot be spawned, logs an error; changes
+/// Runs `watch` on a background thread. If the thread cannot be spawned, logs an error; changes
 /// then take effect only after a restart.
-pub fn spawn_watcher(what: &str, looking: impl FnOnce() + Send + 'static) {
-    if let Err(error) = background::start(looking) {
-        tracing::error!(%error, "{what} are not read again when they change: no thread started");
+pub fn spawn_watcher(what: &str, watch: impl FnOnce() + Send + 'static) {
+    if let Err(error) = background::start(watch) {
+        tracing::error!(
+            what,
+            %error,
+            "cannot start the file watcher; changed files take effect only after a restart"
+        );
     }
 }
 
@@ -31,7 +35,7 @@ pub struct Watched {
     read: Stamps,
     seen: Stamps,
     /// The last load error, kept to avoid logging it repeatedly.
-    complaint: String,
+    last_error: String,
 }
 
 impl Watched {
@@ -43,16 +47,16 @@ impl Watched {
             files,
             read: now.clone(),
             seen: now,
-            complaint: String::new(),
+            last_error: String::new(),
         }
     }
 
     /// The files' state, if it differs from the last one read and has stopped changing.
     fn poll(&mut self) -> Option<Stamps> {
         let now = stamps(&self.files);
-        let is_written = now == self.seen;
+        let is_stable = now == self.seen;
         self.seen.clone_from(&now);
-        (is_written && now != self.read).then_some(now)
+        (is_stable && now != self.read).then_some(now)
     }
 
     /// Whether the files changed. Each change is reported once.
@@ -62,23 +66,24 @@ impl Watched {
 
     /// Calls `load` if the files changed. `None` if they did not or the load fails. A failed load
     /// is retried at every poll, because the file permissions may not have been set yet.
-    pub fn look<T>(&mut self, load: impl FnOnce() -> Result<T, String>) -> Option<T> {
+    pub fn load_if_changed<T>(&mut self, load: impl FnOnce() -> Result<T, String>) -> Option<T> {
         let now = self.poll()?;
         let what = self.what;
         match load() {
             Ok(loaded) => {
                 self.read = now;
-                self.complaint.clear();
-                tracing::info!("{what} were read again");
+                self.last_error.clear();
+                tracing::info!(what, files = ?self.files, "reloaded changed files");
                 Some(loaded)
             }
             Err(error) => {
-                if error != self.complaint {
+                if error != self.last_error {
                     tracing::warn!(
+                        what,
                         %error,
-                        "{what} have changed and will not do: the former ones stay in force"
+                        "cannot reload changed files; keeping their previous contents"
                     );
-                    self.complaint = error;
+                    self.last_error = error;
                 }
                 None
             }
@@ -108,16 +113,16 @@ mod tests {
         write("1");
         let mut watched = Watched::new("the files", vec![file.clone()]);
         let read = || std::fs::read_to_string(&file).map_err(|e| e.to_string());
-        assert_eq!(watched.look(read), None);
+        assert_eq!(watched.load_if_changed(read), None);
         write("");
-        assert_eq!(watched.look(read), None);
+        assert_eq!(watched.load_if_changed(read), None);
         write("22");
-        assert_eq!(watched.look(read), None);
+        assert_eq!(watched.load_if_changed(read), None);
         assert_eq!(
-            watched.look(|| Err::<String, _>("no right".to_owned())),
+            watched.load_if_changed(|| Err::<String, _>("permission denied".to_owned())),
             None
         );
-        assert_eq!(watched.look(read), Some("22".to_owned()));
-        assert_eq!(watched.look(read), None);
+        assert_eq!(watched.load_if_changed(read), Some("22".to_owned()));
+        assert_eq!(watched.load_if_changed(read), None);
     }
 }

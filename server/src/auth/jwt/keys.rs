@@ -15,26 +15,26 @@ use crate::config::auth::JwtConfig;
 /// The signing and verification algorithms of a `sign-method`.
 #[derive(Clone, Copy)]
 enum Method {
-    Secret(hmac::Algorithm),
+    Hmac(hmac::Algorithm),
     Rsa(
         &'static dyn signature::RsaEncoding,
         &'static signature::RsaParameters,
     ),
-    Curve(
+    Ecdsa(
         &'static signature::EcdsaSigningAlgorithm,
         &'static signature::EcdsaVerificationAlgorithm,
     ),
     P521,
-    Edwards,
+    Ed25519,
 }
 
 impl Method {
     fn named(name: &str) -> Result<Self, String> {
         use signature as s;
         Ok(match name {
-            "HS256" => Self::Secret(hmac::HMAC_SHA256),
-            "HS384" => Self::Secret(hmac::HMAC_SHA384),
-            "HS512" => Self::Secret(hmac::HMAC_SHA512),
+            "HS256" => Self::Hmac(hmac::HMAC_SHA256),
+            "HS384" => Self::Hmac(hmac::HMAC_SHA384),
+            "HS512" => Self::Hmac(hmac::HMAC_SHA512),
             "RS256" => Self::Rsa(&s::RSA_PKCS1_SHA256, &s::RSA_PKCS1_2048_8192_SHA256),
             "RS384" => Self::Rsa(&s::RSA_PKCS1_SHA384, &s::RSA_PKCS1_2048_8192_SHA384),
             "RS512" => Self::Rsa(&s::RSA_PKCS1_SHA512, &s::RSA_PKCS1_2048_8192_SHA512),
@@ -43,17 +43,18 @@ impl Method {
             "PS512" => Self::Rsa(&s::RSA_PSS_SHA512, &s::RSA_PSS_2048_8192_SHA512),
             "ES256" => {
                 let signing = &s::ECDSA_P256_SHA256_FIXED_SIGNING;
-                Self::Curve(signing, &s::ECDSA_P256_SHA256_FIXED)
+                Self::Ecdsa(signing, &s::ECDSA_P256_SHA256_FIXED)
             }
             "ES384" => {
                 let signing = &s::ECDSA_P384_SHA384_FIXED_SIGNING;
-                Self::Curve(signing, &s::ECDSA_P384_SHA384_FIXED)
+                Self::Ecdsa(signing, &s::ECDSA_P384_SHA384_FIXED)
             }
             "ES512" => Self::P521,
-            "EdDSA" => Self::Edwards,
+            "EdDSA" => Self::Ed25519,
             _ => {
                 return Err(format!(
-                    "sign-method {name:?}: give HS, RS, PS or ES with 256, 384 or 512, or EdDSA"
+                    "unknown sign-method {name:?}; give EdDSA, or HS, RS, PS or ES followed by \
+                     256, 384 or 512"
                 ));
             }
         })
@@ -62,28 +63,31 @@ impl Method {
     /// Builds a signer from the contents of a private key or secret file.
     fn signer(self, pem: &[u8]) -> Result<Signer, String> {
         let rejected = |error: ring::error::KeyRejected| {
-            format!("{error}; give a key for this sign-method, if RSA of 2048, 3072 or 4096 bits")
+            format!(
+                "invalid key for this sign-method ({error}); RSA keys must have 2048, 3072 or \
+                 4096 bits"
+            )
         };
         let der = || crypto::pem::private_key(pem);
         Ok(match self {
-            Self::Secret(_) if pem.trim_ascii().is_empty() => {
-                return Err("it is empty, and so no secret".to_owned());
+            Self::Hmac(_) if pem.trim_ascii().is_empty() => {
+                return Err("the HMAC secret is empty".to_owned());
             }
             // As in etcd the whole file is the secret.
-            Self::Secret(algorithm) => Signer::Secret(hmac::Key::new(algorithm, pem)),
+            Self::Hmac(algorithm) => Signer::Hmac(hmac::Key::new(algorithm, pem)),
             Self::Rsa(encoding, _) => {
                 Signer::Rsa(RsaKeyPair::from_pkcs8(&der()?).map_err(rejected)?, encoding)
             }
-            Self::Curve(signing, _) => {
+            Self::Ecdsa(signing, _) => {
                 let pair = EcdsaKeyPair::from_pkcs8(signing, &der()?, &SystemRandom::new());
-                Signer::Curve(pair.map_err(rejected)?)
+                Signer::Ecdsa(pair.map_err(rejected)?)
             }
             Self::P521 => {
-                Signer::P521(P521Key::from_der(&der()?).ok_or("ES512 needs a key on P-521")?)
+                Signer::P521(P521Key::from_der(&der()?).ok_or("ES512 needs a P-521 key")?)
             }
-            Self::Edwards => {
+            Self::Ed25519 => {
                 let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&der()?);
-                Signer::Edwards(pair.map_err(rejected)?)
+                Signer::Ed25519(pair.map_err(rejected)?)
             }
         })
     }
@@ -91,11 +95,11 @@ impl Method {
     /// Checks a signature against a public key.
     fn verify(self, public: &[u8], message: &[u8], signed: &[u8]) -> bool {
         let algorithm: &dyn signature::VerificationAlgorithm = match self {
-            Self::Secret(_) => return false,
+            Self::Hmac(_) => return false,
             Self::P521 => return crypto::verify_es512(public, message, signed),
             Self::Rsa(_, parameters) => parameters,
-            Self::Curve(_, algorithm) => algorithm,
-            Self::Edwards => &signature::ED25519,
+            Self::Ecdsa(_, algorithm) => algorithm,
+            Self::Ed25519 => &signature::ED25519,
         };
         UnparsedPublicKey::new(algorithm, public)
             .verify(message, signed)
@@ -105,7 +109,9 @@ impl Method {
 
 fn read_pem(text: &[u8]) -> Result<(String, Vec<u8>), String> {
     let blocks = crypto::pem::blocks(text);
-    let block = blocks.first().ok_or("it is not of the form PEM")?;
+    let block = blocks
+        .first()
+        .ok_or("no PEM public key or certificate found")?;
     Ok((block.label.clone(), block.decode()?))
 }
 
@@ -123,25 +129,25 @@ fn public_key(text: &[u8]) -> Result<Vec<u8>, String> {
         "RSA PUBLIC KEY" => Some(der.clone()),
         _ => None,
     };
-    found.ok_or_else(|| format!("{label}: no public key"))
+    found.ok_or_else(|| format!("the {label} block holds no valid public key"))
 }
 
 enum Signer {
-    Secret(hmac::Key),
+    Hmac(hmac::Key),
     Rsa(RsaKeyPair, &'static dyn signature::RsaEncoding),
-    Curve(EcdsaKeyPair),
+    Ecdsa(EcdsaKeyPair),
     P521(P521Key),
-    Edwards(Ed25519KeyPair),
+    Ed25519(Ed25519KeyPair),
 }
 
 impl Signer {
     fn public(&self) -> Vec<u8> {
         match self {
-            Self::Secret(_) => Vec::new(),
+            Self::Hmac(_) => Vec::new(),
             Self::Rsa(pair, _) => pair.public_key().as_ref().to_vec(),
-            Self::Curve(pair) => pair.public_key().as_ref().to_vec(),
+            Self::Ecdsa(pair) => pair.public_key().as_ref().to_vec(),
             Self::P521(key) => key.public_point(),
-            Self::Edwards(pair) => pair.public_key().as_ref().to_vec(),
+            Self::Ed25519(pair) => pair.public_key().as_ref().to_vec(),
         }
     }
 }
@@ -166,22 +172,24 @@ impl Keys {
         let method = Method::named(&config.method)?;
         let read =
             |file: &Path| crate::reexec::read_settings(file).map_err(|error| error.to_string());
-        let of = |file: &Path, why: String| format!("{}: {why}", file.display());
+        let file_error = |file: &Path, why: String| format!("{}: {why}", file.display());
         let signer = config.private_key.as_deref().map(|file| {
             let signer = read(file).and_then(|text| method.signer(&text));
-            signer.map_err(|why| of(file, why))
+            signer.map_err(|why| file_error(file, why))
         });
         let signer = signer.transpose()?;
-        let is_secret = matches!(method, Method::Secret(_));
+        let is_secret = matches!(method, Method::Hmac(_));
         let public = config.public_key.as_deref().filter(|_| !is_secret);
         let public = public.map(|file| {
             let public = read(file).and_then(|text| public_key(&text));
-            public.map_err(|why| of(file, why))
+            public.map_err(|why| file_error(file, why))
         });
         let public = match (public.transpose()?, &signer) {
-            (None, None) => return Err("give priv-key= or pub-key=, a file".to_owned()),
+            (None, None) => {
+                return Err("no key file; give priv-key=FILE or pub-key=FILE".to_owned());
+            }
             (Some(public), Some(signer)) if public != signer.public() => {
-                return Err("pub-key is not the one of priv-key".to_owned());
+                return Err("pub-key does not match priv-key".to_owned());
             }
             (Some(public), _) => public,
             (None, Some(signer)) => signer.public(),
@@ -197,22 +205,22 @@ impl Keys {
     pub fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
         let random = SystemRandom::new();
         Some(match self.signer.as_ref()? {
-            Signer::Secret(key) => hmac::sign(key, message).as_ref().to_vec(),
+            Signer::Hmac(key) => hmac::sign(key, message).as_ref().to_vec(),
             Signer::Rsa(pair, encoding) => {
                 let mut signature = vec![0; pair.public().modulus_len()];
                 pair.sign(*encoding, &random, message, &mut signature)
                     .ok()?;
                 signature
             }
-            Signer::Curve(pair) => pair.sign(&random, message).ok()?.as_ref().to_vec(),
+            Signer::Ecdsa(pair) => pair.sign(&random, message).ok()?.as_ref().to_vec(),
             Signer::P521(key) => key.sign_es512(message),
-            Signer::Edwards(pair) => pair.sign(message).as_ref().to_vec(),
+            Signer::Ed25519(pair) => pair.sign(message).as_ref().to_vec(),
         })
     }
 
     /// Whether `signature` is valid for `message`.
-    pub fn is_signed(&self, message: &[u8], signature: &[u8]) -> bool {
-        if let Some(Signer::Secret(key)) = &self.signer {
+    pub fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
+        if let Some(Signer::Hmac(key)) = &self.signer {
             return hmac::verify(key, message, signature).is_ok();
         }
         self.method.verify(&self.public, message, signature)

@@ -12,7 +12,7 @@ fn openssl(dir: &Path, args: &str) {
         .args(args.split(' '))
         .current_dir(dir)
         .output();
-    let made = made.expect("openssl is there");
+    let made = made.expect("openssl is installed");
     let said = String::from_utf8_lossy(&made.stderr);
     assert!(made.status.success(), "openssl {args}: {said}");
 }
@@ -28,7 +28,7 @@ fn config(dir: &Path, method: &str, public: Option<&str>, private: Option<&str>)
 
 /// Builds a `Jwt` without the key reload thread.
 fn jwt(config: JwtConfig) -> Jwt {
-    let keys = Keys::load(&config).expect("they will do");
+    let keys = Keys::load(&config).expect("valid keys");
     Jwt {
         keys: RwLock::new(Arc::new(keys)),
         config,
@@ -41,7 +41,7 @@ fn an_empty_file_is_no_secret() {
     for text in ["", "\n"] {
         std::fs::write(dir.path().join("secret"), text).expect("a file");
         let refused = Keys::load(&config(dir.path(), "HS256", None, Some("secret")));
-        assert!(refused.is_err_and(|why| why.contains("secret: it is empty")));
+        assert!(refused.is_err_and(|why| why.contains("secret: the HMAC secret is empty")));
     }
 }
 
@@ -90,9 +90,9 @@ fn every_method_takes_the_keys_that_openssl_makes() {
     ] {
         let own = jwt(config(dir, method, public, Some(private)));
         let token = own.make_at("a user", 7, 1000).expect("it can sign");
-        let caller = own.caller_at(&token, 1059).expect("it holds");
+        let caller = own.caller_at(&token, 1059).expect("a valid token");
         assert_eq!((&*caller.user, caller.revision), ("a user", Some(7)));
-        assert_eq!(own.caller_at(&token, 1060), None, "{method}: it is over");
+        assert_eq!(own.caller_at(&token, 1060), None, "{method}: expired");
         let forged = own.make_at("root", 7, 1000).expect("it can sign");
         let [(claims, _), (_, signature)] =
             [&forged, &token].map(|it| it.rsplit_once('.').unwrap());
