@@ -1,4 +1,4 @@
-//! A low-overhead, single-threaded gRPC client for any etcd v3 server. A put costs a few
+//! Connects the gRPC client to any etcd v3 server, with etcdctl's options. A put costs a few
 //! microseconds of client CPU.
 //!
 //! A [`Channel`] is one connection shared by many callers and must run on a tokio `LocalSet`. The
@@ -12,23 +12,21 @@ mod gate;
 pub mod lazy;
 pub mod metrics;
 mod options;
-mod status;
 mod tls;
-mod transport;
 
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
+use client::{Body, Keep, Transport};
 use prost::Message;
 use proto::etcdserverpb as pb;
-use transport::{Body, Keep, Transport};
 
+pub use client::{Status, frame};
 pub use endpoint::Endpoint;
 pub use gate::Gate;
 pub use options::Options;
-pub use status::Status;
 
 #[derive(Clone)]
 pub struct Channel {
@@ -44,11 +42,13 @@ impl Channel {
     /// `INVALID_ARGUMENT` for invalid options, `UNAVAILABLE` if the server is unreachable, or the
     /// server's authentication error.
     pub async fn connect(options: &Options, number: usize) -> Result<Channel, Status> {
-        let endpoint = options.place(number)?;
+        let endpoint = options.endpoint(number)?;
         let socket = dial::dial(&endpoint, options, b"h2").await?;
         let scheme = if endpoint.tls { "https" } else { "http" };
+        let (link, task) = client::open(socket, scheme, endpoint.authority());
+        tokio::task::spawn_local(task);
         let channel = Channel {
-            link: transport::open(socket, scheme, endpoint.authority()),
+            link,
             gate: options.gate.clone(),
         };
         if let Some((name, password)) = options.login()? {
@@ -92,7 +92,7 @@ impl Channel {
     /// The server's status, or `UNAVAILABLE`.
     pub async fn count(&self, path: &str, frame: Bytes) -> Result<usize, Status> {
         let body = self.call(path, frame, Keep::Length).await?;
-        Ok(body.call.len.get())
+        Ok(body.received_bytes())
     }
 
     /// Like [`Channel::count`], but decodes the response.
@@ -100,9 +100,7 @@ impl Channel {
     /// # Errors
     /// As for [`Channel::count`], or `INTERNAL` if the response does not decode as `A`.
     pub async fn unary<A: Message + Default>(&self, path: &str, frame: Bytes) -> Result<A, Status> {
-        let mut body = self.call(path, frame, Keep::Whole).await?;
-        let message = body.next().await?;
-        decode(message.ok_or_else(|| Status::new(Status::INTERNAL, "no answer and no error"))?)
+        self.call(path, frame, Keep::Whole).await?.unary().await
     }
 
     /// Starts a streaming call and sends its first request. `last` closes the send side after it.
@@ -136,7 +134,7 @@ impl<A: Message + Default> Stream<A> {
     /// # Errors
     /// The stream's error status, or `INTERNAL` if a response does not decode as `A`.
     pub async fn next(&mut self) -> Result<Option<A>, Status> {
-        self.body.next().await?.map(decode).transpose()
+        self.body.next().await
     }
 
     /// Sends a further request.
@@ -146,24 +144,6 @@ impl<A: Message + Default> Stream<A> {
     pub fn send(&self, request: &impl Message) -> Result<(), Status> {
         self.body.send(frame(&mut BytesMut::new(), request))
     }
-}
-
-fn decode<A: Message + Default>(message: Bytes) -> Result<A, Status> {
-    let bad = |e| Status::new(Status::INTERNAL, format!("the answer is malformed: {e}"));
-    A::decode(message).map_err(bad)
-}
-
-/// Encodes a gRPC request frame into `buffer`, whose memory is reused once the frame is sent.
-///
-/// # Panics
-/// If the message is 4 GiB or larger, which no server accepts.
-pub fn frame(buffer: &mut BytesMut, message: &impl Message) -> Bytes {
-    let len = message.encoded_len();
-    buffer.reserve(5 + len);
-    buffer.put_u8(0);
-    buffer.put_u32(u32::try_from(len).expect("requests are below 4 GiB"));
-    message.encode(buffer).expect("the space was reserved");
-    buffer.split().freeze()
 }
 
 /// Runs `call` with a timeout.

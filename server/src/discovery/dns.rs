@@ -36,7 +36,7 @@ pub fn members(
     config: &Config,
     attempt: u32,
 ) -> Result<String, Failure> {
-    let servers = Servers::of_host();
+    let servers = Resolver::from_resolv_conf();
     let urls = &config.flags.initial_advertise_peer_urls;
     let own: Vec<SocketAddr> = urls.iter().flat_map(|url| url.addresses()).collect();
     let (mut members, mut has_own) = (Vec::new(), false);
@@ -46,16 +46,14 @@ pub fn members(
         let targets = match servers.look_up(&name) {
             Ok(targets) => targets,
             Err(why) if !is_used && attempt > UNUSED_ATTEMPTS_MAX => {
-                tracing::warn!(name, why, "ignoring an SRV name that cannot be looked up");
+                tracing::warn!(name, error = why, "SRV lookup failed; ignoring this name");
                 continue;
             }
-            Err(why) => return Err(Failure::Later(why)),
+            Err(why) => return Err(Failure::Retry(why)),
         };
         for (host, port) in targets {
             let found = (&*host, port).to_socket_addrs().map_err(|error| {
-                Failure::Later(format!(
-                    "{name}: the address of {host} is not known: {error}"
-                ))
+                Failure::Retry(format!("{name}: cannot resolve {host}: {error}"))
             })?;
             let is_own = found.into_iter().any(|address| own.contains(&address));
             has_own |= is_own;
@@ -72,8 +70,8 @@ pub fn members(
     }
     let why = match (found.is_empty(), own.is_empty()) {
         (true, _) => format!(
-            "there are no SRV records of _etcd-server{suffix}._tcp or \
-             _etcd-server-ssl{suffix}._tcp in it"
+            "there are no SRV records for _etcd-server{suffix}._tcp or \
+             _etcd-server-ssl{suffix}._tcp"
         ),
         (_, true) => format!("--initial-advertise-peer-urls {urls} does not resolve"),
         _ => format!("its SRV records list {found}; add one for this member at {urls}"),
@@ -82,7 +80,7 @@ pub fn members(
 }
 
 /// Resolver configuration.
-struct Servers {
+struct Resolver {
     addresses: Vec<SocketAddr>,
     timeout: Duration,
     attempts: u32,
@@ -91,9 +89,9 @@ struct Servers {
     ndots: usize,
 }
 
-impl Servers {
+impl Resolver {
     /// Reads `/etc/resolv.conf`.
-    fn of_host() -> Self {
+    fn from_resolv_conf() -> Self {
         let text = std::fs::read("/etc/resolv.conf").unwrap_or_default();
         let (found, _) = resolv_conf::Config::parse_with_errors(&text);
         let address = |ip: &ScopedIp| SocketAddr::new(IpAddr::from(ip), PORT);
@@ -127,7 +125,7 @@ impl Servers {
     fn look_up(&self, name: &str) -> Result<Vec<Target>, String> {
         let mut failed = None;
         for longer in self.names(name) {
-            match self.ask_all(&longer) {
+            match self.query_servers(&longer) {
                 Ok(found) if !found.is_empty() => return Ok(found),
                 Ok(_) => {}
                 Err(why) => failed = Some(format!("{longer}: {why}")),
@@ -137,11 +135,11 @@ impl Servers {
     }
 
     /// Queries each name server in turn and returns the first successful response.
-    fn ask_all(&self, name: &str) -> Result<Vec<Target>, String> {
+    fn query_servers(&self, name: &str) -> Result<Vec<Target>, String> {
         let mut last = String::new();
         for _ in 0..self.attempts {
             for server in &self.addresses {
-                match self.ask(*server, name) {
+                match self.query(*server, name) {
                     Ok(answer) => return Ok(answer),
                     Err(why) => last = format!("{server}: {why}"),
                 }
@@ -150,7 +148,7 @@ impl Servers {
         Err(last)
     }
 
-    fn ask(&self, server: SocketAddr, name: &str) -> Result<Vec<Target>, String> {
+    fn query(&self, server: SocketAddr, name: &str) -> Result<Vec<Target>, String> {
         let id = random();
         let mut query = Packet::new_query(id);
         query.set_flags(PacketFlag::RECURSION_DESIRED);
@@ -160,10 +158,10 @@ impl Servers {
         let query = query.build_bytes_vec().map_err(|error| error.to_string())?;
         let asked = self.query_udp(server, &query, id);
         let mut answer = asked.map_err(|error| describe_error(&error))?;
-        let is_cut = |answer: &[u8]| {
+        let is_truncated = |answer: &[u8]| {
             Packet::parse(answer).is_ok_and(|it| it.has_flags(PacketFlag::TRUNCATION))
         };
-        if is_cut(&answer) {
+        if is_truncated(&answer) {
             let whole = self.query_tcp(server, &query);
             answer = whole.map_err(|error| describe_error(&error))?;
         }
@@ -208,7 +206,7 @@ fn read(answer: &[u8]) -> Result<Vec<Target>, String> {
     let answer = Packet::parse(answer).map_err(|error| error.to_string())?;
     match answer.rcode() {
         RCODE::NoError | RCODE::NameError => {}
-        other => return Err(format!("{other:?}")),
+        other => return Err(format!("DNS error {other:?}")),
     }
     let found = answer
         .answers
@@ -226,7 +224,7 @@ mod tests {
 
     #[test]
     fn names_are_tried_in_the_order_of_other_programs() {
-        let servers = Servers {
+        let servers = Resolver {
             addresses: Vec::new(),
             timeout: Duration::ZERO,
             attempts: 1,

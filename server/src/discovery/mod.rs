@@ -20,7 +20,7 @@ use crate::fatal::{Exit, UNAVAILABLE_AFTER};
 use crate::whole_file;
 
 /// File in the data directory that stores the discovered members.
-const FOUND: &str = "DISCOVERED";
+const RESULT_FILE: &str = "DISCOVERED";
 
 /// Polling interval while waiting for all members to register.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -32,11 +32,11 @@ const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs
 #[derive(Debug)]
 enum Failure {
     /// Retryable: DNS or the discovery service is unavailable.
-    Later(String),
+    Retry(String),
     /// DNS answers without this member, whose record may be late. Retried for a limited time.
     Missing(String),
     /// Permanent: the result does not describe a valid cluster.
-    Never(String),
+    Fatal(String),
 }
 
 /// Sets the initial members in `config`, blocking until all are known. `is_new` means that the node
@@ -57,27 +57,28 @@ pub fn find(config: &mut Config, is_new: bool) -> Result<(), Exit> {
         return Ok(());
     };
     let dir = config.data_dir.clone();
-    let failed = |error: io::Error| Exit::of_io(&dir.join(FOUND).display().to_string(), &error);
-    let cluster = match fs::read_to_string(dir.join(FOUND)) {
+    let failed =
+        |error: io::Error| Exit::of_io(&dir.join(RESULT_FILE).display().to_string(), &error);
+    let cluster = match fs::read_to_string(dir.join(RESULT_FILE)) {
         Ok(found) => match read(&found, config, is_new) {
             Ok(cluster) => cluster,
             Err(error) if is_new => return Err(error),
             Err(error) => {
                 // The member's peer URLs may have changed since discovery.
-                tracing::warn!(%error, "the data counts, which has the members");
+                tracing::warn!(%error, "ignoring saved discovery result; using stored membership");
                 return Ok(());
             }
         },
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(error)),
         Err(_) if is_new => {
-            let found = ask(&discovery, config)?;
+            let found = discover(&discovery, config)?;
             let cluster = read(&found, config, is_new)?;
-            whole_file::write(&dir, FOUND, &found).map_err(failed)?;
-            tracing::info!(members = found, "found the members of the new cluster");
+            whole_file::write(&dir, RESULT_FILE, &found).map_err(failed)?;
+            tracing::info!(members = found, "discovered initial cluster members");
             cluster
         }
         Err(_) => {
-            tracing::warn!("there is data already, which has the members: none are discovered");
+            tracing::warn!("skipping discovery; using stored membership");
             return Ok(());
         }
     };
@@ -99,11 +100,11 @@ fn read(found: &str, config: &Config, is_new: bool) -> Result<InitialCluster, Ex
     Ok(cluster)
 }
 
-fn ask(discovery: &Discovery, config: &Config) -> Result<String, Exit> {
-    let mut look: Box<dyn FnMut() -> Result<Option<String>, Failure>> = match discovery {
+fn discover(discovery: &Discovery, config: &Config) -> Result<String, Exit> {
+    let mut attempt: Box<dyn FnMut() -> Result<Option<String>, Failure>> = match discovery {
         Discovery::Registry(registry) => {
             let mut own = registry::Registration::new(registry, config);
-            Box::new(move || own.look())
+            Box::new(move || own.poll())
         }
         Discovery::Dns { domain, suffix } => {
             let mut attempts = 0;
@@ -115,22 +116,22 @@ fn ask(discovery: &Discovery, config: &Config) -> Result<String, Exit> {
     };
     let (mut pause, mut missing_since) = (RETRY.0, None);
     loop {
-        match look() {
+        match attempt() {
             Ok(Some(found)) => return Ok(found),
             Ok(None) => {
                 pause = RETRY.0;
                 std::thread::sleep(POLL_INTERVAL);
             }
-            Err(Failure::Never(why)) => return Err(Exit::BadConfig(why)),
+            Err(Failure::Fatal(why)) => return Err(Exit::BadConfig(why)),
             Err(Failure::Missing(why)) => {
                 if missing_since.get_or_insert_with(Instant::now).elapsed() > UNAVAILABLE_AFTER {
                     return Err(Exit::Unavailable(why));
                 }
-                tracing::warn!(why, again_in = ?RETRY.0, "the members are not yet known");
+                tracing::warn!(error = why, retry_in = ?RETRY.0, "discovery failed; retrying");
                 std::thread::sleep(RETRY.0);
             }
-            Err(Failure::Later(why)) => {
-                tracing::warn!(why, again_in = ?pause, "the members are not yet known");
+            Err(Failure::Retry(why)) => {
+                tracing::warn!(error = why, retry_in = ?pause, "discovery failed; retrying");
                 std::thread::sleep(pause);
                 pause = RETRY.1.min(pause * 2);
             }
@@ -141,7 +142,7 @@ fn ask(discovery: &Discovery, config: &Config) -> Result<String, Exit> {
 /// Describes a socket error, with a clearer message for timeouts.
 fn describe_error(error: &io::Error) -> String {
     match error.kind() {
-        ErrorKind::WouldBlock | ErrorKind::TimedOut => "it does not answer in time".to_owned(),
+        ErrorKind::WouldBlock | ErrorKind::TimedOut => "timed out".to_owned(),
         _ => error.to_string(),
     }
 }
@@ -169,9 +170,9 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let flags = format!("--discovery-srv d --data-dir {}", dir.path().display());
         let found = "b=http://b:2,default=http://localhost:2380";
-        whole_file::write(dir.path(), FOUND, found).expect("it is written");
+        whole_file::write(dir.path(), RESULT_FILE, found).expect("it is written");
         let mut own = config(&flags);
-        find(&mut own, false).expect("nobody is asked");
+        find(&mut own, false).expect("no lookup is needed");
         assert_eq!(own.initial_cluster.to_string(), found);
         assert_eq!(own.others.len(), 1);
         let mut moved = config(&format!(

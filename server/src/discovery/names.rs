@@ -20,7 +20,9 @@ pub fn check_self(cluster: &InitialCluster, name: &str, advertised: &[Url]) -> R
             SelfCheck::Unresolved(why) if begun.elapsed() > UNAVAILABLE_AFTER => {
                 return Err(Exit::Unavailable(why));
             }
-            SelfCheck::Unresolved(why) => tracing::warn!(why, "waiting for a host name to resolve"),
+            SelfCheck::Unresolved(why) => {
+                tracing::warn!(error = why, "waiting for a host name to resolve")
+            }
         }
         std::thread::sleep(RETRY);
     }

@@ -44,24 +44,24 @@ impl<'a> Registration<'a> {
 
     /// Registers this member if necessary and polls once. Returns the members in
     /// `--initial-cluster` syntax, or `None` while some are missing.
-    pub fn look(&mut self) -> Result<Option<String>, Failure> {
-        let (caller, size) = self.reach()?;
+    pub fn poll(&mut self) -> Result<Option<String>, Failure> {
+        let (caller, size) = self.find_endpoint()?;
         let mut members = self.members(&caller)?;
         if !self.is_written {
-            self.check_room(&members, size)?;
+            self.check_not_full(&members, size)?;
             let put = pb::PutRequest {
                 key: self.key.clone().into(),
                 value: self.value.clone().into(),
                 ..Default::default()
             };
             let put = caller.call::<pb::PutResponse>("/etcdserverpb.KV/Put", &put);
-            put.map_err(Failure::Later)?;
+            put.map_err(Failure::Retry)?;
             self.is_written = true;
             members = self.members(&caller)?;
         }
         self.caller = Some(caller);
         // Another member may have taken the last slot first.
-        self.check_room(&members, size)?;
+        self.check_not_full(&members, size)?;
         if members.len() < size {
             if std::mem::replace(&mut self.found, members.len()) != members.len() {
                 tracing::info!(found = members.len(), size, "waiting for other members");
@@ -74,7 +74,7 @@ impl<'a> Registration<'a> {
 
     /// Finds an endpoint that has a leader and reads the cluster size from it. The last working
     /// endpoint is tried first.
-    fn reach(&mut self) -> Result<(Caller, usize), Failure> {
+    fn find_endpoint(&mut self) -> Result<(Caller, usize), Failure> {
         let mut why = String::new();
         let former = self.caller.take().map(Ok);
         let endpoints = self.registry.endpoints.iter();
@@ -85,16 +85,16 @@ impl<'a> Registration<'a> {
             let asked = caller.and_then(|caller| Ok((self.size(&caller)?, caller)));
             match asked {
                 Ok((size, caller)) => return Ok((caller, size)),
-                Err(Failure::Later(error)) => why = error,
-                Err(never) => return Err(never),
+                Err(Failure::Retry(error)) => why = error,
+                Err(fatal) => return Err(fatal),
             }
         }
-        Err(Failure::Later(why))
+        Err(Failure::Retry(why))
     }
 
     fn log_in(&self, endpoint: &Url) -> Result<Caller, Failure> {
         let tls = endpoint.is_tls().then(|| client_config(&self.registry.tls));
-        let tls = tls.transpose().map_err(Failure::Never)?;
+        let tls = tls.transpose().map_err(Failure::Fatal)?;
         let mut caller = Caller {
             endpoint: endpoint.clone(),
             tls: tls.map(|tls| {
@@ -112,29 +112,29 @@ impl<'a> Registration<'a> {
                 password: password.clone(),
             };
             let answer = caller.call("/etcdserverpb.Auth/Authenticate", &request);
-            let answer: pb::AuthenticateResponse = answer.map_err(Failure::Later)?;
+            let answer: pb::AuthenticateResponse = answer.map_err(Failure::Retry)?;
             caller.token = Some(answer.token);
         }
         Ok(caller)
     }
 
-    fn wrong(&self, why: &str) -> Failure {
-        Failure::Never(format!("--discovery-token={}: {why}", self.registry.token))
+    fn token_error(&self, why: &str) -> Failure {
+        Failure::Fatal(format!("--discovery-token={}: {why}", self.registry.token))
     }
 
     fn size(&self, caller: &Caller) -> Result<usize, Failure> {
         let key = format!("{ROOT}/{}/_config/size", self.registry.token);
         let found = range(caller, &key, Vec::new())?;
         let Some(size) = found.first() else {
-            return Err(self.wrong(&format!(
-                "no cluster is prepared for it; put the number of its members at {key}"
+            return Err(self.token_error(&format!(
+                "cluster size is not set; put the number of members at {key}"
             )));
         };
         let size = std::str::from_utf8(&size.value).unwrap_or_default();
         match size.parse() {
-            Ok(0) | Err(_) => Err(self.wrong(&format!(
-                "{key} is {size:?}, and has to be the number of members"
-            ))),
+            Ok(0) | Err(_) => {
+                Err(self.token_error(&format!("invalid cluster size {size:?} at {key}")))
+            }
             Ok(size) => Ok(size),
         }
     }
@@ -150,13 +150,13 @@ impl<'a> Registration<'a> {
         Ok(members.filter(|(_, value)| value.contains('=')).collect())
     }
 
-    fn check_room(&self, members: &[(String, String)], size: usize) -> Result<(), Failure> {
+    fn check_not_full(&self, members: &[(String, String)], size: usize) -> Result<(), Failure> {
         let is_in = members.iter().take(size).any(|(key, _)| *key == self.key);
         match is_in || members.len() < size {
             true => Ok(()),
-            false => Err(self.wrong(&format!(
-                "its {size} members are all there without this one; begin another cluster with a \
-                 new token, or add this one with `etcdctl member add`"
+            false => Err(self.token_error(&format!(
+                "the cluster already has its {size} members; start another cluster with a new \
+                 token, or add this member with `etcdctl member add`"
             ))),
         }
     }
@@ -169,5 +169,5 @@ fn range(caller: &Caller, key: &str, range_end: Vec<u8>) -> Result<Vec<KeyValue>
         ..Default::default()
     };
     let answer = caller.call::<pb::RangeResponse>("/etcdserverpb.KV/Range", &request);
-    Ok(answer.map_err(Failure::Later)?.kvs)
+    Ok(answer.map_err(Failure::Retry)?.kvs)
 }

@@ -8,11 +8,13 @@ use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use http2::{Code, Config, Connection, Fields, Handler, Role, poll_send};
+use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::status::Status;
+use crate::message::{complete_len, decode, take};
+use crate::status::Status;
 
 const READ_BYTES: usize = 256 << 10;
 
@@ -21,10 +23,11 @@ const HELD_BYTES: usize = 4 << 20;
 
 /// Stream and connection flow-control windows in bytes.
 const CONFIG_WINDOWS: (u32, u32) = (8 << 20, 64 << 20);
-const LEAVING: &str = "the server is leaving and takes no further calls on this connection";
+const GOAWAY: &str = "the server is closing the connection (GOAWAY)";
+const NO_STATUS: &str = "the response has no grpc-status";
 
 /// A shared connection. Its task exits when the last reference is dropped.
-pub(super) struct Transport {
+pub struct Transport {
     h2: RefCell<Connection<Rc<Call>>>,
     task: RefCell<Option<Waker>>,
     broken: RefCell<Option<Status>>,
@@ -42,8 +45,10 @@ struct Waiting {
     last: bool,
 }
 
+/// What a call keeps of its response.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Keep {
+pub enum Keep {
+    /// Only count the bytes.
     Length,
     /// Buffer the entire response, without backpressure.
     Whole,
@@ -52,11 +57,11 @@ pub(super) enum Keep {
 }
 
 /// Receive state of one call.
-pub(super) struct Call {
+struct Call {
     /// Stream ID, or 0 while the call is queued.
     id: Cell<u32>,
     keep: Keep,
-    pub(super) len: Cell<usize>,
+    len: Cell<usize>,
     body: RefCell<BytesMut>,
     /// Received bytes not yet released to the flow-control windows.
     held: Cell<usize>,
@@ -83,13 +88,13 @@ impl Call {
     /// Whether to apply backpressure: the buffer is at its limit and holds a complete message.
     fn is_full(&self) -> bool {
         let body = self.body.borrow();
-        body.len() >= HELD_BYTES && message_len(&body).is_some_and(|len| body.len() >= 5 + len)
+        body.len() >= HELD_BYTES && complete_len(&body).is_some()
     }
 }
 
-struct Answers;
+struct Responses;
 
-impl Handler for Answers {
+impl Handler for Responses {
     type Stream = Rc<Call>;
 
     fn opened(&mut self, _: u32, _: Fields<'_>, _: bool) -> Result<Rc<Call>, Code> {
@@ -110,13 +115,15 @@ impl Handler for Answers {
             let status = String::from_utf8_lossy(status);
             call.finish(Err(Status::unavailable(format!("HTTP status {status}"))));
         } else if end {
-            let text = "the answer has no trailers";
-            call.finish(Err(Status::new(Status::INTERNAL, text)));
+            call.finish(Err(Status::new(Status::INTERNAL, NO_STATUS)));
         }
         Ok(())
     }
 
-    fn data(&mut self, _: u32, call: &mut Rc<Call>, data: &[u8], _: bool) -> Result<usize, Code> {
+    fn data(&mut self, _: u32, call: &mut Rc<Call>, data: &[u8], end: bool) -> Result<usize, Code> {
+        if end {
+            call.finish(Err(Status::new(Status::INTERNAL, NO_STATUS)));
+        }
         call.len.set(call.len.get() + data.len());
         if call.keep == Keep::Length {
             return Ok(data.len());
@@ -139,12 +146,13 @@ impl Handler for Answers {
     fn moved(&mut self, _: u32, _: &mut Rc<Call>, _: usize) {}
 }
 
-/// Spawns the connection task for `io` on the current `LocalSet`. `scheme` is `http` or `https`.
-pub(super) fn open(
-    io: impl AsyncRead + AsyncWrite + Unpin + 'static,
+/// Starts a connection over `io`. `scheme` is `http` or `https`. Calls make progress only while
+/// the returned task is polled. When it ends, it fails all unfinished calls.
+pub fn open(
+    io: impl AsyncRead + AsyncWrite + Unpin,
     scheme: &'static str,
     authority: String,
-) -> Rc<Transport> {
+) -> (Rc<Transport>, impl Future<Output = ()>) {
     let config = Config {
         stream_window_bytes: CONFIG_WINDOWS.0,
         window_bytes: CONFIG_WINDOWS.1,
@@ -159,8 +167,8 @@ pub(super) fn open(
         scheme,
         token: RefCell::new(None),
     });
-    tokio::task::spawn_local(serve(Rc::downgrade(&link), io));
-    link
+    let task = serve(Rc::downgrade(&link), io);
+    (link, task)
 }
 
 async fn serve(weak: Weak<Transport>, mut io: impl AsyncRead + AsyncWrite + Unpin) {
@@ -187,14 +195,16 @@ impl Drop for Transport {
 }
 
 impl Transport {
-    pub(super) fn set_token(&self, token: String) {
+    /// Sets the authentication token of later calls.
+    pub fn set_token(&self, token: String) {
         *self.token.borrow_mut() = Some(token);
     }
 
-    pub(super) fn broken(&self) -> Option<Status> {
+    /// Returns the reason if the connection accepts no more calls.
+    pub fn broken(&self) -> Option<Status> {
         let broken = self.broken.borrow().clone();
         let leaving = || self.h2.borrow().has_received_goaway();
-        broken.or_else(|| leaving().then(|| Status::unavailable(LEAVING)))
+        broken.or_else(|| leaving().then(|| Status::unavailable(GOAWAY)))
     }
 
     fn wake(&self) {
@@ -222,12 +232,12 @@ impl Transport {
                 }
                 Poll::Ready(Ok(())) => {}
             }
-            if let Err(broken) = h2.receive(buf.filled(), &mut Answers) {
+            if let Err(broken) = h2.receive(buf.filled(), &mut Responses) {
                 return Poll::Ready(broken.to_string());
             }
         }
         self.open_waiting(h2);
-        if let Poll::Ready(Err(e)) = poll_send(h2, io, &mut Answers, cx) {
+        if let Poll::Ready(Err(e)) = poll_send(h2, io, &mut Responses, cx) {
             return Poll::Ready(e.to_string());
         }
         *self.task.borrow_mut() = Some(cx.waker().clone());
@@ -243,7 +253,7 @@ impl Transport {
     /// Starts queued calls up to the server's concurrent stream limit.
     fn open_waiting(&self, h2: &mut Connection<Rc<Call>>) {
         if h2.has_received_goaway() {
-            return self.refuse_waiting(&Status::unavailable(LEAVING));
+            return self.refuse_waiting(&Status::unavailable(GOAWAY));
         }
         while h2.has_room() {
             let Some(next) = self.waiting.borrow_mut().pop_front() else {
@@ -280,7 +290,7 @@ impl Transport {
         let Some(id) = id else {
             // In-flight calls continue. Marking the connection broken makes later callers
             // reconnect.
-            let why = Status::unavailable("all stream numbers of this connection are used up");
+            let why = Status::unavailable("the connection has run out of stream IDs");
             *self.broken.borrow_mut() = Some(why.clone());
             return Err(why);
         };
@@ -289,14 +299,14 @@ impl Transport {
         for frame in frames {
             left -= 1;
             let sent = h2.data_out(id, frame.into(), last && left == 0);
-            sent.map_err(|_| Status::unavailable("the stream closed at once"))?;
+            sent.map_err(|_| Status::unavailable("the stream has ended"))?;
         }
         Ok(())
     }
 
     /// Starts a call to `path`, or queues it if the stream limit is reached. `last` closes the send
     /// side after `frame`.
-    pub(super) fn call(
+    pub fn call(
         self: &Rc<Self>,
         path: &str,
         frame: Bytes,
@@ -336,14 +346,14 @@ impl Transport {
 }
 
 /// A call's response body. Dropping it cancels the call.
-pub(super) struct Body {
+pub struct Body {
     link: Rc<Transport>,
-    pub(super) call: Rc<Call>,
+    call: Rc<Call>,
 }
 
 impl Body {
     /// Sends another request frame and leaves the send side open.
-    pub(super) fn send(&self, frame: Bytes) -> Result<(), Status> {
+    pub fn send(&self, frame: Bytes) -> Result<(), Status> {
         if let Some(Err(status)) = &*self.call.end.borrow() {
             return Err(status.clone());
         }
@@ -363,7 +373,14 @@ impl Body {
         Ok(())
     }
 
-    pub(super) async fn end(&self) -> Result<(), Status> {
+    /// Response bytes received so far, including message prefixes.
+    #[inline]
+    pub fn received_bytes(&self) -> usize {
+        self.call.len.get()
+    }
+
+    /// Waits for the call to end and returns its status.
+    pub async fn end(&self) -> Result<(), Status> {
         poll_fn(|cx| match &*self.call.end.borrow() {
             Some(result) => Poll::Ready(result.clone()),
             None => {
@@ -374,8 +391,15 @@ impl Body {
         .await
     }
 
-    /// The next message, `None` at the stream's end.
-    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+    /// Waits for a call with [`Keep::Whole`] to end and decodes its response.
+    pub async fn unary<A: Message + Default>(&self) -> Result<A, Status> {
+        self.end().await?;
+        let message = take(&mut self.call.body.borrow_mut());
+        decode(message.ok_or_else(|| Status::new(Status::INTERNAL, "the response has no message"))?)
+    }
+
+    /// Decodes the next message. Returns `None` at the stream's end.
+    pub async fn next<A: Message + Default>(&mut self) -> Result<Option<A>, Status> {
         let message = poll_fn(|cx| {
             if let Some(message) = take(&mut self.call.body.borrow_mut()) {
                 return Poll::Ready(Ok(Some(message)));
@@ -394,7 +418,7 @@ impl Body {
             self.link.h2.borrow_mut().release(self.call.id.get(), held);
             self.link.wake();
         }
-        Ok(message)
+        message.map(decode).transpose()
     }
 }
 
@@ -414,20 +438,4 @@ impl Drop for Body {
             }
         }
     }
-}
-
-/// Length of the first message, or `None` if its 5-byte prefix is incomplete.
-fn message_len(data: &[u8]) -> Option<usize> {
-    let &[_, a, b, c, d] = data.first_chunk::<5>()?;
-    Some(u32::from_be_bytes([a, b, c, d]) as usize)
-}
-
-/// Removes and returns the first message if it is complete.
-fn take(data: &mut BytesMut) -> Option<Bytes> {
-    let len = message_len(data)?;
-    if data.len() < 5 + len {
-        return None;
-    }
-    data.advance(5);
-    Some(data.split_to(len).freeze())
 }

@@ -39,6 +39,7 @@ impl Status {
     pub const RESOURCE_EXHAUSTED: u32 = 8;
     pub const PERMISSION_DENIED: u32 = 7;
     pub const OUT_OF_RANGE: u32 = 11;
+    pub const UNIMPLEMENTED: u32 = 12;
     pub const UNAVAILABLE: u32 = 14;
 
     pub fn new(code: u32, message: impl Into<String>) -> Status {
@@ -58,7 +59,7 @@ impl Status {
     }
 
     /// Parses the status trailers. Returns `None` for `OK`.
-    pub(super) fn of_trailers(code: &[u8], message: &[u8]) -> Option<Status> {
+    pub(crate) fn of_trailers(code: &[u8], message: &[u8]) -> Option<Status> {
         let code = std::str::from_utf8(code).ok().and_then(|c| c.parse().ok());
         let message = || {
             let text = percent_encoding::percent_decode(message).decode_utf8_lossy();
@@ -67,7 +68,7 @@ impl Status {
         match code {
             Some(0) => None,
             Some(code) => Some(Status::new(code, message())),
-            None => Some(Status::new(Self::INTERNAL, "the status is no number")),
+            None => Some(Status::new(Self::INTERNAL, "invalid grpc-status")),
         }
     }
 }
