@@ -13,7 +13,7 @@ use loadgen::disk::case::{Case, Pattern};
 use loadgen::disk::files::WorkDir;
 use loadgen::disk::measure::{self, FILE_BYTES};
 use loadgen::disk::priority;
-use loadgen::disk::recorder::Stretch;
+use loadgen::disk::recorder::Interval;
 use loadgen::progress::Stop;
 use serde_json::Value;
 
@@ -147,7 +147,7 @@ fn our_turn(work: &WorkDir, case: &Case, seconds: u64, stop: Stop) -> io::Result
     let measured = measure::run(
         work,
         case,
-        &Stretch {
+        &Interval {
             zero,
             length,
             setup,

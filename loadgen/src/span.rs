@@ -22,7 +22,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
 }
 
 fn bad(text: &str) -> String {
-    format!("{text:?} is no span of time such as 500ms, 60s, 5m or 1h")
+    format!("invalid duration {text:?}; expected one such as 500ms, 60s, 5m or 1h")
 }
 
 #[cfg(test)]

@@ -55,8 +55,8 @@ impl Check {
 
     /// Returns the fault count, the first fault messages and the number of items checked.
     pub fn found(&self) -> (u64, Vec<String>, u64) {
-        let told = self.faults.borrow().clone();
-        (self.count.get(), told, self.checked.get())
+        let received = self.faults.borrow().clone();
+        (self.count.get(), received, self.checked.get())
     }
 
     pub fn acknowledged(&self, key: &Bytes, value: Option<&Bytes>, revision: i64) {
@@ -91,7 +91,9 @@ impl Check {
     /// Checks that the revisions one client sees never decrease.
     pub fn in_order(&self, before: &Cell<i64>, revision: i64) {
         if self.on && revision < before.replace(revision) {
-            self.fault(format!("revision {revision} is told after a newer one"));
+            self.fault(format!(
+                "revision {revision} was returned after a newer one"
+            ));
         }
     }
 
@@ -107,7 +109,7 @@ impl Check {
             for ((key, known), response) in some.iter().zip(answer.responses) {
                 let Some(pb::response_op::Response::ResponseRange(range)) = response.response
                 else {
-                    self.fault(format!("a read of {key:?} is answered by something else"));
+                    self.fault(format!("a read of {key:?} got a response of another type"));
                     continue;
                 };
                 self.compare(key, known, range.kvs.first());
@@ -116,40 +118,40 @@ impl Check {
         Ok(())
     }
 
-    fn compare(&self, key: &Bytes, known: &Known, there: Option<&proto::mvccpb::KeyValue>) {
+    fn compare(&self, key: &Bytes, known: &Known, stored: Option<&proto::mvccpb::KeyValue>) {
         self.checked.set(self.checked.get() + 1);
         let may = |value: Option<&Bytes>| known.unknown.iter().any(|u| u.as_ref() == value);
-        let fault = match (&known.acknowledged, there) {
+        let fault = match (&known.acknowledged, stored) {
             (Some((at, _)), Some(kv)) if kv.mod_revision < *at => {
                 let is = kv.mod_revision;
-                format!("was changed at revision {at}; what is there is from {is}")
+                format!("was changed at revision {at} but has the older revision {is}")
             }
             (Some((at, value)), Some(kv)) if kv.mod_revision == *at => {
                 if value.as_ref() == Some(&kv.value) {
                     return;
                 }
-                "has another value than the one acknowledged".to_owned()
+                "differs from the acknowledged value".to_owned()
             }
             (_, Some(kv)) if !may(Some(&kv.value)) => {
                 let is = kv.mod_revision;
-                format!("has revision {is}, of which nobody was told")
+                format!("has revision {is}, which was never acknowledged")
             }
             (Some((at, Some(_))), None) if !may(None) => {
-                format!("was put at revision {at} and is gone")
+                format!("was put at revision {at} and is missing")
             }
             _ => return,
         };
         self.fault(format!("{key:?} {fault}"));
     }
 
-    /// Checks a watch on all keys that started at revision `from`. `told` holds the revision of
+    /// Checks a watch on all keys that started at revision `from`. `received` holds the revision of
     /// each event in arrival order.
-    pub fn watched(&self, told: &[i64], from: i64) {
-        if !told.is_sorted() {
-            self.fault("a watch is told of revisions out of order".to_owned());
+    pub fn watched(&self, received: &[i64], from: i64) {
+        if !received.is_sorted() {
+            self.fault("a watch received revisions out of order".to_owned());
         }
         let mut counts: BTreeMap<i64, u32> = BTreeMap::new();
-        for revision in told {
+        for revision in received {
             *counts.entry(*revision).or_default() += 1;
         }
         for (revision, changes) in self.revisions.borrow().range(from..) {
@@ -157,8 +159,8 @@ impl Check {
             let times = counts.get(revision).copied().unwrap_or(0);
             if times < *changes {
                 self.fault(format!(
-                    "revision {revision} was acknowledged with {changes} changes, a watch was told \
-                     of {times}"
+                    "revision {revision} was acknowledged with {changes} changes, but a watch \
+                     received {times}"
                 ));
             }
         }
@@ -171,9 +173,7 @@ impl Check {
             })
             .count();
         if twice > 0 {
-            self.fault(format!(
-                "a watch was told of {twice} revisions more than once"
-            ));
+            self.fault(format!("a watch received {twice} revisions more than once"));
         }
     }
 

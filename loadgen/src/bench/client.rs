@@ -299,7 +299,7 @@ impl Client {
         let answer = channel.txn(&request).await;
         let held = answer.as_ref().is_ok_and(|answer| !answer.succeeded);
         if held {
-            let text = "somebody else changed a key that is this client's own";
+            let text = "another writer changed this client's key";
             return Err(Status::new(Status::ABORTED, text));
         }
         let header = answer.map(|answer| answer.header);

@@ -40,11 +40,11 @@ struct Waiting {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Driven {
+pub(super) enum RunEnd {
     /// The schedule completed or the run was interrupted.
     ToTheEnd,
     /// Aborted at this time because too many operations were outstanding.
-    GivenUp(Instant),
+    Aborted(Instant),
 }
 
 pub(crate) trait Source: 'static {
@@ -188,26 +188,26 @@ impl<S: Source> Clients<S> {
         length: Duration,
         behind_max: Option<usize>,
         stop: Stop,
-    ) -> io::Result<Driven> {
+    ) -> io::Result<RunEnd> {
         let timer = Timer::new()?;
         let mut number = 0;
         loop {
             let due = schedule.time_of(number, length);
             if due >= length || stop.is_set() {
-                return Ok(Driven::ToTheEnd);
+                return Ok(RunEnd::ToTheEnd);
             }
             // Operations may be minutes apart, so poll for Ctrl-C in between.
             while Instant::now() + STOP_POLL_INTERVAL < start + due {
                 timer.until(Instant::now() + STOP_POLL_INTERVAL).await?;
                 if stop.is_set() {
-                    return Ok(Driven::ToTheEnd);
+                    return Ok(RunEnd::ToTheEnd);
                 }
             }
             timer.until(start + due).await?;
             if behind_max.is_some_and(|most| self.outstanding() > most) {
-                let text = "given up: the answers fell ever further behind";
+                let text = "aborted: the backlog kept growing";
                 self.fail_queue(&Status::new(Status::CANCELLED, text));
-                return Ok(Driven::GivenUp(Instant::now()));
+                return Ok(RunEnd::Aborted(Instant::now()));
             }
             self.arrive(start + due);
             number += 1;

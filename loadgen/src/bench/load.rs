@@ -87,15 +87,15 @@ impl Mix {
     pub fn parse(text: &str) -> Result<Mix, String> {
         let mut mix = Vec::new();
         for part in text.split(',') {
-            let bad = || format!("{part:?} is no part of a mix such as put=1,get=9");
+            let bad = || format!("invalid mix entry {part:?}; expected a mix such as put=1,get=9");
             let (name, share) = part.split_once('=').ok_or_else(bad)?;
             let operation = Operation::from_str(name.trim(), false)
-                .map_err(|_| format!("there is no workload {name:?}"))?;
+                .map_err(|_| format!("unknown workload {name:?}"))?;
             let share: u32 = share.trim().parse().map_err(|_| bad())?;
             mix.push((operation, share));
         }
         if mix.iter().map(|(_, share)| u64::from(*share)).sum::<u64>() == 0 {
-            return Err("a mix needs a share above 0".to_owned());
+            return Err("a mix needs a weight above 0".to_owned());
         }
         Ok(Mix(mix))
     }
@@ -175,19 +175,19 @@ pub struct Load {
 const BYTES_MAX: usize = 64 << 20;
 
 fn up_to_64_mib(text: &str) -> Result<usize, String> {
-    let bytes = text.parse().map_err(|e| format!("is no number: {e}"))?;
+    let bytes = text.parse().map_err(|e| format!("not a number: {e}"))?;
     match bytes {
         0..=BYTES_MAX => Ok(bytes),
-        _ => Err(format!("has to be at most {BYTES_MAX}")),
+        _ => Err(format!("must be at most {BYTES_MAX}")),
     }
 }
 
 pub(super) fn at_least_one(text: &str) -> Result<u64, String> {
     match text.parse() {
-        Ok(0) => Err("has to be at least 1".to_owned()),
+        Ok(0) => Err("must be at least 1".to_owned()),
         Ok(number) if number <= 100_000_000 => Ok(number),
-        Ok(_) => Err("has to be at most 100000000".to_owned()),
-        Err(e) => Err(format!("is no number: {e}")),
+        Ok(_) => Err("must be at most 100000000".to_owned()),
+        Err(e) => Err(format!("not a number: {e}")),
     }
 }
 

@@ -81,7 +81,7 @@ impl Args {
         let mix = match (&self.workload, &self.mix) {
             (Some(operation), _) => Mix(vec![(*operation, 1)]),
             (None, Some(mix)) => mix.clone(),
-            (None, None) => return Err("--workload or --mix has to be given".to_owned()),
+            (None, None) => return Err("--workload or --mix is required".to_owned()),
         };
         let schedule = match (self.rate, &self.steps, &self.ramp) {
             (Some(rate), _, _) => Schedule::Rate(rate),
@@ -102,7 +102,7 @@ impl Args {
             return Err("--check needs a --value-size of at least 8".to_owned());
         }
         if load.duration < Duration::from_millis(100) {
-            return Err("--duration has to be at least 100ms".to_owned());
+            return Err("--duration must be at least 100ms".to_owned());
         }
         if load.clients > 100_000 || load.conns > 10_000 {
             return Err("at most 100000 --clients and 10000 --conns".to_owned());

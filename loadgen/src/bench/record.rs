@@ -11,10 +11,10 @@ use crate::client::Status;
 use crate::measured::{self, Errors, histogram, note};
 
 const PIECES: u32 = 300;
-const PIECE_LEAST: Duration = Duration::from_millis(100);
+const PIECE_MIN: Duration = Duration::from_millis(100);
 
 /// Minimum gap between responses that is reported as a stall.
-const STALL_LEAST: Duration = Duration::from_millis(100);
+const STALL_MIN: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Piece {
@@ -69,14 +69,14 @@ impl Record {
     pub fn new() -> Record {
         Record {
             window: Cell::new(None),
-            piece_length: Cell::new(PIECE_LEAST),
+            piece_length: Cell::new(PIECE_MIN),
             latencies: RefCell::default(),
             errors: RefCell::default(),
             pieces: RefCell::default(),
             piece: RefCell::new(histogram()),
             last_end: Cell::new(None),
             stalls: RefCell::default(),
-            apart: Cell::new(STALL_LEAST),
+            apart: Cell::new(STALL_MIN),
             lateness: RefCell::new(histogram()),
             steps: RefCell::default(),
         }
@@ -91,8 +91,8 @@ impl Record {
             from,
             to: from + length,
         }));
-        self.piece_length.set((length / PIECES).max(PIECE_LEAST));
-        self.apart.set(STALL_LEAST.max(every * 10));
+        self.piece_length.set((length / PIECES).max(PIECE_MIN));
+        self.apart.set(STALL_MIN.max(every * 10));
         self.last_end.set(Some(from));
     }
 

@@ -9,7 +9,7 @@ use super::keys::Keys;
 use super::load::{Load, Operation};
 use super::record::Record;
 pub use super::session::{Checked, Outcome};
-use super::session::{LAST_LIMIT, Session, When};
+use super::session::{DRAIN_TIMEOUT, Session, When};
 use super::slot::Slot;
 use super::watchers::Watchers;
 use crate::client::{Options, Status, calls, within};
@@ -47,7 +47,7 @@ pub async fn run(
         clients: load.clients,
         warmup: load.warmup,
         duration: load.duration,
-        last_limit: last_limit(load),
+        drain_timeout: drain_timeout(load),
         behind_max: None,
     };
     let outcome = session.hold(&record, &when, "measuring", stop, progress);
@@ -58,13 +58,13 @@ pub async fn run(
 }
 
 /// The drain timeout, extended if the workload waits for leases to expire.
-fn last_limit(load: &Load) -> Duration {
+fn drain_timeout(load: &Load) -> Duration {
     let expires = load.mix.operations().any(|op| op == Operation::LeaseExpiry);
     let ttl = u64::try_from(load.lease_ttl).unwrap_or_default();
     if expires {
-        LAST_LIMIT.max(Duration::from_secs(ttl * 3))
+        DRAIN_TIMEOUT.max(Duration::from_secs(ttl * 3))
     } else {
-        LAST_LIMIT
+        DRAIN_TIMEOUT
     }
 }
 
@@ -83,7 +83,7 @@ async fn finish_check(
     // Keep the measurements even if the server has since gone down.
     if let Err(status) = within(READ_LIMIT, read).await {
         check.fault(format!(
-            "what was acknowledged cannot be read back: {status}"
+            "cannot read back the acknowledged writes: {status}"
         ));
     }
     let (faults, told, compared) = check.found();

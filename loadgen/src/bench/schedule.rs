@@ -96,7 +96,7 @@ impl Schedule {
 
     /// Clap value parser for `1000..10000`.
     pub fn ramp(text: &str) -> Result<Schedule, String> {
-        let bad = || format!("{text:?} is no ramp such as 1000..10000");
+        let bad = || format!("invalid ramp {text:?}; expected one such as 1000..10000");
         let (from, to) = text.split_once("..").ok_or_else(bad)?;
         Ok(Schedule::Ramp(rate(from)?, rate(to)?))
     }
@@ -108,7 +108,7 @@ pub fn rate(text: &str) -> Result<f64, String> {
         Ok(rate)
     } else {
         Err(format!(
-            "{text:?} is no rate: operations a second, between 0.001 and 100000000"
+            "invalid rate {text:?}; expected 0.001 to 100000000 operations a second"
         ))
     }
 }

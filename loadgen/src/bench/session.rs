@@ -5,7 +5,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use super::clients::{Clients, Driven, Source};
+use super::clients::{Clients, RunEnd, Source};
 use super::record::Record;
 use super::schedule::Schedule;
 use super::slot::Slot;
@@ -14,7 +14,7 @@ use crate::progress::{Progress, Stop};
 use crate::server_process::{Usage, Watcher};
 
 /// Default timeout for draining responses after a load, and the maximum after an interrupt.
-pub(crate) const LAST_LIMIT: Duration = Duration::from_secs(10);
+pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Interval for sampling the server processes and polling for Ctrl-C.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
@@ -32,7 +32,7 @@ pub(crate) struct When<'a> {
     /// Unmeasured warm-up, run at the schedule's initial rate.
     pub warmup: Duration,
     pub duration: Duration,
-    pub last_limit: Duration,
+    pub drain_timeout: Duration,
     /// An open-loop load is aborted when more operations than this are outstanding.
     pub behind_max: Option<usize>,
 }
@@ -49,7 +49,7 @@ impl<S: Source> Session<S> {
             slots.push(Slot::open(&options, number).await?);
         }
         let places = options
-            .places()
+            .parsed_endpoints()
             .map_err(|why| Status::new(Status::INVALID_ARGUMENT, why))?;
         Ok(Session {
             source,
@@ -95,7 +95,7 @@ impl<S: Source> Session<S> {
                         .await?;
                     let (schedule, most) = (when.schedule, when.behind_max);
                     let driven = clients.follow(schedule, start, when.duration, most, stop);
-                    if let Driven::GivenUp(at) = driven.await? {
+                    if let RunEnd::Aborted(at) = driven.await? {
                         record.end(at);
                         is_overrun.set(true);
                     }
@@ -104,17 +104,18 @@ impl<S: Source> Session<S> {
             Ok(())
         };
         let is_over = || stop.is_set() || is_overrun.get();
-        let oversee = self.oversee(when, start, what, &is_over, progress);
-        let (driven, ()) = tokio::join!(drive, oversee);
-        let failed = |e: io::Error| Status::new(Status::INTERNAL, format!("no timer: {e}"));
+        let monitor = self.monitor(when, start, what, &is_over, progress);
+        let (driven, ()) = tokio::join!(drive, monitor);
+        let failed =
+            |e: io::Error| Status::new(Status::INTERNAL, format!("cannot create a timer: {e}"));
         driven.map_err(failed)?;
         record.end(Instant::now());
         self.processes.look();
         let (client_cpu_us, server) = (self.processes.own_us(), self.processes.servers());
-        progress.say("waiting for the last answers");
+        progress.say("waiting for the last responses");
         let limit = match stop.is_set() {
-            true => when.last_limit.min(LAST_LIMIT),
-            false => when.last_limit,
+            true => when.drain_timeout.min(DRAIN_TIMEOUT),
+            false => when.drain_timeout,
         };
         clients.finish(limit).await;
         record.close();
@@ -129,7 +130,7 @@ impl<S: Source> Session<S> {
         })
     }
 
-    async fn oversee(
+    async fn monitor(
         &self,
         when: &When<'_>,
         start: Instant,

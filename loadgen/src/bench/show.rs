@@ -61,7 +61,7 @@ fn verdict(load: &Load, outcome: &Outcome) -> (Tone, String) {
         false => number::rate(outcome.per_second()),
     };
     let p99 = number::latency(outcome.record.all().value_at_quantile(0.99));
-    let said = format!("{rate}, 99 of 100 within {p99}");
+    let summary = format!("{rate}, p99 {p99}");
     let errors = outcome.record.errors_total();
     let counted = number::count(errors);
     let faults = outcome.check.as_ref().map(|check| check.faults);
@@ -70,16 +70,17 @@ fn verdict(load: &Load, outcome: &Outcome) -> (Tone, String) {
             let faults = number::count(faults);
             (
                 Tone::Bad,
-                format!("{said}; the check found faults: {faults}"),
+                format!("{summary}; the check found faults: {faults}"),
             )
         }
-        _ if outcome.operations() == 0 => {
-            (Tone::Bad, format!("nothing was answered, {counted} errors"))
-        }
-        _ if errors > 0 => (Tone::Fair, format!("{said}; {counted} errors")),
-        _ if is_behind => (Tone::Fair, format!("{said}; less than was asked for")),
-        Some(_) => (Tone::Good, format!("{said}; the check found no fault")),
-        None => (Tone::Good, said),
+        _ if outcome.operations() == 0 => (
+            Tone::Bad,
+            format!("no operation succeeded, {counted} errors"),
+        ),
+        _ if errors > 0 => (Tone::Fair, format!("{summary}; {counted} errors")),
+        _ if is_behind => (Tone::Fair, format!("{summary}; below the target rate")),
+        Some(_) => (Tone::Good, format!("{summary}; the check found no fault")),
+        None => (Tone::Good, summary),
     }
 }
 
@@ -130,31 +131,31 @@ fn warnings(load: &Load, outcome: &Outcome) -> Vec<Part> {
     let mut parts = Vec::new();
     let mut warn = |text: String| parts.push(Part::Warning(text));
     if outcome.measured < load.duration {
-        warn("The run was ended before its time; this is what was measured so far.".to_owned());
+        warn("The run was interrupted; results are partial.".to_owned());
     }
     let busy = outcome.client_cpu_us as f64 / 1e6 / outcome.measured.as_secs_f64().max(1e-9);
     if busy > BUSY {
         warn(format!(
-            "This client was busy for {:.0}% of the time on its one processor: the server may be \
-             faster than what is shown.",
+            "The load generator used {:.0}% of its one CPU, so the server may be faster than \
+             shown.",
             busy * 100.0
         ));
     }
     let late = outcome.record.lateness.borrow().value_at_quantile(0.99);
     if load.schedule != Schedule::Closed && late > LATE_NS {
         warn(format!(
-            "One operation in a hundred was sent {} late or more; latencies contain that.",
+            "1% of the operations were sent at least {} late; latencies include that delay.",
             number::latency(late)
         ));
     }
     if is_behind(load, outcome) {
         let (asked, in_time) = (outcome.operations(), in_time(outcome));
         let who = match late > LATE_NS {
-            true => "The server, or this client,",
+            true => "The server, or the load generator,",
             false => "The server",
         };
         warn(format!(
-            "{who} did not keep up: of {} operations {} were answered in the measured time, {}.",
+            "{who} did not keep up: of {} operations, {} completed in the measured time, {}.",
             number::count(asked),
             number::count(in_time),
             number::rate(rate_in_time(outcome))
@@ -163,15 +164,15 @@ fn warnings(load: &Load, outcome: &Outcome) -> Vec<Part> {
     let stalls = outcome.record.stalls.borrow();
     if let Some(longest) = stalls.iter().map(|stall| stall.took).max() {
         warn(format!(
-            "Stretches in which nothing was answered: {}, the longest of {}.",
+            "Stalls without any response: {}, the longest {}.",
             stalls.len(),
             number::latency(longest.as_nanos() as u64)
         ));
     }
     if let Some(check) = &outcome.check {
         if check.faults > 0 {
-            let text = "Faults are the server's only if nobody else wrote below the same prefix, \
-                        such as a second run.";
+            let text = "Faults point to the server only if nothing else, such as a second run, \
+                        wrote under the same prefix.";
             warn(text.to_owned());
         }
         for fault in &check.told {
@@ -238,11 +239,7 @@ fn errors(outcome: &Outcome) -> Option<Part> {
     let rows = errors
         .iter()
         .map(|(name, (count, last))| vec![(*name).to_owned(), number::count(*count), last.clone()]);
-    let table = Table::new(
-        "Errors by code",
-        ["code", "count", "the last one said"],
-        rows,
-    );
+    let table = Table::new("Errors by code", ["code", "count", "last message"], rows);
     (!errors.is_empty()).then_some(Part::Table(table))
 }
 
@@ -251,7 +248,7 @@ fn marks(outcome: &Outcome) -> Vec<(f64, f64, String)> {
     stalls.sort_by_key(|stall| std::cmp::Reverse(stall.took));
     stalls.truncate(MARKS_MAX);
     let mark = |at: Duration, took: Duration| {
-        let text = format!("nothing for {}", number::latency(took.as_nanos() as u64));
+        let text = format!("stall of {}", number::latency(took.as_nanos() as u64));
         (at.as_secs_f64(), (at + took).as_secs_f64(), text)
     };
     stalls.into_iter().map(|s| mark(s.at, s.took)).collect()
@@ -298,7 +295,7 @@ fn course(outcome: &Outcome) -> [Plot; 2] {
 fn costs(outcome: &Outcome) -> Table {
     let us = |each: f64| format!("{} µs", number::plain(each));
     let mut rows = vec![vec![
-        "this client".to_owned(),
+        "load generator".to_owned(),
         us(outcome.each(outcome.client_cpu_us)),
         "–".to_owned(),
     ]];
@@ -310,8 +307,8 @@ fn costs(outcome: &Outcome) -> Table {
         ]);
     }
     Table::new(
-        "Processor time and memory",
-        ["process", "CPU an operation", "memory at most"],
+        "CPU time and memory",
+        ["process", "CPU per operation", "peak memory"],
         rows,
     )
 }
@@ -394,7 +391,7 @@ fn steps_parts(outcome: &Outcome) -> Vec<Part> {
     ];
     let table = Table::new("Latency by step", columns, rows);
     let plot = Plot::Percentiles {
-        title: "Latency by percentile and rate asked".to_owned(),
+        title: "Latency by percentile and target rate".to_owned(),
         series,
     };
     vec![Part::Table(table), Part::Plot(plot)]

@@ -33,7 +33,7 @@ impl Slot {
         }))
     }
 
-    fn sound(&self) -> Option<Channel> {
+    fn usable(&self) -> Option<Channel> {
         let channel = self.channel.borrow();
         channel.as_ref().filter(|c| c.broken().is_none()).cloned()
     }
@@ -43,12 +43,12 @@ impl Slot {
     /// # Errors
     /// `UNAVAILABLE`, after a short backoff, so the caller may retry immediately.
     pub async fn channel(&self) -> Result<Channel, Status> {
-        if let Some(channel) = self.sound() {
+        if let Some(channel) = self.usable() {
             return Ok(channel);
         }
         let asked = Instant::now();
         let _one_at_a_time = self.connecting.lock().await;
-        if let Some(channel) = self.sound() {
+        if let Some(channel) = self.usable() {
             return Ok(channel);
         }
         // Callers that queued behind a failed attempt share its error. Otherwise each would make

@@ -16,7 +16,7 @@ use super::record::Record;
 use super::slot::Slot;
 use crate::client::{Status, calls, within};
 
-const LAST_LIMIT: Duration = Duration::from_secs(20);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 const READ_LIMIT: Duration = Duration::from_secs(10);
 
 /// Reports whether all watches of a stream were created.
@@ -27,7 +27,7 @@ struct WatchState {
     /// The revision of each received event.
     revisions: RefCell<Vec<i64>>,
     newest: Cell<i64>,
-    news: Notify,
+    changed: Notify,
 }
 
 impl From<i64> for WatchState {
@@ -103,18 +103,18 @@ impl Watchers {
             let newest = within(READ_LIMIT, newest_change(slot, &shared.load)).await;
             revision = revision.max(newest.unwrap_or_default());
         }
-        let limit = tokio::time::Instant::now() + LAST_LIMIT;
+        let limit = tokio::time::Instant::now() + DRAIN_TIMEOUT;
         for told in &self.told {
             let last = async {
                 while told.newest.get() < revision {
-                    told.news.notified().await;
+                    told.changed.notified().await;
                 }
             };
             if tokio::time::timeout_at(limit, last).await.is_err() {
                 let newest = told.newest.get();
                 let text = format!(
-                    "revision {revision} is there, a watch was told no further than {newest} \
-                     within {LAST_LIMIT:?}"
+                    "the store is at revision {revision}, but a watch only reached {newest} \
+                     within {DRAIN_TIMEOUT:?}"
                 );
                 if let Some(due) = shared.last_due() {
                     let late = Status::new(Status::DEADLINE_EXCEEDED, text.clone());
@@ -227,7 +227,7 @@ async fn follow(
             }
             told.newest.set(told.newest.get().max(kv.mod_revision));
         }
-        told.news.notify_one();
+        told.changed.notify_one();
     }
     Ok(())
 }

@@ -23,7 +23,7 @@ const SLACK: usize = 500;
 /// Backlog, in seconds at the target rate, above which a trial is aborted.
 const BEHIND: f64 = 2.0;
 /// Timeout for draining operations after a trial.
-const REST: Duration = Duration::from_secs(20);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Byte and operation limits of a prefill transaction.
 const BATCH: (usize, usize) = (512 << 10, 100);
 
@@ -45,7 +45,7 @@ impl Driver {
         stop: Stop,
     ) -> Result<Driver, Status> {
         let options = &guard.options;
-        guard.make_room().await;
+        guard.free_quota().await;
         let session = Session::open(options, connections, Rc::new(workload)).await?;
         let channel = session.slots()[0].channel().await?;
         fill(&channel, session.source().pairs(), stop).await?;
@@ -80,13 +80,13 @@ async fn fill(channel: &Channel, pairs: Vec<pb::PutRequest>, stop: Stop) -> Resu
 
 impl Load for Driver {
     async fn hold(&mut self, rate: f64, span: Duration) -> Result<Trial, String> {
-        self.guard.make_room().await;
+        self.guard.free_quota().await;
         let when = When {
             schedule: &Schedule::Rate(rate),
             clients: 0,
             warmup: Duration::ZERO,
             duration: span,
-            last_limit: REST,
+            drain_timeout: DRAIN_TIMEOUT,
             behind_max: Some(SLACK + (rate * BEHIND) as usize),
         };
         let name = self.session.source().name();

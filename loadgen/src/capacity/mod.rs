@@ -104,7 +104,7 @@ const NOT_MET: u8 = 3;
 /// without a verdict.
 pub fn main(args: &Args) -> ExitCode {
     if args.trial.is_zero() || args.hold.is_zero() {
-        return command::refuse("capacity", "--trial and --hold have to be longer than 0s");
+        return command::refuse("capacity", "--trial and --hold must be longer than 0s");
     }
     command::run(
         "capacity",

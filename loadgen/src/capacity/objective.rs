@@ -22,8 +22,8 @@ pub struct Objective {
     limits: Vec<Limit>,
 }
 
-const HELP: &str = "an objective is such as \"p99<10ms,errors=0\": p50, p90, p99, p999 or max \
-                    below a span of time, errors=0 or errors<1%";
+const HELP: &str = "expected an objective such as \"p99<10ms,errors=0\": p50, p90, p99, p999 or \
+                    max below a duration, errors=0 or errors<1%";
 
 impl Objective {
     pub fn parse(text: &str) -> Result<Objective, String> {

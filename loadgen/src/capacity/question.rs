@@ -2,8 +2,8 @@
 
 use crate::kubernetes::model::Model;
 
-const HELP: &str = "a question is such as \"5000 nodes, 150000 pods, 200 changes a second\"; pods \
-                    and changes may be left out";
+const HELP: &str = "expected a question such as \"5000 nodes, 150000 pods, 200 changes a \
+                    second\"; pods and changes are optional";
 
 /// Clap value parser for a question. Omitted values are scaled from a published large cluster.
 pub fn parse(text: &str) -> Result<Model, String> {
@@ -59,7 +59,7 @@ pub fn answer(model: &Model, asked: f64, most: f64) -> String {
         );
     }
     format!(
-        "{cluster}: does not fit; it asks for {asked:.0} operations a second, and {most:.0} meet \
+        "{cluster}: does not fit; it needs {asked:.0} operations a second, and {most:.0} meet \
          the objective."
     )
 }
@@ -101,7 +101,7 @@ mod tests {
             "{said}"
         );
         let said = answer(&model, 1001.0, 1000.0);
-        assert!(said.contains("does not fit; it asks for 1001"), "{said}");
+        assert!(said.contains("does not fit; it needs 1001"), "{said}");
         assert!(answer(&model, 1.0, 0.0).contains("does not fit"));
     }
 }

@@ -60,7 +60,7 @@ fn verdict(args: &Args, found: &AllFound) -> (Tone, String) {
     if let Some((model, asked)) = &found.asked {
         if !found.is_known() {
             let text = format!(
-                "No verdict: the cluster asks for {asked:.0} operations a second, and --max-rate \
+                "No verdict: the cluster needs {asked:.0} operations a second, and --max-rate \
                  ended the search at {:.0}, which met the objective.",
                 found.kubernetes()
             );
@@ -80,7 +80,7 @@ fn verdict(args: &Args, found: &AllFound) -> (Tone, String) {
 fn warnings(found: &AllFound) -> Vec<Part> {
     let mut warnings = Vec::new();
     if found.is_cut {
-        let text = "The search was ended early; this is what was measured until then.";
+        let text = "The search was ended early; results are partial.";
         warnings.push(Part::Warning(text.to_owned()));
     }
     for one in found
@@ -89,7 +89,8 @@ fn warnings(found: &AllFound) -> Vec<Part> {
         .filter(|one| one.searched.is_client_bound())
     {
         warnings.push(Part::Warning(format!(
-            "In the search of {} this program was at its own limit: the server may take more.",
+            "In the search of {} the load generator was the bottleneck, so the server may be \
+             faster.",
             one.name
         )));
     }
@@ -135,7 +136,7 @@ fn steps(one: &Found) -> Table {
             ms(held.latencies.value_at_quantile(0.99)),
             match (is_met, held.is_late(), held.is_overrun) {
                 (true, ..) => "yes",
-                (_, true, _) => "no, this program was late",
+                (_, true, _) => "no, load generator was late",
                 (.., true) => "no, fell behind",
                 _ => "no",
             }

@@ -40,10 +40,10 @@ pub(super) async fn dial(
     let secured = timeout(limit, handshake).await.unwrap_or_else(late);
     secured.map_err(|error| {
         let why = match tls::is_ca_as_leaf(&error) {
-            true => "its certificate is a CA's (CA:TRUE): give that one as --cacert".to_owned(),
+            true => "the server's certificate has CA:TRUE; give it as --cacert".to_owned(),
             false => error.to_string(),
         };
-        Status::unavailable(format!("no TLS with {endpoint}: {why}"))
+        Status::unavailable(format!("TLS handshake with {endpoint} failed: {why}"))
     })
 }
 

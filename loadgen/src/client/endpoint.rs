@@ -22,8 +22,9 @@ impl Endpoint {
     /// # Errors
     /// A message describing why the endpoint is invalid.
     pub fn parse(text: &str, wants_tls: bool) -> Result<Endpoint, String> {
-        let bad =
-            |why: &str| format!("{text:?} is no endpoint such as http://127.0.0.1:2379: {why}");
+        let bad = |why: &str| {
+            format!("invalid endpoint {text:?}: {why}; expected one such as http://127.0.0.1:2379")
+        };
         if let Some((scheme @ ("unix" | "unixs"), rest)) = text.split_once(':') {
             let path = PathBuf::from(rest.strip_prefix("//").unwrap_or(rest));
             let name = path.file_name().ok_or_else(|| bad("there is no path"))?;
@@ -43,7 +44,7 @@ impl Endpoint {
             None => (wants_tls, text),
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (false, rest),
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (true, rest),
-            Some(_) => return Err(bad("the scheme has to be http or https, unix or unixs")),
+            Some(_) => return Err(bad("the scheme must be http or https, unix or unixs")),
         };
         let rest = match rest.split(['/', '?', '#']).next().unwrap_or_default() {
             port if port.starts_with(':') => format!("localhost{port}"),
@@ -58,7 +59,7 @@ impl Endpoint {
         Ok(Endpoint {
             tls,
             host: host.trim_matches(['[', ']']).to_owned(),
-            port: port.ok_or_else(|| bad("the port has to be a number below 65536"))?,
+            port: port.ok_or_else(|| bad("the port must be a number below 65536"))?,
             path: None,
         })
     }

@@ -11,7 +11,7 @@ const PAGE_BYTES_MAX: u64 = 16 << 20;
 /// The gauge `name` of the endpoint that `number` selects, or `None` if it cannot be read.
 pub async fn gauge(options: &Options, number: usize, name: &str) -> Option<f64> {
     let read = async {
-        let endpoint = options.place(number).ok()?;
+        let endpoint = options.endpoint(number).ok()?;
         let mut socket = dial(&endpoint, options, b"http/1.1").await.ok()?;
         // An HTTP/1.0 response is never chunked.
         let host = endpoint.authority();

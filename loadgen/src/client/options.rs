@@ -79,7 +79,7 @@ impl Options {
     ///
     /// # Errors
     /// The list is empty or has an invalid endpoint, which the message names.
-    pub fn places(&self) -> Result<Vec<Endpoint>, String> {
+    pub fn parsed_endpoints(&self) -> Result<Vec<Endpoint>, String> {
         let has_files = self.cacert.is_some() || self.cert.is_some();
         let wants_tls = has_files || self.insecure_skip_tls_verify || !self.insecure_transport;
         let parse = |text: &String| Endpoint::parse(text.trim(), wants_tls);
@@ -91,8 +91,8 @@ impl Options {
     }
 
     /// The endpoint that `number` selects round-robin.
-    pub(super) fn place(&self, number: usize) -> Result<Endpoint, Status> {
-        let all = self.places();
+    pub(super) fn endpoint(&self, number: usize) -> Result<Endpoint, Status> {
+        let all = self.parsed_endpoints();
         let mut all = all.map_err(|why| Status::new(Status::INVALID_ARGUMENT, why))?;
         Ok(all.swap_remove(number % all.len()))
     }
@@ -109,7 +109,7 @@ impl Options {
             return Ok(Some((user.clone(), password.clone())));
         }
         let (name, password) = user.split_once(':').ok_or_else(|| {
-            let text = "--user has to be NAME:PASSWORD, or give --password";
+            let text = "--user must be NAME:PASSWORD, or give --password";
             Status::new(Status::INVALID_ARGUMENT, text)
         })?;
         Ok(Some((name.to_owned(), password.to_owned())))

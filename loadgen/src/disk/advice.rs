@@ -39,7 +39,7 @@ pub fn advise(results: &Results, timeouts: Option<Timeouts>) -> Option<Advice> {
             election_timeout_ms: timeouts.election_ms,
         });
     }
-    advice.way_of_writing(results);
+    advice.durable_writes(results);
     advice.lanes(results);
     advice.profile.description = format!(
         "{}; adapted to what was measured",
@@ -50,7 +50,7 @@ pub fn advise(results: &Results, timeouts: Option<Timeouts>) -> Option<Advice> {
 
 impl Advice {
     /// Chooses `O_DSYNC` or write-then-sync by WAL throughput with one client and with many.
-    fn way_of_writing(&mut self, results: &Results) {
+    fn durable_writes(&mut self, results: &Results) {
         let rate = |pattern, clients| {
             let measured = results.get(Case::new(pattern).depth(clients))?;
             Some(measured.per_second())
@@ -76,8 +76,8 @@ impl Advice {
         if self.profile.wal.durable_writes != better {
             self.profile.wal.durable_writes = better;
             self.reasons.push(format!(
-                "durable_writes changed: with O_DSYNC the log committed {ratio:.2} times what it \
-                 did with a write and a sync"
+                "durable_writes changed: O_DSYNC reached {ratio:.2} times the commit rate of \
+                 write plus sync"
             ));
         }
     }
@@ -93,7 +93,8 @@ impl Advice {
         if scale < SCALES && self.profile.wal.lanes != Lanes::Device {
             self.profile.wal.lanes = Lanes::Device;
             self.reasons.push(format!(
-                "lanes changed to one for each device: two logs got {scale:.2} times what one got"
+                "lanes changed to one for each device: two logs reached {scale:.2} times the \
+                 rate of one"
             ));
         }
     }

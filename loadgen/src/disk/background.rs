@@ -9,7 +9,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use super::files::{self, WorkDir};
-use super::recorder::Stretch;
+use super::recorder::Interval;
 
 const WRITE_BYTES: usize = 256 << 10;
 pub const BURST_BYTES: u64 = 8 << 20;
@@ -28,7 +28,7 @@ impl Checkpoint {
     ///
     /// # Errors
     /// The file cannot be written, or `Interrupted` if the run is stopped.
-    pub fn start(work: &WorkDir, stretch: &Stretch) -> io::Result<Checkpoint> {
+    pub fn start(work: &WorkDir, stretch: &Interval) -> io::Result<Checkpoint> {
         let (path, bytes) = work.written(NAME, FILE_BYTES, stretch.setup, stretch.stop)?;
         let file = files::open_direct_if_possible(&path)?;
         let end = Arc::new(AtomicBool::new(false));

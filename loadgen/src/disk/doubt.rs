@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::measure::Measurement;
-use super::priority::WAITED_MOST;
+use super::priority::WAITED_MAX;
 
 /// Fewer rounds of I/O than this do not count against a disk.
 const SAMPLES_MIN: u64 = 30;
@@ -25,7 +25,7 @@ impl Doubt {
     pub fn about(measured: &[&Measurement], limit: Option<Duration>) -> Option<Doubt> {
         let is_delayed = |one: &&Measurement| {
             let waited = one.recorder.waited.filter(|_| one.case.depth == 1);
-            waited.is_some_and(|(waited, ran)| waited > ran.mul_f64(WAITED_MOST))
+            waited.is_some_and(|(waited, ran)| waited > ran.mul_f64(WAITED_MAX))
         };
         if measured.iter().any(is_delayed) {
             return Some(Doubt::BusyHost);
@@ -43,7 +43,7 @@ impl Doubt {
     pub fn remedy(self) -> &'static str {
         match self {
             Doubt::BusyHost => {
-                "the host's processors were busy, and waiting for one looks like a slow disk; \
+                "the host's CPUs were busy, and scheduling delay looks like disk latency; \
                  measure again when the host is idle"
             }
             Doubt::FewSamples => "that rests on too few samples; give a longer --duration",

@@ -12,7 +12,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
 use super::files;
-use super::recorder::{Recorder, Stretch};
+use super::recorder::{Interval, Recorder};
 
 const SEGMENT_BYTES: u64 = 64 << 20;
 /// Size of etcd's write buffer, which is flushed in whole pages.
@@ -30,7 +30,7 @@ pub fn run(
     dir: &Path,
     entry_bytes: usize,
     batch: usize,
-    stretch: &Stretch,
+    stretch: &Interval,
 ) -> io::Result<Recorder> {
     let mut log = Log::create(dir)?;
     let records = records(entry_bytes, batch);

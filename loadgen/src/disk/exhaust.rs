@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::files::{self, WorkDir};
 use super::measure::{self, FILE_BYTES};
-use super::recorder::Stretch;
+use super::recorder::Interval;
 use super::uring::{self, Shape};
 use crate::progress::{Progress, Stop};
 
@@ -21,7 +21,7 @@ const FALLEN: f64 = 0.6;
 /// How long to continue after a drop, to measure the sustained rate.
 const AFTER: Duration = Duration::from_secs(30);
 /// Maximum size of the written region. Writes wrap around within it.
-const REGION_MOST: u64 = 64 << 30;
+const REGION_MAX: u64 = 64 << 30;
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Exhaustion {
@@ -47,7 +47,7 @@ impl fmt::Display for Exhaustion {
             Some(at) => write!(
                 f,
                 "{what}: fell after {at:.0} s from {first:.0} to {last:.0} writes a second \
-                 (burst credits or a fast cache are used up); only the lower rate can be relied on"
+                 (burst credits or a fast cache are used up); only the lower rate is sustainable"
             ),
             None => write!(
                 f,
@@ -75,7 +75,7 @@ pub fn run(work: &WorkDir, limit: Duration, stop: Stop) -> io::Result<Vec<Exhaus
     };
     found.extend(small.run(&file, limit / 2, stop)?);
     let room = files::free_bytes(work.path())?.saturating_sub(files::SPARE_BYTES);
-    let region = (room / 2).min(REGION_MOST);
+    let region = (room / 2).min(REGION_MAX);
     if region < FILE_BYTES {
         return Ok(found);
     }
@@ -113,7 +113,7 @@ impl Phase {
         let is_after = |at: f64| zero.elapsed().as_secs_f64() > at + AFTER.as_secs_f64();
         while zero.elapsed() < limit && !stop.is_set() && !fell.is_some_and(is_after) {
             let length = PIECE.min(limit.saturating_sub(zero.elapsed()));
-            let stretch = Stretch {
+            let stretch = Interval {
                 length,
                 zero,
                 setup: Duration::ZERO,

@@ -29,32 +29,31 @@ pub struct Finding {
 }
 
 /// Lower bound for a write and a flush on any bus-attached device.
-const WIRE: Duration = Duration::from_micros(8);
+const BUS_SYNC_MIN: Duration = Duration::from_micros(8);
 /// Lower bound for two commands over SATA.
-const SATA_FLUSH: Duration = Duration::from_micros(40);
+const SATA_SYNC_MIN: Duration = Duration::from_micros(40);
 /// Lower bound for a spinning disk: at 15,000 rpm the mean rotational delay is 2 ms.
-const TURN: Duration = Duration::from_micros(1500);
+const SPINNING_SYNC_MIN: Duration = Duration::from_micros(1500);
 /// A real sync slows a write down by more than this factor.
-const SAME: f64 = 1.25;
+const SYNC_SLOWDOWN_MIN: f64 = 1.25;
 
 /// Minimum sample size for a meaningful p99.
-const FEW: u64 = 100;
+const P99_SAMPLES_MIN: u64 = 100;
 
 pub fn find(results: &Results, stalls: &Stalls) -> Vec<Finding> {
     let device = &results.device;
     let mut found = Vec::new();
-    found.extend(no_medium(device));
+    found.extend(in_memory(device));
     found.extend(too_fast(results));
-    found.extend(no_difference(results));
+    found.extend(ineffective_sync(results));
     found.extend(mount(device));
     found.extend(throttled(results));
-    found.extend(few(results));
-    let complaint = results.attention().complaint();
-    found.extend(complaint.map(|text| finding("busy-processors", Severity::Warning, text)));
+    found.extend(few_samples(results));
+    let warning = results.cpu_contention().warning();
+    found.extend(warning.map(|text| finding("busy-processors", Severity::Warning, text)));
     if device.needs_flushes() {
-        let text = "the write cache is on and a write cannot be forced through it (no FUA): each \
-                    sync costs a write and a flush of the whole cache, and everything rests on the \
-                    flush being honest";
+        let text = "the write cache is on and the device has no FUA: each sync costs a write and \
+                    a full cache flush, and durability depends on the device honouring the flush";
         found.push(finding(
             "cache-without-fua",
             Severity::Note,
@@ -89,7 +88,7 @@ fn finding(name: &'static str, gravity: Severity, text: String) -> Finding {
     }
 }
 
-fn no_medium(device: &Device) -> Option<Finding> {
+fn in_memory(device: &Device) -> Option<Finding> {
     let text = "the directory is in memory: nothing there survives a power cut";
     let is_memory = device.kind == Kind::Memory;
     is_memory.then(|| finding("in-memory", Severity::Unfit, text.to_owned()))
@@ -124,25 +123,25 @@ fn too_fast(results: &Results) -> Option<Finding> {
         }
         // `rotational` is unreliable for virtual devices, so trust it only for SCSI.
         Kind::Scsi if device.rotational == Some(true) => (
-            TURN,
+            SPINNING_SYNC_MIN,
             Severity::Warning,
-            "a platter does not turn that fast: a cache answered",
+            "too fast for a spinning disk, so a cache acknowledged them",
         ),
         Kind::Scsi => (
-            SATA_FLUSH,
+            SATA_SYNC_MIN,
             Severity::Warning,
             "a flush over SATA takes longer",
         ),
         _ => (
-            WIRE,
+            BUS_SYNC_MIN,
             Severity::Unfit,
-            "no device answers that fast: the sync reaches none",
+            "too fast for any device, so the sync does not reach one",
         ),
     };
     (median < bound).then(|| {
         let text = format!(
-            "half of all {} take no more than {:.1} us: {why}; what was synced may be lost in a \
-             power cut. Try `stoa-loadgen disk power-cut`",
+            "the median of {} is {:.1} us: {why}; synced data may be lost in a power cut. Try \
+             `stoa-loadgen disk power-cut`",
             measured.case.pattern.name(),
             median.as_secs_f64() * 1e6
         );
@@ -151,15 +150,14 @@ fn too_fast(results: &Results) -> Option<Finding> {
 }
 
 /// Detects syncs that add no latency to a write.
-fn no_difference(results: &Results) -> Option<Finding> {
+fn ineffective_sync(results: &Results) -> Option<Finding> {
     let median = |pattern| Some(results.alone(pattern)?.quantile(0.5).as_secs_f64() * 1e6);
     let synced = median(Pattern::OverwriteFdatasync)?;
     let unsynced = median(Pattern::BufferedUnsynced)?;
     if synced < unsynced * 2.0 {
         let text = format!(
-            "an fdatasync adds nothing to a write to the page cache ({synced:.1} us with, \
-             {unsynced:.1} us without): it does nothing (eatmydata, or a file system that ignores \
-             it)"
+            "fdatasync adds no time to a buffered write ({synced:.1} us with, {unsynced:.1} us \
+             without): it does nothing (eatmydata, or a file system that ignores it)"
         );
         return Some(finding("sync-does-nothing", Severity::Unfit, text));
     }
@@ -168,13 +166,13 @@ fn no_difference(results: &Results) -> Option<Finding> {
         median(Pattern::SequentialWrite)?,
     );
     let has_cache = results.device.write_cache.as_deref() == Some("write back");
-    if synced > unsynced * SAME || !has_cache {
+    if synced > unsynced * SYNC_SLOWDOWN_MIN || !has_cache {
         return None;
     }
     let text = format!(
-        "a durable direct write takes {synced:.0} us and one that is not {unsynced:.0} us, though \
-         the device says that its cache must be flushed: either the cache outlives a power cut (a \
-         capacitor, a battery) or the flush is a lie. `stoa-loadgen disk power-cut` tells which"
+        "a direct write takes {synced:.0} us synced and {unsynced:.0} us unsynced, though the \
+         device reports a volatile cache: either the cache is power-protected or flushes are \
+         ignored. `stoa-loadgen disk power-cut` tells which"
     );
     Some(finding("sync-costs-nothing", Severity::Warning, text))
 }
@@ -185,9 +183,9 @@ fn throttled(results: &Results) -> Option<Finding> {
         return None;
     }
     let text = format!(
-        "half of all durable writes take no more than {:.0} us, and yet only {:.0} a second get \
-         done: they are let through in bursts, as by a limit on operations (a cgroup, a cloud \
-         volume) or a drive that tidies up",
+        "the median durable write takes {:.0} us, yet only {:.0} complete a second: they pass in \
+         bursts, as under an IOPS limit (a cgroup, a cloud volume) or a drive's garbage \
+         collection",
         measured.quantile(0.5).as_secs_f64() * 1e6,
         measured.per_second()
     );
@@ -195,16 +193,16 @@ fn throttled(results: &Results) -> Option<Finding> {
 }
 
 /// Flags samples so small that p99 is just the maximum.
-fn few(results: &Results) -> Option<Finding> {
+fn few_samples(results: &Results) -> Option<Finding> {
     let patterns = [Pattern::Etcd, results.server_log(), Pattern::DirectDsync].map(Case::new);
     let stream = Case::new(Pattern::SequentialWrite).block(128 << 10);
     let cases = patterns.into_iter().chain([stream.depth(8)]);
     let counts = cases.filter_map(|case| results.get(case));
     let least = counts.map(|measured| measured.recorder.count).min()?;
-    (least < FEW).then(|| {
+    (least < P99_SAMPLES_MIN).then(|| {
         let text = format!(
-            "only {least} operations were measured of a pattern that the verdict rests on, so that \
-             p99 is about the slowest: give more time with --duration"
+            "a pattern that decides the verdict has only {least} samples, so its p99 is close to \
+             its maximum: give a longer --duration"
         );
         finding("few-operations", Severity::Note, text)
     })
@@ -231,7 +229,7 @@ fn stalled(stalls: &Stalls) -> Option<Finding> {
         return None;
     }
     let rhythm = stalls.every_seconds.map_or(String::new(), |seconds| {
-        format!("; they come every {seconds:.1} s, as a housekeeping task or a throttle does")
+        format!("; they recur every {seconds:.1} s, which suggests a periodic task or a throttle")
     });
     let text = format!(
         "stalls of single writes: {} over 10 ms, {} over 100 ms, {} over 1 s{rhythm}",

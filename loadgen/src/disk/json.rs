@@ -1,4 +1,4 @@
-//! JSON output. `docs/reference/loadgen.md` documents the keys.
+//! JSON output. `docs/reference/loadgen.md` describes the format.
 
 use serde_json::{Value, json};
 
@@ -49,7 +49,7 @@ fn disk(disk: &Judged) -> Value {
         "reason": disk.reason(),
         "complete": !results.is_partial && !results.is_late,
         "device": results.device,
-        "attention": results.attention(),
+        "attention": results.cpu_contention(),
         "measurements": measurements(quiet),
         "measurements_again": measurements(results.again.iter().collect()),
         "measurements_beside_checkpoint": measurements(beside),

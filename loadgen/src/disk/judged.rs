@@ -75,7 +75,9 @@ impl Judged {
                 let judged = self.etcd.iter().chain(&self.stoa);
                 let missing: Vec<&str> = judged.flat_map(|one| one.missing.clone()).collect();
                 let missing = missing.join(", ");
-                format!("{weakest}; judged without what could not be measured here ({missing})")
+                format!(
+                    "{weakest}; judged without the metrics that could not be measured ({missing})"
+                )
             }
             _ => weakest,
         }
@@ -100,8 +102,8 @@ impl Judged {
         let (what, measured, unit) = (number.what, number.measured, number.unit);
         let Some((next, needed)) = number.missed() else {
             return format!(
-                "every number is good enough for one, such as {what} ({server}) with \
-                 {measured:.0} {unit}"
+                "every metric meets its threshold, such as {what} ({server}) with {measured:.0} \
+                 {unit}"
             );
         };
         let bound = if number.is_limit {

@@ -14,7 +14,7 @@ use super::background::Checkpoint;
 use super::case::{Case, Pattern};
 use super::files::{self, WorkDir};
 use super::priority::Watch;
-use super::recorder::{Recorder, Stretch};
+use super::recorder::{Interval, Recorder};
 use super::uring::{self, Shape};
 use super::{etcd, wal};
 
@@ -84,7 +84,7 @@ impl Measurement {
 /// # Errors
 /// `InvalidInput` if the disk does not support the pattern (no direct I/O, or the block is too
 /// small), or any I/O error.
-pub fn run(work: &WorkDir, case: &Case, stretch: &Stretch) -> io::Result<Measurement> {
+pub fn run(work: &WorkDir, case: &Case, stretch: &Interval) -> io::Result<Measurement> {
     let beside = case
         .background
         .then(|| Checkpoint::start(work, stretch))
@@ -113,7 +113,7 @@ pub fn run(work: &WorkDir, case: &Case, stretch: &Stretch) -> io::Result<Measure
     }
 }
 
-fn run_threads(work: &WorkDir, case: &Case, stretch: &Stretch) -> io::Result<Recorder> {
+fn run_threads(work: &WorkDir, case: &Case, stretch: &Interval) -> io::Result<Recorder> {
     let names: Vec<String> = (0..case.logs)
         .map(|log| file_name(case.pattern, log))
         .collect();
@@ -146,7 +146,7 @@ fn run_threads(work: &WorkDir, case: &Case, stretch: &Stretch) -> io::Result<Rec
         all.merge(&one?);
     }
     for name in &names {
-        tidy(work, case, name);
+        clean_up(work, case, name);
     }
     Ok(all)
 }
@@ -163,7 +163,7 @@ fn file_name(pattern: Pattern, log: usize) -> String {
 }
 
 /// Removes files whose dirty pages or size would affect the next case.
-fn tidy(work: &WorkDir, case: &Case, name: &str) {
+fn clean_up(work: &WorkDir, case: &Case, name: &str) {
     if matches!(
         case.pattern,
         Pattern::AppendFdatasync | Pattern::BufferedUnsynced
@@ -173,7 +173,7 @@ fn tidy(work: &WorkDir, case: &Case, name: &str) {
 }
 
 /// Opens one log's file as the pattern requires. Also returns the size of the region to use.
-fn prepare(work: &WorkDir, case: &Case, name: &str, stretch: &Stretch) -> io::Result<(File, u64)> {
+fn prepare(work: &WorkDir, case: &Case, name: &str, stretch: &Interval) -> io::Result<(File, u64)> {
     let mut bytes = match case.pattern {
         Pattern::BufferedUnsynced => UNSYNCED_BYTES,
         Pattern::AppendFdatasync => {
@@ -219,7 +219,7 @@ fn drive(
     file: &File,
     bytes: u64,
     case: &Case,
-    stretch: &Stretch,
+    stretch: &Interval,
 ) -> io::Result<Recorder> {
     let (block, depth) = (case.block_bytes, case.depth);
     let places: &mut dyn Iterator<Item = u64> = match case.pattern {
@@ -230,7 +230,7 @@ fn drive(
     let shape = match case.pattern {
         Pattern::Etcd => return etcd::run(work.path(), block, depth, stretch),
         Pattern::Wal | Pattern::WalWriteSync => {
-            return Err(io::Error::other("the log has executors"));
+            return Err(io::Error::other("the WAL has at least one executor"));
         }
         Pattern::AppendFdatasync | Pattern::OverwriteFdatasync if depth == 1 => {
             return write(file, block, places, true, stretch);
@@ -272,7 +272,7 @@ fn write(
     block: usize,
     offsets: &mut dyn Iterator<Item = u64>,
     sync: bool,
-    stretch: &Stretch,
+    stretch: &Interval,
 ) -> io::Result<Recorder> {
     let mut recorder = Recorder::new(stretch.zero);
     let mut buf = files::random(block);

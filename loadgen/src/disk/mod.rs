@@ -112,11 +112,11 @@ pub fn main(args: &Args) -> ExitCode {
         Some(Command::Verify(args)) => power_cut::verify(args),
         None => qualify(args),
     };
-    ended.unwrap_or_else(|error| complain(&error))
+    ended.unwrap_or_else(|error| print_error(&error))
 }
 
 #[allow(clippy::print_stderr)]
-fn complain(error: &io::Error) -> ExitCode {
+fn print_error(error: &io::Error) -> ExitCode {
     eprintln!("stoa-loadgen disk: {error}");
     match error.kind() {
         io::ErrorKind::InvalidInput => ExitCode::from(EXIT_USAGE),
@@ -130,16 +130,16 @@ fn usage(text: &str) -> io::Error {
 
 fn qualify(args: &Args) -> io::Result<ExitCode> {
     if args.dirs.is_empty() {
-        return Err(usage("which disk? give --dir DIR, once or several times"));
+        return Err(usage("--dir DIR is required; repeat it to compare disks"));
     }
     if args.duration < SHORTEST {
         return Err(usage(
-            "--duration is below 2s; give 5s for a glance, 60s for everything",
+            "--duration is below 2s; give 5s for a quick check, 60s for all patterns",
         ));
     }
     let cpus = std::thread::available_parallelism().map_or(1, |n| n.get());
     if args.realtime && !priority::set(true) {
-        let text = "--realtime is for root, or who has CAP_SYS_NICE; leave it away";
+        let text = "--realtime needs root or CAP_SYS_NICE";
         return Err(usage(text));
     }
     let settings = Settings {
@@ -176,7 +176,7 @@ fn qualify(args: &Args) -> io::Result<ExitCode> {
     failed?;
     if let Some(path) = &args.profile_out {
         match write_profile(path, &disks) {
-            Err(error) if is_early => drop(complain(&error)),
+            Err(error) if is_early => drop(print_error(&error)),
             written => written?,
         }
     }
@@ -188,7 +188,7 @@ fn qualify(args: &Args) -> io::Result<ExitCode> {
                 Some(false) => format!("{dir} is below --require {least}"),
                 None => format!("whether {dir} meets --require {least} is inconclusive"),
             };
-            complain(&io::Error::other(text));
+            print_error(&io::Error::other(text));
         }
     }
     Ok(exit_code(&disks, args.require))

@@ -12,7 +12,7 @@ const FULL: Duration = Duration::from_secs(45);
 /// Fraction of the budget spent measuring. The rest is for preparing files.
 pub const MEASURED: f64 = 0.85;
 /// Fraction of the measuring time spent on repeated cases.
-const AGAIN: f64 = 0.25;
+const REPEAT_SHARE: f64 = 0.25;
 /// Minimum time per case. Less would give too few samples on a slow disk.
 const SHORTEST: Duration = Duration::from_millis(100);
 
@@ -54,7 +54,8 @@ impl Plan {
             cases.extend(more(logs));
         } else {
             left_out.push(format!(
-                "block sizes but 4 KiB, parallel logs, reads and most depths (give {}s or more)",
+                "block sizes other than 4 KiB, parallel logs, reads and most depths (give {}s or \
+                 more)",
                 MORE.as_secs()
             ));
         }
@@ -82,9 +83,9 @@ impl Plan {
         Plan {
             essential,
             left_out,
-            unit: measured.mul_f64(1.0 - AGAIN) / weights(&distinct),
+            unit: measured.mul_f64(1.0 - REPEAT_SHARE) / weights(&distinct),
             cases: distinct,
-            again_unit: measured.mul_f64(AGAIN) / (looks * weights(&again)),
+            again_unit: measured.mul_f64(REPEAT_SHARE) / (looks * weights(&again)),
             again,
             looks,
         }

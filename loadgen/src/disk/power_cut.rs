@@ -90,7 +90,7 @@ pub fn write(args: &WriteArgs) -> io::Result<ExitCode> {
         stop.is_set()
     })?;
     say(&format!(
-        "run {run}: {last} records promised, and no cut came"
+        "run {run}: {last} records synced without a power cut"
     ));
     Ok(ExitCode::SUCCESS)
 }
@@ -99,13 +99,13 @@ pub fn observe(args: &ObserveArgs) -> io::Result<ExitCode> {
     let stop = Stop::listen()?;
     let observer = wire::Observer::bind(args.listen, args.keep.clone())?;
     say(&format!(
-        "listening on {}; end with ctrl-C after the check",
+        "listening on {}; stop with Ctrl-C after power-cut-verify",
         observer.address()?
     ));
     observer.serve(|| stop.is_set())?;
     for (run, number) in observer.promises() {
         say(&format!(
-            "run {run}: promised up to {number} (--promised {run}:{number})"
+            "run {run}: synced up to {number} (--promised {run}:{number})"
         ));
     }
     Ok(ExitCode::SUCCESS)
@@ -126,8 +126,8 @@ pub fn verify(args: &VerifyArgs) -> io::Result<ExitCode> {
         Ok(mut file) => check(&mut file, run, promised)?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             say(&format!(
-                "run {run}: there is no {}, though {promised} records were promised: is the volume \
-                 mounted? If it is, the disk has lost the whole file, and no log may be on it",
+                "run {run}: {} is missing, though {promised} records were synced: is the volume \
+                 mounted? If it is, the disk has lost the whole file and is unfit for a WAL",
                 path.display()
             ));
             return Ok(ExitCode::from(EXIT_NO_VERDICT));
@@ -139,7 +139,7 @@ pub fn verify(args: &VerifyArgs) -> io::Result<ExitCode> {
             ));
         }
     };
-    say(&lost.in_words(run, promised));
+    say(&lost.describe(run, promised));
     Ok(match lost.numbers.is_empty() {
         true => ExitCode::SUCCESS,
         false => ExitCode::from(EXIT_LOST),

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::case::{Case, Pattern};
 
 /// Fraction of time on the run queue above which the report warns.
-pub const WAITED_MOST: f64 = 0.05;
+pub const WAITED_MAX: f64 = 0.05;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, serde::Serialize)]
 pub struct CpuContention {
@@ -71,15 +71,15 @@ fn waited() -> Option<Duration> {
 }
 
 impl CpuContention {
-    pub fn complaint(&self) -> Option<String> {
-        let waited = self.waited.filter(|share| *share > WAITED_MOST)?;
+    pub fn warning(&self) -> Option<String> {
+        let waited = self.waited.filter(|share| *share > WAITED_MAX)?;
         let advice = match self.is_realtime {
-            true => "measure again when the machine is quiet",
-            false => "measure again when the machine is quiet, or as root with --realtime",
+            true => "measure again when the host is idle",
+            false => "measure again when the host is idle, or as root with --realtime",
         };
         Some(format!(
-            "the processors were busy: the measuring threads waited {:.0}% of the time to be run, \
-             which is counted as the disk's; {advice}",
+            "the CPUs were busy: the measuring threads waited {:.0}% of the time to run, which \
+             counts as disk latency; {advice}",
             waited * 100.0
         ))
     }

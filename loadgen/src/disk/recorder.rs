@@ -17,7 +17,7 @@ const SLOT: Duration = Duration::from_millis(100);
 
 /// The time limit and stop flag of one measurement.
 #[derive(Clone, Copy, Debug)]
-pub struct Stretch {
+pub struct Interval {
     /// Origin of recorded timestamps.
     pub zero: Instant,
     pub length: Duration,
@@ -26,7 +26,7 @@ pub struct Stretch {
     pub stop: Stop,
 }
 
-impl Stretch {
+impl Interval {
     pub fn is_over(&self, began: Instant) -> bool {
         began.elapsed() >= self.length || self.stop.is_set()
     }

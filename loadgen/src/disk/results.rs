@@ -44,11 +44,11 @@ impl Failure {
         let block = case.block_bytes;
         let why = match error.kind() {
             io::ErrorKind::InvalidInput if is_small => {
-                format!("the disk takes no blocks of {block} bytes ({error})")
+                format!("the disk does not support blocks of {block} bytes ({error})")
             }
-            io::ErrorKind::InvalidInput => format!("the file system refuses it ({error})"),
-            io::ErrorKind::StorageFull => "the volume is full: make room".to_owned(),
-            io::ErrorKind::Interrupted => "not one operation ended in its time".to_owned(),
+            io::ErrorKind::InvalidInput => format!("the file system does not support it ({error})"),
+            io::ErrorKind::StorageFull => "the volume is full".to_owned(),
+            io::ErrorKind::Interrupted => "no operation completed in time".to_owned(),
             _ => error.to_string(),
         };
         let is_disks = error.raw_os_error().map_or_else(
@@ -110,7 +110,7 @@ impl Results {
         longest.iter().rev().nth(1).copied()
     }
 
-    pub fn attention(&self) -> CpuContention {
+    pub fn cpu_contention(&self) -> CpuContention {
         let all = self.measurements.iter().chain(&self.again);
         let durable = all.filter(|m| m.case.pattern.is_durable());
         let one_by_one = durable.filter(|m| m.case.depth == 1 && m.case.logs == 1);

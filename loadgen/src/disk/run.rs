@@ -9,7 +9,7 @@ use super::doubt::Doubt;
 use super::files::{self, WorkDir};
 use super::measure::{self, Measurement};
 use super::plan::{MEASURED, Plan};
-use super::recorder::Stretch;
+use super::recorder::Interval;
 use super::results::{Failure, Results};
 use super::verdict::{self, Class};
 use super::{exhaust, priority};
@@ -37,7 +37,7 @@ pub fn check(dir: &Path, settings: &Settings) -> io::Result<()> {
     let need = measure::bytes_needed(settings.logs);
     if free < need {
         let (free, need) = (free >> 20, need >> 20);
-        let text = format!("{free} MiB are free and {need} MiB are needed; make room");
+        let text = format!("{free} MiB are free and {need} MiB are needed");
         let error = io::Error::new(io::ErrorKind::StorageFull, text);
         return Err(named(dir, &error));
     }
@@ -73,7 +73,7 @@ pub fn directory(dir: &Path, zero: Instant, settings: &Settings) -> io::Result<R
             Ok(found) => results.exhaustion = found,
             Err(_) if settings.stop.is_set() => {}
             // Keep the results gathered so far.
-            Err(error) => results.left_out.push(format!("long writing ({error})")),
+            Err(error) => results.left_out.push(format!("sustained writes ({error})")),
         }
     }
     results.is_partial = settings.stop.is_set();
@@ -129,7 +129,7 @@ fn all_cases(
             }
         }
         let length = run.take_time(plan.time(case));
-        match run.can_go_on() {
+        match run.can_continue() {
             true => {
                 let measured = run.measure(case, length);
                 run.results.measurements.extend(measured);
@@ -142,7 +142,7 @@ fn all_cases(
     run.gather_samples(plan);
     if run.skipped > 0 && !settings.stop.is_set() {
         let why = match run.has_space() {
-            true => "the time was over",
+            true => "time ran out",
             false => "the volume is nearly full",
         };
         let text = format!("{} patterns, since {why}", run.skipped);
@@ -162,7 +162,7 @@ impl Run<'_> {
         free.map_or(true, |free| free >= 2 * files::SPARE_BYTES)
     }
 
-    fn can_go_on(&self) -> bool {
+    fn can_continue(&self) -> bool {
         !self.left().is_zero() && !self.settings.stop.is_set() && self.has_space()
     }
 
@@ -182,7 +182,7 @@ impl Run<'_> {
 
     /// Measures a case again, unless the time left is too short to be worth it.
     fn repeat(&mut self, case: &Case, length: Duration) {
-        if self.can_go_on() && self.left() > length {
+        if self.can_continue() && self.left() > length {
             let measured = self.measure(case, length);
             self.results.again.extend(measured);
         }
@@ -222,7 +222,7 @@ impl Run<'_> {
             priority::set(priority::can_use_realtime(case));
         }
         let setup = self.settings.time / SETUP_PARTS;
-        let stretch = Stretch {
+        let stretch = Interval {
             zero,
             length,
             setup,

@@ -18,19 +18,19 @@ pub fn report(disks: &[Judged], interrupted: bool) -> Report {
     let names: Vec<String> = disks.iter().map(name).collect();
     let mut parts = Vec::new();
     if interrupted {
-        let text = "The run was ended early: this is what was measured until then.";
+        let text = "The run was ended early; results are partial.";
         parts.push(Part::Warning(text.to_owned()));
     }
     for disk in disks {
         summary(disk, disks.len() > 1, &mut parts);
     }
     if disks.len() > 1 {
-        parts.push(Part::Heading("What they are".to_owned()));
+        parts.push(Part::Heading("Devices".to_owned()));
         parts.push(Part::Table(facts_table(disks)));
     }
-    parts.push(Part::Heading("What it rests on".to_owned()));
+    parts.push(Part::Heading("Basis of the verdict".to_owned()));
     parts.push(Part::Table(numbers(disks)));
-    parts.push(Part::Heading("What was measured".to_owned()));
+    parts.push(Part::Heading("Measurements".to_owned()));
     parts.push(Part::Table(compared(disks)));
     parts.push(Part::Plot(plots::percentiles(disks)));
     parts.push(Part::Plot(plots::rates(disks)));
@@ -67,16 +67,16 @@ fn verdict(disks: &[Judged]) -> (Tone, String) {
     };
     let words: Vec<String> = disks
         .iter()
-        .map(|disk| in_words(disk, disks.len() > 1))
+        .map(|disk| describe(disk, disks.len() > 1))
         .collect();
     (tone, words.join(". "))
 }
 
-fn in_words(disk: &Judged, several: bool) -> String {
+fn describe(disk: &Judged, several: bool) -> String {
     let reason = disk.reason();
     let words = match disk.class() {
         None => format!("inconclusive: {reason}"),
-        Some(Class::Unfit) => format!("unfit, no log should be there: {reason}"),
+        Some(Class::Unfit) => format!("unfit for a WAL: {reason}"),
         Some(class) => format!("fit for {} cluster: {reason}", class.with_article()),
     };
     match several {
@@ -106,13 +106,13 @@ fn summary(disk: &Judged, several: bool, parts: &mut Vec<Part>) {
     }
     if let Some(timeouts) = disk.timeouts {
         let mut text = format!(
-            "Timeouts for its tail: heartbeat interval {} ms (twice what 999 of 1000 syncs stay \
-             below), election timeout {} ms (ten heartbeats, or twice the longest sync and two \
-             heartbeats). The way between members comes on top.",
+            "Recommended timeouts: heartbeat interval {} ms (twice the p99.9 sync), election \
+             timeout {} ms (ten heartbeats, or twice the longest sync plus two heartbeats). Add \
+             the network latency between members.",
             timeouts.heartbeat_ms, timeouts.election_ms
         );
         if timeouts.is_beyond {
-            text.push_str(" Its longest sync asks for more than an election timeout may be.");
+            text.push_str(" The longest sync would need more than the maximum election timeout.");
         }
         parts.push(Part::Text(text));
     }
@@ -137,16 +137,15 @@ fn summary(disk: &Judged, several: bool, parts: &mut Vec<Part>) {
 fn commits(server: &str, judgement: &Judgement) -> String {
     let class = match judgement.class {
         Class::Unfit if !judgement.is_below(Class::Small) => "inconclusive".to_owned(),
-        Class::Unfit => "fast enough for no cluster".to_owned(),
+        Class::Unfit => "too slow for any cluster".to_owned(),
         class => format!("fast enough for {} cluster", class.with_article()),
     };
     let grouped = match judgement.commits_grouped {
         0.0 => String::new(),
-        commits => format!(", and {commits:.0} of 64 clients"),
+        commits => format!(", and {commits:.0} with 64 clients"),
     };
     format!(
-        "{server} alone: {class}. To be expected are {:.0} commits a second of one \
-         client{grouped}.",
+        "{server} alone: {class}. Expect {:.0} commits a second with one client{grouped}.",
         judgement.commits_alone
     )
 }
@@ -330,7 +329,7 @@ fn numbers(disks: &[Judged]) -> Table {
         "unit", "measured", "small", "medium", "large", "xlarge", "class",
     ]);
     Table::new(
-        "The class is the least of these; what each class needs",
+        "Thresholds by class; the lowest class counts",
         columns,
         rows,
     )

@@ -10,9 +10,9 @@ use super::recorder::Slow;
 /// The report marks at most this many stalls, preferring the longest.
 const MARKED_MAX: usize = 100;
 /// Minimum number of stalls for detecting a period.
-const RHYTHM_LEAST: usize = 5;
+const PERIOD_STALLS_MIN: usize = 5;
 /// Maximum standard deviation of periodic intervals, relative to their mean.
-const RHYTHM_SPREAD: f64 = 0.2;
+const PERIOD_SPREAD: f64 = 0.2;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Counts {
@@ -62,7 +62,7 @@ pub fn find<'a>(measurements: impl IntoIterator<Item = &'a Measurement>) -> Stal
         .into_iter()
         .filter(|one| one.case.pattern.is_durable());
     for measured in durable {
-        let least = if is_telling(measured) {
+        let least = if is_relevant(measured) {
             Duration::ZERO
         } else {
             LONG
@@ -87,7 +87,7 @@ pub fn find<'a>(measurements: impl IntoIterator<Item = &'a Measurement>) -> Stal
     }
 }
 
-fn is_telling(measurement: &Measurement) -> bool {
+fn is_relevant(measurement: &Measurement) -> bool {
     let case = &measurement.case;
     let is_small = case.block_bytes <= 4096 && case.logs == 1 && case.depth == 1;
     is_small && !case.background
@@ -111,7 +111,7 @@ fn joined(slow: &[Slow]) -> Vec<Slow> {
 /// Returns the mean interval in seconds if the stalls are periodic. Back-to-back stalls do not
 /// qualify: they just indicate a slow disk.
 fn period(stretches: &[Slow]) -> Option<f64> {
-    if stretches.len() < RHYTHM_LEAST {
+    if stretches.len() < PERIOD_STALLS_MIN {
         return None;
     }
     let gaps = stretches
@@ -122,7 +122,7 @@ fn period(stretches: &[Slow]) -> Option<f64> {
     let variance = gaps.iter().map(|gap| (gap - mean).powi(2)).sum::<f64>() / gaps.len() as f64;
     let stalled: f64 = stretches.iter().map(|slow| slow.took.as_secs_f64()).sum();
     let share = stalled / (mean * stretches.len() as f64);
-    (variance.sqrt() < RHYTHM_SPREAD * mean && share < 0.5).then_some(mean)
+    (variance.sqrt() < PERIOD_SPREAD * mean && share < 0.5).then_some(mean)
 }
 
 #[cfg(test)]

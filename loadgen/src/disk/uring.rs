@@ -12,7 +12,7 @@ use io_uring::{IoUring, opcode};
 use runtime::buffer::DirectBuf;
 
 use super::files;
-use super::recorder::{Recorder, Stretch};
+use super::recorder::{Interval, Recorder};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
@@ -55,7 +55,7 @@ pub fn run(
     block: usize,
     depth: usize,
     offsets: &mut dyn Iterator<Item = u64>,
-    stretch: &Stretch,
+    stretch: &Interval,
 ) -> io::Result<Recorder> {
     let entries = (2 * depth).next_power_of_two() as u32;
     let slot = || Slot {
@@ -196,7 +196,7 @@ impl Driver<'_> {
             let error = io::Error::from_raw_os_error(-result);
             self.failed.get_or_insert(error);
         } else if result != whole {
-            let short = format!("only {result} of {whole} bytes were moved");
+            let short = format!("only {result} of {whole} bytes were transferred");
             let error = io::Error::new(io::ErrorKind::WriteZero, short);
             self.failed.get_or_insert(error);
         }

@@ -263,7 +263,7 @@ fn judgement(
     let missing = needs.iter().filter_map(|need| need.as_ref().err().copied());
     let missing = missing.collect();
     let mut numbers: Vec<Number> = needs.into_iter().flatten().collect();
-    if results.attention().complaint().is_some() {
+    if results.cpu_contention().warning().is_some() {
         let short = numbers.iter_mut().filter(|one| one.missed().is_some());
         short.for_each(|number| number.doubt = Some(Doubt::BusyHost));
     }

@@ -21,7 +21,7 @@ use runtime::timer::Sleep;
 
 use super::case::{Case, Pattern};
 use super::priority::Watch;
-use super::recorder::{Recorder, Stretch};
+use super::recorder::{Interval, Recorder};
 
 /// The smallest segment, for a disk that is slow to fill one.
 const SEGMENT_BYTES_MIN: u64 = 2 << 20;
@@ -35,7 +35,7 @@ struct Job {
     root: PathBuf,
     case: Case,
     segment_bytes: u64,
-    stretch: Stretch,
+    stretch: Interval,
     begin: Arc<Barrier>,
     result: Sender<io::Result<Recorder>>,
 }
@@ -45,7 +45,7 @@ pub fn run(
     root: &Path,
     case: &Case,
     segment_bytes: u64,
-    stretch: &Stretch,
+    stretch: &Interval,
 ) -> io::Result<Recorder> {
     let (result, results) = channel();
     let job = Job {
@@ -95,7 +95,7 @@ async fn measure(core: u16, job: &Job) -> io::Result<Recorder> {
         Either::Left((measured, _)) => measured,
         Either::Right((ended, _)) => {
             ended.map_err(of_log)?;
-            return Err(io::Error::other("the log ended by itself"));
+            return Err(io::Error::other("the WAL stopped unexpectedly"));
         }
     };
     lane.stop();

@@ -32,9 +32,9 @@ use crate::report::number;
 pub const REGISTRY: &str = "/registry/";
 
 /// Interval between looks at the store's size.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A server that takes longer to report its size is left out of that look.
-const LOOK_LIMIT: Duration = Duration::from_secs(2);
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time until an acknowledged write shows in the size. etcd commits its database every 100 ms.
 const SIZE_LAG: Duration = Duration::from_millis(250);
 /// How long the cleanup waits for writes in flight.
@@ -154,8 +154,8 @@ impl Guard {
     }
 
     /// Reads the store's usage. `None` if no server answers.
-    async fn look(&self) -> Option<Usage> {
-        let statuses = self.servers.statuses(LOOK_LIMIT).await;
+    async fn poll_usage(&self) -> Option<Usage> {
+        let statuses = self.servers.statuses(POLL_TIMEOUT).await;
         Usage::of(statuses.iter().flatten()).inspect(|usage| self.usage.set(*usage))
     }
 
@@ -167,12 +167,12 @@ impl Guard {
         // A shared store's older content is not the run's to delete.
         let foreign = self.usage.get().bytes * u64::from(self.is_shared.get());
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             ended.push_back((Instant::now(), self.gate.ended()));
             while let Some((_, cost)) = ended.pop_front_if(|(at, _)| at.elapsed() >= SIZE_LAG) {
                 counted = cost;
             }
-            let Some(usage) = self.look().await else {
+            let Some(usage) = self.poll_usage().await else {
                 continue;
             };
             let own = usage.bytes.saturating_sub(foreign);
@@ -241,7 +241,7 @@ impl Guard {
 
     /// Between two measurements, frees the space of the run's history if that is large and the
     /// store is the run's alone.
-    pub async fn make_room(self: &Rc<Self>) {
+    pub async fn free_quota(self: &Rc<Self>) {
         if !self.has_grown() || self.stop.is_set() || self.is_shared.get() {
             return;
         }
@@ -264,7 +264,7 @@ impl Guard {
             return false;
         }
         let reclaimed = self.servers.reclaim().await;
-        self.look().await;
+        self.poll_usage().await;
         self.reclaimed_to.set(self.usage.get().bytes);
         let mut notes = self.notes.borrow_mut();
         match &reclaimed {
@@ -329,7 +329,7 @@ impl Guard {
 
     /// Frees the space of a large history, and clears an alarm that the run has caused.
     async fn give_space_back(&self) {
-        let Some(Usage { has_alarm, .. }) = self.look().await else {
+        let Some(Usage { has_alarm, .. }) = self.poll_usage().await else {
             return;
         };
         let is_large = self.has_grown() || self.notes.borrow().stopped_at_quota;

@@ -21,7 +21,7 @@ pub struct Servers {
 
 impl Servers {
     pub fn new(options: &Options) -> Result<Servers, String> {
-        let numbers = 0..options.places()?.len();
+        let numbers = 0..options.parsed_endpoints()?.len();
         Ok(Servers {
             lines: numbers.map(|n| LazyChannel::new(options, n)).collect(),
             current: Cell::new(0),

@@ -143,9 +143,6 @@ pub fn has_progress(version: &str) -> bool {
 const WAIT: Duration = Duration::from_millis(50);
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The gRPC code that etcd returns for an unknown lease.
-const NOT_FOUND: u32 = 5;
-
 pub struct Write {
     pub verb: Verb,
     pub resource: Resource,
@@ -251,7 +248,7 @@ impl Write {
                 Err(status) => {
                     record.failed(&status);
                     is_unsure = true;
-                    if status.code == NOT_FOUND || self.due.elapsed() > CALL_LIMIT {
+                    if status.code == Status::NOT_FOUND || self.due.elapsed() > CALL_LIMIT {
                         record.bump(|measured| &mut measured.missed);
                         return None;
                     }

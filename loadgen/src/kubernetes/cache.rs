@@ -18,12 +18,7 @@ use super::record::{Kind, Record};
 use crate::client::calls::prefix_end;
 use crate::client::{Status, Stream};
 
-const AGAIN: Duration = Duration::from_millis(100);
-
-/// gRPC code for an unsupported RPC.
-const UNIMPLEMENTED: u32 = 12;
-/// gRPC's code of etcd's "required revision has been compacted".
-const OUT_OF_RANGE: u32 = 11;
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Cap on the capacity reserved from the server's reported count. Reserving avoids rehashing during
 /// a list, which would stall other calls.
@@ -113,14 +108,14 @@ impl Cache {
             self.wanted.set(Some(due));
             while let Err(status) = self.list(&line, &record, due).await {
                 record.failed(&status);
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
             self.moved.notify_waiters();
             // Keep resuming the watch. Relist only if its revision has been compacted.
             let mut is_first = true;
             while let Err(status) = self.follow(&line, &record, &mut is_first).await {
                 record.failed(&status);
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
             due = Instant::now();
         }
@@ -252,7 +247,7 @@ impl Cache {
             if self.is_listed() && self.revision.get() >= wanted {
                 return;
             }
-            if tokio::time::timeout(AGAIN, moved).await.is_err() {
+            if tokio::time::timeout(RETRY_DELAY, moved).await.is_err() {
                 self.ask();
             }
         }
@@ -279,14 +274,14 @@ pub async fn list(
 ) -> Result<Listed, Status> {
     if is_streaming.get() {
         match stream(line, resource).await {
-            Err(status) if status.code == UNIMPLEMENTED => is_streaming.set(false),
+            Err(status) if status.code == Status::UNIMPLEMENTED => is_streaming.set(false),
             listed => return listed,
         }
     }
     loop {
         match pages(line, resource).await {
             // The revision was compacted between two pages, so start over.
-            Err(status) if status.code == OUT_OF_RANGE => {}
+            Err(status) if status.code == Status::OUT_OF_RANGE => {}
             listed => return listed,
         }
     }

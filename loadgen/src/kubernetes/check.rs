@@ -9,7 +9,7 @@ use super::model::Resource;
 use crate::client::Status;
 
 /// How long a cache may take to catch up after writes have stopped.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct Checked {
@@ -59,8 +59,8 @@ async fn settle(
         if difference.is_none() && is_listed {
             return Ok(None);
         }
-        if began.elapsed() > PATIENCE {
-            return Ok(difference.or_else(|| Some("it was never filled".to_owned())));
+        if began.elapsed() > TIMEOUT {
+            return Ok(difference.or_else(|| Some("the cache was never filled".to_owned())));
         }
         if cache.revision.get() > listed.1 {
             *listed = list().await?;
@@ -85,8 +85,8 @@ fn difference(cached: &Objects, listed: &Objects) -> Option<String> {
     let (missing, extra, other) = (missing.count(), extra.count(), other.count());
     let (_, (revision, _)) = first;
     Some(format!(
-        "{missing} objects are missing, {extra} should not be there, {other} are not as listed, \
-         such as the one of revision {revision}"
+        "{missing} objects are missing, {extra} are unexpected, {other} differ from the list, \
+         such as the one at revision {revision}"
     ))
 }
 
@@ -116,8 +116,8 @@ mod tests {
         assert_eq!(difference(&listed, &listed), None);
         let cached = map(&[("a", (1, 7)), ("c", (3, 8))]);
         let said = difference(&cached, &listed).expect("they differ");
-        assert!(said.starts_with("1 objects are missing, 1 should not be there, 1 are not"));
-        assert!(said.ends_with("such as the one of revision 3"), "{said}");
+        assert!(said.starts_with("1 objects are missing, 1 are unexpected, 1 differ"));
+        assert!(said.ends_with("such as the one at revision 3"), "{said}");
         let same_revision = map(&[("a", (2, 7)), ("b", (3, 9))]);
         assert!(difference(&same_revision, &listed).is_some());
     }

@@ -16,12 +16,12 @@ use crate::progress::{Progress, Stop};
 use crate::server_process::Watcher;
 
 /// Maximum sleep, to stay responsive to Ctrl-C.
-const NAP: Duration = Duration::from_millis(100);
+const SLEEP_MAX: Duration = Duration::from_millis(100);
 
 /// Pod replacements per second in one app's rollout: four at a time (the Kubernetes default of
 /// 25%), each taking about four seconds.
 const APP_RATE: f64 = 1.0;
-pub const PATIENCE: Duration = CALL_LIMIT.saturating_mul(2);
+pub const TIMEOUT: Duration = CALL_LIMIT.saturating_mul(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Due {
@@ -76,11 +76,11 @@ pub async fn drive(
     let seconds = began.elapsed().min(args.duration).as_secs_f64();
     clocks.iter().for_each(AbortHandle::abort);
     let ended = Instant::now();
-    while Rc::strong_count(&phase.going) > 1 && ended.elapsed() < PATIENCE && !stop.is_set() {
+    while Rc::strong_count(&phase.going) > 1 && ended.elapsed() < TIMEOUT && !stop.is_set() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     cluster
-        .settled(PATIENCE.max(args.list_objective), stop)
+        .settled(TIMEOUT.max(args.list_objective), stop)
         .await;
     for apiserver in &cluster.apiservers {
         apiserver.note_unfinished(args.list_objective);
@@ -141,7 +141,7 @@ impl Phase<'_> {
             .map_or(end, |Reverse((at, _))| *at)
             .min(end);
         let wait = next.saturating_duration_since(Instant::now());
-        tokio::time::sleep(wait.min(NAP)).await;
+        tokio::time::sleep(wait.min(SLEEP_MAX)).await;
         true
     }
 

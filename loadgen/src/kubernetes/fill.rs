@@ -19,8 +19,8 @@ const WORKERS: usize = 16;
 const BATCH_OPS: usize = 100;
 /// Bytes per transaction. etcd's limit is 1.5 MiB.
 const BATCH_BYTES: usize = 512 << 10;
-const PATIENCE: Duration = Duration::from_secs(60);
-const AGAIN: Duration = Duration::from_millis(200);
+const TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// An object to create, and the cell that receives its revision.
 struct New {
@@ -33,14 +33,14 @@ struct New {
 pub async fn fill(cluster: &Cluster, nodes: usize, stop: Stop) -> Result<bool, Status> {
     let model = cluster.model(nodes);
     let total: usize = Resource::ALL.iter().map(|r| model.objects(*r)).sum();
-    let progress = Progress::new("making the cluster's objects", total as u64);
-    let news = RefCell::new(news(cluster, &model));
-    let done = Cell::new(total - news.borrow().len());
+    let progress = Progress::new("creating the cluster's objects", total as u64);
+    let new_objects = RefCell::new(new_objects(cluster, &model));
+    let done = Cell::new(total - new_objects.borrow().len());
     let worker = async |number: usize| {
         let line = cluster.apiservers[number % cluster.apiservers.len()]
             .line(Resource::ALL[number % Resource::ALL.len()]);
         loop {
-            let batch = next(cluster, &mut news.borrow_mut());
+            let batch = next(cluster, &mut new_objects.borrow_mut());
             if batch.is_empty() || stop.is_set() {
                 return Ok(());
             }
@@ -54,8 +54,8 @@ pub async fn fill(cluster: &Cluster, nodes: usize, stop: Stop) -> Result<bool, S
 }
 
 /// Registers the missing objects and returns them, to be consumed from the back.
-fn news(cluster: &Cluster, model: &Model) -> Vec<New> {
-    let mut news = Vec::new();
+fn new_objects(cluster: &Cluster, model: &Model) -> Vec<New> {
+    let mut new_objects = Vec::new();
     for (resource, objects) in [
         (Resource::Leases, &cluster.leases),
         (Resource::Nodes, &cluster.nodes),
@@ -63,7 +63,7 @@ fn news(cluster: &Cluster, model: &Model) -> Vec<New> {
         let mut objects = objects.borrow_mut();
         for node in objects.len()..model.nodes {
             let object = Rc::new(Object::default());
-            news.push(New {
+            new_objects.push(New {
                 key: node_key(resource, node),
                 resource,
                 revision: object.revision.clone(),
@@ -79,7 +79,7 @@ fn news(cluster: &Cluster, model: &Model) -> Vec<New> {
             Resource::ReplicaSets,
             Resource::Deployments,
         ] {
-            news.push(New {
+            new_objects.push(New {
                 key: app_key(resource, number),
                 resource,
                 revision: app.object(resource).revision.clone(),
@@ -92,7 +92,7 @@ fn news(cluster: &Cluster, model: &Model) -> Vec<New> {
     for number in places.len()..model.apps() * PODS_PER_APP {
         let place = Rc::new(PodSlot::default());
         if number < model.pods {
-            news.push(New {
+            new_objects.push(New {
                 key: pod_key(number, 0),
                 resource: Resource::Pods,
                 revision: place.revision.clone(),
@@ -103,12 +103,12 @@ fn news(cluster: &Cluster, model: &Model) -> Vec<New> {
         }
         places.push(place);
     }
-    news
+    new_objects
 }
 
-fn next(cluster: &Cluster, news: &mut Vec<New>) -> Vec<New> {
+fn next(cluster: &Cluster, new_objects: &mut Vec<New>) -> Vec<New> {
     let (mut batch, mut bytes) = (Vec::new(), 0);
-    while let Some(new) = news.pop() {
+    while let Some(new) = new_objects.pop() {
         bytes += new.key.len() + cluster.sizes.of(new.resource);
         batch.push(new);
         if batch.len() >= BATCH_OPS || bytes >= BATCH_BYTES {
@@ -135,10 +135,10 @@ async fn put(cluster: &Cluster, line: &LazyChannel, batch: &[New]) -> Result<(),
                 batch.iter().for_each(|new| new.revision.set(revision));
                 return Ok(());
             }
-            Err(status) if !is_transient(&status) || began.elapsed() > PATIENCE => {
+            Err(status) if !is_transient(&status) || began.elapsed() > TIMEOUT => {
                 return Err(status);
             }
-            Err(_) => tokio::time::sleep(AGAIN).await,
+            Err(_) => tokio::time::sleep(RETRY_DELAY).await,
         }
     }
 }

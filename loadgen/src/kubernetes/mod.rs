@@ -103,10 +103,10 @@ pub struct Args {
 impl Args {
     fn check(&self) -> Result<(), &'static str> {
         if self.duration.as_secs() == 0 {
-            return Err("--duration has to be a second at least");
+            return Err("--duration must be at least 1s");
         }
         if !(0.0..=1000.0).contains(&self.changes_per_node()) {
-            return Err("--changes has to be from 0 to 1000 for each node");
+            return Err("--changes must be from 0 to 1000 per node");
         }
         Ok(())
     }
@@ -153,8 +153,8 @@ impl Args {
     }
 }
 
-const NOT_HELD: u8 = 3;
-const WRONG: u8 = 4;
+const EXIT_MISSED: u8 = 3;
+const EXIT_VIOLATION: u8 = 4;
 
 /// Runs the command. Exits with 0 if the objectives were met, 1 if it could not run, 3 if they were
 /// missed, 4 if a watch cache diverged or a write was lost, and 5 if interrupted before a verdict.
@@ -168,11 +168,11 @@ pub fn main(args: &Args) -> ExitCode {
         (&args.client, &args.safety, args.scope()),
         async |guard, stop| run::run(args, guard, stop).await,
         |found| summary::report(args, found),
-        |found| match (found.is_wrong(), found.is_held()) {
-            (true, _) => WRONG,
+        |found| match (found.has_violation(), found.is_held()) {
+            (true, _) => EXIT_VIOLATION,
             (false, true) => 0,
             (false, false) if found.is_cut => command::NO_VERDICT,
-            (false, false) => NOT_HELD,
+            (false, false) => EXIT_MISSED,
         },
     )
 }

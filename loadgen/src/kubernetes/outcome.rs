@@ -70,7 +70,7 @@ impl Found {
         self.apiservers.iter().map(|counts| counts.gaps).sum()
     }
 
-    pub fn is_wrong(&self) -> bool {
+    pub fn has_violation(&self) -> bool {
         let lost: u64 = self.phases.iter().map(|phase| phase.measured.lost).sum();
         lost > 0 || self.gaps() > 0 || self.caches.iter().any(|cache| !cache.equal)
     }

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use super::cluster::Cluster;
-use super::drive::{PATIENCE, drive};
+use super::drive::{TIMEOUT, drive};
 use super::outcome::{Found, Outcome};
 use super::{Args, check, fill};
 use crate::client::Status;
@@ -25,7 +25,7 @@ pub async fn run(args: &Args, guard: &Rc<Guard>, stop: Stop) -> Result<Found, St
             .await
             .map_err(|status| status.to_string())?;
     }
-    let watcher = Watcher::new(&args.client.places()?);
+    let watcher = Watcher::new(&args.client.parsed_endpoints()?);
     let mut run = Run {
         args,
         stop,
@@ -83,7 +83,7 @@ impl Run<'_> {
         let filled = fill::fill(&self.cluster, nodes, self.stop).await;
         match filled {
             Ok(true) => {}
-            Err(status) if !self.stop.is_set() => return Err(self.why_not_filled(nodes, &status)),
+            Err(status) if !self.stop.is_set() => return Err(self.fill_error(nodes, &status)),
             _ => return Ok(()),
         }
         self.fill_seconds += began.elapsed().as_secs_f64();
@@ -98,9 +98,9 @@ impl Run<'_> {
             self.is_started = true;
         }
         // Drain the previous phase's backlog so that it is not charged to this one.
-        self.cluster.settled(PATIENCE, self.stop).await;
+        self.cluster.settled(TIMEOUT, self.stop).await;
         let seconds = self.args.duration.as_secs();
-        let progress = Progress::new(&format!("playing {nodes} nodes"), seconds);
+        let progress = Progress::new(&format!("simulating {nodes} nodes"), seconds);
         self.watcher.begin();
         let (args, cluster, watcher) = (self.args, &self.cluster, &self.watcher);
         let seconds = drive(cluster, args, nodes, watcher, self.stop, &progress).await;
@@ -114,7 +114,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn why_not_filled(&self, nodes: usize, status: &Status) -> String {
+    fn fill_error(&self, nodes: usize, status: &Status) -> String {
         let hint = match status.code {
             Status::RESOURCE_EXHAUSTED => {
                 let bytes = self.cluster.model(nodes).bytes();
@@ -122,7 +122,7 @@ impl Run<'_> {
             }
             _ => String::new(),
         };
-        format!("the objects cannot be made: {status}{hint}")
+        format!("cannot create the objects: {status}{hint}")
     }
 
     /// Doubles the node count until the objectives are missed, then bisects. Returns the index of

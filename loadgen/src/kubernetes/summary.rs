@@ -35,14 +35,14 @@ pub fn report(args: &Args, found: &Found) -> Report {
     if !phase.measured.errors.is_empty() {
         parts.push(Part::Table(errors(phase)));
     }
-    parts.push(Part::Heading("What it cost".to_owned()));
+    parts.push(Part::Heading("Resource use".to_owned()));
     parts.push(Part::Table(cost(phase)));
     parts.extend(plots(phase));
     let nodes = args.nodes;
     Report {
         command: "kubernetes",
         title: if args.find_nodes {
-            "For how many Kubernetes nodes the server is good".to_owned()
+            "Largest supported Kubernetes node count".to_owned()
         } else {
             format!("Kubernetes with {nodes} nodes")
         },
@@ -56,13 +56,15 @@ pub fn report(args: &Args, found: &Found) -> Report {
 fn verdict(args: &Args, found: &Found, phase: &Outcome) -> (Tone, String) {
     let nodes = phase.model.nodes;
     let (tone, text) = match found.nodes_held() {
-        _ if found.is_wrong() => {
-            let text = "The server broke a promise, if nobody else wrote below /registry/: a watch \
-                        cache is not what it lists, or an acknowledged write is gone.";
+        _ if found.has_violation() => {
+            let text = "Consistency violation, unless something else wrote under /registry/: a \
+                        watch cache differs from a fresh list, or an acknowledged write is \
+                        missing.";
             return (Tone::Bad, text.to_owned());
         }
         _ if found.unchecked.is_some() => {
-            let text = "The server did not answer in the end, so it is not known what it lost.";
+            let text =
+                "The server did not respond at the end, so lost writes could not be checked.";
             return (Tone::Bad, text.to_owned());
         }
         0 if found.is_cut => {
@@ -89,16 +91,16 @@ fn verdict(args: &Args, found: &Found, phase: &Outcome) -> (Tone, String) {
 fn warnings(found: &Found, phase: &Outcome) -> Vec<Part> {
     let mut texts = Vec::new();
     if found.is_cut {
-        texts.push("The run was ended early; this is what was measured until then.".to_owned());
+        texts.push("The run was ended early; results are partial.".to_owned());
     }
     if let Some(why) = &found.unchecked {
         texts.push(format!(
-            "The watch caches could not be held against lists of the server: {why}"
+            "The watch caches could not be compared with fresh lists: {why}"
         ));
     }
     if phase.measured.unfinished > 0 {
         texts.push(format!(
-            "{} lists were not whole when the run ended; they count with the time they had taken.",
+            "{} lists were unfinished when the run ended; they count with their elapsed time.",
             phase.measured.unfinished
         ));
     }
@@ -106,12 +108,12 @@ fn warnings(found: &Found, phase: &Outcome) -> Vec<Part> {
     let late = phase.measured.lateness.value_at_quantile(0.99);
     if busy > BUSY {
         texts.push(format!(
-            "This program used {:.0}% of a core, and it has one: it may have been the bottleneck.",
+            "The load generator used {:.0}% of its one CPU and may have been the bottleneck.",
             busy * 100.0
         ));
     } else if late > 20_000_000 {
         texts.push(format!(
-            "This program was up to {} ms late (99th percentile); that is part of the latencies.",
+            "The load generator was up to {} ms late (p99); latencies include that delay.",
             ms(late)
         ));
     }
@@ -122,7 +124,7 @@ fn facts(args: &Args, found: &Found, phase: &Outcome) -> Vec<(String, String)> {
     let progress = if found.has_progress {
         "from the watch cache, with requested progress"
     } else {
-        "from the server: an apiserver does not trust this version's notices of progress"
+        "from the server: an apiserver does not trust this version's progress notifications"
     };
     let model = &phase.model;
     let facts = [
@@ -175,11 +177,7 @@ fn steps(found: &Found) -> Table {
         ]
     };
     let columns = ["nodes", "writes/s", "p99 ms", "errors", "held"];
-    Table::new(
-        "Numbers of nodes tried",
-        columns,
-        found.phases.iter().map(row),
-    )
+    Table::new("Node counts tried", columns, found.phases.iter().map(row))
 }
 
 fn latencies(of: &Histogram<u64>) -> [String; 4] {
@@ -221,7 +219,7 @@ fn writes(phase: &Outcome) -> Table {
         "max ms",
     ];
     Table::new(
-        "From when they were due to their acknowledgement",
+        "Write latency, from scheduled time to acknowledgement",
         columns,
         rows,
     )
@@ -280,7 +278,7 @@ fn caches(found: &Found) -> Table {
         "resumed watches",
         "gaps",
         "compactions",
-        "caches as listed",
+        "caches matching a list",
     ];
     Table::new("Watch caches", columns, rows)
 }
@@ -290,11 +288,7 @@ fn errors(phase: &Outcome) -> Table {
         vec![(*name).to_owned(), count.to_string(), last.clone()]
     };
     let rows = phase.measured.errors.iter().map(row);
-    Table::new(
-        "Failed calls",
-        ["code", "count", "the last one's words"],
-        rows,
-    )
+    Table::new("Failed calls", ["code", "count", "last message"], rows)
 }
 
 /// CPU microseconds per operation.
@@ -310,12 +304,12 @@ fn cost(phase: &Outcome) -> Table {
     };
     let mib = |bytes: u64| (bytes >> 20).to_string();
     let own = crate::server_process::usage("self").map_or(0, |usage| usage.rss_bytes);
-    let mut rows = vec![row("this program", phase.own_us, mib(own))];
+    let mut rows = vec![row("load generator", phase.own_us, mib(own))];
     if let Some(server) = phase.server {
         rows.push(row("the server", server.cpu_us, mib(server.rss_bytes)));
     }
     let columns = ["who", "cores", "CPU us/operation", "memory MiB"];
-    Table::new("Processor and memory", columns, rows)
+    Table::new("CPU and memory", columns, rows)
 }
 
 fn plots(phase: &Outcome) -> Vec<Part> {

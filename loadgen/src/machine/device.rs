@@ -169,8 +169,10 @@ impl Device {
         };
         self.unknown.push(match self.kind {
             Kind::Memory => format!("{file_system} is kept in memory: there is no device"),
-            Kind::Network => format!("{file_system} is on another host: its disk is not seen"),
-            _ => format!("the device behind {file_system}: /sys names none"),
+            Kind::Network => {
+                format!("{file_system} is on another host, whose disk cannot be inspected")
+            }
+            _ => format!("the device behind {file_system}: not listed in /sys"),
         });
     }
 
@@ -208,12 +210,9 @@ impl Device {
 
     fn say_unknown(&mut self) {
         let missing = [
-            (self.rotational.is_none(), "whether it turns"),
+            (self.rotational.is_none(), "whether it is rotational"),
             (self.write_cache.is_none(), "whether its write cache is on"),
-            (
-                self.fua.is_none(),
-                "whether a write can be forced through its cache (FUA)",
-            ),
+            (self.fua.is_none(), "whether it supports FUA"),
             (self.scheduler.is_none(), "its scheduler"),
             (self.logical_block_bytes.is_none(), "its sector size"),
             (self.model.is_none(), "its model"),
@@ -224,7 +223,7 @@ impl Device {
             .extend(missing.map(|(_, what)| (*what).to_owned()));
         if self.kind.is_virtual() {
             let what =
-                "the medium below the hypervisor; what the kernel says of it is the host's word";
+                "the medium behind the hypervisor; the kernel only repeats what the host reports";
             self.unknown.push(what.to_owned());
         }
         self.unknown

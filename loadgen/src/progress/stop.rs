@@ -19,7 +19,7 @@ static SIGNAL_STOP: Mutex<Option<Stop>> = Mutex::new(None);
 /// partial results. The second exits immediately with code 130.
 #[derive(Clone, Copy, Debug)]
 pub struct Stop {
-    told: &'static StopState,
+    state: &'static StopState,
 }
 
 /// The stop state, kept both as an atomic for cheap polling and as a channel for async waiters.
@@ -43,67 +43,67 @@ impl Stop {
     /// # Errors
     /// When the handlers cannot be installed.
     pub fn listen() -> io::Result<Stop> {
-        let mut hears = SIGNAL_STOP.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(stop) = *hears {
+        let mut installed = SIGNAL_STOP.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(stop) = *installed {
             return Ok(stop);
         }
         let stop = Stop::without_signals();
-        let heard = Arc::new(AtomicBool::new(false));
+        let signalled = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM] {
             // Order matters: the shutdown handler must run before the flag is set, so that only the
             // second signal exits. It exits inside the handler, so a hung thread cannot block it.
-            register_conditional_shutdown(signal, ENDED_BY_SIGNAL, heard.clone())?;
-            signal_hook::flag::register(signal, heard.clone())?;
+            register_conditional_shutdown(signal, ENDED_BY_SIGNAL, signalled.clone())?;
+            signal_hook::flag::register(signal, signalled.clone())?;
         }
         let mut signals = Signals::new([SIGINT, SIGTERM])?;
         // A closing terminal may send SIGHUP twice, so it never counts as the second signal.
         if !is_ignored(SIGHUP) {
             signals.add_signal(SIGHUP)?;
         }
-        let hear = move || {
+        let forward = move || {
             for _ in signals.forever() {
                 stop.set();
             }
         };
         std::thread::Builder::new()
             .name("signals".to_owned())
-            .spawn(hear)?;
-        *hears = Some(stop);
+            .spawn(forward)?;
+        *installed = Some(stop);
         Ok(stop)
     }
 
     /// Creates a `Stop` that ignores signals and is set only by [`Stop::set`]. Leaks a small
     /// allocation.
     pub fn without_signals() -> Stop {
-        let told = StopState {
+        let state = StopState {
             flag: AtomicBool::new(false),
             sender: watch::Sender::new(false),
         };
         Stop {
-            told: Box::leak(Box::new(told)),
+            state: Box::leak(Box::new(state)),
         }
     }
 
     /// The flag behind [`Stop::is_set`], for code that does not use this type.
     pub fn flag(self) -> &'static AtomicBool {
-        &self.told.flag
+        &self.state.flag
     }
 
     /// Whether a stop was requested. Cheap enough to call before every operation.
     pub fn is_set(self) -> bool {
         // Relaxed suffices: the flag publishes no other data.
-        self.told.flag.load(Ordering::Relaxed)
+        self.state.flag.load(Ordering::Relaxed)
     }
 
     pub fn set(self) {
-        self.told.flag.store(true, Ordering::Relaxed);
-        self.told.sender.send_replace(true);
+        self.state.flag.store(true, Ordering::Relaxed);
+        self.state.sender.send_replace(true);
     }
 
     /// Waits for a stop request. Returns immediately if there already was one.
     pub async fn wait(self) {
-        let mut receiver = self.told.sender.subscribe();
+        let mut receiver = self.state.sender.subscribe();
         // Cannot fail: the sender is never dropped.
-        let _ = receiver.wait_for(|told| *told).await;
+        let _ = receiver.wait_for(|state| *state).await;
     }
 }

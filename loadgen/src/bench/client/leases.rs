@@ -38,7 +38,7 @@ impl Client {
         if answer.ttl <= 0 {
             return Err(Status::new(
                 Status::NOT_FOUND,
-                "the lease to be renewed is gone",
+                "the lease to renew no longer exists",
             ));
         }
         (self.lease, self.renewals) = (Some(lease), Some(renewals));

@@ -66,7 +66,7 @@ async fn clients(answers: bool, fails_every: u64) -> Rc<Clients<FakeSource>> {
 
 /// Runs `schedule` for `LENGTH`. The measurement window and the schedule share one start time, so
 /// every operation counts even on a slow machine.
-async fn follow(clients: &Rc<Clients<FakeSource>>, schedule: &Schedule, most: usize) -> Driven {
+async fn follow(clients: &Rc<Clients<FakeSource>>, schedule: &Schedule, most: usize) -> RunEnd {
     let from = Instant::now();
     clients.record.begin(from, LENGTH, schedule);
     let driven = clients.follow(schedule, from, LENGTH, Some(most), Stop::without_signals());
@@ -78,7 +78,7 @@ async fn all_that_is_due_is_made_and_failures_are_counted_by_their_code() {
     let test = async {
         let schedule = Schedule::Rate(1000.0);
         let clients = clients(true, 10).await;
-        assert_eq!(follow(&clients, &schedule, 1000).await, Driven::ToTheEnd);
+        assert_eq!(follow(&clients, &schedule, 1000).await, RunEnd::ToTheEnd);
         clients.finish(Duration::from_secs(20)).await;
         assert_eq!(clients.record.all().len(), 90);
         let full = (10, "full".to_owned());
@@ -95,7 +95,7 @@ async fn a_rate_is_given_up_when_ever_more_have_no_answer() {
         let schedule = Schedule::Rate(10_000.0);
         let clients = clients(false, u64::MAX).await;
         let driven = follow(&clients, &schedule, 300).await;
-        assert!(matches!(driven, Driven::GivenUp(_)), "{driven:?}");
+        assert!(matches!(driven, RunEnd::Aborted(_)), "{driven:?}");
         clients.finish(Duration::from_millis(1)).await;
         // All operations failed: those in flight timed out and queued ones were cancelled.
         let errors = clients.record.errors.borrow();

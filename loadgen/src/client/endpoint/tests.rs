@@ -8,19 +8,19 @@ use crate::client::{Options, Status};
 
 #[test]
 fn endpoints_are_read_as_etcdctl_reads_them() {
-    let place = |tls, host: &str, port| Endpoint {
+    let endpoint = |tls, host: &str, port| Endpoint {
         tls,
         host: host.to_owned(),
         port,
         path: None,
     };
     for (text, wanted) in [
-        ("127.0.0.1:2379", place(false, "127.0.0.1", 2379)),
-        ("http://db", place(false, "db", 2379)),
-        ("https://db:443/", place(true, "db", 443)),
-        ("HTTPS://db:1/v3", place(true, "db", 1)),
-        (":1", place(false, "localhost", 1)),
-        ("http://[::1]:99", place(false, "::1", 99)),
+        ("127.0.0.1:2379", endpoint(false, "127.0.0.1", 2379)),
+        ("http://db", endpoint(false, "db", 2379)),
+        ("https://db:443/", endpoint(true, "db", 443)),
+        ("HTTPS://db:1/v3", endpoint(true, "db", 1)),
+        (":1", endpoint(false, "localhost", 1)),
+        ("http://[::1]:99", endpoint(false, "::1", 99)),
     ] {
         assert_eq!(Endpoint::parse(text, false), Ok(wanted), "{text}");
     }
@@ -28,7 +28,7 @@ fn endpoints_are_read_as_etcdctl_reads_them() {
     assert_eq!(ipv6.authority(), "[::1]:99");
     for text in ["", "ftp://db", "unix://", "http://", "db:99999"] {
         let error = Endpoint::parse(text, false).unwrap_err();
-        assert!(error.contains("is no endpoint"), "{error}");
+        assert!(error.contains("invalid endpoint"), "{error}");
     }
 }
 

@@ -148,7 +148,7 @@ pub(super) fn create(dir: &Path, sync: Sync) -> io::Result<(RunId, Disk)> {
     let (free, need) = (files::free_bytes(dir)?, 2 * SLOTS * RECORD_BYTES as u64);
     if free < need {
         let text = format!(
-            "{} MiB are free and {} MiB are needed; make room",
+            "{} MiB are free and {} MiB are needed",
             free >> 20,
             need >> 20
         );
@@ -204,18 +204,17 @@ pub struct Lost {
 }
 
 impl Lost {
-    pub fn in_words(&self, run: RunId, promised: u64) -> String {
+    pub fn describe(&self, run: RunId, promised: u64) -> String {
         let (Some(first), Some(last)) = (self.numbers.first(), self.numbers.last()) else {
             return format!(
-                "run {run}: all of the last {} records up to the promised {promised} are there \
-                 (the disk has them up to {})",
+                "run {run}: all of the last {} synced records, up to {promised}, are intact (the \
+                 disk has them up to {})",
                 self.checked, self.last
             );
         };
         format!(
-            "run {run}: LOST: {} of {} promised records are not there, from {first} to {last}, \
-             though each was synced before it was promised: the disk, or what lies before it, \
-             lies about syncs, and no log may be on it",
+            "run {run}: LOST: {} of {} synced records are missing, from {first} to {last}: the \
+             disk, or a layer above it, ignores syncs and is unfit for a WAL",
             self.numbers.len(),
             self.checked
         )
@@ -240,19 +239,19 @@ pub fn check(medium: &mut impl Medium, run: RunId, promised: u64) -> io::Result<
     };
     for number in first_checked(promised)..=promised {
         lost.checked += 1;
-        match is_there(medium, run, number)? {
+        match is_present(medium, run, number)? {
             true => lost.last = number,
             false => lost.numbers.push(number),
         }
     }
     // The next record may have become durable before its promise reached the observer.
-    if lost.last == promised && is_there(medium, run, promised + 1)? {
+    if lost.last == promised && is_present(medium, run, promised + 1)? {
         lost.last += 1;
     }
     Ok(lost)
 }
 
-fn is_there(medium: &mut impl Medium, run: RunId, number: u64) -> io::Result<bool> {
+fn is_present(medium: &mut impl Medium, run: RunId, number: u64) -> io::Result<bool> {
     let mut bytes = vec![0; RECORD_BYTES];
     match medium.read(offset(number), &mut bytes) {
         Ok(()) => Ok(parse(&bytes) == Some((run, number))),

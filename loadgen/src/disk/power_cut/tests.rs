@@ -116,7 +116,7 @@ fn a_disk_that_lies_about_syncs_is_found_out() {
         },
     );
     assert_eq!(lost.numbers, (501..=1000).collect::<Vec<_>>());
-    let words = lost.in_words(RUN, 1000);
+    let words = lost.describe(RUN, 1000);
     assert!(words.contains("500 of 1000"), "{words}");
     // Ignoring only the last sync is detected too.
     let lies_from = Some(1000);
@@ -182,7 +182,7 @@ fn the_observer_knows_what_was_promised_over_the_wire() {
         assert_eq!(ask_latest(address, "a").unwrap(), (RUN, 30));
         assert_eq!(ask_latest(address, "b").unwrap(), (RunId(8), 0));
         let error = ask_latest(address, "c").unwrap_err().to_string();
-        assert!(error.contains("knows of no run"), "{error}");
+        assert!(error.contains("has no run"), "{error}");
         over.store(true, Ordering::Relaxed);
         served.join().unwrap().unwrap();
     });

@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::record::{Promise, RunId};
 
 pub(super) const LINE_BYTES: u64 = 128;
-const PATIENCE: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Lines {
     reader: BufReader<TcpStream>,
@@ -45,7 +45,7 @@ impl Lines {
             }
             0 if room > 0 => Ok(None),
             _ => Err(io::Error::other(
-                "the other side sent no line of this protocol",
+                "the peer does not speak the power-cut protocol",
             )),
         }
     }
@@ -73,7 +73,7 @@ impl ObserverClient {
         let lost = |e: io::Error| {
             let why = match e.kind() {
                 io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
-                    format!("no answer within {} s", PATIENCE.as_secs())
+                    format!("no answer within {} s", REPLY_TIMEOUT.as_secs())
                 }
                 _ => e.to_string(),
             };
@@ -83,7 +83,9 @@ impl ObserverClient {
         let mut answer = String::new();
         match self.lines.read_message(&mut answer).map_err(lost)? {
             Some(()) if answer == "ok" => Ok(()),
-            Some(()) => Err(lost(io::Error::other(format!("said {answer:?} for ok")))),
+            Some(()) => Err(lost(io::Error::other(format!(
+                "expected ok, received {answer:?}"
+            )))),
             None => Err(lost(io::ErrorKind::UnexpectedEof.into())),
         }
     }
@@ -100,9 +102,9 @@ fn connect(address: SocketAddr) -> io::Result<Lines> {
         let text = format!("observer {address}: {e}; is `disk power-cut-observer` running there?");
         io::Error::new(e.kind(), text)
     };
-    let stream = TcpStream::connect_timeout(&address, PATIENCE).map_err(named)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    let stream = TcpStream::connect_timeout(&address, REPLY_TIMEOUT).map_err(named)?;
+    stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
+    stream.set_write_timeout(Some(REPLY_TIMEOUT))?;
     Lines::new(stream)
 }
 
@@ -120,8 +122,8 @@ pub(super) fn ask_latest(address: SocketAddr, place: &str) -> io::Result<(RunId,
     };
     parsed.ok_or_else(|| {
         io::Error::other(format!(
-            "observer {address} knows of no run in this directory of this host; if it was started \
-             again since, give --promised with what it had printed"
+            "observer {address} has no run for this host and directory; if it was restarted, \
+             give --promised with the value that it printed"
         ))
     })
 }
@@ -134,7 +136,7 @@ pub(super) fn parse_promised(text: &str) -> io::Result<(RunId, u64)> {
     parsed.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, bad()))
 }
 
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const CONNECTIONS_MAX: usize = 64;
 
 /// The server that tracks the last promise of each run.
@@ -190,7 +192,9 @@ impl Observer {
                             running.push(scope.spawn(move || self.converse(stream, is_over)));
                         }
                     }
-                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => thread::sleep(LOOK),
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                        thread::sleep(POLL_INTERVAL)
+                    }
                     Err(error) => return Err(error),
                 }
             }
@@ -201,7 +205,7 @@ impl Observer {
 
     fn converse(&self, stream: TcpStream, is_over: impl Fn() -> bool) -> io::Result<()> {
         stream.set_nonblocking(false)?;
-        stream.set_read_timeout(Some(LOOK))?;
+        stream.set_read_timeout(Some(POLL_INTERVAL))?;
         let mut lines = Lines::new(stream)?;
         let (mut line, mut run) = (String::new(), None);
         let mut is_new = false;

@@ -14,7 +14,7 @@ fn only_what_the_disk_or_its_file_system_says_speaks_against_the_disk() {
         system(libc::EROFS),
         io::Error::new(
             io::ErrorKind::WriteZero,
-            "only 512 of 4096 bytes were moved",
+            "only 512 of 4096 bytes were transferred",
         ),
         of_the_log,
     ];

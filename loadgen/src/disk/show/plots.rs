@@ -108,7 +108,7 @@ pub(super) fn over_time(disks: &[Judged]) -> Plot {
         }));
     }
     Plot::Timeline {
-        title: "The slowest write of each tenth of a second".to_owned(),
+        title: "Slowest write per 100 ms".to_owned(),
         label: "ms".to_owned(),
         log: true,
         series,
@@ -131,7 +131,7 @@ pub(super) fn exhaustion(disk: &Judged) -> Option<Plot> {
         .iter()
         .map(|one| (one.what.to_owned(), one.rates.clone()));
     Some(Plot::Timeline {
-        title: format!("Long writing on {}", name(disk)),
+        title: format!("Sustained writes on {}", name(disk)),
         label: "writes a second".to_owned(),
         log: true,
         series: series.collect(),

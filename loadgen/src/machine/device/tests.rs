@@ -60,7 +60,7 @@ fn a_partition_has_the_facts_of_its_disk_and_the_options_of_the_deepest_mount() 
     assert!(device.needs_flushes());
     let unknown = device.unknown.join("; ");
     assert!(unknown.contains("its model"), "{unknown}");
-    assert!(unknown.contains("below the hypervisor"), "{unknown}");
+    assert!(unknown.contains("behind the hypervisor"), "{unknown}");
     assert!(!unknown.contains("scheduler"), "{unknown}");
 }
 

@@ -1,9 +1,6 @@
 //! Renders plots for `html` as SVG, coloured by the page's style sheet.
 //!
-//! This is hand-written because it needs only lines, bars and two kinds of axis, and existing
-//! crates fit badly. `plotters` uses fixed colours (no dark mode), emits no `viewBox`, guesses text
-//! sizes without fonts and has no percentile axis. `charts-rs` and similar crates pull in fonts and
-//! a rasteriser.
+//! `docs/internals/dependencies.md` says why no plotting crate is used.
 //!
 //! Each plot is rendered at desktop and at phone width, because scaled-down text is unreadable. The
 //! page shows whichever fits.

@@ -10,7 +10,7 @@ const SPAN: f64 = 15.0;
 /// Extra space between rows.
 const GAP: f64 = 10.0;
 const LABELS: usize = 7;
-const AIM: f64 = 6.0;
+const TARGET_HALF_HEIGHT: f64 = 6.0;
 
 type Series = [(String, Vec<Spread>)];
 
@@ -37,7 +37,7 @@ fn span_class(i: usize) -> String {
     format!("line c{}", i % COLOURS)
 }
 
-fn has_place(spread: &&Spread) -> bool {
+fn is_plottable(spread: &&Spread) -> bool {
     let ends = [spread.lowest, spread.middle, spread.highest];
     ends.iter().all(|end| end.is_finite() && *end > 0.0)
 }
@@ -48,7 +48,7 @@ pub(super) fn draw(form: Form, title: &str, label: &str, series: &Series) -> Str
         series
             .iter()
             .flat_map(|(_, spreads)| spreads)
-            .filter(has_place)
+            .filter(is_plottable)
     };
     let mut names: Vec<&str> = Vec::new();
     for spread in all() {
@@ -81,17 +81,21 @@ pub(super) fn draw(form: Form, title: &str, label: &str, series: &Series) -> Str
     let one = frame.x.at(1.0);
     svg.line((one, top), (one, bottom), "axis");
     for (i, (of, spreads)) in series.iter().enumerate() {
-        for spread in spreads.iter().filter(has_place) {
+        for spread in spreads.iter().filter(is_plottable) {
             let row = names.iter().position(|name| *name == spread.name);
             let beside = i as f64 - (series.len() - 1) as f64 / 2.0;
             let y = frame.y.at(place(row.unwrap_or(0))) + beside * SPAN;
             let at = |value: f64| frame.x.at(value);
             if let Some(aim) = spread.aim {
-                svg.line((at(aim), y - AIM), (at(aim), y + AIM), "axis");
+                svg.line(
+                    (at(aim), y - TARGET_HALF_HEIGHT),
+                    (at(aim), y + TARGET_HALF_HEIGHT),
+                    "axis",
+                );
             }
             let (from, to) = ((at(spread.lowest), y), (at(spread.highest), y));
             svg.line(from, to, &span_class(i));
-            svg.marker(i, at(spread.middle), y, &words(of, spread));
+            svg.marker(i, at(spread.middle), y, &describe(of, spread));
             let right = form.width() - 2.0;
             svg.text(right, y + 4.0, "end", "value", &value(spread));
         }
@@ -99,7 +103,7 @@ pub(super) fn draw(form: Form, title: &str, label: &str, series: &Series) -> Str
     svg.finish()
 }
 
-fn words(of: &str, spread: &Spread) -> String {
+fn describe(of: &str, spread: &Spread) -> String {
     let [lowest, middle, highest] =
         [spread.lowest, spread.middle, spread.highest].map(number::plain);
     let aim = spread

@@ -53,15 +53,15 @@ impl Svg {
         let _ = write!(self.out, "<path class=\"{class}\" d=\"{commands}\"/>");
     }
 
-    /// Draws a rectangle with its top left corner at `at` and the tooltip `says`.
-    pub(super) fn rect(&mut self, at: (f64, f64), size: (f64, f64), class: &str, says: &str) {
+    /// Draws a rectangle with its top left corner at `at` and the tooltip `tooltip`.
+    pub(super) fn rect(&mut self, at: (f64, f64), size: (f64, f64), class: &str, tooltip: &str) {
         let ((x, y), (width, height)) = (at, size);
         let _ = write!(
             self.out,
             "<rect class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" \
              height=\"{height:.1}\">"
         );
-        self.title(says);
+        self.title(tooltip);
         self.out.push_str("</rect>");
     }
 
@@ -75,8 +75,8 @@ impl Svg {
         self.out.push_str("</text>");
     }
 
-    /// Draws the marker of line `i` with the tooltip `says`.
-    pub(super) fn marker(&mut self, i: usize, x: f64, y: f64, says: &str) {
+    /// Draws the marker of line `i` with the tooltip `tooltip`.
+    pub(super) fn marker(&mut self, i: usize, x: f64, y: f64, tooltip: &str) {
         let (a, b) = (3.2, 4.2);
         let shape = match i % MARKERS {
             0 => format!(
@@ -95,14 +95,14 @@ impl Svg {
             "<path class=\"dot c{}\" d=\"{shape}\">",
             i % COLOURS
         );
-        self.title(says);
+        self.title(tooltip);
         self.out.push_str("</path>");
     }
 
-    fn title(&mut self, says: &str) {
-        if !says.is_empty() {
+    fn title(&mut self, tooltip: &str) {
+        if !tooltip.is_empty() {
             self.out.push_str("<title>");
-            self.escaped(says);
+            self.escaped(tooltip);
             self.out.push_str("</title>");
         }
     }

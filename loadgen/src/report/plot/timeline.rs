@@ -93,8 +93,8 @@ impl Timeline<'_> {
 
     /// Treats NaN and values beyond [`LARGEST`] as measurement errors.
     fn is_drawable(&self, (x, y): (f64, f64)) -> bool {
-        let has_place = !self.log || y >= 1.0 / LARGEST;
-        (0.0..=LARGEST).contains(&x) && y.abs() <= LARGEST && has_place
+        let is_plottable = !self.log || y >= 1.0 / LARGEST;
+        (0.0..=LARGEST).contains(&x) && y.abs() <= LARGEST && is_plottable
     }
 
     fn frame(&self, form: Form) -> Option<Frame> {
@@ -148,9 +148,9 @@ impl Timeline<'_> {
         // Stagger the markers of adjacent series so that they do not overlap.
         for &&(x, y) in drawable.iter().skip(every / 2 * (i % 2)).step_by(every) {
             let (value, time) = (number::plain(y), self.time(x));
-            let says = format!("{name}: {value} at {time} {}", self.unit.1);
+            let tooltip = format!("{name}: {value} at {time} {}", self.unit.1);
             let (x, y) = at(x, y);
-            svg.marker(i, x, y, &says);
+            svg.marker(i, x, y, &tooltip);
         }
     }
 
@@ -165,11 +165,11 @@ impl Timeline<'_> {
             let width = (at(mark.1) - at(mark.0)).max(WIDTH);
             let x = at(mark.0).min(right - width);
             match drawn.last_mut() {
-                Some((_, to, says)) if x < *to => {
+                Some((_, to, tooltip)) if x < *to => {
                     *to = to.max(x + width);
-                    "several, listed below".clone_into(says);
+                    "several, listed below".clone_into(tooltip);
                 }
-                _ => drawn.push((x, x + width, self.words(mark))),
+                _ => drawn.push((x, x + width, self.describe(mark))),
             }
             let half = text_width(&mark.2) / 2.0;
             let center = (x + width / 2.0).clamp(left + half, (right - half).max(left + half));
@@ -178,14 +178,18 @@ impl Timeline<'_> {
                 free = center + half + 10.0;
             }
         }
-        for (from, to, says) in drawn {
-            svg.rect((from, top), (to - from, bottom - top), "mark", &says);
+        for (from, to, tooltip) in drawn {
+            svg.rect((from, top), (to - from, bottom - top), "mark", &tooltip);
         }
     }
 
     /// Describes up to `LISTED` marks, one per line.
     fn listed(&self) -> Vec<String> {
-        let listed = self.marks.iter().take(LISTED).map(|mark| self.words(mark));
+        let listed = self
+            .marks
+            .iter()
+            .take(LISTED)
+            .map(|mark| self.describe(mark));
         let mut listed: Vec<String> = listed.collect();
         if self.marks.len() > LISTED {
             let left = (self.marks.len() - LISTED) as u64;
@@ -194,7 +198,7 @@ impl Timeline<'_> {
         listed
     }
 
-    fn words(&self, (from, to, what): &Mark) -> String {
+    fn describe(&self, (from, to, what): &Mark) -> String {
         let (from, to) = (self.time(*from), self.time(*to));
         let when = if from == to {
             from

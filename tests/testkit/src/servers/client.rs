@@ -150,7 +150,7 @@ impl Client {
                 Some(answer) => stream.next().await.map(|_| answer),
                 None => Err(Status {
                     code: 13,
-                    message: "no message and no error".into(),
+                    message: "the response has no message".into(),
                 }),
             }
         };
@@ -288,9 +288,7 @@ fn take_frame(buffer: &mut BytesMut) -> Result<Option<Bytes>, Status> {
         return Ok(None);
     };
     if compressed != 0 {
-        return Err(Status::transport(
-            "a compressed message, which was not asked for",
-        ));
+        return Err(Status::transport("unexpected compressed message"));
     }
     let len = u32::from_be_bytes([a, b, c, d]) as usize;
     if buffer.len() < 5 + len {
@@ -307,7 +305,7 @@ fn ended(headers: &HeaderMap) -> Result<(), Status> {
         return Ok(());
     };
     let code = code.to_str().ok().and_then(|c| c.parse().ok());
-    let code = code.ok_or_else(|| Status::transport("grpc-status is no number"))?;
+    let code = code.ok_or_else(|| Status::transport("invalid grpc-status"))?;
     if code == 0 {
         return Ok(());
     }
