@@ -40,14 +40,14 @@ fn named(text: &str) -> Result<String, String> {
         return Ok(text.to_owned());
     }
     let names: Vec<&str> = ALL.iter().map(|attack| attack.name).collect();
-    Err(format!("there are {}", names.join(", ")))
+    Err(format!("possible values: {}", names.join(", ")))
 }
 
 pub fn run(args: &Args) -> Result<(), Failure> {
     let etcd = peer::etcd().filter(|_| !args.alone);
     println!(
         "| attack | server | puts | failed | p50, ms | p99, ms | max, ms | memory before, MB | \
-         grew by, MB | kept, MB | ended connections |"
+         growth, MB | retained, MB | closed connections |"
     );
     println!("|---|---|---|---|---|---|---|---|---|---|---|");
     let is_wanted =
@@ -128,7 +128,7 @@ fn rss_mb(target: &Target) -> u64 {
 
 /// Measures `attack` on a fresh server of this kind for `duration`.
 fn measure(kind: Kind, attack: &Attack, duration: Duration) -> Result<Impact, Failure> {
-    let mut target = Target::start(kind, &[])?.ok_or("the server is not here")?;
+    let mut target = Target::start(kind, &[])?.ok_or("server binary not found")?;
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_all().build()?;
     let local = tokio::task::LocalSet::new();

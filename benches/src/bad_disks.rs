@@ -63,7 +63,7 @@ struct Effect {
 pub fn run(args: &Args) -> Result<(), Failure> {
     let sides = sides()?;
     println!(
-        "| fault | server | outage, ms: median | worst | writes a second meanwhile | \
+        "| fault | server | outage, ms: median | worst | writes a second during the fault | \
          leader changed | member exited |"
     );
     println!("|---|---|---|---|---|---|---|");
@@ -96,7 +96,7 @@ fn measure(
         Fault::Full => BadDisk::Full(Volume::mount(VOLUME_MIB)?.ok_or("a tmpfs needs root")?),
     };
     let targets = Target::prepare_cluster_as(kind, 3, &[], &Launch::bound())?;
-    let mut targets = targets.ok_or("the server is not here")?;
+    let mut targets = targets.ok_or("server binary not found")?;
     if let BadDisk::Full(volume) = &disk {
         targets[0].set_extra(&["--data-dir", &volume.path().join("data").to_string_lossy()]);
     }

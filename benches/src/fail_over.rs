@@ -96,15 +96,15 @@ pub fn alternate<T>(
 pub fn run(args: &Args) -> Result<(), Failure> {
     let sides = sides()?;
     println!(
-        "| leader ended by | server | times | no write for, ms: median | worst | \
-         when it is back, ms: median | worst | acknowledged |"
+        "| leader ended by | server | rounds | outage, ms: median | worst | outage on rejoining, \
+         ms: median | worst | acknowledged writes |"
     );
     println!("|---|---|---|---|---|---|---|---|");
     for &way in &args.ways {
         for (name, kind) in &sides {
-            let (silences, writes) = one_cluster(args, kind, way)?;
-            let without = shown(silences.iter().map(|silence| silence.without));
-            let back = shown(silences.iter().map(|silence| silence.back));
+            let (outages, writes) = one_cluster(args, kind, way)?;
+            let without = shown(outages.iter().map(|outage| outage.without));
+            let back = shown(outages.iter().map(|outage| outage.back));
             let (way, times) = (way.name(), args.rounds);
             println!("| {way} | {name} | {times} | {without} | {back} | {writes} |");
         }
@@ -120,8 +120,8 @@ pub fn kills(kind: &Kind, rounds: u32) -> Result<Vec<Duration>, Failure> {
         clients: CLIENTS as u16,
         patience: Duration::from_millis(100),
     };
-    let (silences, _) = one_cluster(&args, kind, Way::Kill)?;
-    Ok(silences.iter().map(|silence| silence.without).collect())
+    let (outages, _) = one_cluster(&args, kind, Way::Kill)?;
+    Ok(outages.iter().map(|outage| outage.without).collect())
 }
 
 /// Formats the median and the maximum as two table cells.
@@ -136,7 +136,7 @@ pub fn shown(times: impl Iterator<Item = Duration>) -> String {
 fn one_cluster(args: &Args, kind: &Kind, way: Way) -> Result<(Vec<Outage>, usize), Failure> {
     let launch = Launch::bound();
     let targets = Target::cluster_as(kind, 3, &[], &launch)?;
-    let mut targets = targets.ok_or("the server is not here")?;
+    let mut targets = targets.ok_or("server binary not found")?;
     let clients = Clients::start(&targets, args.clients.into(), args.patience).at_full_speed();
     // Well above the one response per client that may be in flight when the leader exits.
     let some = usize::from(args.clients) * 10;
@@ -159,13 +159,13 @@ fn one_cluster(args: &Args, kind: &Kind, way: Way) -> Result<(Vec<Outage>, usize
         clients.more(some)?;
         spans.push([ended, led, Instant::now()]);
     }
-    let told = clients.end()?;
-    wait(told.check(&targets))?;
-    let silence = |[ended, led, back]: [Instant; 3]| Outage {
-        without: told.longest_pause(ended..led),
-        back: told.longest_pause(led..back),
+    let history = clients.end()?;
+    wait(history.check(&targets))?;
+    let outage = |[ended, led, back]: [Instant; 3]| Outage {
+        without: history.longest_pause(ended..led),
+        back: history.longest_pause(led..back),
     };
-    Ok((spans.into_iter().map(silence).collect(), told.times.len()))
+    Ok((spans.into_iter().map(outage).collect(), history.times.len()))
 }
 
 /// Waits for the member to catch up: a linearizable read needs all earlier commits.

@@ -1,5 +1,5 @@
 //! Benchmarks and comparisons with etcd, one subcommand each, such as `cargo run --release -p
-//! benches -- side_by_side --disk plain,throttled,busy`.
+//! stoa-benches -- side_by_side --disk plain,throttled,busy`.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod abuse;
@@ -10,6 +10,7 @@ mod idle;
 mod listing;
 mod new_member;
 mod partitions;
+mod performance;
 mod profiles;
 mod shards;
 mod side_by_side;
@@ -36,15 +37,16 @@ enum Command {
     Listing(listing::Args),
     NewMember(new_member::Args),
     Partitions(partitions::Args),
+    Performance(performance::Args),
     Profiles(profiles::Args),
     Shards(shards::Args),
     SideBySide(Box<side_by_side::args::Args>),
     Storm(storm::Args),
 }
 
-fn main() -> ExitCode {
-    loadgen::report::begin();
-    let (name, ended) = match Command::parse() {
+/// Runs a benchmark. Returns its name and its result.
+fn dispatch(command: Command) -> (&'static str, Result<(), Failure>) {
+    match command {
         Command::Abuse(args) => ("abuse", abuse::run(&args)),
         Command::BadDisks(args) => ("bad_disks", bad_disks::run(&args)),
         Command::FailOver(args) => ("fail_over", fail_over::run(&args)),
@@ -53,6 +55,7 @@ fn main() -> ExitCode {
         Command::Listing(args) => ("listing", listing::run(&args)),
         Command::NewMember(args) => ("new_member", new_member::run(&args)),
         Command::Partitions(args) => ("partitions", partitions::run(&args)),
+        Command::Performance(args) => ("performance", performance::run(&args)),
         Command::Profiles(args) => {
             let tables = profiles::run(&args).map(|text| print!("{text}"));
             ("profiles", tables.map_err(Failure::from))
@@ -63,7 +66,12 @@ fn main() -> ExitCode {
             ("side_by_side", ended.map_err(Failure::from))
         }
         Command::Storm(args) => ("storm", storm::run(&args)),
-    };
+    }
+}
+
+fn main() -> ExitCode {
+    loadgen::report::begin();
+    let (name, ended) = dispatch(Command::parse());
     match ended {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {

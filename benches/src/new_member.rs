@@ -47,7 +47,7 @@ const WRITERS: u32 = 16;
 const BEFORE: Duration = Duration::from_secs(10);
 
 /// A member has caught up once a write is visible on it this soon after the acknowledgement.
-const IN_STEP: Duration = Duration::from_millis(100);
+const CAUGHT_UP: Duration = Duration::from_millis(100);
 
 /// Timeout for a member's start, which includes the copy.
 const START_MAX: Duration = Duration::from_secs(3600);
@@ -83,8 +83,8 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         }
     }
     println!(
-        "| server | MiB | in step after, s: median | worst | puts before, ms: p50 | p99 | \
-         puts meanwhile, ms: p50 | p99 | max | peak RSS, MiB: sender | receiver |"
+        "| server | MiB | catch-up, s: median | worst | puts before, ms: p50 | p99 | puts \
+         during, ms: p50 | p99 | max | peak RSS, MiB: sender | receiver |"
     );
     println!("|---|---|---|---|---|---|---|---|---|---|---|");
     for ((name, _), costs) in sides.iter().zip(&costs) {
@@ -118,7 +118,7 @@ fn one_member(args: &Args, kind: &Kind) -> Result<Cost, Failure> {
     let quota = ((2 * u64::from(args.mib) + 1024) << 20).to_string();
     let quota = ["--quota-backend-bytes", &quota];
     let first = Target::prepare_as(kind.clone(), &quota, launch)?;
-    let mut first = first.ok_or("the server is not here")?;
+    let mut first = first.ok_or("server binary not found")?;
     first.restart()?;
     fill(args, first.addr())?;
     let writers = Writers::start(first.addr(), args.rate);
@@ -134,7 +134,7 @@ fn one_member(args: &Args, kind: &Kind) -> Result<Cost, Failure> {
     let begun = Instant::now();
     wait(add_learner(&first, &member))?;
     let (receiver, start_peak) = start(&member)?;
-    wait(keep_step(&first, &member))?;
+    wait(await_catch_up(&first, &member))?;
     let in_step_s = begun.elapsed().as_secs_f64();
     Ok(Cost {
         in_step_s,
@@ -213,8 +213,8 @@ async fn add_learner(first: &Target, member: &Target) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Waits until `member` lags `first` by less than `IN_STEP`.
-async fn keep_step(first: &Target, member: &Target) -> Result<(), Failure> {
+/// Waits until `member` lags `first` by less than `CAUGHT_UP`.
+async fn await_catch_up(first: &Target, member: &Target) -> Result<(), Failure> {
     let (first, member) = (connect_to(first).await?, connect_to(member).await?);
     let question = pb::RangeRequest {
         key: Bytes::from_static(b"marker"),
@@ -225,7 +225,7 @@ async fn keep_step(first: &Target, member: &Target) -> Result<(), Failure> {
         let put = first.put_pair("marker", "v").await?;
         let revision = put.header.unwrap_or_default().revision;
         let acknowledged = Instant::now();
-        while acknowledged.elapsed() < IN_STEP {
+        while acknowledged.elapsed() < CAUGHT_UP {
             let known = member.range(&question).await?.header.unwrap_or_default();
             if known.revision >= revision {
                 return Ok(());

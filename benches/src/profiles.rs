@@ -51,7 +51,7 @@ pub fn run(args: &Args) -> Result<String, String> {
     };
     let sides = sides(args)?;
     let only = LOADS.map(str::to_owned);
-    let stop = Stop::listen().map_err(|e| format!("cannot hear ctrl-C: {e}"))?;
+    let stop = Stop::listen().map_err(|e| format!("cannot install signal handlers: {e}"))?;
     let (mut samples, mut lives) = (Samples::new(), Vec::new());
     check_disks(&settings, args.disk.iter().copied())?;
     for disk in args.disk.iter().copied() {

@@ -140,7 +140,7 @@ impl SlowLog {
             ..Launch::bound()
         };
         let target = Target::prepare_as(Kind::Stoa(shards), &[], launch)?;
-        let mut target = target.ok_or("the server is not here")?;
+        let mut target = target.ok_or("server binary not found")?;
         let profile = target.home().join("log-each.toml");
         std::fs::write(&profile, LOG_EACH)?;
         let (cores, profile) = (shards.to_string(), profile.display().to_string());
@@ -177,17 +177,17 @@ fn report(
     let parts = vec![
         Part::Heading("A cluster of three on this machine".to_owned()),
         Part::Table(figures(all)),
-        Part::Plot(plot("Server CPU of an operation", Figure::ServerCpu, all)),
+        Part::Plot(plot("Server CPU per operation", Figure::ServerCpu, all)),
         Part::Heading(format!(
-            "A server with a log for each shard, one of which takes {} writes a second",
+            "One WAL per shard, one of them limited to {} writes a second",
             args.slow_writes
         )),
         Part::Table(figures(slow)),
-        Part::Plot(plot("Puts beside one slow log", Figure::P99, slow)),
-        Part::Heading("The leader of a cluster is killed".to_owned()),
+        Part::Plot(plot("Puts with one slow WAL", Figure::P99, slow)),
+        Part::Heading("Failover after killing the leader".to_owned()),
         Part::Table(Table::new(
             "",
-            ["shards", "times", "no write for, ms: median", "worst"],
+            ["shards", "times", "outage, ms: median", "worst"],
             interrupted.iter().map(|(shards, spread)| {
                 let figures = [spread.median, spread.highest].map(number::plain);
                 let counts = [shards.to_string(), args.fail_overs.to_string()];
@@ -204,7 +204,7 @@ fn report(
     };
     Report {
         command: "shards",
-        title: "What more shards cost".to_owned(),
+        title: "Cost by shard count".to_owned(),
         parts,
         json: json!({
             "cluster": figure(all),

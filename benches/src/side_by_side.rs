@@ -41,12 +41,12 @@ fn write_beside(path: &Path) -> Result<(), String> {
 fn measure(args: &Args) -> Result<(), String> {
     check_outputs(args)?;
     let plan = args.plan()?;
-    let stop = Stop::listen().map_err(|e| format!("cannot hear ctrl-C: {e}"))?;
+    let stop = Stop::listen().map_err(|e| format!("cannot install signal handlers: {e}"))?;
     let ended = all(&plan, stop);
     if ended.results.is_empty() {
         return Err(match ended.early {
             Some(Early::Failed(why)) => why,
-            _ => "ended before anything was measured".to_owned(),
+            _ => "stopped before anything was measured".to_owned(),
         });
     }
     let report = show::report(&plan, &ended);

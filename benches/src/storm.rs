@@ -91,8 +91,8 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     let mut sides = vec![("stoa".to_owned(), Kind::StoaByDefault)];
     sides.extend(etcd.map(|etcd| (format!("etcd {}", etcd.version), Kind::EtcdAt(etcd.path))));
     println!(
-        "| storm | server | offered/s | done/s | refused/s | put p50 before, ms | p99 | \
-         put p50 meanwhile, ms | p99 | max | failed | server CPU, cores |"
+        "| storm | server | offered/s | done/s | refused/s | put p50 before, ms | p99 | put p50 \
+         during, ms | p99 | max | failed | server CPU, cores |"
     );
     println!("|---|---|---|---|---|---|---|---|---|---|---|---|");
     let is_wanted = |storm: &&Storm| args.only.is_empty() || args.only.contains(storm);
@@ -135,7 +135,7 @@ fn measure(args: &Args, storm: Storm, kind: &Kind) -> Result<[f64; 9], Failure> 
         _ => authority.make("server", 1, &["127.0.0.1"]),
     }
     let flags = "--cert-file DIR/server.pem --key-file DIR/server.key";
-    let server = TlsServer::start(kind, &authority, flags).ok_or("the server is not here")?;
+    let server = TlsServer::start(kind, &authority, flags).ok_or("server binary not found")?;
     let mut options = Options {
         endpoints: vec![server.target.endpoint()],
         dial_timeout: 60_000,
@@ -145,7 +145,7 @@ fn measure(args: &Args, storm: Storm, kind: &Kind) -> Result<[f64; 9], Failure> 
         options.endpoints = vec![server.url.clone()];
         options.cacert = Some(authority.file("ca.pem"));
     }
-    let secured = storm.is_of_handshakes().then(|| authority.connector());
+    let connector = storm.is_of_handshakes().then(|| authority.connector());
     let duration = Duration::from_secs(args.seconds);
     let mut old = options.clone();
     if !storm.is_of_handshakes() {
@@ -160,7 +160,7 @@ fn measure(args: &Args, storm: Storm, kind: &Kind) -> Result<[f64; 9], Failure> 
         let is_over = Arc::new(AtomicBool::new(false));
         let over = is_over.clone();
         let others = std::thread::spawn(move || {
-            let came = on_a_runtime(offer(storm, options, secured, rate, &over));
+            let came = on_a_runtime(offer(storm, options, connector, rate, &over));
             came.map_err(|e| e.to_string())
         });
         let (from, begun) = (cpu_ns()?, Instant::now());
@@ -254,17 +254,17 @@ struct Attempts {
 async fn offer(
     storm: Storm,
     options: Options,
-    secured: Option<TlsConnector>,
+    connector: Option<TlsConnector>,
     rate: u32,
     is_over: &AtomicBool,
 ) -> Result<Attempts, Status> {
     let mut channels = Vec::new();
-    if secured.is_none() {
+    if connector.is_none() {
         for _ in 0..CONNECTIONS {
             channels.push(Channel::connect(&options, 0).await?);
         }
     }
-    let places = options.places().map_err(Status::unavailable)?;
+    let places = options.parsed_endpoints().map_err(Status::unavailable)?;
     let port = places.first().map_or(0, |place| place.port);
     let came = Rc::new(Cell::new(Attempts::default()));
     let (begun, mut offered) = (Instant::now(), 0);
@@ -272,11 +272,11 @@ async fn offer(
         let due = (begun.elapsed().as_secs_f64() * f64::from(rate)) as usize;
         for number in offered..due {
             let channel = channels.get(number % CONNECTIONS).cloned();
-            let (secured, came) = (secured.clone(), came.clone());
+            let (connector, came) = (connector.clone(), came.clone());
             tokio::task::spawn_local(async move {
-                let one = match (channel, secured) {
+                let one = match (channel, connector) {
                     (Some(channel), _) => log_in(&channel, number, storm).await,
-                    (None, Some(secured)) => shake(&secured, port).await.is_ok(),
+                    (None, Some(connector)) => handshake(&connector, port).await.is_ok(),
                     (None, None) => false,
                 };
                 let mut now = came.get();
@@ -291,10 +291,10 @@ async fn offer(
 }
 
 /// Completes a TLS handshake and disconnects.
-async fn shake(secured: &TlsConnector, port: u16) -> io::Result<()> {
+async fn handshake(connector: &TlsConnector, port: u16) -> io::Result<()> {
     let tcp = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
     let host = ServerName::from(IpAddr::from(Ipv4Addr::LOCALHOST));
-    secured.connect(host, tcp).await.map(drop)
+    connector.connect(host, tcp).await.map(drop)
 }
 
 /// Returns whether the server checked the password.

@@ -132,19 +132,16 @@ fn both_servers_are_measured_on_every_disk_and_a_throttled_one_is_slow() {
         assert!(puts <= 64.0 * writes, "{puts} puts: {life:#}");
     }
     let (html, markdown) = (read("html"), read("md"));
-    for text in ["side by side", "<svg", "put-64", "99th percentile"] {
+    for text in ["side by side", "<svg", "put-64", "p99 latency"] {
         assert!(html.contains(text), "{text}");
     }
     assert!(
         markdown.starts_with("## Side by side with etcd\n"),
         "{markdown}"
     );
-    assert!(
-        markdown.contains("\n| put-64 | per second | "),
-        "{markdown}"
-    );
+    assert!(markdown.contains("\n| put-64 | stoa | "), "{markdown}");
     let shown = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(shown.contains("What was aimed at"), "{shown}");
+    assert!(shown.contains("Targets"), "{shown}");
     // Reports may be published, so they must not contain local paths.
     assert!(!markdown.contains(home.path().to_str().unwrap()));
 }
@@ -245,7 +242,7 @@ fn told_to_end_it_reports_what_was_measured_and_leaves_nothing() {
     let json: Value = serde_json::from_str(&fs::read_to_string(json).unwrap()).unwrap();
     assert_eq!(json["is_whole"], false);
     let warnings = json["summary"]["warnings"].to_string();
-    assert!(warnings.contains("ended before its time"), "{warnings}");
+    assert!(warnings.contains("was interrupted"), "{warnings}");
     assert!(load(&json, "plain")["rounds"][0]["stoa"].is_object());
 }
 
@@ -261,7 +258,7 @@ fn a_wrong_command_line_is_answered_in_one_line() {
         (&["--etcd", "/nowhere/at/all"][..], "--etcd /nowhere"),
         (&["--etcd", script][..], "name the etcd itself"),
         (&["--etcd", "/bin/true"][..], "tells no version"),
-        (&["--stoa", "/bin/true"][..], "is no Stoa"),
+        (&["--stoa", "/bin/true"][..], "is not a Stoa binary"),
         (&["--before", "/nowhere/at/all"][..], "--before /nowhere"),
         (&["--html", "-"][..], "--html takes a file"),
         (&["--json", "-", "--markdown", "-"][..], "only one of"),

@@ -32,7 +32,7 @@ pub fn sync_writes(name: &str, root: PathBuf, depth: usize, length: Duration) ->
             };
             let file = disk.open("seam.wal", mode).await.expect("a file");
             let all = file.alloc(BLOCK * BLOCKS as usize);
-            file.write(0, all).await.expect("space for it");
+            file.write(0, all).await.expect("cannot allocate the file");
             file.sync().await.expect("a sync");
             let mut latency = histogram();
             let write = |block: u64| {
@@ -56,15 +56,15 @@ pub fn sync_writes(name: &str, root: PathBuf, depth: usize, length: Duration) ->
                 }
             }
             let cpu = cpu_ns(&["stoa-core"]) - cpu_before;
-            disk.remove("seam.wal").await.expect("the file is there");
+            disk.remove("seam.wal").await.expect("cannot open the file");
             result
                 .send((begin.elapsed(), latency, cpu))
-                .expect("the bench waits");
+                .expect("the receiver is alive");
         }
     })
-    .expect("an executor");
+    .expect("cannot start the executor");
     executors.join();
-    let (elapsed, latency, cpu) = results.recv().expect("the core measured");
+    let (elapsed, latency, cpu) = results.recv().expect("the core sends its result");
     Row::new(name, elapsed, &latency, cpu)
 }
 
@@ -84,7 +84,7 @@ pub fn plain_sync_writes(name: &str, root: PathBuf, length: Duration) -> Row {
         for block in 0..BLOCKS {
             let at = block * BLOCK as u64;
             file.write_all_at(&memory[start..start + BLOCK], at)
-                .expect("space for it");
+                .expect("cannot allocate the file");
         }
         let mut latency = histogram();
         let (begin, cpu_before) = (Instant::now(), cpu_ns(&["plain-writer"]));
@@ -100,10 +100,10 @@ pub fn plain_sync_writes(name: &str, root: PathBuf, length: Duration) -> Row {
             }
         }
         let cpu = cpu_ns(&["plain-writer"]) - cpu_before;
-        std::fs::remove_file(&path).expect("the file is there");
+        std::fs::remove_file(&path).expect("cannot open the file");
         (begin.elapsed(), latency, cpu)
     });
     let measured = measured.expect("a thread").join();
-    let (elapsed, latency, cpu) = measured.expect("the writer measured");
+    let (elapsed, latency, cpu) = measured.expect("the writer panicked");
     Row::new(name, elapsed, &latency, cpu)
 }

@@ -47,7 +47,7 @@ pub fn echo(name: &str, load: Load) -> Row {
         let any = "127.0.0.1:0".parse().expect("an address");
         let listener = Listener::bind(any).expect("a free port");
         let addr = listener.local_addr().expect("it is bound");
-        bound.send(addr).expect("the bench waits");
+        bound.send(addr).expect("the receiver is alive");
         let front = Front {
             node: Node::new(Echo, LocalTime::default(), Limits::default()),
             handler: Rc::new(Nothing),
@@ -61,6 +61,6 @@ pub fn echo(name: &str, load: Load) -> Row {
         };
         accept::serve(&listener, front, &LocalSpawn).await;
     })
-    .expect("an executor");
+    .expect("cannot start the executor");
     measure(name, load, address.recv().expect("a listener"))
 }

@@ -62,12 +62,12 @@ pub fn flume_round_trips(name: &str, play: Play) -> Row {
             let cpu = cpu_ns(&["stoa-core"]) - cpu_before;
             result
                 .send((begin.elapsed(), latency, cpu))
-                .expect("the bench waits");
+                .expect("the receiver is alive");
         }
     })
-    .expect("two executors");
+    .expect("cannot start the executors");
     executors.join();
-    let (elapsed, latency, cpu) = results.recv().expect("core 0 measured");
+    let (elapsed, latency, cpu) = results.recv().expect("core 0 sends its result");
     Row::new(name, elapsed, &latency, cpu)
 }
 
@@ -121,11 +121,11 @@ pub fn round_trips(name: &str, play: Play) -> Row {
             post.send(CoreId(1), (u64::MAX, begin));
             result
                 .send((elapsed, latency.replace(histogram()), cpu))
-                .expect("the bench waits");
+                .expect("the receiver is alive");
         }
     })
-    .expect("two executors");
+    .expect("cannot start the executors");
     executors.join();
-    let (elapsed, latency, cpu) = results.recv().expect("core 0 measured");
+    let (elapsed, latency, cpu) = results.recv().expect("core 0 sends its result");
     Row::new(name, elapsed, &latency, cpu)
 }

@@ -80,7 +80,7 @@ fn directory(text: &str) -> Result<PathBuf, String> {
     if path.is_dir() {
         Ok(path)
     } else {
-        Err("is no directory".to_owned())
+        Err("not a directory".to_owned())
     }
 }
 
@@ -110,7 +110,7 @@ fn mail_rows(length: Duration, run: Run<'_>) {
         ("busy", busy),
         ("spin 100 us", spinning),
         ("linger 30 us", lingering),
-        ("64 in the air", many),
+        ("64 in flight", many),
         ("parked", parked),
     ] {
         let name = format!("mail round trip, {how}");
@@ -119,7 +119,7 @@ fn mail_rows(length: Duration, run: Run<'_>) {
     for (how, play) in [
         ("busy", busy),
         ("spin 100 us", spinning),
-        ("64 in the air", many),
+        ("64 in flight", many),
         ("parked", parked),
     ] {
         let name = format!("flume round trip, {how}");
@@ -162,9 +162,9 @@ impl Row {
 }
 
 pub fn seconds(text: &str) -> Result<Duration, String> {
-    let number: f64 = text.parse().map_err(|_| "is no number".to_owned())?;
+    let number: f64 = text.parse().map_err(|_| "not a number".to_owned())?;
     if !(0.1..=3600.0).contains(&number) {
-        return Err("has to be from 0.1 to 3600".to_owned());
+        return Err("must be from 0.1 to 3600".to_owned());
     }
     Ok(Duration::from_secs_f64(number))
 }

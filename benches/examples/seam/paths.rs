@@ -44,7 +44,7 @@ pub fn echo(name: &str, load: Load) -> Row {
     let _executors = start(&config, vec![bound], |_, bound| async move {
         accept(bound, Answer::Now).await;
     })
-    .expect("an executor");
+    .expect("cannot start the executor");
     measure(name, load, address.recv().expect("a listener"))
 }
 
@@ -67,7 +67,7 @@ pub fn grouped_writes(name: &str, load: Load, root: PathBuf) -> Row {
             }
         },
     )
-    .expect("two executors");
+    .expect("cannot start the executors");
     measure(name, load, address.recv().expect("a listener"))
 }
 
@@ -78,7 +78,7 @@ async fn accept(bound: Sender<SocketAddr>, handle: impl Fn(Bytes) -> Answer + Cl
     let listener = Listener::bind(([127, 0, 0, 1], 0).into()).expect("a free port");
     bound
         .send(listener.local_addr().expect("it is bound"))
-        .expect("the bench waits");
+        .expect("the receiver is alive");
     while let Ok((stream, _)) = listener.accept().await {
         let handle = handle.clone();
         spawn_scheduled(async move {
@@ -123,8 +123,10 @@ async fn writer(mailbox: Mailbox<Carried>, root: PathBuf) {
     };
     let file = disk.open("paths.wal", mode).await.expect("a file");
     let all = file.alloc(4096 * BLOCKS as usize);
-    file.write(0, all).await.expect("space for it");
-    disk.remove("paths.wal").await.expect("the file is there");
+    file.write(0, all).await.expect("cannot allocate the file");
+    disk.remove("paths.wal")
+        .await
+        .expect("cannot open the file");
     let mut batch = Vec::new();
     for turn in 0u64.. {
         letters.receive(&mut batch).await;

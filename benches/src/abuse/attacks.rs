@@ -54,7 +54,7 @@ impl Context {
     }
 
     /// Connects with a flow-control window of zero, so the server cannot send responses.
-    fn deaf(&self) -> io::Result<Raw> {
+    fn zero_window(&self) -> io::Result<Raw> {
         Raw::connect(self.addr, &[(setting::INITIAL_WINDOW_SIZE, 0)])
     }
 }
@@ -62,14 +62,14 @@ impl Context {
 pub const ALL: &[Attack] = &[
     Attack {
         name: "large-answers",
-        about: "8 connections with windows of megabytes ask for 40 MB, wait, and read all at once",
+        about: "8 connections with large windows request 40 MB, wait, and read it all at once",
         fill: Fill::Large(40),
         clients: 8,
         run: large_answers,
     },
     Attack {
         name: "settings-flap",
-        about: "8 connections with 20,000 open watch streams each move their window up and down",
+        about: "8 connections with 20,000 open watch streams each keep resizing their window",
         fill: Fill::Nothing,
         clients: 8,
         run: settings_flap,
@@ -83,42 +83,42 @@ pub const ALL: &[Attack] = &[
     },
     Attack {
         name: "unfinished-messages",
-        about: "60 connections begin 40 puts of a megabyte each and finish none",
+        about: "60 connections start 40 puts of 1 MB each and finish none",
         fill: Fill::Nothing,
         clients: 60,
         run: unfinished_messages,
     },
     Attack {
         name: "unread-answers",
-        about: "100 connections with windows of zero ask for 40 MB again and again",
+        about: "100 connections with zero windows repeatedly request 40 MB",
         fill: Fill::Large(40),
         clients: 100,
         run: unread_answers,
     },
     Attack {
         name: "unread-burst",
-        about: "a connection with windows of zero asks for 5 MB 400 times in one burst",
+        about: "a connection with zero windows requests 5 MB 400 times in one burst",
         fill: Fill::Large(5),
         clients: 1,
         run: unread_burst,
     },
     Attack {
         name: "watch-requests",
-        about: "8 connections that read nothing ask their watch streams for progress without end",
+        about: "8 connections keep requesting watch progress and never read",
         fill: Fill::Nothing,
         clients: 8,
         run: watch_requests,
     },
     Attack {
         name: "sorted-ranges",
-        about: "150 connections ask for all of 300,000 keys by their modification at once",
+        about: "150 connections concurrently request 300,000 keys sorted by mod revision",
         fill: Fill::Many(300_000),
         clients: 150,
         run: sorted_ranges,
     },
     Attack {
         name: "defragment",
-        about: "4 connections ask for defragmentation, again as soon as it is done",
+        about: "4 connections request defragmentation back to back",
         fill: Fill::Large(40),
         clients: 4,
         run: defragment,
@@ -299,7 +299,7 @@ fn unfinished_messages(ground: &Context) -> io::Result<()> {
 }
 
 fn unread_answers(ground: &Context) -> io::Result<()> {
-    let mut raw = ground.deaf()?;
+    let mut raw = ground.zero_window()?;
     raw.set_write_timeout(Duration::from_millis(500))?;
     let ask = large(40);
     for _ in 0..200 {
@@ -313,7 +313,7 @@ fn unread_answers(ground: &Context) -> io::Result<()> {
 }
 
 fn unread_burst(ground: &Context) -> io::Result<()> {
-    let mut raw = ground.deaf()?;
+    let mut raw = ground.zero_window()?;
     raw.set_write_timeout(Duration::from_millis(500))?;
     let ask = large(5);
     for _ in 0..400 {
@@ -331,7 +331,7 @@ fn watch_requests(ground: &Context) -> io::Result<()> {
             pb::WatchProgressRequest {},
         )),
     });
-    let mut raw = ground.deaf()?;
+    let mut raw = ground.zero_window()?;
     raw.set_write_timeout(Duration::from_millis(500))?;
     let stream = raw.call(WATCH, &progress, false)?;
     let burst = frame(kind::DATA, 0, stream, &progress.repeat(1000));

@@ -15,7 +15,8 @@ use super::workload::{Disk, chosen, named};
 /// Compares Stoa with etcd over several rounds, using the same load generator and disk.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Number of rounds per server, each on fresh data
+    /// Number of rounds per server, each on fresh data and in a different order; three servers
+    /// need six for all orders
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub rounds: u32,
     /// Measured time of each load in each round
@@ -36,7 +37,8 @@ pub struct Args {
     /// The etcd to compare with [default: that of STOA_PEER_ETCD, else one found on the PATH]
     #[arg(long, value_name = "PATH")]
     pub etcd: Option<PathBuf>,
-    /// Stoa binary to use instead of the one built from these sources
+    /// Stoa binary to use instead of the one built from these sources; a script that adds flags
+    /// works too
     #[arg(long, value_name = "PATH", conflicts_with = "etcd_twice")]
     pub stoa: Option<PathBuf>,
     /// A baseline Stoa binary, such as the previous commit's; measured as a third server, with its
@@ -47,11 +49,12 @@ pub struct Args {
     #[arg(long, value_name = "N", default_value_t = 0,
           value_parser = clap::value_parser!(u16).range(..=1024))]
     pub busy_cores: u16,
-    /// Cluster size, all on this machine; connections are spread round-robin over the members
+    /// Cluster size, all on this machine; connections are spread round-robin over the members,
+    /// and a single client starts at the leader and moves on one member each round
     #[arg(long, value_name = "N", default_value_t = 1,
           value_parser = clap::value_parser!(u16).range(1..=5))]
     pub nodes: u16,
-    /// Connect only to the leader
+    /// Connects only to the leader, and measures only its CPU
     #[arg(long)]
     pub leader_only: bool,
     /// One-way delay between members, added by a proxy
@@ -88,14 +91,14 @@ pub struct Args {
 impl Args {
     pub fn plan(&self) -> Result<Plan, String> {
         if self.duration < Duration::from_millis(100) {
-            return Err("--duration has to be at least 100ms".to_owned());
+            return Err("--duration must be at least 100ms".to_owned());
         }
         let dir = self.dir.clone().unwrap_or_else(disk_dir);
         let dir = dir
             .canonicalize()
             .map_err(|e| format!("--dir {}: {e}", dir.display()))?;
         if !dir.is_dir() {
-            return Err(format!("--dir {} is no directory", dir.display()));
+            return Err(format!("--dir {} is not a directory", dir.display()));
         }
         let etcd = match &self.etcd {
             Some(path) => peer::etcd_at(path).map_err(|why| format!("--etcd {why}"))?,
@@ -154,7 +157,8 @@ impl Args {
         };
         let disks: Vec<&str> = self.disk.iter().map(|disk| disk.name()).collect();
         let command = format!(
-            "cargo run --release -p stoa-benches -- side_by_side --rounds {} --duration {} --warm-up {}",
+            "cargo run --release -p stoa-benches -- side_by_side --rounds {} --duration {} \
+             --warm-up {}",
             self.rounds,
             span(self.duration),
             span(self.warm_up)
@@ -199,7 +203,7 @@ pub fn stoa(flag: &str, path: Option<&Path>, shards: Option<u16>) -> Result<Side
     let mut lines = said.lines();
     let version = lines.find_map(|line| line.strip_prefix("Stoa Version: "));
     let version = version
-        .ok_or_else(|| format!("{shown} is no Stoa: asked for its version it does not name one"))?;
+        .ok_or_else(|| format!("{shown} is not a Stoa binary: --version prints no Stoa version"))?;
     Ok(Side {
         name: "stoa".to_owned(),
         kind: shards.map_or(Kind::StoaByDefault, Kind::Stoa),

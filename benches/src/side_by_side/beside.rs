@@ -22,9 +22,9 @@ const CHUNKS_PER_SYNC: u64 = 16;
 const CHUNKS_PER_FILE: u64 = 1024;
 
 pub fn about() -> String {
-    "Another process writes 3 MiB a second to the same file system: 64 KiB of random bytes 48 \
-     times a second through the page cache to the end of one file outside both data directories, \
-     with an fdatasync after each MiB; at 64 MiB the file is cut to nothing and begun anew."
+    "Another process writes 3 MiB a second to the same file system: 48 buffered appends of 64 \
+     KiB of random bytes to one file outside the data directories, with an fdatasync after each \
+     MiB. The file is truncated at 64 MiB."
         .to_owned()
 }
 
@@ -88,7 +88,7 @@ impl BackgroundWriter {
         match numbers {
             Some((bytes, millis)) if status.success() => Ok(Wrote { bytes, millis }),
             _ => Err(io::Error::other(format!(
-                "the other writes failed ({status}): {}",
+                "the background writer failed ({status}): {}",
                 why.trim()
             ))),
         }

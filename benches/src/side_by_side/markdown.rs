@@ -39,6 +39,7 @@ pub fn page(plan: &Plan, ended: &Ended, command: &str, run: &Run) -> String {
         match part {
             Part::Heading(text) => out += &format!("### {text}\n\n"),
             Part::Text(text) => paragraph(&mut out, &text),
+            Part::Table(table) if table.columns[0] == "load" => rows(&mut out, &pivot(&table)),
             Part::Table(table) => rows(&mut out, &table),
             Part::Warning(_) | Part::Plot(_) => {}
         }
@@ -80,6 +81,23 @@ fn paragraph(out: &mut String, text: &str) {
     out.push_str("\n\n");
 }
 
+/// Turns a table with a row per load and figure into one with a row per load and server.
+fn pivot(table: &Table) -> Table {
+    let loads: Vec<_> = table.rows.chunk_by(|a, b| a[0] == b[0]).collect();
+    let figures = loads.iter().take(1).copied().flatten();
+    let mut columns = vec!["load".to_owned(), "server".to_owned()];
+    columns.extend(figures.map(|row| row[1].clone()));
+    let mut rows = Vec::new();
+    for load in loads {
+        for (at, server) in table.columns.iter().enumerate().skip(2) {
+            let mut row = vec![load[0][0].clone(), server.clone()];
+            row.extend(load.iter().map(|figure| figure[at].clone()));
+            rows.push(row);
+        }
+    }
+    Table::new("", columns, rows)
+}
+
 /// Renders a table, blanking a first cell that repeats the one above.
 fn rows(out: &mut String, table: &Table) {
     out.push_str(&line(&table.columns));
@@ -109,6 +127,16 @@ fn escaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pivot_makes_a_row_per_load_and_server() {
+        let cells = |row: &str| row.split(' ').map(str::to_owned).collect::<Vec<_>>();
+        let by_figure = ["a p50 1 2", "a p99 3 4", "b p50 5 6", "b p99 7 8"].map(cells);
+        let table = pivot(&Table::new("", cells("load figure x y"), by_figure));
+        assert_eq!(table.columns, cells("load server p50 p99"));
+        let by_server = ["a x 1 3", "a y 2 4", "b x 5 7", "b y 6 8"].map(cells);
+        assert_eq!(table.rows, by_server);
+    }
 
     #[test]
     fn a_table_has_a_cell_for_each_column_whatever_is_in_it() {

@@ -111,7 +111,7 @@ pub enum Early {
 impl From<Early> for Failure {
     fn from(early: Early) -> Self {
         match early {
-            Early::Stopped => "ended before all was measured".into(),
+            Early::Stopped => "interrupted".into(),
             Early::Failed(why) => why.into(),
         }
     }
@@ -156,8 +156,8 @@ fn rounds(plan: &Plan, stop: Stop, ended: &mut Ended) -> Result<(), Early> {
                     side: &plan.sides[side],
                 };
                 let Ended { results, lives, .. } = ended;
-                let told = |load: &_, sample| results.add((*disk, load), round, side, sample);
-                turn.take(loads, told, lives)?;
+                let on_sample = |load: &_, sample| results.add((*disk, load), round, side, sample);
+                turn.take(loads, on_sample, lives)?;
             }
         }
     }
@@ -192,8 +192,8 @@ fn throttle(settings: &Settings, disk: Disk) -> Result<Option<Throttle>, String>
     }
     let made = Throttle::new(&settings.dir, settings.throttle).map_err(|why| {
         format!(
-            "--disk throttled: {why} (it takes root, a kernel with the blkio or io controller, \
-             and a --dir on a block device; leave it out to measure the others)"
+            "--disk throttled: {why} (it needs root, the blkio or io cgroup controller, and a \
+             --dir on a block device; omit it to measure the others)"
         )
     });
     made.map(Some)
@@ -210,19 +210,19 @@ pub struct Turn<'a> {
 }
 
 impl Turn<'_> {
-    /// Starts the server or cluster on fresh data, runs each load and passes its sample to `told`.
-    /// Appends the run's statistics to `lives` even if a load fails.
+    /// Starts the server or cluster on fresh data, runs each load and passes its sample to
+    /// `on_sample`. Appends the run's statistics to `lives` even if a load fails.
     pub fn take(
         &self,
         loads: &[&'static Workload],
-        mut told: impl FnMut(&'static Workload, Sample),
+        mut on_sample: impl FnMut(&'static Workload, Sample),
         lives: &mut Vec<ServerRun>,
     ) -> Result<(), Early> {
         let Turn { settings, side, .. } = *self;
         let throttle = throttle(settings, self.disk).map_err(Early::Failed)?;
         let throttle = throttle.map(Arc::new);
         let begun = Instant::now();
-        self.tell("starting");
+        self.show_progress("starting");
         let targets = self.start(throttle.clone())?;
         let started = begun.elapsed();
         let beside = match self.disk {
@@ -230,7 +230,7 @@ impl Turn<'_> {
             Disk::Plain | Disk::Throttled => None,
         };
         let busy = BusyCores::start(settings.busy_cores).map_err(failed)?;
-        let asked = self.ask(loads, &targets, &mut told);
+        let asked = self.ask(loads, &targets, &mut on_sample);
         drop(busy);
         let beside = beside
             .map(BackgroundWriter::finish)
@@ -272,31 +272,31 @@ impl Turn<'_> {
         };
         let extra: Vec<&str> = side.extra.iter().map(String::as_str).collect();
         match Target::cluster_as(&side.kind, self.settings.nodes, &extra, &launch) {
-            Ok(targets) => targets.ok_or_else(|| failed("the server is not here")),
+            Ok(targets) => targets.ok_or_else(|| failed("server binary not found")),
             Err(_) if self.stop.is_set() => Err(Early::Stopped),
-            Err(e) => Err(failed(format!("{} does not start: {e}", side.name))),
+            Err(e) => Err(failed(format!("{} failed to start: {e}", side.name))),
         }
     }
 
-    /// Runs each load against running servers and passes its sample to `told`.
+    /// Runs each load against running servers and passes its sample to `on_sample`.
     pub fn ask(
         &self,
         loads: &[&'static Workload],
         targets: &[Target],
-        told: &mut impl FnMut(&'static Workload, Sample),
+        on_sample: &mut impl FnMut(&'static Workload, Sample),
     ) -> Result<(), Early> {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_all().build().map_err(failed)?;
         for load in loads {
             let sample = self.one_load(load, targets, &runtime)?;
-            self.tell(&format!(
+            self.show_progress(&format!(
                 "{:<10} {:>10}  p50 {:>8}  p99 {:>8}",
                 load.name,
                 number::rate(sample.operations_per_second),
                 number::latency_of(sample.latency_us.p50 * 1e3),
                 number::latency_of(sample.latency_us.p99 * 1e3),
             ));
-            told(load, sample);
+            on_sample(load, sample);
         }
         Ok(())
     }
@@ -331,7 +331,7 @@ impl Turn<'_> {
         }
         let outcome = outcome.map_err(|status| named(status.to_string()))?;
         drop(progress);
-        sound(&outcome).map_err(named)?;
+        check_outcome(&outcome).map_err(named)?;
         if matches!(workload.operation, Operation::Get | Operation::Range) {
             let read = local.block_on(runtime, read_back(addrs[0]));
             read.map_err(named)?;
@@ -343,7 +343,7 @@ impl Turn<'_> {
     /// the next member in each round.
     async fn endpoints(&self, targets: &[Target]) -> Result<Vec<SocketAddr>, String> {
         let leader = tokio::time::timeout(START_TIMEOUT, Target::leader(targets)).await;
-        let leader = leader.map_err(|_| "no member leads")?;
+        let leader = leader.map_err(|_| "the cluster has no leader")?;
         if self.settings.leader_only {
             return Ok(vec![targets[leader].addr()]);
         }
@@ -353,7 +353,7 @@ impl Turn<'_> {
     }
 
     /// Prints progress to stderr, since results may go to stdout.
-    fn tell(&self, what: &str) {
+    fn show_progress(&self, what: &str) {
         let (rounds, disk) = (self.settings.rounds, self.disk.name());
         let (round, side) = (self.round + 1, &self.side.name);
         eprintln!("{disk} disk, round {round} of {rounds}, {side}: {what}");
@@ -361,7 +361,7 @@ impl Turn<'_> {
 }
 
 /// Rejects a measurement with errors or without responses.
-fn sound(outcome: &Outcome) -> Result<(), String> {
+fn check_outcome(outcome: &Outcome) -> Result<(), String> {
     let (errors, operations) = (outcome.record.errors_total(), outcome.operations());
     if errors > 0 {
         let all = outcome.record.errors.borrow();
@@ -370,7 +370,7 @@ fn sound(outcome: &Outcome) -> Result<(), String> {
         return Err(format!("{errors} errors, such as {last}"));
     }
     if operations == 0 {
-        return Err("nothing was answered; give a longer --duration".to_owned());
+        return Err("no operation completed; give a longer --duration".to_owned());
     }
     Ok(())
 }
@@ -392,7 +392,7 @@ async fn read_back(addr: SocketAddr) -> Result<(), String> {
     if whole == RANGE_KEYS {
         return Ok(());
     }
-    Err(format!("of {RANGE_KEYS} keys {whole} are there to be read"))
+    Err(format!("read back only {whole} of {RANGE_KEYS} keys"))
 }
 
 /// The name of the tuning profile that Stoa's first start has picked.

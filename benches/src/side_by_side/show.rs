@@ -13,10 +13,10 @@ use super::workload::{Disk, Figure, KEYS, RANGE_KEYS, VALUE_BYTES};
 const PLOTTED: [(Figure, &str); 4] = [
     (Figure::Throughput, "Operations a second: more is better"),
     (Figure::P50, "Median latency: less is better"),
-    (Figure::P99, "99th percentile of latency: less is better"),
+    (Figure::P99, "p99 latency: less is better"),
     (
         Figure::ServerCpu,
-        "Server CPU for an operation: less is better",
+        "Server CPU per operation: less is better",
     ),
 ];
 
@@ -24,8 +24,8 @@ pub fn report(plan: &Plan, ended: &Ended) -> Report {
     let mut parts: Vec<Part> = warnings(ended).into_iter().map(Part::Warning).collect();
     parts.push(Part::Heading(format!("Ratios, {}", ratio_name(plan, ETCD))));
     parts.push(Part::Text(
-        "Each marker is the median of the rounds' ratios, its line reaches from the lowest to the \
-         highest round, and a short upright line is what is aimed at."
+        "Each marker is the median of the rounds' ratios. Its line spans the lowest to the \
+         highest round, and a short vertical line marks the target."
             .to_owned(),
     ));
     parts.extend(plots(plan, ended).into_iter().map(Part::Plot));
@@ -58,10 +58,10 @@ fn others(plan: &Plan) -> std::ops::Range<usize> {
 pub(super) fn warnings(ended: &Ended) -> Vec<String> {
     let early = match &ended.early {
         None => return Vec::new(),
-        Some(Early::Stopped) => "The run was ended before its time".to_owned(),
+        Some(Early::Stopped) => "The run was interrupted".to_owned(),
         Some(Early::Failed(why)) => format!("The run ended early: {}", why.trim()),
     };
-    vec![format!("{early}; this is what was measured before.")]
+    vec![format!("{early}; results are partial.")]
 }
 
 fn facts(plan: &Plan) -> Vec<(String, String)> {
@@ -72,7 +72,7 @@ fn facts(plan: &Plan) -> Vec<(String, String)> {
     }
     if plan.settings.nodes > 1 {
         let asked = if plan.settings.leader_only {
-            ", the leader alone is asked and measured"
+            ", only the leader is contacted and measured"
         } else {
             ""
         };
@@ -101,7 +101,7 @@ fn facts(plan: &Plan) -> Vec<(String, String)> {
 
 pub(super) fn busy_host(plan: &Plan) -> String {
     match plan.settings.busy_cores {
-        0 => "Nothing else runs on the host by this run.".to_owned(),
+        0 => "The run adds no background CPU load.".to_owned(),
         1 => "A busy loop runs beside each server.".to_owned(),
         loops => format!("{loops} busy loops run beside each server."),
     }
@@ -182,8 +182,8 @@ fn bars(ended: &Ended, disk: Disk) -> Option<Table> {
         ]
     };
     let rows: Vec<_> = judged(ended, disk).into_iter().map(row).collect();
-    let columns = ["aimed at", "aim", "ratio", "reached"].map(str::to_owned);
-    (!rows.is_empty()).then(|| Table::new("What was aimed at", columns.to_vec(), rows))
+    let columns = ["figure", "target", "ratio", "met"].map(str::to_owned);
+    (!rows.is_empty()).then(|| Table::new("Targets", columns.to_vec(), rows))
 }
 
 fn judged(ended: &Ended, disk: Disk) -> Vec<(Measured<'_>, Judged)> {
@@ -216,7 +216,7 @@ fn lives(ended: &Ended, disk: Disk) -> String {
     for server in servers.into_iter().rev() {
         let of = || on_disk.iter().filter(|life| life.server == server);
         let starts = Spread::of(of().map(|life| life.start_seconds));
-        let mut text = format!("{server} served {} s after its start", cell(starts));
+        let mut text = format!("{server} was ready {} s after its start", cell(starts));
         let mut profiles: Vec<&str> = of().filter_map(|life| life.profile.as_deref()).collect();
         profiles.sort_unstable();
         profiles.dedup();
@@ -235,7 +235,7 @@ fn lives(ended: &Ended, disk: Disk) -> String {
     };
     if let Some(rate) = Spread::of(on_disk.iter().filter_map(mib)) {
         said.push(format!(
-            "the other process wrote {} MiB/s",
+            "the background writer wrote {} MiB/s",
             cell(Some(rate))
         ));
     }
@@ -254,7 +254,7 @@ fn loads(plan: &Plan) -> Table {
             rows.push(row);
         }
     }
-    Table::new("", ["load", "what is asked", "clients"], rows)
+    Table::new("", ["load", "operation", "clients"], rows)
 }
 
 fn plots(plan: &Plan, ended: &Ended) -> Vec<Plot> {
@@ -306,9 +306,9 @@ fn verdict(ended: &Ended, plan: &Plan) -> Option<(Tone, String)> {
         .collect();
     match (all.len(), missed.as_slice()) {
         (0, _) => None,
-        (bars, []) => Some((Tone::Good, format!("all {bars} aims are reached"))),
+        (bars, []) => Some((Tone::Good, format!("all {bars} targets met"))),
         (bars, _) => {
-            let text = format!("{} of {bars} aims missed: ", missed.len());
+            let text = format!("{} of {bars} targets missed: ", missed.len());
             Some((Tone::Fair, text + &missed.join("; ")))
         }
     }

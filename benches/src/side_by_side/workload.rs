@@ -168,7 +168,7 @@ pub const ALL: &[Workload] = &[
     },
     Workload {
         name: "txn-64",
-        about: "puts of 64 clients if nobody has changed the key, in a transaction",
+        about: "compare-and-put transactions of 64 clients",
         operation: Operation::CompareAndPut,
         conns: 8,
         clients: 64,
@@ -184,7 +184,7 @@ pub const ALL: &[Workload] = &[
     },
     Workload {
         name: "watch-64",
-        about: "events told to 64 watchers of what 8 clients put",
+        about: "events delivered to 64 watchers from 8 writers",
         operation: Operation::WatchFanout,
         conns: 8,
         clients: 8,
@@ -197,7 +197,7 @@ impl Workload {
     /// If `name` is not in [`ALL`].
     pub fn named(name: &str) -> &'static Self {
         let found = ALL.iter().find(|load| load.name == name);
-        found.expect("the program names only its own loads")
+        found.expect("only built-in workloads are named")
     }
 
     /// The goals on `disk`.
@@ -272,7 +272,7 @@ pub fn named(text: &str) -> Result<String, String> {
         return Ok(text.to_owned());
     }
     let names: Vec<&str> = ALL.iter().map(|w| w.name).collect();
-    Err(format!("there are {}", names.join(", ")))
+    Err(format!("possible values: {}", names.join(", ")))
 }
 
 /// The disk condition during a measurement.
@@ -297,20 +297,20 @@ impl Disk {
 
     pub fn title(self) -> &'static str {
         match self {
-            Disk::Plain => "The disk as it is",
-            Disk::Throttled => "A slow disk",
-            Disk::Busy => "A disk with other writes",
+            Disk::Plain => "Plain disk",
+            Disk::Throttled => "Throttled disk",
+            Disk::Busy => "Disk with background writes",
         }
     }
 
     /// Describes the condition for the report. `writes` is the throttle's IOPS limit.
     pub fn about(self, writes: u32) -> String {
         match self {
-            Disk::Plain => "Nothing else is written to it by this run.".to_owned(),
+            Disk::Plain => "The run adds no background writes.".to_owned(),
             Disk::Throttled => format!(
-                "Each server runs alone in a group of processes of which the kernel lets {writes} \
-                 writes a second through to the disk, from its first start on (blkio throttle, \
-                 write_iops); the members of a cluster share one."
+                "From its first start, each server runs in its own cgroup, limited to {writes} \
+                 writes a second (blkio throttle, write_iops). The members of a cluster share \
+                 one cgroup."
             ),
             Disk::Busy => beside::about(),
         }
