@@ -28,7 +28,7 @@ async fn all_who_wait_for_an_attempt_to_connect_are_told_when_it_fails() {
         let slot = slot_of(&listener).await;
         drop(listener.accept().await.unwrap());
         drop(listener);
-        while slot.sound().is_some() {
+        while slot.usable().is_some() {
             yield_now().await;
         }
         let before = slot.number.get();
@@ -49,7 +49,7 @@ async fn a_server_that_is_back_is_connected_to_again() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let slot = slot_of(&listener).await;
         drop(listener.accept().await.unwrap());
-        while slot.sound().is_some() {
+        while slot.usable().is_some() {
             yield_now().await;
         }
         assert!(slot.channel().await.is_ok());
