@@ -1,0 +1,84 @@
+//! Runs the commands of the README and of the operator's manual: see `tests/manual/run.py`.
+
+use std::process::Command;
+
+use testkit::{node, peer};
+
+fn run(scenario: &str) {
+    let etcd = peer::reference("etcd").path;
+    let output = Command::new("python3")
+        .arg("-B")
+        .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/manual/run.py"))
+        .arg(scenario)
+        .arg(node::stoa().unwrap())
+        .arg(node::loadgen().unwrap())
+        .arg(etcd.parent().unwrap())
+        .output()
+        .expect("python3 is installed");
+    assert!(
+        output.status.success(),
+        "{}{}",
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr)
+    );
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn readme() {
+    run("readme");
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn lost_member() {
+    run("lost_member");
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn lost_quorum() {
+    run("lost_quorum");
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn backup_and_restore() {
+    run("backup_and_restore");
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn nospace() {
+    run("nospace");
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn full_disk() {
+    run("full_disk");
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn corruption() {
+    run("corruption");
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn certificate_rotation() {
+    run("certificate_rotation");
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn users_and_roles() {
+    run("users_and_roles");
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn migration() {
+    run("migration");
+}

@@ -1,0 +1,354 @@
+"""What an operator does with each page, and what they should find afterwards."""
+
+import json
+import shutil
+import subprocess
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+from hosts import DEADLINE, PASSWORD, Host, check, wait
+from pages import Block
+
+Pages = dict[str, list[Block]]
+Scenario = Callable[[Pages], None]
+
+# Each scenario by name, with the sections all of whose blocks it has to run.
+SCENARIOS: dict[str, tuple[Scenario, tuple[str, ...]]] = {}
+
+
+def covers(*sections: str) -> Callable[[Scenario], Scenario]:
+    def register(scenario: Scenario) -> Scenario:
+        SCENARIOS[scenario.__name__] = (scenario, sections)
+        return scenario
+
+    return register
+
+
+def on_all(hosts: list[Host], block: Block) -> None:
+    """Runs a block on all hosts at once, since a start waits for a majority."""
+    with ThreadPoolExecutor(len(hosts)) as threads:
+        list(threads.map(lambda host: host.run(block), hosts))
+
+
+def installed(pages: Pages, name: str) -> Host:
+    host = Host(name)
+    host.run(pages["install#install"][0])
+    return host
+
+
+def configured(pages: Pages, names: str) -> list[Host]:
+    hosts = [installed(pages, name) for name in names]
+    on_all(hosts, pages["clusters#form-a-cluster"][0])
+    return hosts
+
+
+def start(pages: Pages, hosts: list[Host]) -> None:
+    """Forms the cluster, and writes the key that `check_cluster` looks for."""
+    on_all(hosts, pages["clusters#form-a-cluster"][1])
+    hosts[0].sh("etcdctl put kept value")
+    check_cluster(hosts)
+
+
+def member_ids(host: Host) -> dict[str, str]:
+    rows = [line.split(", ") for line in host.sh("etcdctl member list").splitlines()]
+    return {row[2]: row[0] for row in rows}
+
+
+def status(host: Host) -> Any:
+    return json.loads(host.sh("etcdctl endpoint status -w json"))[0]["Status"]
+
+
+def check_cluster(hosts: list[Host]) -> None:
+    """Checks that exactly these hosts are members, and that each has the data and takes writes."""
+    names = {host.name for host in hosts}
+    wait(f"the members are {names}", lambda: set(member_ids(hosts[0])) == names)
+    for host in hosts:
+        host.wait_until_ready()
+        check(host.get("kept") == "value", f"{host.name} has the data")
+        host.sh("etcdctl put written-on $NAME")
+        check(hosts[0].get("written-on") == host.name, f"{host.name} writes to the same cluster")
+
+
+def rejoin(pages: Pages, host: Host, cluster: list[Host]) -> None:
+    """Follows the runbook for a lost member at the same address."""
+    confirm, compare = pages["recovery#lost-member"]
+    before = member_ids(cluster[0])
+    host.run(confirm)
+    check_cluster(cluster)
+    check(member_ids(host) == before, "the member keeps its ID")
+    check("existing" not in host.sh("cat /etc/default/stoa"), "the confirmation is used once")
+
+    def hashes_agree() -> bool:
+        hashes = [line.split(", ", 1)[1] for line in host.run(compare).splitlines() if ", " in line]
+        return len(hashes) == len(cluster) and len(set(hashes)) == 1
+
+    wait("all members have the same hash", hashes_agree)
+
+
+def stop(server: subprocess.Popen[bytes]) -> None:
+    server.terminate()
+    server.wait(DEADLINE)
+
+
+def issue(pages: Pages, authority: Host, hosts: list[Host]) -> None:
+    _, for_member, for_client, *_ = pages["security#set-up-tls"]
+    for host in hosts:
+        authority.run(for_member, NAME=host.name, IP=host.ip)
+    authority.run(for_client)
+
+
+def distribute(pages: Pages, authority: Host, hosts: list[Host]) -> None:
+    for host in hosts:
+        for file in ["ca.pem", "client.pem", "client.key", f"{host.name}.pem", f"{host.name}.key"]:
+            shutil.copy(authority.home / file, host.home)
+        host.run(pages["security#set-up-tls"][3])
+
+
+def tls_cluster(pages: Pages) -> tuple[Host, list[Host]]:
+    """Returns the host with the CA, and the running members."""
+    create_ca, _, _, _, settings, client_settings = pages["security#set-up-tls"]
+    authority, hosts = Host("z"), configured(pages, "abc")
+    authority.run(create_ca)
+    issue(pages, authority, hosts)
+    distribute(pages, authority, hosts)
+    on_all(hosts, settings)
+    on_all(hosts, client_settings)
+    start(pages, hosts)
+    return authority, hosts
+
+
+def has_alarm(host: Host) -> bool:
+    return "NOSPACE" in host.sh("etcdctl alarm list")
+
+
+def fill(host: Host, value_bytes: int) -> None:
+    """Writes keys under `unneeded/` until NOSPACE is raised."""
+    for number in range(1000):
+        if not host.put(f"unneeded/more-{number}", b"x" * value_bytes) and has_alarm(host):
+            return
+    check(False, "NOSPACE is raised")
+
+
+@covers("README#install-run-test")
+def readme(pages: Pages) -> None:
+    install, serve, use, test, measure = pages["README#install-run-test"]
+    host = Host("a")
+    host.run(install)
+    host.sh("stoa --version")
+    server = host.serve(serve)
+    host.wait_until_ready()
+    check(host.run(use).split() == ["OK", "hello", "world"], "the key is read back")
+    check((host.home / "default.stoa").is_dir(), "the data is in default.stoa")
+    stop(server)
+    host.run(test)
+    code = host.serve(measure).wait(DEADLINE)
+    check(code == 3, f"a directory in memory is judged unfit (exit code 3, not {code})")
+
+
+@covers(
+    "clusters#form-a-cluster",
+    "clusters#add-a-member",
+    "clusters#remove-or-restart-a-member",
+    "recovery#lost-member",
+)
+def lost_member(pages: Pages) -> None:
+    a, b, c, d = configured(pages, "abcd")
+    start(pages, [a, b, c])
+    c.crash()
+    c.sh("rm -r /var/lib/stoa/*")
+    a.sh("etcdctl put missed 1")
+    rejoin(pages, c, [a, b, c])
+
+    lost = member_ids(a)["b"]
+    b.crash()
+    a.run(pages["clusters#remove-or-restart-a-member"][0], ID=lost)
+    d.run(pages["clusters#add-a-member"][0])
+    check_cluster([a, c, d])
+
+
+@covers("recovery#lost-quorum", "recovery#set-data-aside")
+def lost_quorum(pages: Pages) -> None:
+    inspect, force = pages["recovery#lost-quorum"]
+    a, b, c = hosts = configured(pages, "abc")
+    start(pages, hosts)
+    revision = status(a)["header"]["revision"]
+    b.crash()
+    c.crash()
+    wait("there is no leader", lambda: "has_leader 0" in a.page("/metrics"))
+    check(a.run(inspect).split()[0] == str(revision), "the survivor's revision is printed")
+    a.sh("stoa snapshot status survivor.db")
+    a.run(force)
+    check_cluster([a])
+    for host in [b, c]:
+        host.run(pages["recovery#set-data-aside"][0])
+        host.run(pages["clusters#add-a-member"][0])
+    a.sh("systemctl restart stoa")
+    check_cluster(hosts)
+
+
+@covers("recovery#back-up", "recovery#restore-from-a-snapshot")
+def backup_and_restore(pages: Pages) -> None:
+    restore, start_all = pages["recovery#restore-from-a-snapshot"]
+    _, hosts = tls_cluster(pages)
+    a = hosts[0]
+    a.run(pages["recovery#back-up"][0])
+    a.sh("etcdctl put kept overwritten")
+    seen = status(a)["header"]["revision"]
+    for host in hosts[1:]:
+        shutil.copy(a.home / "saved.db", host.home)
+    on_all(hosts, pages["recovery#set-data-aside"][0])
+    on_all(hosts, restore)
+    on_all(hosts, start_all)
+    check(status(a)["header"]["revision"] > seen, "the revision is above any that clients saw")
+    check_cluster(hosts)
+
+
+@covers("recovery#nospace", "monitoring#endpoints")
+def nospace(pages: Pages) -> None:
+    hosts = configured(pages, "abc")
+    for host in hosts:
+        host.sh("echo ETCD_QUOTA_BACKEND_BYTES=1000000 >> /etc/default/stoa")
+    start(pages, hosts)
+    a = hosts[0]
+    fill(a, 200_000)
+    overview = a.run(pages["monitoring#endpoints"][0])
+    check(all(host.ip in overview for host in hosts), f"all members are listed: {overview}")
+    check("NOSPACE" in overview, f"the alarm is listed: {overview}")
+    a.run(pages["recovery#nospace"][0])
+    wait("all have compacted", lambda: all(status(h)["dbSizeInUse"] < 500_000 for h in hosts))
+    check_cluster(hosts)
+    check(not has_alarm(a), "the alarm is gone")
+
+
+@covers("install#install", "recovery#full-disk")
+def full_disk(pages: Pages) -> None:
+    free_space, disarm = pages["recovery#full-disk"]
+    a = installed(pages, "a")
+    a.run(pages["install#install"][1])
+    a.sh("etcdctl put kept value")
+    for number in range(24):
+        a.sh(f"head -c 1000000 /dev/zero | etcdctl put unneeded/{number}")
+    # The restart moves those values from the WAL, which never shrinks, to pages.
+    a.sh("systemctl restart stoa")
+    a.attempt("cat /dev/zero > /var/lib/stoa/other")
+    fill(a, 1_000_000)
+    wait("the disk is full", lambda: "stoa_disk_full 1" in a.page("/metrics"))
+    a.run(free_space)
+    a.run(disarm)
+    a.sh("etcdctl put written again")
+    check(a.get("kept") == "value", "the data is there")
+    check(not has_alarm(a), "the alarm is gone")
+
+
+@covers("recovery#corruption")
+def corruption(pages: Pages) -> None:
+    (find_damage,) = pages["recovery#corruption"]
+    a, _, c = hosts = configured(pages, "abc")
+    start(pages, hosts)
+    value = "0123456789" * 1000
+    a.sh(f"etcdctl put damaged {value}")
+    check(c.get("damaged") == value, "the member has the value")
+    c.sh("etcdctl defrag; systemctl stop stoa")
+    files = [f for f in c.file("/var/lib/stoa").rglob("*.pages") if b"01234" in f.read_bytes()]
+    check(files, "the value is in a page")
+    for file in files:
+        file.write_bytes(file.read_bytes().replace(b"01234", b"43210"))
+    c.sh("systemctl start stoa")
+
+    def names_only_c() -> bool:
+        found = a.attempt(find_damage.text)
+        hashed = [host for host in hosts if host.ip in found.stdout]
+        return found.returncode != 0 and c.ip in found.stderr and hashed == hosts[:2]
+
+    wait("the damaged member alone fails", names_only_c)
+    c.run(pages["recovery#set-data-aside"][0])
+    rejoin(pages, c, hosts)
+    a.run(find_damage)
+    check(c.get("damaged") == value, "the value is sound again")
+
+
+@covers("security#set-up-tls", "security#rotate-certificates")
+def certificate_rotation(pages: Pages) -> None:
+    show, trust_both, trust_new = pages["security#rotate-certificates"]
+    authority, hosts = tls_cluster(pages)
+
+    def admits(host: Host, client: str, port: int = 2379) -> bool:
+        files = f"--cacert /etc/stoa/ca.pem --cert {client}.pem --key {client}.key"
+        return host.attempt(f"curl -fsS {files} https://$IP:{port}/version").returncode == 0
+
+    def wait_until_served(host: Host) -> None:
+        serial = host.sh("openssl x509 -noout -serial -in $NAME.pem")
+        wait("the new certificate is served", lambda: serial in host.run(show))
+
+    def renew() -> None:
+        distribute(pages, authority, hosts)
+        for host in hosts:
+            wait_until_served(host)
+        check_cluster(hosts)
+
+    a = hosts[0]
+    check(admits(a, "a", 2380), "a member's certificate opens the peer port")
+    check(not admits(a, "client", 2380), "a client's certificate does not")
+    issue(pages, authority, hosts)
+    renew()
+
+    a.sh("cp client.pem former.pem; cp client.key former.key")
+    authority.run(trust_both)
+    distribute(pages, authority, hosts)
+    issue(pages, authority, hosts)
+    new_client = str(authority.home / "client")
+    wait("all trust the new CA", lambda: all(admits(host, new_client) for host in hosts))
+    renew()
+    check(admits(a, "former"), "the old CA is still trusted")
+    authority.run(trust_new)
+    distribute(pages, authority, hosts)
+    wait("the old CA is refused", lambda: not admits(a, "former"))
+    # Only new connections show that the members accept each other.
+    hosts[2].sh("systemctl restart stoa")
+    check_cluster(hosts)
+
+
+@covers("security#users-and-roles")
+def users_and_roles(pages: Pages) -> None:
+    a = installed(pages, "a")
+    a.run(pages["install#install"][1])
+    a.sh("etcdctl put app/key readable")
+    check("readable" in a.run(pages["security#users-and-roles"][0]), "ann reads her prefix")
+    check(not a.put("app/key", b"anonymous"), "a write without a login is refused")
+    denied = a.attempt(f"etcdctl --user ann:{PASSWORD} put app/key by-ann")
+    check(denied.returncode != 0, "a write by ann is refused")
+    a.sh(f"etcdctl --user root:{PASSWORD} put app/key by-root")
+
+
+@covers("migrate#from-etcd", "migrate#undo-a-migration", "migrate#back-to-etcd")
+def migration(pages: Pages) -> None:
+    a = installed(pages, "a")
+    a.sh("""printf '%s\\n' ETCD_NAME=default ETCD_INITIAL_CLUSTER=default=http://localhost:2380 \\
+        ETCD_INITIAL_ADVERTISE_PEER_URLS=http://localhost:2380 > /etc/default/stoa""")
+
+    def serve(program: str, directory: str) -> subprocess.Popen[bytes]:
+        server = a.serve(f"{program} --data-dir {directory}")
+        a.wait_until_ready()
+        return server
+
+    server = serve("etcd", "/var/lib/etcd")
+    a.sh("etcdctl put owner etcd")
+    a.run(pages["migrate#from-etcd"][0])
+    stop(server)
+
+    server = serve("stoa", "/var/lib/etcd")
+    check(a.get("owner") == "etcd", "etcd's data is imported")
+    a.sh("etcdctl put owner stoa")
+    a.run(pages["recovery#back-up"][0])
+    stop(server)
+
+    a.run(pages["migrate#back-to-etcd"][0])
+    server = serve("etcd", "/var/lib/etcd-new")
+    check(a.get("owner") == "stoa", "etcd serves Stoa's writes")
+    stop(server)
+
+    a.shell_state += "cd /var/lib/etcd\n"
+    a.run(pages["migrate#undo-a-migration"][0])
+    serve("etcd", "/var/lib/etcd")
+    check(a.get("owner") == "etcd", "etcd serves its data from before the migration")

@@ -1,0 +1,139 @@
+"""The only programs of the pages that are not the real ones: `stand_ins.py PROGRAM ARGUMENT...`.
+
+- `systemctl` starts and stops the installed unit's process with the unit's user, state directory
+  and environment file, and waits for its notification. It applies no sandbox and restarts nothing.
+- `cargo build` and `cargo run` use the binaries under test. `cargo test` is not run, but has to
+  be the command that CI runs.
+
+`sudo` just runs its arguments (hosts.py), since the caller is root.
+"""
+
+import os
+import select
+import shlex
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+
+ROOT = Path("/run/manual")
+REPOSITORY = ROOT / "repository"
+BUILT = ROOT / "built"
+UNIT = Path("/etc/systemd/system/stoa.service")
+# In the host's home directory.
+PID_FILE = "stoa.pid"
+LOG_FILE = "server.log"
+
+# For every server: little CPU, and no election because the machine is busy.
+SERVER_SETTINGS = {
+    "ETCD_CORES": "1",
+    "ETCD_BCRYPT_COST": "4",
+    "ETCD_HEARTBEAT_INTERVAL": "250",
+    "ETCD_ELECTION_TIMEOUT": "5000",
+}
+
+
+def assignments(file: Path) -> dict[str, str]:
+    """Reads `NAME=value` lines as systemd does: the last one wins, and quotes are dropped."""
+    lines = file.read_text().splitlines() if file.exists() else []
+    pairs = (line.split("=", 1) for line in lines if "=" in line and not line.startswith("#"))
+    return {name: value.strip('"') for name, value in pairs}
+
+
+def running(home: Path) -> int | None:
+    """Returns a descriptor for the service's process, unless that has exited."""
+    try:
+        process = os.pidfd_open(int((home / PID_FILE).read_text()))
+    except (FileNotFoundError, ProcessLookupError):
+        return None
+    if select.select([process], [], [], 0)[0]:
+        os.close(process)
+        return None
+    return process
+
+
+def stop(home: Path, how: signal.Signals = signal.SIGTERM) -> None:
+    if (process := running(home)) is not None:
+        signal.pidfd_send_signal(process, how)
+        select.select([process], [], [], 180)
+        os.close(process)
+    (home / PID_FILE).unlink(missing_ok=True)
+
+
+def start(home: Path) -> None:
+    if running(home) is not None:
+        return
+    unit = assignments(UNIT)
+    user, state = unit["User"], Path("/var/lib", unit["StateDirectory"])
+    state.mkdir(exist_ok=True)
+    shutil.chown(state, user, user)
+    state.chmod(int(unit["StateDirectoryMode"], 8))
+    notifications = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    notifications.bind("\0notify")
+    notifications.settimeout(0.2)
+    settings = assignments(Path(unit["EnvironmentFile"].lstrip("-")))
+    with (home / LOG_FILE).open("a") as log:
+        server = subprocess.Popen(
+            shlex.split(unit["ExecStart"]),
+            env={**SERVER_SETTINGS, **settings, "NOTIFY_SOCKET": "@notify"},
+            cwd="/",
+            user=user,
+            group=user,
+            extra_groups=[],
+            umask=int(unit["UMask"], 8),
+            stdin=subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+        )
+    (home / PID_FILE).write_text(str(server.pid))
+    # The caller has the deadline.
+    while server.poll() is None:
+        try:
+            if b"READY=1" in notifications.recv(4096):
+                return
+        except TimeoutError:
+            pass
+    sys.exit(f"stoa.service exited with code {server.returncode}")
+
+
+def binary_of(package: str | None) -> Path:
+    """Returns the binary of a package of the workspace, or of its default member."""
+    workspace = tomllib.loads((REPOSITORY / "Cargo.toml").read_text())["workspace"]
+    for member in workspace["members" if package else "default-members"]:
+        manifest = tomllib.loads((REPOSITORY / member / "Cargo.toml").read_text())
+        if package in (None, manifest["package"]["name"]):
+            return BUILT / str(manifest["bin"][0]["name"])
+    sys.exit(f"the workspace has no package {package}")
+
+
+def main() -> None:
+    home = Path.home()
+    match sys.argv[1:]:
+        case ["systemctl", "start", "stoa"] | ["systemctl", "enable", "--now", "stoa"]:
+            start(home)
+        case ["systemctl", "stop", "stoa"]:
+            stop(home)
+        case ["systemctl", "restart", "stoa"]:
+            stop(home)
+            start(home)
+        case ["cargo", "build", "--release", "--bin", name] if name == binary_of(None).name:
+            Path("target/release").mkdir(parents=True)
+            Path("target/release", name).symlink_to(BUILT / name)
+        case ["cargo", "run", "--release"]:
+            os.execv(binary_of(None), ["stoa"])
+        case ["cargo", "run", "--release", "-p", package, "--", *arguments]:
+            os.execv(binary_of(package), [package, *arguments])
+        case ["cargo", "test", *_]:
+            command_line = " ".join(sys.argv[1:])
+            lines = (REPOSITORY / ".ci/run").read_text().splitlines()
+            if not any(f"{command_line} " in line.split("#")[0] + " " for line in lines):
+                sys.exit(f"CI does not run `{command_line}`")
+        case other:
+            sys.exit(f"no stand-in for `{shlex.join(other)}`")
+
+
+if __name__ == "__main__":
+    main()
