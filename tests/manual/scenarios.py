@@ -105,16 +105,16 @@ def distribute(pages: Pages, authority: Host, hosts: list[Host]) -> None:
         host.run(pages["security#set-up-tls"][3])
 
 
-def tls_cluster(pages: Pages) -> tuple[Host, list[Host]]:
-    """Returns the host with the CA, and the running members."""
+def tls_cluster(pages: Pages, names: str = "abc") -> tuple[Host, list[Host]]:
+    """Returns the host with the CA, and the named hosts, of which the first three are members."""
     create_ca, _, _, _, settings, client_settings = pages["security#set-up-tls"]
-    authority, hosts = Host("z"), configured(pages, "abc")
+    authority, hosts = Host("z"), configured(pages, names)
     authority.run(create_ca)
     issue(pages, authority, hosts)
     distribute(pages, authority, hosts)
     on_all(hosts, settings)
     on_all(hosts, client_settings)
-    start(pages, hosts)
+    start(pages, hosts[:3])
     return authority, hosts
 
 
@@ -153,8 +153,7 @@ def readme(pages: Pages) -> None:
     "recovery#lost-member",
 )
 def lost_member(pages: Pages) -> None:
-    a, b, c, d = configured(pages, "abcd")
-    start(pages, [a, b, c])
+    _, (a, b, c, d) = tls_cluster(pages, "abcd")
     c.crash()
     c.sh("rm -r /var/lib/stoa/*")
     a.sh("etcdctl put missed 1")
@@ -288,7 +287,7 @@ def certificate_rotation(pages: Pages) -> None:
         check_cluster(hosts)
 
     a = hosts[0]
-    check(admits(a, "a", 2380), "a member's certificate opens the peer port")
+    wait("a member's certificate opens the peer port", lambda: admits(a, "a", 2380))
     check(not admits(a, "client", 2380), "a client's certificate does not")
     issue(pages, authority, hosts)
     renew()
@@ -300,7 +299,7 @@ def certificate_rotation(pages: Pages) -> None:
     new_client = str(authority.home / "client")
     wait("all trust the new CA", lambda: all(admits(host, new_client) for host in hosts))
     renew()
-    check(admits(a, "former"), "the old CA is still trusted")
+    wait("the old CA is still trusted", lambda: admits(a, "former"))
     authority.run(trust_new)
     distribute(pages, authority, hosts)
     wait("the old CA is refused", lambda: not admits(a, "former"))
