@@ -82,7 +82,7 @@ impl Api {
     pub(super) async fn auth_status(&self, body: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let pb::AuthStatusRequest {} = decode(body)?;
         self.store(meta).await?;
-        self.core.catch_up_with_leader().await?;
+        self.core.leader.catch_up().await?;
         let accounts = self.core.context().guard.accounts();
         Ok(Reply::encode(&pb::AuthStatusResponse {
             header: self.accounts_header(),
@@ -113,7 +113,7 @@ impl Api {
 
     /// Verifies the password and returns the auth revision it was verified at.
     async fn compare(&self, request: &pb::AuthenticateRequest) -> Result<u64, Status> {
-        self.core.catch_up_with_leader().await?;
+        self.core.leader.catch_up().await?;
         let accounts = self.core.context().guard.accounts();
         if !accounts.is_enabled {
             return Err(AuthError::NotEnabled.into());
@@ -240,7 +240,7 @@ match self.core.context().ask_node(login).await {
     pub(super) async fn user_get(&self, body: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let request: pb::AuthUserGetRequest = decode(body)?;
         let store = self.store(meta).await?;
-        self.core.catch_up_with_leader().await?;
+        self.core.leader.catch_up().await?;
         match store.check_admin() {
             Err(error) if !store.is_user(&request.name) => return Err(error.into()),
             _ => {}
@@ -257,7 +257,7 @@ match self.core.context().ask_node(login).await {
     pub(super) async fn user_list(&self, body: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let pb::AuthUserListRequest {} = decode(body)?;
         let store = self.store(meta).await?;
-        self.core.catch_up_with_leader().await?;
+        self.core.leader.catch_up().await?;
         store.check_admin()?;
         let accounts = self.core.context().guard.accounts();
         Ok(Reply::encode(&pb::AuthUserListResponse {
@@ -311,7 +311,7 @@ match self.core.context().ask_node(login).await {
     pub(super) async fn role_get(&self, body: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let request: pb::AuthRoleGetRequest = decode(body)?;
         let store = self.store(meta).await?;
-        self.core.catch_up_with_leader().await?;
+        self.core.leader.catch_up().await?;
         match store.check_admin() {
             Err(error) if !store.has_role(&request.role) => return Err(error.into()),
             _ => {}
@@ -338,7 +338,7 @@ match self.core.context().ask_node(login).await {
     pub(super) async fn role_list(&self, body: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let pb::AuthRoleListRequest {} = decode(body)?;
         let store = self.store(meta).await?;
-        self.core.catch_up_with_leader().await?;
+        self.core.leader.catch_up().await?;
         store.check_admin()?;
         let accounts = self.core.context().guard.accounts();
         Ok(Reply::encode(&pb::AuthRoleListResponse {

@@ -40,7 +40,7 @@ impl Api {
     /// Retries [`Api::caller`], catching up first if the token's login has not replicated here yet.
     pub(super) async fn late_caller(&self, meta: &Metadata) -> Result<Option<Caller>, Error> {
         if meta.token().is_some_and(|token| self.is_early(token)) {
-            self.core.catch_up_with_leader().await?;
+            self.core.leader.catch_up().await?;
         }
         Ok(self.caller(meta)?)
     }

@@ -23,8 +23,8 @@ impl Api {
     ) -> Result<Reply, Status> {
         let request: pb::MemberListRequest = decode(message)?;
         let members = match request.linearizable {
-            true => self.core.newest_members().await?,
-            false => self.core.members().await?,
+            true => self.core.cluster.linearizable_members().await?,
+            false => self.core.cluster.members().await?,
         };
         self.store(meta).await?.check_authenticated()?;
         Ok(Reply::encode(&pb::MemberListResponse {
@@ -46,7 +46,7 @@ impl Api {
             member: request.id,
             peer_urls: request.peer_urls,
         };
-        let members = self.core.change_members(change).await?;
+        let members = self.core.cluster.change_members(change).await?;
         Ok(Reply::encode(&pb::MemberUpdateResponse {
             header: self.member_header(),
             members: listed(&members),
@@ -75,7 +75,7 @@ impl Api {
             peer_urls: peer_urls.clone(),
             is_learner: request.is_learner,
         };
-        let members = self.core.change_members(change).await?;
+        let members = self.core.cluster.change_members(change).await?;
         Ok(Reply::encode(&pb::MemberAddResponse {
             header: self.member_header(),
             member: Some(pb::Member {
@@ -96,7 +96,7 @@ impl Api {
         let request: pb::MemberRemoveRequest = decode(message)?;
         self.store(meta).await?.check_admin()?;
         let change = ChangeMembers::Remove(request.id);
-        let members = self.core.change_members(change).await?;
+        let members = self.core.cluster.change_members(change).await?;
         Ok(Reply::encode(&pb::MemberRemoveResponse {
             header: self.member_header(),
             members: listed(&members),
@@ -123,7 +123,7 @@ impl Api {
         let request: pb::MemberPromoteRequest = decode(message)?;
         self.store(meta).await?.check_admin()?;
         let change = ChangeMembers::Promote(request.id);
-        let members = self.core.change_members(change).await?;
+        let members = self.core.cluster.change_members(change).await?;
         Ok(Reply::encode(&pb::MemberPromoteResponse {
             header: self.member_header(),
             members: listed(&members),

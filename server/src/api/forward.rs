@@ -125,7 +125,7 @@ impl Api {
             if !was_open {
                 return Err(Error::NoLeader.into());
             }
-            self.core.confirm_refusal(epoch).await?;
+            self.core.leader.confirm_refusal(epoch).await?;
         }
         answer
     }
@@ -188,14 +188,14 @@ impl Api {
         };
         match removes_itself {
             true => Box::pin(self.remove_itself(call)).await,
-            false => self.core.run_on_leader(call).await,
+            false => self.core.leader.run(call).await,
         }
     }
 
     /// Responds on the leader's behalf once this member is told of its removal.
     async fn remove_itself(&self, call: Forwarded<'_>) -> Result<Reply, Status> {
         let meta = call.meta;
-        let (told, answer) = (self.removal.wait(), self.core.run_on_leader(call));
+        let (told, answer) = (self.removal.wait(), self.core.leader.run(call));
         if let Either::Right((answer, _)) = select(pin!(told), pin!(answer)).await {
             let has_stopped = self.core.context().stopped() == Some(Error::Removed);
             if answer.is_ok() || !(has_stopped || self.removal.is_announced()) {
@@ -212,7 +212,7 @@ impl Api {
             Method::KvCompact | Method::LeaseGrant | Method::LeaseRevoke | Method::Alarm
         ) || is_auth_method(method) && method != Method::Authenticate;
         let revision = header_of(reply).unwrap_or_default().revision;
-        self.core.wait_write_visible(revision, has_more).await;
+        self.core.leader.wait_write_visible(revision, has_more).await;
     }
 
     /// Returns etcd's error for a leader that was not found or not reached in time. Counts an
@@ -238,7 +238,7 @@ impl Api {
         Ok(match method {
             Method::KvTxn => {
                 let request = convert::txn(decode(message.clone())?);
-                self.core.check_txn(&request, self.limits.txn_ops)?
+                self.core.writes.check_txn(&request, self.limits.txn_ops)?
             }
             Method::KvPut
             | Method::KvDeleteRange

@@ -50,7 +50,7 @@ impl Api {
     pub(super) async fn txn(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let is_large = self.is_large(&message);
         let request = convert::txn(decode(message)?);
-        if is_large && self.core.check_txn(&request, self.limits.txn_ops)? {
+        if is_large && self.core.writes.check_txn(&request, self.limits.txn_ops)? {
             return Err(Error::RequestTooLarge.into());
         }
         let reply = self.store(meta).await?.txn(request).await?;
@@ -62,7 +62,7 @@ impl Api {
         self.store(meta).await?.check_admin()?;
         let revision = self
             .core
-            .compact(request.revision, request.physical)
+            .maintenance.compact(request.revision, request.physical)
             .await?;
         Ok(Reply::encode(&pb::CompactionResponse {
             header: self.pb_header(revision),

@@ -30,7 +30,7 @@ impl Api {
     pub(super) async fn status(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let pb::StatusRequest {} = decode(message)?;
         self.store(meta).await?.check_authenticated()?;
-        let status = self.core.status().await?;
+        let status = self.core.maintenance.status().await?;
         let quota = status.reported_quota();
         let members = self.core.context().members();
         let target = Some(members.downgrade).filter(|level| *level != 0);
@@ -64,16 +64,16 @@ impl Api {
         let kind = u8::try_from(request.alarm).unwrap_or(u8::MAX);
         let alarms = match AlarmAction::try_from(request.action) {
             Ok(AlarmAction::Get) => {
-                let mut alarms = self.core.alarms().await?;
+                let mut alarms = self.core.maintenance.alarms().await?;
                 alarms.retain(|(_, is)| kind == 0 || *is == kind);
                 alarms
             }
-            Ok(AlarmAction::Activate) => self.core.alarm_set(kind, request.member_id, true).await?,
+            Ok(AlarmAction::Activate) => self.core.maintenance.set_alarm(kind, request.member_id, true).await?,
             // As in etcd, clear only an exact match. etcdctl lists the alarms and clears each.
             Ok(AlarmAction::Deactivate) => {
-                let up = self.core.alarms().await?;
+                let up = self.core.maintenance.alarms().await?;
                 if up.contains(&(request.member_id, kind)) {
-                    self.core.alarm_set(kind, request.member_id, false).await?
+                    self.core.maintenance.set_alarm(kind, request.member_id, false).await?
                 } else {
                     Vec::new()
                 }
@@ -99,7 +99,7 @@ impl Api {
     ) -> Result<Reply, Status> {
         let pb::DefragmentRequest {} = decode(message)?;
         self.store(meta).await?.check_admin()?;
-        self.core.defragment().await?;
+        self.core.maintenance.defragment().await?;
         Ok(Reply::encode(&pb::DefragmentResponse::default()))
     }
 
@@ -108,7 +108,7 @@ impl Api {
     pub(super) async fn hash(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let pb::HashRequest {} = decode(message)?;
         self.store(meta).await?.check_admin()?;
-        let hash = self.core.hash_kv(0).await?;
+        let hash = self.core.maintenance.hash_kv(0).await?;
         Ok(Reply::encode(&pb::HashResponse {
             header: self.pb_header(hash.revision),
             hash: hash.hash,
@@ -149,19 +149,19 @@ impl Api {
         let members = match action {
             Ok(DowngradeAction::Validate) => {
                 let to = target_of(&request.version)?;
-                let members = self.core.newest_members().await?;
+                let members = self.core.cluster.linearizable_members().await?;
                 members.check_downgrade(to)?;
                 members
             }
             Ok(DowngradeAction::Enable) => {
                 let to = target_of(&request.version)?;
                 let change = ChangeMembers::Downgrade(to);
-                self.core.change_members(change).await?
+                self.core.cluster.change_members(change).await?
             }
             // As in etcd, succeeds even if no downgrade is in progress.
             Ok(DowngradeAction::Cancel) => {
                 let change = ChangeMembers::Downgrade(0);
-                self.core.change_members(change).await?
+                self.core.cluster.change_members(change).await?
             }
             Err(_) => return Err(Status::new(Code::Unknown, "etcdserver: unknown method")),
         };
@@ -186,7 +186,7 @@ impl Api {
             let text = "etcdserver: not leader";
             return Err(Status::new(Code::FailedPrecondition, text));
         }
-        let members = self.core.members().await?;
+        let members = self.core.cluster.members().await?;
         if members.pending_voters.contains(&request.target_id) {
             // What etcd answers for a voter that has not caught up.
             return Err(Status::new(Code::Unknown, TRANSFER_TIMED_OUT));
@@ -196,7 +196,7 @@ impl Api {
             return Err(Status::new(Code::FailedPrecondition, text));
         }
         if request.target_id != own {
-            let handed = self.core.hand_over(request.target_id).await;
+            let handed = self.core.cluster.hand_over(request.target_id).await;
             handed.map_err(|error| match error {
                 // etcd maps this error to no gRPC code.
                 Error::Timeout => Status::new(Code::Unknown, TRANSFER_TIMED_OUT),
@@ -212,7 +212,7 @@ impl Api {
     pub(super) async fn hash_kv(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let request: pb::HashKvRequest = decode(message)?;
         self.store(meta).await?.check_admin()?;
-        let hash = self.core.hash_kv(request.revision).await?;
+        let hash = self.core.maintenance.hash_kv(request.revision).await?;
         Ok(Reply::encode(&pb::HashKvResponse {
             header: self.pb_header(hash.revision),
             hash: hash.hash,

@@ -83,7 +83,7 @@ impl Api {
             leader_watch: Rc::default(),
             limits: RequestLimits {
                 bytes: request_bytes_max,
-                txn_ops: core.txn_ops_max(),
+                txn_ops: core.writes.txn_ops_max(),
             },
             core,
         }
@@ -114,7 +114,7 @@ impl Api {
     }
 
     fn header(&self, revision: i64) -> Header<'_> {
-        self.header.at(revision, self.core.term())
+        self.header.at(revision, self.core.context().status.term())
     }
 
     /// Builds the header of a prost-encoded response. The revision is 0 for calls that do not touch
@@ -124,7 +124,7 @@ impl Api {
             cluster_id: self.core.about().cluster,
             member_id: self.member,
             revision,
-            raft_term: self.core.term(),
+            raft_term: self.core.context().status.term(),
         })
     }
 

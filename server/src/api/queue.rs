@@ -205,7 +205,7 @@ pub(super) async fn turn(core: &Rc<Core>, name: &[u8], place: &QueueKey) -> Resu
             max_create_revision: place.created - 1,
             ..RangeRequest::all(all(name))
         };
-        let reply = core.range(&before).await?;
+        let reply = core.reads.range(&before).await?;
         let Some(before) = pairs(&reply)?.into_iter().next() else {
             return Ok(());
         };
@@ -231,7 +231,7 @@ impl Changes {
         range: KeyRange,
         start: i64,
     ) -> Result<Self, Error> {
-        let stream = core.watch_open(owner);
+        let stream = core.watches.open(owner);
         stream.create(&CreateRequest::new(range, start)).await?;
         Ok(Self(stream, Vec::new()))
     }

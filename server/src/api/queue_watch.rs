@@ -123,7 +123,7 @@ impl QueueWatches {
             limit: KEYS_MAX as i64,
             ..RangeRequest::all(queue::all(name))
         };
-        let reply = self.core.range(&all).await.map_err(Ended::Failed)?;
+        let reply = self.core.reads.range(&all).await.map_err(Ended::Failed)?;
         if reply.more {
             return Err(Ended::TooLong);
         }

@@ -112,7 +112,7 @@ impl Store {
         if may_be_old || self.core.context().is_alone() {
             return Err(refusal.into());
         }
-        Box::pin(self.core.catch_up_with_leader()).await?;
+        Box::pin(self.core.leader.catch_up()).await?;
         let permit = self.permit();
         check(&permit)?;
         Ok(permit)
@@ -128,7 +128,7 @@ impl Store {
         loop {
             let check = |permit: &Permit| permit.check(Read, &request.range);
             let permit = self.leave(request.serializable, check).await?;
-            let reply = self.core.range(request).await?;
+            let reply = self.core.reads.range(request).await?;
             if self.holds(&permit) {
                 return Ok(reply);
             }
@@ -142,7 +142,7 @@ impl Store {
             if !permit.is_auth_disabled() {
                 Box::pin(self.check_put(permit, &request)).await?;
             }
-            match self.core.put(&request).await {
+            match self.core.writes.put(&request).await {
                 Err(OUTRUN) => {}
                 done => return done,
             }
@@ -150,7 +150,7 @@ impl Store {
     }
 
     async fn check_put(&self, permit: Permit, request: &PutRequest) -> Result<(), Error> {
-        self.core.check_put(request).await?;
+        self.core.writes.check_put(request).await?;
         let key = KeyRange::One(request.key.clone());
         check_change(&permit, &key, request.prev_kv)?;
         self.check_lease(&permit, Write, request.lease).await?;
@@ -166,7 +166,7 @@ impl Store {
                 stamp: permit.stamp(),
                 ..request.clone()
             };
-            match self.core.delete(request).await {
+            match self.core.writes.delete(request).await {
                 Err(OUTRUN) => {}
                 done => return done,
             }
@@ -183,7 +183,7 @@ impl Store {
                 stamp: permit.stamp(),
                 ..request.clone()
             };
-            match self.core.txn_within(stamped, self.txn_ops_max).await {
+            match self.core.writes.txn_within(stamped, self.txn_ops_max).await {
                 Err(OUTRUN) => {}
                 // Auth changed, and the engine does not check the stamp of a read-only txn. Retry.
                 Ok(_) if !self.holds(&permit) && self.may_write(&request) == Ok(false) => {}
@@ -193,7 +193,7 @@ impl Store {
     }
 
     fn may_write(&self, request: &TxnRequest) -> Result<bool, Error> {
-        self.core.check_txn(request, self.txn_ops_max)
+        self.core.writes.check_txn(request, self.txn_ops_max)
     }
 
     /// Validates a transaction, then authorizes it, in the same order as etcd.
@@ -225,7 +225,7 @@ impl Store {
         if lease == 0 || permit.check_admin().is_ok() {
             return Ok(None);
         }
-        let keys = self.core.lease_keys(lease).await?;
+        let keys = self.core.leases.keys(lease).await?;
         for key in &keys {
             permit.check(kind, &KeyRange::One(key.clone()))?;
         }
@@ -234,7 +234,7 @@ impl Store {
 
     pub async fn lease_grant(&self, id: i64, ttl_s: i64) -> Result<Lease, Error> {
         self.check_authenticated()?;
-        self.core.lease_grant(id, ttl_s).await
+        self.core.leases.grant(id, ttl_s).await
     }
 
     pub async fn lease_revoke(&self, id: i64) -> Result<i64, Error> {
@@ -246,7 +246,7 @@ impl Store {
                 stamp: permit.stamp(),
                 keys: self.check_lease(&permit, Write, id).await?,
             };
-            match self.core.lease_revoke(revoke).await {
+            match self.core.leases.revoke(revoke).await {
                 Err(OUTRUN) => {}
                 done => return done,
             }
@@ -257,7 +257,7 @@ impl Store {
         let permit = self.permit();
         permit.check_authenticated()?;
         self.check_lease(&permit, Write, id).await?;
-        self.core.lease_keep_alive(id).await
+        self.core.leases.keep_alive(id).await
     }
 
     pub async fn lease_time_to_live(&self, id: i64, keys: bool) -> Result<Lease, Error> {
@@ -267,7 +267,7 @@ impl Store {
             if keys {
                 self.check_lease(&permit, Read, id).await?;
             }
-            let lease = self.core.lease_time_to_live(id, keys).await?;
+            let lease = self.core.leases.time_to_live(id, keys).await?;
             if !keys || self.holds(&permit) {
                 return Ok(lease);
             }
@@ -278,7 +278,7 @@ impl Store {
     pub async fn leases(&self) -> Result<(i64, Vec<i64>), Error> {
         let permit = self.permit();
         permit.check_authenticated()?;
-        let (revision, leases) = self.core.leases().await?;
+        let (revision, leases) = self.core.leases.list().await?;
         if permit.check_admin().is_err() {
             for lease in &leases {
                 self.check_lease(&permit, Read, *lease).await?;
@@ -296,7 +296,7 @@ impl Store {
                 change: change.clone(),
                 stamp: permit.stamp(),
             };
-            match self.core.change_accounts(request).await {
+            match self.core.context().ask_node(request).await {
                 Err(OUTRUN) => {}
                 done => return done,
             }

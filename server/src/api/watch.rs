@@ -80,7 +80,7 @@ impl Api {
         let feed = Permitted {
             api: self,
             meta,
-            stream: self.core.watch_open(outbound.connection()),
+            stream: self.core.watches.open(outbound.connection()),
         };
         let send = |response: &Response| {
             let header = self.header(response.header_revision);

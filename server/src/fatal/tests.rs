@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use super::{Exit, lock};
+use engine::error::{Error, IoFailure};
 use std::collections::BTreeMap;
 use std::process::Command;
 use std::time::Duration;

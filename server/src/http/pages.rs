@@ -85,7 +85,7 @@ impl Pages {
                 .set(counts.is_installing.get().into());
             node.set_promotions(counts.promotions.borrow().clone());
             let received = counts.checkpoints_received.borrow().clone();
-            node.set_transfers(core.checkpoints_sent(), received);
+            node.set_transfers(core.cluster.checkpoints_sent(), received);
             publish::note_compaction(core, &self.metrics, &self.compacted);
         }
     }
@@ -94,7 +94,7 @@ impl Pages {
         let mut request = RangeRequest::all(KeyRange::One("health".into()));
         request.serializable = serializable;
         request.limit = 1;
-        let read = self.core.range(&request).await;
+        let read = self.core.reads.range(&request).await;
         read.map(drop).map_err(|error| error.to_string())
     }
 
@@ -128,7 +128,7 @@ impl Pages {
         serializable: bool,
         exclude: impl Fn(&str) -> bool,
     ) -> Option<String> {
-        let alarms = match self.core.alarms().await {
+        let alarms = match self.core.maintenance.alarms().await {
             Ok(alarms) => alarms,
             Err(error) => return Some(format!("ALARM ERROR:{error}")),
         };
@@ -176,7 +176,7 @@ impl Pages {
             "serializable_read" => self.read(true).await,
             "linearizable_read" => self.read(false).await,
             "data_corruption" => {
-                let alarms = self.core.alarms().await;
+                let alarms = self.core.maintenance.alarms().await;
                 let alarms = alarms.map_err(|error| error.to_string())?;
                 match alarms.iter().any(|(_, kind)| *kind == 2) {
                     true => Err("alarm activated: CORRUPT".to_owned()),
@@ -201,7 +201,7 @@ impl Pages {
             .map(|argument| argument.to_string_lossy().into_owned())
             .collect();
         let files = rustix::process::getrlimit(rustix::process::Resource::Nofile);
-        let status = match self.core.status().await {
+        let status = match self.core.maintenance.status().await {
             Ok(status) => status,
             Err(error) => {
                 let text = format!("{error}\n");

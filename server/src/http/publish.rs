@@ -160,7 +160,7 @@ pub fn note_compaction(core: &Core, metrics: &Metrics, before: &Cell<Option<i64>
 /// Publishes the node-wide metrics. Can be called on any core.
 pub async fn publish_node(core: &Core, metrics: &Metrics) {
     let node = metrics.node();
-    let Ok(status) = core.status().await else {
+    let Ok(status) = core.maintenance.status().await else {
         return;
     };
     let order = &core.context().order;
@@ -183,7 +183,7 @@ pub async fn publish_node(core: &Core, metrics: &Metrics) {
     node.compact_revision.set(order.compacted());
     node.disk_full.set(i64::from(core.context().space.is_full()));
     node.unsettled_revisions.set(order.last() - order.settled());
-    if let Ok(alarms) = core.alarms().await {
+    if let Ok(alarms) = core.maintenance.alarms().await {
         node.set_alarms(alarms);
     }
 }

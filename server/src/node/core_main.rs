@@ -118,14 +118,14 @@ async fn give_up_lead(core: &Core) {
         return;
     }
     // The call also fails if another transfer was faster.
-    if let Err(error) = core.hand_over(0).await
+    if let Err(error) = core.cluster.hand_over(0).await
         && context.status.leader() == core.about().member
     {
         return tracing::warn!(%error, "leadership transfer failed at shutdown");
     }
     // The successor may need this node for the quorum of its first entries.
     let late = core.sleep(Duration::from_millis(context.timing.election_ms));
-    select(pin!(core.catch_up_with_leader()), pin!(late)).await;
+    select(pin!(core.leader.catch_up()), pin!(late)).await;
 }
 
 /// Waits until all cores have drained, since any core's last requests may need this core's shards.
@@ -242,7 +242,7 @@ async fn start(
     // Serve metrics before there is a leader, as etcd does, so that its absence can be monitored.
     serving.open_to_monitoring(common);
     if let Some(coordinator) = &handle.coordinator {
-        if let Err(error) = core.catch_up_with_cluster().await {
+        if let Err(error) = core.cluster.catch_up().await {
             if core
                 .context()
                 .stopped()

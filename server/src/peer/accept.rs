@@ -174,7 +174,7 @@ async fn reject_peer(
         why.code = Code::FailedPrecondition;
     }
     let error = reject_connection(&mut io, &why).await;
-    let is_heard = is_judged || is_stranger && core.wants_introductions();
+    let is_heard = is_judged || is_stranger && core.cluster.wants_introductions();
     // If the introduction fails, the peer will call again.
     if is_heard && let Ok(members) = introduction::receive(&mut io).await {
         let caller = Caller { hello, members };
@@ -182,7 +182,7 @@ async fn reject_peer(
             guard.judge(core, &caller).await;
         }
         if is_stranger {
-            core.receive_introduction(caller.members);
+            core.cluster.receive_introduction(caller.members);
         }
     }
     error

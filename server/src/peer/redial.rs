@@ -196,7 +196,7 @@ impl Dialer<'_> {
         match refusal.code {
             hello::REMOVED => context.stop(&Error::Removed),
             hello::DATA_MISMATCH if !context.status.is_recovered() => {
-                if self.link.local.core.is_founding() || self.is_outnumbered() {
+                if self.link.local.core.cluster.is_founding() || self.is_outnumbered() {
                     context.stop(&Error::Identity(refusal.message.to_string()));
                 }
             }

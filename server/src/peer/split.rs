@@ -67,14 +67,14 @@ pub fn check_nobody_calls(
 /// Core 0, before the first election: gives the former peers of a member that was restored alone
 /// `limit` to call. Does not return if they stop it.
 pub async fn wait_if_restored(core: &Core, limit: Duration) {
-    if !core.has_never_had_peers() || !core.is_newly_restored() {
+    if !core.cluster.has_never_had_peers() || !core.cluster.is_newly_restored() {
         return;
     }
     core.sleep(limit).await;
     if core.context().stopped().is_some() {
         pending::<()>().await;
     }
-    core.mark_restored().await;
+    core.cluster.mark_restored().await;
 }
 
 fn describe(caller: &Caller) -> String {
@@ -100,7 +100,7 @@ pub struct SplitGuard {
 impl SplitGuard {
     /// Whether a refused caller could stop this member, so that its membership is needed.
     pub fn is_interested(core: &Core) -> bool {
-        core.context().core.0 == 0 && (core.has_never_had_peers() || core.is_founding())
+        core.context().core.0 == 0 && (core.cluster.has_never_had_peers() || core.cluster.is_founding())
     }
 
     /// Stops the node if `caller` shows that it belongs to another cluster.
@@ -119,11 +119,11 @@ impl SplitGuard {
             let why = format!("{}: {advice}", describe(caller));
             core.context().stop(&Error::Identity(why));
         };
-        if !core.has_never_had_peers() {
-            if core.is_founding() && is_namesake && hello.cluster != about.cluster {
+        if !core.cluster.has_never_had_peers() {
+            if core.cluster.is_founding() && is_namesake && hello.cluster != about.cluster {
                 stop(&format!("this member has lost its data; {REJOIN_ADVICE}"));
             }
-        } else if core.is_newly_restored() {
+        } else if core.cluster.is_newly_restored() {
             if has_own_id && self.is_quorum_calling(caller) {
                 stop(&format!(
                     "this member was restored alone, and the cluster that it was part of still \
@@ -132,7 +132,7 @@ impl SplitGuard {
                 ));
             }
         } else if hello.from != about.member {
-            let is_split = match core.was_restored().await {
+            let is_split = match core.cluster.was_restored().await {
                 // With another cluster ID, clients can tell the two apart.
                 true => {
                     has_own_id && self.is_quorum_calling(caller) && hello.cluster == about.cluster
@@ -140,7 +140,7 @@ impl SplitGuard {
                 false => has_own_id || is_namesake,
             };
             if is_split {
-                core.mark_split().await;
+                core.cluster.mark_split().await;
                 stop(SPLIT_ADVICE);
             }
         }

@@ -74,7 +74,7 @@ async fn states(
     let mut at = vec![oldest.min(settled), settled];
     at.extend((0..6).map(|_| random.between(oldest.min(settled) as u64, settled as u64) as i64));
     for revision in at {
-        let reply = core.range(&same_state::request(revision)).await;
+        let reply = core.reads.range(&same_state::request(revision)).await;
         let reply = reply.map_err(|error| format!("a read at {revision} failed: {error}"))?;
         book.with(|model| model.check_state(revision, &reply))?;
     }
@@ -87,7 +87,7 @@ async fn refuses_compacted(core: &SimCore, book: &Recorder) -> Result<(), String
     if compacted < 2 {
         return Ok(());
     }
-    match core.range(&same_state::request(compacted - 1)).await {
+    match core.reads.range(&same_state::request(compacted - 1)).await {
         Err(Error::Compacted) => Ok(()),
         other => Err(format!(
             "a read below the compaction at {compacted} gave {other:?}"
@@ -107,7 +107,7 @@ async fn history(
         return Ok(());
     }
     let start = random.between(oldest as u64 + 1, settled as u64) as i64;
-    let stream = core.watch_open(0);
+    let stream = core.watches.open(0);
     let range = KeyRange::From("\0".into());
     let mut request = CreateRequest::new(range.clone(), start);
     request.prev_kv = random.one_in(2);
@@ -152,12 +152,12 @@ async fn leases(core: &SimCore, book: &Recorder) -> Result<bool, String> {
     let settled = observed(core, book).await?;
     book.with(|model| model.close(settled))?;
     let failed = |error: Error| format!("leases could not be read: {error}");
-    let (_, ids) = core.leases().await.map_err(failed)?;
+    let (_, ids) = core.leases.list().await.map_err(failed)?;
     let mut found = BTreeMap::new();
     for id in ids {
-        found.insert(id, core.lease_keys(id).await.map_err(failed)?);
+        found.insert(id, core.leases.keys(id).await.map_err(failed)?);
     }
-    let (_, left) = core.leases().await.map_err(failed)?;
+    let (_, left) = core.leases.list().await.map_err(failed)?;
     found.retain(|id, _| left.contains(id));
     // Keys are detached from a lease before their deletion has settled.
     if core.context().order.last() != settled {

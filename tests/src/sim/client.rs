@@ -144,14 +144,14 @@ async fn change(
     let sent_ns = executor::current().now_ns();
     match request {
         Request::Put(put) => {
-            let reply = core.put(&put).await?;
+            let reply = core.writes.put(&put).await?;
             let revision = reply.revision;
             book.check(book.with(|model| model.changed(number, revision, Reply::Put(reply))));
             Ok(Some(revision))
         }
         Request::Delete(delete) => {
             let range = delete.range.clone();
-            let reply = core.delete(delete).await?;
+            let reply = core.writes.delete(delete).await?;
             let revision = reply.revision;
             if reply.deleted == 0 {
                 book.with(|model| model.deleted_nothing(number, revision, range));
@@ -163,35 +163,35 @@ async fn change(
             Ok(Some(revision))
         }
         Request::Txn(txn) | Request::ReadTxn(txn) => {
-            let reply = core.txn(txn).await?;
+            let reply = core.writes.txn(txn).await?;
             let revision = reply.revision;
             book.check(book.with(|model| model.ran(number, reply)));
             Ok(Some(revision))
         }
         Request::Grant { id, ttl_s } => {
-            let lease = core.lease_grant(id, ttl_s).await?;
+            let lease = core.leases.grant(id, ttl_s).await?;
             book.with(|model| model.granted(number, lease.id));
             book.with(|model| model.extended(id, lease.ttl_s, lease.revision, sent_ns));
             Ok(None)
         }
         Request::Revoke(id) => {
-            let revision = core.lease_revoke(RevokeLease::by_node(id)).await?;
+            let revision = core.leases.revoke(RevokeLease::by_node(id)).await?;
             book.with(|model| model.revoked(number, id, revision));
             Ok(Some(revision))
         }
         Request::KeepAlive(id) => {
-            let lease = core.lease_keep_alive(id).await?;
+            let lease = core.leases.keep_alive(id).await?;
             book.with(|model| model.extended(id, lease.ttl_s, lease.revision, sent_ns));
             book.with(|model| model.refused(number));
             Ok(None)
         }
         Request::Checkpoint => {
-            let done = cores[0].checkpoint_now().await;
+            let done = cores[0].maintenance.checkpoint_now().await;
             book.with(|model| model.refused(number));
             done.map(|()| None)
         }
         Request::Defragment => {
-            let done = core.defragment().await;
+            let done = core.maintenance.defragment().await;
             book.with(|model| model.refused(number));
             done.map(|()| None)
         }
@@ -210,7 +210,7 @@ async fn read(core: &SimCore, mut range: RangeRequest, book: &Recorder) {
         };
     }
     let number = book.with(|model| model.begin(&Request::Range(range.clone())));
-    match core.range(&range).await {
+    match core.reads.range(&range).await {
         Ok(reply) => {
             // A lagging node may serve a stale serializable read.
             if !(range.serializable && book.is_of_cluster()) {
@@ -239,7 +239,7 @@ async fn compact(core: &SimCore, share: u64, physical: bool, book: &Recorder) {
         }
         (model.begin(&request), at)
     });
-    match core.compact(at, physical).await {
+    match core.maintenance.compact(at, physical).await {
         Ok(_) => book.with(|model| model.compacted(number, at)),
         Err(Error::Compacted) => book.with(|model| model.refused(number)),
         Err(error) if is_of_leadership(&error) && book.is_of_cluster() => {}
@@ -259,7 +259,7 @@ fn is_of_leadership(error: &Error) -> bool {
 /// The observer: watches all keys forever, starting after the last revision in the model.
 pub async fn observe(core: SimCore, book: Recorder) {
     let start = book.with(|model| model.shown_through()) + 1;
-    let stream = core.watch_open(0);
+    let stream = core.watches.open(0);
     let request = CreateRequest::new(KeyRange::From("\0".into()), start);
     if let Err(error) = stream.create(&request).await {
         return book.check(Err(format!("the observer was refused: {error}")));
@@ -283,7 +283,7 @@ pub async fn observe(core: SimCore, book: Recorder) {
 
 /// Watches a random range from a random revision for a while, then passes the events to the model.
 pub async fn watch_some(core: SimCore, mut random: Random, book: Recorder) {
-    let stream = core.watch_open(0);
+    let stream = core.watches.open(0);
     let (oldest, newest) = book.with(|model| (model.compaction().1.max(1), model.promise()));
     let start = random.between(oldest as u64, newest.max(oldest) as u64 + 2) as i64;
     let range = match random.below(3) {

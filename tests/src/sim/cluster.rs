@@ -423,7 +423,7 @@ impl Cluster {
         let auditing = spawn_in(member.life.get(), async move {
             // After a linearizable read the node has caught up with the leader.
             let request = RangeRequest::all(KeyRange::One("k00".into()));
-            let read = cores[0].range(&request).await;
+            let read = cores[0].reads.range(&request).await;
             read.map_err(|error| format!("it cannot be read: {error}"))?;
             tasks::sleep(Duration::from_secs(1)).await;
             audit::audit(cores, book, random).await
@@ -440,7 +440,7 @@ impl Cluster {
 
 /// The newest membership in a node's log.
 fn logged_members(cores: &[SimCore]) -> Arc<Members> {
-    cores[0].membership().expect("it is core 0").logged
+    cores[0].cluster.membership().expect("it is core 0").logged
 }
 
 /// Describes a node's state for failure messages.
@@ -461,7 +461,7 @@ fn describe(member: &Member) -> String {
         order.last(),
         if order.is_open() { "open" } else { "closed" },
         status.is_recovered(),
-        cores[0].membership(),
+        cores[0].cluster.membership(),
         groups.join("; ")
     )
 }

@@ -5,7 +5,6 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use engine::env::{Mail, MemoryDisk, NoPeers, Peers};
@@ -169,7 +168,7 @@ pub async fn boot(disk: MemoryDisk, shape: Shape) -> Result<Vec<SimCore>, BootEr
         Rc::new(NoPeers)
     })
     .await?;
-    cores[0].catch_up_with_cluster().await?;
+    cores[0].cluster.catch_up().await?;
     Ok(cores)
 }
 

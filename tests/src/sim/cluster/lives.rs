@@ -71,7 +71,7 @@ impl Cluster {
             for at in 0..CORES_MAX {
                 drop(spawn_in(life, net.clone().receive(cores.clone(), at)));
             }
-            match cores[0].catch_up_with_cluster().await {
+            match cores[0].cluster.catch_up().await {
                 Ok(()) => {
                     member.serves.set(true);
                     member.is_wiped.set(false);

@@ -23,7 +23,7 @@ impl Cluster {
             self.wanted.set(wanted);
             if let Some((life, cores)) = self.net.choose(true) {
                 let change = ChangeMembers::Downgrade(change);
-                let asked = async move { cores[0].change_members(change).await };
+                let asked = async move { cores[0].cluster.change_members(change).await };
                 drop(spawn_in(life, asked));
             }
         }

@@ -58,7 +58,7 @@ impl Cluster {
         if leader.life.get() == life {
             drop(spawn_in(
                 life,
-                async move { cores[0].hand_over(target).await },
+                async move { cores[0].cluster.hand_over(target).await },
             ));
         }
         self.pass(TRANSFER_TAKES)?;

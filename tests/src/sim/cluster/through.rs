@@ -50,7 +50,7 @@ pub(super) async fn send_via_any(net: &Rc<Network>, request: Request, book: &Rec
         book: book.clone(),
         may_have_run: Rc::default(),
     };
-    let answered = spawn_in(life, async move { cores[at].run_on_leader(call).await });
+    let answered = spawn_in(life, async move { cores[at].leader.run(call).await });
     let _ = tasks::timeout(DEADLINE, answered).await;
 }
 
@@ -111,10 +111,10 @@ impl LeaderCall for Call {
         let (core, Some(revision)) = (&self.cores[self.at], *revision) else {
             return;
         };
-        core.wait_write_visible(revision, false).await;
+        core.leader.wait_write_visible(revision, false).await;
         let mut range = RangeRequest::all(KeyRange::One("k00".into()));
         range.serializable = true;
-        if let Ok(read) = core.range(&range).await {
+        if let Ok(read) = core.reads.range(&range).await {
             self.book.check(not_older(Some(read.revision), revision));
         }
     }

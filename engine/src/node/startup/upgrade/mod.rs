@@ -32,7 +32,7 @@ use crate::group::types::{Members, Peer};
 use crate::ids::{Revision, ShardId};
 use crate::limits::SEAL_BYTES;
 use crate::mvcc::checkpoint;
-use crate::mvcc::pages::{self, PageOptions};
+use crate::mvcc::pages::PageOptions;
 use crate::node::options::WAL_DIR;
 use crate::node::state::NodeState;
 
