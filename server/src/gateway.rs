@@ -32,7 +32,7 @@ const DIAL_MAX: Duration = Duration::from_secs(5);
 #[derive(Debug, Parser)]
 #[command(
     name = "stoa gateway start",
-    about = "Passes TCP connections on to the members of a cluster",
+    about = "Forward TCP connections to the members of a cluster",
     override_usage = "stoa gateway start [FLAGS]"
 )]
 struct Flags {
@@ -71,7 +71,7 @@ pub fn run(args: &[String]) -> Result<(), Exit> {
         }
     };
     if flags.words != [WORD, "start"] {
-        let usage = "write `stoa gateway start`, and flags behind it";
+        let usage = "usage: stoa gateway start [FLAGS]";
         return Err(Exit::BadConfig(usage.to_owned()));
     }
     let installed = log::install(&LogConfig {
@@ -104,7 +104,7 @@ fn accept(listener: &TcpListener, members: &Arc<Members>) {
         });
         if let Err(error) = served {
             // Temporarily out of file descriptors or threads.
-            tracing::warn!(%error, "a connection is not taken");
+            tracing::warn!(%error, "failed to accept connection");
             std::thread::sleep(FULL_PAUSE);
         }
     }
@@ -136,7 +136,7 @@ impl Members {
                 }
                 // Every connection resolves the name again.
                 found => found.unwrap_or_else(|error| {
-                    tracing::warn!(address, %error, "an endpoint does not resolve yet");
+                    tracing::warn!(address, %error, "failed to resolve endpoint; will retry");
                     Vec::new()
                 }),
             };
@@ -146,7 +146,7 @@ impl Members {
                     rests_until: Mutex::default(),
                 }),
                 true => Err(Exit::BadConfig(format!(
-                    "--endpoints: {endpoint} is where the gateway itself listens"
+                    "--endpoints: {endpoint} is the gateway's own listen address"
                 ))),
             }
         };

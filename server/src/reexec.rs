@@ -107,15 +107,14 @@ pub fn supervise(node: impl FnOnce() -> Exit + Send + 'static) -> Exit {
     };
     if let Err(error) = thread::Builder::new().stack_size(STACK_BYTES).spawn(run) {
         return Exit::ExecutorsFailed(format!(
-            "a thread could not be started (ulimit -u, or the container's limit of processes): \
-             {error}"
+            "cannot start a thread (check ulimit -u or the container's process limit): {error}"
         ));
     }
     match EVENTS.1.recv().expect("the sender is static") {
         Event::Ended(ended) => ended.unwrap_or_else(|panic| resume_unwind(panic)),
         Event::Requested(variable) => {
             let error = exec(variable);
-            Exit::ExecutorsFailed(format!("the server cannot start itself again: {error}"))
+            Exit::ExecutorsFailed(format!("cannot re-execute the server: {error}"))
         }
     }
 }
@@ -131,7 +130,8 @@ pub fn request(variable: Option<(&'static str, String)>) -> ! {
 
 fn exec(variable: Option<(&str, String)>) -> io::Error {
     let files = save_files().inspect_err(|error| {
-        tracing::warn!(%error, "cannot pass the settings on; their files will be read again");
+        tracing::warn!(%error, "failed to save settings for the restart; their files will be read \
+                                again");
     });
     let name = rustix::thread::name().unwrap_or_default().into_bytes();
     let descriptor = files.as_ref().ok().map(File::as_raw_fd);

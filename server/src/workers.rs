@@ -10,7 +10,7 @@ use flume::{Receiver, Sender};
 use runtime::background::{cpu_time, lower_priority, start, start_for_each_cpu};
 
 /// After each job, the normal-priority thread sleeps for this multiple of the job's CPU time.
-const REST_TIMES: u32 = 4;
+const SLEEP_FACTOR: u32 = 4;
 
 /// A thread pool for one kind of job.
 pub struct Workers<J> {
@@ -47,7 +47,7 @@ impl<J: Send + 'static> Workers<J> {
             for job in jobs {
                 let before = cpu_time();
                 work(job);
-                thread::sleep((cpu_time() - before) * REST_TIMES);
+                thread::sleep((cpu_time() - before) * SLEEP_FACTOR);
             }
         });
         Ok(Self { prompt, patient })

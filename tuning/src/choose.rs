@@ -61,7 +61,7 @@ const SHARED_US: u64 = 600;
 /// Upper bound for an NVMe cache flush or a round trip to a network volume.
 const FLUSH_US: u64 = 2_500;
 /// Lower bound for a spinning disk.
-const TURN_US: u64 = 4_000;
+const SPINNING_US: u64 = 4_000;
 /// Maximum ratio of p99 to typical latency on a network volume. Cache flushes vary more.
 const STEADY_RATIO: u64 = 3;
 
@@ -69,14 +69,14 @@ impl Profile {
     /// Chooses a profile from the write latency and the device properties. Latency outweighs
     /// `rotational`, which is meaningless under a hypervisor. A virtual disk is not classified as
     /// its underlying drive, since all its syncs go through one host.
-    pub fn choose(durable: Durable, told: DeviceInfo) -> Choice {
-        let is_virtual = told.is_virtual;
-        let rotational = told.rotational.filter(|_| !is_virtual);
+    pub fn choose(durable: Durable, device: DeviceInfo) -> Choice {
+        let is_virtual = device.is_virtual;
+        let rotational = device.rotational.filter(|_| !is_virtual);
         let (cost_us, p99_us) = (durable.cost_us(), durable.p99_us);
         let mut latency = format!("a durable write takes {cost_us} us (p99 {p99_us} us");
         if durable.is_throttled() {
             latency += &format!(
-                "; the mean, since half take {} us in bursts",
+                "; using the mean, since the disk is throttled and the median is only {} us",
                 durable.p50_us
             );
         }
@@ -87,19 +87,18 @@ impl Profile {
         };
         let local_us = if is_virtual { SHARED_US } else { VIRTUAL_US };
         match cost_us {
-            0..PROTECTED_US if rotational != Some(true) && !is_virtual => choice(
-                "nvme-plp",
-                "nothing is flushed, the drive's cache is protected",
-            ),
+            0..PROTECTED_US if rotational != Some(true) && !is_virtual => {
+                choice("nvme-plp", "typical of a drive with power-loss protection")
+            }
             _ if cost_us < local_us => choice("virtio", "a local drive behind a hypervisor"),
             0..FLUSH_US if p99_us <= cost_us.saturating_mul(STEADY_RATIO) => choice(
                 "cloud-volume",
-                "slow but even, as a round trip to a network volume is",
+                "slow but steady, typical of a network volume",
             ),
             0..FLUSH_US if is_virtual => choice("virtio", "a busy drive behind a hypervisor"),
             0..FLUSH_US => choice("nvme-consumer", "each write flushes a volatile cache"),
-            TURN_US.. if rotational != Some(false) => {
-                choice("spinning", "as long as a platter takes to turn")
+            SPINNING_US.. if rotational != Some(false) => {
+                choice("spinning", "typical of a spinning disk")
             }
             _ => choice("sata-ssd", "each write flushes a volatile cache, slowly"),
         }

@@ -175,7 +175,7 @@ impl Profile {
         if !which.contains('/') && !which.ends_with(".toml") {
             let names: Vec<_> = Self::built_in_names().collect();
             return Err(ProfileError(format!(
-                "{which:?} is no profile; take one of {} or a file (./{which}.toml)",
+                "unknown profile {which:?}; use one of {} or a file (./{which}.toml)",
                 names.join(", ")
             )));
         }
@@ -261,7 +261,7 @@ impl Profile {
             }
         }
         if self.name.is_empty() {
-            return Some("name is empty; call the profile something".to_owned());
+            return Some("name is empty; give the profile a name".to_owned());
         }
         None
     }

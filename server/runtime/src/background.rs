@@ -42,7 +42,7 @@ pub fn start(work: impl FnOnce() + Send + 'static) -> io::Result<()> {
 
 /// Names the usual cause of a failure to spawn a thread.
 pub fn spawn_error(error: io::Error) -> io::Error {
-    let what = "cannot start a thread (ulimit -u, or the container's limit of processes)";
+    let what = "cannot start a thread (check ulimit -u or the container's process limit)";
     io::Error::new(error.kind(), format!("{what}: {error}"))
 }
 

@@ -98,7 +98,7 @@ impl DirectBuf {
     /// # Panics
     /// If `len` exceeds the current length.
     pub fn truncate(&mut self, len: usize) {
-        assert!(len <= self.len, "a buffer is cut, not grown");
+        assert!(len <= self.len, "truncate cannot grow a buffer");
         self.len = len;
     }
 }

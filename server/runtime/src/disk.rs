@@ -115,7 +115,7 @@ impl DirectDisk {
             .components()
             .all(|part| matches!(part, Component::Normal(_)));
         if !inside {
-            let text = format!("{path}: not a plain path below {}", self.root.display());
+            let text = format!("{path}: not a relative path inside {}", self.root.display());
             return Err(io::Error::new(ErrorKind::InvalidInput, text));
         }
         Ok(self.base(path).join(path))

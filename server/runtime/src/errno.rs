@@ -43,9 +43,9 @@ pub(super) struct RetryDelay(Option<Instant>);
 
 impl RetryDelay {
     pub(super) async fn wait(&mut self, path: &str, error: &io::Error) {
-        if self.0.is_none_or(|told| told.elapsed() >= LOG_INTERVAL) {
+        if self.0.is_none_or(|logged| logged.elapsed() >= LOG_INTERVAL) {
             self.0 = Some(Instant::now());
-            tracing::warn!(path, %error, "an operation on a file waits until this has passed");
+            tracing::warn!(path, %error, "file operation failed; retrying");
         }
         Sleep::new(RETRY_DELAY).await;
     }
@@ -54,9 +54,9 @@ impl RetryDelay {
 /// An operator hint for errors caused by configuration rather than the device, or an empty string.
 pub(super) fn advice(error: &io::Error) -> &'static str {
     match error.raw_os_error() {
-        Some(libc::EFBIG) => " (the limit on the size of files: LimitFSIZE=, ulimit -f)",
+        Some(libc::EFBIG) => " (check the file size limit: LimitFSIZE=, ulimit -f)",
         Some(libc::EROFS) => " (the file system is mounted read-only)",
-        Some(libc::EACCES | libc::EPERM) => " (owner and mode of the data directory)",
+        Some(libc::EACCES | libc::EPERM) => " (check the owner and mode of the data directory)",
         _ => "",
     }
 }

@@ -106,7 +106,7 @@ pub struct Executors {
 pub fn check_io_uring() -> Result<(), String> {
     Driver::on_uring()
         .map(drop)
-        .map_err(|error| why_no_ring(&error, &ring_switch(), locked_memory_bytes()))
+        .map_err(|error| explain_io_uring_error(&error, &io_uring_sysctl(), locked_memory_bytes()))
 }
 
 /// Starts `config.cores` executors. Executor `i` runs `body(CoreId(i), inputs[i])` and exits when
@@ -187,7 +187,7 @@ fn executor_on(cpu: Option<usize>, spin: Duration) -> io::Result<Executor> {
         rustix::thread::sched_setaffinity(None, &only)?;
     }
     if let Err(error) = time_slice::ask() {
-        tracing::debug!(%error, "no short turns were to be had from the scheduler");
+        tracing::debug!(%error, "failed to set a short scheduler time slice");
     }
     Executor::new(spin)
 }
@@ -279,18 +279,18 @@ fn locked_memory_bytes() -> u64 {
 }
 
 /// The value of `kernel.io_uring_disabled`. Empty if the kernel lacks that sysctl.
-fn ring_switch() -> String {
+fn io_uring_sysctl() -> String {
     std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled").unwrap_or_default()
 }
 
-fn why_no_ring(error: &io::Error, switch: &str, locked: u64) -> String {
+fn explain_io_uring_error(error: &io::Error, switch: &str, locked: u64) -> String {
     let switch = switch.trim();
     match error.raw_os_error() {
         // Kernels before 5.12 charge a ring's memory to the limit on locked memory.
         Some(libc::ENOMEM) if locked < LOCKED_MEMORY_BYTES => format!(
-            "only {locked} bytes of memory may be locked and it needs {LOCKED_MEMORY_BYTES}: raise \
-             it with `ulimit -l`, LimitMEMLOCK= in the systemd unit, or the container's memlock \
-             ulimit"
+            "the locked memory limit is {locked} bytes and io_uring needs {LOCKED_MEMORY_BYTES}: \
+             raise it with `ulimit -l`, LimitMEMLOCK= in the systemd unit, or the container's \
+             memlock ulimit"
         ),
         Some(libc::EPERM) if matches!(switch, "1" | "2") => format!(
             "the sysctl kernel.io_uring_disabled is {switch}; set it to 0, or to 1 with \
@@ -299,10 +299,12 @@ fn why_no_ring(error: &io::Error, switch: &str, locked: u64) -> String {
         Some(libc::EPERM) => "a sandbox forbids it (EPERM); allow io_uring_setup, \
              io_uring_enter and io_uring_register in the container's seccomp profile"
             .to_string(),
-        Some(libc::ENOSYS) => "this kernel has none, and 5.11 is the oldest that will do, or a \
-             sandbox says so (ENOSYS); allow io_uring_setup, io_uring_enter and io_uring_register \
-             in the container's seccomp profile"
-            .to_string(),
+        Some(libc::ENOSYS) => {
+            "the kernel lacks it or a sandbox blocks it (ENOSYS); use Linux 5.11 or later, and \
+             allow io_uring_setup, io_uring_enter and io_uring_register in the container's seccomp \
+             profile"
+                .to_string()
+        }
         _ => error.to_string(),
     }
 }

@@ -74,7 +74,7 @@ impl Mailboxes {
     /// One mailbox per core, for `cores` cores.
     #[expect(
         clippy::new_ret_no_self,
-        reason = "the whole set exists only as its parts"
+        reason = "the mailboxes are returned one per core"
     )]
     pub fn new<M: Send + 'static>(cores: u16) -> Vec<Mailbox<M>> {
         let inbox = || {

@@ -17,7 +17,7 @@ pub const WORD: &str = "snapshot";
 #[command(
     name = "stoa snapshot",
     bin_name = "stoa snapshot",
-    about = "Reads snapshots of etcd and Stoa"
+    about = "Inspect or restore a snapshot of etcd or Stoa"
 )]
 struct Cli {
     #[command(subcommand)]
@@ -43,7 +43,7 @@ pub fn run(args: &[String]) -> Result<(), Exit> {
     let cli = match Cli::try_parse_from(args) {
         Ok(cli) => cli,
         Err(error) if error.kind() == ErrorKind::DisplayHelp => {
-            say(&error.to_string());
+            print(&error.to_string());
             return Ok(());
         }
         Err(error) => return Err(Exit::BadConfig(one_line(&error))),
@@ -52,7 +52,7 @@ pub fn run(args: &[String]) -> Result<(), Exit> {
         Command::Status { file, write_out } => status::run(&file, write_out)?,
         Command::Restore(args) => restore::run(&args)?,
     };
-    say(&text);
+    print(&text);
     Ok(())
 }
 
@@ -65,13 +65,13 @@ fn one_line(error: &clap::Error) -> String {
         .take_while(|line| !line.is_empty());
     let mut text = lines.collect::<Vec<_>>().join(" ");
     if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
-        text = "name what to do: `status` or `restore`".to_owned();
+        text = "missing subcommand: `status` or `restore`".to_owned();
     }
     let text = text.strip_prefix("error: ").unwrap_or(&text);
-    format!("{text}; `stoa snapshot --help` tells more")
+    format!("{text}; see `stoa snapshot --help`")
 }
 
 /// Writes to stdout, ignoring errors such as a closed pipe.
-fn say(text: &str) {
+fn print(text: &str) {
     let _ = std::io::stdout().write_all(text.as_bytes());
 }

@@ -47,12 +47,12 @@ pub fn wal_guard() -> Vec<u8> {
 
 /// Scripts written for etcd check these directories to decide whether a member has run before.
 /// Tools that open etcd's files inside them still do not work.
-const OF_ETCD: [&str; 2] = ["member/snap", "member/wal"];
+const ETCD_DIRS: [&str; 2] = ["member/snap", "member/wal"];
 
 /// Creates etcd's directory layout and the WAL guard file.
 pub fn create_layout(dir: &Path, wal: Option<&Path>) {
-    let own_log = dir.join(OF_ETCD[1]);
-    for part in OF_ETCD {
+    let own_log = dir.join(ETCD_DIRS[1]);
+    for part in ETCD_DIRS {
         let mut made = std::fs::DirBuilder::new();
         // Best effort: the server does not need these, and a full disk is reported elsewhere.
         let _ = made.recursive(true).mode(0o700).create(dir.join(part));

@@ -64,7 +64,7 @@ impl EtcdDir<'_> {
     pub fn refused(&self, what: &str) -> Exit {
         Exit::NewerFormat {
             file: self.dir.join(etcd::DATABASE).display().to_string(),
-            what: what.to_owned(),
+            what: format!("cannot import etcd's data: {what}"),
         }
     }
 
@@ -99,7 +99,7 @@ impl EtcdDir<'_> {
     /// Moves such a stray database aside.
     pub fn remove_stray(&self) -> Result<(), Exit> {
         let _held = self.hold()?;
-        let aside = self.dir.join(self.free_name());
+        let aside = self.dir.join(self.unused_name());
         let mut made = fs::DirBuilder::new();
         let made = made.mode(0o700).create(&aside);
         let renamed =
@@ -115,8 +115,8 @@ impl EtcdDir<'_> {
             return Ok(());
         }
         Err(Exit::BadConfig(format!(
-            "--wal-dir: {} has the log of an etcd whose data is not in {}; give the --data-dir \
-             that it had (is its volume mounted?), or another --wal-dir",
+            "--wal-dir: {} contains an etcd WAL, but {} has no etcd database; use etcd's \
+             --data-dir (is its volume mounted?), or another --wal-dir",
             wal.display(),
             self.dir.display()
         )))
@@ -124,15 +124,15 @@ impl EtcdDir<'_> {
 
     /// Writes the import marker, or cleans up after an earlier attempt.
     pub fn begin(&self) -> Result<(), Exit> {
-        self.check_log_place()?;
+        self.check_wal_location()?;
         // Cleanup must remove only our files, but etcd's WAL may be at the path we would use.
         let log = self.own_log();
         if etcd::has_log(&log) {
-            return Err(self.in_the_way(&[log]));
+            return Err(self.conflict(&[log]));
         }
         match self.aside().map_err(|error| self.failed(&error))? {
             Some(aside) if self.dir.join(&aside).exists() => Err(self.refused(&format!(
-                "an etcd has made this after the data was taken over, which it did not find: \
+                "etcd created this database after the import, so it lacks the imported data; \
                  remove {}",
                 self.dir.join("member").display()
             ))),
@@ -142,34 +142,35 @@ impl EtcdDir<'_> {
                 let found = self.parts().chain(store).filter(|part| part.exists());
                 let found: Vec<PathBuf> = found.collect();
                 match found.is_empty() {
-                    true => whole_file::write(self.dir, IMPORTING, &self.free_name())
+                    true => whole_file::write(self.dir, IMPORTING, &self.unused_name())
                         .map_err(|error| self.failed(&error)),
-                    false => Err(self.in_the_way(&found)),
+                    false => Err(self.conflict(&found)),
                 }
             }
         }
     }
 
-    fn in_the_way(&self, parts: &[PathBuf]) -> Exit {
+    fn conflict(&self, parts: &[PathBuf]) -> Exit {
         let parts: Vec<String> = parts
             .iter()
             .map(|part| part.display().to_string())
             .collect();
         self.refused(&format!(
-            "this is data of etcd itself, and there is also {}: if that is etcd's log, give \
-             --wal-dir; if it is of a server like this one, move the older of the two away",
+            "etcd's database conflicts with {}: if that is etcd's WAL, set --wal-dir; if it is \
+             Stoa's data, move the older of the two away",
             parts.join(", ")
         ))
     }
 
     /// Rejects a WAL directory under `member`, which would be moved aside along with it.
-    fn check_log_place(&self) -> Result<(), Exit> {
+    fn check_wal_location(&self) -> Result<(), Exit> {
         let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
         let member = real(&self.dir.join("member"));
         match self.wal.is_some_and(|wal| real(wal).starts_with(member)) {
             false => Ok(()),
             true => Err(Exit::BadConfig(
-                "the directory `member` of the data directory is etcd's: leave out --wal-dir"
+                "--wal-dir is inside etcd's `member` directory, which the import moves; omit \
+                 --wal-dir"
                     .to_owned(),
             )),
         }
@@ -200,13 +201,13 @@ impl EtcdDir<'_> {
     }
 
     /// Aborts the import, leaving the directory usable by etcd.
-    pub fn give_up(&self) -> io::Result<()> {
+    pub fn abort(&self) -> io::Result<()> {
         self.clear()?;
         fs::remove_file(self.mark())
     }
 
     /// A name that is unused in both the data and the WAL directory.
-    fn free_name(&self) -> String {
+    fn unused_name(&self) -> String {
         let is_free = |name: &String| {
             let mut dirs = std::iter::once(self.dir).chain(self.wal);
             dirs.all(|dir| !dir.join(name).exists())
@@ -226,14 +227,14 @@ impl EtcdDir<'_> {
         let aside = self.dir.join(aside.unwrap_or_else(|| ASIDE.into()));
         fs::rename(self.dir.join("member"), &aside).map_err(|error| {
             self.refused(&format!(
-                "the directory `member` cannot be renamed to {} ({error}): if it is a volume of \
-                 its own, mount it one level higher",
+                "cannot rename the directory `member` to {} ({error}); if it is a mount point, \
+                 mount the volume one level higher",
                 aside.display()
             ))
         })?;
         tracing::info!(
             dir = %aside.display(),
-            "etcd's own files are kept here; remove them when they are not needed any more"
+            "moved etcd's files aside; delete them when they are no longer needed"
         );
         sync(self.dir).map_err(|error| self.failed(&error))
     }

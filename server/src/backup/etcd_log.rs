@@ -178,7 +178,7 @@ pub fn read(dir: &Path, applied: u64) -> Result<EtcdLog, String> {
     let mut files: Vec<PathBuf> = files.filter(is_of_log).collect();
     files.sort();
     if files.is_empty() {
-        return Err("there is none".to_owned());
+        return Err("no WAL files found".to_owned());
     }
     let mut reader = Reader {
         applied,
@@ -215,7 +215,7 @@ struct Reader {
 
 impl Reader {
     fn take(&mut self, record: &Record) -> Result<(), String> {
-        let damaged = || "a record of it makes no sense".to_owned();
+        let damaged = || "invalid WAL record".to_owned();
         let data = &record.data[..];
         match record.kind {
             METADATA => {
@@ -262,7 +262,7 @@ impl Reader {
         }
         if entry.kind == 1 {
             let change = MemberChange::decode(&entry.data[..]);
-            let change = change.map_err(|_| "a change of members makes no sense".to_owned())?;
+            let change = change.map_err(|_| "invalid membership change entry".to_owned())?;
             self.changes.insert(entry.index, change);
         } else if let Ok(request) = Request::decode(&entry.data[..]) {
             self.note_password(request);
@@ -287,14 +287,16 @@ impl Reader {
     fn end(mut self) -> Result<EtcdLog, String> {
         if self.end < self.applied {
             return Err(format!(
-                "it ends with entry {}, and the database has {}",
+                "the WAL ends at entry {}, but the database has applied entry {}",
                 self.end, self.applied
             ));
         }
         // Detect a snapshot received from the leader but not applied. Ignore uncommitted ones.
         let is_newer = |index: &&u64| **index > self.applied && **index <= self.committed;
         if let Some(index) = self.snapshots.keys().find(is_newer) {
-            return Err(format!("it has a snapshot as of entry {index}"));
+            return Err(format!(
+                "the WAL has an unapplied snapshot at entry {index}"
+            ));
         }
         // The membership is empty at index 0. Up to 3.4, snapshot records do not list voters.
         let known = self.snapshots.range(..=self.applied).rev();
@@ -339,7 +341,7 @@ impl<'a> Records<'a> {
     }
 
     fn next(&mut self) -> Result<Option<Record>, String> {
-        let cut = || "it ends in the middle of a record".to_owned();
+        let cut = || "truncated WAL record".to_owned();
         let Some((head, behind)) = self.left.split_first_chunk() else {
             return Ok(None);
         };
@@ -360,7 +362,7 @@ impl<'a> Records<'a> {
         }
         match record.crc == self.crc {
             true => Ok(Some(record)),
-            false => Err("a record has another checksum than its own".to_owned()),
+            false => Err("WAL record checksum mismatch".to_owned()),
         }
     }
 }

@@ -10,10 +10,10 @@ use crate::peer::stream::connect_blocking;
 use crate::tls::Tls;
 
 /// How long to keep asking peers that give no clear answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout of each socket operation.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const SOCKET_TIMEOUT: Duration = Duration::from_secs(2);
 
 const RETRY: Duration = Duration::from_millis(100);
 
@@ -42,7 +42,7 @@ pub fn check_stopped(urls: &[&str], tls: Option<&Tls>, assume_stopped: bool) -> 
         // Every round asks all, since a supervisor may have started etcd again.
         let mut unknown = Vec::new();
         for url in urls {
-            match ask(url, tls) {
+            match probe(url, tls) {
                 Found::Nothing | Found::Stoa => {}
                 Found::Unknown(why) => unknown.push(format!("{url} ({why})")),
                 Found::Etcd => {
@@ -58,7 +58,7 @@ pub fn check_stopped(urls: &[&str], tls: Option<&Tls>, assume_stopped: bool) -> 
         if unknown.is_empty() || assume_stopped {
             return Ok(());
         }
-        if begun.elapsed() > PATIENCE {
+        if begun.elapsed() > CHECK_TIMEOUT {
             return Err(format!(
                 "cannot tell whether etcd still runs at {}. Nothing was changed. To migrate the \
                  members, stop all of them, then start Stoa on each; if you have checked that etcd \
@@ -70,7 +70,7 @@ pub fn check_stopped(urls: &[&str], tls: Option<&Tls>, assume_stopped: bool) -> 
     }
 }
 
-fn ask(url: &str, tls: Option<&Tls>) -> Found {
+fn probe(url: &str, tls: Option<&Tls>) -> Found {
     let url = match Url::parse(url) {
         Ok(url) => url,
         Err(why) => return Found::Unknown(why),
@@ -79,7 +79,7 @@ fn ask(url: &str, tls: Option<&Tls>) -> Found {
     let mut why = "its name does not resolve".to_owned();
     for to in url.destinations() {
         let is_ipv6 = matches!(to, Destination::Address(addr) if addr.is_ipv6());
-        match connect_blocking((&url, &to), tls, ANSWER_MAX) {
+        match connect_blocking((&url, &to), tls, SOCKET_TIMEOUT) {
             Ok(stream) => answers.push(exchange(stream, url.authority()).unwrap_or_else(unknown)),
             Err(error) if error.kind() == ErrorKind::ConnectionRefused => {
                 answers.push(Found::Nothing);
@@ -106,7 +106,7 @@ fn has_no_route(error: &io::Error) -> bool {
 
 fn unknown(error: io::Error) -> Found {
     Found::Unknown(match error.kind() {
-        ErrorKind::WouldBlock | ErrorKind::TimedOut => "it does not answer".to_owned(),
+        ErrorKind::WouldBlock | ErrorKind::TimedOut => "timed out".to_owned(),
         _ => error.to_string(),
     })
 }
@@ -119,7 +119,7 @@ fn exchange(mut stream: impl Read + Write, host: &str) -> io::Result<Found> {
     stream.flush()?;
     let begun = Instant::now();
     let (mut answer, mut len) = (vec![0; HEAD_BYTES_MAX], 0);
-    while begun.elapsed() < PATIENCE {
+    while begun.elapsed() < CHECK_TIMEOUT {
         match stream.read(&mut answer[len..])? {
             0 => break,
             more => len += more,
@@ -128,9 +128,7 @@ fn exchange(mut stream: impl Read + Write, host: &str) -> io::Result<Found> {
             return Ok(found);
         }
     }
-    Err(io::Error::other(
-        "it accepts the connection and gives no answer",
-    ))
+    Err(io::Error::other("connected, but got no response"))
 }
 
 /// `None` while the head is incomplete.
@@ -140,13 +138,13 @@ fn read_head(answer: &[u8]) -> Option<Found> {
     match head.parse(answer) {
         Ok(httparse::Status::Complete(_)) => {}
         Ok(httparse::Status::Partial) => return None,
-        Err(_) => return Some(Found::Unknown("its answer is not HTTP".to_owned())),
+        Err(_) => return Some(Found::Unknown("the response is not HTTP".to_owned())),
     }
     let is_ours = |header: &httparse::Header| header.name.eq_ignore_ascii_case(SHARDS_HEADER);
     Some(match head.code.unwrap_or_default() {
         _ if head.headers.iter().any(is_ours) => Found::Stoa,
         200 => Found::Etcd,
-        code => Found::Unknown(format!("it answers with status {code}")),
+        code => Found::Unknown(format!("HTTP status {code}")),
     })
 }
 
@@ -164,7 +162,7 @@ mod tests {
         for answer in ["HTTP/1.1 502 Bad Gateway\r\n\r\n", "\x15\x03\x01"] {
             assert!(matches!(found(answer), Some(Found::Unknown(_))), "{answer}");
         }
-        let unix = ask("unix://member:2380", None);
+        let unix = probe("unix://member:2380", None);
         assert!(matches!(unix, Found::Unknown(_)), "{unix:?}");
     }
 }

@@ -31,7 +31,7 @@ impl SnapshotFile {
         let file = File::open(path).map_err(|error| bad(error.to_string()))?;
         let about = file.metadata().map_err(|error| bad(error.to_string()))?;
         if !about.is_file() {
-            return Err(bad("it is no file".to_owned()));
+            return Err(bad("not a regular file".to_owned()));
         }
         let mut len = about.len();
         let has_hash = len % SECTOR_BYTES == HASH_BYTES;
@@ -42,8 +42,8 @@ impl SnapshotFile {
             match has_hash {
                 true => check_hash(&file, len).map_err(bad)?,
                 false if need_hash => {
-                    let what = "it has no hash: it is cut, or was not made by `snapshot save`; \
-                                a database that was copied is taken with --skip-hash-check";
+                    let what = "no integrity hash: the file is truncated or was not made by \
+                                `snapshot save`; use --skip-hash-check for a copied database";
                     return Err(bad(what.to_owned()));
                 }
                 false => {}
@@ -118,7 +118,7 @@ fn check_hash(mut file: &File, len: u64) -> Result<(), String> {
     if found == expected {
         return Ok(());
     }
-    Err("its SHA-256 is another than the one behind it: it is damaged".to_owned())
+    Err("SHA-256 mismatch: the file is damaged".to_owned())
 }
 
 /// Hashes the first `len` bytes and leaves the file position after them.

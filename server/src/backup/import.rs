@@ -36,7 +36,7 @@ struct Member {
 
 impl Member {
     /// The member's ID if it is a learner.
-    fn learns(&self) -> Option<u64> {
+    fn learner_id(&self) -> Option<u64> {
         self.is_learner.then_some(self.id)
     }
 }
@@ -52,15 +52,15 @@ pub fn run(config: &Config, tls: Option<&Tls>, signals: &Signals) -> Result<Opti
     let failed = |error: io::Error| found.failed(&error);
     let mut held = None;
     if found.has_stray().map_err(failed)? {
-        tracing::warn!("etcd was started in this directory, whose data is not its own");
+        tracing::warn!("etcd was started on Stoa's data directory; moving its database aside");
         found.remove_stray()?;
     } else if etcd::has_data(found.dir) {
         found.begin()?;
-        match signals.exit_on_signal_during(|| take_over(config, tls, &found)) {
+        match signals.exit_on_signal_during(|| import_database(config, tls, &found)) {
             Ok(database) => held = Some(database),
             Err(error) => {
                 // Report the import error, not a cleanup error. The next start retries both.
-                let _ = found.give_up();
+                let _ = found.abort();
                 return Err(error);
             }
         }
@@ -74,12 +74,12 @@ pub fn run(config: &Config, tls: Option<&Tls>, signals: &Signals) -> Result<Opti
 }
 
 /// Builds the store and returns etcd's database file, still locked.
-fn take_over(config: &Config, tls: Option<&Tls>, found: &EtcdDir<'_>) -> Result<File, Exit> {
+fn import_database(config: &Config, tls: Option<&Tls>, found: &EtcdDir<'_>) -> Result<File, Exit> {
     let begun = Instant::now();
     let database = found.hold()?;
     let path = found.dir.join(etcd::DATABASE);
     let bytes = database.metadata().map_or(0, |about| about.len());
-    tracing::info!(file = %path.display(), bytes, "taking over the data of etcd");
+    tracing::info!(file = %path.display(), bytes, "importing etcd data");
     let file = SnapshotFile::open(&path, true, false)?;
     let (log, mut members) = read_cluster(config, tls, &file, found)?;
     let count = members.peers.len();
@@ -114,7 +114,7 @@ fn take_over(config: &Config, tls: Option<&Tls>, found: &EtcdDir<'_>) -> Result<
         etcd_commit_index = log.committed,
         cluster_id = format!("{cluster:x}"),
         took = ?begun.elapsed(),
-        "took over the data of etcd"
+        "imported etcd data"
     );
     Ok(database)
 }
@@ -158,9 +158,10 @@ fn read_log(file: &SnapshotFile, found: &EtcdDir<'_>) -> Result<EtcdLog, Exit> {
     let dir = found.log();
     etcd_log::read(&dir, applied).map_err(|why| {
         let what = format!(
-            "etcd's log in {} cannot be read, which may have more than this database: {why}; if \
-             --wal-dir is the one that etcd had, have etcd start and stop once more, or take the \
-             database alone with `stoa snapshot restore --skip-hash-check --data-dir NEW`",
+            "cannot read etcd's WAL in {}, which may have changes that this database lacks: {why}; \
+             check that --wal-dir is the one that etcd used, then start and stop etcd once, or \
+             restore only the database with `stoa snapshot restore --skip-hash-check --data-dir \
+             NEW`",
             dir.display()
         );
         found.refused(&what)
@@ -186,8 +187,8 @@ fn check_applied(log: &EtcdLog, has_others: bool, found: &EtcdDir<'_>) -> Result
         ),
     };
     Err(found.refused(&format!(
-        "etcd's log has {} changes that are not in this database, as after a crash or a stop \
-         during writes, and with 3.4 after any stop whose last change was no put. Nothing was \
+        "etcd's WAL has {} changes that are not in this database. This happens after a crash or a \
+         stop during writes, and with etcd 3.4 whenever the last change was not a put. Nothing was \
          changed. {remedy}",
         log.unapplied
     )))
@@ -206,13 +207,13 @@ fn read_members(
         let member: Member = serde_json::from_slice(value).map_err(|error| file.bad(&error))?;
         all.insert(member.id, member);
     }
-    let mut learners: BTreeSet<u64> = all.values().filter_map(Member::learns).collect();
+    let mut learners: BTreeSet<u64> = all.values().filter_map(Member::learner_id).collect();
     if let Some(voting) = &log.voting {
         if !all.contains_key(&log.member) {
             // A database restored by 3.4 still lists the old cluster's members.
-            let told = log.changed.values();
-            let told = told.filter_map(|about| serde_json::from_slice::<Member>(about).ok());
-            all = told.map(|member| (member.id, member)).collect();
+            let logged = log.changed.values();
+            let logged = logged.filter_map(|about| serde_json::from_slice::<Member>(about).ok());
+            all = logged.map(|member| (member.id, member)).collect();
         }
         learners = voting.learners.iter().copied().collect();
         let ids: BTreeSet<u64> = learners.iter().chain(&voting.voters).copied().collect();
@@ -220,7 +221,7 @@ fn read_members(
         // etcd logs a new member before validating it, so the database may lack it.
         let is_known = |id: &&u64| all.contains_key(id) || log.changed.contains_key(id);
         if let Some(id) = ids.iter().find(|id| !is_known(id)) {
-            return Err(file.bad(&format!("it does not say how the member {id:x} is reached")));
+            return Err(file.bad(&format!("no peer URLs for member {id:x}")));
         }
     }
     if !all.contains_key(&log.member) {
@@ -228,21 +229,20 @@ fn read_members(
         return Err(match file.value(etcd::MEMBERS_REMOVED, id.as_bytes())? {
             Some(_) => Exit::MemberRemoved,
             None => found.refused(&format!(
-                "it does not list this member, {id}, as when etcd was stopped while it joined. \
-                 Nothing was changed. Migrate the other members, then move this data away and \
-                 start with --initial-cluster-state existing"
+                "the database does not list this member ({id}); etcd may have been stopped while \
+                 it was joining. Nothing was changed. Migrate the other members, then move this \
+                 data away and start with --initial-cluster-state existing"
             )),
         });
     }
     if is_reduced {
         for (id, dropped) in all.extract_if(.., |id, _| *id != log.member) {
             let (member, urls) = (format!("{id:x}"), dropped.peer_urls.unwrap_or_default());
-            let text = "--force-new-cluster dropped a member";
             tracing::warn!(
                 member,
                 name = dropped.name,
                 peer_urls = urls.join(","),
-                "{text}"
+                "--force-new-cluster dropped a member"
             );
         }
         learners.clear();
@@ -276,6 +276,6 @@ fn shared_id(
     let is_old = version.is_some_and(|it| it.starts_with(b"3.3.") || it.starts_with(b"3.4."));
     let is_hashed_locally = |user: &str| is_old || log.hashed_locally.contains(user);
     let fingerprint = Fingerprint::of(file, members, end, is_hashed_locally)?;
-    tracing::info!(%fingerprint, "only members with this fingerprint form the cluster");
+    tracing::info!(%fingerprint, "computed data fingerprint; it must match on all members");
     Ok(fingerprint.cluster_id(log.cluster, 0))
 }

@@ -97,7 +97,7 @@ pub fn write(
 /// Copies all records and returns the highest revision.
 async fn fill(file: &SnapshotFile, restore: &mut Restore<DirectDisk>) -> Result<i64, Exit> {
     let Some(mut pairs) = file.bucket(etcd::KEY)? else {
-        return Err(file.bad(&"it has no bucket `key`: it is not of etcd"));
+        return Err(file.bad(&"not an etcd database: no bucket `key`"));
     };
     let progress = Progress::new("restoring", file.bytes());
     let mut latest = 0;
@@ -105,7 +105,7 @@ async fn fill(file: &SnapshotFile, restore: &mut Restore<DirectDisk>) -> Result<
         progress.add(key.len() + value.len());
         let record = record(key, value);
         let Some((revision, record)) = record else {
-            let what = format!("the record {} makes no sense", key.escape_ascii());
+            let what = format!("invalid key-value record {}", key.escape_ascii());
             return Err(file.bad(&what));
         };
         latest = revision;
@@ -159,7 +159,7 @@ pub fn read_end(file: &SnapshotFile) -> Result<RestoreEnd, Exit> {
         };
         let revision = etcd::read_revision(&value);
         let Some((Revision { main, .. }, false)) = revision else {
-            return Err(file.bad(&"the compaction revision makes no sense"));
+            return Err(file.bad(&"invalid compaction revision"));
         };
         end.compacted = end.compacted.max(main);
     }
@@ -169,7 +169,7 @@ pub fn read_end(file: &SnapshotFile) -> Result<RestoreEnd, Exit> {
                 Ok(lease) if key == lease.id.to_be_bytes() => {
                     end.leases.push((lease.id, lease.ttl))
                 }
-                _ => return Err(file.bad(&"a lease makes no sense")),
+                _ => return Err(file.bad(&"invalid lease record")),
             }
         }
     }
@@ -179,7 +179,7 @@ pub fn read_end(file: &SnapshotFile) -> Result<RestoreEnd, Exit> {
             let kind = alarm.as_ref().and_then(|a| u8::try_from(a.alarm).ok());
             match (alarm, kind) {
                 (Some(alarm), Some(kind)) => end.alarms.push((alarm.member_id, kind)),
-                _ => return Err(file.bad(&"an alarm makes no sense")),
+                _ => return Err(file.bad(&"invalid alarm record")),
             }
         }
     }
@@ -193,7 +193,7 @@ fn read_accounts(file: &SnapshotFile) -> Result<Accounts, Exit> {
     };
     if let Some(revision) = file.value(etcd::AUTH, etcd::AUTH_REVISION)? {
         let revision = revision[..].try_into().map(u64::from_be_bytes);
-        let revision = revision.map_err(|_| file.bad(&"the revision of users makes no sense"))?;
+        let revision = revision.map_err(|_| file.bad(&"invalid auth revision"))?;
         found.revision = revision.max(1);
     }
     if let Some(mut users) = file.bucket(etcd::AUTH_USERS)? {

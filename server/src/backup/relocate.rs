@@ -45,20 +45,19 @@ pub fn settle(dir: &Path, wal: Option<&Path>) -> Result<(), Exit> {
         }
         if to.exists() {
             return Err(Exit::BadConfig(format!(
-                "there are {} and {}, of two stores: move the one that is not meant away, with \
-                 all that lies beside it",
+                "{} and {} belong to two stores; move all files of the unwanted store away",
                 from.display(),
                 to.display()
             )));
         }
         // A moved symlink could resolve to a different target.
         let moved = match from.is_symlink() {
-            true => Err(io::Error::other("it is a link")),
+            true => Err(io::Error::other("it is a symbolic link")),
             false => fs::rename(&from, &to),
         };
         moved.map_err(|error| {
             Exit::BadConfig(format!(
-                "{} cannot be moved to {} ({error}): have it there, and start again",
+                "cannot move {} to {} ({error}); move it yourself and restart",
                 from.display(),
                 to.display()
             ))

@@ -22,7 +22,7 @@ use crate::config::{InitialCluster, Url, identity, urls};
 use crate::fatal::Exit;
 use crate::fatal::lock::{self, DataDirLock};
 
-const LOST: &str = "lost+found";
+const LOST_AND_FOUND: &str = "lost+found";
 
 /// The arguments of `stoa snapshot restore`.
 #[derive(Clone, Debug, Args)]
@@ -68,15 +68,15 @@ pub struct RestoreArgs {
 }
 
 fn go_bool(text: &str) -> Result<bool, String> {
-    parse_bool(text).ok_or_else(|| "write true or false".to_owned())
+    parse_bool(text).ok_or_else(|| "expected true or false".to_owned())
 }
 
 /// Creates the data directory and returns a one-line summary. A failed restore removes its files.
 /// An interrupted one leaves a marker that stops any node from opening the directory.
 pub fn run(args: &RestoreArgs) -> Result<String, Exit> {
     if (args.bump_revision > 0) != args.mark_compacted {
-        let what = "--bump-revision and --mark-compacted are given together or not at all: \
-                    watchers must not go on over revisions that never were";
+        let what = "--bump-revision and --mark-compacted must be set together, so that watchers \
+                    cannot resume across the skipped revisions";
         return Err(Exit::BadConfig(what.to_owned()));
     }
     let (mut superblock, members) = superblock(args)?;
@@ -126,19 +126,19 @@ pub fn run(args: &RestoreArgs) -> Result<String, Exit> {
 
 struct TargetDir {
     path: PathBuf,
-    was_there: bool,
+    existed: bool,
 }
 
 impl TargetDir {
     /// Fails unless the directory is absent or empty.
     fn new(path: PathBuf) -> Result<Self, Exit> {
-        let place = |path: PathBuf, was_there| Self { path, was_there };
+        let place = |path: PathBuf, existed| Self { path, existed };
         let path = match absolute(&path) {
             Ok(absolute) => absolute,
             Err(error) => return Err(place(path, false).unusable(&error)),
         };
-        let was_there = path.exists();
-        let place = place(path, was_there);
+        let existed = path.exists();
+        let place = place(path, existed);
         place.check_empty()?;
         Ok(place)
     }
@@ -167,8 +167,8 @@ impl TargetDir {
         };
         for entry in entries {
             let name = entry.map_err(|error| self.unusable(&error))?.file_name();
-            if name != LOST && name != lock::NAME {
-                let what = "is there and not empty; a snapshot is restored into a new directory";
+            if name != LOST_AND_FOUND && name != lock::NAME {
+                let what = "exists and is not empty; restore into a new or empty directory";
                 return Err(Exit::BadConfig(format!("{} {what}", self.path.display())));
             }
         }
@@ -184,7 +184,7 @@ impl TargetDir {
 
     fn clear(&self) {
         let entries = fs::read_dir(&self.path).into_iter().flatten().flatten();
-        let of_node = |entry: &fs::DirEntry| entry.file_name() != LOST;
+        let of_node = |entry: &fs::DirEntry| entry.file_name() != LOST_AND_FOUND;
         let mut paths: Vec<_> = entries.filter(of_node).map(|entry| entry.path()).collect();
         paths.sort_by_key(|path| path.ends_with(RESTORING));
         for path in paths {
@@ -194,7 +194,7 @@ impl TargetDir {
                 fs::remove_file(&path)
             };
         }
-        if !self.was_there {
+        if !self.existed {
             let _ = fs::remove_dir(&self.path);
         }
     }

@@ -56,7 +56,8 @@ pub fn run(path: &Path, form: Form) -> Result<String, Exit> {
             status.hash = crc32c::crc32c_append(status.hash, value);
             let bytes = key.len() + value.len();
             if name == etcd::KEY {
-                let bad = |what: &str| file.bad(&format!("{} is no {what}", key.escape_ascii()));
+                let bad =
+                    |what: &str| file.bad(&format!("invalid {what} at key {}", key.escape_ascii()));
                 let revision = etcd::read_revision(key);
                 let (revision, is_delete) = revision.ok_or_else(|| bad("revision"))?;
                 let fields = KvFields::read(value).ok_or_else(|| bad("record"))?;

@@ -56,7 +56,7 @@ pub fn read(
             }
         }
         let Some((name, value)) = split(arg)? else {
-            return Err(no_flag(arg));
+            return Err(not_a_flag(arg));
         };
         match name {
             "h" | "help" => return Ok(Request::Help),
@@ -92,21 +92,21 @@ pub fn read(
     let file = given.remove(CONFIG_FILE).map(|file| file.value);
     let files = file.iter().chain(env.get("ETCD_CONFIG_FILE"));
     if let Some(path) = files.clone().find(|path| !path.is_empty()) {
-        let text = "other flags and variables do not count beside --config-file";
+        let text = "other flags and environment variables are ignored because --config-file is set";
         let note = (!given.is_empty()).then(|| text.to_owned());
         return Ok(Request::File(path.clone(), note));
     }
     let mut notes = Vec::new();
     add_variables(env, &mut given, &mut notes)?;
-    forget_empty(&mut given);
+    remove_empty(&mut given);
     settle(given, notes).map(Request::Run)
 }
 
 /// Treats the empty values that mean the default as unset.
-fn forget_empty(given: &mut BTreeMap<String, Setting>) {
+fn remove_empty(given: &mut BTreeMap<String, Setting>) {
     given.retain(|name, it| !it.value.is_empty() || !DEFAULT_IF_EMPTY.contains(&name.as_str()));
-    let told = given.get("advertise-client-urls");
-    if told.is_some_and(|told| told.value.is_empty()) {
+    let advertised = given.get("advertise-client-urls");
+    if advertised.is_some_and(|advertised| advertised.value.is_empty()) {
         // This flag is required with `--listen-client-urls`, so fall back to that value.
         match given.get("listen-client-urls").cloned() {
             Some(listened) => given.insert("advertise-client-urls".to_owned(), listened),
@@ -155,12 +155,12 @@ fn add_variables(
             if let Some(flag) = suspect::meant_flag(suffix) {
                 let meant = flag.to_ascii_uppercase().replace('-', "_");
                 return Err(format!(
-                    "the environment variable {variable} is not understood as a security \
-                     setting; write ETCD_{meant}"
+                    "the environment variable {variable} looks like a misspelled security setting; \
+                     write ETCD_{meant}"
                 ));
             }
             notes.push(format!(
-                "the environment variable {variable} belongs to no flag"
+                "ignoring unrecognized environment variable {variable}"
             ));
             continue;
         }
@@ -168,7 +168,7 @@ fn add_variables(
             Entry::Occupied(flag) => {
                 // Fail rather than guess which one was intended.
                 return Err(format!(
-                    "--{} and the environment variable {variable} are both given; leave one out",
+                    "--{} and the environment variable {variable} are both set; remove one",
                     flag.key()
                 ));
             }
@@ -193,7 +193,7 @@ fn split(arg: &str) -> Result<Option<(&str, Option<&str>)>, String> {
         return Ok(None);
     }
     if body.starts_with(['-', '=']) {
-        return Err(format!("{arg:?} is not well formed; write --name=value"));
+        return Err(format!("bad flag syntax {arg:?}; write --name=value"));
     }
     Ok(Some(match body.split_once('=') {
         Some((name, value)) => (name, Some(value)),
@@ -201,17 +201,17 @@ fn split(arg: &str) -> Result<Option<(&str, Option<&str>)>, String> {
     }))
 }
 
-fn no_flag(word: &str) -> String {
+fn not_a_flag(word: &str) -> String {
     match word {
-        "grpc-proxy" => "grpc-proxy is not part of this program; that of etcd's own works in \
-                         front of it"
-            .to_owned(),
+        "grpc-proxy" => {
+            "grpc-proxy is not included; run etcd's grpc-proxy in front of Stoa".to_owned()
+        }
         _ => format!("{word:?} is not a flag; flags begin with a dash"),
     }
 }
 
 fn bad_bool(origin: &str) -> String {
-    format!("{origin} is either true or false")
+    format!("{origin} must be true or false")
 }
 
 #[cfg(test)]

@@ -50,7 +50,7 @@ impl AuthConfig {
         if !COSTS.contains(&cost) {
             // Fall back to the default, as etcd does.
             notes.push(format!(
-                "--bcrypt-cost {cost} is not within 4 to 31: {COST_DEFAULT} is used"
+                "--bcrypt-cost {cost} is outside 4 to 31; using {COST_DEFAULT}"
             ));
             cost = COST_DEFAULT;
         }
@@ -99,11 +99,11 @@ fn tokens(text: &str, notes: &mut Vec<String>) -> Result<Tokens, String> {
             "priv-key" => config.private_key = file,
             "ttl" if value.is_empty() => {}
             "ttl" => config.ttl = duration::parse(value).map_err(|why| format!("ttl: {why}"))?,
-            _ => notes.push(format!("--auth-token: {name} changes nothing")),
+            _ => notes.push(format!("--auth-token: ignoring unknown option {name}")),
         }
     }
     match config.method.is_empty() {
-        true => Err("give sign-method=, too: RS256, for example".to_owned()),
+        true => Err("jwt requires a sign-method, such as sign-method=RS256".to_owned()),
         false => Ok(Tokens::Jwt(config)),
     }
 }

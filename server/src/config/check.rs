@@ -157,8 +157,7 @@ fn directories(
         "" => {
             if exists(&of_etcd) {
                 notes.push(format!(
-                    "the data is in {own}; there is also {of_etcd}, which counts with --data-dir \
-                     alone"
+                    "using data directory {own}; ignoring {of_etcd} unless --data-dir names it"
                 ));
             }
             &own
@@ -183,13 +182,13 @@ fn client_urls(flags: &Flags) -> Result<(Vec<Url>, Vec<Url>), String> {
     let default = || urls::parse_list(CLIENT_URL).expect("the default client URL is well formed");
     match (&flags.listen_client_urls, &flags.advertise_client_urls) {
         (Some(_), None) => {
-            Err("--listen-client-urls is given, so give --advertise-client-urls, too".to_owned())
+            Err("--advertise-client-urls is required when --listen-client-urls is set".to_owned())
         }
         (listen, advertise) => {
             let listen = listen.clone().unwrap_or_else(default);
             let advertise = advertise.clone().unwrap_or_else(default);
-            let instead = default_host::instead(&advertise, CLIENT_URL, &listen);
-            Ok((listen, instead.unwrap_or(advertise)))
+            let replacement = default_host::replacement(&advertise, CLIENT_URL, &listen);
+            Ok((listen, replacement.unwrap_or(advertise)))
         }
     }
 }
@@ -226,7 +225,7 @@ fn client_tls(
         (Some(tls), Some(_)) => {
             if let (true, Some(url)) = (tls.asks_for_cert, plain.first()) {
                 notes.push(format!(
-                    "{url} is not served by TLS, so nobody shows a certificate there"
+                    "{url} does not use TLS, so client certificates are not checked there"
                 ));
             }
             Ok(found)
@@ -257,12 +256,12 @@ fn peer_tls(
     let mut all = listened.chain(&flags.initial_advertise_peer_urls);
     match (&found, all.find(|url| url.is_tls())) {
         (None, Some(url)) => Err(format!(
-            "{url} is served by TLS: give --peer-cert-file and --peer-key-file, or --peer-auto-tls"
+            "{url} requires TLS: set --peer-cert-file and --peer-key-file, or --peer-auto-tls"
         )),
         (Some(_), None) => {
             notes.push(
-                "no peer URL of this member is https://: its certificate is shown to members that \
-                 have such URLs alone"
+                "no peer URL of this member is https://; its peer certificate is used only to \
+                 connect to https:// peers"
                     .to_owned(),
             );
             // Do not generate a self-signed certificate just for outgoing connections.
@@ -288,7 +287,7 @@ fn check_listeners(all: &[(&'static str, &[Url])]) -> Result<(), String> {
         let shares = flag != "--listen-peer-urls" && other == Some((flag, !url.is_tls()));
         if let Some((other, _)) = other.filter(|_| !shares) {
             return Err(format!(
-                "{flag}: {address} is already listened on by {other}; give each its own port"
+                "{flag}: {address} is already used by {other}; give each its own port"
             ));
         }
     }
@@ -303,9 +302,9 @@ fn first_cluster(
     data_dir: &Path,
     notes: &mut Vec<String>,
 ) -> Result<InitialCluster, String> {
-    let told = &flags.initial_advertise_peer_urls;
-    let instead = default_host::instead(told, PEER_URL, &flags.listen_peer_urls);
-    if let Some(urls) = instead.filter(|_| flags.initial_cluster.is_empty()) {
+    let advertised = &flags.initial_advertise_peer_urls;
+    let replacement = default_host::replacement(advertised, PEER_URL, &flags.listen_peer_urls);
+    if let Some(urls) = replacement.filter(|_| flags.initial_cluster.is_empty()) {
         flags.initial_advertise_peer_urls = urls;
     }
     let found = cluster(flags, settings).or_else(|why| {
@@ -313,7 +312,7 @@ fn first_cluster(
             return Err(why);
         }
         notes.push(format!(
-            "{why}. There is data already, which has the members"
+            "{why}. Ignoring this error and using the stored membership"
         ));
         let urls = &flags.initial_advertise_peer_urls;
         Ok(InitialCluster::single(&flags.name, urls))
@@ -333,7 +332,7 @@ fn cluster(flags: &Flags, settings: &Settings) -> Result<InitialCluster, String>
         // Going on alone would give each member a cluster of its own.
         if let Some(origin) = &settings.v2_discovery {
             return Err(format!(
-                "{origin}: there is no v2 discovery; replace it with --initial-cluster or \
+                "{origin}: v2 discovery is not supported; replace it with --initial-cluster or \
                  --discovery-endpoints"
             ));
         }
@@ -373,7 +372,7 @@ fn timing(flags: &Flags) -> Result<Option<Raft>, String> {
     let heartbeat = given.0.unwrap_or(default.heartbeat_interval_ms);
     let election = given.1.unwrap_or(default.election_timeout_ms);
     if heartbeat == 0 {
-        return Err("--heartbeat-interval is 0; give milliseconds".to_owned());
+        return Err("--heartbeat-interval is 0; it must be at least 1 ms".to_owned());
     }
     if election > Raft::ELECTION_MS_MAX {
         return Err(format!(
@@ -459,7 +458,10 @@ fn log_outputs(text: &str) -> Result<Vec<LogOutput>, String> {
         let output = match part {
             "" => return Err("an output is empty; give stderr, stdout or a file".to_owned()),
             "default" if text.trim() != "default" => {
-                return Err("default goes with no other output; write stderr instead".to_owned());
+                return Err(
+                    "default cannot be combined with other outputs; write stderr instead"
+                        .to_owned(),
+                );
             }
             // journald captures stderr.
             "default" | "stderr" | "systemd/journal" => LogOutput::Stderr,

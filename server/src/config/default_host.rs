@@ -8,9 +8,9 @@ use super::urls::Url;
 /// A non-local address from the range reserved for documentation (RFC 5737).
 const ANYWHERE: (Ipv4Addr, u16) = (Ipv4Addr::new(192, 0, 2, 1), 9);
 
-/// The URLs to advertise instead of `told`, if it is the default and `listened` is on 0.0.0.0.
-pub fn instead(told: &[Url], default: &str, listened: &[Url]) -> Option<Vec<Url>> {
-    let is_default = told.len() == 1 && told[0].as_str() == default;
+/// The URLs to advertise instead of `advertised`, if it is the default and `listened` is on 0.0.0.0.
+pub fn replacement(advertised: &[Url], default: &str, listened: &[Url]) -> Option<Vec<Url>> {
+    let is_default = advertised.len() == 1 && advertised[0].as_str() == default;
     let listens = listened.first().filter(|url| url.host() == "0.0.0.0")?;
     let port = listens.bind_addr().ok().filter(|_| is_default)?.port();
     let host = address()?;
@@ -35,7 +35,9 @@ mod tests {
     fn only_defaults_are_replaced_and_only_where_all_addresses_are_listened_on() {
         let url = |text: &str| vec![Url::parse(text).expect("well formed")];
         let default = "http://localhost:2380";
-        let of = |told: &str, listened: &str| instead(&url(told), default, &url(listened));
+        let of = |advertised: &str, listened: &str| {
+            replacement(&url(advertised), default, &url(listened))
+        };
         assert_eq!(of(default, "http://127.0.0.1:1"), None);
         assert_eq!(of("http://127.0.0.1:2380", "http://0.0.0.0:1"), None);
         // A host without a default route has no address to substitute.

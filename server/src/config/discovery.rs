@@ -199,7 +199,7 @@ impl DiscoveryFlags {
         let client = match (file(&self.discovery_cert), file(&self.discovery_key)) {
             (Some(cert), Some(key)) => Some((cert, key)),
             (None, None) => None,
-            _ => return Err("--discovery-cert and --discovery-key go together".to_owned()),
+            _ => return Err("--discovery-cert and --discovery-key must be set together".to_owned()),
         };
         Ok(TlsConfig {
             // This config is client-only and needs no server certificate.

@@ -28,9 +28,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
     }
     match u64::try_from(total_ns) {
         Ok(ns) if ns <= i64::MAX as u64 => Ok(Duration::from_nanos(ns)),
-        _ => Err(format!(
-            "{text:?} is longer than a duration can be (292 years)"
-        )),
+        _ => Err(format!("{text:?} exceeds the maximum duration (292 years)")),
     }
 }
 

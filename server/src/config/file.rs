@@ -34,7 +34,7 @@ pub fn read(path: &str, bytes: &[u8]) -> Result<Settings, String> {
     };
     let repeated = document.repeated.iter();
     reader.notes.extend(repeated.map(|(key, line)| {
-        format!("{key:?} in {path} is given again in line {line}, which replaces all of the first")
+        format!("{key:?} in {path} is repeated in line {line}; the earlier value is ignored")
     }));
     if let Some(root) = &document.root {
         reader.section(Section::Top, "", root)?;
@@ -109,7 +109,9 @@ impl Reader<'_> {
                         && (kind == Kind::Switch || is_allow_list(&flag))
                         && node.is_empty_text() =>
                 {
-                    return Err(format!("{origin} is empty text; give a value or remove it"));
+                    return Err(format!(
+                        "{origin} is an empty string; give a value or remove it"
+                    ));
                 }
                 Key::Flag(flag, kind) => {
                     let items = value::items(node, kind);

@@ -37,10 +37,8 @@ impl Known {
             return Ok(None);
         }
         match self.treatment {
-            Treatment::Ignored(why) => Ok(Some(format!("{origin}={value} changes nothing: {why}"))),
-            Treatment::Refused(why) => Err(format!(
-                "{origin} is a flag of etcd that is not supported: {why}; leave it out"
-            )),
+            Treatment::Ignored(why) => Ok(Some(format!("{origin}={value} has no effect: {why}"))),
+            Treatment::Refused(why) => Err(format!("{origin} is not supported: {why}; remove it")),
         }
     }
 }
@@ -134,12 +132,12 @@ const V2_STAGES: [&str; 5] = [
 
 const ONE_CALL: &str = "each discovery request uses its own connection";
 const TRACING: &str = "traces are not yet exported";
-const NO_BBOLT: &str = "there is no bbolt database here";
+const NO_BBOLT: &str = "Stoa does not use bbolt";
 const RECYCLED: &str = "log segments are recycled";
-const OWN_RAFT: &str = "elections and catching up have no such setting";
-const IN_STEPS: &str = "compaction works in small steps of its own";
+const OWN_RAFT: &str = "Stoa's elections and catch-up have no such setting";
+const IN_STEPS: &str = "compaction paces itself";
 const CHECKED: &str = "data is checked whenever it is read from disk";
-const TIMEOUTS: &str = "links between members have their own deadlines";
+const TIMEOUTS: &str = "peer connections use built-in timeouts";
 
 /// Declares each flag's name, type, default, the treatment of other values, and the reason.
 macro_rules! known {
@@ -166,7 +164,7 @@ known! {
     "backend-batch-interval" Duration "0s" Ignored NO_BBOLT;
     "backend-batch-limit" Signed "0" Ignored NO_BBOLT;
     "bootstrap-defrag-threshold-megabytes" Unsigned "0"
-        Ignored "Skipping defragmentation: there is no bbolt database here";
+        Ignored "Skipping defragmentation: Stoa does not use bbolt";
     "socket-reuse-port" Switch "false" Ignored "every core has its own listener";
     "socket-reuse-address" Switch "false" Ignored "it is always set";
     "raft-read-timeout" Duration "5s" Ignored TIMEOUTS;
@@ -175,9 +173,9 @@ known! {
     "discovery-keepalive-timeout" Duration "6s" Ignored ONE_CALL;
     "discovery-fallback" Text "exit" Ignored "it belongs to v2 discovery, which was removed";
     "pre-vote" Switch "true" Ignored "pre-vote is always on";
-    "v2-deprecation" Text "write-only" Ignored "there never was a v2 store here; \
-        --v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is \
-        enforced, ignoring user input";
+    "v2-deprecation" Text "write-only" Ignored "Stoa has no v2 store; --v2-deprecation is \
+                                                deprecated and scheduled for removal in v3.8. The \
+                                                default value is enforced, ignoring user input";
     "enable-pprof" Switch "false" Ignored "there is no Go runtime to profile";
     "enable-distributed-tracing" Switch "false" Refused TRACING;
     "distributed-tracing-address" Text "localhost:4317" Ignored TRACING;
@@ -193,5 +191,5 @@ known! {
     "downgrade-check-time" Duration "5s"
         Ignored "the leader checks whenever a member's version changes";
     "unsafe-no-fsync" Switch "false" Ignored "writes are always synced";
-    "feature-gates" Text "" Ignored "no such gate changes anything here";
+    "feature-gates" Text "" Ignored "Stoa ignores feature gates";
 }

@@ -202,7 +202,7 @@ fn one_line(error: &clap::Error, settings: &settings::Settings) -> String {
     let why = match (source, text(ContextKind::ValidValue)) {
         (Some(source), _) => source.to_string(),
         (None, Some(valid)) => format!("{value:?} is not one of {valid}"),
-        (None, None) => format!("{value:?} will not do"),
+        (None, None) => format!("invalid value {value:?}"),
     };
     match why.contains(&format!("{value:?}")) || value.is_empty() {
         true => format!("{origin}: {why}"),

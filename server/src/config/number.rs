@@ -19,7 +19,7 @@ pub fn go_uint<N: TryFrom<i128>>(text: &str) -> Result<N, String> {
 }
 
 fn in_range<N: TryFrom<i128>>(number: Option<i128>) -> Result<N, String> {
-    let number = number.ok_or("it is no whole number, such as 100, 0x10 or 1_000")?;
+    let number = number.ok_or("expected an integer, such as 100, 0x10 or 1_000")?;
     N::try_from(number).map_err(|_| "the number is out of range".to_owned())
 }
 
@@ -47,7 +47,7 @@ fn magnitude(text: &str) -> Option<i128> {
 
 /// As [`parse_bool`], for clap.
 pub(super) fn go_bool(text: &str) -> Result<bool, String> {
-    parse_bool(text).ok_or_else(|| "it is either true or false".to_owned())
+    parse_bool(text).ok_or_else(|| "expected true or false".to_owned())
 }
 
 /// A bool as Go's `strconv.ParseBool` reads it.

@@ -53,7 +53,9 @@ fn successor(name: &str) -> Option<Successor> {
             "log-package-levels" => Nothing(Kind::Text, "--log-level applies to all messages"),
             "enable-v2" => Nothing(Kind::Switch, NO_V2),
             "discovery" | "discovery-proxy" => Nothing(Kind::Text, NO_DISCOVERY),
-            "next-cluster-version-compatible" => Nothing(Kind::Switch, "it is for etcd 3.4 alone"),
+            "next-cluster-version-compatible" => {
+                Nothing(Kind::Switch, "it applies only to etcd 3.4")
+            }
             "proxy" => Nothing(Kind::Text, NO_PROXY),
             "proxy-dial-timeout"
             | "proxy-failure-wait"
@@ -108,7 +110,7 @@ pub fn translate(
         let origin = setting.origin.clone();
         let mut rename = |flag: &str, setting| {
             if given.contains_key(flag) {
-                return format!("{origin} is not used, because its successor --{flag} is given");
+                return format!("{origin} is ignored because its replacement --{flag} is set");
             }
             given.insert(flag.to_owned(), setting);
             format!("{origin} is an old name; it is read as --{flag}")
@@ -139,7 +141,7 @@ pub fn translate(
                 if name == "discovery" && !value.is_empty() {
                     settings.v2_discovery = Some(origin.clone());
                 }
-                format!("{origin} is an old flag that changes nothing: {why}")
+                format!("{origin} is obsolete and has no effect: {why}")
             }
         };
         settings.notes.push(note);

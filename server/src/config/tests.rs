@@ -197,7 +197,7 @@ fn what_cannot_be_is_refused_in_one_line_that_says_what_to_do() {
         ("--auto-compaction-mode x", "not one of periodic, revision"),
         (
             "--listen-client-urls http://127.0.0.1:1",
-            "give --advertise-client-urls",
+            "--advertise-client-urls is required",
         ),
         (
             "--listen-peer-urls http://name:1",
@@ -205,11 +205,11 @@ fn what_cannot_be_is_refused_in_one_line_that_says_what_to_do() {
         ),
         (
             "--listen-peer-urls http://127.0.0.1:2379",
-            "already listened on",
+            "already used by",
         ),
         (
             "--listen-metrics-urls http://127.0.0.1:2379",
-            "already listened on",
+            "already used by",
         ),
         ("--initial-cluster default=http://h:1", "make them the same"),
         (
@@ -226,7 +226,7 @@ fn what_cannot_be_is_refused_in_one_line_that_says_what_to_do() {
         ("--max-request-bytes 99999999", "give 1 to 67108864"),
         ("--log-level loud", "give debug, info"),
         ("--log-format xml", "not one of json, console"),
-        ("--log-outputs default,stdout", "goes with no other"),
+        ("--log-outputs default,stdout", "cannot be combined"),
         ("--enable-log-rotation", "exactly one file"),
         (
             "--enable-log-rotation --log-outputs /l --log-rotation-config-json {",
@@ -289,12 +289,12 @@ fn flags_of_tls_have_to_fit() {
     let secure = "--listen-client-urls https://127.0.0.1:1 --advertise-client-urls https://h:1";
     let error = |flags: &str| try_parse(&format!("{secure} {flags}")).unwrap_err();
     assert!(error("").contains("(--cert-file, --key-file) must be provided for client url"));
-    assert!(error("--cert-file a").contains("go together"));
-    assert!(error("--auto-tls --client-cert-file a").contains("go together"));
-    assert!(error("--auto-tls --self-signed-cert-validity 0").contains("give years"));
+    assert!(error("--cert-file a").contains("must be set together"));
+    assert!(error("--auto-tls --client-cert-file a").contains("must be set together"));
+    assert!(error("--auto-tls --self-signed-cert-validity 0").contains("at least 1 year"));
     let twisted = "--auto-tls --tls-min-version TLS1.3";
     assert!(error(&format!("{twisted} --tls-max-version TLS1.2")).contains("is above"));
-    assert!(error(&format!("{twisted} --cipher-suites X")).contains("those of TLS 1.2"));
+    assert!(error(&format!("{twisted} --cipher-suites X")).contains("only to TLS 1.2"));
     assert!(error("--auto-tls --tls-min-version TLS1.1").contains("TLS1.1"));
     let c = config(&format!(
         "{secure} --cert-file a --key-file b --trusted-ca-file c"
@@ -306,7 +306,7 @@ fn flags_of_tls_have_to_fit() {
     assert!(
         try_parse(&format!("{members} {named}"))
             .unwrap_err()
-            .contains("leave one out")
+            .contains("mutually exclusive")
     );
     let c = config(&format!("{members} --peer-auto-tls"));
     assert!(
@@ -315,6 +315,21 @@ fn flags_of_tls_have_to_fit() {
     );
     let c = config("--cert-file a --key-file b");
     assert_eq!((c.client_tls, c.notes.len()), (None, 1));
+}
+
+#[test]
+fn plain_urls_warn_of_unchecked_certificates_except_for_metrics() {
+    let secure = "--cert-file a --key-file b --trusted-ca-file c --client-cert-auth \
+                  --advertise-client-urls https://h:1 --listen-client-urls https://127.0.0.1:1";
+    let kubeadm = config(&format!(
+        "{secure} --listen-metrics-urls http://127.0.0.1:2381"
+    ));
+    assert_eq!(kubeadm.notes, [""; 0]);
+    for plain in [",", " --listen-client-http-urls "] {
+        let notes = config(&format!("{secure}{plain}http://127.0.0.1:2")).notes;
+        assert_eq!(notes.len(), 1, "{notes:?}");
+        assert!(notes[0].starts_with("http://127.0.0.1:2 does not use TLS"));
+    }
 }
 
 #[test]

@@ -24,9 +24,9 @@ fn names(text: &str) -> Result<Names, String> {
 /// Like [`names`], but text without a name does not pass for "no restriction".
 fn allowed_names(text: &str) -> Result<Names, String> {
     match names(text)? {
-        none if none.is_empty() && !text.is_empty() => {
-            Err("it has no name; give at least one, or leave it out to allow all".to_owned())
-        }
+        none if none.is_empty() && !text.is_empty() => Err(
+            "the list has no names; give at least one, or omit the setting to allow all".to_owned(),
+        ),
         names => Ok(names),
     }
 }
@@ -227,8 +227,8 @@ impl Allowed {
             (false, true) => Ok(Self::Names(names.clone())),
             (true, false) => Ok(Self::Hosts(hosts.clone())),
             (false, false) => Err(format!(
-                "--{prefix}-cert-allowed-cn and --{prefix}-cert-allowed-hostname do not go \
-                 together; leave one out"
+                "--{prefix}-cert-allowed-cn and --{prefix}-cert-allowed-hostname are mutually \
+                 exclusive; remove one"
             )),
         }
     }
@@ -271,8 +271,8 @@ impl CommonFlags {
         }
         if min == "TLS1.3" && !self.cipher_suites.is_empty() {
             return Err(
-                "--cipher-suites are those of TLS 1.2, which --tls-min-version leaves out; leave \
-                 one of the flags out"
+                "--cipher-suites applies only to TLS 1.2, which --tls-min-version disables; remove \
+                 one of the flags"
                     .to_owned(),
             );
         }
@@ -307,14 +307,16 @@ impl Files<'_> {
             (Some(cert), Some(key)) => Ok(Some((cert, key))),
             (None, None) => Ok(None),
             _ => Err(format!(
-                "--{prefix}{name}cert-file and --{prefix}{name}key-file go together; give both"
+                "--{prefix}{name}cert-file and --{prefix}{name}key-file must be set together"
             )),
         };
         let client = pair(client, "client-")?;
         let (pair, own_years) = match (pair(own, "")?, made_in) {
             (Some(own), _) => (own, None),
             (None, Some(_)) if common.self_signed_cert_validity == 0 => {
-                return Err("--self-signed-cert-validity is 0; give years".to_owned());
+                return Err(
+                    "--self-signed-cert-validity is 0; it must be at least 1 year".to_owned(),
+                );
             }
             (None, Some(dir)) => {
                 let pair = (dir.join("cert.pem"), dir.join("key.pem"));

@@ -54,16 +54,16 @@ impl Url {
             }
         };
         if rest.contains(['/', '?', '#']) {
-            return bad("a URL here has no path; end it after the port");
+            return bad("the URL must not have a path; end it after the port");
         }
         if rest.contains('@') {
-            return bad("a URL here names no user; write host:port");
+            return bad("the URL must not have a user name; write host:port");
         }
         let Some((host, port)) = host_and_port(rest) else {
             return bad("the address is not of the form host:port");
         };
         if host.contains(|c: char| c.is_whitespace() || c.is_control()) {
-            return bad("the host contains blanks");
+            return bad("the host contains whitespace");
         }
         Ok(Self {
             text: text.to_owned(),

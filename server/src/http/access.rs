@@ -69,9 +69,9 @@ impl Access {
             return None;
         }
         let text = format!(
-            "The name in the Host header, {host:?}, is not one that this node may be called by.\n\
-             If it is right, add it to --host-whitelist. The list keeps pages of other sites from \
-             reaching\nthe node under a name of theirs (DNS rebinding, CVE-2018-5702).\n"
+            "The Host header {host:?} is not allowed. If the name is correct, add it to \
+             --host-whitelist.\nThis check protects against DNS rebinding attacks \
+             (CVE-2018-5702).\n"
         );
         Some(Response::text(StatusCode::MISDIRECTED_REQUEST, text).nosniff())
     }

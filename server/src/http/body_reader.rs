@@ -42,14 +42,20 @@ pub enum Taken {
     Whole(Bytes, Body),
     TooLarge {
         size: usize,
-        is_left: bool,
+        has_unread_body: bool,
     },
 }
 
 impl Taken {
     /// Whether unread body bytes may follow, which could be mistaken for the next request.
-    pub fn is_left(&self) -> bool {
-        matches!(self, Taken::TooLarge { is_left: true, .. })
+    pub fn has_unread_body(&self) -> bool {
+        matches!(
+            self,
+            Taken::TooLarge {
+                has_unread_body: true,
+                ..
+            }
+        )
     }
 }
 
@@ -111,7 +117,7 @@ impl BodyReader {
             if self.body.is_ended() || is_early {
                 let content = std::mem::take(&mut self.content).freeze();
                 let body = std::mem::replace(&mut self.body, Body::new(Framing::Length(0)));
-                return Ok(self.hand_on(Taken::Whole(content, body)));
+                return Ok(self.hand_over(Taken::Whole(content, body)));
             }
             if self.content.len() == wait.body_max && self.body.wants_room() {
                 self.passed_over = self.content.len();
@@ -131,18 +137,21 @@ impl BodyReader {
             size = size.max(self.passed_over);
             self.too_large = Some(size);
         }
-        let is_left = !self.body.is_ended();
-        if is_left && !is_hopeless {
+        let has_unread_body = !self.body.is_ended();
+        if has_unread_body && !is_hopeless {
             return Ok(None);
         }
-        Ok(self.hand_on(Taken::TooLarge { size, is_left }))
+        Ok(self.hand_over(Taken::TooLarge {
+            size,
+            has_unread_body,
+        }))
     }
 
     pub fn give_up(&mut self) -> Option<Box<Head>> {
         self.head.take()
     }
 
-    fn hand_on(&mut self, taken: Taken) -> Option<(Box<Head>, Taken)> {
+    fn hand_over(&mut self, taken: Taken) -> Option<(Box<Head>, Taken)> {
         self.head.take().map(|head| (head, taken))
     }
 }

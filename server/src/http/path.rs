@@ -34,7 +34,7 @@ pub fn decode(path: &str) -> Option<String> {
 
 /// Returns the redirect target if `path` is not canonical. A canonical path starts with `/` and has
 /// no empty, `.` or `..` segments. A trailing slash is preserved.
-pub fn elsewhere(path: &str) -> Option<String> {
+pub fn redirect_target(path: &str) -> Option<String> {
     let mut elements: Vec<&str> = Vec::new();
     for element in path.split('/') {
         match element {
@@ -75,10 +75,10 @@ mod tests {
             ("//a ?", "/a%20%3F"),
             ("", "/"),
         ] {
-            assert_eq!(elsewhere(path).as_deref(), Some(to), "{path}");
+            assert_eq!(redirect_target(path).as_deref(), Some(to), "{path}");
         }
         for path in ["/", "/health", "/v3/kv/put", "/v3/", "/a..b/.c"] {
-            assert_eq!(elsewhere(path), None, "{path}");
+            assert_eq!(redirect_target(path), None, "{path}");
         }
     }
 }

@@ -81,7 +81,7 @@ pub async fn serve<S: Service, T: Time, H: Handler, IO: AsyncRead + AsyncWrite +
             Next::Request(head, taken) => (*head, taken),
         };
         is_first = false;
-        if taken.is_left() {
+        if taken.has_unread_body() {
             rest = Rest::REQUEST;
         }
         if buf.is_empty() && buf.capacity() > parse::SMALL_HEAD_BYTES {
@@ -104,9 +104,9 @@ async fn answer<S: Service, T: Time, H: Handler, IO: AsyncRead + AsyncWrite + Un
     (head, taken, client): (Head, Taken, &Client),
 ) -> io::Result<bool> {
     let (node, access, drain) = (&front.node, &front.access, &front.drain);
-    let mut manner = ResponseOptions {
+    let mut framing = ResponseOptions {
         head_only: head.method == Method::HEAD,
-        keep_alive: head.keep_alive && !drain.begun() && !taken.is_left(),
+        keep_alive: head.keep_alive && !drain.begun() && !taken.has_unread_body(),
         is_1_1: head.is_1_1,
     };
     let (body, rest, too_large) = match taken {
@@ -121,7 +121,7 @@ async fn answer<S: Service, T: Time, H: Handler, IO: AsyncRead + AsyncWrite + Un
     };
     let own = refusal.or_else(|| access.hidden(&head.path));
     let own = own.or_else(|| options(access, &head));
-    let own = own.or_else(|| elsewhere(&head));
+    let own = own.or_else(|| redirect(&head));
     let is_call = access.has_gateway && gateway::below(&head.path).is_some();
     let has_name = client
         .certified
@@ -141,8 +141,8 @@ async fn answer<S: Service, T: Time, H: Handler, IO: AsyncRead + AsyncWrite + Un
             buf,
             drain,
             cors,
-            is_1_1: manner.is_1_1,
-            keep_alive: manner.keep_alive,
+            is_1_1: framing.is_1_1,
+            keep_alive: framing.keep_alive,
             kept: Share::new(&node.bodies),
             unseen: None,
             due: None,
@@ -155,15 +155,15 @@ async fn answer<S: Service, T: Time, H: Handler, IO: AsyncRead + AsyncWrite + Un
         return Ok(answered);
     }
     // Only the gateway reads the rest of a streaming body, which could be mistaken for a request.
-    manner.keep_alive &= rest.is_none_or(|rest| rest.is_ended());
+    framing.keep_alive &= rest.is_none_or(|rest| rest.is_ended());
     let mut response = match own {
         Some(own) => own,
         None => front.handler.handle(request).await,
     };
     response.headers.extend(cors);
-    let wire = encode(&response, manner);
+    let wire = encode(&response, framing);
     write(io, &wire, node.time.sleep(WRITE_TIMEOUT)).await?;
-    Ok(manner.keep_alive)
+    Ok(framing.keep_alive)
 }
 
 /// etcd's response to a gateway client that may expect its certificate's CN to authenticate it.
@@ -212,10 +212,10 @@ fn body_refusal(
 }
 
 /// Redirects a request with a non-canonical path, as Go's server does.
-fn elsewhere(head: &Head) -> Option<Response> {
+fn redirect(head: &Head) -> Option<Response> {
     let path = match head.path.as_str() {
         "/v3" => "/v3/".to_owned(),
-        path => path::elsewhere(path)?,
+        path => path::redirect_target(path)?,
     };
     let to = match head.query.as_str() {
         "" => path,

@@ -33,7 +33,7 @@ pub fn install(config: &LogConfig) -> Result<(), String> {
         format: config.format,
         writer: writer.clone(),
     };
-    let twice = || "the log is installed already".to_owned();
+    let twice = || "logging is already initialized".to_owned();
     WRITER.set(writer).map_err(|_| twice())?;
     tracing::subscriber::set_global_default(subscriber).map_err(|_| twice())
 }

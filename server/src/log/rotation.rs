@@ -53,29 +53,33 @@ impl RotatedFile {
     /// The path of a file rotated at `time`.
     fn rotated_path(&self, time: SystemTime) -> PathBuf {
         let time = line::time(time).replace(':', "-");
-        let name = format!("{}{}", beginning(&self.path), time.trim_end_matches('Z'));
-        let mut former = self.path.with_file_name(name);
+        let name = format!(
+            "{}{}",
+            rotated_prefix(&self.path),
+            time.trim_end_matches('Z')
+        );
+        let mut rotated = self.path.with_file_name(name);
         if let Some(ending) = self.path.extension() {
-            former.as_mut_os_string().push(".");
-            former.as_mut_os_string().push(ending);
+            rotated.as_mut_os_string().push(".");
+            rotated.as_mut_os_string().push(ending);
         }
-        former
+        rotated
     }
 
     /// Renames the current file and opens a new one.
     fn rotate(&mut self) -> io::Result<()> {
         let mut time = SystemTime::now();
-        let is_taken = |former: PathBuf| {
-            let mut packed = former.clone();
+        let is_taken = |rotated: PathBuf| {
+            let mut packed = rotated.clone();
             packed.as_mut_os_string().push(".gz");
-            former.exists() || packed.exists()
+            rotated.exists() || packed.exists()
         };
         // Several rotations can fall in the same millisecond.
         while is_taken(self.rotated_path(time)) {
             time += Duration::from_millis(1);
         }
-        let former = self.rotated_path(time);
-        match fs::rename(&self.path, &former) {
+        let rotated = self.rotated_path(time);
+        match fs::rename(&self.path, &rotated) {
             // The file was moved or deleted externally.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             renamed => renamed?,
@@ -84,8 +88,10 @@ impl RotatedFile {
         self.bytes = 0;
         let (path, rotation) = (self.path.clone(), self.rotation);
         // Compression is too slow to run on the writer thread.
-        let tidying = std::thread::Builder::new().name("stoa-log-tidy".to_owned());
-        tidying.spawn(move || tidy(&path, rotation)).map(drop)
+        let thread = std::thread::Builder::new().name("stoa-log-tidy".to_owned());
+        thread
+            .spawn(move || prune_and_compress(&path, rotation))
+            .map(drop)
     }
 }
 
@@ -107,18 +113,18 @@ impl Write for RotatedFile {
 }
 
 /// The name prefix of rotated files.
-fn beginning(path: &Path) -> String {
+fn rotated_prefix(path: &Path) -> String {
     let stem = path.file_stem().unwrap_or_default();
     format!("{}-", stem.to_string_lossy())
 }
 
 /// The rotated files, newest first.
-fn former(path: &Path) -> Vec<PathBuf> {
+fn rotated(path: &Path) -> Vec<PathBuf> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
-    let beginning = beginning(path);
-    let is_former = |found: &PathBuf| {
+    let rotated_prefix = rotated_prefix(path);
+    let is_rotated = |found: &PathBuf| {
         let name = found.file_name().unwrap_or_default().to_string_lossy();
-        let Some(rest) = name.strip_prefix(&beginning) else {
+        let Some(rest) = name.strip_prefix(&rotated_prefix) else {
             return false;
         };
         // A timestamp such as `2026-12-22T12-52-33.123`, then the extensions.
@@ -139,43 +145,43 @@ fn former(path: &Path) -> Vec<PathBuf> {
         .into_iter()
         .flatten();
     let mut all: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
-    all.retain(is_former);
+    all.retain(is_rotated);
     all.sort_unstable_by(|one, other| other.cmp(one));
     all
 }
 
 /// Prunes and compresses rotated files. Failures are retried at the next rotation.
-fn tidy(path: &Path, rotation: Rotation) {
+fn prune_and_compress(path: &Path, rotation: Rotation) {
     /// Stops concurrent runs from compressing the same files.
-    static TIDYING: Mutex<()> = Mutex::new(());
-    let _only = TIDYING.lock().unwrap_or_else(PoisonError::into_inner);
+    static RUNNING: Mutex<()> = Mutex::new(());
+    let _only = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
     let too_old = SystemTime::now().checked_sub(DAY * rotation.maxage);
     let too_old = too_old.filter(|_| rotation.maxage > 0);
-    for (number, former) in former(path).into_iter().enumerate() {
+    for (number, rotated) in rotated(path).into_iter().enumerate() {
         let is_too_many = rotation.maxbackups > 0 && number >= rotation.maxbackups as usize;
-        let written = fs::metadata(&former).and_then(|data| data.modified()).ok();
+        let written = fs::metadata(&rotated).and_then(|data| data.modified()).ok();
         if is_too_many || written.is_some_and(|at| too_old.is_some_and(|old| at < old)) {
-            let _ = fs::remove_file(&former);
-        } else if rotation.compress && former.extension() != Some(OsStr::new(COMPRESSED)) {
-            let _ = compress(&former);
+            let _ = fs::remove_file(&rotated);
+        } else if rotation.compress && rotated.extension() != Some(OsStr::new(COMPRESSED)) {
+            let _ = compress(&rotated);
         }
     }
 }
 
-fn compress(former: &Path) -> io::Result<()> {
+fn compress(rotated: &Path) -> io::Result<()> {
     let with = |ending: &str| {
-        let mut path = former.to_owned();
+        let mut path = rotated.to_owned();
         path.as_mut_os_string().push(ending);
         path
     };
-    let mut whole = File::open(former)?;
+    let mut whole = File::open(rotated)?;
     // Write to a temporary name, so that the next run redoes an interrupted compression.
     let part = with(".part");
     let mut packed = GzEncoder::new(File::create(&part)?, Compression::default());
     io::copy(&mut whole, &mut packed)?;
     packed.finish()?.sync_all()?;
     fs::rename(&part, with(".gz"))?;
-    fs::remove_file(former)
+    fs::remove_file(rotated)
 }
 
 #[cfg(test)]

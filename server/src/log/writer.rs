@@ -49,7 +49,7 @@ impl Writer {
         std::thread::Builder::new()
             .name("stoa-log".to_owned())
             .spawn(move || run(&jobs, &counter, sink))
-            .map_err(|error| format!("the log thread cannot be started: {error}"))?;
+            .map_err(|error| format!("cannot start the log thread: {error}"))?;
         Ok(Self { queue, dropped })
     }
 
@@ -99,7 +99,7 @@ fn open(output: &LogOutput, rotation: Option<Rotation>) -> Result<Box<dyn Write 
 
 /// Writes lines until all senders are gone, adding a warning whenever lines were dropped.
 fn run(jobs: &Receiver<Job>, dropped: &AtomicU64, mut sink: impl FnMut(&[u8])) {
-    let mut told = 0;
+    let mut reported = 0;
     while let Ok(first) = jobs.recv() {
         // Lines are dropped only while the queue is full, so one check after draining it catches
         // every drop, and an idle process needs no periodic wake-up.
@@ -107,21 +107,21 @@ fn run(jobs: &Receiver<Job>, dropped: &AtomicU64, mut sink: impl FnMut(&[u8])) {
             match job {
                 Job::Line(line) => sink(&line),
                 Job::Flush(done) => {
-                    report_dropped(dropped, &mut told, &mut sink);
+                    report_dropped(dropped, &mut reported, &mut sink);
                     let _ = done.send(());
                 }
             }
         }
-        report_dropped(dropped, &mut told, &mut sink);
+        report_dropped(dropped, &mut reported, &mut sink);
     }
 }
 
-fn report_dropped(dropped: &AtomicU64, told: &mut u64, sink: &mut impl FnMut(&[u8])) {
+fn report_dropped(dropped: &AtomicU64, reported: &mut u64, sink: &mut impl FnMut(&[u8])) {
     let now = dropped.load(Ordering::Relaxed);
-    if now != *told {
+    if now != *reported {
         let ts = line::time(SystemTime::now());
-        let count = now - *told;
-        *told = now;
+        let count = now - *reported;
+        *reported = now;
         let head = format!("{{\"level\":\"warn\",\"ts\":\"{ts}\"");
         let text = format!("{head},\"msg\":\"log lines dropped\",\"count\":{count}}}\n");
         sink(text.as_bytes());

@@ -38,12 +38,12 @@ const NUMBERS: [(&str, &str, &str); 8] = [
     (
         "etcd_grpc_proxy_events_coalescing_total",
         "counter",
-        "Events that the proxy joined.",
+        "Events coalesced by the proxy.",
     ),
     (
         "etcd_grpc_proxy_watchers_coalescing_total",
         "gauge",
-        "Watchers that the proxy joined.",
+        "Watchers coalesced by the proxy.",
     ),
 ];
 
@@ -80,7 +80,11 @@ pub fn render(page: &mut Page) {
         }
     }
     for name in TIMES {
-        page.head(name, "Nothing of the kind is done here.", "histogram");
+        page.head(
+            name,
+            "Always empty: Stoa has no such operation.",
+            "histogram",
+        );
         page.sample(&format!("{name}_bucket"), &[("le", "+Inf")], 0);
         page.sample(&format!("{name}_sum"), &[], 0);
         page.sample(&format!("{name}_count"), &[], 0);

@@ -138,7 +138,10 @@ impl Snapshot {
     }
 
     pub fn add(&mut self, histogram: &Histogram) {
-        debug_assert_eq!(self.bounds, histogram.bounds, "one name, one set of bounds");
+        debug_assert_eq!(
+            self.bounds, histogram.bounds,
+            "merged histograms have the same bounds"
+        );
         for (sum, count) in self.counts.iter_mut().zip(&histogram.counts) {
             *sum += count.get();
         }

@@ -173,7 +173,7 @@ fn labels(method: Method) -> [(&'static str, &'static str); 3] {
 pub fn render(cores: &[&Counters], page: &mut Page) {
     type Pick = fn(&MethodCounters) -> &Counter;
     let plain: [(&str, &str, Pick); 3] = [
-        ("started", "Calls begun.", |m| &m.started),
+        ("started", "RPCs started.", |m| &m.started),
         ("msg_received", "Messages received.", |m| &m.received),
         ("msg_sent", "Messages sent.", |m| &m.sent),
     ];
@@ -186,7 +186,7 @@ pub fn render(cores: &[&Counters], page: &mut Page) {
         }
     }
     let name = "grpc_server_handled_total";
-    page.head(name, "Calls ended, whatever their code.", "counter");
+    page.head(name, "RPCs completed, with any status code.", "counter");
     for method in Method::ALL {
         let [kind, service, name_of_method] = labels(*method);
         for code in Code::ALL {
@@ -226,11 +226,7 @@ fn render_handling(cores: &[&Counters], page: &mut Page) {
         return;
     }
     let name = "grpc_server_handling_seconds";
-    page.head(
-        name,
-        "Seconds from the beginning of a call to its end.",
-        "histogram",
-    );
+    page.head(name, "RPC latency in seconds.", "histogram");
     for method in Method::ALL {
         let mut times = Snapshot::empty(&HANDLING_BOUNDS);
         all.iter()
@@ -250,7 +246,7 @@ fn render_times(cores: &[&Counters], page: &mut Page) {
     };
     let outcomes = ["false", "true"].into_iter().enumerate();
     let name = "etcd_server_request_duration_seconds";
-    page.head(name, "Seconds until a request is answered.", "histogram");
+    page.head(name, "Request latency in seconds.", "histogram");
     for method in Method::ALL {
         let Some(kind) = method.request_type() else {
             continue;
@@ -264,13 +260,13 @@ fn render_times(cores: &[&Counters], page: &mut Page) {
         }
     }
     let name = "etcd_server_range_duration_seconds";
-    page.head(name, "Seconds until a range is answered.", "histogram");
+    page.head(name, "Range request latency in seconds.", "histogram");
     for (at, success) in outcomes {
         page.buckets(name, &[("success", success)], &of(Method::KvRange, &[at]));
     }
     page.histogram(
         "etcd_disk_backend_defrag_duration_seconds",
-        "Seconds to give space back when asked.",
+        "Defragmentation latency in seconds.",
         &of(Method::Defragment, &[0, 1]),
     );
     page.histogram(
@@ -291,7 +287,7 @@ fn render_versions(cores: &[&Counters], page: &mut Page) {
         }
     }
     let name = "etcd_server_client_requests_total";
-    page.head(name, "Calls by the version of the client.", "counter");
+    page.head(name, "Client requests by client API version.", "counter");
     for (version, calls) in &all {
         for (kind, sum) in ["unary", "stream"].into_iter().zip(calls) {
             if *sum > 0 {

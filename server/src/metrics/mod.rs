@@ -66,7 +66,7 @@ impl Metrics {
         let dropped = crate::log::dropped_lines();
         page.counter(
             "stoa_log_lines_dropped_total",
-            "Log lines dropped at a full queue.",
+            "Log lines dropped because the queue was full.",
             dropped,
         );
         page.labelled_gauge(

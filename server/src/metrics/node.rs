@@ -63,7 +63,7 @@ node_metrics! {
     is_learner: Gauge => gauge "etcd_server_is_learner";
     /// Leader changes seen by this member since it started.
     leader_changes: Counter => counter "etcd_server_leader_changes_seen_total";
-    /// Data size in bytes at which writes are rejected; 0 means no limit.
+    /// Data size in bytes at which writes are rejected; -1 means no limit.
     quota_bytes: Gauge => gauge "etcd_server_quota_backend_bytes";
     /// Data size in bytes, garbage included.
     data_bytes: Gauge => gauge "etcd_mvcc_db_total_size_in_bytes";
@@ -145,7 +145,7 @@ impl NodeMetrics {
 
     fn render_alarms(&self, page: &mut Page) {
         let name = "etcd_debugging_server_alarms";
-        page.head(name, "Alarms that are raised; always 1.", "gauge");
+        page.head(name, "Active alarms; always 1.", "gauge");
         let alarms = self.alarms.lock().unwrap_or_else(PoisonError::into_inner);
         for (member, kind) in alarms.iter() {
             let member = format!("{member:x}");
@@ -162,7 +162,7 @@ impl NodeMetrics {
 
     fn render_certificates(&self, page: &mut Page) {
         let name = "stoa_certificate_days_left";
-        page.head(name, "For how long a certificate still holds.", "gauge");
+        page.head(name, "Days until a certificate expires.", "gauge");
         let all = self.certificates.lock();
         let all = all.unwrap_or_else(PoisonError::into_inner);
         let mut least = BTreeMap::new();
@@ -193,11 +193,11 @@ impl NodeMetrics {
     fn render_promotions(&self, page: &mut Page) {
         let promotions = self.promotions.lock();
         let promotions = promotions.unwrap_or_else(PoisonError::into_inner);
-        let help = "Learners that this member let vote while it led.";
+        let help = "Successful learner promotions while this member was the leader.";
         let successes = promotions.get("").copied().unwrap_or(0);
         page.counter("etcd_server_learner_promote_successes", help, successes);
         let name = "etcd_server_learner_promote_failures";
-        let help = "Learners that this member did not let vote while it led.";
+        let help = "Failed learner promotions while this member was the leader.";
         page.head(name, help, "counter");
         for (reason, count) in promotions.iter().filter(|(reason, _)| !reason.is_empty()) {
             page.sample(name, &[("Reason", reason)], count);
@@ -218,7 +218,11 @@ impl NodeMetrics {
 
     fn render_gates(&self, page: &mut Page) {
         let name = "etcd_server_feature_enabled";
-        page.head(name, "Whether a feature of etcd is on: 1 or 0.", "gauge");
+        page.head(
+            name,
+            "Whether an etcd feature gate is enabled: 1 or 0.",
+            "gauge",
+        );
         for (gate, stage, is_on) in GATES {
             let labels = [("name", gate), ("stage", stage)];
             page.sample(name, &labels, u8::from(is_on));
@@ -236,9 +240,9 @@ impl NodeMetrics {
         let cluster = format!("3.{}", self.level.get());
         let id = format!("{:x}", self.member_id);
         for (label, value, help) in [
-            ("cluster_version", &cluster, "Version of the cluster"),
-            ("server_version", &version::RELEASE.etcd, "Version served"),
-            ("server_id", &id, "Id of this member"),
+            ("cluster_version", &cluster, "Cluster version"),
+            ("server_version", &version::RELEASE.etcd, "Server version"),
+            ("server_id", &id, "ID of this member"),
         ] {
             let (name, help) = (format!("etcd_{label}"), format!("{help}; always 1."));
             page.labelled_gauge(&name, &help, &[(label, value)], 1);

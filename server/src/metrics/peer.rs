@@ -106,7 +106,8 @@ fn render_traffic(links: &Links, page: &mut Page) {
         (
             "sent_failures",
             "To",
-            "Messages to a member that were dropped: there was no connection, or no room.",
+            "Messages to a member that were dropped because it was disconnected or the queue was \
+             full.",
             |link| &link.sent_failures,
         ),
         (
@@ -127,11 +128,11 @@ fn render_traffic(links: &Links, page: &mut Page) {
     let late = links.values().flatten();
     page.counter(
         "etcd_server_heartbeat_send_failures_total",
-        "Heartbeats that were sent late, by this member as the leader.",
+        "Heartbeats that this member sent late while it was the leader.",
         late.map(|link| link.late_heartbeats.get()).sum(),
     );
     let name = "etcd_network_peer_round_trip_time_seconds";
-    page.head(name, "Seconds to a member and back.", "histogram");
+    page.head(name, "Round-trip time to a member in seconds.", "histogram");
     for (member, cores) in links {
         let mut all = Snapshot::empty(&CALL_BOUNDS);
         cores.iter().for_each(|link| all.add(&link.round_trips));
@@ -142,7 +143,7 @@ fn render_traffic(links: &Links, page: &mut Page) {
 /// A member counts once, as in etcd, although each core has a connection to it.
 fn render_connections(own: &str, links: &Links, page: &mut Page) {
     let name = "etcd_network_known_peers";
-    page.head(name, "The members; always 1.", "gauge");
+    page.head(name, "Known members; always 1.", "gauge");
     let others = links.keys().map(|member| format!("{member:x}"));
     for member in others.chain([own.to_owned()]) {
         page.sample(name, &[("Local", own), ("Remote", &member)], 1);
@@ -156,7 +157,7 @@ fn render_connections(own: &str, links: &Links, page: &mut Page) {
         page.sample(name, &labels, all.unwrap_or_default());
     }
     let name = "etcd_network_disconnected_peers_total";
-    let help = "Times that the connection to a member was lost, of the core that lost it most.";
+    let help = "Disconnections from a member; the highest count of any core.";
     page.head(name, help, "counter");
     for (member, cores) in links {
         let most = cores.iter().map(|link| link.disconnected.get()).max();
@@ -191,14 +192,14 @@ fn render_logs(cores: &[&PeerMetrics], page: &mut Page) {
     page.sample(name, &[], engine::limits::KEPT_LOG_BYTES);
     let name = "stoa_log_kept_entries";
     let help =
-        "Entries of a shard's log that are kept. A member that lacks more copies a checkpoint.";
+        "Entries retained in a shard's log. A member that lags further fetches a checkpoint.";
     page.head(name, help, "gauge");
     for (shard, entries) in kept {
         page.sample(name, &[("shard", &shard.to_string())], entries);
     }
     let name = "stoa_peer_lag_entries";
-    let help = "Entries of a shard's log that a member lacks; where this member leads, and of \
-                those that it has heard since.";
+    let help = "Entries by which a member lags in a shard's log. Only the leader reports it, for \
+                members that have responded since its election.";
     page.head(name, help, "gauge");
     for ((member, shard), entries) in lacking {
         let labels = [

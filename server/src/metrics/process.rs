@@ -25,29 +25,33 @@ pub fn render(started_s: f64, page: &mut Page) {
     let page_bytes = rustix::param::page_size() as u64;
     if let Some(stat) = read("/proc/self/stat").and_then(|text| Stat::parse(&text)) {
         let name = "process_cpu_seconds_total";
-        page.head(name, "CPU time used, seconds.", "counter");
+        page.head(name, "CPU time used in seconds.", "counter");
         page.sample(name, &[], stat.cpu_ticks as f64 / ticks_per_s);
         let (resident, space) = (stat.resident_pages * page_bytes, stat.virtual_bytes);
         for (name, help, value) in [
-            ("resident_memory_bytes", "Memory in use, bytes.", resident),
-            ("virtual_memory_bytes", "Address space, bytes.", space),
+            (
+                "resident_memory_bytes",
+                "Resident memory in bytes.",
+                resident,
+            ),
+            ("virtual_memory_bytes", "Virtual memory in bytes.", space),
             ("threads", "Threads.", stat.threads),
         ] {
             page.gauge(&format!("process_{name}"), help, value);
         }
     }
     let name = "process_start_time_seconds";
-    page.gauge(name, "Start, Unix seconds.", started_s);
+    page.gauge(name, "Process start time in Unix seconds.", started_s);
     if let Ok(entries) = std::fs::read_dir("/proc/self/fd") {
         // Exclude the descriptor used for this listing.
         let open = entries.count().saturating_sub(1);
-        page.gauge("process_open_fds", "Open files.", open);
-        page.gauge("os_fd_used", "Open files.", open);
+        page.gauge("process_open_fds", "Open file descriptors.", open);
+        page.gauge("os_fd_used", "Open file descriptors.", open);
     }
     let most = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     let most = most.unwrap_or(u64::MAX);
-    page.gauge("process_max_fds", "Most files that may be open.", most);
-    page.gauge("os_fd_limit", "Most files that may be open.", most);
+    page.gauge("process_max_fds", "Limit on open file descriptors.", most);
+    page.gauge("os_fd_limit", "Limit on open file descriptors.", most);
 }
 
 /// The fields used of `/proc/self/stat` (see proc(5)).

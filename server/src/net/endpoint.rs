@@ -63,7 +63,7 @@ impl Endpoint {
 pub fn bind_file(path: &Path) -> io::Result<UnixListener> {
     match path.symlink_metadata() {
         Ok(found) if !found.file_type().is_socket() => {
-            let text = "there is a file that is no socket";
+            let text = "the path exists and is not a socket";
             return Err(io::Error::new(ErrorKind::AlreadyExists, text));
         }
         Ok(_) if UnixStream::connect(path).is_ok() => return Err(ErrorKind::AddrInUse.into()),

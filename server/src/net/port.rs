@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use runtime::listen::dual_stack_addr;
 
 /// Retry interval for a busy port.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Checks that `addr` is free by briefly binding it without SO_REUSEPORT. Returns it with port 0
 /// replaced by a free port.
@@ -28,19 +28,19 @@ pub fn retry<T>(
     bind: impl Fn() -> io::Result<T>,
 ) -> io::Result<T> {
     let end = Instant::now() + patience;
-    let mut is_said = false;
+    let mut is_logged = false;
     loop {
         match bind() {
             Err(e) if matches!(e.kind(), AddrInUse | AddrNotAvailable) && Instant::now() < end => {
-                if !std::mem::replace(&mut is_said, true) {
+                if !std::mem::replace(&mut is_logged, true) {
                     let patience = format!("{patience:?}");
                     let text = match e.kind() {
-                        AddrInUse => "the address is in use: waiting for it",
-                        _ => "this host does not have the address: waiting for it",
+                        AddrInUse => "listen address is in use; retrying",
+                        _ => "listen address is not available on this host; retrying",
                     };
                     tracing::info!(address = %addr, patience, "{text}");
                 }
-                std::thread::sleep(LOOK_AGAIN);
+                std::thread::sleep(RETRY_DELAY);
             }
             done => return done,
         }

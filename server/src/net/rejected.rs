@@ -20,14 +20,14 @@ thread_local! {
 
 /// Logs a rejected client or peer connection, unless it looks like a port probe or the rate limit
 /// is reached.
-pub fn note(whose: &str, peer: Option<SocketAddr>, error: &io::Error) {
+pub fn note(kind: &str, peer: Option<SocketAddr>, error: &io::Error) {
     let is_probe = [io::ErrorKind::UnexpectedEof, io::ErrorKind::TimedOut];
     if is_probe.contains(&error.kind()) || !has_room() {
         return;
     }
     let address = peer.map(|peer| peer.to_string()).unwrap_or_default();
     let error = go_errors::of(error);
-    tracing::warn!("remote-addr" = address, %error, "rejected connection on {whose} endpoint");
+    tracing::warn!("remote-addr" = address, %error, "rejected connection on {kind} endpoint");
 }
 
 /// Counts a log line against the rate limit and returns whether it may be written.

@@ -66,8 +66,8 @@ impl ConnectionSlots {
             tracing::warn!(
                 connections = taken,
                 connections_max = self.most,
-                "80% of the connections that there is room for are open; the limit on open files \
-                 decides how many (LimitNOFILE=, ulimit -n)"
+                "80% of the connection limit is in use; raise the open file limit (LimitNOFILE=, \
+                 ulimit -n)"
             );
         }
     }

@@ -81,13 +81,13 @@ impl<S> Connection<S> {
         handler: &mut H,
     ) -> Result {
         let Some(mut block) = self.block.take() else {
-            return Err(ConnectionError::protocol("CONTINUATION of nothing"));
+            return Err(ConnectionError::protocol("unexpected CONTINUATION"));
         };
         block.bytes += frame.payload.len();
         block.frames += 1;
         let small = block.frames.saturating_sub(block.bytes / SMALL_FRAME_BYTES);
         if block.bytes > BLOCK_BYTES_MAX || small > SMALL_FRAMES_MAX {
-            let what = "a header list without an end";
+            let what = "header block too large or too fragmented";
             return Err(ConnectionError::new(Code::ENHANCE_YOUR_CALM, what));
         }
         self.block_piece(
@@ -109,7 +109,7 @@ impl<S> Connection<S> {
         let read = self.decoder.read(piece, last, &mut self.list);
         self.work += self.decoder.work() - before;
         read.map_err(|Malformed| {
-            ConnectionError::new(Code::COMPRESSION_ERROR, "a header list that cannot be read")
+            ConnectionError::new(Code::COMPRESSION_ERROR, "invalid HPACK encoding")
         })?;
         if !last {
             self.block = Some(block);
@@ -133,9 +133,7 @@ impl<S> Connection<S> {
             return self.late(id);
         }
         if id.is_multiple_of(2) {
-            return Err(ConnectionError::protocol(
-                "a client's stream with an even number",
-            ));
+            return Err(ConnectionError::protocol("even stream ID from a client"));
         }
         if id <= self.peer_last {
             return self.late_headers(id);
@@ -207,10 +205,10 @@ impl<S> Connection<S> {
             return Ok(());
         }
         if self.skipped.iter().any(|skipped| skipped.contains(&id)) {
-            let what = "a stream with a lower number than one before";
+            let what = "stream ID lower than an earlier one";
             return Err(ConnectionError::protocol(what));
         }
-        let what = "headers of a stream that has ended";
+        let what = "HEADERS on a closed stream";
         Err(ConnectionError::new(Code::STREAM_CLOSED, what))
     }
 }

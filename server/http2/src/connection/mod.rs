@@ -333,7 +333,7 @@ impl<S> Connection<S> {
     fn idle_frame(&mut self) -> Result<(), ConnectionError> {
         self.idle_frames += 1;
         if self.idle_frames > self.config.idle_frames_max {
-            let what = "frames without end that say nothing";
+            let what = "too many no-op frames";
             return Err(ConnectionError::new(Code::ENHANCE_YOUR_CALM, what));
         }
         Ok(())
@@ -342,7 +342,7 @@ impl<S> Connection<S> {
     fn control(&mut self, bytes: usize) -> Result<(), ConnectionError> {
         self.control_bytes += bytes;
         if self.control_bytes > CONTROL_BYTES_MAX {
-            let what = "control frames whose answers are not read";
+            let what = "too many unread control frame responses";
             return Err(ConnectionError::new(Code::ENHANCE_YOUR_CALM, what));
         }
         Ok(())

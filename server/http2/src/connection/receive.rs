@@ -104,7 +104,7 @@ impl<S> Connection<S> {
         if let Some(block) = &self.block
             && (head.kind != kind::CONTINUATION || head.stream != block.id)
         {
-            return Err(ConnectionError::protocol("a header list is interrupted"));
+            return Err(ConnectionError::protocol("expected CONTINUATION"));
         }
         self.work += FRAME_WORK + head.len;
         let before = self.idle_frames;
@@ -129,7 +129,7 @@ impl<S> Connection<S> {
             kind::WINDOW_UPDATE => self.window_update(frame, handler),
             kind::GOAWAY => self.goaway(frame, handler),
             kind::PRIORITY => self.priority(frame, handler),
-            kind::PUSH_PROMISE => Err(ConnectionError::protocol("push is switched off")),
+            kind::PUSH_PROMISE => Err(ConnectionError::protocol("server push is disabled")),
             // RFC 9113 requires unknown frame types to be ignored.
             _ => self.idle_frame(),
         }
@@ -146,7 +146,7 @@ impl<S> Connection<S> {
         let len = head.len as i64;
         self.receive_window -= len;
         if self.receive_window < 0 {
-            let what = "more data than the connection's window";
+            let what = "connection window exceeded";
             return Err(ConnectionError::new(Code::FLOW_CONTROL_ERROR, what));
         }
         let Some(stream) = self.streams.get_mut(id) else {
@@ -196,7 +196,7 @@ impl<S> Connection<S> {
             return Ok(());
         }
         if self.is_idle(id) {
-            return Err(ConnectionError::protocol("a stream that depends on itself"));
+            return Err(ConnectionError::protocol("stream depends on itself"));
         }
         match self.streams.get(id) {
             Some(_) => self.fail(id, Code::PROTOCOL_ERROR, handler),
@@ -208,14 +208,14 @@ impl<S> Connection<S> {
         let code = frame::number(frame.payload).ok_or(wrong_size())?;
         let id = frame.head.stream;
         if self.is_idle(id) {
-            let what = "RST_STREAM of a stream that was not opened";
+            let what = "RST_STREAM on an idle stream";
             return Err(ConnectionError::protocol(what));
         }
         if let Some(stream) = self.take_out(id) {
             handler.reset(id, stream.user, Code(code), stream.waiting.len());
             self.resets += usize::from(stream.turn == self.turn);
             if self.role == Role::Server && self.resets > RESETS_MAX {
-                let what = "streams cancelled as soon as they were opened";
+                let what = "too many rapid stream resets";
                 return Err(ConnectionError::new(Code::ENHANCE_YOUR_CALM, what));
             }
         }
@@ -248,7 +248,9 @@ impl<S> Connection<S> {
         if id == 0 {
             self.send_window += i64::from(more);
             if more == 0 {
-                return Err(ConnectionError::protocol("a WINDOW_UPDATE of nothing"));
+                return Err(ConnectionError::protocol(
+                    "WINDOW_UPDATE with a zero increment",
+                ));
             }
             if self.send_window > WINDOW_MAX {
                 return Err(ConnectionError::window());
@@ -256,7 +258,7 @@ impl<S> Connection<S> {
             return Ok(());
         }
         let Some(stream) = self.streams.get_mut(id) else {
-            let what = "WINDOW_UPDATE of a stream that was not opened";
+            let what = "WINDOW_UPDATE on an idle stream";
             return match self.is_idle(id) {
                 true => Err(ConnectionError::protocol(what)),
                 false => Ok(()),
@@ -321,9 +323,7 @@ impl<S> Connection<S> {
     /// Handles a frame for a stream that is not open.
     pub(super) fn late(&mut self, id: u32) -> Result {
         if self.is_idle(id) {
-            return Err(ConnectionError::protocol(
-                "a frame of a stream that was not opened",
-            ));
+            return Err(ConnectionError::protocol("frame on an idle stream"));
         }
         if self.forgotten.contains(&id) {
             return Ok(());
@@ -378,9 +378,7 @@ impl<S> Connection<S> {
             setting::MAX_FRAME_SIZE => {
                 let max = value as usize;
                 if !(PAYLOAD_BYTES_DEFAULT..=PAYLOAD_BYTES_MAX).contains(&max) {
-                    return Err(ConnectionError::protocol(
-                        "MAX_FRAME_SIZE out of its bounds",
-                    ));
+                    return Err(ConnectionError::protocol("MAX_FRAME_SIZE out of range"));
                 }
                 self.peer_payload_max = max.min(PAYLOAD_BYTES_SENT);
             }
@@ -405,12 +403,12 @@ impl<S> Connection<S> {
 
 fn check_len(head: Head) -> Result<Head> {
     if head.len > PAYLOAD_BYTES_DEFAULT {
-        let what = "a frame above the size that was announced";
+        let what = "frame exceeds MAX_FRAME_SIZE";
         return Err(ConnectionError::new(Code::FRAME_SIZE_ERROR, what));
     }
     Ok(head)
 }
 
 pub(super) fn wrong_size() -> ConnectionError {
-    ConnectionError::new(Code::FRAME_SIZE_ERROR, "a frame of a length it cannot have")
+    ConnectionError::new(Code::FRAME_SIZE_ERROR, "invalid frame length")
 }

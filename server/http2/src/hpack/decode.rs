@@ -68,7 +68,7 @@ impl Decoder {
             joined = std::mem::take(&mut self.rest);
             input = &joined;
         }
-        while self.pass_over(&mut input)? && !input.is_empty() {
+        while self.skip_string(&mut input)? && !input.is_empty() {
             if !last {
                 match whole(input, list.room().max(LONG_BYTES)) {
                     Ok(None) => {}
@@ -115,7 +115,7 @@ impl Decoder {
     }
 
     /// Consumes input that belongs to a skipped field. Returns true once nothing is left to skip.
-    fn pass_over(&mut self, input: &mut &[u8]) -> Result<bool, Malformed> {
+    fn skip_string(&mut self, input: &mut &[u8]) -> Result<bool, Malformed> {
         while let Some(skip) = &mut self.skip {
             let n = skip.left.min(input.len());
             skip.left -= n;

@@ -233,7 +233,7 @@ impl DirectFile {
             match error.raw_os_error() {
                 Some(libc::EOPNOTSUPP | libc::ENOSYS) => return Ok(false),
                 _ if errno::is_transient(&error) => patience.wait(&self.path, &error).await,
-                _ => return Err(self.error("taking space", from, &error)),
+                _ => return Err(self.error("allocating space", from, &error)),
             }
         }
     }
@@ -349,7 +349,7 @@ impl AsFd for Descriptor {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0
             .as_ref()
-            .expect("a descriptor is there until it is dropped")
+            .expect("the descriptor is open until drop")
             .as_fd()
     }
 }

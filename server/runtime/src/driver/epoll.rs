@@ -153,7 +153,7 @@ impl Epoll {
         let events = match epoll::wait(&self.epoll, &mut room, timeout.as_ref()) {
             Ok((events, _)) => &*events,
             Err(Errno::INTR) => &[],
-            Err(errno) => panic!("epoll_wait of an instance that was made here: {errno}"),
+            Err(errno) => panic!("epoll_wait failed: {errno}"),
         };
         if sleeps {
             self.workers.finish_park();

@@ -59,7 +59,7 @@ impl Driver {
     /// The process is out of file descriptors.
     pub(super) fn new() -> io::Result<Self> {
         Self::on_uring().or_else(|error| {
-            tracing::info!(%error, "an executor works without io_uring");
+            tracing::info!(%error, "io_uring is unavailable; falling back to epoll");
             Self::on_epoll()
         })
     }

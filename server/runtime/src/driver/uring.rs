@@ -123,7 +123,7 @@ impl Uring {
         match error.raw_os_error() {
             // A timeout, a signal, or a full completion queue, which the next reap drains.
             Some(libc::ETIME | libc::EINTR | libc::EBUSY | libc::EAGAIN) => {}
-            _ => panic!("io_uring_enter of a ring that was set up here: {error}"),
+            _ => panic!("io_uring_enter failed: {error}"),
         }
     }
 

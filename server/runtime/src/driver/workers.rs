@@ -257,7 +257,7 @@ unsafe fn call(operation: Operation) -> Result<usize, Errno> {
         }
         Operation::SyncData { fd } => rustix::fs::fdatasync(open(fd)).map(|()| 0),
         Operation::Poll { .. } | Operation::ReadEvent { .. } => {
-            unreachable!("epoll waits for these")
+            unreachable!("epoll handles these operations")
         }
     }
 }

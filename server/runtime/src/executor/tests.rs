@@ -95,13 +95,14 @@ fn a_pinned_core_runs_on_its_cpu_only() {
 
 #[test]
 fn what_forbids_io_uring_is_named() {
-    let why =
-        |errno, switch, locked| why_no_ring(&io::Error::from_raw_os_error(errno), switch, locked);
+    let why = |errno, switch, locked| {
+        explain_io_uring_error(&io::Error::from_raw_os_error(errno), switch, locked)
+    };
     let unlimited = u64::MAX;
     assert!(why(libc::EPERM, "2\n", unlimited).contains("kernel.io_uring_disabled is 2"));
     assert!(why(libc::EPERM, "", unlimited).contains("seccomp"));
     assert!(why(libc::ENOSYS, "", unlimited).contains("5.11"));
-    assert!(why(libc::ENOMEM, "", 65_536).contains("only 65536 bytes of memory may be locked"));
+    assert!(why(libc::ENOMEM, "", 65_536).contains("the locked memory limit is 65536 bytes"));
     assert!(!why(libc::ENOMEM, "", unlimited).contains("locked"));
 }
 

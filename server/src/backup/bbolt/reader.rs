@@ -83,13 +83,11 @@ impl<S: Source> Database<S> {
             .chain(second)
             .max_by_key(|m| m.transaction);
         let Some(meta) = newest else {
-            return Err(damaged(
-                "it does not begin as a database file of etcd (bbolt) does",
-            ));
+            return Err(damaged("not an etcd (bbolt) database: no valid meta page"));
         };
         let there = len / meta.page_bytes;
         if meta.pages > there {
-            let what = format!("it is cut: it has {there} of {} pages", meta.pages);
+            let what = format!("file is truncated: it has {there} of {} pages", meta.pages);
             return Err(damaged(what));
         }
         Ok(Self {
@@ -114,7 +112,9 @@ impl<S: Source> Database<S> {
         let mut buckets = Vec::new();
         while let Some((name, value, is_bucket)) = cursor.next_element()? {
             if !is_bucket {
-                return Err(damaged("it has a pair where only buckets are"));
+                return Err(damaged(
+                    "the root bucket contains a key that is not a bucket",
+                ));
             }
             buckets.push((name.to_vec(), bucket(value)?));
         }
@@ -128,7 +128,7 @@ impl<S: Source> Database<S> {
 
     pub(super) fn page(&self, number: u64) -> Result<Page, BoltError> {
         if number < 2 || number >= self.pages {
-            return Err(damaged(format!("page {number} is outside of the file")));
+            return Err(damaged(format!("page {number} is out of range")));
         }
         let mut bytes = vec![0; self.page_bytes as usize];
         let offset = number * self.page_bytes;
@@ -136,7 +136,9 @@ impl<S: Source> Database<S> {
         let more = u64::from(u32_at(&bytes, 12).unwrap_or(0));
         let span = (more + 1) * self.page_bytes;
         if more >= self.pages - number || span > PAGE_SPAN_MAX {
-            return Err(damaged(format!("page {number} goes beyond the file")));
+            return Err(damaged(format!(
+                "page {number} has an invalid overflow count"
+            )));
         }
         if more > 0 {
             bytes.resize(span as usize, 0);
@@ -151,13 +153,13 @@ impl Page {
     pub fn new(number: u64, bytes: Vec<u8>) -> Result<Self, BoltError> {
         let fields = (u64_at(&bytes, 0), u16_at(&bytes, 8), u16_at(&bytes, 10));
         let (Some(own), Some(kind), Some(elements)) = fields else {
-            return Err(damaged(format!("page {number} is cut")));
+            return Err(damaged(format!("page {number} is truncated")));
         };
         if own != number {
-            return Err(damaged(format!("page {number} calls itself {own}")));
+            return Err(damaged(format!("page {number} has the wrong ID {own}")));
         }
         if kind != BRANCH && kind != LEAF {
-            let what = format!("page {number} is neither branch nor leaf, but of kind {kind}");
+            let what = format!("page {number} has type {kind}; expected a branch or leaf");
             return Err(damaged(what));
         }
         if kind == BRANCH && elements == 0 {
@@ -178,7 +180,7 @@ fn bucket(value: &[u8]) -> Result<Bucket, BoltError> {
     match (u64_at(value, 0), value.get(16..)) {
         (Some(0), Some(inline)) => Ok(Bucket::Inline(inline.to_vec())),
         (Some(page), Some(_)) => Ok(Bucket::At(page)),
-        _ => Err(damaged("a bucket is cut")),
+        _ => Err(damaged("truncated bucket header")),
     }
 }
 
@@ -227,7 +229,7 @@ impl<'a, S: Source> Cursor<'a, S> {
             Bucket::Inline(bytes) => {
                 let page = Page::new(0, bytes.clone())?;
                 if !page.is_leaf {
-                    return Err(damaged("a bucket in a leaf has a branch"));
+                    return Err(damaged("inline bucket contains a branch page"));
                 }
                 page
             }
@@ -243,7 +245,7 @@ impl<'a, S: Source> Cursor<'a, S> {
     #[allow(clippy::should_implement_trait)]
     pub fn next(&mut self) -> Result<Option<Pair<'_>>, BoltError> {
         match self.next_element()? {
-            Some((_, _, true)) => Err(damaged("it has a bucket inside of a bucket")),
+            Some((_, _, true)) => Err(damaged("unexpected nested bucket")),
             Some((key, value, false)) => Ok(Some((key, value))),
             None => Ok(None),
         }
@@ -265,11 +267,11 @@ impl<'a, S: Source> Cursor<'a, S> {
             }
             let (number, child) = (page.number, child(page, at));
             let Some(child) = child else {
-                return Err(damaged(format!("element {at} of page {number}")));
+                return Err(damaged(format!("invalid element {at} of page {number}")));
             };
             self.visited += 1;
             if self.stack.len() == DEPTH_MAX || self.visited > self.database.pages() {
-                return Err(damaged(format!("page {number} is reached again and again")));
+                return Err(damaged(format!("cycle in the tree at page {number}")));
             }
             let child = self.database.page(child)?;
             self.stack.push((child, 0));
@@ -278,15 +280,15 @@ impl<'a, S: Source> Cursor<'a, S> {
 
     fn take(&mut self, at: usize) -> Result<Element<'_>, BoltError> {
         let Some((page, _)) = self.stack.last() else {
-            return Err(damaged("no page"));
+            return Err(damaged("cursor has no current page"));
         };
         let number = page.number;
         let Some((key, value, is_bucket)) = pair(page, at) else {
-            return Err(damaged(format!("element {at} of page {number}")));
+            return Err(damaged(format!("invalid element {at} of page {number}")));
         };
         match &mut self.last {
             Some(last) if key <= last.as_slice() => {
-                return Err(damaged(format!("keys do not rise in page {number}")));
+                return Err(damaged(format!("keys are out of order in page {number}")));
             }
             Some(last) => {
                 last.clear();

@@ -123,7 +123,7 @@ fn the_meta_page_that_is_sound_counts() {
     assert!(read(&file).unwrap()[1].1 == key, "the second is sound");
     file[PAGE_BYTES + 20] ^= 1;
     let error = read(&file).unwrap_err().to_string();
-    assert!(error.contains("does not begin as a database"), "{error}");
+    assert!(error.contains("not an etcd (bbolt) database"), "{error}");
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn a_file_that_was_cut_is_refused() {
         assert!(read(&file[..len]).is_err(), "cut at {len}");
     }
     let error = read(&file[..file.len() - 1]).unwrap_err().to_string();
-    assert!(error.contains("it is cut"), "{error}");
+    assert!(error.contains("file is truncated"), "{error}");
 }
 
 /// Detecting corrupt values is left to the file hash. The reader must not panic, hang or allocate
@@ -181,5 +181,5 @@ fn a_page_below_itself_is_refused() {
         file[at..at + 8].copy_from_slice(&(page as u64).to_le_bytes());
     }
     let error = read(&file).unwrap_err().to_string();
-    assert!(error.contains("again and again"), "{error}");
+    assert!(error.contains("cycle in the tree"), "{error}");
 }

@@ -130,7 +130,7 @@ impl Writer {
         }
         let (_, root) = self.end_tree();
         if root + 1 != self.pages || self.next != self.pages {
-            return Err("the pages of a snapshot are not those that were counted");
+            return Err("the snapshot's page count differs from the planned one");
         }
         Ok(())
     }

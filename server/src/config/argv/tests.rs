@@ -87,8 +87,8 @@ fn unknown_flags_and_stray_words_are_errors_that_name_them() {
         ("--name", "--name needs a value"),
         ("--pre-vote false", "\"false\" is not a flag"),
         ("-- x", "\"x\" is not a flag"),
-        ("---name x", "not well formed"),
-        ("--=x", "not well formed"),
+        ("---name x", "bad flag syntax"),
+        ("--=x", "bad flag syntax"),
         ("--experimental-name x", "unknown flag --experimental-name"),
     ] {
         let error = error(args);
@@ -103,10 +103,7 @@ fn unknown_flags_and_stray_words_are_errors_that_name_them() {
 fn flags_of_etcd_that_are_missing_here_are_told_apart_from_unknown_ones() {
     for args in ["--enable-distributed-tracing", "--logger capnslog"] {
         let error = error(args);
-        assert!(
-            error.contains("is a flag of etcd that is not supported"),
-            "{args}: {error}"
-        );
+        assert!(error.contains("is not supported"), "{args}: {error}");
     }
     assert!(error("--enable-distributed-tracing=maybe").contains("true or false"));
 }

@@ -94,10 +94,13 @@ fn what_is_wrong_with_a_file_is_said_with_its_name() {
             "clent-transport-security: &t {a: b}\npeer-transport-security: *t",
             "write client-",
         ),
-        ("t: &t {trusted-ca-file: c}", "it holds \"trusted-ca-file\""),
+        (
+            "t: &t {trusted-ca-file: c}",
+            "it contains \"trusted-ca-file\"",
+        ),
         ("t: &t {a: b}\ntls: *t", "tls in "),
         ("allowed-cn: [a]", "check its section"),
-        ("client-transport-security: {data-dir: d}", "not understood"),
+        ("client-transport-security: {data-dir: d}", "not recognized"),
         ("peer-transport-security:\ncert-file: c", "indent it"),
         (
             "cert-file: a\nclient-transport-security: {cert-file: b}",
@@ -105,9 +108,9 @@ fn what_is_wrong_with_a_file_is_said_with_its_name() {
         ),
         (
             "discovery-config: {client: {secure: {server-name: s}}}",
-            "not understood",
+            "not recognized",
         ),
-        ("PeerTLSInfo: {ServerName: s}", "not understood"),
+        ("PeerTLSInfo: {ServerName: s}", "not recognized"),
         ("HostWhitelist: {a: {}}", "write host-whitelist"),
         (" name: a\nauth-token: jwt", "only up to line 2"),
         ("name: a\n\u{feff}cipher-suites: [c]", "write cipher-suites"),
@@ -126,7 +129,7 @@ fn what_is_wrong_with_a_file_is_said_with_its_name() {
 #[test]
 fn other_flags_do_not_count_and_names_of_none_are_warned_of() {
     let settings = read("f", b"owner: me\nname: n1\n").unwrap();
-    assert_eq!(settings.notes, ["owner in f belongs to no flag"]);
+    assert_eq!(settings.notes, ["ignoring unrecognized key owner in f"]);
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("f");
     std::fs::write(&path, "name: n1").unwrap();
@@ -176,7 +179,7 @@ fn a_discovery_service_has_sections_of_its_own() {
 #[test]
 fn what_is_passed_over_is_warned_of() {
     for (text, note) in [
-        ("name: a\nname: b", "given again in line 2"),
+        ("name: a\nname: b", "repeated in line 2"),
         ("Name: a\nname: b", "name in f replaces Name"),
         ("name: a\n---\ndata-dir: d", "only up to line 2"),
         ("cert-file: c", "etcd ignores it"),

@@ -18,8 +18,9 @@ pub fn key(
     node: &Node,
     origin: &str,
 ) -> Result<Option<String>, String> {
-    let refusal =
-        |advice: &str| format!("{origin} is not understood as a security setting; {advice}");
+    let refusal = |advice: &str| {
+        format!("{origin} looks like a security setting but is not recognized; {advice}")
+    };
     // A misspelt section may well be the template of the other.
     let is_section = meant_key(key).is_some_and(|meant| meant.ends_with("security"));
     if is_empty(node) || node.is_template.get() && !is_section && !section.is_about_security() {
@@ -35,9 +36,9 @@ pub fn key(
     }
     match suspect_below(node) {
         Some(below) => Err(refusal(&format!(
-            "it holds {below:?}, which would not apply"
+            "it contains {below:?}, which would be ignored"
         ))),
-        None => Ok(Some(format!("{origin} belongs to no flag"))),
+        None => Ok(Some(format!("ignoring unrecognized key {origin}"))),
     }
 }
 
@@ -105,7 +106,7 @@ pub fn rest(document: &Document, path: &str) -> Result<Option<String>, String> {
         .map(|word| word.split(':').next().unwrap_or(word));
     match keys.find(|key| !key.contains(['/', '.']) && is_about_security(key)) {
         Some(key) => Err(format!(
-            "{why}, so {key:?} would not apply; remove the \"---\" or mend the indentation"
+            "{why}, so {key:?} would be ignored; remove the \"---\" or fix the indentation"
         )),
         None => Ok((!words.is_empty()).then_some(why)),
     }

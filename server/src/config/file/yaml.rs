@@ -66,9 +66,11 @@ pub fn load(bytes: &[u8]) -> Result<Document, String> {
     let text = decode(bytes)?.replace("\n\u{feff}", "\n\u{fffd}");
     // The parser panics on a tag without a value, as in `[!!str, a]`.
     let loaded = catch_unwind(|| Loader::load(text.trim_start_matches('\u{feff}')));
-    let loaded = loaded.map_err(|_| "it cannot be read as YAML; give each !tag a value")?;
+    let loaded = loaded.map_err(|_| "invalid YAML; give each !tag a value")?;
     loaded.map_err(|why| match text.contains('\u{a0}') {
-        true => format!("{why}; the file has no-break spaces, which YAML does not take for blanks"),
+        true => {
+            format!("{why}; the file has no-break spaces, which YAML does not treat as whitespace")
+        }
         false => why,
     })
 }
@@ -156,7 +158,8 @@ impl Loader<'_> {
             _ if depth > DEPTH_MAX => return Err(at("the values are nested too deeply")),
             EventData::Alias { anchor } => {
                 let template = self.anchors.get(&anchor);
-                let template = template.ok_or_else(|| at(&format!("no &{anchor} comes before")))?;
+                let template =
+                    template.ok_or_else(|| at(&format!("undefined anchor &{anchor}")))?;
                 template.is_template.set(true);
                 (None, template.value.clone())
             }

@@ -34,7 +34,11 @@ fn an_old_name_works_as_its_successor_with_a_warning() {
     let check = |name, value, has_effect: fn(&Config) -> bool| {
         for config in in_each_form(name, value).map(Result::unwrap) {
             assert!(has_effect(&config), "{name}");
-            assert!(config.notes[0].contains("is an old"), "{:?}", config.notes);
+            let note = &config.notes[0];
+            assert!(
+                note.contains("is an old name") || note.contains("is obsolete"),
+                "{note}"
+            );
         }
     };
     check("experimental-watch-progress-notify-interval", "5s", |it| {
@@ -59,15 +63,16 @@ fn an_old_name_works_as_its_successor_with_a_warning() {
 #[test]
 fn the_warning_about_an_ignored_gate_names_the_new_flag() {
     let notes = config("--experimental-initial-corrupt-check=true").notes;
-    let is_told = |it: &String| it.starts_with("--feature-gates=InitialCorruptCheck=true changes");
-    assert!(notes.iter().any(is_told), "{notes:?}");
+    let warning = "--feature-gates=InitialCorruptCheck=true has no effect";
+    let is_warning = |it: &String| it.starts_with(warning);
+    assert!(notes.iter().any(is_warning), "{notes:?}");
 }
 
 #[test]
 fn a_successor_that_is_given_too_wins() {
     let both = config("--max-learners=2 --experimental-max-learners=3");
     assert_eq!(both.flags.max_learners, 2);
-    assert!(both.notes[0].contains("is not used"), "{:?}", both.notes);
+    assert!(both.notes[0].contains("is ignored"), "{:?}", both.notes);
     config("--experimental-enable-lease-checkpoint-persist --feature-gates=LeaseCheckpoint=true");
 }
 

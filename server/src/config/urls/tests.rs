@@ -52,10 +52,10 @@ fn refuses_with_one_line_that_says_why() {
         ("http://::1:2379", "host:port"),
         ("http://[::1:2379", "host:port"),
         ("http://[zz]:2379", "host:port"),
-        ("http://127.0.0.1:2379/", "no path"),
-        ("http://127.0.0.1:2379/v3", "no path"),
-        ("http://u:p@127.0.0.1:2379", "names no user"),
-        ("http://a b:1", "blanks"),
+        ("http://127.0.0.1:2379/", "must not have a path"),
+        ("http://127.0.0.1:2379/v3", "must not have a path"),
+        ("http://u:p@127.0.0.1:2379", "must not have a user name"),
+        ("http://a b:1", "whitespace"),
     ] {
         let error = Url::parse(text).unwrap_err();
         assert!(

@@ -39,7 +39,7 @@ pub struct Call {
     h2: Connection<()>,
     id: u32,
     is_last: bool,
-    heard: ResponseState,
+    response: ResponseState,
 }
 
 struct ResponseState {
@@ -131,9 +131,9 @@ impl Call {
             serve: Some(Box::pin(serve)),
             near,
             h2,
-            id: id.ok_or_else(|| broken("no stream could be opened"))?,
+            id: id.ok_or_else(|| broken("cannot open a stream"))?,
             is_last: false,
-            heard: ResponseState {
+            response: ResponseState {
                 decoder: Decoder::new(usize::MAX),
                 messages: VecDeque::new(),
                 owed: 0,
@@ -154,7 +154,7 @@ impl Call {
     }
 
     /// Sends a message. Call it only when [`Call::is_ready`].
-    pub fn say(&mut self, message: &[u8]) -> Result<(), Status> {
+    pub fn send_message(&mut self, message: &[u8]) -> Result<(), Status> {
         let too_long = |_| Status::new(Code::ResourceExhausted, "grpc: message too large");
         let len = u32::try_from(message.len()).map_err(too_long)?;
         let mut frame = BytesMut::with_capacity(PREFIX_BYTES + message.len());
@@ -175,19 +175,20 @@ impl Call {
     /// Drives the call. Returns the next response message, or `None` after a successful end.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
         loop {
-            if let Some(message) = self.heard.messages.pop_front() {
-                if self.heard.messages.is_empty() {
-                    let owed = std::mem::take(&mut self.heard.owed);
+            if let Some(message) = self.response.messages.pop_front() {
+                if self.response.messages.is_empty() {
+                    let owed = std::mem::take(&mut self.response.owed);
                     self.h2.release(self.id, owed);
                 }
                 return Poll::Ready(Ok(Some(message)));
             }
-            if let Some(result) = &self.heard.end {
+            if let Some(result) = &self.response.end {
                 return Poll::Ready(result.clone().map(|()| None));
             }
-            let sent = poll_send(&mut self.h2, &mut self.near, &mut self.heard, cx);
+            let sent = poll_send(&mut self.h2, &mut self.near, &mut self.response, cx);
             if let Poll::Ready(Err(_)) = sent {
-                self.heard.finish(Err(broken("nobody reads it")));
+                self.response
+                    .finish(Err(broken("failed to send the request")));
                 continue;
             }
             // The server side runs in this task, so poll it after sending.
@@ -209,12 +210,13 @@ impl Call {
             Poll::Pending => return false,
             Poll::Ready(Ok(())) if !buf.filled().is_empty() => {}
             Poll::Ready(_) => {
-                self.heard.finish(Err(broken("it ended before its answer")));
+                self.response
+                    .finish(Err(broken("connection closed before the response")));
                 return true;
             }
         }
-        if let Err(why) = self.h2.receive(buf.filled(), &mut self.heard) {
-            self.heard.finish(Err(broken(why.what)));
+        if let Err(why) = self.h2.receive(buf.filled(), &mut self.response) {
+            self.response.finish(Err(broken(why.what)));
         }
         true
     }

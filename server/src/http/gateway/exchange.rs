@@ -35,9 +35,9 @@ const AHEAD_BYTES_MAX: usize = 64 << 10;
 
 /// How long a call continues once the read-ahead buffer is full, at which point a client disconnect
 /// can no longer be detected.
-const UNSEEN_MAX: Duration = Duration::from_secs(10);
+const UNWATCHED_MAX: Duration = Duration::from_secs(10);
 
-pub const TOO_MUCH: &str = "too many large messages are on their way";
+pub const OVER_BUDGET: &str = "too many large messages in flight";
 
 /// The header that grpc-gateway adds to translated answers.
 pub const GRPC: (HeaderName, HeaderValue) = (
@@ -57,7 +57,7 @@ pub struct Exchange<'a, S, T, IO> {
     pub keep_alive: bool,
     /// This connection's share of the core's budget for incomplete messages.
     pub kept: Share<'a>,
-    /// The `UNSEEN_MAX` timer, started when the read-ahead buffer fills.
+    /// The `UNWATCHED_MAX` timer, started when the read-ahead buffer fills.
     pub unseen: Option<Pin<Box<dyn Future<Output = ()> + 'a>>>,
     /// Deadline for the large message being received, if any.
     pub due: Option<Pin<Box<dyn Future<Output = ()> + 'a>>>,
@@ -81,7 +81,7 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
         let mut wire = Vec::with_capacity(256 + line.len());
         // Writing to a Vec cannot fail.
         if !std::mem::replace(has_begun, true) {
-            self.manner().begin(&mut wire, StatusCode::OK);
+            self.response_options().begin(&mut wire, StatusCode::OK);
             // As in etcd, an empty response has no content headers.
             let grpc = [GRPC];
             let of_lines = if line.is_empty() { &[][..] } else { &grpc[..] };
@@ -128,7 +128,7 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
         self.fail(&Status::new(Code::ResourceExhausted, text)).await
     }
 
-    pub fn manner(&self) -> ResponseOptions {
+    pub fn response_options(&self) -> ResponseOptions {
         ResponseOptions {
             head_only: false,
             keep_alive: self.keep_alive,
@@ -143,7 +143,8 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
 
     pub async fn respond(&mut self, mut response: Response) -> io::Result<bool> {
         response.headers.extend(self.cors.iter().cloned());
-        self.send(&encode(&response, self.manner())).await?;
+        self.send(&encode(&response, self.response_options()))
+            .await?;
         Ok(self.keep_alive)
     }
 
@@ -172,7 +173,7 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
 
     /// Charges `bytes` of an incomplete message to the core's budget. Returns true if it must be
     /// rejected.
-    pub fn keeps_too_much(&mut self, bytes: usize) -> bool {
+    pub fn exceeds_budget(&mut self, bytes: usize) -> bool {
         let (small, most) = (SMALL_BODY_BYTES, BODIES_BYTES_MAX);
         self.kept.is_too_much(bytes, small, most)
     }
@@ -195,8 +196,8 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
         loop {
             match input.take(self.buf) {
                 Err(error) => return Poll::Ready(More::Malformed(error)),
-                Ok(_) if self.keeps_too_much(input.kept()) => {
-                    return Poll::Ready(More::Malformed(TOO_MUCH.to_owned()));
+                Ok(_) if self.exceeds_budget(input.kept()) => {
+                    return Poll::Ready(More::Malformed(OVER_BUDGET.to_owned()));
                 }
                 Ok(true) => {
                     self.due = None;
@@ -226,7 +227,7 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
         let time = &self.node.time;
         let unseen = self
             .unseen
-            .get_or_insert_with(|| Box::pin(time.sleep(UNSEEN_MAX)));
+            .get_or_insert_with(|| Box::pin(time.sleep(UNWATCHED_MAX)));
         unseen.as_mut().poll(cx)
     }
 }

@@ -17,7 +17,7 @@ use std::pin::pin;
 use std::task::Poll;
 
 use call::Call;
-use exchange::{GRPC, More, TOO_MUCH, translated};
+use exchange::{GRPC, More, OVER_BUDGET, translated};
 use http::header::UPGRADE;
 use http::{HeaderMap, Method as HttpMethod, StatusCode};
 use input::{Input, Next as Received};
@@ -34,7 +34,7 @@ use crate::grpc::{Code, Kind, Status};
 pub use exchange::Exchange;
 pub use routes::{below, is_bidi_path};
 
-const MALFORMED: &str = "the chunks of the body are not well formed";
+const MALFORMED: &str = "malformed chunked encoding";
 
 impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T, IO> {
     /// Serves a request under `/v3/`, whose remaining body is `body`. Returns whether to keep the
@@ -84,7 +84,7 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
             &request.head.headers,
         );
         let said = call.and_then(|mut call| {
-            first.map_or(Ok(()), |first| call.say(&first))?;
+            first.map_or(Ok(()), |first| call.send_message(&first))?;
             Ok(call)
         });
         let mut call = match said {
@@ -214,7 +214,7 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
 /// Builds the JSON error for a body that was rejected with `status` before parsing.
 pub fn refusal(status: StatusCode) -> Response {
     let (code, why) = match status {
-        StatusCode::SERVICE_UNAVAILABLE => (Code::Unavailable, TOO_MUCH),
+        StatusCode::SERVICE_UNAVAILABLE => (Code::Unavailable, OVER_BUDGET),
         _ => (Code::InvalidArgument, MALFORMED),
     };
     Response::json(status, status::error(&Status::new(code, why)))
@@ -231,7 +231,7 @@ fn feed(call: &mut Call, shape: &Shape, input: &mut Option<Input>) -> bool {
         Received::NotYet => return true,
         Received::Value(value) => shape
             .read(&value)
-            .is_ok_and(|message| call.say(&message).is_ok()),
+            .is_ok_and(|message| call.send_message(&message).is_ok()),
         Received::Malformed(_) | Received::End => false,
     };
     if !said {

@@ -151,7 +151,7 @@ impl Session<'_> {
                 Ok(None) => {}
             }
             let kept = link.buf.len() + self.reader.kept() + self.input.kept();
-            if link.buf.len() >= self.reader.buffer_max() || link.keeps_too_much(kept) {
+            if link.buf.len() >= self.reader.buffer_max() || link.exceeds_budget(kept) {
                 return Poll::Ready(Next::End(End::TooLarge));
             }
             if link.is_overdue(kept, cx) {
@@ -175,7 +175,7 @@ impl Session<'_> {
         };
         let said = message
             .map_err(|error| status::malformed(self.method.kind(), error))
-            .and_then(|message| self.call.say(&message));
+            .and_then(|message| self.call.send_message(&message));
         let has_said = std::mem::replace(&mut self.has_said, true);
         match said {
             Err(status) if !has_said => return Some(status),

@@ -27,13 +27,13 @@ fn a_full_file_gets_a_name_with_its_time_and_the_next_one_begins() {
     file.write_all(MEGABYTE).unwrap();
     file.write_all(b"after\n").unwrap();
     assert_eq!(fs::read(&path).unwrap(), b"after\n");
-    let former = former(&path);
-    let sizes: Vec<u64> = former
+    let rotated = rotated(&path);
+    let sizes: Vec<u64> = rotated
         .iter()
         .map(|path| fs::metadata(path).unwrap().len())
         .collect();
-    assert_eq!(sizes.iter().sum::<u64>(), 7 + (1 << 20), "{former:?}");
-    assert!(names(dir.path())[0].starts_with("etcd-20"), "{former:?}");
+    assert_eq!(sizes.iter().sum::<u64>(), 7 + (1 << 20), "{rotated:?}");
+    assert!(names(dir.path())[0].starts_with("etcd-20"), "{rotated:?}");
     // A deleted log file is recreated at the next rotation.
     fs::remove_file(&path).unwrap();
     file.write_all(MEGABYTE).unwrap();
@@ -58,8 +58,8 @@ fn former_files_are_compressed_and_the_oldest_go() {
         compress: true,
         ..Rotation::default()
     };
-    tidy(&path, rotation);
-    tidy(&path, rotation);
+    prune_and_compress(&path, rotation);
+    prune_and_compress(&path, rotation);
     let wanted = [
         "etcd-2026-12-22T12-00-33.123.txt",
         "etcd-2026-12-22T12-03-33.123.log.gz",
@@ -88,5 +88,5 @@ fn files_that_are_full_at_the_same_time_are_all_kept() {
         file.write_all(b"full\n").unwrap();
         file.bytes = bytes_max(rotation);
     }
-    assert_eq!(former(&path).len(), 19);
+    assert_eq!(rotated(&path).len(), 19);
 }

@@ -37,7 +37,7 @@ impl<'de> Visitor<'de> for Message<'_> {
     type Value = DynamicMessage;
 
     fn expecting(&self, to: &mut Formatter<'_>) -> fmt::Result {
-        write!(to, "an object with a {}", self.0.name())
+        write!(to, "a {} object", self.0.name())
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<DynamicMessage, A::Error> {
@@ -171,7 +171,7 @@ impl<'de> Visitor<'de> for Single<'_> {
             Kind::String => "a string",
             Kind::Bytes => "base64",
             Kind::Enum(_) => "a name or a number",
-            _ => "a whole number in range",
+            _ => "an integer in range",
         })
     }
 
@@ -224,7 +224,7 @@ fn quoted(single: &Single<'_>, text: &str) -> Result<Field, String> {
         reader.end().ok().and(number)
     };
     let number = if is_number && is_bare { read() } else { None };
-    number.ok_or_else(|| format!("the string {text:?} is no whole number in range"))
+    number.ok_or_else(|| format!("the string {text:?} is not an integer in range"))
 }
 
 /// Decodes base64 as Go does. The alphabet is detected from the text, line breaks are ignored, and

@@ -55,7 +55,10 @@ fn what_does_not_fit_is_refused_with_its_place() {
         (json!({"key": "+/8=\n"}), "key: illegal base64"),
         (json!({"key": "+_8="}), "key: illegal base64"),
         (json!({"key": "!"}), "key: illegal base64"),
-        (json!({"limit": "x"}), "limit: the string \"x\" is no whole"),
+        (
+            json!({"limit": "x"}),
+            "limit: the string \"x\" is not an integer",
+        ),
         (json!({"limit": "+1"}), "limit: the string"),
         (json!({"limit": "01"}), "limit: the string"),
         (json!({"limit": " 1"}), "limit: the string"),

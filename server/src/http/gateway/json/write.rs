@@ -60,7 +60,7 @@ impl Writing {
                 let field = field(open, &mut self.out).map_err(|error| error.to_string())?;
                 if let Some(inner) = field {
                     if self.open.len() == DEPTH_MAX {
-                        return Err("messages inside messages without end".to_owned());
+                        return Err("message is nested too deeply".to_owned());
                     }
                     self.open.push(inner);
                 }
