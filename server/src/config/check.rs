@@ -201,11 +201,10 @@ fn client_tls(
     notes: &mut Vec<String>,
 ) -> Result<Option<TlsConfig>, String> {
     let found = flags.client_tls.check(&flags.tls, data_dir)?;
-    let urls = clients.iter().chain(&pages).copied();
-    let (secure, plain): (Vec<&Url>, Vec<&Url>) = urls.partition(|url| url.is_tls());
-    match (&found, secure.first()) {
+    let mut urls = clients.iter().chain(&pages).copied();
+    match (&found, urls.find(|url| url.is_tls())) {
         // Both messages start with etcd's wording.
-        (None, Some(url)) => Err(match pages.contains(url) {
+        (None, Some(url)) => Err(match pages.contains(&url) {
             true => format!(
                 "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure \
                  url {url}; or give --auto-tls"
@@ -223,7 +222,9 @@ fn client_tls(
             Ok(None)
         }
         (Some(tls), Some(_)) => {
-            if let (true, Some(url)) = (tls.asks_for_cert, plain.first()) {
+            // A plain metrics URL gives no access to the store, and kubeadm always sets one.
+            let plain = clients.iter().find(|url| !url.is_tls());
+            if let (true, Some(url)) = (tls.asks_for_cert, plain) {
                 notes.push(format!(
                     "{url} does not use TLS, so client certificates are not checked there"
                 ));
