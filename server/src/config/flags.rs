@@ -18,6 +18,19 @@ pub const PEER_URL: &str = "http://localhost:2380";
 const ROTATION: &str =
     r#"{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}"#;
 
+/// The layout of `--help`. The subcommands have their own parsers, so clap does not know them.
+const HELP_TEMPLATE: &str = "\
+{about}
+
+{usage-heading} {usage}
+
+Commands (each has its own --help):
+  snapshot status   Show a summary of a snapshot file
+  snapshot restore  Create a data directory from a snapshot file
+  gateway start     Forward TCP connections to the members of a cluster
+
+{all-args}{after-help}";
+
 /// A URL list. The alias makes clap treat the list as a single value.
 pub type Urls = Vec<Url>;
 
@@ -28,14 +41,16 @@ pub type Origins = Vec<String>;
 #[derive(Clone, Debug, Parser)]
 #[command(
     name = "stoa",
-    about = "An etcd v3 server, one core a column",
+    about = "An etcd-compatible key-value server",
+    override_usage = "stoa [OPTIONS]\n       stoa <COMMAND>",
+    help_template = HELP_TEMPLATE,
     disable_help_flag = true,
     disable_version_flag = true,
     args_override_self = true,
-    after_help = "Flags take one or two dashes, as in etcd. Each can also be set in the \
-                  environment: ETCD_ and its name in capitals (ETCD_DATA_DIR), not both.\n\
-                  --pre-vote=false is accepted and changes nothing: pre-vote is always on.\n\
-                  --version prints the versions, --help this page."
+    after_help = "Flags take one or two dashes, as in etcd. Instead of a flag, you can set ETCD_ \
+                  and its name in capitals (ETCD_DATA_DIR); setting both is an error.\n\
+                  --pre-vote=false is accepted and has no effect: pre-vote is always on.\n\
+                  --version prints the versions, and --help prints this page."
 )]
 pub struct Flags {
     /// YAML config file in etcd's format. If set, other flags and environment variables are
