@@ -5,12 +5,18 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use engine::format::superblock;
+use engine::node::options::WAL_DIR;
 
 const STORE: &str = "member/stoa";
 
 /// The directory of the store whose data directory is `dir`.
 pub fn of(dir: &Path) -> PathBuf {
     dir.join(STORE)
+}
+
+/// Places the store's WAL under `--wal-dir`, if given, in the form that the runtime's disk takes.
+pub fn wal_mount(wal_dir: Option<&Path>) -> Option<(&'static str, &Path)> {
+    wal_dir.map(|dir| (WAL_DIR, dir))
 }
 
 /// Whether a store exists, either in its final location or still at the top level.

@@ -20,7 +20,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use engine::env::{Disk, OpenMode};
-use engine::node::options::WAL_DIR;
 use rustix::fs::{Mode, OFlags};
 
 use self::durable::Chooser;
@@ -46,8 +45,8 @@ const BACKGROUND_WRITE_BYTES: usize = 256 << 10;
 #[derive(Clone, Debug)]
 pub struct DirectDisk {
     root: Arc<PathBuf>,
-    /// Separate root for paths under `wal`, if the WAL has its own disk.
-    wal: Option<Arc<PathBuf>>,
+    /// A subdirectory that is stored on another disk, and the root there.
+    mount: Option<(&'static str, Arc<PathBuf>)>,
     /// Selects the durable write method at run time. `None` always uses `O_DSYNC`.
     chooser: Option<Rc<RefCell<Chooser>>>,
     /// Cap on the free space reported for a memory-backed file system.
@@ -63,15 +62,15 @@ impl DirectDisk {
         Self::open_with(root, None).await
     }
 
-    /// Like [`DirectDisk::open`], but stores the WAL directory and its contents under `wal`, if
-    /// given, instead of under `root`.
+    /// Like [`DirectDisk::open`], but `mount` may name a subdirectory and another root to store it
+    /// under, such as the WAL's own disk.
     ///
     /// # Errors
     /// Either path does not exist or is not a directory.
-    pub async fn open_with(root: &Path, wal: Option<&Path>) -> io::Result<Self> {
+    pub async fn open_with(root: &Path, mount: Option<(&'static str, &Path)>) -> io::Result<Self> {
         let mut disk = Self::open_one(root).await?;
-        if let Some(wal) = wal {
-            disk.wal = Some(Self::open_one(wal).await?.root);
+        if let Some((subdir, root)) = mount {
+            disk.mount = Some((subdir, Self::open_one(root).await?.root));
         }
         Ok(disk)
     }
@@ -84,7 +83,7 @@ impl DirectDisk {
         }
         Ok(Self {
             root: Arc::new(root),
-            wal: None,
+            mount: None,
             chooser: None,
             memory_bytes_max: u64::MAX,
         })
@@ -105,10 +104,6 @@ impl DirectDisk {
         self
     }
 
-    pub fn root(&self) -> &Path {
-        &self.root
-    }
-
     /// Resolves a relative path, rejecting any that could escape the root.
     fn place(&self, path: &str) -> io::Result<PathBuf> {
         let inside = Path::new(path)
@@ -122,17 +117,17 @@ impl DirectDisk {
     }
 
     fn base(&self, path: &str) -> &Path {
-        match &self.wal {
-            Some(wal) if Path::new(path).starts_with(WAL_DIR) => wal,
+        match &self.mount {
+            Some((subdir, root)) if Path::new(path).starts_with(subdir) => root,
             _ => &self.root,
         }
     }
 
-    /// The directories to fsync for `dir`. The root spans both the data and the WAL location.
+    /// The directories to fsync for `dir`. The root spans both disks.
     fn synced(&self, dir: &str) -> io::Result<Vec<PathBuf>> {
         let mut places = vec![self.place(dir)?];
-        if let (Some(wal), true) = (&self.wal, dir.is_empty()) {
-            places.push(wal.to_path_buf());
+        if let (Some((_, root)), true) = (&self.mount, dir.is_empty()) {
+            places.push(root.to_path_buf());
         }
         Ok(places)
     }

@@ -23,6 +23,7 @@ use super::file::{Progress, SnapshotFile};
 use super::{accounts, etcd};
 use crate::config::{CLUSTER_SHARDS, version};
 use crate::fatal::{Exit, boot};
+use crate::store_dir;
 
 /// The new directory's initial state, apart from the records.
 pub struct Start {
@@ -76,7 +77,9 @@ pub fn write(
     let failed = |error: std::io::Error| Exit::of_io(&dir.display().to_string(), &error);
     let executor = Executor::new(Duration::ZERO).map_err(failed)?;
     executor.block_on(async {
-        let disk = DirectDisk::open_with(dir, wal).await.map_err(failed)?;
+        let disk = DirectDisk::open_with(dir, store_dir::wal_mount(wal))
+            .await
+            .map_err(failed)?;
         let restore = Restore::create(disk, superblock).await;
         let restore = restore.map_err(|error| boot_exit(file, &error))?;
         let mut restore = restore.with_members(members);

@@ -43,7 +43,8 @@ pub fn check_store(config: &Config) -> Result<(), Exit> {
     let executor = Executor::new(Duration::ZERO);
     let executor = executor.map_err(|error| Exit::ExecutorsFailed(error.to_string()))?;
     let is_restored_alone = executor.block_on(async {
-        let disk = DirectDisk::open_with(&dir, config.wal_dir.as_deref()).await;
+        let wal = store_dir::wal_mount(config.wal_dir.as_deref());
+        let disk = DirectDisk::open_with(&dir, wal).await;
         restore::is_unused_and_alone(&disk.ok()?).await.ok()
     });
     match is_restored_alone {

@@ -25,7 +25,9 @@ pub fn run(dir: &Path, wal: Option<&Path>, own: &Peer) -> Result<(), Exit> {
     let failed = |error: std::io::Error| Exit::of_io(&dir.display().to_string(), &error);
     let executor = Executor::new(Duration::ZERO).map_err(failed)?;
     executor.block_on(async {
-        let disk = DirectDisk::open_with(dir, wal).await.map_err(failed)?;
+        let disk = DirectDisk::open_with(dir, store_dir::wal_mount(wal))
+            .await
+            .map_err(failed)?;
         let upgraded = async {
             match superblock::load(&disk).await? {
                 Some(superblock) => upgrade(&disk, &superblock, own).await,

@@ -92,7 +92,7 @@ fn what_was_written_is_read_at_any_alignment_up_to_the_end() {
 fn a_file_cut_at_an_odd_length_is_read_to_that_length() {
     on_every_disk(|disk| async move {
         let bytes: Vec<u8> = (0..5001).map(pattern).collect();
-        fs::write(disk.root().join("odd"), &bytes).unwrap();
+        fs::write(disk.root.join("odd"), &bytes).unwrap();
         let file = disk.open("odd", OpenMode::READ).await.unwrap();
         assert_eq!(file.read(0, 9000).await.unwrap(), bytes);
         assert_eq!(file.read(4999, 4096).await.unwrap(), bytes[4999..]);
