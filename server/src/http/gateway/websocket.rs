@@ -1,31 +1,20 @@
 //! A minimal websocket server (RFC 6455) for the gateway. It receives size-limited messages, sends
 //! text messages and answers pings.
 //!
-//! | offset | bits | content |
-//! |---|---|---|
-//! | 0 | 1, 3, 4 | FIN, reserved (must be 0), opcode |
-//! | 1 | 1, 7 | masked, length; 126 and 127: the length follows in 2 or 8 bytes |
-//! | 2.. | 32 | masking key, required in client frames |
+//! `tungstenite` handles frame headers. Its `WebSocket` is not used, because it owns the stream and
+//! a buffer that could not be charged to the core's memory budget.
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use std::io::Cursor;
+
+use bytes::{Buf, Bytes, BytesMut};
 use http::HeaderMap;
-use sha1::{Digest, Sha1};
-
-/// The GUID that the handshake appends to the client's key.
-const KEY_SUFFIX: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+use tungstenite::handshake::derive_accept_key;
+use tungstenite::protocol::frame::FrameHeader;
+use tungstenite::protocol::frame::coding::{Control, Data, OpCode};
 
 const CONTROL_BYTES_MAX: usize = 125;
 
 const FRAME_HEAD_BYTES_MAX: usize = 14;
-
-const CONTINUATION: u8 = 0;
-const TEXT: u8 = 1;
-const BINARY: u8 = 2;
-const CLOSE: u8 = 8;
-const PING: u8 = 9;
-const PONG: u8 = 10;
 
 /// The status code of a close frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,10 +40,7 @@ pub fn accept(headers: &HeaderMap) -> Option<String> {
     if version != "13" || key.is_empty() {
         return None;
     }
-    let mut sha = Sha1::new();
-    sha.update(key.as_bytes());
-    sha.update(KEY_SUFFIX);
-    let accept = BASE64_STANDARD.encode(sha.finalize());
+    let accept = derive_accept_key(key.as_bytes());
     let bearer = bearer(headers).map_or("", |_| "sec-websocket-protocol: Bearer\r\n");
     Some(format!(
         "HTTP/1.1 101 Switching Protocols\r\nupgrade: websocket\r\nconnection: Upgrade\r\n\
@@ -98,22 +84,20 @@ impl Reader {
     /// Consumes frames from `buf` until a message is complete. Returns `None` if more bytes are
     /// needed. The error is the close code to send.
     pub fn take(&mut self, buf: &mut BytesMut) -> Result<Option<Received>, End> {
-        while let Some((first, content)) = self.take_frame(buf)? {
-            let (is_final, kind) = (first & 0x80 != 0, first & 0x0f);
-            if kind >= CLOSE {
-                if !is_final || content.len() > CONTROL_BYTES_MAX {
+        while let Some((header, content)) = self.take_frame(buf)? {
+            let is_final = header.is_final;
+            match header.opcode {
+                OpCode::Control(_) if !is_final || content.len() > CONTROL_BYTES_MAX => {
                     return Err(End::Protocol);
                 }
-                match kind {
-                    CLOSE => return Ok(Some(Received::Close)),
-                    PING => return Ok(Some(Received::Ping(content.freeze()))),
-                    PONG => continue,
-                    _ => return Err(End::Protocol),
+                OpCode::Control(Control::Close) => return Ok(Some(Received::Close)),
+                OpCode::Control(Control::Ping) => {
+                    return Ok(Some(Received::Ping(content.freeze())));
                 }
-            }
-            let continues = kind == CONTINUATION;
-            if kind > BINARY || continues != self.has_begun {
-                return Err(End::Protocol);
+                OpCode::Control(Control::Pong) => continue,
+                OpCode::Data(Data::Continue) if self.has_begun => {}
+                OpCode::Data(Data::Text | Data::Binary) if !self.has_begun => {}
+                _ => return Err(End::Protocol),
             }
             if self.partial.len() + content.len() > self.message_max {
                 return Err(End::TooLarge);
@@ -128,73 +112,55 @@ impl Reader {
         Ok(None)
     }
 
-    /// Removes a complete frame from `buf` and returns its first byte and unmasked payload.
-    fn take_frame(&self, buf: &mut BytesMut) -> Result<Option<(u8, BytesMut)>, End> {
-        let mut head: &[u8] = buf;
-        let Some([first, second]) = head.first_chunk().copied() else {
+    /// Removes a complete frame from `buf` and returns its header and unmasked payload.
+    fn take_frame(&self, buf: &mut BytesMut) -> Result<Option<(FrameHeader, BytesMut)>, End> {
+        let mut cursor = Cursor::new(&buf[..]);
+        let Some((header, len)) = FrameHeader::parse(&mut cursor).map_err(|_| End::Protocol)?
+        else {
             return Ok(None);
         };
-        head.advance(2);
-        let is_masked = second & 0x80 != 0;
-        if first & 0x70 != 0 || !is_masked {
+        let mask = header.mask.ok_or(End::Protocol)?;
+        if header.rsv1 || header.rsv2 || header.rsv3 {
             return Err(End::Protocol);
         }
-        let (more, short) = (head.len(), second & 0x7f);
-        let len = match short {
-            126 if more < 2 => return Ok(None),
-            127 if more < 8 => return Ok(None),
-            126 => u64::from(head.get_u16()),
-            127 => head.get_u64(),
-            short => u64::from(short),
-        };
         let len = usize::try_from(len).unwrap_or(usize::MAX);
         if len > self.message_max {
             return Err(End::TooLarge);
         }
-        let Some(mask) = head.first_chunk::<4>().copied() else {
-            return Ok(None);
-        };
-        head.advance(4);
-        if head.len() < len {
+        if cursor.remaining() < len {
             return Ok(None);
         }
-        let head_len = buf.len() - head.len();
-        buf.advance(head_len);
+        let header_len = buf.len() - cursor.remaining();
+        buf.advance(header_len);
         let mut content = buf.split_to(len);
         for (byte, mask) in content.iter_mut().zip(mask.iter().cycle()) {
             *byte ^= mask;
         }
-        Ok(Some((first, content)))
+        Ok(Some((header, content)))
     }
 }
 
 pub fn text(message: &[u8]) -> Vec<u8> {
-    frame(TEXT, message)
+    frame(OpCode::Data(Data::Text), message)
 }
 
 pub fn pong(content: &[u8]) -> Vec<u8> {
-    frame(PONG, content)
+    frame(OpCode::Control(Control::Pong), content)
 }
 
 pub fn close(end: End) -> Vec<u8> {
-    frame(CLOSE, &(end as u16).to_be_bytes())
+    frame(OpCode::Control(Control::Close), &(end as u16).to_be_bytes())
 }
 
-fn frame(kind: u8, content: &[u8]) -> Vec<u8> {
+fn frame(opcode: OpCode, content: &[u8]) -> Vec<u8> {
+    let header = FrameHeader {
+        opcode,
+        ..FrameHeader::default()
+    };
     let mut out = Vec::with_capacity(FRAME_HEAD_BYTES_MAX + content.len());
-    out.put_u8(0x80 | kind);
-    match content.len() {
-        len @ 0..126 => out.put_u8(len as u8),
-        len @ 126..65536 => {
-            out.put_u8(126);
-            out.put_u16(len as u16);
-        }
-        len => {
-            out.put_u8(127);
-            out.put_u64(len as u64);
-        }
-    }
-    out.put_slice(content);
+    let written = header.format(content.len() as u64, &mut out);
+    written.expect("writing to a Vec cannot fail");
+    out.extend_from_slice(content);
     out
 }
 

@@ -5,7 +5,7 @@ use super::*;
 
 fn masked(first: u8, content: &[u8]) -> Vec<u8> {
     let mask = [1u8, 2, 3, 4];
-    let mut out = frame(0, content);
+    let mut out = text(content);
     out[0] = first;
     out[1] |= 0x80;
     let head = out.len() - content.len();
@@ -19,7 +19,7 @@ fn read(max: usize, wire: &[u8]) -> (Vec<Received>, Option<End>) {
     let (mut reader, mut buf, mut said) = (Reader::new(max), BytesMut::new(), Vec::new());
     // Feed byte by byte, since a frame may be split anywhere.
     for byte in wire {
-        buf.put_u8(*byte);
+        buf.extend_from_slice(&[*byte]);
         match reader.take(&mut buf) {
             Ok(None) => {}
             Ok(Some(next)) => said.push(next),
