@@ -8,7 +8,7 @@ use super::urls::Url;
 /// A non-local address from the range reserved for documentation (RFC 5737).
 const ANYWHERE: (Ipv4Addr, u16) = (Ipv4Addr::new(192, 0, 2, 1), 9);
 
-/// The URLs to advertise instead of `advertised`, if it is the default and `listened` is on 0.0.0.0.
+/// The URLs that replace `advertised`, if it is the default and `listened` is on 0.0.0.0.
 pub fn replacement(advertised: &[Url], default: &str, listened: &[Url]) -> Option<Vec<Url>> {
     let is_default = advertised.len() == 1 && advertised[0].as_str() == default;
     let listens = listened.first().filter(|url| url.host() == "0.0.0.0")?;

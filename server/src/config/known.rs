@@ -173,9 +173,9 @@ known! {
     "discovery-keepalive-timeout" Duration "6s" Ignored ONE_CALL;
     "discovery-fallback" Text "exit" Ignored "it belongs to v2 discovery, which was removed";
     "pre-vote" Switch "true" Ignored "pre-vote is always on";
-    "v2-deprecation" Text "write-only" Ignored "Stoa has no v2 store; --v2-deprecation is \
-                                                deprecated and scheduled for removal in v3.8. The \
-                                                default value is enforced, ignoring user input";
+    "v2-deprecation" Text "write-only" Ignored "Stoa has no v2 store; \
+        --v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is \
+        enforced, ignoring user input";
     "enable-pprof" Switch "false" Ignored "there is no Go runtime to profile";
     "enable-distributed-tracing" Switch "false" Refused TRACING;
     "distributed-tracing-address" Text "localhost:4317" Ignored TRACING;

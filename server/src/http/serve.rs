@@ -104,7 +104,7 @@ async fn answer<S: Service, T: Time, H: Handler, IO: AsyncRead + AsyncWrite + Un
     (head, taken, client): (Head, Taken, &Client),
 ) -> io::Result<bool> {
     let (node, access, drain) = (&front.node, &front.access, &front.drain);
-    let mut framing = ResponseOptions {
+    let mut wire_options = ResponseOptions {
         head_only: head.method == Method::HEAD,
         keep_alive: head.keep_alive && !drain.begun() && !taken.has_unread_body(),
         is_1_1: head.is_1_1,
@@ -141,8 +141,8 @@ async fn answer<S: Service, T: Time, H: Handler, IO: AsyncRead + AsyncWrite + Un
             buf,
             drain,
             cors,
-            is_1_1: framing.is_1_1,
-            keep_alive: framing.keep_alive,
+            is_1_1: wire_options.is_1_1,
+            keep_alive: wire_options.keep_alive,
             kept: Share::new(&node.bodies),
             unseen: None,
             due: None,
@@ -155,15 +155,15 @@ async fn answer<S: Service, T: Time, H: Handler, IO: AsyncRead + AsyncWrite + Un
         return Ok(answered);
     }
     // Only the gateway reads the rest of a streaming body, which could be mistaken for a request.
-    framing.keep_alive &= rest.is_none_or(|rest| rest.is_ended());
+    wire_options.keep_alive &= rest.is_none_or(|rest| rest.is_ended());
     let mut response = match own {
         Some(own) => own,
         None => front.handler.handle(request).await,
     };
     response.headers.extend(cors);
-    let wire = encode(&response, framing);
+    let wire = encode(&response, wire_options);
     write(io, &wire, node.time.sleep(WRITE_TIMEOUT)).await?;
-    Ok(framing.keep_alive)
+    Ok(wire_options.keep_alive)
 }
 
 /// etcd's response to a gateway client that may expect its certificate's CN to authenticate it.

@@ -88,9 +88,9 @@ impl ResponseOptions {
     }
 }
 
-pub fn encode(response: &Response, framing: ResponseOptions) -> Vec<u8> {
+pub fn encode(response: &Response, options: ResponseOptions) -> Vec<u8> {
     let mut out = Vec::with_capacity(256 + response.body.len());
-    framing.begin(&mut out, response.status);
+    options.begin(&mut out, response.status);
     for (name, value) in &response.headers {
         out.extend_from_slice(name.as_str().as_bytes());
         out.extend_from_slice(b": ");
@@ -99,7 +99,7 @@ pub fn encode(response: &Response, framing: ResponseOptions) -> Vec<u8> {
     }
     // Writing to a Vec cannot fail.
     let _ = write!(out, "content-length: {}\r\n\r\n", response.body.len());
-    if !framing.head_only {
+    if !options.head_only {
         out.extend_from_slice(&response.body);
     }
     out

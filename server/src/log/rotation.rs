@@ -121,10 +121,10 @@ fn rotated_prefix(path: &Path) -> String {
 /// The rotated files, newest first.
 fn rotated(path: &Path) -> Vec<PathBuf> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
-    let rotated_prefix = rotated_prefix(path);
+    let prefix = rotated_prefix(path);
     let is_rotated = |found: &PathBuf| {
         let name = found.file_name().unwrap_or_default().to_string_lossy();
-        let Some(rest) = name.strip_prefix(&rotated_prefix) else {
+        let Some(rest) = name.strip_prefix(&prefix) else {
             return false;
         };
         // A timestamp such as `2026-12-22T12-52-33.123`, then the extensions.
