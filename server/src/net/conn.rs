@@ -39,7 +39,7 @@ where
     IO: AsyncRead + AsyncWrite + Unpin,
 {
     let (node, drain) = (&front.node, &front.drain);
-    let Some((head, len)) = first_input(front, silent, sniff(&mut io)).await? else {
+    let Some((head, len)) = hear(front, silent, sniff(&mut io)).await? else {
         return Ok(());
     };
     let head = &head[..len];
@@ -99,7 +99,7 @@ where
     if !front.takes_plain {
         return serve_tls(front, silent, tls, erase(io), peer).await;
     }
-    match first_input(front, silent, io.read_u8()).await? {
+    match hear(front, silent, io.read_u8()).await? {
         None => Ok(()),
         Some(HANDSHAKE) => {
             serve_tls(front, silent, tls, erase(Begun::new(HANDSHAKE, io)), peer).await
@@ -124,7 +124,7 @@ where
 {
     let has_calls = matches!(front.traffic, Traffic::All | Traffic::Calls);
     let checked = peer.filter(|_| front.traffic == Traffic::Metrics);
-    let secured = first_input(front, silent, tls.accept(io, checked, has_calls)).await;
+    let secured = hear(front, silent, tls.accept(io, checked, has_calls)).await;
     let secured = secured.inspect_err(|error| rejected::note("client", peer, error))?;
     let Some(secured) = secured else {
         return Ok(());
@@ -141,7 +141,7 @@ where
 
 /// Awaits a connection's first input within the handshake timeout. Returns `None` if the node
 /// starts draining first.
-async fn first_input<S, T: Time, H, R>(
+async fn hear<S, T: Time, H, R>(
     front: &Front<S, T, H>,
     silent: &Silent,
     heard: impl Future<Output = io::Result<R>>,
@@ -149,9 +149,7 @@ async fn first_input<S, T: Time, H, R>(
     let node = &front.node;
     let timeout = node.time.sleep(node.limits.handshake_timeout);
     let waiting = silent.enter();
-    waiting
-        .first_input(heard, timeout, front.drain.begins())
-        .await
+    waiting.hear(heard, timeout, front.drain.begins()).await
 }
 
 /// Reads just enough to detect the HTTP/2 preface. Returns the bytes read and their count, which is

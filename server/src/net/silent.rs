@@ -72,7 +72,7 @@ impl Waiting<'_> {
     ///
     /// # Errors
     /// The read fails, `timeout` expires or the connection is evicted.
-    pub async fn first_input<T>(
+    pub async fn hear<T>(
         &self,
         heard: impl Future<Output = io::Result<T>>,
         timeout: impl Future<Output = ()>,
