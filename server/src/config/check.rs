@@ -157,8 +157,7 @@ fn directories(
         "" => {
             if exists(&of_etcd) {
                 notes.push(format!(
-                    "the data is in {own}; there is also {of_etcd}, which counts with --data-dir \
-                     alone"
+                    "using data directory {own}; ignoring {of_etcd} unless --data-dir names it"
                 ));
             }
             &own
@@ -183,13 +182,13 @@ fn client_urls(flags: &Flags) -> Result<(Vec<Url>, Vec<Url>), String> {
     let default = || urls::parse_list(CLIENT_URL).expect("the default client URL is well formed");
     match (&flags.listen_client_urls, &flags.advertise_client_urls) {
         (Some(_), None) => {
-            Err("--listen-client-urls is given, so give --advertise-client-urls, too".to_owned())
+            Err("--advertise-client-urls is required when --listen-client-urls is set".to_owned())
         }
         (listen, advertise) => {
             let listen = listen.clone().unwrap_or_else(default);
             let advertise = advertise.clone().unwrap_or_else(default);
-            let instead = default_host::instead(&advertise, CLIENT_URL, &listen);
-            Ok((listen, instead.unwrap_or(advertise)))
+            let replacement = default_host::replacement(&advertise, CLIENT_URL, &listen);
+            Ok((listen, replacement.unwrap_or(advertise)))
         }
     }
 }
@@ -202,11 +201,10 @@ fn client_tls(
     notes: &mut Vec<String>,
 ) -> Result<Option<TlsConfig>, String> {
     let found = flags.client_tls.check(&flags.tls, data_dir)?;
-    let urls = clients.iter().chain(&pages).copied();
-    let (secure, plain): (Vec<&Url>, Vec<&Url>) = urls.partition(|url| url.is_tls());
-    match (&found, secure.first()) {
+    let mut urls = clients.iter().chain(&pages).copied();
+    match (&found, urls.find(|url| url.is_tls())) {
         // Both messages start with etcd's wording.
-        (None, Some(url)) => Err(match pages.contains(url) {
+        (None, Some(url)) => Err(match pages.contains(&url) {
             true => format!(
                 "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure \
                  url {url}; or give --auto-tls"
@@ -224,9 +222,11 @@ fn client_tls(
             Ok(None)
         }
         (Some(tls), Some(_)) => {
-            if let (true, Some(url)) = (tls.asks_for_cert, plain.first()) {
+            // A plain metrics URL gives no access to the store, and kubeadm always sets one.
+            let plain = clients.iter().find(|url| !url.is_tls());
+            if let (true, Some(url)) = (tls.asks_for_cert, plain) {
                 notes.push(format!(
-                    "{url} is not served by TLS, so nobody shows a certificate there"
+                    "{url} does not use TLS, so client certificates are not checked there"
                 ));
             }
             Ok(found)
@@ -257,12 +257,12 @@ fn peer_tls(
     let mut all = listened.chain(&flags.initial_advertise_peer_urls);
     match (&found, all.find(|url| url.is_tls())) {
         (None, Some(url)) => Err(format!(
-            "{url} is served by TLS: give --peer-cert-file and --peer-key-file, or --peer-auto-tls"
+            "{url} requires TLS: set --peer-cert-file and --peer-key-file, or --peer-auto-tls"
         )),
         (Some(_), None) => {
             notes.push(
-                "no peer URL of this member is https://: its certificate is shown to members that \
-                 have such URLs alone"
+                "no peer URL of this member is https://; its peer certificate is used only to \
+                 connect to https:// peers"
                     .to_owned(),
             );
             // Do not generate a self-signed certificate just for outgoing connections.
@@ -288,7 +288,7 @@ fn check_listeners(all: &[(&'static str, &[Url])]) -> Result<(), String> {
         let shares = flag != "--listen-peer-urls" && other == Some((flag, !url.is_tls()));
         if let Some((other, _)) = other.filter(|_| !shares) {
             return Err(format!(
-                "{flag}: {address} is already listened on by {other}; give each its own port"
+                "{flag}: {address} is already used by {other}; give each its own port"
             ));
         }
     }
@@ -303,9 +303,9 @@ fn first_cluster(
     data_dir: &Path,
     notes: &mut Vec<String>,
 ) -> Result<InitialCluster, String> {
-    let told = &flags.initial_advertise_peer_urls;
-    let instead = default_host::instead(told, PEER_URL, &flags.listen_peer_urls);
-    if let Some(urls) = instead.filter(|_| flags.initial_cluster.is_empty()) {
+    let advertised = &flags.initial_advertise_peer_urls;
+    let replacement = default_host::replacement(advertised, PEER_URL, &flags.listen_peer_urls);
+    if let Some(urls) = replacement.filter(|_| flags.initial_cluster.is_empty()) {
         flags.initial_advertise_peer_urls = urls;
     }
     let found = cluster(flags, settings).or_else(|why| {
@@ -313,7 +313,7 @@ fn first_cluster(
             return Err(why);
         }
         notes.push(format!(
-            "{why}. There is data already, which has the members"
+            "{why}. Ignoring this error and using the stored membership"
         ));
         let urls = &flags.initial_advertise_peer_urls;
         Ok(InitialCluster::single(&flags.name, urls))
@@ -333,7 +333,7 @@ fn cluster(flags: &Flags, settings: &Settings) -> Result<InitialCluster, String>
         // Going on alone would give each member a cluster of its own.
         if let Some(origin) = &settings.v2_discovery {
             return Err(format!(
-                "{origin}: there is no v2 discovery; replace it with --initial-cluster or \
+                "{origin}: v2 discovery is not supported; replace it with --initial-cluster or \
                  --discovery-endpoints"
             ));
         }
@@ -373,7 +373,7 @@ fn timing(flags: &Flags) -> Result<Option<Raft>, String> {
     let heartbeat = given.0.unwrap_or(default.heartbeat_interval_ms);
     let election = given.1.unwrap_or(default.election_timeout_ms);
     if heartbeat == 0 {
-        return Err("--heartbeat-interval is 0; give milliseconds".to_owned());
+        return Err("--heartbeat-interval is 0; it must be at least 1 ms".to_owned());
     }
     if election > Raft::ELECTION_MS_MAX {
         return Err(format!(
@@ -459,7 +459,10 @@ fn log_outputs(text: &str) -> Result<Vec<LogOutput>, String> {
         let output = match part {
             "" => return Err("an output is empty; give stderr, stdout or a file".to_owned()),
             "default" if text.trim() != "default" => {
-                return Err("default goes with no other output; write stderr instead".to_owned());
+                return Err(
+                    "default cannot be combined with other outputs; write stderr instead"
+                        .to_owned(),
+                );
             }
             // journald captures stderr.
             "default" | "stderr" | "systemd/journal" => LogOutput::Stderr,
