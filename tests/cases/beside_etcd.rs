@@ -6,11 +6,10 @@ use testkit::target::{Kind, Target};
 
 /// Restore tools use the Raft index to bump the revision past any that clients have seen.
 #[test]
+#[ignore = "tests/run compat"]
 fn the_index_is_never_below_the_revision() {
     for kind in [Kind::Etcd, Kind::Stoa(3)] {
-        let Some(target) = Target::start(kind, &[]).unwrap() else {
-            continue;
-        };
+        let target = Target::start(kind, &[]).unwrap();
         run(async {
             let mut writers = tokio::task::JoinSet::new();
             for writer in 0..16 {
@@ -37,11 +36,10 @@ fn the_index_is_never_below_the_revision() {
 
 /// Without these directories, scripts treat the member as uninitialized.
 #[test]
+#[ignore = "tests/run compat"]
 fn the_data_directory_has_the_directories_of_etcd_s() {
     for kind in [Kind::Etcd, Kind::StoaByDefault] {
-        let Some(mut target) = Target::start(kind, &[]).unwrap() else {
-            continue;
-        };
+        let mut target = Target::start(kind, &[]).unwrap();
         for part in ["member/snap", "member/wal"] {
             assert!(target.data_dir().join(part).is_dir(), "{part}");
         }
@@ -52,11 +50,10 @@ fn the_data_directory_has_the_directories_of_etcd_s() {
 
 /// Container images and operators wait for these lines after restarting a member.
 #[test]
+#[ignore = "tests/run compat"]
 fn the_log_says_in_etcd_s_words_that_members_meet() {
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
-        let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
-            continue;
-        };
+        let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         targets[0].stop().unwrap();
         targets[0].restart().unwrap();
         let begun = std::time::Instant::now();
@@ -73,11 +70,10 @@ fn the_log_says_in_etcd_s_words_that_members_meet() {
 
 /// Operators copy `member` to back up a stopped member, and delete it to reset one.
 #[test]
+#[ignore = "tests/run compat"]
 fn all_data_is_in_the_directory_member() {
     for kind in [Kind::Etcd, Kind::StoaByDefault] {
-        let Some(mut target) = Target::start(kind.clone(), &[]).unwrap() else {
-            continue;
-        };
+        let mut target = Target::start(kind.clone(), &[]).unwrap();
         let put = async |target: &Target| {
             let client = Client::connect(target.addr()).await.unwrap();
             let put = client.put_pair("k", "v").await.unwrap();
@@ -85,7 +81,7 @@ fn all_data_is_in_the_directory_member() {
         };
         assert_eq!(run(put(&target)), 2, "{kind:?}");
         target.stop().unwrap();
-        let mut other = Target::prepare(kind.clone(), &[]).unwrap().unwrap();
+        let mut other = Target::prepare(kind.clone(), &[]).unwrap();
         std::fs::create_dir(other.data_dir()).unwrap();
         let member = |of: &Target| of.data_dir().join("member");
         std::fs::rename(member(&target), member(&other)).unwrap();

@@ -44,10 +44,11 @@ fn all() -> pb::RangeRequest {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn reads_of_much_run_few_at_once_and_others_are_answered() {
     const KEYS: usize = 12_000;
     const READS: usize = 48;
-    let target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(2), &[]).unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
         fill(&client, KEYS).await;
@@ -98,9 +99,10 @@ fn reads_of_much_run_few_at_once_and_others_are_answered() {
 
 /// Each load of pages yields less than the limit of a light read, but together they exceed it.
 #[test]
+#[ignore = "tests/run system"]
 fn a_large_read_from_the_disk_needs_a_permit() {
     const KEYS: usize = 400;
-    let mut target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
+    let mut target = Target::start(Kind::Stoa(1), &[]).unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
         for n in 0..KEYS {
@@ -144,10 +146,11 @@ fn check(request: &pb::RangeRequest, answer: &pb::RangeResponse, keys: usize, re
 
 /// Sends requests on a watch stream without reading, then checks that all get responses.
 #[test]
+#[ignore = "tests/run system"]
 fn a_watch_stream_that_was_not_read_is_answered_when_it_is() {
     // The client library closes the connection after thousands of consecutive small responses.
     const ASKED: usize = 200;
-    let target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(2), &[]).unwrap();
     run(async {
         let windows = testkit::client::Windows {
             stream: 65_535,
@@ -197,9 +200,10 @@ fn a_watch_stream_that_was_not_read_is_answered_when_it_is() {
 
 /// A read-only transaction takes one permit for all its reads.
 #[test]
+#[ignore = "tests/run system"]
 fn a_transaction_of_long_reads_sees_one_state() {
     const KEYS: usize = 6000;
-    let target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(2), &[]).unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
         fill(&client, KEYS).await;
@@ -238,9 +242,10 @@ fn a_transaction_of_long_reads_sees_one_state() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn many_who_wait_for_one_lock_cost_one_watch_and_a_read_for_each_turn() {
     const WAITERS: usize = 200;
-    let target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(2), &[]).unwrap();
     let addr = target.addr();
     run(async {
         let client = Client::connect(addr).await.unwrap();
@@ -287,8 +292,9 @@ fn many_who_wait_for_one_lock_cost_one_watch_and_a_read_for_each_turn() {
 
 /// As in etcd, responses are limited to 2 GiB. The node survives the request.
 #[test]
+#[ignore = "tests/run system"]
 fn an_answer_that_no_client_can_be_sent_is_refused() {
-    let target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(2), &[]).unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
         for n in 0..36 {

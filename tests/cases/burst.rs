@@ -12,9 +12,7 @@ const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;
 const LEASES: i64 = 50_000;
 
 fn renewals(kind: Kind) {
-    let Some(target) = Target::start(kind, &[]).unwrap() else {
-        return;
-    };
+    let target = Target::start(kind, &[]).unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
         let grant = pb::LeaseGrantRequest { ttl: 600, id: 7 };
@@ -36,9 +34,7 @@ fn renewals(kind: Kind) {
 const WATCHERS: i64 = 30_000;
 
 fn watchers(kind: Kind) {
-    let Some(target) = Target::start(kind, &[]).unwrap() else {
-        return;
-    };
+    let target = Target::start(kind, &[]).unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
         let (mut requests, mut responses) = client.watch().await.unwrap();
@@ -58,21 +54,25 @@ fn watchers(kind: Kind) {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn etcd_takes_a_burst_of_renewals() {
     renewals(Kind::Etcd);
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn stoa_takes_a_burst_of_renewals() {
     renewals(Kind::Stoa(2));
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn etcd_takes_a_burst_of_watchers() {
     watchers(Kind::Etcd);
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn stoa_takes_a_burst_of_watchers() {
     watchers(Kind::Stoa(2));
 }

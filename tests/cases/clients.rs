@@ -10,8 +10,6 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use testkit::peer;
-use testkit::skip::skip;
 use testkit::target::{Kind, Target, disk_dir};
 
 /// Resolves a path under `tests/clients`.
@@ -31,16 +29,15 @@ fn kept(name: &str) -> (PathBuf, File) {
     (dir, lock)
 }
 
-/// Returns whether a tool is installed; records a skip if not.
-pub fn has(tool: &str, args: &[&str]) -> bool {
-    let there = Command::new(tool)
-        .args(args)
-        .output()
-        .is_ok_and(|out| out.status.success());
-    if !there {
-        skip(&format!("no {tool} that answers {args:?}"));
-    }
-    there
+/// Fails the test unless `tool` runs with `args`.
+pub fn require(tool: &str, args: &[&str]) {
+    let output = Command::new(tool).args(args).output();
+    let is_installed = output.is_ok_and(|out| out.status.success());
+    assert!(
+        is_installed,
+        "`{tool} {}` failed: install it",
+        args.join(" ")
+    );
 }
 
 fn said(out: &Output) -> String {
@@ -55,19 +52,8 @@ fn run(command: &mut Command, what: &str) {
 
 /// Runs a scenario against a fresh server of each kind, with the port as its last argument.
 fn holds(command: impl Fn() -> Command) {
-    holds_since([3, 4, 0], command);
-}
-
-/// As [`holds`], but omits an etcd older than `version`, as selected by `STOA_PEER_ETCD`.
-fn holds_since(version: [u64; 3], command: impl Fn() -> Command) {
-    let is_old = peer::etcd().is_some_and(|etcd| !etcd.is_at_least(version));
     for kind in [Kind::Etcd, Kind::Stoa(1), Kind::Stoa(3)] {
-        if is_old && kind == Kind::Etcd {
-            continue;
-        }
-        let Some(mut server) = Target::start(kind.clone(), &[]).unwrap() else {
-            continue;
-        };
+        let mut server = Target::start(kind.clone(), &[]).unwrap();
         tell(
             &mut command(),
             &mut server,
@@ -102,16 +88,14 @@ fn tell(command: &mut Command, server: &mut Target, what: &str) {
 }
 
 /// Returns the Python of a virtualenv built from `requirements.txt`, rebuilding it if that changed.
-fn python() -> Option<PathBuf> {
-    if !has("python3", &["-c", "import venv, ensurepip"]) {
-        return None;
-    }
+fn python() -> PathBuf {
+    require("python3", &["-c", "import venv, ensurepip"]);
     let (dir, _making) = kept("python");
     let wanted = story("python/requirements.txt");
     let (python, stamp) = (dir.join("bin/python"), dir.join("requirements.txt"));
     let wanted_text = fs::read(&wanted).unwrap();
     if fs::read(&stamp).is_ok_and(|made| made == wanted_text) {
-        return Some(python);
+        return python;
     }
     let made = ["-m", "venv", "--clear"];
     run(
@@ -124,7 +108,7 @@ fn python() -> Option<PathBuf> {
         "installing into it",
     );
     fs::write(stamp, wanted_text).unwrap();
-    Some(python)
+    python
 }
 
 fn python_story(python: &Path, script: &str) -> Command {
@@ -136,28 +120,31 @@ fn python_story(python: &Path, script: &str) -> Command {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn python_etcd3() {
-    let Some(python) = python() else { return };
+    let python = python();
     holds(|| python_story(&python, "etcd3_story.py"));
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn python_reads_large_answers() {
-    let Some(python) = python() else { return };
+    let python = python();
     holds(|| python_story(&python, "large_story.py"));
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn patroni() {
-    let Some(python) = python() else { return };
+    let python = python();
     holds(|| python_story(&python, "patroni_story.py"));
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn node_etcd3() {
-    if !has("node", &["--version"]) || !has("npm", &["--version"]) {
-        return;
-    }
+    require("node", &["--version"]);
+    require("npm", &["--version"]);
     let (dir, making) = kept("node");
     for name in ["package.json", "package-lock.json", "story.js"] {
         fs::copy(story("node").join(name), dir.join(name)).unwrap();
@@ -181,11 +168,10 @@ fn node_etcd3() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn rust_etcd_client() {
     // The crate's build script compiles .proto files.
-    if !has("protoc", &["--version"]) {
-        return;
-    }
+    require("protoc", &["--version"]);
     let (dir, making) = kept("rust");
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut build = Command::new(cargo);
@@ -199,6 +185,7 @@ fn rust_etcd_client() {
 
 /// Builds the Go program in `clients/go/{folder}`; `folder` may be empty.
 pub fn go_story(folder: &str) -> PathBuf {
+    require("go", &["version"]);
     let (dir, _making) = kept("go");
     let program = dir.join(format!("story-{folder}"));
     let mut build = Command::new("go");
@@ -211,20 +198,17 @@ pub fn go_story(folder: &str) -> PathBuf {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn go_client() {
-    if !has("go", &["version"]) {
-        return;
-    }
     let program = go_story("");
-    // The scenario uses RangeStream.
-    holds_since([3, 7, 0], || Command::new(&program));
+    holds(|| Command::new(&program));
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn java_jetcd() {
-    if !has("mvn", &["--version"]) || !has("javac", &["--version"]) {
-        return;
-    }
+    require("mvn", &["--version"]);
+    require("javac", &["--version"]);
     let (dir, making) = kept("java");
     let pom = story("java/pom.xml");
     let (stamp, libraries) = (dir.join("pom.xml"), dir.join("libraries"));

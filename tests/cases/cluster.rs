@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use prost::Message;
 use testkit::client::{Client, Status, create, pair, pb, put_op, run, txn};
-use testkit::skip::number;
+use testkit::env::number;
+use testkit::limit::Deadline;
 use testkit::target::{Kind, Target};
 use tests::clients::{Clients, check};
 use tests::history::all_keys;
@@ -65,6 +66,11 @@ fn with_etcd_in_long_runs(stoa: Kind) -> impl Iterator<Item = Kind> {
     std::iter::once(stoa).chain(is_long_run().then_some(Kind::Etcd))
 }
 
+/// As [`kinds`], with etcd only in a long run. For faults, where etcd's run says nothing of Stoa.
+fn kinds_for_faults() -> impl Iterator<Item = Kind> {
+    std::iter::once(Kind::Stoa(1)).chain(with_etcd_in_long_runs(Kind::Stoa(4)))
+}
+
 async fn connect(target: &Target) -> Client {
     Client::connect(target.addr()).await.unwrap()
 }
@@ -72,7 +78,9 @@ async fn connect(target: &Target) -> Client {
 /// Retries on `UNAVAILABLE`. On a busy machine the leader may change at any time and lose a
 /// response, as in etcd.
 async fn answered<A>(call: impl AsyncFn() -> Result<A, Status>) -> A {
+    let deadline = Deadline::start();
     loop {
+        deadline.check();
         match call().await {
             Err(lost) if lost.code == UNAVAILABLE => {}
             done => return done.unwrap(),
@@ -96,11 +104,10 @@ async fn ask<A: Message + Default>(client: &Client, call: &str, request: &impl M
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn every_member_serves_everything() {
     for kind in kinds() {
-        let Some(targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
-            return;
-        };
+        let targets = Target::cluster(&kind, 3, &[]).unwrap();
         run(async {
             let leader = Target::leader(&targets).await;
             let near = connect(&targets[(leader + 1) % 3]).await;
@@ -144,7 +151,9 @@ fn every_member_serves_everything() {
             let mut named = Vec::new();
             for client in [&near, &far, &own] {
                 let mut told: pb::MemberListResponse;
+                let deadline = Deadline::start();
                 loop {
+                    deadline.check();
                     told = ask(client, "Cluster/MemberList", &list).await;
                     if told.members.iter().all(|it| it.client_urls.len() == 1) {
                         break;
@@ -177,7 +186,9 @@ async fn has_one_hash(members: [&Client; 3]) {
         let text = "etcdserver: mvcc: required revision is a future revision";
         assert_eq!((refused.code, &*refused.message), (11, text));
         let now = pb::HashKvRequest { revision };
+        let deadline = Deadline::start();
         hashes.push(loop {
+            deadline.check();
             match member.hash_kv(&now).await {
                 Ok(told) => break told.hash,
                 Err(status) => assert_eq!(status.message, text),
@@ -188,9 +199,7 @@ async fn has_one_hash(members: [&Client; 3]) {
 }
 
 fn goes_on_after(kind: &Kind, rounds: u64, end: fn(&mut Target)) {
-    let Some(mut targets) = Target::cluster(kind, 3, &[]).unwrap() else {
-        return;
-    };
+    let mut targets = Target::cluster(kind, 3, &[]).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     for _ in 0..rounds {
         clients.more(50).unwrap();
@@ -205,15 +214,17 @@ fn goes_on_after(kind: &Kind, rounds: u64, end: fn(&mut Target)) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_killed_leader_takes_nothing_with_it() {
-    for kind in kinds() {
+    for kind in kinds_for_faults() {
         goes_on_after(&kind, number("STOA_CLUSTER_ROUNDS", 3), Target::kill);
     }
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_leader_that_is_stopped_hands_over() {
-    for kind in kinds() {
+    for kind in kinds_for_faults() {
         goes_on_after(&kind, 2, |target| {
             target.stop().unwrap();
         });
@@ -221,11 +232,10 @@ fn a_leader_that_is_stopped_hands_over() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn the_power_of_all_goes_and_nothing_with_it() {
-    for kind in kinds() {
-        let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
-            return;
-        };
+    for kind in kinds_for_faults() {
+        let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         let clients = Clients::start(&targets, WRITERS, TIMEOUT);
         for _ in 0..2 {
             clients.more(100).unwrap();
@@ -240,8 +250,9 @@ fn the_power_of_all_goes_and_nothing_with_it() {
 
 /// Stoa only: etcd either readmits such a member as if it had lost nothing, or panics.
 #[test]
+#[ignore = "tests/run system"]
 fn a_member_that_lost_its_data_is_refused_until_that_is_meant() {
-    let mut targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap().unwrap();
+    let mut targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap();
     let (acknowledged, next) = (RefCell::new(BTreeMap::new()), Cell::new(0));
     let put = async |target: &Target, count: usize| {
         let client = connect(target).await;
@@ -265,7 +276,9 @@ fn a_member_that_lost_its_data_is_refused_until_that_is_meant() {
             let told: pb::MemberListResponse = ask(&client, "Cluster/MemberList", &list).await;
             told.members.iter().all(|it| it.client_urls.len() == 1)
         };
+        let deadline = Deadline::start();
         while !is_known().await {
+            deadline.check();
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         targets[lost].kill();
@@ -291,13 +304,12 @@ fn a_member_that_lost_its_data_is_refused_until_that_is_meant() {
 /// The response to a forwarded request may exceed any request's size, and responses queued behind
 /// it must not be lost.
 #[test]
+#[ignore = "tests/run compat"]
 fn large_answers_come_through_any_member() {
     // Long timeouts prevent spurious elections on a busy machine.
     let timers = ["--heartbeat-interval=300", "--election-timeout=4000"];
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
-        let Some(targets) = Target::cluster(&kind, 3, &timers).unwrap() else {
-            return;
-        };
+        let targets = Target::cluster(&kind, 3, &timers).unwrap();
         run(async {
             let leader = Target::leader(&targets).await;
             let near = connect(&targets[(leader + 1) % 3]).await;

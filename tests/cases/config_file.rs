@@ -13,7 +13,6 @@ use std::sync::Arc;
 use testkit::client::{Client, pb, run};
 use testkit::limit::WAIT_TIMEOUT;
 use testkit::process::{Process, READY, free_port};
-use testkit::skip::skip;
 use testkit::target::disk_dir;
 use testkit::{node, peer};
 use tests::authority::TestCa;
@@ -121,15 +120,11 @@ fn admitted(authority: &TestCa, address: SocketAddr) -> String {
 }
 
 fn compare(cases: &[Case]) {
-    let etcd = peer::etcd().filter(|etcd| etcd.is_at_least([3, 7, 0]));
-    if etcd.is_none() {
-        skip("no etcd 3.7 found (set STOA_PEER_ETCD)");
-    }
+    let etcd = peer::reference("etcd").path;
     let (stoa, authority) = (node::stoa().unwrap(), authority());
     let mut wrong = Vec::new();
     for case in cases {
-        let theirs = etcd.as_ref().map(|etcd| (&etcd.path, case.etcd));
-        for (program, expected) in [(&stoa, case.stoa)].into_iter().chain(theirs) {
+        for (program, expected) in [(&stoa, case.stoa), (&etcd, case.etcd)] {
             let (found, log) = outcome(program, case, &authority);
             if found != expected {
                 let last = log.lines().last().unwrap_or_default();
@@ -145,22 +140,26 @@ fn compare(cases: &[Case]) {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_file_protects_stoa_as_it_protects_etcd() {
     compare(files::PROTECTED);
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn files_are_read_as_editors_and_templates_save_them() {
     compare(files::SAVED);
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_file_that_etcd_cannot_read_is_refused() {
     compare(files::BROKEN);
 }
 
 /// The first reason to differ from etcd, which ignores such a setting and stays open.
 #[test]
+#[ignore = "tests/run compat"]
 fn a_security_setting_that_is_not_understood_stops_the_start() {
     compare(files::MISPLACED);
 }
@@ -168,6 +167,7 @@ fn a_security_setting_that_is_not_understood_stops_the_start() {
 /// The second reason: a value with one possible meaning is taken, whatever its YAML type, and so is
 /// the name of any flag.
 #[test]
+#[ignore = "tests/run compat"]
 fn stoa_takes_some_clear_settings_that_etcd_refuses_or_ignores() {
     compare(files::LENIENT);
 }

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use testkit::client::{Client, Status, create, pair, pb, put_op, run, txn};
-use testkit::peer;
+use testkit::env::number;
+use testkit::limit::Deadline;
 use testkit::random::Random;
-use testkit::skip::{number, on_ci, skip};
 use testkit::target::{Kind, Launch, Target};
 use tests::history::{History, all_keys, replay};
 
@@ -176,7 +176,9 @@ async fn load(target: &mut Target, shared: &Shared, random: &mut Random, checkpo
     tokio::time::sleep(time).await;
     // Wait for the load to start, which can be slow on a busy host; an idle crash proves nothing.
     let begins = async {
+        let deadline = Deadline::start();
         while shared.borrow().revision == before {
+            deadline.check();
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
@@ -309,16 +311,14 @@ fn crash(kind: Kind) {
 }
 
 fn crash_with(kind: Kind, extra: &[&str], checkpoints: bool) {
-    if let Some(target) = Target::start(kind, extra).unwrap() {
-        crash_of(target, checkpoints);
-    }
+    crash_of(Target::start(kind, extra).unwrap(), checkpoints);
 }
 
 fn crash_of(mut target: Target, checkpoints: bool) {
     let seed = number("STOA_CRASH_SEED", 1);
     let mut random = Random(seed);
     let shared = Shared::default();
-    let rounds = number("STOA_CRASH_ROUNDS", if on_ci() { 30 } else { 5 });
+    let rounds = number("STOA_CRASH_ROUNDS", 10);
     for round in 0..rounds {
         let load = load(&mut target, &shared, &mut random, checkpoints);
         run(tokio::task::LocalSet::new().run_until(load));
@@ -337,29 +337,21 @@ fn crash_of(mut target: Target, checkpoints: bool) {
     }
 }
 
-/// Excludes 3.5.0 to 3.5.2, which occasionally lose a granted lease in this test: they saved the
-/// consistent index ahead of the data (etcd issue 13766).
 #[test]
-fn etcd_keeps_what_it_acknowledged() {
-    let keeps = |etcd: &peer::Tool| !etcd.is_at_least([3, 5, 0]) || etcd.is_at_least([3, 5, 3]);
-    match peer::etcds().into_iter().find(keeps) {
-        Some(etcd) => crash(Kind::EtcdAt(etcd.path)),
-        None => skip("no etcd found (set STOA_PEER_ETCD)"),
-    }
-}
-
-#[test]
+#[ignore = "tests/run system"]
 fn one_shard_keeps_what_it_acknowledged() {
     crash(Kind::Stoa(1));
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn three_shards_keep_what_they_acknowledged() {
     crash(Kind::Stoa(3));
 }
 
 /// Crashes while the log is continuously checkpointed and purged.
 #[test]
+#[ignore = "tests/run system"]
 fn a_crash_in_a_checkpoint_loses_nothing() {
     crash_with(
         Kind::Stoa(3),
@@ -370,6 +362,7 @@ fn a_crash_in_a_checkpoint_loses_nothing() {
 
 /// One core per shard, which may exceed the number of CPUs.
 #[test]
+#[ignore = "tests/run system"]
 fn four_cores_keep_what_they_acknowledged() {
     crash_with(
         Kind::Stoa(4),
@@ -380,15 +373,14 @@ fn four_cores_keep_what_they_acknowledged() {
 
 /// Default container profiles block io_uring.
 #[test]
+#[ignore = "tests/run system"]
 fn without_io_uring_nothing_is_lost_either() {
     let launch = Launch {
         no_io_uring: Some(libc::EPERM),
         ..Launch::default()
     };
     let extra = ["--cores", "2", "--tuning-profile", "nvme-plp"];
-    let mut target = Target::prepare_as(Kind::Stoa(3), &extra, launch)
-        .unwrap()
-        .unwrap();
+    let mut target = Target::prepare_as(Kind::Stoa(3), &extra, launch).unwrap();
     target.restart().unwrap();
     crash_of(target, true);
 }

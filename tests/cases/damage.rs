@@ -29,7 +29,7 @@ fn value(n: u32) -> Bytes {
 fn written() -> Target {
     // Each core writes a log.
     let args = ["--cores", "2", "--tuning-profile", "nvme-plp"];
-    let mut target = Target::start(Kind::Stoa(2), &args).unwrap().unwrap();
+    let mut target = Target::start(Kind::Stoa(2), &args).unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
         for n in 0..KEYS {
@@ -79,6 +79,7 @@ fn refuses(target: &mut Target, file: &Path) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_damaged_superblock_is_named() {
     let mut target = written();
     let file = found(&target, |name| name == "SUPERBLOCK").remove(0);
@@ -87,6 +88,7 @@ fn a_damaged_superblock_is_named() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn data_without_its_superblock_is_not_taken_for_a_new_directory() {
     let mut target = written();
     let superblock = found(&target, |name| name == "SUPERBLOCK").remove(0);
@@ -110,6 +112,7 @@ fn data_without_its_superblock_is_not_taken_for_a_new_directory() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_damaged_manifest_is_named() {
     let mut target = written();
     let file = found(&target, |name| name == "MANIFEST").remove(0);
@@ -118,6 +121,7 @@ fn a_damaged_manifest_is_named() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_damaged_index_is_named() {
     let mut target = written();
     let file = found(&target, |name| name.ends_with(".index")).remove(0);
@@ -127,6 +131,7 @@ fn a_damaged_index_is_named() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_damaged_log_is_named() {
     let mut target = written();
     let all = found(&target, |name| name.ends_with(".seg"));
@@ -142,10 +147,11 @@ fn a_damaged_log_is_named() {
 
 /// Corrupts one byte of the last acknowledged write, which has no frame after it.
 #[test]
+#[ignore = "tests/run system"]
 fn a_damaged_last_write_is_never_taken_for_a_torn_one() {
     for is_stopped in [true, false] {
         let args = ["--cores", "1", "--shards", "1"];
-        let mut target = Target::start(Kind::Stoa(1), &args).unwrap().unwrap();
+        let mut target = Target::start(Kind::Stoa(1), &args).unwrap();
         run(async {
             let client = Client::connect(target.addr()).await.unwrap();
             client.put_pair("first", "v").await.unwrap();
@@ -182,6 +188,7 @@ fn position(path: &Path, bytes: &[u8]) -> Option<u64> {
 
 /// A write with missing sectors was never acknowledged, so it is truncated with a warning.
 #[test]
+#[ignore = "tests/run system"]
 fn a_torn_tail_is_cut_with_a_warning() {
     let mut target = written();
     let all = found(&target, |name| name.ends_with(".seg"));
@@ -222,6 +229,7 @@ fn inflict(fate: &str, path: &Path) {
 
 /// A missing file is not a device failure: a restart by the service manager cannot fix it.
 #[test]
+#[ignore = "tests/run system"]
 fn files_that_are_gone_or_no_files_are_named_and_are_no_failure_of_the_disk() {
     let mut target = written();
     target.set_extra(&["--cores", "2"]);
@@ -275,6 +283,7 @@ fn files_that_are_gone_or_no_files_are_named_and_are_no_failure_of_the_disk() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_missing_end_of_the_log_is_named() {
     // This is lane 1's only used segment; without it the lane looks as if it was never written.
     let mut target = written();
@@ -291,6 +300,7 @@ fn a_missing_end_of_the_log_is_named() {
 /// The last checkpoint does not list a segment started after it, but the preallocated successors
 /// reveal the gap.
 #[test]
+#[ignore = "tests/run system"]
 fn a_missing_end_of_the_log_behind_the_checkpoint_is_named() {
     let mut target = written();
     // Each start opens a new segment.
@@ -333,6 +343,7 @@ fn a_missing_end_of_the_log_behind_the_checkpoint_is_named() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_missing_page_file_is_named() {
     let mut target = written();
     let file = found(&target, |name| name.ends_with(".pages")).remove(0);
@@ -351,6 +362,7 @@ fn names(error: &Status, file: &str) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_damaged_page_is_never_served() {
     let mut target = written();
     let file = found(&target, |name| name.ends_with(".pages")).remove(0);

@@ -9,8 +9,8 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde_json::Value;
+use testkit::limit::Deadline;
 use testkit::node::loadgen;
-use testkit::skip::skip;
 use testkit::target::{Kind, Target, disk_dir};
 use testkit::throttle::Throttle;
 use testkit::volume::{LoopDisk, Volume};
@@ -46,8 +46,7 @@ fn qualify(mut command: Command, dir: &Path, duration: &str) -> (Output, Value, 
     let profile = profile.to_str().unwrap();
     let read = tuning::Profile::load(profile).unwrap();
     assert_eq!(disk["profile"]["settings"]["name"], read.name);
-    let server = Target::start(Kind::Stoa(1), &["--tuning-profile", profile]);
-    assert!(server.unwrap().is_some());
+    Target::start(Kind::Stoa(1), &["--tuning-profile", profile]).unwrap();
     (output, json, disk)
 }
 
@@ -73,6 +72,7 @@ fn rate(disk: &Value, pattern: &str, depth: u64) -> f64 {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_throttled_disk_is_unfit_and_the_exit_code_and_the_profile_follow() {
     // The tool writes as the server would on this host, and this test expects io_uring.
     if let Err(why) = runtime::executor::check_io_uring() {
@@ -129,13 +129,11 @@ fn a_throttled_disk_is_unfit_and_the_exit_code_and_the_profile_follow() {
 /// The kernel's limit sets the pace here, not the machine: filling the files to their full size
 /// takes more than a minute.
 #[test]
+#[ignore = "tests/run system"]
 fn a_very_slow_disk_is_inconclusive_within_about_the_duration() {
     let _alone = alone();
     let dir = dir_on_disk();
-    let throttle = match Throttle::new(dir.path(), 10) {
-        Ok(throttle) => throttle,
-        Err(why) => return skip(&why),
-    };
+    let throttle = Throttle::new(dir.path(), 10).unwrap();
     let mut command = throttle.command(&loadgen().unwrap());
     command.args(["disk", "--duration", "2s", "--json", "-", "--dir"]);
     let output = command.arg(dir.path()).output().unwrap();
@@ -152,7 +150,7 @@ fn a_very_slow_disk_is_inconclusive_within_about_the_duration() {
 struct Overlay(std::path::PathBuf);
 
 impl Overlay {
-    fn mount(home: &Path, more: &str) -> Option<Overlay> {
+    fn mount(home: &Path, more: &str) -> Overlay {
         let [lower, upper, work, merged] = ["lower", "upper", "work", "merged"].map(|name| {
             fs::create_dir(home.join(name)).unwrap();
             home.join(name).display().to_string()
@@ -160,9 +158,8 @@ impl Overlay {
         let options = format!("lowerdir={lower},upperdir={upper},workdir={work}{more}");
         let mut mount = Command::new("mount");
         mount.args(["-t", "overlay", "-o", &options, "none", &merged]);
-        let mounted = testkit::process::done(&mut mount);
-        let mounted = mounted.inspect_err(|why| skip(&format!("no overlay: {why}")));
-        mounted.ok().map(|()| Overlay(merged.into()))
+        testkit::process::done(&mut mount).expect("mounting an overlay needs root");
+        Overlay(merged.into())
     }
 }
 
@@ -173,18 +170,15 @@ impl Drop for Overlay {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn an_overlay_that_is_volatile_or_on_memory_is_named_as_the_cause() {
     let _alone = alone();
-    let (disk, Some(memory)) = (dir_on_disk(), Volume::mount(1600).unwrap()) else {
-        return;
-    };
+    let (disk, memory) = (dir_on_disk(), Volume::mount(1600).unwrap());
     for (home, more, name) in [
         (disk.path(), ",volatile", "no-barriers"),
         (memory.path(), "", "in-memory"),
     ] {
-        let Some(overlay) = Overlay::mount(home, more) else {
-            return;
-        };
+        let overlay = Overlay::mount(home, more);
         let mut command = Command::new(loadgen().unwrap());
         command.args(["disk", "--duration", "2s", "--json", "-", "--dir"]);
         let output = command.arg(&overlay.0).output().unwrap();
@@ -199,6 +193,7 @@ fn an_overlay_that_is_volatile_or_on_memory_is_named_as_the_cause() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn ctrl_c_ends_a_run_with_what_was_measured_and_leaves_nothing_behind() {
     let _alone = alone();
     let dir = dir_on_disk();
@@ -234,18 +229,19 @@ fn has_file(dir: &Path, name: &str) -> bool {
 
 /// Polls until `is_so` holds; fails if the child exits first.
 fn wait_until(child: &mut Child, mut is_so: impl FnMut() -> bool) {
+    let deadline = Deadline::start();
     while !is_so() {
+        deadline.check();
         assert!(child.try_wait().unwrap().is_none(), "it ended early");
         std::thread::yield_now();
     }
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_disk_in_a_file_in_memory_is_unfit() {
     let _alone = alone();
-    let Some(memory) = Volume::mount(1600).unwrap() else {
-        return;
-    };
+    let memory = Volume::mount(1600).unwrap();
     let disk = LoopDisk::mount(memory.path(), 1500).unwrap();
     let out = Command::new(loadgen().unwrap())
         .args(["disk", "--duration", "2s", "--dir"])
@@ -258,6 +254,7 @@ fn a_disk_in_a_file_in_memory_is_unfit() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn promised_records_are_checked_with_what_the_observer_heard() {
     let _alone = alone();
     let dir = dir_on_disk();
@@ -324,7 +321,9 @@ fn promised_records_are_checked_with_what_the_observer_heard() {
     let said = writer.stdout.as_mut().unwrap();
     BufReader::new(said).read_line(&mut line).unwrap();
     let mut verified = run("power-cut-verify", &[]);
+    let deadline = Deadline::start();
     while String::from_utf8_lossy(&verified.stdout).contains("last 0 records") {
+        deadline.check();
         verified = run("power-cut-verify", &[]);
     }
     writer.kill().unwrap();
@@ -336,6 +335,7 @@ fn promised_records_are_checked_with_what_the_observer_heard() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_wrong_command_line_is_answered_in_one_line() {
     let program = loadgen().unwrap();
     let run = |args: &[&str]| {

@@ -12,6 +12,8 @@ use testkit::client::{Client, Receiver, Status, pb, run};
 use testkit::target::{Kind, Target};
 use tokio::task::JoinHandle;
 
+use crate::recorded::{assert_recorded, on_stoa_and_etcd};
+
 const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;
 
 /// A server's answers, line by line.
@@ -259,37 +261,29 @@ async fn locks(client: &Client) -> Record {
     record
 }
 
-/// Runs a scenario against both servers and compares the responses.
-fn same<F: Future<Output = Record>>(story: impl Fn(&'static Client) -> F) {
-    let mut records = Vec::new();
-    for kind in [Kind::Etcd, Kind::Stoa(3)] {
-        let Some(target) = Target::start(kind, &[]).unwrap() else {
-            continue;
-        };
-        let record = run(async {
-            let client = Client::connect(target.addr()).await.unwrap();
-            story(Box::leak(Box::new(client))).await
-        });
-        records.push(record.0);
-    }
-    if let [theirs, ours] = &records[..] {
-        assert_eq!(theirs, ours);
-    }
+/// Runs a scenario and compares the responses with etcd's record `name`.
+fn same<F: Future<Output = Record>>(name: &str, kind: &Kind, story: impl Fn(&'static Client) -> F) {
+    let target = Target::start(kind.clone(), &[]).unwrap();
+    let record = run(async {
+        let client = Client::connect(target.addr()).await.unwrap();
+        story(Box::leak(Box::new(client))).await
+    });
+    assert_recorded(name, kind, &record.0);
 }
 
-#[test]
-fn elections_are_as_in_etcd() {
-    same(elections);
+fn elections_are_as_in_etcd(kind: &Kind) {
+    same("elections", kind, elections);
 }
 
-#[test]
-fn locks_are_as_in_etcd() {
-    same(locks);
+fn locks_are_as_in_etcd(kind: &Kind) {
+    same("locks", kind, locks);
 }
+
+on_stoa_and_etcd!(elections_are_as_in_etcd, locks_are_as_in_etcd);
 
 #[test]
 fn who_waits_is_told_that_the_server_stops() {
-    let mut target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let mut target = Target::start(Kind::Stoa(2), &[]).unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
         grant(&client, 7, 600).await;

@@ -1,4 +1,4 @@
-//! Runs every installed etcdctl version against Stoa and real etcd, expecting the same output and
+//! Runs three etcdctl versions against Stoa and real etcd, expecting the same output and
 //! exit codes.
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use testkit::peer;
 use testkit::process::Process;
-use testkit::skip::{on_ci, skip};
 use testkit::target::{Kind, Target};
 
 use self::keys::{
@@ -102,20 +101,9 @@ impl Ctl<'_> {
     }
 }
 
-/// All installed etcdctl versions; records a skip if there are none.
-fn tools() -> Vec<peer::Tool> {
-    let tools = peer::etcdctls();
-    if tools.is_empty() {
-        skip("no etcdctl found");
-    }
-    tools
-}
-
 /// Runs a case with an etcdctl on a fresh server of its own.
 fn with_fresh(kind: &Kind, tool: peer::Tool, case: &dyn Fn(&Ctl)) {
-    let Some(target) = Target::start(kind.clone(), &[]).unwrap() else {
-        return;
-    };
+    let target = Target::start(kind.clone(), &[]).unwrap();
     eprintln!("etcdctl {}", tool.version);
     case(&Ctl {
         tool,
@@ -125,7 +113,7 @@ fn with_fresh(kind: &Kind, tool: peer::Tool, case: &dyn Fn(&Ctl)) {
 
 /// Runs a case with every etcdctl.
 fn each(kind: &Kind, case: fn(&Ctl)) {
-    for tool in tools() {
+    for tool in peer::etcdctls() {
         with_fresh(kind, tool, &case);
     }
 }
@@ -134,10 +122,12 @@ macro_rules! cases {
     ($($name:ident),* $(,)?) => {
         mod etcd {$(
             #[test]
+            #[ignore = "tests/run compat"]
             fn $name() { super::each(&super::Kind::Etcd, super::$name); }
         )*}
         mod stoa {$(
             #[test]
+            #[ignore = "tests/run compat"]
             fn $name() { super::each(&super::Kind::Stoa(2), super::$name); }
         )*}
     };
@@ -163,13 +153,10 @@ cases!(
 
 const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;
 
-/// Each version and server takes a fixed minute, so all run concurrently.
+/// Each version of etcdctl takes a fixed minute, so all run concurrently.
 #[test]
+#[ignore = "tests/run compat"]
 fn check_perf() {
-    if std::env::var_os("STOA_CHECK_PERF").is_none() && !on_ci() {
-        eprintln!("skipped: takes 60 s; set STOA_CHECK_PERF=1");
-        return;
-    }
     let check = |ctl: &Ctl| {
         let out = ctl.output(&["check", "perf", "--load", "s"], "");
         let text = String::from_utf8_lossy(&out.stdout).into_owned();
@@ -179,11 +166,8 @@ fn check_perf() {
         }
     };
     thread::scope(|scope| {
-        for kind in [Kind::Etcd, Kind::Stoa(2)] {
-            for tool in tools() {
-                let kind = kind.clone();
-                scope.spawn(move || with_fresh(&kind, tool, &check));
-            }
+        for tool in peer::etcdctls() {
+            scope.spawn(move || with_fresh(&Kind::Stoa(2), tool, &check));
         }
     });
 }

@@ -6,7 +6,6 @@ use std::process::Command;
 
 use testkit::client::{Client, create, pb, run};
 use testkit::limit::WAIT_TIMEOUT;
-use testkit::skip::skip;
 use testkit::target::{Kind, Target};
 use testkit::{node, peer};
 
@@ -33,11 +32,9 @@ fn takes(args: &[&str], env: &[(&str, &str)]) -> bool {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn every_flag_of_etcd_is_known() {
     let etcds = peer::etcds();
-    if etcds.is_empty() {
-        return skip("no etcd found (set STOA_PEER_ETCD)");
-    }
     let helps = etcds
         .iter()
         .map(|it| said(Command::new(&it.path).arg("--help")));
@@ -62,10 +59,9 @@ fn every_flag_of_etcd_is_known() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_value_that_etcd_cannot_parse_is_refused() {
-    let Some(etcd) = peer::etcd() else {
-        return skip("no etcd found (set STOA_PEER_ETCD)");
-    };
+    let etcd = peer::reference("etcd");
     let help = said(Command::new(&etcd.path).arg("--help"));
     let all = flags(&help).into_iter().chain(["discovery-fallback"]);
     let all = all.map(|flag| format!("--{flag}=banana"));
@@ -79,6 +75,7 @@ fn a_value_that_etcd_cannot_parse_is_refused() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_misspelt_variable_that_would_keep_callers_out_stops_the_start() {
     for name in [
         "ETCD_TRUSTED_CAFILE",
@@ -94,6 +91,7 @@ fn a_misspelt_variable_that_would_keep_callers_out_stops_the_start() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_command_line_of_an_older_etcd_runs() {
     let old = [
         "--experimental-initial-corrupt-check",
@@ -102,7 +100,7 @@ fn a_command_line_of_an_older_etcd_runs() {
         "--v2-deprecation=not-yet",
         "--disable-log-sampling",
     ];
-    let target = Target::start(Kind::Stoa(1), &old).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(1), &old).unwrap();
     let log = target.process().log_text();
     assert!(
         log.contains("read as --watch-progress-notify-interval"),

@@ -28,9 +28,7 @@ fn on(volume: &Volume, profile: &str) -> Target {
         ..Launch::default()
     };
     let args = ["--tuning-profile", profile];
-    Target::prepare_as(Kind::Stoa(2), &args, launch)
-        .unwrap()
-        .unwrap()
+    Target::prepare_as(Kind::Stoa(2), &args, launch).unwrap()
 }
 
 fn value(byte: u8) -> Vec<u8> {
@@ -134,9 +132,7 @@ async fn count(client: &Client, from: &str, to: &str) -> i64 {
 }
 
 fn fills_and_recovers(restarts: bool) {
-    let Some(volume) = Volume::mount(200).unwrap() else {
-        return;
-    };
+    let volume = Volume::mount(200).unwrap();
     let mut target = on(&volume, if restarts { "nvme-plp" } else { "virtio" });
     target.restart().unwrap();
     let taken = run(async {
@@ -177,11 +173,13 @@ fn fills_and_recovers(restarts: bool) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_full_disk_is_left_from_inside() {
     fills_and_recovers(false);
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_disk_that_was_full_at_the_start_is_left_from_inside() {
     fills_and_recovers(true);
 }
@@ -189,10 +187,9 @@ fn a_disk_that_was_full_at_the_start_is_left_from_inside() {
 /// Another program fills the disk. No request hangs, and the server recovers without a restart once
 /// space is freed.
 #[test]
+#[ignore = "tests/run system"]
 fn a_disk_filled_by_others_serves_on_when_they_are_gone() {
-    let Some(volume) = Volume::mount(200).unwrap() else {
-        return;
-    };
+    let volume = Volume::mount(200).unwrap();
     let mut target = on(&volume, "virtio");
     target.restart().unwrap();
     run(async {
@@ -225,11 +222,10 @@ fn a_disk_filled_by_others_serves_on_when_they_are_gone() {
 
 /// etcd runs in 123 MB. Repeated overwrites must fit as long as their history is compacted.
 #[test]
+#[ignore = "tests/run system"]
 fn a_small_volume_is_enough() {
     for (mib, profile) in [(64, "virtio"), (123, "nvme-plp"), (200, "nvme-plp")] {
-        let Some(volume) = Volume::mount(mib).unwrap() else {
-            return;
-        };
+        let volume = Volume::mount(mib).unwrap();
         let mut target = on(&volume, profile);
         for life in 0..3_u8 {
             target.restart().unwrap();
@@ -252,8 +248,9 @@ fn a_small_volume_is_enough() {
 
 /// The calls leak neither files nor descriptors.
 #[test]
+#[ignore = "tests/run system"]
 fn puts_and_defragments_in_turns_leave_few_files() {
-    let mut target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let mut target = Target::start(Kind::Stoa(2), &[]).unwrap();
     let descriptors = |target: &Target| {
         let dir = format!("/proc/{}/fd", target.process().pid());
         std::fs::read_dir(dir).unwrap().count()

@@ -11,6 +11,8 @@ use serde_json::{Value, json};
 use testkit::target::{Kind, Target};
 use wire::Http;
 
+use crate::recorded::{assert_recorded, on_stoa_and_etcd};
+
 const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;
 
 /// Paths under `/v3/` and bodies, sent in order. The whole responses are compared.
@@ -244,41 +246,43 @@ fn lines(body: &str) -> Vec<Value> {
     body.lines().map(line).collect()
 }
 
-/// Starts each server that is installed and returns the result of `story` for each.
-fn both<R>(story: impl Fn(SocketAddr, bool) -> R) -> Vec<R> {
-    both_with(&[], story)
+/// Starts a server and runs `story` with its address and whether it is Stoa.
+fn ask<R>(kind: &Kind, story: impl Fn(SocketAddr, bool) -> R) -> R {
+    ask_with(kind, &[], story)
 }
 
 /// The same with flags.
-fn both_with<R>(flags: &[&str], story: impl Fn(SocketAddr, bool) -> R) -> Vec<R> {
-    let started = [Kind::Etcd, Kind::Stoa(3)].map(|kind| Target::start(kind, flags).unwrap());
-    let servers = started.iter().flatten();
-    servers.map(|t| story(t.addr(), t.is_stoa())).collect()
+fn ask_with<R>(kind: &Kind, flags: &[&str], story: impl Fn(SocketAddr, bool) -> R) -> R {
+    let target = Target::start(kind.clone(), flags).unwrap();
+    story(target.addr(), target.is_stoa())
 }
 
-#[test]
-fn requests_are_answered_as_etcd_answers_them() {
-    let stories = both(|addr, _| {
+/// Compares the array `answers` with etcd's record `gateway_{name}`, one element to a line.
+#[track_caller]
+fn agree(name: &str, kind: &Kind, mut answers: Value) {
+    answers.sort_all_objects();
+    let lines = answers.as_array().unwrap().iter().map(Value::to_string);
+    assert_recorded(&format!("gateway_{name}"), kind, &lines.collect::<Vec<_>>());
+}
+
+fn requests_are_answered_as_etcd_answers_them(kind: &Kind) {
+    let story = ask(kind, |addr, _| {
         let mut http = Http::connect(addr);
         let mut answers = Vec::new();
         for (path, body) in STEPS {
             let (head, answer) = http.post(&format!("/v3/{path}"), body);
-            let kind = head.header("content-type").unwrap_or_default().to_owned();
+            let content_type = head.header("content-type").unwrap_or_default().to_owned();
             let origin = head.header("access-control-allow-origin");
             assert_eq!(origin, Some("*"), "{path}");
-            answers.push((head.status, kind, lines(&answer)));
+            answers.push((path, head.status, content_type, lines(&answer)));
         }
         answers
     });
-    let [theirs, ours] = &stories[..] else { return };
-    for ((step, theirs), ours) in STEPS.iter().zip(theirs).zip(ours) {
-        assert_eq!(theirs, ours, "{step:?}");
-    }
+    agree("requests", kind, json!(story));
 }
 
-#[test]
-fn what_is_malformed_is_refused_as_etcd_refuses_it() {
-    both(|addr, is_stoa| {
+fn what_is_malformed_is_refused_as_etcd_refuses_it(kind: &Kind) {
+    ask(kind, |addr, is_stoa| {
         let mut http = Http::connect(addr);
         let unary = MALFORMED.iter().map(|step| (step, 400, 3));
         let streams = MALFORMED_STREAMS.iter().filter(|_| is_stoa);
@@ -310,18 +314,16 @@ fn what_is_malformed_is_refused_as_etcd_refuses_it() {
     });
 }
 
-#[test]
-fn what_is_not_served_is_said_to_be_so() {
-    both(|addr, is_stoa| {
+fn what_is_not_served_is_said_to_be_so(kind: &Kind) {
+    ask(kind, |addr, _| {
         let mut http = Http::connect(addr);
         let served = [
             "maintenance/status",
             "cluster/member/list",
             "maintenance/hash",
+            "maintenance/hashkv",
         ];
-        // etcd 3.5.1 has this one under another path.
-        let hash_kv = is_stoa.then_some("maintenance/hashkv");
-        for path in served.into_iter().chain(hash_kv) {
+        for path in served {
             let (head, answer) = http.post(&format!("/v3/{path}"), "{}");
             let answer: Value = serde_json::from_str(&answer).unwrap();
             assert_eq!(head.status, 200, "{path}");
@@ -344,9 +346,8 @@ fn events(mut next: impl FnMut() -> Value, count: usize) -> (Vec<Value>, Vec<Val
     (before, events)
 }
 
-#[test]
-fn a_watch_comes_line_by_line() {
-    let stories = both(|addr, _| {
+fn a_watch_comes_line_by_line(kind: &Kind) {
+    let story = ask(kind, |addr, _| {
         let mut http = Http::connect(addr);
         for value in ["MQ==", "Mg=="] {
             http.post(
@@ -377,14 +378,11 @@ fn a_watch_comes_line_by_line() {
         before.sort_by_key(|line| line["result"]["watch_id"].to_string());
         (before, old, new)
     });
-    if let [theirs, ours] = &stories[..] {
-        assert_eq!(theirs, ours);
-    }
+    agree("watch", kind, json!(story));
 }
 
-#[test]
-fn a_websocket_carries_a_watch_and_other_calls() {
-    let stories = both(|addr, is_stoa| {
+fn a_websocket_carries_a_watch_and_other_calls(kind: &Kind) {
+    let story = ask(kind, |addr, is_stoa| {
         let mut http = Http::connect(addr);
         let mut socket = Http::connect(addr);
         let head = socket.upgrade("/v3/watch");
@@ -421,14 +419,11 @@ fn a_websocket_carries_a_watch_and_other_calls() {
         told.iter_mut().for_each(settle);
         told
     });
-    if let [theirs, ours] = &stories[..] {
-        assert_eq!(theirs, ours);
-    }
+    agree("websocket", kind, json!(story));
 }
 
-#[test]
-fn a_message_may_come_in_several_of_a_websocket() {
-    let stories = both(|addr, _| {
+fn a_message_may_come_in_several_of_a_websocket(kind: &Kind) {
+    let story = ask(kind, |addr, _| {
         let mut socket = Http::connect(addr);
         socket.upgrade("/v3/watch");
         socket.frame(1, r#"{"create_request":"#);
@@ -439,17 +434,12 @@ fn a_message_may_come_in_several_of_a_websocket() {
         told.iter_mut().for_each(settle);
         told
     });
-    for told in &stories {
-        assert_eq!(told[1]["result"]["created"], json!(true), "{told:?}");
-    }
-    if let [theirs, ours] = &stories[..] {
-        assert_eq!(theirs, ours);
-    }
+    assert_eq!(story[1]["result"]["created"], json!(true), "{story:?}");
+    agree("websocket_fragments", kind, json!(story));
 }
 
-#[test]
-fn an_observer_is_told_and_a_client_that_leaves_stands_in_no_queue() {
-    let stories = both(|addr, _| {
+fn an_observer_is_told_and_a_client_that_leaves_stands_in_no_queue(kind: &Kind) {
+    let story = ask(kind, |addr, _| {
         let mut http = Http::connect(addr);
         for id in [7, 8] {
             http.post("/v3/lease/grant", &format!(r#"{{"TTL":600,"ID":{id}}}"#));
@@ -480,7 +470,15 @@ fn an_observer_is_told_and_a_client_that_leaves_stands_in_no_queue() {
         until("0");
         [lines(&won), lines(&told)]
     });
-    if let [theirs, ours] = &stories[..] {
-        assert_eq!(theirs, ours);
-    }
+    agree("observe", kind, json!(story));
 }
+
+on_stoa_and_etcd!(
+    requests_are_answered_as_etcd_answers_them,
+    what_is_malformed_is_refused_as_etcd_refuses_it,
+    what_is_not_served_is_said_to_be_so,
+    a_watch_comes_line_by_line,
+    a_websocket_carries_a_watch_and_other_calls,
+    a_message_may_come_in_several_of_a_websocket,
+    an_observer_is_told_and_a_client_that_leaves_stands_in_no_queue,
+);

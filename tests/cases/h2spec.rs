@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use testkit::peer;
-use testkit::skip::skip;
 use testkit::target::{Kind, Target};
 
 /// Expected failures. Each needs a justification.
@@ -15,9 +14,9 @@ const EXPECTED: [(&str, &str); 0] = [];
 /// Minimum number of cases, so that an empty run does not pass.
 const CASES_MIN: usize = 140;
 
-fn h2spec() -> Option<PathBuf> {
+fn h2spec() -> PathBuf {
     if let Some(path) = std::env::var_os("STOA_H2SPEC") {
-        return Some(path.into());
+        return path.into();
     }
     let dirs = std::env::var_os("PATH").unwrap_or_default();
     let all = peer::built()
@@ -25,6 +24,7 @@ fn h2spec() -> Option<PathBuf> {
         .chain(std::env::split_paths(&dirs));
     all.map(|dir| dir.join("h2spec"))
         .find(|path| path.is_file())
+        .expect("h2spec not found: run tests/peer/build")
 }
 
 /// An attribute's value in a line of XML.
@@ -55,13 +55,12 @@ fn cases(report: &str) -> Vec<((String, String), bool)> {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn h2spec_passes() {
-    let Some(h2spec) = h2spec() else {
-        return skip("no h2spec: tests/peer/build makes it");
-    };
+    let h2spec = h2spec();
     // One case opens one more stream than the advertised limit.
     let few = ["--max-concurrent-streams", "100"];
-    let target = Target::start(Kind::Stoa(1), &few).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(1), &few).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let report = dir.path().join("report.xml");
     let port = target.addr().port().to_string();

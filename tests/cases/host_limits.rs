@@ -26,7 +26,7 @@ fn under(limits: &str, extra: &[&str]) -> (tempfile::TempDir, Target) {
         ..Launch::default()
     };
     let target = Target::prepare_as(Kind::Stoa(2), extra, launch).unwrap();
-    (dir, target.unwrap())
+    (dir, target)
 }
 
 /// The limits on open files of a running process, soft and hard.
@@ -51,6 +51,7 @@ fn open_many() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn clients_never_use_up_the_descriptors_of_the_log() {
     open_many();
     let (_dir, mut target) = under("ulimit -n 1024", &[]);
@@ -84,6 +85,7 @@ fn clients_never_use_up_the_descriptors_of_the_log() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn where_clients_fill_the_node_they_go_on_and_its_health_is_told() {
     open_many();
     let pages = format!("http://127.0.0.1:{}", free_port().unwrap());
@@ -115,6 +117,7 @@ fn where_clients_fill_the_node_they_go_on_and_its_health_is_told() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn the_soft_limit_on_open_files_is_raised_to_the_hard_one() {
     let (_dir, mut target) = under("ulimit -Sn 200", &[]);
     target.restart().unwrap();
@@ -123,6 +126,7 @@ fn the_soft_limit_on_open_files_is_raised_to_the_hard_one() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_start_that_leaves_no_descriptors_for_clients_is_refused() {
     let (_dir, mut target) = under("ulimit -n 150", &[]);
     let (status, told) = target.refused().unwrap();
@@ -132,6 +136,7 @@ fn a_start_that_leaves_no_descriptors_for_clients_is_refused() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_limit_on_the_size_of_files_is_named_at_the_start() {
     let (_dir, mut target) = under("ulimit -f 100", &[]);
     let (status, told) = target.refused().unwrap();
@@ -141,8 +146,9 @@ fn a_limit_on_the_size_of_files_is_named_at_the_start() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_limit_on_the_size_of_files_is_named_while_the_server_runs() {
-    let mut target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
+    let mut target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let pid = Pid::from_raw(target.process().pid() as i32);
     let limit = Rlimit {
         current: Some(64 << 10),
@@ -163,9 +169,7 @@ fn a_limit_on_the_size_of_files_is_named_while_the_server_runs() {
 }
 
 fn survives_signals(kind: Kind) {
-    let Some(target) = Target::start(kind, &[]).unwrap() else {
-        return;
-    };
+    let target = Target::start(kind, &[]).unwrap();
     let addr = target.addr();
     let real_time = libc::SIGRTMIN() + 1..=libc::SIGRTMAX();
     let named = [
@@ -195,11 +199,13 @@ fn survives_signals(kind: Kind) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn signals_without_a_meaning_change_nothing() {
     survives_signals(Kind::Stoa(1));
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn signals_without_a_meaning_change_nothing_in_etcd() {
     survives_signals(Kind::Etcd);
 }
@@ -208,10 +214,9 @@ fn signals_without_a_meaning_change_nothing_in_etcd() {
 const WAKES_MAX: f64 = 50.0;
 
 #[test]
+#[ignore = "tests/run system"]
 fn an_idle_node_hardly_wakes() {
-    let target = Target::start(Kind::Stoa(2), &["--cores", "2"])
-        .unwrap()
-        .unwrap();
+    let target = Target::start(Kind::Stoa(2), &["--cores", "2"]).unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
         client.put_pair("k", "v").await.unwrap();

@@ -8,8 +8,6 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use testkit::skip;
-
 fn directory() -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     root.join("tuning/host")
@@ -130,6 +128,7 @@ impl Host {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn what_differs_is_shown_and_nothing_is_changed() {
     let host = Host::new();
     let before = host.everything();
@@ -158,6 +157,7 @@ fn what_differs_is_shown_and_nothing_is_changed() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn what_differs_is_changed_when_it_is_told_so() {
     let host = Host::new();
     let (code, said) = host.check(&["--apply", "--yes"], "");
@@ -197,6 +197,7 @@ fn what_differs_is_changed_when_it_is_told_so() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_question_is_asked_first_and_no_answer_is_a_no() {
     let host = Host::new();
     let before = host.everything();
@@ -213,6 +214,7 @@ fn a_question_is_asked_first_and_no_answer_is_a_no() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_boot_sets_what_the_kernel_holds_and_writes_no_file() {
     let host = Host::new();
     let (code, said) = host.check(&["--live", "--apply", "--yes"], "");
@@ -222,6 +224,7 @@ fn a_boot_sets_what_the_kernel_holds_and_writes_no_file() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn few_processors_are_not_given_away() {
     let host = Host::new();
     std::fs::remove_dir_all(host.path("sys/devices/system/cpu")).unwrap();
@@ -240,6 +243,7 @@ fn few_processors_are_not_given_away() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn what_the_host_does_not_have_is_passed_over() {
     let host = Host::new();
     std::fs::remove_dir_all(host.path("proc/sys")).unwrap();
@@ -254,6 +258,7 @@ fn what_the_host_does_not_have_is_passed_over() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_file_of_somebody_else_is_left_alone() {
     let host = Host::new();
     assert_eq!(host.check(&["--apply", "--yes"], "").0, 0);
@@ -269,6 +274,7 @@ fn a_file_of_somebody_else_is_left_alone() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn what_cannot_be_changed_is_named_and_holds_up_nothing() {
     let host = Host::new();
     // The kernel refuses to move some interrupts; simulate that with a read-only /proc file.
@@ -283,6 +289,7 @@ fn what_cannot_be_changed_is_named_and_holds_up_nothing() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_program_that_moves_interrupts_back_is_told_of() {
     let host = Host::new();
     assert!(!host.check(&[], "").1.contains("irqbalance"));
@@ -291,6 +298,7 @@ fn a_program_that_moves_interrupts_back_is_told_of() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_wrong_call_is_explained_in_one_line() {
     let host = Host::new();
     let before = host.everything();
@@ -318,6 +326,7 @@ fn a_wrong_call_is_explained_in_one_line() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn every_setting_says_what_it_changes_and_why() {
     for name in ["sysctl.conf", "sysfs.conf", "cpus.conf"] {
         let text = text(name);
@@ -332,6 +341,7 @@ fn every_setting_says_what_it_changes_and_why() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn the_unit_restarts_after_the_codes_that_the_documents_name() {
     let root = directory().join("../..");
     let documents = std::fs::read_to_string(root.join("docs/reference/exit-codes.md")).unwrap();
@@ -342,6 +352,7 @@ fn the_unit_restarts_after_the_codes_that_the_documents_name() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn systemd_understands_the_units() {
     let analyze = |arguments: &[&str]| {
         let output = Command::new("systemd-analyze").args(arguments).output();
@@ -350,10 +361,7 @@ fn systemd_understands_the_units() {
             (output.status.success(), String::from_utf8(said).unwrap())
         })
     };
-    if analyze(&["--version"]).is_none() {
-        skip::skip("no systemd-analyze found (Debian's package systemd)");
-        return;
-    }
+    analyze(&["--version"]).expect("systemd-analyze not found: install systemd");
     let dir = tempfile::tempdir().unwrap();
     // The units' programs are not installed here and are not under test.
     let units = [

@@ -73,16 +73,16 @@ fn stores_of_format_3_open_whole() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn killed_clusters_open_whole() {
     // The members' stored peer ports are free in a network namespace of this test's own.
-    if let Some(_network) = Hosts::new(0).unwrap() {
-        CLUSTERS.into_iter().for_each(opens_whole);
-    }
+    let _network = Hosts::new(0).unwrap();
+    CLUSTERS.into_iter().for_each(opens_whole);
 }
 
 #[test]
 fn data_of_earlier_builds_is_there() {
-    let mut target = Target::prepare(Kind::StoaByDefault, &[]).unwrap().unwrap();
+    let mut target = Target::prepare(Kind::StoaByDefault, &[]).unwrap();
     archive::untar(OLDEST.0, target.home());
     target.restart().unwrap();
     run(async {

@@ -108,7 +108,7 @@ async fn hash(target: &Target) -> u32 {
 }
 
 fn large(shards: u16) {
-    let mut target = Target::start(Kind::Stoa(shards), ALLOWED).unwrap().unwrap();
+    let mut target = Target::start(Kind::Stoa(shards), ALLOWED).unwrap();
     run(write(&target));
     run(check(&target));
     // The values are recovered from the log.
@@ -128,19 +128,22 @@ fn large(shards: u16) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn large_requests_are_whole_after_a_kill_and_a_stop_with_one_shard() {
     large(1);
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn large_requests_are_whole_after_a_kill_and_a_stop_with_several_shards() {
     large(3);
 }
 
 /// A live watcher receives large values as they are put.
 #[test]
+#[ignore = "tests/run system"]
 fn watchers_are_told_of_large_values() {
-    let target = Target::start(Kind::Stoa(2), ALLOWED).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(2), ALLOWED).unwrap();
     run(async {
         let client = connect(&target).await;
         let (mut requests, mut responses) = client.watch().await.unwrap();
@@ -160,17 +163,16 @@ fn watchers_are_told_of_large_values() {
 
 /// A snapshot with large values is restored with the same hash.
 #[test]
+#[ignore = "tests/run compat"]
 fn snapshots_carry_large_values() {
-    let Some([etcdctl, ..]) = snapshots::tools("3.7") else {
-        return;
-    };
-    let target = Target::start(Kind::Stoa(2), ALLOWED).unwrap().unwrap();
+    let [etcdctl, ..] = snapshots::tools("3.7");
+    let target = Target::start(Kind::Stoa(2), ALLOWED).unwrap();
     run(write(&target));
     let file = target.home().join("large.db");
     snapshots::said(snapshots::save_command(&target, &etcdctl, &file)).unwrap();
     let hashed = run(hash(&target));
     let stoa = testkit::node::stoa().unwrap();
-    let mut restored = Target::prepare(Kind::Stoa(2), ALLOWED).unwrap().unwrap();
+    let mut restored = Target::prepare(Kind::Stoa(2), ALLOWED).unwrap();
     snapshots::said(snapshots::restore_command(&restored, &stoa, &file, &[])).unwrap();
     restored.restart().unwrap();
     assert_eq!(run(hash(&restored)), hashed);

@@ -23,10 +23,9 @@ fn puts(etcdctl: &Path, endpoint: &str, more: &[&str]) -> bool {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn http_is_served_apart_from_grpc() {
-    let Some([etcdctl, ..]) = tools(LEVEL) else {
-        return;
-    };
+    let [etcdctl, ..] = tools(LEVEL);
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
         let [http, metrics] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port().unwrap()));
         let (http_url, metrics_url) = (format!("http://{http}"), format!("http://{metrics}"));
@@ -36,9 +35,7 @@ fn http_is_served_apart_from_grpc() {
             "--listen-metrics-urls",
             &metrics_url,
         ];
-        let Some(target) = Target::start(kind.clone(), &flags).unwrap() else {
-            return;
-        };
+        let target = Target::start(kind.clone(), &flags).unwrap();
         assert!(puts(&etcdctl, &target.endpoint(), &[]), "{kind:?}");
         assert!(!puts(&etcdctl, &http_url, &[]), "{kind:?}");
         assert!(!puts(&etcdctl, &metrics_url, &[]), "{kind:?}");
@@ -57,17 +54,14 @@ fn http_is_served_apart_from_grpc() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn clients_of_the_same_host_use_a_file() {
-    let Some([etcdctl, ..]) = tools(LEVEL) else {
-        return;
-    };
+    let [etcdctl, ..] = tools(LEVEL);
     let authority = TestCa::new();
     // Clients use the last path component as the TLS server name.
     authority.make("server", 1, &["secured"]);
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
-        let Some(mut target) = Target::prepare(kind.clone(), &[]).unwrap() else {
-            return;
-        };
+        let mut target = Target::prepare(kind.clone(), &[]).unwrap();
         let [plain, secured] = ["plain", "secured"].map(|name| target.home().join(name));
         let urls = [
             target.endpoint(),
@@ -105,16 +99,15 @@ fn clients_of_the_same_host_use_a_file() {
 /// 0.0.0.0 binds all addresses, and one port accepts both TLS and plaintext if the flag lists both.
 /// A default advertised URL then becomes the host's own address.
 #[test]
+#[ignore = "tests/run compat"]
 fn a_port_takes_what_the_flags_say_by_whatever_way_it_comes() {
-    let Some([etcdctl, ..]) = tools(LEVEL) else {
-        return;
-    };
+    let [etcdctl, ..] = tools(LEVEL);
     let authority = TestCa::new();
     authority.make("server", 1, &["127.0.0.1", "::1"]);
     let [cert, key, ca] = ["server.pem", "server.key", "ca.pem"]
         .map(|file| authority.file(file).display().to_string());
     let served = |kind: Kind| {
-        let mut target = Target::prepare(kind, &[]).unwrap()?;
+        let mut target = Target::prepare(kind, &[]).unwrap();
         let port = free_port().unwrap();
         let urls = format!(
             "http://0.0.0.0:{port},https://0.0.0.0:{port},{}",
@@ -144,11 +137,9 @@ fn a_port_takes_what_the_flags_say_by_whatever_way_it_comes() {
             .output()
             .unwrap();
         let is_default = text(&listed).contains("http://localhost:2379");
-        Some((found, is_default))
+        (found, is_default)
     };
-    let Some(etcd) = served(Kind::Etcd) else {
-        return;
-    };
+    let etcd = served(Kind::Etcd);
     assert!(etcd.0[0] && etcd.0[2], "{etcd:?}");
-    assert_eq!(served(Kind::Stoa(2)), Some(etcd));
+    assert_eq!(served(Kind::Stoa(2)), etcd);
 }

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 use testkit::client::{self, Client};
+use testkit::limit::Deadline;
 use testkit::node::loadgen;
-use testkit::peer;
 use testkit::target::{Kind, Target};
 
 fn bench(endpoints: &str, words: &str, json: Option<&Path>) -> Command {
@@ -43,11 +43,12 @@ fn number(json: &Value, path: &str) -> f64 {
 fn servers() -> Vec<Target> {
     let kinds = [Kind::Stoa(2), Kind::Etcd].into_iter();
     kinds
-        .filter_map(|kind| Target::start(kind, &[]).unwrap())
+        .map(|kind| Target::start(kind, &[]).unwrap())
         .collect()
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn every_workload_runs_against_stoa_and_etcd_and_is_found_sound() {
     for target in servers() {
         for workload in [
@@ -72,13 +73,6 @@ fn every_workload_runs_against_stoa_and_etcd_and_is_found_sound() {
                  0s --lease-ttl 1 --watchers 3 --check"
             );
             let (output, json) = run(target.addr(), &words);
-            let is_old = target.kind == Kind::Etcd
-                && workload == "range-stream"
-                && !peer::etcd().is_some_and(|etcd| etcd.is_at_least([3, 7, 0]));
-            if is_old {
-                assert!(number(&json, "/errors_by_code/UNIMPLEMENTED/count") > 0.0);
-                continue;
-            }
             assert_eq!(output.status.code(), Some(0), "{workload}: {json:#}");
             assert!(number(&json, "/operations") > 0.0, "{workload}: {json:#}");
             assert_eq!(number(&json, "/errors"), 0.0, "{workload}: {json:#}");
@@ -90,6 +84,7 @@ fn every_workload_runs_against_stoa_and_etcd_and_is_found_sound() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn the_figures_of_a_run_fit_each_other() {
     for target in servers() {
         let (_, json) = run(
@@ -121,8 +116,9 @@ fn the_figures_of_a_run_fit_each_other() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn schedules_change_the_rate_on_the_way() {
-    let target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let ramp: Vec<f64> = (0..10).map(|n| f64::from(120 + 40 * n)).collect();
     for (flag, rates) in [
         ("--steps 100,500", vec![100.0, 500.0]),
@@ -171,6 +167,7 @@ fn schedules_change_the_rate_on_the_way() {
 /// Every watcher gets every put exactly once, however events are batched and whether or not streams
 /// are shared.
 #[test]
+#[ignore = "tests/run compat"]
 fn every_watcher_of_a_fan_out_is_told_of_every_put() {
     let servers = servers();
     for (target, per_stream) in servers.iter().flat_map(|t| [(t, 1), (t, 3)]) {
@@ -203,7 +200,9 @@ fn begun(target: &Target, words: &str, json: &Path) -> Child {
         .unwrap();
     client::run(async {
         let client = Client::connect(target.addr()).await.unwrap();
+        let deadline = Deadline::start();
         loop {
+            deadline.check();
             let all = client.get("stoa-loadgen/", "stoa-loadgen0").await.unwrap();
             if all.count >= 10 {
                 break;
@@ -222,13 +221,17 @@ fn until_more_is_put(target: &Target) {
             all.header.unwrap().revision
         };
         let before = revision().await;
-        while revision().await == before {}
+        let deadline = Deadline::start();
+        while revision().await == before {
+            deadline.check();
+        }
     });
 }
 
 /// No coordinated omission: latency counts from the scheduled time, including for operations that a
 /// closed loop would not have sent during the pause.
 #[test]
+#[ignore = "tests/run compat"]
 fn a_pause_of_the_server_is_in_the_latencies_of_all_that_were_due_in_it() {
     for target in servers() {
         let dir = tempfile::tempdir().unwrap();
@@ -252,6 +255,7 @@ fn a_pause_of_the_server_is_in_the_latencies_of_all_that_were_due_in_it() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_server_that_dies_and_comes_back_is_counted_and_the_run_goes_on() {
     for mut target in servers() {
         let dir = tempfile::tempdir().unwrap();
@@ -276,6 +280,7 @@ fn a_server_that_dies_and_comes_back_is_counted_and_the_run_goes_on() {
 
 /// Within a client, one kind of operation must not interfere with another's keys.
 #[test]
+#[ignore = "tests/run compat"]
 fn kinds_of_operations_in_a_mix_keep_apart() {
     for target in servers() {
         let words = "--mix compare-and-put=1,watch-churn=1 --clients 4 --duration 1s --warmup 0s \
@@ -288,8 +293,9 @@ fn kinds_of_operations_in_a_mix_keep_apart() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn what_was_measured_is_told_although_the_server_stays_away() {
-    let mut target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
+    let mut target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let json = dir.path().join("bench.json");
     let words = "--workload put --rate 200 --duration 4s --warmup 0s --check";
@@ -304,8 +310,9 @@ fn what_was_measured_is_told_although_the_server_stays_away() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn ctrl_c_ends_a_run_with_what_was_measured() {
-    let target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let json = dir.path().join("bench.json");
     let mut child = begun(&target, "--workload put --duration 1h --warmup 0s", &json);
@@ -352,8 +359,9 @@ fn corrupting_proxy(behind: SocketAddr, from: &'static [u8], to: &'static [u8]) 
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_server_that_shows_another_value_is_caught() {
-    let target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     // The seed is a part of every value.
     let (seed, other) = (&[0xa1; 8], &[0xa2; 8]);
     let door = corrupting_proxy(target.addr(), seed, other);
@@ -371,6 +379,7 @@ fn a_server_that_shows_another_value_is_caught() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn what_cannot_be_run_is_refused_on_one_line() {
     let (_socket, gone) = crate::loadgen_guard::closed_endpoint();
     for (endpoints, words, wanted) in [

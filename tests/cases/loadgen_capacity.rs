@@ -47,11 +47,10 @@ fn keys_left(target: &Target) -> i64 {
 
 /// Loose objectives and capped rates, since the machine may be busy.
 #[test]
+#[ignore = "tests/run compat"]
 fn the_highest_rate_is_one_that_held() {
     for kind in [Kind::Stoa(2), Kind::Etcd] {
-        let Some(target) = Target::start(kind, &[]).unwrap() else {
-            continue;
-        };
+        let target = Target::start(kind, &[]).unwrap();
         let args = ["--workload", "put,get,range", "--value-size", "100,2000"];
         let more = ["--objective", "p50<20s,errors=0", "--max-rate", "400"];
         let (out, json) = search(&target, &[&args[..], &more].concat());
@@ -76,8 +75,9 @@ fn the_highest_rate_is_one_that_held() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn an_objective_that_nothing_meets_is_said_so() {
-    let target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(2), &[]).unwrap();
     let (out, json) = search(&target, &["--objective", "max<1us", "--first-rate", "4"]);
     assert_eq!(out.status.code(), Some(3), "{out:?}");
     assert_eq!(json["searches"][0]["operations_per_second"], 0.0);
@@ -90,8 +90,9 @@ fn an_objective_that_nothing_meets_is_said_so() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_question_is_answered_in_words() {
-    let target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(2), &[]).unwrap();
     let ask = |objective, question| {
         let args = [
             "--objective",
@@ -126,6 +127,7 @@ fn a_question_is_answered_in_words() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn what_cannot_be_meant_is_refused_in_a_line() {
     let (_socket, gone) = crate::loadgen_guard::closed_endpoint();
     for (args, words) in [

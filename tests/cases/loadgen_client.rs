@@ -13,7 +13,6 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use testkit::peer;
-use testkit::skip::skip;
 use testkit::target::{Kind, Target};
 use tokio_rustls::TlsAcceptor;
 
@@ -52,7 +51,7 @@ async fn value(channel: &Channel) -> Result<bytes::Bytes, Status> {
 struct Certs(tempfile::TempDir);
 
 impl Certs {
-    fn make() -> Option<Certs> {
+    fn make() -> Certs {
         let papers = Certs(tempfile::tempdir().unwrap());
         let dir = papers.0.path();
         std::fs::write(dir.join("san"), "subjectAltName=IP:127.0.0.1").unwrap();
@@ -80,14 +79,11 @@ impl Certs {
                 .args(order.split_whitespace())
                 .current_dir(dir)
                 .stderr(Stdio::null())
-                .status();
-            let Ok(made) = made else {
-                skip("no openssl found");
-                return None;
-            };
+                .status()
+                .expect("openssl is installed");
             assert!(made.success(), "{order}");
         }
-        Some(papers)
+        papers
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -150,9 +146,10 @@ async fn put_over(options: &Options, text: &str) -> Result<(), Status> {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn tls_is_spoken_with_servers_that_can_prove_who_they_are() {
-    let Some(papers) = Certs::make() else { return };
-    let target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
+    let papers = Certs::make();
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     run(async {
         let addr = tls_proxy(papers.server(false), target.addr()).await;
         let unknown = Options {
@@ -190,9 +187,10 @@ fn tls_is_spoken_with_servers_that_can_prove_who_they_are() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn endpoints_and_tls_flags_work_as_in_etcdctl() {
-    let Some(papers) = Certs::make() else { return };
-    let target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
+    let papers = Certs::make();
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     run(async {
         let behind = target.addr();
         let mutual = tls_proxy(papers.server(true), behind).await;
@@ -252,13 +250,10 @@ fn endpoints_and_tls_flags_work_as_in_etcdctl() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_user_logs_in() {
-    let Some(target) = Target::start(Kind::Etcd, &[]).unwrap() else {
-        return;
-    };
-    let Some(etcdctl) = peer::etcdctls().into_iter().next() else {
-        return skip("no etcdctl found");
-    };
+    let target = Target::start(Kind::Etcd, &[]).unwrap();
+    let etcdctl = peer::reference("etcdctl");
     for order in [
         "user add root:secret",
         "role add root",
@@ -301,9 +296,10 @@ fn watch_of(key: &str) -> pb::WatchCreateRequest {
 /// Calls beyond the server's stream limit queue in order, as in other clients. A cancelled call
 /// gives up its slot.
 #[test]
+#[ignore = "tests/run system"]
 fn calls_beyond_the_limit_of_a_connection_wait_in_order() {
     let limit = ["--max-concurrent-streams", "3"];
-    let target = Target::start(Kind::Stoa(1), &limit).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(1), &limit).unwrap();
     run(async {
         let channel = Channel::connect(&plain(target.addr()), 0).await.unwrap();
         // This includes calls made before the server's SETTINGS arrive.
@@ -344,9 +340,10 @@ fn calls_beyond_the_limit_of_a_connection_wait_in_order() {
 
 /// Queued calls fail with the connection instead of hanging.
 #[test]
+#[ignore = "tests/run system"]
 fn calls_that_wait_fail_when_the_server_has_gone() {
     let limit = ["--max-concurrent-streams", "1"];
-    let mut target = Target::start(Kind::Stoa(1), &limit).unwrap().unwrap();
+    let mut target = Target::start(Kind::Stoa(1), &limit).unwrap();
     run(async {
         let channel = Channel::connect(&plain(target.addr()), 0).await.unwrap();
         let mut stream = channel.watch(watch_of("k")).unwrap();
@@ -367,10 +364,11 @@ fn sent(addr: SocketAddr) -> u64 {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_server_has_to_wait_for_a_slow_reader_and_others_do_not() {
     const VALUE_BYTES: usize = 1 << 20;
     const KEYS: usize = 64;
-    let target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     run(async {
         let channel = Channel::connect(&plain(target.addr()), 0).await.unwrap();
         for n in 0..KEYS {

@@ -100,8 +100,9 @@ fn wait_until(process: &mut Process, is_so: impl Fn() -> bool) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_run_that_would_harm_other_keys_is_refused_and_changes_nothing() {
-    let target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let bench = format!("{BENCH} --duration 200ms --workload");
     let kubernetes = format!("{KUBERNETES} --duration 1s");
     let (registry, own) = ("/registry/namespaces/default", "did not write");
@@ -139,8 +140,9 @@ fn a_run_that_would_harm_other_keys_is_refused_and_changes_nothing() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_signalled_run_removes_its_keys_and_leases_and_no_others() {
-    let target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(2), &[]).unwrap();
     let mix = "--mix put=1,lease-keepalive=1,lock=1,election=1 --rate 100 --duration 1h";
     let mut theirs = Vec::new();
     for (words, signal, intruder) in [
@@ -175,9 +177,10 @@ fn a_signalled_run_removes_its_keys_and_leases_and_no_others() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_run_that_fails_removes_its_keys() {
     let limit = ["--max-request-bytes", "100000"];
-    let target = Target::start(Kind::Stoa(1), &limit).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(1), &limit).unwrap();
     // The leases are created first and fit a request. The nodes do not.
     let (code, said) = end(start(&target, "capacity --workload kubernetes --keys 300"));
     assert_eq!(code, Some(1), "{said}");
@@ -186,8 +189,9 @@ fn a_run_that_fails_removes_its_keys() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn kept_keys_stop_the_next_run_until_it_is_told_to_wipe_them() {
-    let target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let bench = |more: &str| {
         let words = format!("{BENCH} --workload get --rate 50 --duration 100ms {more}");
         let (code, said) = end(start(&target, &words));
@@ -211,16 +215,15 @@ fn greedy_runs() -> [String; 4] {
     ]
 }
 
-fn with_small_quota(kind: Kind) -> Option<Target> {
+fn with_small_quota(kind: Kind) -> Target {
     Target::start(kind, &["--quota-backend-bytes", &QUOTA.to_string()]).unwrap()
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn every_command_stops_short_of_the_quota_and_gives_the_space_back() {
     for kind in [Kind::Stoa(2), Kind::Etcd] {
-        let Some(target) = with_small_quota(kind) else {
-            continue;
-        };
+        let target = with_small_quota(kind);
         for words in greedy_runs() {
             let (_, said) = end(start(&target, &words));
             let after = status(&target);
@@ -234,10 +237,11 @@ fn every_command_stops_short_of_the_quota_and_gives_the_space_back() {
 
 /// The oldest etcd reports its quota only as a metric.
 #[test]
+#[ignore = "tests/run compat"]
 fn a_shared_store_keeps_its_history_and_room_to_write() {
-    let oldest = peer::etcds().pop().map(|etcd| Kind::EtcdAt(etcd.path));
-    for kind in [Kind::Stoa(2)].into_iter().chain(oldest) {
-        let target = with_small_quota(kind).unwrap();
+    let [.., oldest] = peer::etcds();
+    for kind in [Kind::Stoa(2), Kind::EtcdAt(oldest.path)] {
+        let target = with_small_quota(kind);
         let revision = put(&target, "theirs");
         let [bench, .., large_keys] = greedy_runs();
         for words in [large_keys, bench] {
@@ -256,8 +260,9 @@ fn a_shared_store_keeps_its_history_and_room_to_write() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn an_alarm_from_before_the_run_refuses_it_and_stays() {
-    let target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let request = pb::AlarmRequest {
         action: pb::alarm_request::AlarmAction::Activate as i32,
         member_id: status(&target).header.unwrap().member_id,

@@ -24,11 +24,11 @@ struct Run {
 }
 
 impl Run {
-    /// Starts a run against a fresh server, if that server is installed.
-    fn begin(kind: Kind, args: &[&str]) -> Option<Run> {
-        let target = Target::start(kind, &[]).unwrap()?;
+    /// Starts a run against a fresh server.
+    fn begin(kind: Kind, args: &[&str]) -> Run {
+        let target = Target::start(kind, &[]).unwrap();
         let process = play(&target, args);
-        Some(Run { target, process })
+        Run { target, process }
     }
 
     /// Waits for the run to exit. Returns its exit code and JSON report.
@@ -129,12 +129,11 @@ fn small(duration: &'static str, more: &[&'static str]) -> Vec<&'static str> {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn the_model_is_what_is_played_and_every_cache_is_as_listed() {
     for kind in kinds() {
         let more = ["--compact-every", "2s", "--keep-keys"];
-        let Some(mut game) = Run::begin(kind, &small("8s", &more)) else {
-            continue;
-        };
+        let mut game = Run::begin(kind, &small("8s", &more));
         let (code, json) = game.end();
         assert!(
             code == 0 || code == NOT_HELD,
@@ -200,12 +199,11 @@ fn the_model_is_what_is_played_and_every_cache_is_as_listed() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn an_apiserver_that_restarts_lists_all_again() {
     let more = ["--restart-apiserver-every", "2s", "--range-stream"];
     for kind in kinds() {
-        let Some(mut game) = Run::begin(kind, &small("8s", &more)) else {
-            continue;
-        };
+        let mut game = Run::begin(kind, &small("8s", &more));
         let (code, json) = game.end();
         assert!(
             code == 0 || code == NOT_HELD,
@@ -224,11 +222,10 @@ fn an_apiserver_that_restarts_lists_all_again() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_killed_server_costs_errors_but_no_event() {
     for kind in kinds() {
-        let Some(mut game) = Run::begin(kind, &small("12s", &[])) else {
-            continue;
-        };
+        let mut game = Run::begin(kind, &small("12s", &[]));
         game.wait_for_events();
         game.target.kill();
         game.target.restart().unwrap();
@@ -244,9 +241,10 @@ fn a_killed_server_costs_errors_but_no_event() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn ctrl_c_ends_with_what_was_measured() {
     let args = small("10m", &[]);
-    let mut game = Run::begin(Kind::Stoa(2), &args).unwrap();
+    let mut game = Run::begin(Kind::Stoa(2), &args);
     game.wait_for_events();
     game.process.signal(libc::SIGINT).unwrap();
     let (code, json) = game.end();
@@ -258,8 +256,9 @@ fn ctrl_c_ends_with_what_was_measured() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn it_does_not_write_over_another_cluster() {
-    let mut game = Run::begin(Kind::Stoa(2), &small("1s", &["--keep-keys"])).unwrap();
+    let mut game = Run::begin(Kind::Stoa(2), &small("1s", &["--keep-keys"]));
     let _ = game.end();
     let mut again = play(&game.target, &small("1s", &[]));
     assert_eq!(again.wait_exit(LIMIT).unwrap().code(), Some(1));
@@ -277,6 +276,7 @@ fn it_does_not_write_over_another_cluster() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn what_cannot_be_meant_is_refused_in_a_line() {
     let (_socket, gone) = crate::loadgen_guard::closed_endpoint();
     let bad = [

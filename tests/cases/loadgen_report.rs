@@ -15,10 +15,9 @@ use testkit::target::disk_dir;
 const WIDTHS: [u32; 3] = [375, 841, 1280];
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_report_is_readable_on_a_phone_and_on_a_desktop() {
-    let Some(browser) = Browser::find() else {
-        return;
-    };
+    let browser = Browser::find();
     let html = sample::report().html(&sample::run()).unwrap();
     for width in WIDTHS {
         // Take screenshots first, so that they exist if the layout check fails.
@@ -31,10 +30,9 @@ fn a_report_is_readable_on_a_phone_and_on_a_desktop() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn long_names_and_extreme_values_break_no_report() {
-    let Some(browser) = Browser::find() else {
-        return;
-    };
+    let browser = Browser::find();
     let html = sample::extreme().html(&sample::run()).unwrap();
     for width in WIDTHS {
         browser.picture("extreme", &html, width, Scheme::Light);
@@ -45,10 +43,9 @@ fn long_names_and_extreme_values_break_no_report() {
 
 /// The report of a real run, with two directories to get side-by-side comparisons.
 #[test]
+#[ignore = "tests/run compat"]
 fn a_report_of_real_disks_is_readable_on_a_phone_and_on_a_desktop() {
-    let Some(browser) = Browser::find() else {
-        return;
-    };
+    let browser = Browser::find();
     let out = tempfile::tempdir_in(disk_dir()).unwrap();
     let html = out.path().join("disk.html");
     let mut command = Command::new(loadgen().unwrap());
@@ -73,10 +70,9 @@ fn a_report_of_real_disks_is_readable_on_a_phone_and_on_a_desktop() {
 
 /// Validates the layout script against deliberately broken pages.
 #[test]
+#[ignore = "tests/run compat"]
 fn the_measuring_sees_what_is_wrong() {
-    let Some(browser) = Browser::find() else {
-        return;
-    };
+    let browser = Browser::find();
     let html = sample::report().html(&sample::run()).unwrap();
     let broken = |from: &str, to: &str| {
         assert!(html.contains(from), "{from}");

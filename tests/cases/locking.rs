@@ -19,8 +19,9 @@ fn locked_file(dir: &Path) -> PathBuf {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_server_on_another_host_is_locked_out() {
-    let mut target = Target::prepare(Kind::Stoa(1), &[]).unwrap().unwrap();
+    let mut target = Target::prepare(Kind::Stoa(1), &[]).unwrap();
     let (data, log) = (target.data_dir(), target.home().join("log"));
     target.set_extra(&["--wal-dir", log.to_str().unwrap()]);
     target.restart().unwrap();
@@ -42,8 +43,9 @@ fn a_server_on_another_host_is_locked_out() {
 /// A build of format 1 locks only this file, and so does a restore or a first start on another
 /// host.
 #[test]
+#[ignore = "tests/run system"]
 fn a_held_lock_file_at_the_top_level_keeps_a_server_out() {
-    let mut target = Target::prepare(Kind::Stoa(1), &[]).unwrap().unwrap();
+    let mut target = Target::prepare(Kind::Stoa(1), &[]).unwrap();
     fs::create_dir(target.data_dir()).unwrap();
     let other = File::create(target.data_dir().join("LOCK")).unwrap();
     other.lock().unwrap();

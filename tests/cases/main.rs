@@ -1,6 +1,6 @@
 //! All tests that run servers, tools or the simulator. They form one binary, so that it links once
-//! and waiting tests overlap with busy ones. Filter by name, as in `cargo test -p stoa-tests --test
-//! cases etcdctl::`.
+//! and waiting tests overlap with busy ones. A test that is not quick names its tier in
+//! `#[ignore]`; see `tests/run`.
 
 mod beside_etcd;
 mod bounds;
@@ -35,6 +35,7 @@ mod members;
 mod pages;
 mod quota;
 mod range_stream;
+mod recorded;
 mod reexec;
 mod refusals;
 mod regressions;

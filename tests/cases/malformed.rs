@@ -120,9 +120,7 @@ async fn raw_call(addr: SocketAddr, path: &str, body: &[u8]) -> Option<u32> {
 }
 
 fn survives(kind: Kind) {
-    let Some(target) = Target::start(kind, &[]).unwrap() else {
-        return;
-    };
+    let target = Target::start(kind, &[]).unwrap();
     let addr = target.addr();
     let before = target.process().usage().unwrap().rss_bytes;
     // Half-open: connected, and nothing or only a beginning is sent. Kept until the end.
@@ -170,11 +168,13 @@ async fn oversized(client: &Client) -> testkit::client::Status {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn etcd_survives_malformed_input() {
     survives(Kind::Etcd);
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn stoa_survives_malformed_input() {
     survives(Kind::Stoa(2));
 }
@@ -195,11 +195,10 @@ fn puts_under(target: &Target, head: &[(&str, &str)], key: &str) -> (bool, bool)
 
 /// CVE-2026-33186 in grpc-go: authorization and routing interpret a path differently.
 #[test]
+#[ignore = "tests/run compat"]
 fn heads_that_no_client_sends_do_what_they_do_in_etcd() {
     let servers = [Kind::Etcd, Kind::Stoa(2)].map(|kind| Target::start(kind, &[]).unwrap());
-    let [Some(theirs), Some(ours)] = servers else {
-        return;
-    };
+    let [theirs, ours] = servers;
     let path = "/etcdserverpb.KV/Put";
     let mut heads = vec![("usual", head(path).to_vec())];
     for path in [
@@ -229,8 +228,9 @@ fn heads_that_no_client_sends_do_what_they_do_in_etcd() {
 
 /// Rapid stream resets and byte-by-byte bodies do not affect other clients.
 #[test]
+#[ignore = "tests/run system"]
 fn calls_given_up_at_once_and_bytes_one_by_one_keep_nobody_out() {
-    let target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(2), &[]).unwrap();
     let before = target.process().usage().unwrap().rss_bytes;
     let body = framed(&pair("slow", "v").encode_to_vec());
     std::thread::scope(|scope| {
@@ -270,8 +270,9 @@ fn calls_given_up_at_once_and_bytes_one_by_one_keep_nobody_out() {
 
 /// CVE-2026-73500: silent connections use bounded memory, do not block others and time out.
 #[test]
+#[ignore = "tests/run system"]
 fn ten_thousand_silent_connections_keep_nobody_out() {
-    let target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(2), &[]).unwrap();
     run(async { connect(&target).await.put_pair("k", "v").await.unwrap() });
     let before = target.process().usage().unwrap().rss_bytes;
     // Most hosts allow the full 10,000.

@@ -16,9 +16,7 @@ async fn peer_urls(client: &Client) -> (u64, Vec<String>) {
 }
 
 fn changes(kind: Kind) {
-    let Some(mut target) = Target::start(kind, &[]).unwrap() else {
-        return;
-    };
+    let mut target = Target::start(kind, &[]).unwrap();
     let wanted = vec!["http://b:1".to_owned(), "http://a:1".to_owned()];
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
@@ -48,11 +46,13 @@ fn changes(kind: Kind) {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn peer_urls_are_changed_as_in_etcd() {
     changes(Kind::Etcd);
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn peer_urls_are_changed_and_stay_so() {
     changes(Kind::Stoa(1));
     changes(Kind::Stoa(3));

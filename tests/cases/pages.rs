@@ -85,8 +85,9 @@ async fn a_broken_stream_counts(client: &Client, addr: SocketAddr) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn metrics_move_with_what_clients_do() {
-    let target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(2), &[]).unwrap();
     let addr = target.addr();
     let before = samples(addr);
     assert_eq!(before["etcd_debugging_mvcc_keys_total"], 0.0);
@@ -155,9 +156,9 @@ fn metrics_move_with_what_clients_do() {
 
 /// An acknowledged write shows in the next scrape, whichever core handled it.
 #[test]
+#[ignore = "tests/run system"]
 fn what_was_acknowledged_is_on_the_next_page() {
-    let target = Target::start(Kind::Stoa(2), &["--cores", "2"]);
-    let target = target.unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(2), &["--cores", "2"]).unwrap();
     let addr = target.addr();
     run(async {
         for n in 0..50 {
@@ -172,15 +173,14 @@ fn what_was_acknowledged_is_on_the_next_page() {
 
 /// Scripts search for etcd's wording.
 #[test]
+#[ignore = "tests/run compat"]
 fn requests_that_take_long_are_told_in_the_log() {
     let limits = [
         "--warning-apply-duration=1ns",
         "--warning-unary-request-duration=1ns",
     ];
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
-        let Some(target) = Target::start(kind, &limits).unwrap() else {
-            continue;
-        };
+        let target = Target::start(kind, &limits).unwrap();
         run(async {
             let client = Client::connect(target.addr()).await.unwrap();
             client.put_pair("slow-key", "value").await.unwrap();
@@ -209,12 +209,11 @@ fn requests_that_take_long_are_told_in_the_log() {
 
 /// Metrics that are determined by the requests alone.
 #[test]
+#[ignore = "tests/run compat"]
 fn single_facts_have_the_values_of_etcd() {
     let mut stories = Vec::new();
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
-        let Some(target) = Target::start(kind, &[]).unwrap() else {
-            continue;
-        };
+        let target = Target::start(kind, &[]).unwrap();
         let addr = target.addr();
         let names = [
             "etcd_debugging_auth_revision",
@@ -247,12 +246,11 @@ fn unix_s() -> f64 {
 
 /// Compares the status, `Content-Type` and `X-Content-Type-Options`.
 #[test]
+#[ignore = "tests/run compat"]
 fn pages_of_health_have_the_heads_of_etcd() {
     let mut stories = Vec::new();
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
-        let Some(target) = Target::start(kind, &[]).unwrap() else {
-            continue;
-        };
+        let target = Target::start(kind, &[]).unwrap();
         let told = |path: &str| {
             let (head, _) = testkit::page::whole(target.addr(), path).unwrap();
             let head = head.to_ascii_lowercase();
@@ -291,8 +289,9 @@ fn no_space() -> pb::AlarmRequest {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn an_alarm_makes_a_node_unhealthy_and_leaves_it_ready() {
-    let target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(2), &[]).unwrap();
     let addr = target.addr();
     let healthy = r#"{"health":"true","reason":""}"#;
     assert_eq!(page(addr, "/health"), (200, healthy.to_owned()));
@@ -326,8 +325,9 @@ fn an_alarm_makes_a_node_unhealthy_and_leaves_it_ready() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_node_says_how_it_treats_the_disk_and_keeps_to_it() {
-    let mut target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let mut target = Target::start(Kind::Stoa(2), &[]).unwrap();
     let kept = target.data_dir().join("member/TUNING.toml");
     let text = std::fs::read_to_string(&kept).unwrap();
     assert!(text.contains("durable write takes"), "{text}");
@@ -351,12 +351,11 @@ fn a_node_says_how_it_treats_the_disk_and_keeps_to_it() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn variables_are_shown_as_etcd_shows_them() {
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
         let is_stoa = kind != Kind::Etcd;
-        let Some(target) = Target::start(kind, &[]).unwrap() else {
-            return;
-        };
+        let target = Target::start(kind, &[]).unwrap();
         let (status, text) = page(target.addr(), "/debug/vars");
         assert_eq!(status, 200);
         let all: serde_json::Value = serde_json::from_str(&text).unwrap();
@@ -420,12 +419,11 @@ fn types(addr: SocketAddr) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn metrics_have_the_names_and_types_of_etcds() {
     let extensive = ["--metrics", "extensive"];
-    let Some(etcd) = Target::start(Kind::Etcd, &extensive).unwrap() else {
-        return;
-    };
-    let stoa = Target::start(Kind::Stoa(1), &extensive).unwrap().unwrap();
+    let etcd = Target::start(Kind::Etcd, &extensive).unwrap();
+    let stoa = Target::start(Kind::Stoa(1), &extensive).unwrap();
     // Labelled metrics appear only after their first observation.
     for addr in [etcd.addr(), stoa.addr()] {
         run(async {
@@ -449,6 +447,7 @@ fn metrics_have_the_names_and_types_of_etcds() {
 /// Scripts and alerts rely on these: the server version comes first in `/version`, a quota of -1 is
 /// reported as given, and irrelevant flags and variables are ignored.
 #[test]
+#[ignore = "tests/run compat"]
 fn scripts_find_what_they_look_for() {
     let told = |kind: Kind| {
         let flags = [
@@ -456,7 +455,7 @@ fn scripts_find_what_they_look_for() {
             "-v",
             "--peer-election-timeout=1",
         ];
-        let mut target = Target::prepare(kind, &flags).unwrap()?;
+        let mut target = Target::prepare(kind, &flags).unwrap();
         if target.is_stoa() {
             // Go programs tolerate non-UTF-8 environment variables; Rust programs by default do
             // not.
@@ -469,13 +468,11 @@ fn scripts_find_what_they_look_for() {
         target.restart().unwrap();
         let version = page(target.addr(), "/version").1;
         let first = version.split('"').nth(3).map(str::to_owned);
-        Some((
+        (
             first,
             samples(target.addr())["etcd_server_quota_backend_bytes"],
-        ))
+        )
     };
-    let Some(etcd) = told(Kind::Etcd) else {
-        return;
-    };
-    assert_eq!(told(Kind::Stoa(2)), Some(etcd));
+    let etcd = told(Kind::Etcd);
+    assert_eq!(told(Kind::Stoa(2)), etcd);
 }

@@ -17,16 +17,15 @@ const QUOTA: [&str; 2] = ["--quota-backend-bytes", "4194304"];
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 
 /// A running server on a volume in memory, since these tests sync many files.
-fn start(shards: u16) -> Option<(Target, Volume)> {
-    let volume = Volume::mount(400).unwrap()?;
+fn start(shards: u16) -> (Target, Volume) {
+    let volume = Volume::mount(400).unwrap();
     let launch = Launch {
         dir: volume.path().to_owned(),
         ..Launch::default()
     };
-    let target = Target::prepare_as(Kind::Stoa(shards), &QUOTA, launch);
-    let mut target = target.unwrap().unwrap();
+    let mut target = Target::prepare_as(Kind::Stoa(shards), &QUOTA, launch).unwrap();
     target.restart().unwrap();
-    Some((target, volume))
+    (target, volume)
 }
 
 async fn wait_until_files_fit(target: &Target) {
@@ -45,11 +44,10 @@ async fn wait_until_files_fit(target: &Target) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn compacted_data_does_not_count_and_leaves_the_disk() {
     for (shards, keys, value_bytes) in [(4, 1, 900_000), (64, 4, 300_000)] {
-        let Some((mut target, _volume)) = start(shards) else {
-            return;
-        };
+        let (mut target, _volume) = start(shards);
         for _ in 0..2 {
             run(async {
                 let client = Client::connect(target.addr()).await.unwrap();
@@ -69,10 +67,9 @@ fn compacted_data_does_not_count_and_leaves_the_disk() {
 
 /// Each page keeps one small record when its file is rewritten.
 #[test]
+#[ignore = "tests/run system"]
 fn small_values_among_garbage_are_packed_together() {
-    let Some((target, _volume)) = start(1) else {
-        return;
-    };
+    let (target, _volume) = start(1);
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
         let mut revision = 0;
@@ -90,9 +87,10 @@ fn small_values_among_garbage_are_packed_together() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn the_quota_takes_the_same_puts_at_any_shard_count_and_across_restarts() {
     let taken = [1, 64].map(|shards| {
-        let (mut target, _volume) = start(shards)?;
+        let (mut target, _volume) = start(shards);
         let mut taken = 0;
         loop {
             let is_refused = run(async {
@@ -110,13 +108,13 @@ fn the_quota_takes_the_same_puts_at_any_shard_count_and_across_restarts() {
                 false
             });
             if is_refused {
-                return Some(taken);
+                return taken;
             }
             target.restart().unwrap();
         }
     });
     assert_eq!(taken[0], taken[1]);
-    assert!(taken[0].is_none_or(|taken| (360..420).contains(&taken)));
+    assert!((360..420).contains(&taken[0]), "{taken:?}");
 }
 
 /// Waits until `target` has logged `message` `count` times, and returns the last such line.
@@ -134,8 +132,9 @@ async fn logged(target: &Target, message: &str, count: usize) -> Value {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn every_member_logs_when_an_alarm_is_raised_and_cleared() {
-    let mut targets = Target::cluster(&Kind::Stoa(4), 3, &QUOTA).unwrap().unwrap();
+    let mut targets = Target::cluster(&Kind::Stoa(4), 3, &QUOTA).unwrap();
     let (leader, member) = run(async {
         let leader = Target::leader(&targets).await;
         let client = Client::connect(targets[leader].addr()).await.unwrap();

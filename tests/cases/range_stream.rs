@@ -108,9 +108,9 @@ fn requests() -> Vec<pb::RangeRequest> {
 }
 
 /// The answers of a server with 90 keys, some of them written twice, compacted at 3.
-fn answers(kind: Kind) -> Option<Vec<Vec<String>>> {
-    let target = Target::start(kind, &[]).unwrap()?;
-    Some(run(async {
+fn answers(kind: Kind) -> Vec<Vec<String>> {
+    let target = Target::start(kind, &[]).unwrap();
+    run(async {
         let client = Client::connect(target.addr()).await.unwrap();
         for n in 0..120 {
             let key = format!("k{:03}", n * 37 % 90);
@@ -122,7 +122,7 @@ fn answers(kind: Kind) -> Option<Vec<Vec<String>>> {
             answers.push(streamed(&client, &request).await);
         }
         answers
-    }))
+    })
 }
 
 /// Normalizes the order within each part of a response.
@@ -138,18 +138,11 @@ fn unordered(parts: &[String]) -> Vec<Vec<String>> {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn streamed_ranges_are_those_of_etcd() {
-    let Some(etcd) = answers(Kind::Etcd) else {
-        return;
-    };
-    if etcd[0]
-        .iter()
-        .any(|told| told.starts_with("12 unknown method"))
-    {
-        return testkit::skip::skip("this etcd has no RangeStream");
-    }
+    let etcd = answers(Kind::Etcd);
     for shards in [1, 3] {
-        let stoa = answers(Kind::Stoa(shards)).unwrap();
+        let stoa = answers(Kind::Stoa(shards));
         let stoa_by_key = stoa.clone();
         for ((request, etcd), stoa) in requests().iter().zip(&etcd).zip(&stoa) {
             let is_target_alone = request.sort_order == 0 && (1..5).contains(&request.sort_target);
@@ -176,9 +169,9 @@ fn streamed_ranges_are_those_of_etcd() {
 }
 
 /// Watches the history of ten large values. Returns each response's event count and fragment flag.
-fn history(kind: Kind, fragment: bool) -> Option<Vec<(usize, bool)>> {
-    let target = Target::start(kind, &[]).unwrap()?;
-    Some(run(async {
+fn history(kind: Kind, fragment: bool) -> Vec<(usize, bool)> {
+    let target = Target::start(kind, &[]).unwrap();
+    run(async {
         let client = Client::connect(target.addr()).await.unwrap();
         let value = vec![b'v'; 1 << 20];
         for n in 0..10 {
@@ -204,22 +197,21 @@ fn history(kind: Kind, fragment: bool) -> Option<Vec<(usize, bool)>> {
             }
         }
         told
-    }))
+    })
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_watch_from_the_past_is_sent_as_many_responses_as_by_etcd() {
     for fragment in [false, true] {
-        let Some(etcd) = history(Kind::Etcd, fragment) else {
-            return;
-        };
+        let etcd = history(Kind::Etcd, fragment);
         // etcd does not fragment a response that is ready before it sends `created`.
         let etcd = match fragment && etcd == [(10, false)] {
             true => (0..10).map(|n| (1, n < 9)).collect(),
             false => etcd,
         };
         for shards in [1, 3] {
-            let stoa = history(Kind::Stoa(shards), fragment).unwrap();
+            let stoa = history(Kind::Stoa(shards), fragment);
             assert_eq!(stoa, etcd, "fragments {fragment}");
         }
     }

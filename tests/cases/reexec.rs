@@ -5,18 +5,15 @@ use std::fs;
 use std::path::Path;
 
 use testkit::client::{Client, pb, run};
-use testkit::limit::WAIT_TIMEOUT;
+use testkit::limit::{Deadline, WAIT_TIMEOUT};
 use testkit::process::{Process, READY, done};
-use testkit::skip::skip;
 use testkit::target::{Kind, Launch, Target, disk_dir};
 use tests::users::ask;
 
-/// Whether the server under test re-executes itself on request.
-pub fn is_supported() -> bool {
-    if !cfg!(debug_assertions) {
-        skip("a release build cannot be asked to re-execute itself");
-    }
-    cfg!(debug_assertions)
+/// Only a debug build re-executes itself on request.
+pub fn require_debug_build() {
+    let is_debug = cfg!(debug_assertions);
+    assert!(is_debug, "this test needs a debug build: omit --release");
 }
 
 /// A field of `/proc/{task}/status`.
@@ -42,10 +39,9 @@ fn appearance(process: &Process) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_re_execution_ignores_a_new_binary_and_edited_settings() {
-    if !is_supported() {
-        return;
-    }
+    require_debug_build();
     let dir = tempfile::tempdir_in(disk_dir()).unwrap();
     let [program, config, profile] = ["etcd", "c.yaml", "p.toml"].map(|it| dir.path().join(it));
     // A copy made by this process could be held open for writing by another test's child.
@@ -56,8 +52,7 @@ fn a_re_execution_ignores_a_new_binary_and_edited_settings() {
         ..Launch::default()
     };
     let flags = ["--config-file", config.to_str().unwrap()];
-    let target = Target::prepare_as(Kind::StoaByDefault, &flags, launch);
-    let mut target = target.unwrap().unwrap();
+    let mut target = Target::prepare_as(Kind::StoaByDefault, &flags, launch).unwrap();
     let virtio = tuning::Profile::built_in("virtio").unwrap();
     fs::write(&profile, virtio.to_toml()).unwrap();
     let settings = format!(
@@ -86,25 +81,28 @@ fn a_re_execution_ignores_a_new_binary_and_edited_settings() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_stop_signal_during_a_re_execution_is_not_lost() {
-    if !is_supported() {
-        return;
-    }
-    let target = Target::prepare(Kind::Stoa(1), &[]).unwrap().unwrap();
+    require_debug_build();
+    let target = Target::prepare(Kind::Stoa(1), &[]).unwrap();
     let mut process = Process::spawn(&mut target.command(), &target.log_path()).unwrap();
     process.wait_for_line(READY, 0, WAIT_TIMEOUT).unwrap();
     let from = process.log_len();
     process.signal(libc::SIGRTMIN()).unwrap();
-    while status_of(process.pid().to_string(), "ShdPnd").contains(|digit| digit != '0') {}
+    let deadline = Deadline::start();
+    while status_of(process.pid().to_string(), "ShdPnd").contains(|digit| digit != '0') {
+        deadline.check();
+    }
     let status = process.stop(WAIT_TIMEOUT).unwrap();
     let log = process.log_text();
     assert_eq!(status.code(), Some(0), "{}", &log[from as usize..]);
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn password_hashing_is_not_confined_to_the_cpu_of_a_pinned_executor() {
     let flags = ["--cores", "1", "--pin-cores", "always"];
-    let target = Target::start(Kind::Stoa(1), &flags).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(1), &flags).unwrap();
     let user = pb::AuthUserAddRequest {
         name: "ann".into(),
         password: "secret".into(),

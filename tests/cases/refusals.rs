@@ -8,13 +8,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use testkit::process::Process;
-use testkit::skip::skip;
 use testkit::target::{Kind, Target};
 
 const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;
 
 fn prepared(extra: &[&str]) -> Target {
-    Target::prepare(Kind::Stoa(2), extra).unwrap().unwrap()
+    Target::prepare(Kind::Stoa(2), extra).unwrap()
 }
 
 /// Runs the command and expects this exit code and one line of output that contains `says`.
@@ -30,6 +29,7 @@ fn refuses(home: &Path, command: &mut Command, code: i32, name: &str, says: &str
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn an_unknown_flag() {
     let target = prepared(&["--no-such-flag"]);
     refuses(
@@ -42,8 +42,9 @@ fn an_unknown_flag() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_data_directory_in_use() {
-    let first = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let first = Target::start(Kind::Stoa(2), &[]).unwrap();
     let dir = first.data_dir();
     let dir = dir.to_str().unwrap();
     // Use other ports, so that only the data directory conflicts.
@@ -59,6 +60,7 @@ fn a_data_directory_in_use() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_data_directory_that_is_a_file() {
     let target = prepared(&[]);
     std::fs::write(target.data_dir(), "in the way").unwrap();
@@ -74,6 +76,7 @@ fn a_data_directory_that_is_a_file() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_cluster_that_exists_and_a_data_directory_without_data() {
     let existing = ["--initial-cluster-state", "existing"];
     let mut target = prepared(&existing);
@@ -87,10 +90,9 @@ fn a_cluster_that_exists_and_a_data_directory_without_data() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn the_data_of_etcd_beside_something_else() {
-    let Some(mut etcd) = Target::start(Kind::Etcd, &[]).unwrap() else {
-        return;
-    };
+    let mut etcd = Target::start(Kind::Etcd, &[]).unwrap();
     etcd.stop().unwrap();
     let target = prepared(&[]);
     std::fs::rename(etcd.data_dir(), target.data_dir()).unwrap();
@@ -111,6 +113,7 @@ fn the_data_of_etcd_beside_something_else() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_client_port_in_use() {
     let target = prepared(&[]);
     let _taken = TcpListener::bind(target.addr()).unwrap();
@@ -119,6 +122,7 @@ fn a_client_port_in_use() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_metrics_port_in_use() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().to_string();
@@ -130,8 +134,9 @@ fn a_metrics_port_in_use() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_data_directory_of_a_newer_version() {
-    let mut target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let mut target = Target::start(Kind::Stoa(2), &[]).unwrap();
     target.stop().unwrap();
     // Header layout: the version is at offset 8, and a checksum of bytes 0..28 at offset 28.
     let path = target.store_dir().join("SUPERBLOCK");
@@ -155,9 +160,10 @@ fn crc32c(bytes: &[u8]) -> u32 {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn another_server_on_the_client_port() {
     // SO_REUSEPORT would let a second server in without an error.
-    let first = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let first = Target::start(Kind::Stoa(2), &[]).unwrap();
     let url = first.endpoint();
     let second = prepared(&[
         "--listen-client-urls",
@@ -176,15 +182,14 @@ fn another_server_on_the_client_port() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_full_disk() {
     let target = prepared(&[]);
     let dir = target.data_dir();
     std::fs::create_dir(&dir).unwrap();
     let mount = ["-t", "tmpfs", "-o", "size=64k", "stoa-full"];
-    let mounted = Command::new("mount").args(mount).arg(&dir).output();
-    if !mounted.is_ok_and(|out| out.status.success()) {
-        return skip("mounting a small file system needs root");
-    }
+    let mounted = testkit::process::done(Command::new("mount").args(mount).arg(&dir));
+    mounted.expect("mounting a tmpfs needs root");
     let _unmount = Unmount(&dir);
     refuses(
         target.home(),

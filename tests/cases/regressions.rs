@@ -50,7 +50,7 @@ fn start(shards: u16, extra: &[&str]) -> Target {
         Some(path) => Kind::EtcdAt(path.into()),
         None => Kind::Stoa(shards),
     };
-    Target::start(kind, extra).unwrap().unwrap()
+    Target::start(kind, extra).unwrap()
 }
 
 async fn connect(target: &Target) -> Client {

@@ -17,7 +17,7 @@ const A_LOG_A_CORE: &str = "nvme-plp";
 const ONE_LOG: &str = "sata-ssd";
 
 fn start(shards: u16, extra: &[&str]) -> Target {
-    Target::start(Kind::Stoa(shards), extra).unwrap().unwrap()
+    Target::start(Kind::Stoa(shards), extra).unwrap()
 }
 
 /// Puts `keys` keys and one transaction over all shards; returns the last revision.
@@ -67,6 +67,7 @@ async fn checkpoint(target: &Target) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_stop_is_quick_clean_and_loses_nothing() {
     let mut target = start(2, &[]);
     let last = run(write(&target, 0, 50));
@@ -98,6 +99,7 @@ fn a_stop_is_quick_clean_and_loses_nothing() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_killed_server_starts_again_on_its_port_at_once() {
     let mut target = start(1, &[]);
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -121,6 +123,7 @@ fn a_killed_server_starts_again_on_its_port_at_once() {
 
 /// Each start opens a new segment per log; a crash loop must not fill the disk with them.
 #[test]
+#[ignore = "tests/run system"]
 fn a_server_that_is_killed_again_and_again_does_not_fill_the_disk() {
     const ROUNDS: u32 = 12;
     let profile = ["--tuning-profile", A_LOG_A_CORE];
@@ -145,6 +148,7 @@ fn a_server_that_is_killed_again_and_again_does_not_fill_the_disk() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_data_directory_opens_with_any_number_of_cores_and_logs() {
     let mut target = start(4, &["--cores", "4", "--tuning-profile", A_LOG_A_CORE]);
     let mut last = run(write(&target, 0, 100));
@@ -177,8 +181,9 @@ fn a_data_directory_opens_with_any_number_of_cores_and_logs() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn the_log_lies_where_wal_dir_says() {
-    let mut target = Target::prepare(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let mut target = Target::prepare(Kind::Stoa(2), &[]).unwrap();
     let wal = target.home().join("log");
     target.set_extra(&["--wal-dir", wal.to_str().unwrap()]);
     target.restart().unwrap();
@@ -228,6 +233,7 @@ fn segments(target: &Target) -> usize {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn garbage_behind_the_tail_is_not_read_and_nothing_acknowledged_is_lost() {
     let mut target = start(3, &["--cores", "2", "--tuning-profile", A_LOG_A_CORE]);
     let mut random = Random(7);
@@ -271,6 +277,7 @@ fn garbage_behind_the_tail_is_not_read_and_nothing_acknowledged_is_lost() {
 
 /// Recycled segments hold stale frames after the tail.
 #[test]
+#[ignore = "tests/run system"]
 fn recycled_segments_tell_nothing_old() {
     const PUTS: u32 = 360;
     let mut target = start(1, &["--cores", "1"]);
@@ -320,8 +327,9 @@ fn recycled_segments_tell_nothing_old() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_directory_whose_making_was_cut_short_is_made_again() {
-    let mut target = Target::prepare(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let mut target = Target::prepare(Kind::Stoa(2), &[]).unwrap();
     let data = target.data_dir();
     for dir in ["wal", "checkpoint", "pages/0"] {
         std::fs::create_dir_all(data.join(dir)).unwrap();
@@ -341,6 +349,7 @@ fn a_directory_whose_making_was_cut_short_is_made_again() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn all_of_the_data_directory_is_for_its_user_alone() {
     // SAFETY: `umask` only sets this process's file mode mask, which the server inherits.
     let umask = unsafe { libc::umask(0) };
@@ -365,8 +374,9 @@ fn all_of_the_data_directory_is_for_its_user_alone() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn alarms_are_known_after_a_restart_and_one_of_no_kind_does_no_harm() {
-    let mut target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let mut target = Target::start(Kind::Stoa(2), &[]).unwrap();
     let alarm = |action, alarm| pb::AlarmRequest {
         action,
         alarm,

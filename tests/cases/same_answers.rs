@@ -6,20 +6,20 @@
 use std::time::Duration;
 
 use testkit::client::run;
-use testkit::skip::{number, skip};
+use testkit::env::number;
 use tests::differ::peers::Entrant;
 use tests::differ::{golden, shrink};
 
 /// Maximum runs spent on shrinking a failing script.
 const TRIES: usize = 40;
 
-fn same(entrants: Vec<Entrant>, steps: u64, restart_every: u64) -> Option<shrink::Report> {
-    let report = same_by(entrants, steps, restart_every, false)?;
+fn same(entrants: Vec<Entrant>, steps: u64, restart_every: u64) -> shrink::Report {
+    let report = same_by(entrants, steps, restart_every, false);
     assert!(
         report.refused * 2 < report.steps.len(),
-        "the script mostly asks what is refused: it proves little"
+        "over half of the requests were refused"
     );
-    Some(report)
+    report
 }
 
 fn same_by(
@@ -27,7 +27,7 @@ fn same_by(
     steps: u64,
     restart_every: u64,
     has_users: bool,
-) -> Option<shrink::Report> {
+) -> shrink::Report {
     let plan = shrink::Plan {
         has_users,
         entrants,
@@ -35,7 +35,7 @@ fn same_by(
         steps: number("STOA_SAME_STEPS", steps) as usize,
         restart_every,
     };
-    let report = run(shrink::run(&plan)).unwrap()?;
+    let report = run(shrink::run(&plan)).unwrap();
     let steps = report.steps.len();
     eprintln!(
         "seed {}: {steps} steps to revision {}, {} refused",
@@ -50,7 +50,7 @@ fn same_by(
         let short = run(shrink::shrink(&plan.entrants, report, TRIES, limit));
         panic!("seed {} differs:\n{}", plan.seed, shrink::text(&short));
     }
-    Some(report)
+    report
 }
 
 /// Whether the seed and the length are the default ones, whose coverage is known.
@@ -91,43 +91,32 @@ fn stoas() -> Vec<Entrant> {
     [1, 2, 5].map(Entrant::Stoa).to_vec()
 }
 
-/// An etcd and all Stoa variants. Records a skip and returns none if that etcd is missing.
+fn etcd(version: &str) -> Entrant {
+    Entrant::etcd(version).unwrap()
+}
+
+/// An etcd and all Stoa variants.
 fn beside(version: &str) -> Vec<Entrant> {
-    let Some(etcd) = Entrant::etcd(version) else {
-        skip(&format!("no etcd {version} found"));
-        return Vec::new();
-    };
-    [vec![etcd], stoas()].concat()
-}
-
-/// Comparing two etcds validates the comparison itself.
-#[test]
-fn etcd_answers_as_etcd() {
-    let Some(etcd) = Entrant::etcd("3.7.") else {
-        return skip("no etcd 3.7 found");
-    };
-    same(vec![etcd.clone(), etcd], 1_500, 500);
+    [vec![etcd(version)], stoas()].concat()
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn one_two_and_five_shards_answer_alike() {
     same(stoas(), 3_000, 1_000);
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn stoa_answers_as_etcd_3_7() {
-    let entrants = beside("3.7.");
-    if entrants.is_empty() {
-        return;
-    }
-    let steps = 6_000;
-    let Some(report) = same(entrants, steps, 1_500) else {
-        return;
-    };
+    let report = same(beside("3.7."), 6_000, 1_500);
     let missing = MET.iter().filter(|what| !report.seen.contains_key(**what));
     let missing: Vec<_> = missing.collect();
     // Another seed or length may not cover everything.
-    assert!(missing.is_empty() || !is_fixed(), "never met: {missing:?}");
+    assert!(
+        missing.is_empty() || !is_fixed(),
+        "not covered: {missing:?}"
+    );
 }
 
 /// Outcomes that a run with users must cover.
@@ -146,54 +135,44 @@ const MET_BY_USERS: &[&str] = &[
 
 /// Users with different roles, whose roles change in the middle.
 #[test]
+#[ignore = "tests/run compat"]
 fn users_may_do_what_they_may_in_etcd() {
-    let Some(etcd) = Entrant::etcd("3.7.") else {
-        return skip("no etcd 3.7 found");
-    };
     let entrants = vec![
-        etcd,
+        etcd("3.7."),
         Entrant::Stoa(1),
         Entrant::Stoa(3),
         Entrant::Follower(2),
     ];
-    let Some(report) = same_by(entrants, 4_000, 1_000, true) else {
-        return;
-    };
+    let report = same_by(entrants, 4_000, 1_000, true);
     let mut missing = MET_BY_USERS.iter();
     let missing = missing.find(|what| !report.seen.contains_key(**what));
-    assert!(missing.is_none() || !is_fixed(), "never met: {missing:?}");
+    assert!(missing.is_none() || !is_fixed(), "not covered: {missing:?}");
 }
 
 /// Sends every request through one member of a cluster whose leaders are moved and killed.
 #[test]
+#[ignore = "tests/run compat"]
 fn a_follower_answers_as_etcd() {
-    let Some(etcd) = Entrant::etcd("3.7.") else {
-        return skip("no etcd 3.7 found");
-    };
-    if let Some(report) = same(vec![etcd, Entrant::Follower(2)], 3_000, 1_000) {
-        assert!(report.seen.contains_key("a killed leader") || !is_fixed());
-    }
+    let report = same(vec![etcd("3.7."), Entrant::Follower(2)], 3_000, 1_000);
+    assert!(report.seen.contains_key("a killed leader") || !is_fixed());
 }
 
 /// Older versions may differ only in the known ways.
 #[test]
+#[ignore = "tests/run compat"]
 fn stoa_answers_as_etcd_3_5() {
-    let entrants = beside("3.5.");
-    if !entrants.is_empty() {
-        same(entrants, 2_500, 1_000);
-    }
+    same(beside("3.5."), 2_500, 1_000);
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn stoa_answers_as_etcd_3_4() {
-    let entrants = beside("3.4.");
-    if !entrants.is_empty() {
-        same(entrants, 2_500, 1_000);
-    }
+    same(beside("3.4."), 2_500, 1_000);
 }
 
 /// A server with a lower operation limit is detected, and the script shrinks to a few steps.
 #[test]
+#[ignore = "tests/run system"]
 fn a_difference_is_found_and_made_short() {
     let plan = shrink::Plan {
         entrants: vec![Entrant::Stoa(1), Entrant::Other(&["--max-txn-ops", "100"])],
@@ -202,7 +181,7 @@ fn a_difference_is_found_and_made_short() {
         has_users: false,
         restart_every: 0,
     };
-    let found = run(shrink::run(&plan)).unwrap().unwrap();
+    let found = run(shrink::run(&plan)).unwrap();
     assert!(!found.differences.is_empty(), "nothing differs");
     let taken = found.steps.len();
     // Shrinking finishes long before this limit.
@@ -215,9 +194,7 @@ fn a_difference_is_found_and_made_short() {
     let script = told.split_once("FILE):\n").unwrap().1;
     let entries = golden::parse(script).unwrap();
     let steps: Vec<_> = entries.into_iter().map(|e| e.step).collect();
-    let again = run(shrink::replay(&plan.entrants, &steps))
-        .unwrap()
-        .unwrap();
+    let again = run(shrink::replay(&plan.entrants, &steps)).unwrap();
     assert!(!again.differences.is_empty(), "{told}");
 }
 
@@ -227,9 +204,7 @@ fn what_was_found_once_stays_mended() {
     for file in std::fs::read_dir(golden::dir()).unwrap() {
         let path = file.unwrap().path();
         let wanted = golden::parse(&std::fs::read_to_string(&path).unwrap()).unwrap();
-        let (played, differences) = run(golden::play(&[1, 5].map(Entrant::Stoa), &wanted))
-            .unwrap()
-            .unwrap();
+        let (played, differences) = run(golden::play(&[1, 5].map(Entrant::Stoa), &wanted)).unwrap();
         assert_eq!(differences, Vec::<String>::new(), "{}", path.display());
         for (got, want) in played.iter().zip(&wanted) {
             assert_eq!(got.said, want.said, "{}: {}", path.display(), want.step);

@@ -50,6 +50,7 @@ fn the_same_seed_gives_the_same_run_and_another_seed_another() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn nothing_is_lost_or_invented_over_many_seeds() {
     let runs: Vec<Summary> = (0..24).map(|seed| must_hold(&Plan::new(seed))).collect();
     let sum = |of: fn(&Summary) -> u64| runs.iter().map(of).sum::<u64>();
@@ -63,6 +64,7 @@ fn nothing_is_lost_or_invented_over_many_seeds() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_crash_at_any_operation_of_the_disk_loses_nothing_that_was_told() {
     let mut runs = 0;
     for (seed, stride) in [(1, 7), (5, 11)] {
@@ -72,6 +74,7 @@ fn a_crash_at_any_operation_of_the_disk_loses_nothing_that_was_told() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_process_killed_at_any_operation_of_the_disk_loses_nothing_that_was_told() {
     let plan = Plan {
         kill: true,
@@ -81,6 +84,7 @@ fn a_process_killed_at_any_operation_of_the_disk_loses_nothing_that_was_told() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_crash_at_any_operation_of_a_boot_loses_nothing_that_was_told() {
     assert!(must_hold_all(crash_every_boot(&short(1))) > 5);
 }
@@ -106,6 +110,7 @@ fn two_cores() -> Shape {
 /// A restarted leader may have lost entries that others committed. It must not resume its old term:
 /// it is re-elected, and its first write has the new term.
 #[test]
+#[ignore = "tests/run system"]
 fn a_leader_that_starts_again_leads_a_new_term() {
     let mut world = World::new(1);
     let mut last = world.boot(two_cores()).unwrap()[0].term();
@@ -202,6 +207,7 @@ fn near(seed: u64, from: u64, fails: &dyn Fn(u64, u64) -> bool) -> bool {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn every_promise_of_durability_is_missed_when_it_is_broken() {
     let unnoticed: Vec<SyncClass> = SyncClass::value_variants()
         .iter()
@@ -216,6 +222,7 @@ fn every_promise_of_durability_is_missed_when_it_is_broken() {
 
 /// No lost wake-up when a request arrives just as the background task goes idle.
 #[test]
+#[ignore = "tests/run system"]
 fn a_defragment_at_any_moment_comes_to_its_end() {
     let mut world = World::new(3);
     let shape = Shape {

@@ -14,9 +14,7 @@ const GROWTH_MB: u64 = 400;
 
 fn slow(kind: Kind) {
     let is_etcd = kind == Kind::Etcd;
-    let Some(target) = Target::start(kind, &[]).unwrap() else {
-        return;
-    };
+    let target = Target::start(kind, &[]).unwrap();
     run(async {
         let addr = target.addr();
         let windows = Windows {
@@ -80,11 +78,13 @@ fn slow(kind: Kind) {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn etcd_bears_slow_clients() {
     slow(Kind::Etcd);
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn stoa_bears_slow_clients() {
     slow(Kind::Stoa(2));
 }

@@ -22,7 +22,6 @@ use sight::{same, sight};
 use testkit::client::{Client, pair, pb, put_op, run, txn};
 use testkit::node;
 use testkit::peer;
-use testkit::skip::skip;
 use testkit::target::{Kind, Target};
 use tests::history::replay;
 use tests::snapshots::{LEVEL, command, restore_command, said, save_command, text, tools};
@@ -31,7 +30,7 @@ use writes::{compact, write};
 const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;
 
 fn start(kind: Kind) -> Target {
-    Target::start(kind, &[]).unwrap().unwrap()
+    Target::start(kind, &[]).unwrap()
 }
 
 /// What a command that succeeds prints to standard output.
@@ -58,7 +57,7 @@ fn save(target: &Target, etcdctl: &Path, name: &str) -> PathBuf {
 
 /// A stopped server on the snapshot that `etcdutl` or `stoa` restored.
 fn restored(kind: Kind, program: &Path, file: &Path, more: &[&str]) -> Target {
-    let target = Target::prepare(kind, &[]).unwrap().unwrap();
+    let target = Target::prepare(kind, &[]).unwrap();
     said(restore_command(&target, program, file, more)).unwrap();
     target
 }
@@ -74,11 +73,10 @@ async fn check_it_lives(target: &Target, last: i64) {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn every_part_of_a_snapshot_names_the_version_of_its_form() {
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
-        let Some(target) = Target::start(kind, &[]).unwrap() else {
-            continue;
-        };
+        let target = Target::start(kind, &[]).unwrap();
         run(async {
             let client = Client::connect(target.addr()).await.unwrap();
             let path = "/etcdserverpb.Maintenance/Snapshot";
@@ -97,20 +95,20 @@ fn every_part_of_a_snapshot_names_the_version_of_its_form() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn etcd_serves_what_stoa_wrote() {
     serves(LEVEL);
 }
 
 /// The snapshot uses nothing newer than etcd 3.5.
 #[test]
+#[ignore = "tests/run compat"]
 fn etcd_3_5_serves_what_stoa_wrote() {
     serves("3.5");
 }
 
 fn serves(version: &str) {
-    let Some([etcdctl, etcdutl, etcd]) = tools(version) else {
-        return;
-    };
+    let [etcdctl, etcdutl, etcd] = tools(version);
     let mut ours = start(Kind::Stoa(3));
     run(async { write(&Client::connect(ours.addr()).await.unwrap()).await });
     let (past, hashes) = ([100, 150, 151, 260, 300], [0, 200, 300]);
@@ -154,21 +152,17 @@ fn check_status(etcdutl: &Path, place: &str) {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn stoa_serves_what_etcd_wrote() {
-    let peers = peer::etcds();
-    let (Some(etcdctl), false) = (peer::etcdctls().into_iter().next(), peers.is_empty()) else {
-        return skip("no etcd and etcdctl found");
-    };
-    for peer in peers {
+    let etcdctl = peer::reference("etcdctl");
+    for peer in peer::etcds() {
         let theirs = start(Kind::EtcdAt(peer.path));
         run(async { write(&Client::connect(theirs.addr()).await.unwrap()).await });
         let (past, hashes) = ([100, 150, 151, 260, 300], [0, 300]);
         let seen = run(sight(&theirs, &past, &hashes));
         let file = save(&theirs, &etcdctl.path, "etcd.db");
-        if peer.version.starts_with(LEVEL)
-            && let Some([_, etcdutl, _]) = tools(LEVEL)
-        {
-            check_status(&etcdutl, file.to_str().unwrap());
+        if peer.version.starts_with(LEVEL) {
+            check_status(&peer::reference("etcdutl").path, file.to_str().unwrap());
         }
         let program = node::stoa().unwrap();
         let mut ours = restored(Kind::Stoa(4), &program, &file, &["--shards", "4"]);
@@ -184,10 +178,9 @@ fn stoa_serves_what_etcd_wrote() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn another_number_of_shards_serves_the_same() {
-    let Some(etcdctl) = peer::etcdctls().into_iter().next() else {
-        return skip("no etcdctl found");
-    };
+    let etcdctl = peer::reference("etcdctl");
     let first = start(Kind::Stoa(3));
     run(async { write(&Client::connect(first.addr()).await.unwrap()).await });
     let past = [100, 150, 151, 260, 300];
@@ -210,10 +203,9 @@ fn another_number_of_shards_serves_the_same() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_raised_revision_is_compacted_up_to_it() {
-    let Some(etcdctl) = peer::etcdctls().into_iter().next() else {
-        return skip("no etcdctl found");
-    };
+    let etcdctl = peer::reference("etcdctl");
     let first = start(Kind::Stoa(2));
     run(async { write(&Client::connect(first.addr()).await.unwrap()).await });
     let seen = run(sight(&first, &[], &[]));
@@ -244,10 +236,9 @@ fn a_raised_revision_is_compacted_up_to_it() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn damaged_and_cut_files_are_refused() {
-    let Some(etcdctl) = peer::etcdctls().into_iter().next() else {
-        return skip("no etcdctl found");
-    };
+    let etcdctl = peer::reference("etcdctl");
     let ours = start(Kind::Stoa(2));
     run(async { write(&Client::connect(ours.addr()).await.unwrap()).await });
     let file = save(&ours, &etcdctl.path, "whole.db");
@@ -289,10 +280,9 @@ fn damaged_and_cut_files_are_refused() {
 
 /// Restore progress is shown on a terminal but not on a pipe.
 #[test]
+#[ignore = "tests/run compat"]
 fn a_terminal_sees_how_far_a_restore_is() {
-    let Some(etcdctl) = peer::etcdctls().into_iter().next() else {
-        return skip("no etcdctl found");
-    };
+    let etcdctl = peer::reference("etcdctl");
     let first = start(Kind::Stoa(2));
     run(async {
         let client = Client::connect(first.addr()).await.unwrap();
@@ -306,7 +296,7 @@ fn a_terminal_sees_how_far_a_restore_is() {
     });
     let file = save(&first, &etcdctl.path, "stoa.db");
     let program = node::stoa().unwrap();
-    let prepare = || Target::prepare(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let prepare = || Target::prepare(Kind::Stoa(2), &[]).unwrap();
     let (second, third) = (prepare(), prepare());
     let line = restore_command(&second, &program, &file, &["--shards", "2"]);
     let (status, screen) = terminal::shown(line);
@@ -330,10 +320,9 @@ fn a_terminal_sees_how_far_a_restore_is() {
 
 /// A snapshot taken during writes and compactions is consistent at one settled revision.
 #[test]
+#[ignore = "tests/run compat"]
 fn writes_and_compactions_go_on_meanwhile() {
-    let Some(etcdctl) = peer::etcdctls().into_iter().next() else {
-        return skip("no etcdctl found");
-    };
+    let etcdctl = peer::reference("etcdctl");
     let ours = start(Kind::Stoa(3));
     let (addr, over) = (ours.addr(), Arc::new(AtomicBool::new(false)));
     let stop = over.clone();
@@ -411,10 +400,9 @@ fn writes_and_compactions_go_on_meanwhile() {
 /// As operators do it: restore with only the directory flag, then start the server with its usual
 /// flags.
 #[test]
+#[ignore = "tests/run compat"]
 fn a_restored_directory_knows_its_members() {
-    let Some([etcdctl, etcdutl, _]) = tools(LEVEL) else {
-        return;
-    };
+    let [etcdctl, etcdutl, _] = tools(LEVEL);
     let stoa = node::stoa().unwrap();
     for (kind, program) in [(Kind::Etcd, &etcdutl), (Kind::StoaByDefault, &stoa)] {
         let first = start(kind.clone());
@@ -423,7 +411,7 @@ fn a_restored_directory_knows_its_members() {
             client.put_pair("k", "v").await.unwrap();
         });
         let file = save(&first, &etcdctl, "plain.db");
-        let mut second = Target::prepare(kind, &[]).unwrap().unwrap();
+        let mut second = Target::prepare(kind, &[]).unwrap();
         let data_dir = second.data_dir().display().to_string();
         let file = file.display().to_string();
         ok(

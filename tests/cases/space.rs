@@ -17,9 +17,7 @@ fn refusal<T: std::fmt::Debug>(result: Result<T, Status>) -> (u32, String) {
 
 /// Exhausts the quota, then recovers as etcd's maintenance guide describes.
 fn quota(kind: Kind) {
-    let Some(target) = Target::start(kind, &["--quota-backend-bytes", "16000000"]).unwrap() else {
-        return;
-    };
+    let target = Target::start(kind, &["--quota-backend-bytes", "16000000"]).unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
         let value = vec![b'x'; 900_000];
@@ -101,9 +99,7 @@ fn auto_compaction(kind: Kind) {
         "--auto-compaction-retention",
         "1s",
     ];
-    let Some(target) = Target::start(kind, &args).unwrap() else {
-        return;
-    };
+    let target = Target::start(kind, &args).unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
         let begun = Instant::now();
@@ -141,9 +137,7 @@ fn auto_compaction(kind: Kind) {
 /// `--max-txn-ops` and `--max-request-bytes`.
 fn bounds(kind: Kind) {
     let args = ["--max-txn-ops", "4", "--max-request-bytes", "100000"];
-    let Some(target) = Target::start(kind, &args).unwrap() else {
-        return;
-    };
+    let target = Target::start(kind, &args).unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
         let txn = |count: usize, value: &[u8]| {
@@ -170,9 +164,7 @@ fn bounds(kind: Kind) {
 
 /// An expiring lease deletes all its keys in one revision, across all shards.
 fn expiry(kind: Kind) {
-    let Some(target) = Target::start(kind, &[]).unwrap() else {
-        return;
-    };
+    let target = Target::start(kind, &[]).unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
         let lease = pb::LeaseGrantRequest { ttl: 2, id: 9 };
@@ -214,8 +206,9 @@ fn expiry(kind: Kind) {
 
 /// etcd 3.7's RangeStream: the concatenated parts equal the unary response.
 #[test]
+#[ignore = "tests/run system"]
 fn stoa_range_stream() {
-    let target = Target::start(Kind::Stoa(3), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(3), &[]).unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
         for n in 0..300 {
@@ -259,10 +252,12 @@ macro_rules! cases {
     ($($name:ident),* $(,)?) => {
         mod etcd {$(
             #[test]
+            #[ignore = "tests/run compat"]
             fn $name() { super::$name(super::Kind::Etcd); }
         )*}
         mod stoa {$(
             #[test]
+            #[ignore = "tests/run system"]
             fn $name() { super::$name(super::Kind::Stoa(3)); }
         )*}
     };

@@ -17,13 +17,9 @@ use tests::users::{ask, connect, log_in, secure, with_token};
 
 use calls::{every_call, lasting};
 
-fn both() -> Option<[Target; 2]> {
+fn both() -> [Target; 2] {
     let flags = ["--bcrypt-cost", "4"];
-    let servers = [Kind::Etcd, Kind::Stoa(2)].map(|kind| Target::start(kind, &flags).unwrap());
-    let [Some(theirs), Some(ours)] = servers else {
-        return None;
-    };
-    Some([theirs, ours])
+    [Kind::Etcd, Kind::Stoa(2)].map(|kind| Target::start(kind, &flags).unwrap())
 }
 
 fn put(key: &str) -> pb::PutRequest {
@@ -47,8 +43,9 @@ fn delete(key: &str) -> pb::DeleteRangeRequest {
 
 /// CVE-2026-33413: methods that did not require a token.
 #[test]
+#[ignore = "tests/run compat"]
 fn every_call_asks_for_the_rights_that_it_needs() {
-    let Some(servers) = both() else { return };
+    let servers = both();
     run(async {
         let mut said = Vec::new();
         for target in &servers {
@@ -91,8 +88,9 @@ fn every_call_asks_for_the_rights_that_it_needs() {
 
 /// CVE-2026-33343: operations in nested transactions.
 #[test]
+#[ignore = "tests/run compat"]
 fn rights_are_asked_for_at_every_depth() {
-    let Some(servers) = both() else { return };
+    let servers = both();
     run(async {
         let mut said = Vec::new();
         for target in &servers {
@@ -137,8 +135,9 @@ fn branch(op: pb::RequestOp, is_success: bool) -> pb::TxnRequest {
 
 /// CVE-2026-44283: a write-only user requests `prev_kv`, or attaches a key to another user's lease.
 #[test]
+#[ignore = "tests/run compat"]
 fn a_put_tells_nothing_to_who_may_only_write() {
-    let Some(servers) = both() else { return };
+    let servers = both();
     run(async {
         let mut said = Vec::new();
         for target in &servers {
@@ -203,8 +202,9 @@ async fn only_writes(target: &Target, key: &'static str) {
 
 /// etcd PR 22386: the NOSPACE alarm must not give users admin rights.
 #[test]
+#[ignore = "tests/run compat"]
 fn a_full_server_still_asks_for_rights() {
-    let Some(servers) = both() else { return };
+    let servers = both();
     run(async {
         let mut said = Vec::new();
         for target in &servers {
@@ -243,10 +243,9 @@ async fn tries(client: &Client, name: &str) -> [i32; 2] {
 
 /// GHSA-3wh4-j44w-pg92: a separate listener that does not check the CRL.
 #[test]
+#[ignore = "tests/run compat"]
 fn a_revoked_certificate_opens_no_listener() {
-    let Some([etcdctl, ..]) = tools(LEVEL) else {
-        return;
-    };
+    let [etcdctl, ..] = tools(LEVEL);
     let authority = TestCa::new();
     authority.make("server", 1, &["127.0.0.1"]);
     authority.make("client", 2, &[]);
@@ -254,9 +253,7 @@ fn a_revoked_certificate_opens_no_listener() {
     authority.revoke(&[3]);
     let file = |name: &str| authority.file(name).display().to_string();
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
-        let Some(mut target) = Target::prepare(kind.clone(), &[]).unwrap() else {
-            return;
-        };
+        let mut target = Target::prepare(kind.clone(), &[]).unwrap();
         let urls = [(); 3].map(|()| format!("https://127.0.0.1:{}", free_port().unwrap()));
         let clients = format!("{},{}", target.endpoint(), urls[0]);
         target.set_extra(&[

@@ -10,11 +10,10 @@ use testkit::process::free_port;
 use testkit::target::{Kind, Target};
 
 #[test]
+#[ignore = "tests/run compat"]
 fn clients_reach_the_members_that_are_there() {
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
-        let Some(target) = Target::start(kind, &[]).unwrap() else {
-            continue;
-        };
+        let target = Target::start(kind, &[]).unwrap();
         let program = target.command().get_program().to_owned();
         let address: SocketAddr = ([127, 0, 0, 1], free_port().unwrap()).into();
         // The first endpoint is down.

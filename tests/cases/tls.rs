@@ -48,8 +48,9 @@ fn gets(etcdctl: &Path, server: &TlsServer, authority: &TestCa, name: Option<&st
     out.status.success()
 }
 
-fn etcdctl() -> Option<std::path::PathBuf> {
-    tools(LEVEL).map(|[etcdctl, ..]| etcdctl)
+fn etcdctl() -> std::path::PathBuf {
+    let [etcdctl, ..] = tools(LEVEL);
+    etcdctl
 }
 
 async fn put(server: &TlsServer) {
@@ -58,8 +59,9 @@ async fn put(server: &TlsServer) {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn clients_are_let_in_whose_certificates_will_do() {
-    let Some(etcdctl) = etcdctl() else { return };
+    let etcdctl = etcdctl();
     let authority = TestCa::new();
     authority.make("server", 1, &["localhost", "127.0.0.1"]);
     authority.make("client", 2, &[]);
@@ -76,9 +78,7 @@ fn clients_are_let_in_whose_certificates_will_do() {
     stranger.make_as("client", 2, &[], vouches);
     let own = "--cert-file DIR/server.pem --key-file DIR/server.key";
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
-        let Some(open) = TlsServer::start(&kind, &authority, own) else {
-            return;
-        };
+        let open = TlsServer::start(&kind, &authority, own);
         run(put(&open));
         assert!(gets(&etcdctl, &open, &authority, None), "{kind:?}");
         assert!(
@@ -89,7 +89,7 @@ fn clients_are_let_in_whose_certificates_will_do() {
         assert!(!gets(&etcdctl, &open, &stranger, None), "{kind:?}");
 
         let flags = format!("{own} --trusted-ca-file DIR/ca.pem --client-crl-file DIR/crl.der");
-        let closed = TlsServer::start(&kind, &authority, &flags).unwrap();
+        let closed = TlsServer::start(&kind, &authority, &flags);
         run(put(&closed));
         let lets_in = |name| gets(&etcdctl, &closed, &authority, name);
         assert!(lets_in(Some("client")), "{kind:?}");
@@ -104,7 +104,7 @@ fn clients_are_let_in_whose_certificates_will_do() {
         assert!(!lets_in(Some("other")), "{kind:?}");
 
         let flags = format!("{flags} --client-cert-allowed-hostname 127.0.0.1");
-        let named = TlsServer::start(&kind, &authority, &flags).unwrap();
+        let named = TlsServer::start(&kind, &authority, &flags);
         run(put(&named));
         assert!(gets(&etcdctl, &named, &authority, Some("near")), "{kind:?}");
         assert!(
@@ -115,14 +115,13 @@ fn clients_are_let_in_whose_certificates_will_do() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn pages_and_calls_in_json_come_by_tls_too() {
     let authority = TestCa::new();
     authority.make("server", 1, &["127.0.0.1"]);
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
         let own = "--cert-file DIR/server.pem --key-file DIR/server.key";
-        let Some(server) = TlsServer::start(&kind, &authority, own) else {
-            return;
-        };
+        let server = TlsServer::start(&kind, &authority, own);
         // A client that offers both HTTP versions gets HTTP/2.
         for (offered, spoken) in [("--http1.1", "1.1"), ("--http2", "2")] {
             let curl = |path: &str, more: &[&str]| {
@@ -156,13 +155,12 @@ fn pages_and_calls_in_json_come_by_tls_too() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_certificate_is_made_where_that_is_asked_for() {
-    let Some(etcdctl) = etcdctl() else { return };
+    let etcdctl = etcdctl();
     let authority = TestCa::new();
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
-        let Some(mut server) = TlsServer::start(&kind, &authority, "--auto-tls") else {
-            return;
-        };
+        let mut server = TlsServer::start(&kind, &authority, "--auto-tls");
         run(put(&server));
         // The certificate is self-signed and survives a restart.
         let made = server.target.data_dir().join("fixtures/client/cert.pem");
@@ -180,8 +178,9 @@ fn a_certificate_is_made_where_that_is_asked_for() {
 
 /// Stoa only: etcd reads CAs only at startup.
 #[test]
+#[ignore = "tests/run compat"]
 fn authorities_and_lists_that_change_count_for_the_next_connections() {
-    let Some(etcdctl) = etcdctl() else { return };
+    let etcdctl = etcdctl();
     let (first, second) = (TestCa::new(), TestCa::new());
     for authority in [&first, &second] {
         authority.make("server", 1, &["127.0.0.1"]);
@@ -190,7 +189,7 @@ fn authorities_and_lists_that_change_count_for_the_next_connections() {
     }
     let flags = "--cert-file DIR/server.pem --key-file DIR/server.key --trusted-ca-file DIR/ca.pem \
                  --client-crl-file DIR/crl.der";
-    let server = TlsServer::start(&Kind::Stoa(2), &first, flags).unwrap();
+    let server = TlsServer::start(&Kind::Stoa(2), &first, flags);
     run(put(&server));
     let until = |authority: &TestCa, is_let_in: bool| {
         let begun = Instant::now();
@@ -233,12 +232,13 @@ fn authorities_and_lists_that_change_count_for_the_next_connections() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn connections_that_never_finish_their_handshake_end_and_keep_nobody_out() {
-    let Some(etcdctl) = etcdctl() else { return };
+    let etcdctl = etcdctl();
     let authority = TestCa::new();
     authority.make("server", 1, &["127.0.0.1"]);
     let own = "--cert-file DIR/server.pem --key-file DIR/server.key";
-    let server = TlsServer::start(&Kind::Stoa(2), &authority, own).unwrap();
+    let server = TlsServer::start(&Kind::Stoa(2), &authority, own);
     run(put(&server));
     let addr = server.url.trim_start_matches("https://").to_owned();
     let rss = || server.target.process().usage().unwrap().rss_bytes;
@@ -260,6 +260,7 @@ fn connections_that_never_finish_their_handshake_end_and_keep_nobody_out() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn what_does_not_fit_is_refused_in_one_line() {
     let authority = TestCa::new();
     authority.make("server", 1, &["127.0.0.1"]);
@@ -275,7 +276,7 @@ fn what_does_not_fit_is_refused_in_one_line() {
             "is not the key of the certificate",
         ),
     ] {
-        let mut target = Target::prepare(Kind::Stoa(1), &[]).unwrap().unwrap();
+        let mut target = Target::prepare(Kind::Stoa(1), &[]).unwrap();
         let url = target.endpoint().replace("http:", "https:");
         let flags = format!("--listen-client-urls {url} --advertise-client-urls {url} {flags}");
         target.set_extra(&flags.split_whitespace().collect::<Vec<_>>());
@@ -287,8 +288,9 @@ fn what_does_not_fit_is_refused_in_one_line() {
 
 /// Otherwise the holder of a directly trusted leaf certificate could issue one for `root`.
 #[test]
+#[ignore = "tests/run compat"]
 fn who_is_trusted_vouches_for_others_only_as_an_authority() {
-    let Some(etcdctl) = etcdctl() else { return };
+    let etcdctl = etcdctl();
     let authority = TestCa::new();
     authority.make("server", 1, &["localhost", "127.0.0.1"]);
     let of_servers = vec![ExtendedKeyUsagePurpose::ServerAuth];
@@ -311,9 +313,7 @@ fn who_is_trusted_vouches_for_others_only_as_an_authority() {
     let flags = "--cert-file DIR/server.pem --key-file DIR/server.key --client-cert-auth \
                  --trusted-ca-file DIR/trusted.pem";
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
-        let Some(server) = TlsServer::start(&kind, &authority, flags) else {
-            return;
-        };
+        let server = TlsServer::start(&kind, &authority, flags);
         run(put(&server));
         let is_let_in = |number| {
             gets(

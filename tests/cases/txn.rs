@@ -13,7 +13,7 @@ const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted"
 /// Runs `body` against nodes of 1, 2 and 5 shards.
 fn on_all(body: impl AsyncFn(Client)) {
     for shards in [1, 2, 5] {
-        let target = Target::start(Kind::Stoa(shards), &[]).unwrap().unwrap();
+        let target = Target::start(Kind::Stoa(shards), &[]).unwrap();
         run(async { body(Client::connect(target.addr()).await.unwrap()).await });
     }
 }

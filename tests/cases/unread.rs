@@ -74,11 +74,12 @@ fn shrinks_to(target: &Target, mb: u64) {
 }
 
 fn server() -> Target {
-    Target::start(Kind::Stoa(2), &[]).unwrap().unwrap()
+    Target::start(Kind::Stoa(2), &[]).unwrap()
 }
 
 /// A client with the maximum frame size lets megabytes queue up, then reads them all.
 #[test]
+#[ignore = "tests/run system"]
 fn a_large_answer_is_read_to_its_end_after_a_pause() {
     let target = server();
     let addr = target.addr();
@@ -103,6 +104,7 @@ fn a_large_answer_is_read_to_its_end_after_a_pause() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn unread_answers_of_one_connection_are_bounded_as_they_are_asked_for() {
     let target = server();
     let addr = target.addr();
@@ -134,6 +136,7 @@ fn unread_answers_of_one_connection_are_bounded_as_they_are_asked_for() {
 /// Clients that have just received small responses request one large value many times. Some
 /// connections land on a core that must fetch it from another.
 #[test]
+#[ignore = "tests/run system"]
 fn one_large_value_asked_for_many_times_is_held_a_few_times() {
     const CALLS: u32 = 200;
     let target = server();
@@ -192,8 +195,9 @@ fn one_large_value_asked_for_many_times_is_held_a_few_times() {
 
 /// The writes arrive together, before any response has shown the server how large they are.
 #[test]
+#[ignore = "tests/run system"]
 fn unread_answers_of_a_burst_of_writes_hold_no_copies_of_a_value() {
-    let target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let addr = target.addr();
     run(async { fill(&Client::connect(addr).await.unwrap(), 1).await });
     let read = range_op(pb::RangeRequest {
@@ -223,6 +227,7 @@ fn unread_answers_of_a_burst_of_writes_hold_no_copies_of_a_value() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn unread_answers_of_many_connections_are_bounded_together() {
     let target = server();
     let addr = target.addr();
@@ -254,6 +259,7 @@ fn unread_answers_of_many_connections_are_bounded_together() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn unfinished_messages_of_many_connections_are_bounded_together() {
     let target = server();
     let addr = target.addr();
@@ -286,6 +292,7 @@ fn unfinished_messages_of_many_connections_are_bounded_together() {
 
 /// A call rejected by this limit reports the reason.
 #[test]
+#[ignore = "tests/run system"]
 fn an_unfinished_message_too_many_is_refused_by_name() {
     let target = server();
     let mut raw = Raw::connect(target.addr(), &[]).unwrap();

@@ -6,7 +6,6 @@ use std::os::unix::fs::PermissionsExt;
 
 use testkit::client::{Client, pb, run};
 use testkit::node;
-use testkit::skip::skip;
 use testkit::target::{Kind, Launch, Target};
 use testkit::volume::{LoopDisk, Volume};
 
@@ -39,12 +38,10 @@ fn keeps_data(target: &mut Target) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_store_works_on_sectors_of_16_kib() {
-    let mut target = Target::prepare(Kind::Stoa(2), &[]).unwrap().unwrap();
-    let disk = match LoopDisk::mount_as(target.home(), 320, "xfs", 16384) {
-        Ok(disk) => disk,
-        Err(error) => return skip(&format!("no XFS with 16 KiB sectors: {error}")),
-    };
+    let mut target = Target::prepare(Kind::Stoa(2), &[]).unwrap();
+    let disk = LoopDisk::mount_as(target.home(), 320, "xfs", 16384).unwrap();
     let data = disk.path().join("data");
     target.set_extra(&["--data-dir", data.to_str().unwrap()]);
     target.restart().unwrap();
@@ -53,10 +50,9 @@ fn a_store_works_on_sectors_of_16_kib() {
 
 /// The lowest limit at which the server starts leaves no thread for disk I/O.
 #[test]
+#[ignore = "tests/run system"]
 fn a_limit_on_threads_is_not_taken_for_a_failed_disk() {
-    let Some(volume) = Volume::mount(100).unwrap() else {
-        return;
-    };
+    let volume = Volume::mount(100).unwrap();
     let (program, stoa) = (volume.path().join("stoa"), node::stoa().unwrap());
     for no_io_uring in [None, Some(libc::EPERM)] {
         let launch = Launch {
@@ -66,8 +62,7 @@ fn a_limit_on_threads_is_not_taken_for_a_failed_disk() {
             ..Launch::default()
         };
         let args = ["--cores", "1", "--tuning-profile", "virtio"];
-        let target = Target::prepare_as(Kind::Stoa(1), &args, launch);
-        let mut target = target.unwrap().unwrap();
+        let mut target = Target::prepare_as(Kind::Stoa(1), &args, launch).unwrap();
         for threads in 3.. {
             // The limit applies only to a real user other than root, without these capabilities.
             let script = format!(
@@ -91,9 +86,10 @@ fn a_limit_on_threads_is_not_taken_for_a_failed_disk() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn restarts_do_not_add_to_the_memory_of_an_empty_store() {
     let args = ["--cores", "1", "--tuning-profile", "virtio"];
-    let mut target = Target::start(Kind::Stoa(1), &args).unwrap().unwrap();
+    let mut target = Target::start(Kind::Stoa(1), &args).unwrap();
     let mut resident_mib = Vec::new();
     for _ in 0..5 {
         run(async {

@@ -12,6 +12,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use testkit::client::{Client, pb, run};
+use testkit::limit::Deadline;
 use testkit::target::{Kind, Launch, Target};
 use tests::authority::{TestCa, TlsServer};
 use tests::snapshots::{LEVEL, command, restore_command, said, save_command, text, tools};
@@ -127,15 +128,12 @@ fn answer(etcdctl: &Path, target: &Target, line: &str) -> String {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn etcdctl_says_the_same_of_users_and_roles() {
-    let Some([etcdctl, ..]) = tools(LEVEL) else {
-        return;
-    };
+    let [etcdctl, ..] = tools(LEVEL);
     let cheap = ["--bcrypt-cost", "4"];
     let servers = [Kind::Etcd, Kind::Stoa(2)].map(|kind| Target::start(kind, &cheap).unwrap());
-    let [Some(theirs), Some(ours)] = servers else {
-        return;
-    };
+    let [theirs, ours] = servers;
     for line in STORY.lines().filter(|line| !line.is_empty()) {
         let wanted = answer(&etcdctl, &theirs, line);
         assert_eq!(answer(&etcdctl, &ours, line), wanted);
@@ -159,11 +157,10 @@ async fn check(targets: &[Target]) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn every_member_knows_users_and_tokens_also_after_crashes() {
     let cheap = ["--bcrypt-cost", "4"];
-    let mut targets = Target::cluster(&Kind::StoaByDefault, 3, &cheap)
-        .unwrap()
-        .unwrap();
+    let mut targets = Target::cluster(&Kind::StoaByDefault, 3, &cheap).unwrap();
     run(async {
         secure(&connect(&targets[0]).await).await;
         check(&targets).await;
@@ -183,6 +180,7 @@ fn every_member_knows_users_and_tokens_also_after_crashes() {
 
 /// Once a member has acknowledged a permission change, its local reads enforce it.
 #[test]
+#[ignore = "tests/run system"]
 fn a_member_knows_the_rights_that_it_said_were_changed() {
     let cheap = ["--bcrypt-cost", "4"];
     // Add latency, so that the leader's response arrives before the replicated change.
@@ -191,7 +189,6 @@ fn a_member_knows_the_rights_that_it_said_were_changed() {
         ..Default::default()
     };
     let targets = Target::cluster_as(&Kind::StoaByDefault, 3, &cheap, &launch).unwrap();
-    let targets = targets.unwrap();
     run(async {
         secure(&connect(&targets[0]).await).await;
         for target in &targets {
@@ -248,17 +245,18 @@ async fn used_for_long(target: &Target, ttl: Duration) -> Option<Client> {
 /// Reads are served locally and writes by the leader. A token kept alive by reads must stay valid
 /// for writes.
 #[test]
+#[ignore = "tests/run compat"]
 fn a_token_in_use_holds_for_what_is_passed_on() {
     let flags = ["--bcrypt-cost", "4", "--auth-token-ttl", "2"];
     for kind in [Kind::Etcd, Kind::StoaByDefault] {
-        let Some(targets) = Target::cluster(&kind, 3, &flags).unwrap() else {
-            return;
-        };
+        let targets = Target::cluster(&kind, 3, &flags).unwrap();
         run(async {
             // Find the leader first: with auth enabled, Status needs a login.
             let follows = (Target::leader(&targets).await + 1) % 3;
             secure(&connect(&targets[0]).await).await;
+            let deadline = Deadline::start();
             let ann = loop {
+                deadline.check();
                 let ttl = Duration::from_secs(2);
                 if let Some(ann) = used_for_long(&targets[follows], ttl).await {
                     break ann;
@@ -271,9 +269,9 @@ fn a_token_in_use_holds_for_what_is_passed_on() {
 
 /// Changing a password or deleting a user invalidates its tokens immediately.
 #[test]
+#[ignore = "tests/run system"]
 fn a_token_ends_with_what_it_was_given_for() {
-    let target = Target::start(Kind::Stoa(2), &["--bcrypt-cost", "4"]);
-    let target = target.unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(2), &["--bcrypt-cost", "4"]).unwrap();
     run(async {
         secure(&connect(&target).await).await;
         let root = with_token(&target, log_in(&target, "root").await.unwrap()).await;
@@ -300,10 +298,9 @@ fn a_token_ends_with_what_it_was_given_for() {
 
 /// Permissions survive snapshots in both directions between etcd and Stoa.
 #[test]
+#[ignore = "tests/run compat"]
 fn snapshots_take_users_and_roles_along() {
-    let Some([etcdctl, etcdutl, ..]) = tools(LEVEL) else {
-        return;
-    };
+    let [etcdctl, etcdutl, ..] = tools(LEVEL);
     let cheap = ["--bcrypt-cost", "4"];
     let stoa = testkit::node::stoa().unwrap();
     let story = [
@@ -320,9 +317,7 @@ fn snapshots_take_users_and_roles_along() {
         (Kind::Stoa(2), Kind::Etcd, &etcdutl, Vec::new()),
         (Kind::Stoa(2), Kind::Stoa(1), &stoa, shards("1")),
     ] {
-        let Some(first) = Target::start(from, &cheap).unwrap() else {
-            return;
-        };
+        let first = Target::start(from, &cheap).unwrap();
         run(async { secure(&connect(&first).await).await });
         let file = first.home().join("saved.db");
         let mut save = save_command(&first, &etcdctl, &file);
@@ -331,7 +326,7 @@ fn snapshots_take_users_and_roles_along() {
             save
         })
         .unwrap();
-        let mut second = Target::prepare(to, &cheap).unwrap().unwrap();
+        let mut second = Target::prepare(to, &cheap).unwrap();
         said(restore_command(&second, tool, &file, &more)).unwrap();
         second.restart().unwrap();
         for line in story {
@@ -343,19 +338,16 @@ fn snapshots_take_users_and_roles_along() {
 
 /// With `--client-cert-auth` a certificate's common name is the user, except in the JSON gateway.
 #[test]
+#[ignore = "tests/run compat"]
 fn a_certificate_names_its_user() {
-    let Some([etcdctl, ..]) = tools(LEVEL) else {
-        return;
-    };
+    let [etcdctl, ..] = tools(LEVEL);
     let authority = TestCa::new();
     authority.make("server", 1, &["localhost", "127.0.0.1"]);
     authority.make("ann", 2, &[]);
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
         let flags = "--bcrypt-cost 4 --cert-file DIR/server.pem --key-file DIR/server.key \
                      --trusted-ca-file DIR/ca.pem --client-cert-auth";
-        let Some(TlsServer { target, url }) = TlsServer::start(&kind, &authority, flags) else {
-            return;
-        };
+        let TlsServer { target, url } = TlsServer::start(&kind, &authority, flags);
         run(async { secure(&connect(&target).await).await });
         let ctl = |args: &[&str]| {
             let mut asked = command(&etcdctl, &["--endpoints", &url]);
@@ -390,6 +382,7 @@ fn a_certificate_names_its_user() {
 
 /// A JWT is valid on every server that has the key, until users or roles change.
 #[test]
+#[ignore = "tests/run compat"]
 fn signed_tokens_are_taken_as_in_etcd() {
     exchange_tokens("HS256", b"a secret of the cluster");
     let mut openssl = std::process::Command::new("openssl");
@@ -398,9 +391,7 @@ fn signed_tokens_are_taken_as_in_etcd() {
 }
 
 fn exchange_tokens(method: &str, private_key: &[u8]) {
-    let Some([etcdctl, ..]) = tools(LEVEL) else {
-        return;
-    };
+    let [etcdctl, ..] = tools(LEVEL);
     let authority = TestCa::new();
     let key = authority.dir().join("secret");
     std::fs::write(&key, private_key).unwrap();
@@ -410,9 +401,7 @@ fn exchange_tokens(method: &str, private_key: &[u8]) {
     );
     let flags = ["--bcrypt-cost", "4", "--auth-token", &jwt];
     let servers = [Kind::Etcd, Kind::Stoa(2)].map(|kind| Target::start(kind, &flags).unwrap());
-    let [Some(theirs), Some(ours)] = servers else {
-        return;
-    };
+    let [theirs, ours] = servers;
     run(async {
         secure(&connect(&theirs).await).await;
         secure(&connect(&ours).await).await;
@@ -444,13 +433,12 @@ fn exchange_tokens(method: &str, private_key: &[u8]) {
 
 /// Permissions are checked per watcher; a denial does not affect others on the stream.
 #[test]
+#[ignore = "tests/run compat"]
 fn watchers_are_refused_one_by_one() {
     let cheap = ["--bcrypt-cost", "4"];
     let mut told = Vec::new();
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
-        let Some(target) = Target::start(kind, &cheap).unwrap() else {
-            return;
-        };
+        let target = Target::start(kind, &cheap).unwrap();
         told.push(run(async {
             secure(&connect(&target).await).await;
             let ann = with_token(&target, log_in(&target, "ann").await.unwrap()).await;

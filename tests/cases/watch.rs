@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use testkit::client::{Client, create, pb, progress, put_op, run, txn};
-use testkit::peer;
 use testkit::target::{Kind, Target};
 use tests::history::{History, all_keys, replay};
 
@@ -47,7 +46,7 @@ async fn write(client: Client, writer: usize, rounds: usize) {
 
 /// Watches all keys from `start` to the end marker, resuming on a new stream every `leave`
 /// responses.
-async fn follow(client: Client, start: i64, leave: usize, ask_progress: bool) -> History {
+async fn follow(client: Client, start: i64, leave: usize) -> History {
     let mut history = History::default();
     let mut next = start;
     loop {
@@ -58,7 +57,7 @@ async fn follow(client: Client, start: i64, leave: usize, ask_progress: bool) ->
         };
         requests.send(&create(ask)).unwrap();
         for n in 0..leave {
-            if ask_progress && n % 5 == 1 {
+            if n % 5 == 1 {
                 requests.send(&progress()).unwrap();
             }
             let response = responses
@@ -79,12 +78,7 @@ async fn follow(client: Client, start: i64, leave: usize, ask_progress: bool) ->
 }
 
 fn promises(kind: Kind) {
-    let Some(target) = Target::start(kind, &[]).unwrap() else {
-        return;
-    };
-    // Before etcd 3.5.13 a requested progress notification can overtake events (etcd issue 15220).
-    let ask_progress =
-        target.is_stoa() || peer::etcd().is_some_and(|etcd| etcd.is_at_least([3, 5, 13]));
+    let target = Target::start(kind, &[]).unwrap();
     run(async {
         let addr = target.addr();
         let client = Client::connect(addr).await.unwrap();
@@ -95,7 +89,7 @@ fn promises(kind: Kind) {
             // Vary the start revision and the resume interval; some never resume.
             let start = if n % 2 == 0 { 2 } else { 20 + n as i64 };
             let leave = if n % 3 == 0 { usize::MAX } else { 40 + n };
-            followers.spawn(follow(client, start, leave, ask_progress));
+            followers.spawn(follow(client, start, leave));
         }
         let mut writers = tokio::task::JoinSet::new();
         for n in 0..WRITERS {
@@ -125,9 +119,7 @@ fn promises(kind: Kind) {
 
 /// Filters and ranges: a watcher gets exactly what it asked for.
 fn selection(kind: Kind) {
-    let Some(target) = Target::start(kind, &[]).unwrap() else {
-        return;
-    };
+    let target = Target::start(kind, &[]).unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
         for n in 0..10 {
@@ -182,21 +174,25 @@ fn selection(kind: Kind) {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn etcd_promises() {
     promises(Kind::Etcd);
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn stoa_promises() {
     promises(Kind::Stoa(3));
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn etcd_selection() {
     selection(Kind::Etcd);
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn stoa_selection() {
     selection(Kind::Stoa(3));
 }

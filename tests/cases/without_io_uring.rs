@@ -19,11 +19,11 @@ fn launch(errno: i32) -> Launch {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_server_says_why_it_has_none_and_serves() {
     // The errors from a container, and from a sandbox that looks like an old kernel.
     for (errno, why) in [(libc::EPERM, "seccomp profile"), (libc::ENOSYS, "5.11")] {
-        let target = Target::prepare_as(Kind::Stoa(2), &[], launch(errno));
-        let mut target = target.unwrap().unwrap();
+        let mut target = Target::prepare_as(Kind::Stoa(2), &[], launch(errno)).unwrap();
         target.restart().unwrap();
         let log = target.process().log_text();
         let said = log.lines().find(|line| line.contains("without io_uring"));
@@ -46,9 +46,9 @@ fn a_server_says_why_it_has_none_and_serves() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn members_that_have_none_lose_nothing_when_they_are_killed() {
-    let targets = Target::cluster_as(&Kind::Stoa(3), 3, &[], &launch(libc::EPERM));
-    let mut targets = targets.unwrap().unwrap();
+    let mut targets = Target::cluster_as(&Kind::Stoa(3), 3, &[], &launch(libc::EPERM)).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     for member in &mut targets {
         clients.more(30).unwrap();

@@ -365,6 +365,7 @@ impl Model for DiskLoss {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_member_that_lost_its_disk_does_no_harm() {
     // With three members, the barrier reaches every candidate. A late vote needs five.
     let bounds: &[_] = match is_full() {
@@ -384,6 +385,7 @@ fn a_member_that_lost_its_disk_does_no_harm() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn every_safeguard_against_a_lost_disk_is_needed() {
     for (safeguard, members, writes, expected) in [
         (Safeguard::Silence, 3, 0, Violation::CommittedEntryLost),

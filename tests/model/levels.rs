@@ -376,6 +376,7 @@ impl Model for Releases {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn no_release_applies_what_it_cannot_read() {
     let batches = if is_full() { 2 } else { 1 };
     let releases = Releases {
@@ -386,6 +387,7 @@ fn no_release_applies_what_it_cannot_read() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn every_clause_of_rule_13_is_needed() {
     for (clause, expected) in [
         (Clause::RaiseWithLastMember, Violation::MemberLeftBehind),

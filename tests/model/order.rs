@@ -387,6 +387,7 @@ impl Model for Order {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn all_members_show_one_order_that_keeps_what_was_acknowledged() {
     use Request::{Compact, Revoke, Transaction};
     let bounds: &[(_, _, &[_])] = match is_full() {
@@ -412,6 +413,7 @@ fn all_members_show_one_order_that_keeps_what_was_acknowledged() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn every_safeguard_of_the_order_is_needed() {
     use Request::{Compact, Revoke, Transaction};
     use {Safeguard as S, Violation as V};

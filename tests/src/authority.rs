@@ -152,9 +152,9 @@ pub struct TlsServer {
 
 impl TlsServer {
     /// Starts a server with a second, TLS client URL. `DIR` in `flags` expands to the CA's
-    /// directory. Returns `None` if the server is not installed.
-    pub fn start(kind: &Kind, authority: &TestCa, flags: &str) -> Option<Self> {
-        let mut target = Target::prepare(kind.clone(), &[]).unwrap()?;
+    /// directory.
+    pub fn start(kind: &Kind, authority: &TestCa, flags: &str) -> Self {
+        let mut target = Target::prepare(kind.clone(), &[]).unwrap();
         let url = format!("https://127.0.0.1:{}", free_port().unwrap());
         let urls = format!("{},{url}", target.endpoint());
         let flags = flags.replace("DIR", &authority.dir().display().to_string());
@@ -167,6 +167,6 @@ impl TlsServer {
         let flags: Vec<&str> = both.into_iter().chain(flags.split_whitespace()).collect();
         target.set_extra(&flags);
         target.restart().unwrap();
-        Some(Self { target, url })
+        Self { target, url }
     }
 }

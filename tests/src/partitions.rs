@@ -51,15 +51,12 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts `size` members and moves the calling thread into their network. Returns `None` if the
-    /// server is not installed or namespaces are not allowed.
-    pub fn start(kind: &Kind, size: usize, mut launch: Launch) -> io::Result<Option<Self>> {
-        let Some(hosts) = Hosts::new(size)? else {
-            return Ok(None);
-        };
+    /// Starts `size` members and moves the calling thread into their network.
+    pub fn start(kind: &Kind, size: usize, mut launch: Launch) -> io::Result<Self> {
+        let hosts = Hosts::new(size)?;
         launch.hosts = Some(hosts.clone());
         let members = Target::cluster_as(kind, size, &[], &launch)?;
-        Ok(members.map(|members| Self { members, hosts }))
+        Ok(Self { members, hosts })
     }
 
     /// Waits for a leader and applies `fault` until [`Cluster::heal`].

@@ -5,29 +5,18 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use testkit::peer::{self, Tool};
-use testkit::skip::skip;
+use testkit::peer;
 use testkit::target::Target;
 
 /// The version of etcd whose files Stoa writes.
 pub const LEVEL: &str = "3.7";
 
-fn tool(name: &str, version: &str, all: Vec<Tool>) -> Option<PathBuf> {
-    let found = all
-        .into_iter()
-        .find(|tool| tool.version.starts_with(version));
-    if found.is_none() {
-        skip(&format!("no {name} {version} found"));
-    }
-    found.map(|tool| tool.path)
-}
-
-/// Finds etcdctl, etcdutl and etcd of this version. Records a skip if one is missing.
-pub fn tools(version: &str) -> Option<[PathBuf; 3]> {
-    let ctl = tool("etcdctl", version, peer::etcdctls())?;
-    let utl = tool("etcdutl", version, peer::etcdutls())?;
-    let etcd = tool("etcd", version, peer::etcds())?;
-    Some([ctl, utl, etcd])
+/// Finds etcdctl, etcdutl and etcd of this version.
+///
+/// # Panics
+/// If one is not installed.
+pub fn tools(version: &str) -> [PathBuf; 3] {
+    ["etcdctl", "etcdutl", "etcd"].map(|name| peer::require(name, version).path)
 }
 
 pub fn command(program: &Path, args: &[&str]) -> Command {

@@ -26,10 +26,11 @@ fn read_of(answer: &pb::TxnResponse) -> Vec<&pb::RangeResponse> {
 
 /// A write builds its whole response in one turn, so only a few large ones may run at once.
 #[test]
+#[ignore = "tests/run system"]
 fn changes_that_tell_much_run_few_at_once() {
     const KEYS: usize = 12_000;
     const CHANGES: usize = 24;
-    let target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(2), &[]).unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
         fill(&client, KEYS).await;
@@ -65,10 +66,11 @@ fn changes_that_tell_much_run_few_at_once() {
 /// Regression test. A write is evaluated in one turn, so a few KB of filtered `limit: 1` ranges,
 /// each scanning all keys, blocked every other request.
 #[test]
+#[ignore = "tests/run system"]
 fn a_change_that_looks_at_all_keys_again_and_again_is_refused_and_changes_nothing() {
     const KEYS: usize = 20_000;
     for shards in [1, 2] {
-        let target = Target::start(Kind::Stoa(shards), &[]).unwrap().unwrap();
+        let target = Target::start(Kind::Stoa(shards), &[]).unwrap();
         run(async {
             let client = Client::connect(target.addr()).await.unwrap();
             fill(&client, KEYS).await;
@@ -101,8 +103,9 @@ fn a_change_that_looks_at_all_keys_again_and_again_is_refused_and_changes_nothin
 
 /// Permits limit their concurrency, so many clients together cannot stall a core either.
 #[test]
+#[ignore = "tests/run system"]
 fn a_change_that_looks_at_many_keys_for_one_needs_a_permit() {
-    let target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
         fill(&client, 10_000).await;
@@ -120,10 +123,11 @@ fn a_change_that_looks_at_many_keys_for_one_needs_a_permit() {
 
 /// A write retains only the keys that can appear in its response, for any sort order.
 #[test]
+#[ignore = "tests/run system"]
 fn a_change_that_reads_the_first_of_many_keys_keeps_no_others() {
     const KEYS: usize = 20_000;
     const MOST_MB: u64 = 40;
-    let target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
         fill(&client, KEYS).await;
@@ -154,9 +158,10 @@ fn a_change_that_reads_the_first_of_many_keys_keeps_no_others() {
 /// Each read looks small. The total size is known only after reading, and the write then waits for
 /// a permit.
 #[test]
+#[ignore = "tests/run system"]
 fn changes_that_turn_out_to_tell_or_to_load_much_need_a_permit() {
     for shards in [1, 2] {
-        let mut target = Target::start(Kind::Stoa(shards), &[]).unwrap().unwrap();
+        let mut target = Target::start(Kind::Stoa(shards), &[]).unwrap();
         let value = vec![b'v'; 1 << 20];
         let one = |n: usize| pb::RangeRequest {
             key: format!("k{}", n % 48).into(),
@@ -203,9 +208,10 @@ fn changes_that_turn_out_to_tell_or_to_load_much_need_a_permit() {
 /// Each shard's part is small but the total is large. Each part used to get the whole response
 /// budget.
 #[test]
+#[ignore = "tests/run system"]
 fn a_change_that_tells_a_little_of_each_shard_needs_a_permit_for_all() {
     const READS: usize = 24;
-    let target = Target::start(Kind::Stoa(4), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(4), &[]).unwrap();
     let value = vec![b'v'; 256 << 10];
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
@@ -229,12 +235,11 @@ fn a_change_that_tells_a_little_of_each_shard_needs_a_permit_for_all() {
 /// Watchers with `prev_kv` get every previous value, although a large delete does not preload them.
 /// Preloading used as much memory as the data.
 #[test]
+#[ignore = "tests/run system"]
 fn a_delete_of_many_keys_loads_few_former_values_and_watchers_are_told_all() {
     const KEYS: usize = 2000;
     const MOST_MB: u64 = 64;
-    let mut target = Target::start(Kind::Stoa(1), &["--page-cache-bytes", "67108864"])
-        .unwrap()
-        .unwrap();
+    let mut target = Target::start(Kind::Stoa(1), &["--page-cache-bytes", "67108864"]).unwrap();
     let value = vec![b'v'; 64 << 10];
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
@@ -285,9 +290,10 @@ fn a_delete_of_many_keys_loads_few_former_values_and_watchers_are_told_all() {
 
 /// For every sort order, a range after a transaction's own writes matches a later read.
 #[test]
+#[ignore = "tests/run system"]
 fn a_change_reads_what_it_wrote_in_every_order() {
     for shards in [1, 3] {
-        let target = Target::start(Kind::Stoa(shards), &[]).unwrap().unwrap();
+        let target = Target::start(Kind::Stoa(shards), &[]).unwrap();
         run(async {
             let client = Client::connect(target.addr()).await.unwrap();
             fill(&client, 60).await;
@@ -330,8 +336,9 @@ fn a_change_reads_what_it_wrote_in_every_order() {
 
 /// The compare gets a small permit, whose estimate omits the single keys that follow.
 #[test]
+#[ignore = "tests/run system"]
 fn a_read_only_transaction_that_outgrows_its_permit_is_answered_whole() {
-    let target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let value = vec![b'v'; 1 << 20];
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();

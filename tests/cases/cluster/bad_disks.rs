@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use testkit::client::{pb, run};
+use testkit::limit::Deadline;
 use testkit::page::page;
 use testkit::random::Random;
 use testkit::target::{Kind, Target};
@@ -47,9 +48,9 @@ async fn catch_up(target: &Target) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_member_with_damaged_files_is_made_anew_from_the_others() {
-    let targets = Target::cluster(&Kind::Stoa(2), 3, &[]);
-    let mut targets = targets.unwrap().unwrap();
+    let mut targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     // Each member in turn, beginning with the leader.
     let first = run(Target::leader(&targets));
@@ -92,11 +93,10 @@ fn a_member_with_damaged_files_is_made_anew_from_the_others() {
 /// Forcing must not turn damaged data into the truth. The intact member carries on, and a snapshot
 /// of it restores all three.
 #[test]
+#[ignore = "tests/run compat"]
 fn with_a_damaged_majority_only_the_intact_member_can_be_forced() {
-    let Some([etcdctl, ..]) = tools(LEVEL) else {
-        return;
-    };
-    let mut targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap().unwrap();
+    let [etcdctl, ..] = tools(LEVEL);
+    let mut targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     clients.more(100).unwrap();
     let log = clients.end().unwrap();
@@ -146,15 +146,14 @@ fn is_full(target: &Target) -> bool {
 }
 
 fn goes_on_beside_a_full_disk(pick: fn(usize) -> usize) {
-    let Some(volume) = Volume::mount(100).unwrap() else {
-        return;
-    };
-    let targets = Target::prepare_cluster(&Kind::Stoa(2), 3);
-    let mut targets = targets.unwrap().unwrap();
+    let volume = Volume::mount(100).unwrap();
+    let mut targets = Target::prepare_cluster(&Kind::Stoa(2), 3).unwrap();
     let data = volume.path().join("data");
     targets[0].set_extra(&["--data-dir", data.to_str().unwrap()]);
     Target::restart_all(&mut targets).unwrap();
+    let deadline = Deadline::start();
     while pick(run(Target::leader(&targets))) != 0 {
+        deadline.check();
         run(Target::move_leader(&targets)).unwrap();
     }
     let filling = volume.fill(64 << 10).unwrap();
@@ -179,7 +178,9 @@ fn goes_on_beside_a_full_disk(pick: fn(usize) -> usize) {
     let log = targets[0].process().log_text();
     assert!(log.contains("the disk is full"), "{log}");
     std::fs::remove_file(filling).unwrap();
+    let deadline = Deadline::start();
     while is_full(&targets[0]) {
+        deadline.check();
         clients.more(1).unwrap();
     }
     clients.more(50).unwrap();
@@ -188,25 +189,25 @@ fn goes_on_beside_a_full_disk(pick: fn(usize) -> usize) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_follower_whose_disk_is_full_holds_nobody_up() {
     goes_on_beside_a_full_disk(|leader| (leader + 1) % 3);
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_leader_whose_disk_is_full_has_another_one_lead() {
     goes_on_beside_a_full_disk(|leader| leader);
 }
 
 /// With all disks full the leader rejects puts. Recovery is the same as for a single node.
 #[test]
+#[ignore = "tests/run system"]
 fn a_cluster_whose_disks_are_all_full_says_so_and_is_left_from_inside() {
-    let targets = Target::prepare_cluster(&Kind::Stoa(2), 3);
-    let mut targets = targets.unwrap().unwrap();
+    let mut targets = Target::prepare_cluster(&Kind::Stoa(2), 3).unwrap();
     let mut volumes = Vec::new();
     for target in &mut targets {
-        let Some(volume) = Volume::mount(100).unwrap() else {
-            return;
-        };
+        let volume = Volume::mount(100).unwrap();
         let data = volume.path().join("data");
         target.set_extra(&["--data-dir", data.to_str().unwrap()]);
         volumes.push(volume);
@@ -237,7 +238,9 @@ fn a_cluster_whose_disks_are_all_full_says_so_and_is_left_from_inside() {
         let deleted = answered(async || client.delete_range(&all).await).await;
         let revision = deleted.header.unwrap().revision;
         // If a leader change loses the response, the retry finds the compaction done.
+        let deadline = Deadline::start();
         while let Err(status) = client.compact_at(revision, true).await {
+            deadline.check();
             if status.message.contains("has been compacted") {
                 break;
             }
@@ -248,7 +251,9 @@ fn a_cluster_whose_disks_are_all_full_says_so_and_is_left_from_inside() {
             own.defragment(&pb::DefragmentRequest {}).await.unwrap();
         }
         // An alarm that is disarmed too early is raised again.
+        let deadline = Deadline::start();
         while client.put_pair("a", "1").await.is_err() {
+            deadline.check();
             for up in alarms().await {
                 let disarm = pb::AlarmRequest {
                     action: 2,

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use engine::node::route::shard_of;
 use testkit::client::{Client, Receiver, Sender, create, pb, run};
-use testkit::limit::WAIT_TIMEOUT;
+use testkit::limit::{Deadline, WAIT_TIMEOUT};
 use testkit::page::samples;
 use testkit::process::Process;
 use testkit::random::Random;
@@ -80,7 +80,9 @@ pub(super) async fn caught_up(target: &Target, all: &Acknowledged) {
         let client = Client::connect(target.addr()).await.ok()?;
         client.range(&count).await.ok().map(|told| told.count)
     };
+    let deadline = Deadline::start();
     while counted(target).await != Some(whole) {
+        deadline.check();
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -121,11 +123,10 @@ fn report_one_copy(targets: &[Target], direction: &str) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_member_that_was_away_for_long_is_brought_up_to_date() {
-    for kind in [Kind::Etcd, Kind::Stoa(SHARDS)] {
-        let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
-            return;
-        };
+    for kind in super::with_etcd_in_long_runs(Kind::Stoa(SHARDS)) {
+        let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         run(async {
             let mut all = Acknowledged::new();
             put_more(&targets[0], &mut all, 5).await;
@@ -158,10 +159,9 @@ async fn lose_one_disk(targets: &mut [Target], all: &mut Acknowledged) -> usize 
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_member_that_lost_its_disk_copies_the_data_of_another() {
-    let mut targets = Target::cluster(&Kind::Stoa(SHARDS), 3, &[])
-        .unwrap()
-        .unwrap();
+    let mut targets = Target::cluster(&Kind::Stoa(SHARDS), 3, &[]).unwrap();
     run(async {
         let mut all = Acknowledged::new();
         let lost = lose_one_disk(&mut targets, &mut all).await;
@@ -176,10 +176,9 @@ fn a_member_that_lost_its_disk_copies_the_data_of_another() {
 /// Data copied from one checkpoint is reused for the next, so the copy finishes even if the others
 /// checkpoint continuously.
 #[test]
+#[ignore = "tests/run system"]
 fn a_copy_ends_however_often_the_data_is_written_anew() {
-    let mut targets = Target::cluster(&Kind::Stoa(SHARDS), 3, &[])
-        .unwrap()
-        .unwrap();
+    let mut targets = Target::cluster(&Kind::Stoa(SHARDS), 3, &[]).unwrap();
     run(async {
         let mut all = Acknowledged::new();
         let lost = lose_one_disk(&mut targets, &mut all).await;
@@ -213,8 +212,9 @@ fn a_copy_ends_however_often_the_data_is_written_anew() {
 
 /// The leader has a corrupt page and detects it when sending it.
 #[test]
+#[ignore = "tests/run system"]
 fn a_member_that_lost_its_disk_copies_nothing_that_is_damaged() {
-    let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap().unwrap();
+    let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap();
     run(async {
         let mut all = Acknowledged::new();
         write_much(&targets, &mut all).await;
@@ -223,7 +223,9 @@ fn a_member_that_lost_its_disk_copies_nothing_that_is_damaged() {
         let end = written_end(&pages[0]).unwrap();
         flip_bit(&pages[0], end / 2, end / 2 + 2000, &mut Random(1)).unwrap();
         targets[2].restart().unwrap();
+        let deadline = Deadline::start();
         while Target::leader(&targets).await != 2 {
+            deadline.check();
             Target::move_leader(&targets).await.unwrap();
         }
         lose_disk(&mut targets[0]);
@@ -255,10 +257,9 @@ fn pause_during_copy(target: &Target) -> Option<Process> {
 
 /// The receiver is killed during the first copy, and the sender during the second.
 #[test]
+#[ignore = "tests/run system"]
 fn a_copy_ends_although_its_receiver_and_then_its_sender_are_killed() {
-    let mut targets = Target::cluster(&Kind::Stoa(SHARDS), 3, &[])
-        .unwrap()
-        .unwrap();
+    let mut targets = Target::cluster(&Kind::Stoa(SHARDS), 3, &[]).unwrap();
     let ids = [0, 1].map(|at: usize| format!("{:x}", run(id(&targets[at]))));
     let mut all = Acknowledged::new();
     targets[2].kill();
@@ -294,7 +295,9 @@ type Watch = (Sender<pb::WatchRequest>, Receiver<pb::WatchResponse>);
 
 /// Watches all keys from revision `from`, waiting for the member to accept connections.
 async fn watch_from(target: &Target, from: i64) -> Watch {
+    let deadline = Deadline::start();
     loop {
+        deadline.check();
         if let Ok(client) = Client::connect(target.addr()).await
             && let Ok((mut requests, responses)) = client.watch().await
             && requests.send(&create(all_keys(from))).is_ok()
@@ -344,8 +347,9 @@ pub(super) async fn until_purged(target: &Target, entries: f64) {
 
 /// Unlike a dead member, a paused one keeps its connections open.
 #[test]
+#[ignore = "tests/run system"]
 fn a_paused_member_holds_nobody_up_and_its_watcher_sees_no_gap() {
-    let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap().unwrap();
+    let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap();
     let follower = (run(Target::leader(&targets)) + 1) % 3;
     let paused = targets.remove(follower);
     run(async {
@@ -362,7 +366,9 @@ fn a_paused_member_holds_nobody_up_and_its_watcher_sees_no_gap() {
         let last = *all.keys().next_back().unwrap();
         let client = connect(&targets[0]).await;
         // If a leader change loses the response, the retry finds the compaction done.
+        let deadline = Deadline::start();
         while let Err(status) = client.compact_at(last, false).await {
+            deadline.check();
             if status.message.contains("has been compacted") {
                 break;
             }

@@ -31,9 +31,7 @@ const FAULTS_OF_FIVE: [(&str, Fault); 3] = [
 ];
 
 fn goes_on_despite(kind: &Kind, size: usize, faults: &[(&str, Fault)]) {
-    let Some(cluster) = Cluster::start(kind, size, Launch::default()).unwrap() else {
-        return;
-    };
+    let cluster = Cluster::start(kind, size, Launch::default()).unwrap();
     let clients = Clients::start(&cluster.members, WRITERS, TIMEOUT);
     for &(what, fault) in faults {
         clients.more(50).unwrap();
@@ -48,16 +46,15 @@ fn goes_on_despite(kind: &Kind, size: usize, faults: &[(&str, Fault)]) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn stoa_goes_on_while_a_quorum_is_connected() {
-    goes_on_despite(&Kind::Stoa(4), 3, &FAULTS);
+    for kind in with_etcd_in_long_runs(Kind::Stoa(4)) {
+        goes_on_despite(&kind, 3, &FAULTS);
+    }
 }
 
 #[test]
-fn etcd_goes_on_while_a_quorum_is_connected() {
-    goes_on_despite(&Kind::Etcd, 3, &FAULTS);
-}
-
-#[test]
+#[ignore = "tests/run system"]
 fn five_members_go_on_when_they_are_split() {
     for kind in with_etcd_in_long_runs(Kind::Stoa(2)) {
         goes_on_despite(&kind, 5, &FAULTS_OF_FIVE);
@@ -65,11 +62,10 @@ fn five_members_go_on_when_they_are_split() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_member_that_is_behind_hashes_only_the_revisions_that_it_has() {
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
-        let Some(cluster) = Cluster::start(&kind, 3, Launch::default()).unwrap() else {
-            return;
-        };
+        let cluster = Cluster::start(&kind, 3, Launch::default()).unwrap();
         let follower = (run(Target::leader(&cluster.members)) + 1) % 3;
         let [behind, other] = [follower, (follower + 1) % 3].map(|at| &cluster.members[at]);
         let write = |target| run(async { put(&connect(target).await, "k", "v").await });

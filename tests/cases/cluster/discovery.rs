@@ -29,14 +29,11 @@ async fn names(member: &Target) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn members_meet_at_another_etcd() {
     for (kind, other) in [(Kind::Etcd, Kind::Stoa(1)), (Kind::Stoa(2), Kind::Etcd)] {
-        let Some(mut registry) = Target::start(other, &[]).unwrap() else {
-            return;
-        };
-        let Some(mut targets) = Target::prepare_cluster(&kind, 4).unwrap() else {
-            return;
-        };
+        let mut registry = Target::start(other, &[]).unwrap();
+        let mut targets = Target::prepare_cluster(&kind, 4).unwrap();
         let endpoint = registry.addr().to_string();
         for target in &mut targets {
             let endpoints = format!("--discovery-endpoints=http://127.0.0.1:1,{endpoint}");
@@ -103,11 +100,10 @@ fn serve_dns(socket: &UdpSocket, ports: &[u16]) {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn members_are_records_of_the_dns() {
     for kind in kinds() {
-        let Some(hosts) = Hosts::new(DNS_HOST).unwrap() else {
-            return;
-        };
+        let hosts = Hosts::new(DNS_HOST).unwrap();
         let dns: SocketAddr = (Hosts::address(DNS_HOST), 53).into();
         hosts.resolve_at(Hosts::address(DNS_HOST)).unwrap();
         let socket = Arc::new(UdpSocket::bind(dns).unwrap());
@@ -120,8 +116,7 @@ fn members_are_records_of_the_dns() {
             "--discovery-srv=example.test",
             "--discovery-srv-name=here",
         ];
-        let prepared = Target::prepare_cluster_as(&kind, 3, &flags, &launch).unwrap();
-        let Some(mut targets) = prepared else { return };
+        let mut targets = Target::prepare_cluster_as(&kind, 3, &flags, &launch).unwrap();
         let ports: Vec<u16> = targets.iter().map(port_of).collect();
         std::thread::spawn(move || serve_dns(&socket, &ports));
         Target::restart_all(&mut targets).unwrap();

@@ -7,6 +7,7 @@ use std::process::Output;
 
 use serde_json::Value;
 use testkit::client::run;
+use testkit::limit::Deadline;
 use testkit::target::{Kind, Target};
 use tests::snapshots::{LEVEL, command, said, tools};
 
@@ -58,10 +59,12 @@ struct Story {
 }
 
 impl Story {
-    fn begin(kind: &Kind) -> Option<Story> {
-        let [etcdctl, ..] = tools(LEVEL)?;
-        let targets = Target::cluster(kind, 3, &PATIENT).unwrap()?;
+    fn begin(kind: &Kind) -> Story {
+        let [etcdctl, ..] = tools(LEVEL);
+        let targets = Target::cluster(kind, 3, &PATIENT).unwrap();
+        let deadline = Deadline::start();
         while run(Target::leader(&targets)) != 0 {
+            deadline.check();
             run(Target::move_leader(&targets)).unwrap();
         }
         let mut story = Story {
@@ -71,7 +74,7 @@ impl Story {
             ids: Vec::new(),
         };
         story.learn_ids();
-        Some(story)
+        story
     }
 
     /// Looks up ids by peer URL, which also works for members that have not started.
@@ -112,7 +115,9 @@ impl Story {
             .into_iter()
             .chain(words)
             .collect();
+        let deadline = Deadline::start();
         loop {
+            deadline.check();
             let out = command(&self.etcdctl, &args).output().unwrap();
             let errors = String::from_utf8_lossy(&out.stderr);
             let text = String::from_utf8_lossy(&out.stdout);
@@ -221,18 +226,15 @@ fn mask(json: &mut Value) {
 /// Runs a scenario against etcd and Stoa concurrently and compares the transcripts.
 fn assert_same_output(story: fn(&mut Story)) {
     let tell = |kind: Kind| {
-        let mut begun = Story::begin(&kind)?;
+        let mut begun = Story::begin(&kind);
         story(&mut begun);
-        Some(begun.end())
+        begun.end()
     };
     let (etcd, stoa) = std::thread::scope(|scope| {
         let etcd = scope.spawn(|| tell(Kind::Etcd));
         let stoa = tell(Kind::Stoa(2));
         (etcd.join().unwrap(), stoa)
     });
-    let (Some(etcd), Some(stoa)) = (etcd, stoa) else {
-        return;
-    };
     let both = etcd.iter().zip(&stoa);
     let differ: Vec<_> = both.filter(|(etcd, stoa)| etcd != stoa).collect();
     assert!(differ.is_empty(), "etcd's first: {differ:#?}");
@@ -240,6 +242,7 @@ fn assert_same_output(story: fn(&mut Story)) {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn members_come_and_go_by_etcdctl() {
     assert_same_output(|story| {
         story.type_at(&[1], "member list");
@@ -262,7 +265,9 @@ fn members_come_and_go_by_etcdctl() {
         start(&mut story.targets, 3);
         story.type_at(&[3], "get k");
         let promote = format!("member promote {id}");
+        let deadline = Deadline::start();
         while !story.type_at(&[2], &promote).status.success() {
+            deadline.check();
             // The learner has not caught up yet; drop the retries from the transcript.
             story.told.pop();
         }
@@ -285,6 +290,7 @@ fn members_come_and_go_by_etcdctl() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_cluster_is_looked_at_by_etcdctl() {
     assert_same_output(|story| {
         for n in 0..5 {
@@ -309,7 +315,7 @@ fn a_cluster_is_looked_at_by_etcdctl() {
         story
             .told
             .push((typed.replace(file.to_str().unwrap(), "FILE"), masked));
-        let [_, etcdutl, _] = tools(LEVEL).unwrap();
+        let [_, etcdutl, _] = tools(LEVEL);
         let status = ["snapshot", "status", file.to_str().unwrap(), "-w", "json"];
         let status: Value =
             serde_json::from_str(&said(command(&etcdutl, &status)).unwrap()).unwrap();

@@ -17,9 +17,7 @@ fn goes_on(kind: &Kind) {
         peer_delay: Some(WAY),
         ..Launch::default()
     };
-    let Some(targets) = Target::cluster_as(kind, 3, &[], &launch).unwrap() else {
-        return;
-    };
+    let targets = Target::cluster_as(kind, 3, &[], &launch).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     for round in 0..6 {
         clients.more(30).unwrap();
@@ -31,8 +29,9 @@ fn goes_on(kind: &Kind) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn members_far_apart_go_on_over_connections_that_break() {
-    for kind in [Kind::Etcd, Kind::Stoa(4)] {
+    for kind in super::with_etcd_in_long_runs(Kind::Stoa(4)) {
         goes_on(&kind);
     }
 }

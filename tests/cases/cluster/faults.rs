@@ -25,11 +25,10 @@ fn restart_with_two_peer_urls(target: &mut Target) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn five_members_go_on_without_two() {
-    for kind in [Kind::Etcd, Kind::Stoa(2)] {
-        let Some(mut targets) = Target::cluster(&kind, 5, &[]).unwrap() else {
-            return;
-        };
+    for kind in super::with_etcd_in_long_runs(Kind::Stoa(2)) {
+        let mut targets = Target::cluster(&kind, 5, &[]).unwrap();
         let clients = Clients::start(&targets, WRITERS, TIMEOUT);
         // First the leader and a follower, then two followers.
         for first in [0, 1] {
@@ -49,6 +48,7 @@ fn five_members_go_on_without_two() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn members_start_in_every_order_after_all_were_killed() {
     const ORDERS: [[usize; 3]; 6] = [
         [0, 1, 2],
@@ -58,10 +58,8 @@ fn members_start_in_every_order_after_all_were_killed() {
         [2, 0, 1],
         [2, 1, 0],
     ];
-    for kind in [Kind::Etcd, Kind::Stoa(2)] {
-        let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
-            return;
-        };
+    for kind in super::with_etcd_in_long_runs(Kind::Stoa(2)) {
+        let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         let clients = Clients::start(&targets, WRITERS, TIMEOUT);
         for order in ORDERS {
             clients.more(50).unwrap();
@@ -76,9 +74,9 @@ fn members_start_in_every_order_after_all_were_killed() {
 
 /// Each core connects to the same-numbered core on other members, which may have fewer.
 #[test]
+#[ignore = "tests/run system"]
 fn members_with_different_numbers_of_cores_go_on() {
-    let targets = Target::prepare_cluster(&Kind::Stoa(4), 3);
-    let mut targets = targets.unwrap().unwrap();
+    let mut targets = Target::prepare_cluster(&Kind::Stoa(4), 3).unwrap();
     let give = |targets: &mut [Target], round: usize| {
         for (at, target) in targets.iter_mut().enumerate() {
             let cores = ["1", "2", "5"][(at + round) % 3];
@@ -103,10 +101,11 @@ fn members_with_different_numbers_of_cores_go_on() {
 
 /// The clients include watchers, which must see every revision. `STOA_KILLS` sets how often.
 #[test]
+#[ignore = "tests/run system"]
 fn shards_on_three_cores_survive_kills_of_the_leader() {
     let kills = std::env::var("STOA_KILLS").map_or(5, |kills| kills.parse().unwrap());
     let flags = ["--cores", "3", "--tuning-profile", "nvme-plp"];
-    let mut targets = Target::cluster(&Kind::Stoa(8), 3, &flags).unwrap().unwrap();
+    let mut targets = Target::cluster(&Kind::Stoa(8), 3, &flags).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     for _ in 0..kills {
         let leads = run(Target::leader(&targets));

@@ -14,7 +14,7 @@ use tests::partitions::{Cluster, FAULTS, Fault};
 
 use super::members::{of_one, start};
 use super::{WRITERS, kinds};
-use crate::clients::{go_story, has};
+use crate::clients::go_story;
 
 /// Errors that etcd's client sees during fail-overs.
 const REFUSALS: [&str; 11] = [
@@ -54,9 +54,8 @@ fn drive(program: &Path, endpoints: &str, faults: &[&str], mut inject: impl FnMu
     assert!(child.wait().unwrap().success());
 }
 
-/// Built once, since the tests run concurrently. `None` if Go is not installed.
-static PROGRAM: LazyLock<Option<PathBuf>> =
-    LazyLock::new(|| has("go", &["version"]).then(|| go_story("failover")));
+/// Built once, since the tests run concurrently.
+static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| go_story("failover"));
 
 fn endpoints(targets: &[Target]) -> String {
     let endpoints: Vec<String> = targets.iter().map(|it| it.addr().to_string()).collect();
@@ -64,12 +63,11 @@ fn endpoints(targets: &[Target]) -> String {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn etcds_go_client_goes_through_fail_overs() {
-    let Some(program) = &*PROGRAM else { return };
+    let program = &*PROGRAM;
     for kind in kinds() {
-        let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
-            return;
-        };
+        let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         let mut gone = 0;
         let faults = ["kill", "start", "stop", "start", "kill", "start"];
         drive(program, &endpoints(&targets), &faults, |fault| {
@@ -88,16 +86,15 @@ fn etcds_go_client_goes_through_fail_overs() {
 /// The client keeps sending every third request to a member that is cut off, so it makes too little
 /// progress to wait for. Each fault lasts until other clients have written past it.
 #[test]
+#[ignore = "tests/run compat"]
 fn etcds_go_client_goes_through_partitions() {
-    let Some(program) = &*PROGRAM else { return };
+    let program = &*PROGRAM;
     let cuts = FAULTS
         .iter()
         .filter(|(_, fault)| matches!(fault, Fault::Cut(_)));
     let (names, cuts): (Vec<_>, Vec<_>) = cuts.copied().unzip();
-    for kind in [Kind::Etcd, Kind::Stoa(2)] {
-        let Some(cluster) = Cluster::start(&kind, 3, Launch::default()).unwrap() else {
-            return;
-        };
+    for kind in super::with_etcd_in_long_runs(Kind::Stoa(2)) {
+        let cluster = Cluster::start(&kind, 3, Launch::default()).unwrap();
         let mut cuts = cuts.iter();
         drive(program, &endpoints(&cluster.members), &names, |_| {
             cluster.inject(*cuts.next().unwrap()).unwrap();
@@ -110,8 +107,8 @@ fn etcds_go_client_goes_through_partitions() {
 }
 
 /// Runs the Go program that adds and removes a second member, and returns its transcript.
-fn change_members(program: &Path, kind: &Kind) -> Option<Vec<String>> {
-    let mut targets = of_one(kind, 1)?;
+fn change_members(program: &Path, kind: &Kind) -> Vec<String> {
+    let mut targets = of_one(kind, 1);
     let mut command = Command::new(program);
     for target in &targets {
         let named = target.named_url();
@@ -134,22 +131,18 @@ fn change_members(program: &Path, kind: &Kind) -> Option<Vec<String>> {
     }
     let status = child.wait().unwrap();
     assert!(status.success(), "{kind:?}: {transcript:#?}");
-    Some(transcript)
+    transcript
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn etcds_go_client_changes_the_members() {
-    if !has("go", &["version"]) {
-        return;
-    }
     let program = go_story("members");
     // Concurrently, because both wait five seconds before they remove a new member.
     let (etcd, stoa) = std::thread::scope(|scope| {
         let etcd = scope.spawn(|| change_members(&program, &Kind::Etcd));
         let stoa = change_members(&program, &Kind::Stoa(2));
-        (etcd.join().unwrap(), stoa.unwrap())
+        (etcd.join().unwrap(), stoa)
     });
-    if let Some(etcd) = etcd {
-        assert_eq!(etcd, stoa);
-    }
+    assert_eq!(etcd, stoa);
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use testkit::client::{Client, Status, delete_op, pair, pb, put_op, run, txn};
+use testkit::limit::Deadline;
 use testkit::page::samples;
 use testkit::target::{Kind, Target};
 
@@ -44,11 +45,11 @@ async fn ask(
 
 /// Stoa only: etcd drops proposals during a leadership transfer.
 #[test]
+#[ignore = "tests/run system"]
 fn a_leader_that_hands_over_fails_no_request() {
     // A long timeout prevents spurious elections on a busy machine.
     let patient = ["--election-timeout", "5000"];
-    let targets = Target::cluster(&Kind::Stoa(2), 3, &patient);
-    let targets = targets.unwrap().unwrap();
+    let targets = Target::cluster(&Kind::Stoa(2), 3, &patient).unwrap();
     let (is_over, rounds) = (Cell::new(false), Cell::new(0));
     run(async {
         let mut clients = Vec::new();
@@ -61,7 +62,9 @@ fn a_leader_that_hands_over_fails_no_request() {
         let moving = async {
             for _ in 0..MOVES {
                 let goal = rounds.get() + clients.len();
+                let deadline = Deadline::start();
                 while rounds.get() < goal {
+                    deadline.check();
                     tokio::time::sleep(Duration::from_millis(1)).await;
                 }
                 let next = Target::move_leader(&targets).await?;
@@ -80,10 +83,10 @@ fn a_leader_that_hands_over_fails_no_request() {
 
 /// Followers forward calls as soon as they know the new leader, which may not be ready for them.
 #[test]
+#[ignore = "tests/run system"]
 fn a_new_leader_never_denies_a_lease_that_its_predecessor_granted() {
     let patient = ["--election-timeout", "5000"];
-    let targets = Target::cluster(&Kind::Stoa(2), 3, &patient);
-    let targets = targets.unwrap().unwrap();
+    let targets = Target::cluster(&Kind::Stoa(2), 3, &patient).unwrap();
     run(async {
         let mut clients = Vec::new();
         for target in &targets {
@@ -112,17 +115,19 @@ fn a_new_leader_never_denies_a_lease_that_its_predecessor_granted() {
 
 /// A member that has just died may be as up to date as the live ones.
 #[test]
+#[ignore = "tests/run system"]
 fn a_leader_that_stops_hands_over_to_one_that_is_there() {
     // A transfer to a dead member would wait this long.
     let patient = ["--election-timeout", "5000"];
-    let targets = Target::cluster(&Kind::Stoa(2), 5, &patient);
-    let mut targets = targets.unwrap().unwrap();
+    let mut targets = Target::cluster(&Kind::Stoa(2), 5, &patient).unwrap();
     run(async {
         let leader = Target::leader(&targets).await;
         let client = super::connect(&targets[leader]).await;
         super::put(&client, "k", "v").await;
         let until = async |name: &str, value: f64| {
+            let deadline = Deadline::start();
             while samples(targets[leader].addr())[name] != value {
+                deadline.check();
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
@@ -146,15 +151,14 @@ fn a_leader_that_stops_hands_over_to_one_that_is_there() {
 
 /// Followers leave auto-compaction to the leader.
 #[test]
+#[ignore = "tests/run compat"]
 fn whoever_leads_compacts_by_itself() {
     let flags = [
         "--auto-compaction-mode=periodic",
         "--auto-compaction-retention=1s",
     ];
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
-        let Some(targets) = Target::cluster(&kind, 3, &flags).unwrap() else {
-            return;
-        };
+        let targets = Target::cluster(&kind, 3, &flags).unwrap();
         run(async {
             let client = connect(&targets[0]).await;
             // Check three successive leaders.
@@ -173,7 +177,9 @@ fn whoever_leads_compacts_by_itself() {
                     let read = client.range(&read).await;
                     read.map_or_else(|refused| refused.message != compacted, |_| true)
                 };
+                let deadline = Deadline::start();
                 while is_there().await {
+                    deadline.check();
                     put(&client, "k", "v").await;
                 }
             }

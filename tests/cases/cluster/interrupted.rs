@@ -8,7 +8,7 @@ use std::time::Instant;
 use futures::future::{Either, select};
 use prost::Message;
 use testkit::client::{pb, run};
-use testkit::limit::WAIT_TIMEOUT;
+use testkit::limit::{Deadline, WAIT_TIMEOUT};
 use testkit::target::{Kind, Target};
 use tests::clients::Clients;
 
@@ -45,7 +45,9 @@ fn interrupt(
             linearizable: false,
         };
         let due = pin!(async {
+            let deadline = Deadline::start();
             while let Ok(told) = client.member_list(&list).await {
+                deadline.check();
                 if moment == Moment::Sent || told.members.len() == count {
                     break;
                 }
@@ -75,10 +77,11 @@ fn interrupt(
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn members_are_added_and_removed_while_the_leader_is_killed() {
     // The strict check would refuse changes for five seconds after each restart.
     let flags = ["--strict-reconfig-check=false"];
-    let mut targets = Target::cluster(&Kind::Stoa(2), 3, &flags).unwrap().unwrap();
+    let mut targets = Target::cluster(&Kind::Stoa(2), 3, &flags).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     for moment in [Moment::Sent, Moment::Listed] {
         let mut newcomer = Target::newcomer(&targets[0]).unwrap();
@@ -103,9 +106,10 @@ fn members_are_added_and_removed_while_the_leader_is_killed() {
 
 /// The member that relays the call is killed, or the leader. Retries finish the change.
 #[test]
+#[ignore = "tests/run system"]
 fn a_learner_is_moved_and_promoted_while_members_are_killed() {
     let flags = ["--strict-reconfig-check=false"];
-    let mut targets = Target::cluster(&Kind::Stoa(2), 3, &flags).unwrap().unwrap();
+    let mut targets = Target::cluster(&Kind::Stoa(2), 3, &flags).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     let mut learner = Target::newcomer(&targets[0]).unwrap();
     learner.set_extra(&[flags[0], "--initial-cluster-state=existing"]);

@@ -36,8 +36,8 @@ struct Network {
 
 impl Network {
     /// Where `zone` says so, `m0.example.test` and so on resolve, and SRV names list the first.
-    fn new(zone: Zone) -> Option<Self> {
-        let hosts = Hosts::new(HOSTS).unwrap()?;
+    fn new(zone: Zone) -> Self {
+        let hosts = Hosts::new(HOSTS).unwrap();
         let dns = Hosts::address(HOSTS);
         hosts.resolve_under(dns, "search.test").unwrap();
         let socket = UdpSocket::bind(SocketAddr::from((dns, 53))).unwrap();
@@ -45,18 +45,17 @@ impl Network {
             hosts: Some(hosts.clone()),
             ..Launch::default()
         };
-        let prepared = Target::prepare_cluster_as(&Kind::Stoa(1), HOSTS, &[], &launch);
-        let mut targets = prepared.unwrap().unwrap();
+        let mut targets = Target::prepare_cluster_as(&Kind::Stoa(1), HOSTS, &[], &launch).unwrap();
         let alone = [targets[0].named_url()];
         targets[0].set_members(&alone);
         let is_published = Arc::new(AtomicBool::new(false));
         let (seen, port) = (is_published.clone(), port(&targets[0]));
         std::thread::spawn(move || serve(&socket, port, |name| zone(name, seen.load(SeqCst))));
-        Some(Self {
+        Self {
             hosts,
             targets,
             is_published,
-        })
+        }
     }
 
     fn spawn(&self, command: &mut Command) -> Process {
@@ -71,10 +70,10 @@ impl Network {
         process.wait_for_line(READY, 0, WAIT_TIMEOUT).unwrap();
     }
 
-    fn discovering(zone: Zone) -> Option<Self> {
-        let mut network = Self::new(zone)?;
+    fn discovering(zone: Zone) -> Self {
+        let mut network = Self::new(zone);
         network.targets[0].set_extra(&["--initial-cluster=", "--discovery-srv=example.test"]);
-        Some(network)
+        network
     }
 }
 
@@ -127,20 +126,18 @@ fn is_host(name: &str) -> bool {
 const LATE_HOSTS: Zone = |name, is_published| exists_if(is_published && is_host(name));
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_member_waits_for_its_own_name() {
-    let Some(mut network) = Network::new(LATE_HOSTS) else {
-        return;
-    };
+    let mut network = Network::new(LATE_HOSTS);
     let named = format!("m1=http://m0.example.test:{}", port(&network.targets[0]));
     network.targets[0].set_members(&[named]);
     network.assert_waits(0, "m0.example.test does not resolve");
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_name_that_never_resolves_ends_in_a_code_that_is_restarted() {
-    let Some(mut network) = Network::new(LATE_HOSTS) else {
-        return;
-    };
+    let mut network = Network::new(LATE_HOSTS);
     let target = &mut network.targets[0];
     target.set_members(&[format!("m1=http://m0.example.test:{}", port(target))]);
     let (status, output) = target.refused().unwrap();
@@ -148,10 +145,9 @@ fn a_name_that_never_resolves_ends_in_a_code_that_is_restarted() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_new_member_waits_for_the_name_that_it_was_added_with() {
-    let Some(mut network) = Network::new(LATE_HOSTS) else {
-        return;
-    };
+    let mut network = Network::new(LATE_HOSTS);
     let [first, second] = &mut network.targets[..] else {
         unreachable!()
     };
@@ -169,10 +165,9 @@ fn a_new_member_waits_for_the_name_that_it_was_added_with() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_new_member_waits_for_peers_that_are_down() {
-    let Some(mut network) = Network::new(LATE_HOSTS) else {
-        return;
-    };
+    let mut network = Network::new(LATE_HOSTS);
     let [first, second] = &mut network.targets[..] else {
         unreachable!()
     };
@@ -189,6 +184,7 @@ fn a_new_member_waits_for_peers_that_are_down() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn discovery_waits_for_records_that_are_late_or_fail_under_a_search_domain() {
     let late: Zone = |name, is_there| exists_if(is_host(name) || is_there && name == SRV_NAME);
     let failing: Zone = |name, is_there| match name.strip_suffix(".search.test") {
@@ -197,28 +193,25 @@ fn discovery_waits_for_records_that_are_late_or_fail_under_a_search_domain() {
         _ => exists_if(is_host(name)),
     };
     for (zone, waits) in [(late, "no SRV records"), (failing, "ServerFailure")] {
-        if let Some(network) = Network::discovering(zone) {
-            network.assert_waits(0, waits);
-        }
+        Network::discovering(zone).assert_waits(0, waits);
     }
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn discovery_goes_on_if_the_name_of_the_other_scheme_always_fails() {
     let zone: Zone = |name, _| match is_host(name) || name == SRV_NAME {
         true => RCODE::NoError,
         false => RCODE::ServerFailure,
     };
-    if let Some(mut network) = Network::discovering(zone) {
-        network.targets[0].restart().unwrap();
-    }
+    let mut network = Network::discovering(zone);
+    network.targets[0].restart().unwrap();
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_member_waits_for_the_address_that_it_listens_on() {
-    let Some(network) = Network::new(LATE_HOSTS) else {
-        return;
-    };
+    let network = Network::new(LATE_HOSTS);
     let address = |verb: &str| {
         let mut ip = network.hosts.command(0, Path::new("ip"));
         let net = format!("{}/24", Hosts::address(0));
@@ -233,10 +226,9 @@ fn a_member_waits_for_the_address_that_it_listens_on() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn the_gateway_starts_before_its_endpoints_resolve() {
-    let Some(network) = Network::new(LATE_HOSTS) else {
-        return;
-    };
+    let network = Network::new(LATE_HOSTS);
     let mut command = network.hosts.command(0, &stoa().unwrap());
     command.args(["gateway", "start", "--endpoints=m1.example.test:2379"]);
     let mut process = network.spawn(&mut command);

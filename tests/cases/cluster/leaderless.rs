@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use testkit::client::{Client, Status, create, pb, run};
-use testkit::limit::WAIT_TIMEOUT;
+use testkit::limit::{Deadline, WAIT_TIMEOUT};
 use testkit::page::page;
 use testkit::process::{Process, free_port};
 use testkit::target::{Kind, Target};
@@ -28,7 +28,9 @@ fn told<T>(answer: Result<T, Status>) -> (u32, String) {
 
 /// Waits until the member knows that there is no leader.
 async fn alone(client: &Client) {
+    let deadline = Deadline::start();
     loop {
+        deadline.check();
         let status = client.status(&pb::StatusRequest {}).await.unwrap();
         if status.leader == 0 {
             assert_eq!(status.errors, [NO_LEADER]);
@@ -145,7 +147,10 @@ async fn lose_the_others(targets: &mut [Target]) -> (Story, Vec<(u16, String)>) 
 
     // A stream without `hasleader` survives.
     others.iter().for_each(|at| targets[*at].restart().unwrap());
-    while plain.put_pair("k", "new").await.is_err() {}
+    let deadline = Deadline::start();
+    while plain.put_pair("k", "new").await.is_err() {
+        deadline.check();
+    }
     let is_new = |event: &pb::Event| event.kv.as_ref().is_some_and(|kv| kv.value == "new");
     while !events
         .next()
@@ -160,12 +165,11 @@ async fn lose_the_others(targets: &mut [Target]) -> (Story, Vec<(u16, String)>) 
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_member_without_a_leader_says_so_in_etcds_words() {
     let mut stories = Vec::new();
     for kind in kinds() {
-        let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
-            continue;
-        };
+        let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         stories.push((kind, run(lose_the_others(&mut targets))));
     }
     let is_same = |two: &[(Kind, _)]| two[0].1 == two[1].1;
@@ -174,11 +178,10 @@ fn a_member_without_a_leader_says_so_in_etcds_words() {
 
 /// The leader hangs without disconnecting, and the others lack a quorum.
 #[test]
+#[ignore = "tests/run compat"]
 fn a_leader_that_hangs_is_not_waited_for_for_ever() {
     for kind in kinds() {
-        let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
-            continue;
-        };
+        let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         run(async {
             let leads = Target::leader(&targets).await;
             let client = connect(&targets[(leads + 1) % 3]).await;
@@ -196,11 +199,10 @@ fn a_leader_that_hangs_is_not_waited_for_for_ever() {
 
 /// A leader does not notice immediately that it has lost its quorum.
 #[test]
+#[ignore = "tests/run compat"]
 fn what_a_leader_cannot_commit_is_answered_all_the_same() {
     for kind in kinds() {
-        let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
-            continue;
-        };
+        let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         run(async {
             let leads = Target::leader(&targets).await;
             let client = connect(&targets[leads]).await;
@@ -232,8 +234,9 @@ fn what_a_leader_cannot_commit_is_answered_all_the_same() {
 
 /// Without the deadline the follower would wait five seconds for the leader and report a timeout.
 #[test]
+#[ignore = "tests/run system"]
 fn a_forwarded_write_ends_at_its_deadline_and_is_never_repeated() {
-    let targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap().unwrap();
+    let targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap();
     run(async {
         let leader = Target::leader(&targets).await;
         let client = connect(&targets[(leader + 1) % 3]).await;
@@ -255,11 +258,10 @@ fn a_forwarded_write_ends_at_its_deadline_and_is_never_repeated() {
 
 /// Monitoring must be able to see that there is no leader.
 #[test]
+#[ignore = "tests/run compat"]
 fn monitoring_is_served_before_there_is_a_leader() {
     for kind in kinds() {
-        let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
-            continue;
-        };
+        let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         targets.iter_mut().for_each(Target::kill);
         let addr = SocketAddr::from(([127, 0, 0, 1], free_port().unwrap()));
         targets[0].set_extra(&["--listen-metrics-urls", &format!("http://{addr}")]);

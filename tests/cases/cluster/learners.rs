@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use testkit::client::{Status, pb, run};
+use testkit::limit::Deadline;
 use testkit::page::{page, samples};
 use testkit::target::{Kind, Target};
 
@@ -74,16 +75,25 @@ fn learns(targets: &mut [Target]) -> Vec<(u32, String)> {
             serializable: true,
             ..Default::default()
         };
-        while near.range(&old).await.unwrap().kvs.is_empty() {}
+        let deadline = Deadline::start();
+        while near.range(&old).await.unwrap().kvs.is_empty() {
+            deadline.check();
+        }
         let promote = pb::MemberPromoteRequest { id: learner };
         let path = "/etcdserverpb.Cluster/MemberPromote";
         // Retry until the learner is in sync.
+        let deadline = Deadline::start();
         while client
             .unary::<_, pb::MemberPromoteResponse>(path, &promote)
             .await
             .is_err()
-        {}
-        while near.put_pair("k", "w").await.is_err() {}
+        {
+            deadline.check();
+        }
+        let deadline = Deadline::start();
+        while near.put_pair("k", "w").await.is_err() {
+            deadline.check();
+        }
         let list = pb::MemberListRequest { linearizable: true };
         let told: pb::MemberListResponse = ask(&near, "Cluster/MemberList", &list).await;
         assert!(told.members.iter().all(|member| !member.is_learner));
@@ -94,7 +104,10 @@ fn learns(targets: &mut [Target]) -> Vec<(u32, String)> {
 
 fn promotions_are_counted(leader: &Target) {
     let name = "etcd_server_learner_promote_successes";
-    while samples(leader.addr()).get(name) != Some(&1.0) {}
+    let deadline = Deadline::start();
+    while samples(leader.addr()).get(name) != Some(&1.0) {
+        deadline.check();
+    }
     let (_, text) = page(leader.addr(), "/metrics").unwrap();
     let reason = "can only promote a learner member which is in sync with leader";
     let failed = "etcd_server_learner_promote_failures{Reason=";
@@ -103,12 +116,11 @@ fn promotions_are_counted(leader: &Target) {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn changes_are_refused_and_learners_answer_as_with_etcd() {
     let mut stories = Vec::new();
     for kind in kinds() {
-        let Some(mut targets) = of_one(&kind, 2) else {
-            continue;
-        };
+        let mut targets = of_one(&kind, 2);
         let mut story = run(refusals(&targets));
         story.extend(learns(&mut targets));
         stories.push((kind, story));
@@ -118,11 +130,10 @@ fn changes_are_refused_and_learners_answer_as_with_etcd() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn max_learners_is_the_number_of_learners_that_may_be_added() {
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
-        let Some(first) = Target::start(kind, &["--max-learners", "2"]).unwrap() else {
-            continue;
-        };
+        let first = Target::start(kind, &["--max-learners", "2"]).unwrap();
         let [one, two, three] = [(); 3].map(|()| {
             let newcomer = Target::newcomer(&first).unwrap();
             run(async { add(&connect(&first).await, &newcomer, true).await })

@@ -5,6 +5,7 @@
 use std::time::{Duration, Instant};
 
 use testkit::client::{Client, create, pair, pb, run};
+use testkit::limit::Deadline;
 use testkit::target::{Kind, Target};
 use tests::history::all_keys;
 
@@ -37,7 +38,9 @@ async fn left(client: &Client, lease: i64) -> i64 {
         id: lease,
         keys: true,
     };
+    let deadline = Deadline::start();
     loop {
+        deadline.check();
         if let Ok(told) = client.lease_time_to_live(&question).await {
             return told.ttl;
         }
@@ -46,7 +49,9 @@ async fn left(client: &Client, lease: i64) -> i64 {
 }
 
 async fn until(client: &Client, lease: i64, is_so: impl Fn(i64) -> bool) {
+    let deadline = Deadline::start();
     while !is_so(left(client, lease).await) {
+        deadline.check();
         tokio::time::sleep(PAUSE).await;
     }
 }
@@ -60,7 +65,9 @@ async fn renew(client: &Client, lease: i64) -> i64 {
             .ok()?;
         Some(answers.next().await.ok()??.ttl)
     };
+    let deadline = Deadline::start();
     loop {
+        deadline.check();
         if let Some(ttl) = once().await {
             return ttl;
         }
@@ -76,12 +83,11 @@ async fn lose_leader(targets: &mut [Target]) -> [usize; 3] {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_lease_has_its_whole_time_again_after_a_fail_over_and_then_ends() {
     const TTL: i64 = 12;
     for kind in kinds() {
-        let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
-            return;
-        };
+        let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         run(async {
             let leads = Target::leader(&targets).await;
             let near = connect(&targets[(leads + 1) % 3]).await;
@@ -111,12 +117,11 @@ fn a_lease_has_its_whole_time_again_after_a_fail_over_and_then_ends() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn leases_are_renewed_told_of_and_revoked_through_followers_after_fail_overs() {
     const TTL: i64 = 60;
     for kind in kinds() {
-        let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
-            return;
-        };
+        let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         run(async {
             let lease = grant(&connect(&targets[0]).await, TTL, &["a", "b"]).await;
             for _ in 0..2 {
@@ -129,7 +134,9 @@ fn leases_are_renewed_told_of_and_revoked_through_followers_after_fail_overs() {
                 until(&near, lease, |left| left < TTL - 1).await;
                 // The remaining TTL never rises without a renewal.
                 let before = left(&near, lease).await;
+                let deadline = Deadline::start();
                 while left(&near, lease).await <= before {
+                    deadline.check();
                     assert_eq!(renew(&near, lease).await, TTL, "{kind:?}");
                 }
                 targets[gone].restart().unwrap();
@@ -152,7 +159,9 @@ fn leases_are_renewed_told_of_and_revoked_through_followers_after_fail_overs() {
             let near = connect(&targets[next]).await;
             let revoke = pb::LeaseRevokeRequest { id: lease };
             // If a leader change loses the response, the retry finds the lease gone.
+            let deadline = Deadline::start();
             while let Err(status) = near.lease_revoke(&revoke).await {
+                deadline.check();
                 if status.message.contains("lease not found") {
                     break;
                 }
@@ -173,11 +182,10 @@ fn leases_are_renewed_told_of_and_revoked_through_followers_after_fail_overs() {
 
 /// Otherwise the second revoke could hit a new lease that reuses the id.
 #[test]
+#[ignore = "tests/run compat"]
 fn of_two_who_revoke_a_lease_one_is_told_that_there_is_none() {
     for kind in kinds() {
-        let Some(targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
-            return;
-        };
+        let targets = Target::cluster(&kind, 3, &[]).unwrap();
         run(async {
             let (one, other) = (connect(&targets[0]).await, connect(&targets[1]).await);
             for _ in 0..20 {
@@ -209,11 +217,10 @@ async fn answered_or_refused(client: &Client, revoke: &pb::LeaseRevokeRequest) -
 
 /// A lock's holder keeps renewing its lease. If that outlived the key, the lock had two holders.
 #[test]
+#[ignore = "tests/run compat"]
 fn leases_and_their_keys_end_together_when_the_leader_is_killed() {
     for (kind, size) in [(Kind::Etcd, 3), (Kind::Stoa(1), 1), (Kind::Stoa(3), 3)] {
-        let Some(mut targets) = Target::cluster(&kind, size, &[]).unwrap() else {
-            return;
-        };
+        let mut targets = Target::cluster(&kind, size, &[]).unwrap();
         let leases = run(async {
             let leads = Target::leader(&targets).await;
             let client = connect(&targets[leads]).await;

@@ -4,7 +4,7 @@
 
 use proto::v3lockpb as lo;
 use testkit::client::{Client, Status, pb, run};
-use testkit::limit::WAIT_TIMEOUT;
+use testkit::limit::{Deadline, WAIT_TIMEOUT};
 use testkit::process::Process;
 use testkit::target::{Kind, Target};
 use tests::snapshots::{LEVEL, command, said, tools};
@@ -22,14 +22,14 @@ struct Ctl {
 }
 
 impl Ctl {
-    fn of(targets: &[Target]) -> Option<Ctl> {
-        let [path, ..] = tools(LEVEL)?;
+    fn of(targets: &[Target]) -> Ctl {
+        let [path, ..] = tools(LEVEL);
         let endpoints: Vec<String> = targets.iter().map(Target::endpoint).collect();
-        Some(Ctl {
+        Ctl {
             path,
             endpoints: endpoints.join(","),
             home: targets[0].home().to_owned(),
-        })
+        }
     }
 
     fn start(&self, name: &str, args: &[&str]) -> Process {
@@ -44,12 +44,15 @@ impl Ctl {
 
     /// Waits until `prefix` has exactly `count` keys.
     fn until_there(&self, prefix: &str, count: usize) {
+        let deadline = Deadline::start();
         while self
             .ok(&["get", "--prefix", "--keys-only", prefix])
             .matches(prefix)
             .count()
             != count
-        {}
+        {
+            deadline.check();
+        }
     }
 }
 
@@ -69,10 +72,8 @@ fn fail_over(targets: &mut [Target]) {
 }
 
 fn goes_through_fail_overs(kind: &Kind) {
-    let Some(mut targets) = Target::cluster(kind, 3, &[]).unwrap() else {
-        return;
-    };
-    let Some(ctl) = Ctl::of(&targets) else { return };
+    let mut targets = Target::cluster(kind, 3, &[]).unwrap();
+    let ctl = Ctl::of(&targets);
     let mut owner = ctl.start("owner", &["lock", "l", TTL]);
     owner.wait_for_line("l/", 0, WAIT_TIMEOUT).unwrap();
     let mut waits = ctl.start("waits", &["lock", "l", TTL]);
@@ -94,6 +95,7 @@ fn goes_through_fail_overs(kind: &Kind) {
             .wait_for_line("keepalived with TTL(9)", from, WAIT_TIMEOUT)
             .unwrap();
         let key = format!("w/{round}");
+        let deadline = Deadline::start();
         while !command(
             &ctl.path,
             &["--endpoints", &ctl.endpoints, "put", &key, "v"],
@@ -102,7 +104,9 @@ fn goes_through_fail_overs(kind: &Kind) {
         .unwrap()
         .status
         .success()
-        {}
+        {
+            deadline.check();
+        }
         watch
             .wait_for_line(&format!("PUT\n{key}\nv\n"), 0, WAIT_TIMEOUT)
             .unwrap();
@@ -134,6 +138,7 @@ fn goes_through_fail_overs(kind: &Kind) {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn etcdctl_keeps_what_it_holds_through_fail_overs() {
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
         goes_through_fail_overs(&kind);
@@ -155,19 +160,21 @@ async fn until_in_queue(client: &Client, count: i64) {
         count_only: true,
         ..Default::default()
     };
-    while answered(async || client.range(&queue).await).await.count != count {}
+    let deadline = Deadline::start();
+    while answered(async || client.range(&queue).await).await.count != count {
+        deadline.check();
+    }
 }
 
 /// Waiters keep their queue position across a leadership transfer, and one that leaves afterwards
 /// does not block the others.
 #[test]
+#[ignore = "tests/run compat"]
 fn a_lock_of_the_servers_own_outlives_a_hand_over() {
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
         // A long timeout prevents spurious elections on a busy machine.
         let patient = ["--election-timeout", "5000"];
-        let Some(targets) = Target::cluster(&kind, 3, &patient).unwrap() else {
-            return;
-        };
+        let targets = Target::cluster(&kind, 3, &patient).unwrap();
         run(async {
             let leads = Target::leader(&targets).await;
             let near = connect(&targets[leads]).await.with_timeout(WAIT_TIMEOUT);

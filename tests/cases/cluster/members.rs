@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use testkit::client::{Client, Status, pb, run};
-use testkit::limit::WAIT_TIMEOUT;
+use testkit::env::number;
+use testkit::limit::{Deadline, WAIT_TIMEOUT};
 use testkit::page::samples;
-use testkit::skip::number;
 use testkit::target::{Kind, Launch, Target};
 use tests::clients::{ClientLog, Clients};
 
@@ -23,7 +23,9 @@ pub(super) async fn change<A: prost::Message + Default>(
     request: &impl prost::Message,
 ) -> Result<A, Status> {
     let path = format!("/etcdserverpb.Cluster/{call}");
+    let deadline = Deadline::start();
     loop {
+        deadline.check();
         match client.unary(&path, request).await {
             Err(status) if LATER.iter().any(|text| status.message.contains(text)) => {
                 tokio::time::sleep(Duration::from_millis(200)).await;
@@ -111,13 +113,13 @@ fn remove(targets: &mut [Target], at: usize) {
     targets[at].kill();
 }
 
-pub(super) fn of_one(kind: &Kind, newcomers: usize) -> Option<Vec<Target>> {
-    let mut targets = vec![Target::start(kind.clone(), &[]).unwrap()?];
+pub(super) fn of_one(kind: &Kind, newcomers: usize) -> Vec<Target> {
+    let mut targets = vec![Target::start(kind.clone(), &[]).unwrap()];
     for _ in 0..newcomers {
         let newcomer = Target::newcomer(&targets[0]).unwrap();
         targets.push(newcomer);
     }
-    Some(targets)
+    targets
 }
 
 /// For docs/reference/performance.md. Not asserted, because it depends on the machine.
@@ -175,12 +177,11 @@ fn shrink(targets: &mut Vec<Target>, size: usize) {
 
 /// As in etcd, a member that has only just connected does not count as healthy.
 #[test]
+#[ignore = "tests/run compat"]
 fn members_are_added_when_the_others_have_been_there_for_five_seconds() {
     for kind in kinds() {
         let begun = std::time::Instant::now();
-        let Some(targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
-            continue;
-        };
+        let targets = Target::cluster(&kind, 3, &[]).unwrap();
         let newcomer = Target::newcomer(&targets[0]).unwrap();
         let request = pb::MemberAddRequest {
             peer_urls: vec![newcomer.peer_url()],
@@ -194,11 +195,10 @@ fn members_are_added_when_the_others_have_been_there_for_five_seconds() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_cluster_grows_and_shrinks_while_clients_go_on() {
-    for kind in kinds() {
-        let Some(mut targets) = of_one(&kind, 0) else {
-            continue;
-        };
+    for kind in super::kinds_for_faults() {
+        let mut targets = of_one(&kind, 0);
         for _ in 0..number("STOA_CLUSTER_ROUNDS", 1) {
             // etcd needs five seconds per added member.
             let most = if kind == Kind::Etcd { 3 } else { 5 };
@@ -213,9 +213,10 @@ fn a_cluster_grows_and_shrinks_while_clients_go_on() {
 /// The new member inherits the first one's shard count, which differs from the default for a new
 /// multi-member cluster.
 #[test]
+#[ignore = "tests/run system"]
 fn a_member_starts_again_with_the_flags_that_it_came_with() {
     let flags = ["--cores", "1"];
-    let first = Target::start(Kind::StoaByDefault, &flags).unwrap().unwrap();
+    let first = Target::start(Kind::StoaByDefault, &flags).unwrap();
     let newcomer = Target::newcomer(&first).unwrap();
     let mut targets = [first, newcomer];
     admit(&mut targets, 1);
@@ -259,11 +260,10 @@ fn replace_oldest(targets: &mut Vec<Target>, is_lost: bool) {
 
 /// Replaces two members after they die, one at a time, and the third while it is running.
 #[test]
+#[ignore = "tests/run system"]
 fn every_member_can_be_replaced() {
     for kind in with_etcd_in_long_runs(Kind::StoaByDefault) {
-        let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
-            continue;
-        };
+        let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         for _ in 0..number("STOA_CLUSTER_ROUNDS", 1) {
             for is_lost in [true, true, false] {
                 replace_oldest(&mut targets, is_lost);
@@ -273,11 +273,10 @@ fn every_member_can_be_replaced() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_member_that_was_away_finds_the_others_where_they_went() {
-    for kind in kinds() {
-        let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
-            continue;
-        };
+    for kind in super::kinds_for_faults() {
+        let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         let clients = Clients::start(&targets[..2], WRITERS, TIMEOUT);
         targets[2].kill();
         for at in 0..2 {
@@ -297,14 +296,14 @@ fn a_member_that_was_away_finds_the_others_where_they_went() {
 
 /// Nobody is left who could tell it of the new members, and it is needed for their quorum.
 #[test]
+#[ignore = "tests/run system"]
 fn a_member_that_was_away_while_all_others_were_replaced_finds_their_successors() {
     finds_successors(&[], &Launch::default());
 }
 
 pub(super) fn finds_successors(flags: &[&str], launch: &Launch) {
     let flags = [flags, &["--strict-reconfig-check=false"]].concat();
-    let targets = Target::cluster_as(&Kind::Stoa(2), 3, &flags, launch);
-    let mut targets = targets.unwrap().unwrap();
+    let mut targets = Target::cluster_as(&Kind::Stoa(2), 3, &flags, launch).unwrap();
     let mut away = targets.remove(2);
     away.kill();
     for at in [2, 3] {
@@ -332,18 +331,20 @@ pub(super) fn finds_successors(flags: &[&str], launch: &Launch) {
 
 /// Host decommissioning scripts do this.
 #[test]
+#[ignore = "tests/run compat"]
 fn a_member_that_has_just_stopped_is_removed_at_once() {
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
-        let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
-            return;
-        };
+        let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         let leads = run(Target::leader(&targets));
         let goes = (leads + 1) % 3;
         let id = run(id(&targets[goes]));
         targets[goes].stop().unwrap();
         // Wait until the leader has noticed the disconnect.
         let leader = targets[leads].addr();
-        while samples(leader)["etcd_network_active_peers"] > 1.0 {}
+        let deadline = Deadline::start();
+        while samples(leader)["etcd_network_active_peers"] > 1.0 {
+            deadline.check();
+        }
         run(async {
             let client = connect(&targets[leads]).await;
             let request = pb::MemberRemoveRequest { id };
@@ -355,9 +356,10 @@ fn a_member_that_has_just_stopped_is_removed_at_once() {
 
 /// A pod's stop hook does this.
 #[test]
+#[ignore = "tests/run system"]
 fn a_member_answers_the_call_that_removes_it() {
     for kind in [Kind::Stoa(1), Kind::Stoa(4)] {
-        let mut targets = Target::cluster(&kind, 3, &[]).unwrap().unwrap();
+        let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         // A follower, then the leader.
         for after_leader in [1, 0] {
             let goes = (run(Target::leader(&targets)) + after_leader) % targets.len();

@@ -56,8 +56,9 @@ pub(super) fn copy_data(target: &mut Target) -> PathBuf {
 
 /// Stoa only: etcd panics.
 #[test]
+#[ignore = "tests/run system"]
 fn a_follower_that_is_put_back_to_an_older_copy_catches_up() {
-    let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap().unwrap();
+    let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap();
     let follower = (run(Target::leader(&targets)) + 1) % 3;
     let follower = &mut targets[follower];
     let copy = copy_data(follower);
@@ -73,8 +74,9 @@ fn a_follower_that_is_put_back_to_an_older_copy_catches_up() {
 
 /// The first control plane node of kubeadm keeps such flags. Stoa only: etcd rejoins by itself.
 #[test]
+#[ignore = "tests/run system"]
 fn a_wiped_founder_whose_flags_name_only_itself_is_refused_until_it_is_forced() {
-    let mut targets = of_one(&Kind::Stoa(1), 2).unwrap();
+    let mut targets = of_one(&Kind::Stoa(1), 2);
     admit(&mut targets[..2], 1);
     admit(&mut targets, 2);
     write(&targets[0], "k");
@@ -111,11 +113,10 @@ fn a_wiped_founder_whose_flags_name_only_itself_is_refused_until_it_is_forced() 
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_mistyped_peer_url_can_be_corrected_in_a_cluster_of_two() {
     for kind in with_etcd_in_long_runs(Kind::Stoa(2)) {
-        let Some(targets) = Target::cluster(&kind, 2, &[]).unwrap() else {
-            continue;
-        };
+        let targets = Target::cluster(&kind, 2, &[]).unwrap();
         for url in ["http://127.0.0.1:1".to_owned(), targets[1].peer_url()] {
             run(async {
                 let (id, peer_urls) = (id(&targets[1]).await, vec![url]);
@@ -132,21 +133,19 @@ fn a_mistyped_peer_url_can_be_corrected_in_a_cluster_of_two() {
 
 /// Stoa only: etcd admits the copy, which panics if its log is behind.
 #[test]
+#[ignore = "tests/run system"]
 fn a_copy_of_a_data_directory_has_no_vote() {
-    let mut targets = Target::cluster(&Kind::StoaByDefault, 3, &[])
-        .unwrap()
-        .unwrap();
+    let mut targets = Target::cluster(&Kind::StoaByDefault, 3, &[]).unwrap();
     run(async { put(&connect(&targets[1]).await, "k", "v").await });
     let copy = copy_data(&mut targets[1]);
     has_to_end(&targets, 1, |dir| std::fs::rename(&copy, dir).unwrap());
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_second_member_of_the_same_name_has_no_vote() {
     for kind in with_etcd_in_long_runs(Kind::StoaByDefault) {
-        let Some(targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
-            continue;
-        };
+        let targets = Target::cluster(&kind, 3, &[]).unwrap();
         has_to_end(&targets, 2, |_| {});
     }
 }
@@ -154,10 +153,9 @@ fn a_second_member_of_the_same_name_has_no_vote() {
 /// One member never started, another lost its data, and the only one with data is down.
 /// Stoa only: etcd does not support restarting a member without its data.
 #[test]
+#[ignore = "tests/run system"]
 fn members_without_data_do_not_begin_the_cluster_anew() {
-    let mut targets = Target::prepare_cluster(&Kind::StoaByDefault, 3)
-        .unwrap()
-        .unwrap();
+    let mut targets = Target::prepare_cluster(&Kind::StoaByDefault, 3).unwrap();
     Target::restart_all(&mut targets[..2]).unwrap();
     run(async { put(&connect(&targets[0]).await, "k", "v").await });
     targets[..2].iter_mut().for_each(Target::kill);
@@ -182,10 +180,9 @@ fn members_without_data_do_not_begin_the_cluster_anew() {
 /// Stoa only: etcd panics if the member is restored from the same snapshot, and may serve different
 /// data than the others if it is restored from another.
 #[test]
+#[ignore = "tests/run compat"]
 fn a_member_that_is_restored_again_is_refused() {
-    let Some([etcdctl, _, _]) = tools(LEVEL) else {
-        return;
-    };
+    let [etcdctl, _, _] = tools(LEVEL);
     let restore = |target: &Target, file: &Path| {
         said(restore_command(
             target,
@@ -195,11 +192,11 @@ fn a_member_that_is_restored_again_is_refused() {
         ))
         .unwrap();
     };
-    let first = Target::start(Kind::Stoa(3), &[]).unwrap().unwrap();
+    let first = Target::start(Kind::Stoa(3), &[]).unwrap();
     run(async { put(&connect(&first).await, "k", "v").await });
     let file = first.home().join("saved.db");
     said(save_command(&first, &etcdctl, &file)).unwrap();
-    let mut targets = Target::prepare_cluster(&Kind::Stoa(3), 3).unwrap().unwrap();
+    let mut targets = Target::prepare_cluster(&Kind::Stoa(3), 3).unwrap();
     targets.iter().for_each(|target| restore(target, &file));
     Target::restart_all(&mut targets).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
@@ -248,6 +245,7 @@ fn a_member_that_is_restored_again_is_refused() {
 
 /// Members 0 and 1 are running, 2 has never started, and 3 was never added.
 #[test]
+#[ignore = "tests/run system"]
 fn a_node_whose_flags_do_not_match_the_cluster_is_told_which() {
     const JOIN: &str = "--initial-cluster-state=existing";
     /// The node, the members that it names, its flags and what it is told.
@@ -277,7 +275,7 @@ fn a_node_whose_flags_do_not_match_the_cluster_is_told_which() {
             "--initial-cluster-token have to be the same",
         ),
     ];
-    let mut targets = Target::prepare_cluster(&Kind::Stoa(1), 3).unwrap().unwrap();
+    let mut targets = Target::prepare_cluster(&Kind::Stoa(1), 3).unwrap();
     Target::restart_all(&mut targets[..2]).unwrap();
     let stranger = Target::newcomer(&targets[0]).unwrap();
     targets.push(stranger);

@@ -17,9 +17,9 @@ const SLOW: [&str; 4] = ["--heartbeat-interval", "500", "--election-timeout", "5
 
 /// Stoa only: with these timers etcd reports that a removal timed out, yet applies it.
 #[test]
+#[ignore = "tests/run system"]
 fn a_member_that_lost_its_data_is_replaced_where_it_was() {
-    let targets = Target::cluster(&Kind::Stoa(2), 3, &SLOW);
-    let mut targets = targets.unwrap().unwrap();
+    let mut targets = Target::cluster(&Kind::Stoa(2), 3, &SLOW).unwrap();
     let existing = ["--initial-cluster-state", "existing"];
     for _ in 0..2 {
         let leads = run(Target::leader(&targets));
@@ -46,11 +46,10 @@ fn a_member_that_lost_its_data_is_replaced_where_it_was() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn the_leader_is_told_of_other_urls_through_any_member() {
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
-        let Some(targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
-            return;
-        };
+        let targets = Target::cluster(&kind, 3, &[]).unwrap();
         run(async {
             let leads = Target::leader(&targets).await;
             let other = connect(&targets[(leads + 1) % 3]).await;
@@ -78,11 +77,10 @@ fn the_leader_is_told_of_other_urls_through_any_member() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_learner_is_not_ready() {
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
-        let Some(first) = Target::start(kind, &[]).unwrap() else {
-            return;
-        };
+        let first = Target::start(kind, &[]).unwrap();
         let learner = Target::newcomer(&first).unwrap();
         let mut targets = [first, learner];
         run(async { add(&connect(&targets[0]).await, &targets[1], true).await }).unwrap();
@@ -96,8 +94,9 @@ fn a_learner_is_not_ready() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_member_that_waits_for_others_ends_when_it_is_told_to() {
-    let targets = Target::prepare_cluster(&Kind::Stoa(2), 3).unwrap().unwrap();
+    let targets = Target::prepare_cluster(&Kind::Stoa(2), 3).unwrap();
     let mut command = targets[0].command();
     let mut member = command.stderr(Stdio::piped()).spawn().unwrap();
     let mut log = BufReader::new(member.stderr.take().unwrap()).lines();

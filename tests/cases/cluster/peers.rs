@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use testkit::client::{pb, run};
+use testkit::limit::Deadline;
 use testkit::page::page;
 use testkit::target::{Kind, Target};
 
@@ -157,12 +158,11 @@ async fn move_leader(targets: &[Target]) -> usize {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn all_members_count_what_is_between_them() {
     let mut names = Vec::new();
     for kind in kinds() {
-        let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
-            continue;
-        };
+        let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         run(async {
             let ids = ids(&targets).await;
             for target in &targets {
@@ -218,7 +218,9 @@ async fn lags(targets: &mut [Target], ids: &[String], gone: usize) {
         let lags: Vec<f64> = samples.0.iter().filter(is_to).map(|lag| lag.2).collect();
         (lags.len() == shards).then(|| lags.iter().sum::<f64>())
     };
+    let deadline = Deadline::start();
     loop {
+        deadline.check();
         for n in 0..20 {
             put(
                 &connect(&targets[(gone + 1) % 3]).await,
@@ -250,8 +252,9 @@ async fn lags(targets: &mut [Target], ids: &[String], gone: usize) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn members_with_different_timers_warn_and_fail_over() {
-    let mut targets = Target::prepare_cluster(&Kind::Stoa(2), 3).unwrap().unwrap();
+    let mut targets = Target::prepare_cluster(&Kind::Stoa(2), 3).unwrap();
     for (target, timeout) in targets.iter_mut().zip(["1000", "1500", "3000"]) {
         target.set_extra(&["--election-timeout", timeout]);
     }

@@ -13,11 +13,10 @@ use super::members::admit;
 use super::{TIMEOUT, WRITERS, connect, kinds, put};
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_cluster_that_lost_its_majority_goes_on_with_one_member() {
     for kind in kinds() {
-        let Some(mut targets) = Target::cluster(&kind, 3, &[]).unwrap() else {
-            continue;
-        };
+        let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         let clients = Clients::start(&targets, WRITERS, TIMEOUT);
         clients.more(100).unwrap();
         let told = clients.end().unwrap();
@@ -59,16 +58,13 @@ fn saved(target: &Target, etcdctl: &Path) -> (ClientLog, PathBuf) {
 
 /// Restored data is not in any log, so a new member has to copy it.
 #[test]
+#[ignore = "tests/run compat"]
 fn a_restored_cluster_grows_and_its_new_members_have_all() {
-    let Some([etcdctl, etcdutl, _]) = tools(LEVEL) else {
-        return;
-    };
+    let [etcdctl, etcdutl, _] = tools(LEVEL);
     for kind in kinds() {
-        let Some(first) = Target::start(kind.clone(), &[]).unwrap() else {
-            continue;
-        };
+        let first = Target::start(kind.clone(), &[]).unwrap();
         let (told, file) = saved(&first, &etcdctl);
-        let mut targets = Target::prepare_cluster(&kind, 1).unwrap().unwrap();
+        let mut targets = Target::prepare_cluster(&kind, 1).unwrap();
         let newcomer = Target::newcomer(&targets[0]).unwrap();
         targets.push(newcomer);
         let (program, more) = match &kind {
@@ -93,14 +89,13 @@ fn a_restored_cluster_grows_and_its_new_members_have_all() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn one_file_restores_all_members_of_a_new_cluster() {
-    let Some([etcdctl, etcdutl, _]) = tools(LEVEL) else {
-        return;
-    };
+    let [etcdctl, etcdutl, _] = tools(LEVEL);
     for kind in [Kind::Etcd, Kind::Stoa(3)] {
-        let first = Target::start(kind.clone(), &[]).unwrap().unwrap();
+        let first = Target::start(kind.clone(), &[]).unwrap();
         let (told, file) = saved(&first, &etcdctl);
-        let mut targets = Target::prepare_cluster(&kind, 3).unwrap().unwrap();
+        let mut targets = Target::prepare_cluster(&kind, 3).unwrap();
         for target in &targets {
             let (program, more) = match target.is_stoa() {
                 true => (testkit::node::stoa().unwrap(), &["--shards", "3"][..]),

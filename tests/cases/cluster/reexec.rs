@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use testkit::client::{pb, run};
-use testkit::limit::WAIT_TIMEOUT;
+use testkit::limit::{Deadline, WAIT_TIMEOUT};
 use testkit::process::READY;
 use testkit::target::{Kind, Target};
 use tests::clients::Clients;
@@ -12,14 +12,13 @@ use tests::clients::Clients;
 use super::behind::{self, Acknowledged, INSTALLED};
 use super::members::admit;
 use super::{TIMEOUT, WRITERS, connect};
-use crate::reexec::{is_supported, status_of};
+use crate::reexec::{require_debug_build, status_of};
 
 #[test]
+#[ignore = "tests/run system"]
 fn members_that_re_execute_under_load_lose_nothing() {
-    if !is_supported() {
-        return;
-    }
-    let mut targets = Target::cluster(&Kind::Stoa(4), 3, &[]).unwrap().unwrap();
+    require_debug_build();
+    let mut targets = Target::cluster(&Kind::Stoa(4), 3, &[]).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     for after_leader in [0, 1, 0, 2] {
         clients.more(50).unwrap();
@@ -45,8 +44,9 @@ fn until_installed(target: &Target) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_forced_member_that_copies_a_checkpoint_does_not_force_again() {
-    let mut targets = Target::cluster(&Kind::Stoa(1), 1, &[]).unwrap().unwrap();
+    let mut targets = Target::cluster(&Kind::Stoa(1), 1, &[]).unwrap();
     targets[0].set_extra(&[
         "--force-new-cluster",
         "--strict-reconfig-check=false",
@@ -73,7 +73,9 @@ fn a_forced_member_that_copies_a_checkpoint_does_not_force_again() {
     run(async {
         // The last member has a vote once the other two can go on alone.
         behind::put_more(&targets[2], &mut all, 1).await;
+        let deadline = Deadline::start();
         while Target::leader(&targets).await != 2 {
+            deadline.check();
             let _ = Target::move_leader(&targets).await;
         }
         let [had, _] = behind::log_entries(&targets[0]);

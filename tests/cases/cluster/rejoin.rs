@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use testkit::client::{pb, run};
-use testkit::limit::WAIT_TIMEOUT;
+use testkit::limit::{Deadline, WAIT_TIMEOUT};
 use testkit::node::stoa;
 use testkit::process::{Process, READY};
 use testkit::target::{Kind, Launch, Target};
@@ -27,14 +27,14 @@ const KIND: Kind = Kind::Stoa(1);
 const PATIENT: [&str; 2] = ["--heartbeat-interval=10000", "--election-timeout=50000"];
 
 /// A snapshot with the key `k`, and the server whose directory holds it.
-fn snapshot() -> Option<(Target, PathBuf)> {
-    let [etcdctl, _, _] = tools(LEVEL)?;
-    let mut source = Target::start(KIND, &[]).unwrap().unwrap();
+fn snapshot() -> (Target, PathBuf) {
+    let [etcdctl, _, _] = tools(LEVEL);
+    let mut source = Target::start(KIND, &[]).unwrap();
     write(&source, "k");
     let file = source.home().join("saved.db");
     said(save_command(&source, &etcdctl, &file)).unwrap();
     source.kill();
-    Some((source, file))
+    (source, file)
 }
 
 fn restore(target: &Target, file: &Path, token: &str) {
@@ -44,8 +44,7 @@ fn restore(target: &Target, file: &Path, token: &str) {
 
 /// Three running members restored with `token`. The flags of each name it and those before it.
 fn restored(file: &Path, token: &str, flags: &[&str], launch: &Launch) -> Vec<Target> {
-    let prepared = Target::prepare_cluster_as(&KIND, 3, flags, launch);
-    let mut targets = prepared.unwrap().unwrap();
+    let mut targets = Target::prepare_cluster_as(&KIND, 3, flags, launch).unwrap();
     let all: Vec<String> = targets.iter().map(Target::named_url).collect();
     for (at, target) in targets.iter_mut().enumerate() {
         restore(target, file, token);
@@ -79,10 +78,9 @@ fn assert_refused(target: &Target, code: i32) -> String {
 
 /// With the default token the callers expect the ID that the flags give, and otherwise another.
 #[test]
+#[ignore = "tests/run compat"]
 fn a_wiped_first_member_of_a_restored_cluster_never_serves_and_can_rejoin() {
-    let Some((_source, file)) = snapshot() else {
-        return;
-    };
+    let (_source, file) = snapshot();
     for (token, peers_secured) in [("etcd-cluster", false), ("other", true)] {
         let launch = Launch {
             peers_secured,
@@ -107,10 +105,9 @@ fn a_wiped_first_member_of_a_restored_cluster_never_serves_and_can_rejoin() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_wiped_first_member_that_nobody_called_in_time_stops_when_one_does() {
-    let Some((_source, file)) = snapshot() else {
-        return;
-    };
+    let (_source, file) = snapshot();
     for token in ["etcd-cluster", "other"] {
         let mut targets = restored(&file, token, &[], &Launch::default());
         // The caller has to know that the first member served.
@@ -126,10 +123,9 @@ fn a_wiped_first_member_that_nobody_called_in_time_stops_when_one_does() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn two_wiped_members_do_not_begin_a_cluster_beside_a_restored_one() {
-    let Some((_source, file)) = snapshot() else {
-        return;
-    };
+    let (_source, file) = snapshot();
     let mut targets = restored(&file, "other", &[], &Launch::default());
     let all: Vec<String> = targets.iter().map(Target::named_url).collect();
     // The last member has to know that the others served.
@@ -148,8 +144,9 @@ fn two_wiped_members_do_not_begin_a_cluster_beside_a_restored_one() {
 
 /// The second member's flags name only the first, which in the second round has moved.
 #[test]
+#[ignore = "tests/run system"]
 fn a_wiped_member_rejoins_with_flags_that_name_part_of_the_cluster() {
-    let mut targets = Target::cluster(&KIND, 3, &[]).unwrap().unwrap();
+    let mut targets = Target::cluster(&KIND, 3, &[]).unwrap();
     write(&targets[0], "k");
     let gone = Target::newcomer(&targets[0]).unwrap().named_url();
     for other in [targets[0].named_url(), gone] {
@@ -163,11 +160,10 @@ fn a_wiped_member_rejoins_with_flags_that_name_part_of_the_cluster() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_member_that_is_restored_alone_yields_only_to_a_running_majority() {
-    let Some((_source, file)) = snapshot() else {
-        return;
-    };
-    let mut targets = Target::cluster(&KIND, 1, &[]).unwrap().unwrap();
+    let (_source, file) = snapshot();
+    let mut targets = Target::cluster(&KIND, 1, &[]).unwrap();
     for at in 1..3 {
         let newcomer = Target::newcomer(&targets[0]).unwrap();
         targets.push(newcomer);
@@ -196,11 +192,10 @@ fn a_member_that_is_restored_alone_yields_only_to_a_running_majority() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_member_that_is_left_over_does_not_stop_a_restored_majority() {
-    let Some((_source, file)) = snapshot() else {
-        return;
-    };
-    let mut targets = Target::cluster(&KIND, 3, &[]).unwrap().unwrap();
+    let (_source, file) = snapshot();
+    let mut targets = Target::cluster(&KIND, 3, &[]).unwrap();
     for target in &mut targets[..2] {
         wipe(target);
         restore(target, &file, "etcd-cluster");
@@ -217,14 +212,17 @@ fn a_member_that_is_left_over_does_not_stop_a_restored_majority() {
 
 /// The operator mistypes the URL of a new member.
 #[test]
+#[ignore = "tests/run system"]
 fn a_stranger_does_not_stop_a_single_member() {
-    let [single, stranger] = [(); 2].map(|()| Target::start(KIND, &[]).unwrap().unwrap());
+    let [single, stranger] = [(); 2].map(|()| Target::start(KIND, &[]).unwrap());
     run(async { add(&connect(&stranger).await, &single, true).await }).unwrap();
     let refusals = || {
         let log = std::fs::read_to_string(single.log_path()).unwrap();
         log.matches("cluster ID mismatch").count()
     };
+    let deadline = Deadline::start();
     while refusals() < 4 {
+        deadline.check();
         write(&single, "k");
     }
     write(&single, "k");
@@ -255,8 +253,9 @@ fn stale_peer(members: String) -> (String, Arc<AtomicU32>) {
 
 /// The peer has missed that the member was added, or that it took the place of a removed one.
 #[test]
+#[ignore = "tests/run system"]
 fn a_new_member_is_not_misled_by_a_stale_peer() {
-    let first = Target::start(KIND, &[]).unwrap().unwrap();
+    let first = Target::start(KIND, &[]).unwrap();
     write(&first, "k");
     for lists_predecessor in [false, true] {
         let mut newcomer = Target::newcomer(&first).unwrap();
@@ -269,7 +268,9 @@ fn a_new_member_is_not_misled_by_a_stale_peer() {
         newcomer.set_members(&[format!("stale={stale}"), newcomer.named_url()]);
         let mut process = spawn(&newcomer);
         // It asks ten times a second, and believes a leader's list after two seconds.
+        let deadline = Deadline::start();
         while answers.load(Ordering::Relaxed) < 30 {
+            deadline.check();
             assert!(
                 process.try_wait().unwrap().is_none(),
                 "{}",
@@ -289,8 +290,9 @@ fn a_new_member_is_not_misled_by_a_stale_peer() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn the_log_names_members_that_are_unreachable_or_dropped() {
-    let mut targets = Target::cluster(&KIND, 2, &[]).unwrap().unwrap();
+    let mut targets = Target::cluster(&KIND, 2, &[]).unwrap();
     let id = format!("{:x}", run(id(&targets[1])));
     let facts = [id, "\"m2\"".to_owned(), targets[1].peer_url()];
     targets.iter_mut().for_each(Target::kill);

@@ -21,8 +21,9 @@ const NEXT: u16 = 8;
 /// The exit code of a release that is too old.
 const OUTDATED: i32 = 25;
 
-fn etcdctl() -> Option<PathBuf> {
-    tools(LEVEL).map(|[etcdctl, ..]| etcdctl)
+fn etcdctl() -> PathBuf {
+    let [etcdctl, ..] = tools(LEVEL);
+    etcdctl
 }
 
 fn downgrade(etcdctl: &Path, target: &Target, args: &[&str]) -> Command {
@@ -95,10 +96,10 @@ fn refused(mut command: Command) -> String {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_cluster_goes_to_the_next_release_and_back_under_load() {
-    let Some(etcdctl) = etcdctl() else { return };
-    let targets = Target::cluster(&Kind::Stoa(3), 3, &[]).unwrap();
-    let mut targets = targets.unwrap();
+    let etcdctl = etcdctl();
+    let mut targets = Target::cluster(&Kind::Stoa(3), 3, &[]).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     for at in 0..3 {
         // The cluster stays at the old level until the last member upgrades.
@@ -152,10 +153,10 @@ fn a_cluster_goes_to_the_next_release_and_back_under_load() {
 
 /// At startup a member may read a recorded level for itself that is older than the one in its log.
 #[test]
+#[ignore = "tests/run compat"]
 fn members_that_are_killed_say_anew_which_release_they_are() {
-    let Some(etcdctl) = etcdctl() else { return };
-    let targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap();
-    let mut targets = targets.unwrap();
+    let etcdctl = etcdctl();
+    let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap();
     let kill_as = |targets: &mut [Target], level| {
         for target in targets {
             target.kill();
@@ -182,9 +183,10 @@ fn members_that_are_killed_say_anew_which_release_they_are() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn one_node_goes_to_the_next_release_and_back() {
-    let Some(etcdctl) = etcdctl() else { return };
-    let mut target = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let etcdctl = etcdctl();
+    let mut target = Target::start(Kind::Stoa(2), &[]).unwrap();
     is_at(std::slice::from_ref(&target), OWN);
     restart_as(&mut target, NEXT);
     is_at(std::slice::from_ref(&target), NEXT);
@@ -236,12 +238,11 @@ fn check_downgrade_answers(etcdctl: &Path, target: &Target, level: u16) {
 
 /// Stoa emulates its next release, because this one has no predecessor to go back to.
 #[test]
+#[ignore = "tests/run compat"]
 fn downgrades_are_answered_as_by_etcd() {
-    let Some(etcdctl) = etcdctl() else { return };
+    let etcdctl = etcdctl();
     for kind in with_etcd_in_long_runs(Kind::Stoa(1)) {
-        let Some(mut target) = Target::prepare(kind, &[]).unwrap() else {
-            continue;
-        };
+        let mut target = Target::prepare(kind, &[]).unwrap();
         let level = if target.is_stoa() { NEXT } else { OWN };
         target.play(level);
         target.restart().unwrap();

@@ -34,8 +34,8 @@ pub(super) fn words(flags: &[String]) -> Vec<&str> {
 }
 
 /// Starts a cluster, kills its leader under load and checks that nothing is lost.
-fn goes_on(kind: &Kind, flags: &[&str]) -> Option<Vec<Target>> {
-    let mut targets = Target::cluster_as(kind, 3, flags, &secured()).unwrap()?;
+fn goes_on(kind: &Kind, flags: &[&str]) -> Vec<Target> {
+    let mut targets = Target::cluster_as(kind, 3, flags, &secured()).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     clients.more(50).unwrap();
     let leads = run(Target::leader(&targets));
@@ -44,19 +44,18 @@ fn goes_on(kind: &Kind, flags: &[&str]) -> Option<Vec<Target>> {
     targets[leads].restart().unwrap();
     let told = clients.end().unwrap();
     run(told.check(&targets)).unwrap();
-    Some(targets)
+    targets
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn members_talk_by_tls_and_take_nobody_in_whom_they_do_not_trust() {
     let authority = TestCa::new();
     authority.make("member", 1, &["127.0.0.1"]);
     authority.make("other", 2, &["127.0.0.1"]);
     let named = flags(&authority, "member", "--peer-cert-allowed-cn member");
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
-        let Some(mut targets) = goes_on(&kind, &words(&named)) else {
-            return;
-        };
+        let mut targets = goes_on(&kind, &words(&named));
         // A new member joins the same way.
         let mut newcomer = Target::newcomer(&targets[0]).unwrap();
         let existing = ["--initial-cluster-state", "existing"];
@@ -93,6 +92,7 @@ fn members_talk_by_tls_and_take_nobody_in_whom_they_do_not_trust() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn members_make_their_certificates_where_that_is_asked_for() {
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
         // As in etcd, members cannot verify each other's auto-generated certificates.
@@ -101,6 +101,7 @@ fn members_make_their_certificates_where_that_is_asked_for() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_member_that_was_away_finds_the_successors_of_all_others_over_tls() {
     let authority = TestCa::new();
     authority.make("member", 1, &["127.0.0.1"]);
@@ -109,14 +110,13 @@ fn a_member_that_was_away_finds_the_successors_of_all_others_over_tls() {
 
 /// Every member needs its certificate before its own listener switches to TLS.
 #[test]
+#[ignore = "tests/run compat"]
 fn members_change_to_tls_one_after_the_other() {
     let authority = TestCa::new();
     authority.make("member", 1, &["127.0.0.1"]);
     let flags = flags(&authority, "member", "");
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
-        let Some(mut targets) = Target::cluster(&kind, 3, &words(&flags)).unwrap() else {
-            return;
-        };
+        let mut targets = Target::cluster(&kind, 3, &words(&flags)).unwrap();
         let clients = Clients::start(&targets, WRITERS, TIMEOUT);
         for at in 0..3 {
             clients.more(20).unwrap();
@@ -131,6 +131,7 @@ fn members_change_to_tls_one_after_the_other() {
 /// Separate server and client certificates, both marked as CAs, as short openssl recipes produce
 /// them.
 #[test]
+#[ignore = "tests/run compat"]
 fn members_connect_with_a_certificate_of_their_own_for_that() {
     let authority = TestCa::new();
     for (serial, name, usage) in [
@@ -148,7 +149,6 @@ fn members_connect_with_a_certificate_of_their_own_for_that() {
     let flags = flags(&authority, "server", &client);
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
         let targets = Target::cluster_as(&kind, 3, &words(&flags), &secured()).unwrap();
-        let Some(targets) = targets else { return };
         run(async { put(&connect(&targets[2]).await, "k", "v").await });
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use testkit::client::run;
-use testkit::skip::skip;
+use testkit::limit::Deadline;
 use testkit::target::{Kind, Target, disk_dir};
 use testkit::throttle::Throttle;
 use tests::clients::Clients;
@@ -21,11 +21,8 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// Throttles one member's disk and checks that clients progress. `what` waits for the expected
 /// reaction.
 fn goes_on_beside(pick: fn(usize) -> usize, what: fn(&[Target], usize)) {
-    let throttle = match Throttle::new(&disk_dir(), RATE) {
-        Ok(throttle) => throttle,
-        Err(why) => return skip(&why),
-    };
-    let targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap().unwrap();
+    let throttle = Throttle::new(&disk_dir(), RATE).unwrap();
+    let targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     clients.more(100).unwrap();
     let slow = pick(run(Target::leader(&targets)));
@@ -41,22 +38,31 @@ fn goes_on_beside(pick: fn(usize) -> usize, what: fn(&[Target], usize)) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_leader_whose_disk_stands_still_hands_over() {
     goes_on_beside(
         |leader| leader,
-        |targets, slow| while run(Target::leader(targets)) == slow {},
+        |targets, slow| {
+            let deadline = Deadline::start();
+            while run(Target::leader(targets)) == slow {
+                deadline.check();
+            }
+        },
     );
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_follower_whose_disk_stands_still_holds_nobody_up() {
     // The cause is logged in etcd's wording.
     let says_so = |targets: &[Target], slow: usize| {
+        let deadline = Deadline::start();
         while !targets[slow]
             .process()
             .log_text()
             .contains("slow fdatasync")
         {
+            deadline.check();
             std::thread::sleep(Duration::from_millis(20));
         }
     };
@@ -74,8 +80,9 @@ fn fail_disk(target: &Target) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_leader_whose_disk_fails_has_another_one_lead() {
-    let mut targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap().unwrap();
+    let mut targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     clients.more(100).unwrap();
     let failing = run(Target::leader(&targets));

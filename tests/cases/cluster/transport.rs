@@ -12,7 +12,6 @@ use testkit::client::{pb, run};
 use testkit::limit::WAIT_TIMEOUT;
 use testkit::page::samples;
 use testkit::process::{Process, free_port};
-use testkit::skip::skip;
 use testkit::target::{Kind, Launch, Target};
 use tests::authority::TestCa;
 
@@ -29,8 +28,7 @@ const EXISTING: &str = "--initial-cluster-state=existing";
 
 /// Three stopped members, after `change` has given each its advertised URL.
 fn prepare(flags: &[&str], launch: &Launch, change: impl FnMut(&mut Target)) -> Vec<Target> {
-    let targets = Target::prepare_cluster_as(&Kind::Stoa(3), 3, flags, launch);
-    let mut targets = targets.unwrap().unwrap();
+    let mut targets = Target::prepare_cluster_as(&Kind::Stoa(3), 3, flags, launch).unwrap();
     targets.iter_mut().for_each(change);
     let members: Vec<String> = targets.iter().map(Target::named_url).collect();
     targets.iter_mut().for_each(|it| it.set_members(&members));
@@ -65,12 +63,10 @@ fn works(targets: &mut [Target]) {
     assert_has(&targets[leads], "later");
 }
 
-/// Runs nginx in `dir` with `block` as its configuration. `None` if it is not installed.
-fn nginx(dir: &Path, block: &str) -> Option<Process> {
-    if !Path::new(NGINX).exists() || !Path::new(STREAM_MODULE).exists() {
-        skip("no nginx with its stream module");
-        return None;
-    }
+/// Runs nginx in `dir` with `block` as its configuration.
+fn nginx(dir: &Path, block: &str) -> Process {
+    let is_installed = Path::new(NGINX).exists() && Path::new(STREAM_MODULE).exists();
+    assert!(is_installed, "install nginx-light and libnginx-mod-stream");
     let whole = format!(
         "load_module {STREAM_MODULE}; daemon off; master_process off; pid nginx.pid; \
          error_log stderr; events {{}} {block}"
@@ -78,10 +74,11 @@ fn nginx(dir: &Path, block: &str) -> Option<Process> {
     std::fs::write(dir.join("nginx.conf"), whole).unwrap();
     let mut command = Command::new(NGINX);
     command.arg("-p").arg(dir).args(["-c", "nginx.conf"]);
-    Some(Process::spawn(&mut command, &dir.join("nginx.log")).unwrap())
+    Process::spawn(&mut command, &dir.join("nginx.log")).unwrap()
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn members_pass_a_plain_proxy_pass_of_nginx() {
     let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
     let mut servers = temporary.map(|it| format!("{it}_temp_path {it};")).concat();
@@ -96,9 +93,7 @@ fn members_pass_a_plain_proxy_pass_of_nginx() {
     let mut newcomer = Target::newcomer(&targets[0]).unwrap();
     hide(&mut newcomer);
     let block = format!("http {{ access_log off; {servers} }}");
-    let Some(_nginx) = nginx(targets[0].home(), &block) else {
-        return;
-    };
+    let _nginx = nginx(targets[0].home(), &block);
     works(&mut targets);
     targets.push(newcomer);
     admit(&mut targets, 3);
@@ -106,6 +101,7 @@ fn members_pass_a_plain_proxy_pass_of_nginx() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn members_pass_a_router_that_goes_by_sni_and_alpn() {
     let authority = TestCa::new();
     authority.make("member", 1, &["localhost", "127.0.0.1"]);
@@ -119,12 +115,12 @@ fn members_pass_a_router_that_goes_by_sni_and_alpn() {
              server {{ listen 127.0.0.1:{port}; ssl_preread on; proxy_pass $to{port}; }}"
         );
     });
-    if let Some(_nginx) = nginx(targets[0].home(), &format!("stream {{ {servers} }}")) {
-        works(&mut targets);
-    }
+    let _nginx = nginx(targets[0].home(), &format!("stream {{ {servers} }}"));
+    works(&mut targets);
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn members_talk_over_unix_sockets() {
     let authority = TestCa::new();
     authority.make("member", 1, &["localhost"]);
@@ -154,6 +150,7 @@ fn members_talk_over_unix_sockets() {
 
 /// The value is on its way for longer than an election timeout, and than a silent connection lives.
 #[test]
+#[ignore = "tests/run system"]
 fn heartbeats_pass_a_value_that_is_slow_and_its_connection_stays() {
     const VALUE_BYTES: usize = 1400 << 10;
     const SECONDS: usize = 23;

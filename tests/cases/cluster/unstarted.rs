@@ -50,8 +50,9 @@ fn announce(first: &Target, newcomer: &Target) -> u64 {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_second_member_that_never_starts_blocks_no_writes_and_can_be_removed() {
-    let mut targets = of_one(&Kind::Stoa(2), 1).unwrap();
+    let mut targets = of_one(&Kind::Stoa(2), 1);
     let id = announce(&targets[0], &targets[1]);
     let first = &mut targets[0];
     write(first, "added");
@@ -70,8 +71,9 @@ fn a_second_member_that_never_starts_blocks_no_writes_and_can_be_removed() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_second_member_counts_once_it_serves() {
-    let mut targets = of_one(&Kind::Stoa(2), 1).unwrap();
+    let mut targets = of_one(&Kind::Stoa(2), 1);
     announce(&targets[0], &targets[1]);
     write(&targets[0], "added");
     // The first member must remember that the second is to become a voter.
@@ -94,9 +96,10 @@ fn a_second_member_counts_once_it_serves() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn without_the_strict_check_several_members_are_added_first_and_started_later() {
     let first = Target::start(Kind::Stoa(2), &["--strict-reconfig-check=false"]);
-    let mut targets = vec![first.unwrap().unwrap()];
+    let mut targets = vec![first.unwrap()];
     // More than the default of `--max-learners`, which must not apply to them.
     for _ in 0..2 {
         let newcomer = Target::newcomer(&targets[0]).unwrap();

@@ -1,7 +1,7 @@
 //! The node itself, locks and elections, a mirror and a snapshot.
 
+use testkit::limit::Deadline;
 use testkit::peer;
-use testkit::skip::skip;
 use testkit::target::Target;
 use tests::snapshots;
 
@@ -49,7 +49,10 @@ pub fn locks(ctl: &Ctl) {
     first.wait_for_line("l/", 0, LIMIT).unwrap();
     let mut second = ctl.start(&["lock", "l"], "second");
     // Waiters queue by create revision; the second has its key but not the lock.
-    while ctl.json(&["get", "l/", "--prefix"])["count"] != 2 {}
+    let deadline = Deadline::start();
+    while ctl.json(&["get", "l/", "--prefix"])["count"] != 2 {
+        deadline.check();
+    }
     assert_eq!(second.log_text(), "");
     first.stop(LIMIT).unwrap();
     second.wait_for_line("l/", 0, LIMIT).unwrap();
@@ -61,7 +64,10 @@ pub fn elections(ctl: &Ctl) {
     let mut observer = ctl.start(&["elect", "-l", "e"], "observer");
     observer.wait_for_line("one", 0, LIMIT).unwrap();
     let mut next = ctl.start(&["elect", "e", "two"], "next");
-    while ctl.json(&["get", "e/", "--prefix"])["count"] != 2 {}
+    let deadline = Deadline::start();
+    while ctl.json(&["get", "e/", "--prefix"])["count"] != 2 {
+        deadline.check();
+    }
     assert_eq!(next.log_text(), "");
     leader.stop(LIMIT).unwrap();
     next.wait_for_line("two", 0, LIMIT).unwrap();
@@ -69,9 +75,7 @@ pub fn elections(ctl: &Ctl) {
 }
 
 pub fn mirror(ctl: &Ctl) {
-    let Some(other) = Target::start(ctl.target.kind.clone(), &[]).unwrap() else {
-        return;
-    };
+    let other = Target::start(ctl.target.kind.clone(), &[]).unwrap();
     let there = Ctl {
         tool: ctl.tool.clone(),
         target: &other,
@@ -123,11 +127,8 @@ pub fn snapshot_is_whole(ctl: &Ctl) {
     ctl.ok(&["snapshot", "save", file]);
     // etcdctl 3.6 removed `snapshot status`.
     let tool = match ctl.ok(&["snapshot", "--help"]).contains("status") {
-        true => Some(ctl.tool.path.clone()),
-        false => peer::etcdutls().into_iter().next().map(|tool| tool.path),
-    };
-    let Some(tool) = tool else {
-        return skip("no etcdutl found");
+        true => ctl.tool.path.clone(),
+        false => peer::reference("etcdutl").path,
     };
     let args = ["snapshot", "status", file, "-w", "json"];
     let status = snapshots::said(snapshots::command(&tool, &args)).unwrap();

@@ -9,22 +9,15 @@ use std::time::{Duration, Instant};
 use testkit::client::{Client, run};
 use testkit::limit::WAIT_TIMEOUT;
 use testkit::process::done;
-use testkit::skip::skip;
 use testkit::target::{Kind, Target};
 use testkit::volume::LoopDisk;
 
 use super::{NO_SPACE, alarms, count, fill, is_said, span, value, wait_for_page};
 
 /// A running server with two keys, and its data on a new file system of this type.
-fn start_on(file_system: &str) -> Option<(LoopDisk, Target)> {
-    let mut target = Target::prepare(Kind::Stoa(2), &[]).unwrap().unwrap();
-    let disk = match LoopDisk::mount_as(target.home(), 300, file_system, 512) {
-        Ok(disk) => disk,
-        Err(error) => {
-            skip(&format!("cannot mount {file_system}: {error}"));
-            return None;
-        }
-    };
+fn start_on(file_system: &str) -> (LoopDisk, Target) {
+    let mut target = Target::prepare(Kind::Stoa(2), &[]).unwrap();
+    let disk = LoopDisk::mount_as(target.home(), 300, file_system, 512).unwrap();
     let data = disk.path().join("data");
     let data = data.to_str().unwrap();
     target.set_extra(&["--data-dir", data, "--tuning-profile", "nvme-plp"]);
@@ -34,7 +27,7 @@ fn start_on(file_system: &str) -> Option<(LoopDisk, Target)> {
         client.put_pair("old/1", value(b'1')).await.unwrap();
         client.put_pair("old/2", value(b'2')).await.unwrap();
     });
-    Some((disk, target))
+    (disk, target)
 }
 
 /// Takes all the space that the file system will give. Its free space is only an estimate.
@@ -91,10 +84,9 @@ fn goes_on_when_full(target: &mut Target, make_room: impl FnOnce()) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_full_btrfs_refuses_puts_until_space_is_freed() {
-    let Some((disk, mut target)) = start_on("btrfs") else {
-        return;
-    };
+    let (disk, mut target) = start_on("btrfs");
     let ballast = disk.path().join("ballast");
     take_all_space(&ballast);
     goes_on_when_full(&mut target, || std::fs::remove_file(&ballast).unwrap());
@@ -102,10 +94,9 @@ fn a_full_btrfs_refuses_puts_until_space_is_freed() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_full_xfs_with_a_reflinked_copy_refuses_puts_until_space_is_freed() {
-    let Some((disk, mut target)) = start_on("xfs") else {
-        return;
-    };
+    let (disk, mut target) = start_on("xfs");
     let (copy, ballast) = (disk.path().join("copy"), disk.path().join("ballast"));
     // Files must not come and go during the copy.
     target.process().signal(libc::SIGSTOP).unwrap();
@@ -123,10 +114,9 @@ fn a_full_xfs_with_a_reflinked_copy_refuses_puts_until_space_is_freed() {
 
 /// The limit does not show in the free space, and writes fail with `EDQUOT`.
 #[test]
+#[ignore = "tests/run system"]
 fn an_exhausted_disk_quota_refuses_puts_until_it_is_lifted() {
-    let Some((disk, mut target)) = start_on("btrfs") else {
-        return;
-    };
+    let (disk, mut target) = start_on("btrfs");
     let btrfs = |args: &[&str]| done(Command::new("btrfs").args(args).arg(disk.path())).unwrap();
     btrfs(&["quota", "enable"]);
     btrfs(&["quota", "rescan", "-w"]);
@@ -140,10 +130,9 @@ fn an_exhausted_disk_quota_refuses_puts_until_it_is_lifted() {
 
 /// A snapshot shares the reserve, so deleting that frees nothing and the log cannot go on.
 #[test]
+#[ignore = "tests/run system"]
 fn a_log_that_cannot_be_written_waits_for_space_while_reads_go_on() {
-    let Some((disk, mut target)) = start_on("btrfs") else {
-        return;
-    };
+    let (disk, mut target) = start_on("btrfs");
     let mut btrfs = Command::new("btrfs");
     btrfs.args(["subvolume", "snapshot"]).arg(disk.path());
     done(btrfs.arg(disk.path().join("snapshot"))).unwrap();

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use testkit::client::{Client, pb, run};
-use testkit::skip::skip;
+use testkit::process::done;
 use testkit::target::{Kind, Target};
 
 use super::NO_SPACE;
@@ -17,22 +17,21 @@ struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// `None` where this user may not mount.
-    fn new(home: &Path, mib: u32) -> Option<SmallDisk> {
+    fn new(home: &Path, mib: u32) -> SmallDisk {
         let (image, dir) = (home.join("disk.img"), home.join("disk"));
         std::fs::create_dir(&dir).unwrap();
         let file = std::fs::File::create(&image).unwrap();
         file.set_len(u64::from(mib) << 20).unwrap();
-        let ran =
-            |command: &mut Command| command.output().is_ok_and(|output| output.status.success());
-        let made = ran(Command::new("mkfs.ext4")
-            .args(["-q", "-m", "0"])
-            .arg(&image))
-            && ran(Command::new("mount")
-                .args(["-o", "loop"])
-                .arg(&image)
-                .arg(&dir));
-        made.then_some(SmallDisk { dir })
+        done(
+            Command::new("mkfs.ext4")
+                .args(["-q", "-m", "0"])
+                .arg(&image),
+        )
+        .unwrap();
+        let mut mount = Command::new("mount");
+        mount.args(["-o", "loop"]).arg(&image).arg(&dir);
+        done(&mut mount).expect("mounting a file system needs root");
+        SmallDisk { dir }
     }
 
     /// Allocates all free space except `spare_mib`.
@@ -62,11 +61,10 @@ impl Drop for SmallDisk {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_full_disk_refuses_writes_and_loses_nothing() {
-    let mut target = Target::prepare(Kind::Stoa(1), &[]).unwrap().unwrap();
-    let Some(disk) = SmallDisk::new(target.home(), 320) else {
-        return skip("mounting a small file system needs root");
-    };
+    let mut target = Target::prepare(Kind::Stoa(1), &[]).unwrap();
+    let disk = SmallDisk::new(target.home(), 320);
     let data = disk.dir.join("data");
     target.set_extra(&["--cores", "1", "--data-dir", data.to_str().unwrap()]);
     target.restart().unwrap();

@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 use testkit::target::{Kind, Target};
 
 use super::wire::{Head, Http};
-use super::{both, both_with, lines};
+use super::{agree, ask, ask_with, lines};
+use crate::recorded::on_stoa_and_etcd;
 
 const ASK: &str = r#"{"key":"Zm9v"}"#;
 
@@ -38,14 +39,6 @@ fn request(method: &str, path: &str, host: &str, headers: &str, body: &str) -> S
     )
 }
 
-fn agree<A: PartialEq + std::fmt::Debug>(stories: &[Vec<A>]) {
-    let [theirs, ours] = stories else { return };
-    assert_eq!(theirs.len(), ours.len());
-    for (theirs, ours) in theirs.iter().zip(ours) {
-        assert_eq!(theirs, ours);
-    }
-}
-
 /// Answers to OPTIONS, to a call and to an unknown path, from each of some origins.
 fn asked_from(addr: SocketAddr, origins: &[&str]) -> Vec<(String, HeadSummary)> {
     let mut http = Http::connect(addr);
@@ -73,29 +66,26 @@ fn asked_from(addr: SocketAddr, origins: &[&str]) -> Vec<(String, HeadSummary)> 
     answers
 }
 
-#[test]
-fn scripts_of_all_origins_may_read_or_of_those_that_are_named() {
+fn scripts_of_all_origins_may_read_or_of_those_that_are_named(kind: &Kind) {
     let origins = [
         "",
         "http://a.example:80",
         "http://A.example:80",
         "http://evil.example:80",
     ];
-    agree(&both(|addr, _| asked_from(addr, &origins)));
+    let story = ask(kind, |addr, _| asked_from(addr, &origins));
+    agree("any_origin", kind, json!(story));
     let flags = ["--cors=http://a.example:80,https://b.example:443"];
-    let stories = both_with(&flags, |addr, _| asked_from(addr, &origins));
-    agree(&stories);
-    for story in stories {
-        let origin = |at: usize| story[at].1.1[2].as_deref();
-        assert_eq!(origin(6), Some("http://a.example:80"), "{:?}", story[6]);
-        assert_eq!(origin(18), None, "{:?}", story[18]);
-    }
+    let story = ask_with(kind, &flags, |addr, _| asked_from(addr, &origins));
+    agree("listed_origins", kind, json!(story));
+    let origin = |at: usize| story[at].1.1[2].as_deref();
+    assert_eq!(origin(6), Some("http://a.example:80"), "{:?}", story[6]);
+    assert_eq!(origin(18), None, "{:?}", story[18]);
 }
 
-#[test]
-fn a_host_that_is_not_listed_is_misdirected() {
+fn a_host_that_is_not_listed_is_misdirected(kind: &Kind) {
     let flags = ["--host-whitelist=a.example,localhost,::1"];
-    let stories = both_with(&flags, |addr, _| {
+    let story = ask_with(kind, &flags, |addr, _| {
         let mut http = Http::connect(addr);
         let hosts = [
             "localhost",
@@ -122,28 +112,22 @@ fn a_host_that_is_not_listed_is_misdirected() {
                 ));
                 let head = http.head();
                 let body = http.body(&head);
-                let mut told = told(&head);
+                let told = told(&head);
                 if head.status == 421 {
                     assert!(body.contains("--host-whitelist"), "{body}");
-                } else if path == "/health" {
-                    // etcd 3.5.1 sets no explicit content type here.
-                    told.1[3] = None;
                 }
                 answers.push((host, path, told));
             }
         }
         answers
     });
-    agree(&stories);
-    for story in stories {
-        assert_eq!((story[0].2.0, story[12].2.0), (200, 421));
-    }
+    agree("hosts", kind, json!(story));
+    assert_eq!((story[0].2.0, story[12].2.0), (200, 421));
 }
 
 /// Request smuggling: a cross-site page controls a request's body but not its Host header.
-#[test]
-fn what_is_left_of_a_refused_body_is_no_request() {
-    let stories = both_with(&["--host-whitelist=a.example"], |addr, is_stoa| {
+fn what_is_left_of_a_refused_body_is_no_request(kind: &Kind) {
+    ask_with(kind, &["--host-whitelist=a.example"], |addr, is_stoa| {
         let inner = request("POST", "/v3/kv/put", "a.example", "", ASK);
         // Servers skip empty lines before a request.
         let body = format!("{}{inner}", "\r\n".repeat(50_000));
@@ -167,12 +151,10 @@ fn what_is_left_of_a_refused_body_is_no_request() {
         assert_eq!(head.status, 200, "{found}");
         assert!(!found.contains("kvs"), "{found}");
     });
-    assert!(!stories.is_empty());
 }
 
-#[test]
-fn without_the_gateway_its_paths_are_nowhere() {
-    agree(&both_with(&["--enable-grpc-gateway=false"], |addr, _| {
+fn without_the_gateway_its_paths_are_nowhere(kind: &Kind) {
+    let story = ask_with(kind, &["--enable-grpc-gateway=false"], |addr, _| {
         let mut http = Http::connect(addr);
         let mut answers = Vec::new();
         for (method, path) in [
@@ -192,7 +174,8 @@ fn without_the_gateway_its_paths_are_nowhere() {
             answers.push((path, told(&head), http.body(&head)));
         }
         answers
-    }));
+    });
+    agree("disabled", kind, json!(story));
 }
 
 fn chunked(path: &str, chunks: &[&str], end: &str) -> String {
@@ -201,9 +184,8 @@ fn chunked(path: &str, chunks: &[&str], end: &str) -> String {
     chunks.fold(head, |wire, chunk| wire + &chunk) + end
 }
 
-#[test]
-fn a_body_may_come_in_chunks_and_requests_without_waiting() {
-    let stories = both(|addr, _| {
+fn a_body_may_come_in_chunks_and_requests_without_waiting(kind: &Kind) {
+    let story = ask(kind, |addr, _| {
         let put = r#"{"key":"Zm9v","value":"YmFy"}"#;
         let end = "0\r\n\r\n";
         let mut http = Http::connect(addr);
@@ -261,12 +243,11 @@ fn a_body_may_come_in_chunks_and_requests_without_waiting() {
         }
         answers
     });
-    agree(&stories);
+    agree("chunks", kind, json!(story));
 }
 
-#[test]
-fn a_body_that_is_none_is_refused_in_the_manner_of_the_call() {
-    agree(&both(|addr, _| {
+fn a_body_that_is_none_is_refused_in_the_manner_of_the_call(kind: &Kind) {
+    let story = ask(kind, |addr, _| {
         let mut http = Http::connect(addr);
         http.raw(&chunked("/v3/kv/range", &[r#"{"key"#], "zz\r\n"));
         let head = http.head();
@@ -276,7 +257,8 @@ fn a_body_that_is_none_is_refused_in_the_manner_of_the_call() {
             "{body}"
         );
         vec![(told(&head), body["code"].clone())]
-    }));
+    });
+    agree("bad_chunk", kind, json!(story));
 }
 
 /// Some clients read the answer only after they have sent everything.
@@ -284,7 +266,7 @@ fn a_body_that_is_none_is_refused_in_the_manner_of_the_call() {
 fn a_client_that_says_too_much_is_told_so() {
     // The body limit is twice the message limit, since JSON is larger.
     const BYTES: usize = (4 << 20) + 1;
-    let target = Target::start(Kind::Stoa(1), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let mut http = Http::connect(target.addr());
     let (head, answer) = http.post("/v3/kv/put", &" ".repeat(BYTES));
     assert_eq!(head.status, 429, "{answer}");
@@ -292,9 +274,8 @@ fn a_client_that_says_too_much_is_told_so() {
 }
 
 /// etcd responds after the body ends and Stoa immediately; the responses are the same.
-#[test]
-fn a_body_may_go_on_while_it_is_answered() {
-    let stories = both(|addr, is_stoa| {
+fn a_body_may_go_on_while_it_is_answered(kind: &Kind) {
+    let story = ask(kind, |addr, is_stoa| {
         let mut http = Http::connect(addr);
         let mut watch = Http::connect(addr);
         let create = |id: i32| format!(r#"{{"create_request":{{"key":"dw==","watch_id":{id}}}}}"#);
@@ -329,5 +310,15 @@ fn a_body_may_go_on_while_it_is_answered() {
         assert_eq!(told[2]["result"]["canceled"], json!(true), "{told:?}");
         told
     });
-    agree(&stories);
+    agree("open_body", kind, json!(story));
 }
+
+on_stoa_and_etcd!(
+    scripts_of_all_origins_may_read_or_of_those_that_are_named,
+    a_host_that_is_not_listed_is_misdirected,
+    what_is_left_of_a_refused_body_is_no_request,
+    without_the_gateway_its_paths_are_nowhere,
+    a_body_may_come_in_chunks_and_requests_without_waiting,
+    a_body_that_is_none_is_refused_in_the_manner_of_the_call,
+    a_body_may_go_on_while_it_is_answered,
+);

@@ -45,8 +45,7 @@ impl Kept {
         let expected: Value = serde_json::from_slice(&expected).unwrap();
         let described = expected["members"].as_array().unwrap();
         let member = |about: &Value| {
-            let target = Target::prepare_as(Kind::StoaByDefault, &[], launch.clone());
-            let mut target = target.unwrap().unwrap();
+            let mut target = Target::prepare_as(Kind::StoaByDefault, &[], launch.clone()).unwrap();
             let from = unpacked.path().join(about["name"].as_str().unwrap());
             fs::rename(from.join("data"), target.data_dir()).unwrap();
             let mut flags: Vec<String> = serde_json::from_value(about["flags"].clone()).unwrap();

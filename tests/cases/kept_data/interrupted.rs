@@ -12,7 +12,7 @@ use engine::limits::BLOCK_BYTES;
 use engine::node::startup::BootError;
 use engine::node::startup::upgrade::upgrade;
 use engine::wal;
-use testkit::skip::number;
+use testkit::env::number;
 use tests::damage::files;
 
 use super::archive::Kept;
@@ -124,6 +124,7 @@ fn survives_every_cut(name: &str, seeds: u64) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn an_upgrade_survives_a_power_cut_at_every_disk_operation() {
     let seeds = number("STOA_UPGRADE_SEEDS", 1);
     survives_every_cut("format1-stopped", seeds);
@@ -135,6 +136,7 @@ fn an_upgrade_survives_a_power_cut_at_every_disk_operation() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn an_upgrade_that_runs_out_of_space_ends_once_there_is_more() {
     let all = stored("format1-stopped");
     let whole = disk_with(&all, 0);

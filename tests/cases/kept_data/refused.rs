@@ -93,9 +93,7 @@ fn a_store_of_format_1_that_lost_a_lane_is_refused() {
 
 #[test]
 fn a_store_of_format_1_on_a_full_disk_waits_for_space() {
-    let Some(volume) = Volume::mount(64).unwrap() else {
-        return;
-    };
+    let volume = Volume::mount(64).unwrap();
     let launch = Launch {
         dir: volume.path().to_owned(),
         ..Launch::default()

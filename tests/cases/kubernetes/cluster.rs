@@ -415,9 +415,7 @@ fn check(world: &World, held: &[Held], restarts: usize) {
 }
 
 fn cluster(kind: Kind, writes: usize, restarts: usize) {
-    let Some(mut target) = Target::start(kind, &[]).unwrap() else {
-        return;
-    };
+    let mut target = Target::start(kind, &[]).unwrap();
     let world = Shared::default();
     world.addr.set(Some(target.addr()));
     let held = run(tokio::task::LocalSet::new().run_until(async {
@@ -441,21 +439,25 @@ fn cluster(kind: Kind, writes: usize, restarts: usize) {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn etcd_serves_a_cluster() {
     cluster(Kind::Etcd, 3000, 0);
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn one_shard_serves_a_cluster() {
     cluster(Kind::Stoa(1), 3000, 0);
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn four_shards_serve_a_cluster() {
     cluster(Kind::Stoa(4), 5000, 0);
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_cluster_goes_on_after_crashes() {
     cluster(Kind::Stoa(3), 4000, 3);
 }

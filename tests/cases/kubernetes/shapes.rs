@@ -1,11 +1,10 @@
-//! Sends one of each request to every installed etcd and to Stoa, and compares the responses.
+//! Sends one of each request to three releases of etcd and to Stoa, and compares the responses.
 
 use std::fmt::Debug;
 
 use testkit::client::{Receiver, Status, pb, progress, run};
 use testkit::page::page;
 use testkit::peer;
-use testkit::skip::skip;
 use testkit::target::{Kind, Target};
 
 use super::LIMIT;
@@ -190,9 +189,9 @@ async fn events(api: &Api, said: &mut Transcript) {
     said.note("its lease is gone", &api.create(event, "", lease).await);
 }
 
-fn play(kind: Kind) -> Option<Vec<String>> {
-    let target = Target::start(kind, &[]).unwrap()?;
-    let lines = run(async {
+fn play(kind: Kind) -> Vec<String> {
+    let target = Target::start(kind, &[]).unwrap();
+    run(async {
         let api = Api::connect(target.addr()).await.unwrap();
         let mut said = Transcript {
             lines: Vec::new(),
@@ -202,8 +201,7 @@ fn play(kind: Kind) -> Option<Vec<String>> {
         lists(&api, &mut said).await;
         watches_and_rest(&api, &mut said).await;
         said.lines
-    });
-    Some(lines)
+    })
 }
 
 async fn watches_and_rest(api: &Api, said: &mut Transcript) {
@@ -213,18 +211,11 @@ async fn watches_and_rest(api: &Api, said: &mut Transcript) {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn every_answer_is_that_of_etcd() {
-    let etcds = peer::etcds();
-    if etcds.is_empty() {
-        skip("no etcd found (set STOA_PEER_ETCD)");
-        return;
-    }
-    let theirs: Vec<_> = etcds
-        .into_iter()
-        .map(|etcd| (etcd.version, play(Kind::EtcdAt(etcd.path)).unwrap()))
-        .collect();
+    let theirs = peer::etcds().map(|etcd| (etcd.version, play(Kind::EtcdAt(etcd.path))));
     for shards in [1, 4] {
-        let ours = play(Kind::Stoa(shards)).unwrap();
+        let ours = play(Kind::Stoa(shards));
         for (version, theirs) in &theirs {
             assert_eq!(ours.len(), theirs.len());
             for (ours, theirs) in ours.iter().zip(theirs) {
@@ -237,8 +228,9 @@ fn every_answer_is_that_of_etcd() {
 /// Features missing from etcd 3.5 or its early releases: streamed lists, a version that enables
 /// reads from the apiserver's caches, and kubeadm's probes.
 #[test]
+#[ignore = "tests/run system"]
 fn what_the_apiserver_asks_of_a_new_etcd_is_there() {
-    let target = Target::start(Kind::Stoa(3), &[]).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(3), &[]).unwrap();
     run(async {
         let api = Api::connect(target.addr()).await.unwrap();
         assert!(api.has_progress().await.unwrap());

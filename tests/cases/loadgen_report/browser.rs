@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use testkit::skip;
 use testkit::target::disk_dir;
 
 /// The preferred color scheme.
@@ -29,20 +28,18 @@ pub struct Browser {
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'";
 
 impl Browser {
-    /// Records a skip and returns `None` if no browser is installed.
-    pub fn find() -> Option<Browser> {
+    /// Fails the test if no browser is installed.
+    pub fn find() -> Browser {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let directories: Vec<_> = std::env::split_paths(&path).collect();
         let candidates = NAMES
             .iter()
             .flat_map(|name| directories.iter().map(move |d| d.join(name)));
-        let Some(program) = candidates.into_iter().find(|path| path.is_file()) else {
-            skip::skip("no chromium found (Debian's package chromium)");
-            return None;
-        };
+        let program = candidates.into_iter().find(|path| path.is_file());
+        let program = program.expect("no browser found: install chromium");
         let kept = disk_dir().join("loadgen_report");
         std::fs::create_dir_all(&kept).unwrap();
-        Some(Browser { program, kept })
+        Browser { program, kept }
     }
 
     /// A run of the browser with a profile of its own in `home`.

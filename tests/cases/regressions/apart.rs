@@ -23,6 +23,7 @@ fn range_op(key: &str, revision: i64) -> pb::RequestOp {
 /// member, while the others skipped the read and applied the write. Stoa rejects it as a whole: it
 /// uses no revision and leaves no key, before or after a restart.
 #[test]
+#[ignore = "tests/run system"]
 fn issue_18667_a_transaction_that_reads_what_is_compacted_writes_nothing() {
     let mut target = start(3, &[]);
     let last = run(async {
@@ -106,6 +107,7 @@ async fn snapshot(client: &Client) -> Vec<u8> {
 /// compactions, snapshots and writes concurrently: every snapshot is intact and a crash loses
 /// nothing.
 #[test]
+#[ignore = "tests/run system"]
 fn issue_20271_what_exchanges_files_does_not_meet() {
     let mut target = start(2, &[]);
     let last = run(async {
@@ -164,6 +166,7 @@ fn issue_20271_what_exchanges_files_does_not_meet() {
 /// confirmation from before it. This pauses the process repeatedly under load: a read sent after a
 /// write was acknowledged must include that write.
 #[test]
+#[ignore = "tests/run system"]
 fn issue_20418_a_process_that_slept_answers_nothing_stale() {
     let target = start(2, &[]);
     run(async {

@@ -23,6 +23,7 @@ const WRITES: i64 = 400;
 /// events silently, and Kubernetes caches kept deleted objects. In Stoa a watcher either sees no
 /// gap or is cancelled with the compaction revision.
 #[test]
+#[ignore = "tests/run system"]
 fn issue_17529_starved_watchers_are_told_everything_or_ended() {
     let target = start(3, &[]);
     run(async {
@@ -73,6 +74,7 @@ const BEHIND: i64 = 20_000;
 /// In Stoa the rounds stay small, and between any two a write completes and reaches an up-to-date
 /// watcher, even while the lagging one reads nothing.
 #[test]
+#[ignore = "tests/run system"]
 fn issue_22264_a_watcher_far_behind_holds_up_neither_writes_nor_watchers() {
     let target = start(2, &[]);
     run(async {
@@ -130,6 +132,7 @@ const GROWTH_MB: u64 = 600;
 /// etcd 16839. Each reconnecting watcher's whole backlog was read at once; with large values that
 /// took gigabytes and exhausted memory. Stoa bounds the bytes read for a lagging watcher.
 #[test]
+#[ignore = "tests/run system"]
 fn issue_16839_watchers_behind_large_values_take_little_memory() {
     // Cap the page cache, which is not under test.
     let mut target = start(2, &["--page-cache-bytes", "67108864"]);

@@ -37,6 +37,7 @@ async fn told_from(client: &Client, start: i64, last: i64) -> Vec<String> {
 /// starting there silently missed the deletes. Stoa sends them right after the compaction, after a
 /// defragmentation and after a crash.
 #[test]
+#[ignore = "tests/run system"]
 fn issue_18089_deletes_at_the_compaction_are_told() {
     let mut target = start(3, &[]);
     let (at, last) = run(async {
@@ -70,6 +71,7 @@ fn issue_18089_deletes_at_the_compaction_are_told() {
 /// that revision. This repeats the race: a watch starting at the compaction always gets the delete,
 /// and an earlier one gets everything or is cancelled.
 #[test]
+#[ignore = "tests/run system"]
 fn issue_19179_a_watch_that_meets_the_compaction_gets_its_delete() {
     let target = start(3, &[]);
     run(async {
@@ -125,6 +127,7 @@ const EVENTS: i64 = 100;
 /// the list, so it was cancelled again ten times a second and counted as slow until its client
 /// left. Stoa cancels each once and leaks none.
 #[test]
+#[ignore = "tests/run system"]
 fn issue_22294_a_watcher_behind_the_compaction_is_ended_once() {
     let target = start(2, &[]);
     run(async {

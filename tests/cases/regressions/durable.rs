@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use testkit::client::{Client, Status, pb, run};
+use testkit::limit::Deadline;
 use testkit::random::Random;
 use testkit::target::Target;
 
@@ -79,7 +80,9 @@ async fn load(target: &mut Target, told: &Acknowledged, defragmenting: bool, ran
     tokio::time::sleep(Duration::from_millis(200 + random.below(500))).await;
     // On a busy host the load may not have begun, which would prove nothing.
     let begins = async {
+        let deadline = Deadline::start();
         while told.borrow().iter().sum::<u64>() == before {
+            deadline.check();
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
@@ -134,6 +137,7 @@ fn counted_once(shards: u16, defragmenting: bool) {
 /// skipped or repeated entries, and members diverged unnoticed. In Stoa a conditionally incremented
 /// counter keeps its acknowledged value, with one revision per step.
 #[test]
+#[ignore = "tests/run system"]
 fn issue_13766_a_crash_under_load_neither_loses_nor_repeats() {
     counted_once(3, false);
 }
@@ -142,6 +146,7 @@ fn issue_13766_a_crash_under_load_neither_loses_nor_repeats() {
 /// applied the last entries twice and the revision ran ahead of the other members'. Stoa repeats
 /// nothing, wherever the crash occurs.
 #[test]
+#[ignore = "tests/run system"]
 fn issue_14685_a_crash_in_a_defragmentation_repeats_nothing() {
     counted_once(2, true);
 }
@@ -150,6 +155,7 @@ fn issue_14685_a_crash_in_a_defragmentation_repeats_nothing() {
 /// This kills the server as soon as the response arrives. (`sim.rs` covers power loss at every disk
 /// operation.)
 #[test]
+#[ignore = "tests/run system"]
 fn issue_14370_the_only_member_answers_when_the_write_is_durable() {
     let mut target = start(2, &[]);
     for round in 0..12 {
@@ -175,6 +181,7 @@ fn issue_14370_the_only_member_answers_when_the_write_is_durable() {
 /// a crash before the compaction was marked done, the revision fell back and revisions were reused.
 /// In Stoa the next write gets the next revision and the compaction persists.
 #[test]
+#[ignore = "tests/run system"]
 fn issue_17780_a_crash_behind_a_compaction_does_not_lower_the_revision() {
     for shards in [1, 3] {
         let mut target = start(shards, &[]);

@@ -25,6 +25,7 @@ fn with_notices(request: pb::WatchCreateRequest) -> pb::WatchCreateRequest {
 /// its client resumed from there after a reconnect and got unwanted events. Stoa sends neither
 /// periodic nor requested notifications before the start revision.
 #[test]
+#[ignore = "tests/run system"]
 fn issue_20221_no_progress_is_told_below_a_future_start() {
     let target = start_with_notices();
     run(async {
@@ -86,6 +87,7 @@ async fn begins_where_asked(client: &Client, defragmenting: bool) {
 /// restore or on a slow stream. In Stoa every watch starts where requested: with many on one
 /// stream, across a defragmentation, and when recreated after a crash.
 #[test]
+#[ignore = "tests/run system"]
 fn issue_20221_no_event_is_told_below_a_future_start() {
     let mut target = start_with_notices();
     for round in 0..3 {

@@ -10,6 +10,7 @@ use super::{LIMIT, Stream, connect, put, put_op, start, txn, watch_of};
 /// caches served reads without them. In Stoa no watcher on a stream gets an event at or below an
 /// earlier notification, under concurrent writes and constant progress requests.
 #[test]
+#[ignore = "tests/run system"]
 fn issue_15220_no_notice_of_progress_overtakes_an_event() {
     let target = start(3, &[]);
     run(async {
@@ -54,6 +55,7 @@ fn issue_15220_no_notice_of_progress_overtakes_an_event() {
 /// another order was read twice and catching-up watchers got duplicates. Here transactions write
 /// keys in random order, and watchers starting at any revision get the same events.
 #[test]
+#[ignore = "tests/run system"]
 fn issue_17247_a_transaction_in_any_order_of_keys_is_told_once() {
     let target = start(3, &[]);
     run(async {
@@ -109,6 +111,7 @@ fn issue_17247_a_transaction_in_any_order_of_keys_is_told_once() {
 /// and being marked as synced. This creates hundreds without waiting, starting just before, at and
 /// just after the current revision; none may miss an event.
 #[test]
+#[ignore = "tests/run system"]
 fn issue_20655_watchers_made_quickly_miss_nothing() {
     let target = start(3, &[]);
     run(async {

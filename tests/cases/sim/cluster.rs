@@ -21,6 +21,7 @@ fn must_hold(plan: &ClusterPlan) -> ClusterSummary {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 #[allow(clippy::print_stdout)]
 fn a_cluster_loses_and_invents_nothing_whatever_fails() {
     let seeds = seeds();

@@ -16,6 +16,7 @@ use super::{step_until, two_cores};
 /// The disk fills up and is freed again: no acknowledged write is lost, no request hangs, and the
 /// node accepts puts again without a restart.
 #[test]
+#[ignore = "tests/run system"]
 fn a_disk_that_is_full_for_a_while_loses_nothing_and_holds_nobody_up() {
     let mut refused = 0;
     for seed in 0..12 {
@@ -116,6 +117,7 @@ fn sized_put(key: &str, bytes: usize) -> PutRequest {
 /// Each start opens a segment per log, using the reserve if needed. No log may preallocate later
 /// segments in space that another log needs.
 #[test]
+#[ignore = "tests/run system"]
 fn any_number_of_starts_find_room_on_a_full_disk() {
     for seed in 0..60 {
         start_full(seed);

@@ -57,12 +57,13 @@ fn has_begun(target: &Target) -> bool {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_restore_that_was_killed_is_refused_and_never_an_empty_store() {
-    let mut server = Target::start(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let mut server = Target::start(Kind::Stoa(2), &[]).unwrap();
     let (file, revision) = snapshot(&server);
     server.kill();
     let program = node::stoa().unwrap();
-    let prepare = || Target::prepare(Kind::Stoa(2), &[]).unwrap().unwrap();
+    let prepare = || Target::prepare(Kind::Stoa(2), &[]).unwrap();
     let first = prepare();
     let began = Instant::now();
     let mut command = restore_command(&first, &program, &file, &["--shards", "2"]);

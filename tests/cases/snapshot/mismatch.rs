@@ -8,7 +8,6 @@ use testkit::client::{Client, pb, run};
 use testkit::node;
 use testkit::peer;
 use testkit::process::Process;
-use testkit::skip::skip;
 use testkit::target::{Kind, Target};
 use tests::snapshots::{LEVEL, restore_command, said, tools};
 use tests::users::{ask, connect};
@@ -51,8 +50,7 @@ async fn add_user(client: &Client) {
 
 /// A running etcd cluster whose last member has deleted only one of the compacted records.
 fn filled(etcd: &Path) -> Vec<Target> {
-    let members = Target::prepare_cluster(&Kind::EtcdAt(etcd.to_owned()), 3);
-    let mut members = members.unwrap().unwrap();
+    let mut members = Target::prepare_cluster(&Kind::EtcdAt(etcd.to_owned()), 3).unwrap();
     members[2].set_extra(&[
         "--compaction-batch-limit=1",
         "--compaction-sleep-interval=1h",
@@ -130,10 +128,9 @@ fn check_all_serve_the_same(members: &[Target]) {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn an_imported_member_is_refused_if_anything_but_its_compaction_progress_differs() {
-    let Some([_, _, etcd]) = tools(LEVEL) else {
-        return;
-    };
+    let [_, _, etcd] = tools(LEVEL);
     let mut members = filled(&etcd);
     become_stoa(&mut members);
     Target::restart_all(&mut members[..2]).unwrap();
@@ -163,10 +160,9 @@ fn an_imported_member_is_refused_if_anything_but_its_compaction_progress_differs
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn restored_members_are_compared_by_their_data_and_not_by_their_files() {
-    let Some([etcdctl, _, etcd]) = tools(LEVEL) else {
-        return;
-    };
+    let [etcdctl, _, etcd] = tools(LEVEL);
     let mut members = filled(&etcd);
     let files = members.iter().map(|it| save(it, &etcdctl, "saved.db"));
     let files: Vec<_> = files.collect();
@@ -189,16 +185,10 @@ fn restored_members_are_compared_by_their_data_and_not_by_their_files() {
 
 /// Each member of 3.4 hashed a password for itself, and an upgrade keeps these hashes.
 #[test]
+#[ignore = "tests/run compat"]
 fn members_whose_user_was_added_under_3_4_form_their_cluster() {
-    let etcd = |version: &str| {
-        let mut all = peer::etcds().into_iter();
-        all.find(|it| it.version.starts_with(version))
-    };
-    let (Some(old), Some(new)) = (etcd("3.4"), etcd("3.5")) else {
-        return skip("no etcd 3.4 and 3.5 found");
-    };
-    let members = Target::cluster(&Kind::EtcdAt(old.path), 2, &[]);
-    let mut members = members.unwrap().unwrap();
+    let [_, new, old] = peer::etcds();
+    let mut members = Target::cluster(&Kind::EtcdAt(old.path), 2, &[]).unwrap();
     run(async { add_user(&connect(&members[0]).await).await });
     for member in &mut members {
         member.stop().unwrap();

@@ -51,10 +51,9 @@ fn peer_port(member: &Target) -> TcpListener {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn an_import_is_refused_while_a_peer_may_run_etcd() {
-    let Some(mut members) = Target::cluster(&Kind::Etcd, 3, &[]).unwrap() else {
-        return;
-    };
+    let mut members = Target::cluster(&Kind::Etcd, 3, &[]).unwrap();
     for member in &mut members[..2] {
         member.stop().unwrap();
         member.become_kind(Kind::Stoa(2)).unwrap();
@@ -82,10 +81,11 @@ fn an_import_is_refused_while_a_peer_may_run_etcd() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn members_that_are_swapped_one_at_a_time_have_a_way_out() {
     for etcd in peer::etcds() {
         let etcd = Kind::EtcdAt(etcd.path);
-        let mut members = Target::cluster(&etcd, 3, &[]).unwrap().unwrap();
+        let mut members = Target::cluster(&etcd, 3, &[]).unwrap();
         // The first member gets a database that is behind its log. That of 3.4 has applied nothing.
         members[0].stop().unwrap();
         let database = members[0].data_dir().join("member/snap/db");
@@ -123,10 +123,8 @@ fn members_that_are_swapped_one_at_a_time_have_a_way_out() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn etcd_starts_in_an_empty_directory_where_stoa_was_refused() {
-    if peer::etcd().is_none() {
-        return testkit::skip::skip("no etcd found (set STOA_PEER_ETCD)");
-    }
     let first = start(Kind::Stoa(1));
     let mut member = Target::newcomer(&first).unwrap();
     member.set_members(&[first.named_url(), member.named_url()]);
@@ -146,25 +144,25 @@ fn etcd_starts_in_an_empty_directory_where_stoa_was_refused() {
 
 /// Bitnami's start script deletes the data directory when it finds this level in the output.
 #[test]
+#[ignore = "tests/run system"]
 fn a_refusal_is_not_logged_as_fatal() {
     let existing = ["--initial-cluster-state=existing"];
-    let mut member = Target::prepare(Kind::Stoa(1), &existing).unwrap().unwrap();
+    let mut member = Target::prepare(Kind::Stoa(1), &existing).unwrap();
     let (_, text) = member.refused().unwrap();
     assert!(!text.contains(r#""level":"fatal""#), "{text}");
     assert!(text.contains(r#""level":"error""#), "{text}");
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_store_restored_for_one_member_is_refused_if_the_flags_name_others() {
-    let Some([etcdctl, etcdutl, _]) = tools(LEVEL) else {
-        return;
-    };
+    let [etcdctl, etcdutl, _] = tools(LEVEL);
     let first = start(Kind::Stoa(2));
     let revision = put(&first, "k");
     let file = save(&first, &etcdctl, "saved.db");
     let stoa = node::stoa().unwrap();
     for (program, more) in [(&stoa, &["--shards=2"][..]), (&etcdutl, &[])] {
-        let mut member = Target::prepare(Kind::Stoa(2), &[]).unwrap().unwrap();
+        let mut member = Target::prepare(Kind::Stoa(2), &[]).unwrap();
         let other = Target::newcomer(&member).unwrap();
         let both = [member.named_url(), other.named_url()];
         for is_forced in [false, true] {
@@ -206,10 +204,9 @@ async fn add_and_remove(member: &Target, url: String) {
 
 /// Otherwise etcd would create an empty store there.
 #[test]
+#[ignore = "tests/run compat"]
 fn etcd_does_not_start_on_what_stoa_restored() {
-    let Some([etcdctl, _, etcd]) = tools(LEVEL) else {
-        return;
-    };
+    let [etcdctl, _, etcd] = tools(LEVEL);
     let file_of = start(Kind::Stoa(1));
     let file = save(&file_of, &etcdctl, "saved.db");
     let mut member = super::restored(Kind::EtcdAt(etcd), &node::stoa().unwrap(), &file, &[]);

@@ -4,7 +4,6 @@
 use testkit::client::{pb, run};
 use testkit::node;
 use testkit::peer;
-use testkit::skip::skip;
 use testkit::target::{Kind, Target};
 use tests::snapshots::{LEVEL, said, save_command, tools};
 use tests::users::{ask, connect, log_in, secure, with_token};
@@ -40,14 +39,10 @@ fn rights(target: &Target) -> (Vec<String>, Vec<proto::authpb::Permission>) {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_permission_that_grants_nothing_in_etcd_grants_nothing_here() {
-    let Some([etcdctl, etcdutl, newest]) = tools(LEVEL) else {
-        return;
-    };
-    let mut etcds = peer::etcds().into_iter();
-    let Some(etcd) = etcds.find(|it| it.version == "3.4.23") else {
-        return skip("no etcd 3.4.23 found");
-    };
+    let [etcdctl, etcdutl, newest] = tools(LEVEL);
+    let etcd = peer::require("etcd", "3.4.23");
     let mut old = start(Kind::EtcdAt(etcd.path));
     run(async {
         secure(&connect(&old).await).await;

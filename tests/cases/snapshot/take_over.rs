@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::Command;
 
 use testkit::client::{Client, pb, run};
+use testkit::limit::Deadline;
 use testkit::peer;
-use testkit::skip::skip;
 use testkit::target::{Kind, Target};
 use tests::snapshots::{LEVEL, restore_command, said, save_command, tools};
 
@@ -16,7 +16,7 @@ use super::{check_it_lives, start};
 
 /// A stopped server whose data directory is a copy of `of`'s.
 pub fn heir(of: &Target, kind: Kind, extra: &[&str]) -> Target {
-    let heir = Target::prepare(kind, extra).unwrap().unwrap();
+    let heir = Target::prepare(kind, extra).unwrap();
     let mut copy = Command::new("cp");
     copy.arg("-a").arg(of.data_dir()).arg(heir.data_dir());
     assert!(copy.status().unwrap().success());
@@ -24,6 +24,7 @@ pub fn heir(of: &Target, kind: Kind, extra: &[&str]) -> Target {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_server_goes_on_with_the_data_of_every_etcd() {
     for etcd in peer::etcds() {
         let mut old = start(Kind::EtcdAt(etcd.path));
@@ -50,10 +51,9 @@ fn a_server_goes_on_with_the_data_of_every_etcd() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn what_etcd_has_in_its_log_alone_is_not_lost() {
-    let Some(mut old) = Target::start(Kind::Etcd, &[]).unwrap() else {
-        return;
-    };
+    let mut old = Target::start(Kind::Etcd, &[]).unwrap();
     // etcd commits its database every 100 ms. Retry until it is killed with writes only in its WAL.
     loop {
         let revision = run(async {
@@ -98,8 +98,7 @@ fn members_that_were_restored_begin_a_cluster(kind: Kind, etcdctl: &Path, restor
     said(save_command(&old, etcdctl, &file)).unwrap();
     let token = ["--initial-cluster-token", "restored"];
     for count in [1, 3] {
-        let new = Target::prepare_cluster(&Kind::Stoa(2), count);
-        let mut new = new.unwrap().unwrap();
+        let mut new = Target::prepare_cluster(&Kind::Stoa(2), count).unwrap();
         for target in &new {
             said(restore_command(target, restores, &file, &token)).unwrap();
         }
@@ -117,18 +116,17 @@ fn members_that_were_restored_begin_a_cluster(kind: Kind, etcdctl: &Path, restor
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn members_that_etcdutl_restored_begin_a_cluster() {
-    if let Some([etcdctl, etcdutl, etcd]) = tools(LEVEL) {
-        members_that_were_restored_begin_a_cluster(Kind::EtcdAt(etcd), &etcdctl, &etcdutl);
-    }
+    let [etcdctl, etcdutl, etcd] = tools(LEVEL);
+    members_that_were_restored_begin_a_cluster(Kind::EtcdAt(etcd), &etcdctl, &etcdutl);
 }
 
 /// Operators move the old data away before a restore, and `etcdutl` requires an empty directory.
 #[test]
+#[ignore = "tests/run compat"]
 fn a_snapshot_is_restored_where_the_old_data_was_moved_away() {
-    let Some([etcdctl, etcdutl, _]) = tools(LEVEL) else {
-        return;
-    };
+    let [etcdctl, etcdutl, _] = tools(LEVEL);
     let mut server = start(Kind::Stoa(2));
     let file = server.home().join("saved.db");
     run(async {
@@ -150,18 +148,14 @@ fn a_snapshot_is_restored_where_the_old_data_was_moved_away() {
 
 /// After a 3.4 restore, the snapshot lists no voters and the database still has the old members.
 #[test]
+#[ignore = "tests/run compat"]
 fn members_that_an_old_etcdctl_restored_begin_a_cluster() {
-    let old = |tools: Vec<peer::Tool>| tools.into_iter().find(|it| it.version.starts_with("3.4"));
-    match (old(peer::etcds()), old(peer::etcdctls())) {
-        (Some(etcd), Some(etcdctl)) => {
-            let (kind, tool) = (Kind::EtcdAt(etcd.path), &etcdctl.path);
-            members_that_were_restored_begin_a_cluster(kind, tool, tool);
-        }
-        _ => skip("no etcd and etcdctl 3.4 found"),
-    }
+    let [etcd, etcdctl] = ["etcd", "etcdctl"].map(|name| peer::require(name, "3.4").path);
+    members_that_were_restored_begin_a_cluster(Kind::EtcdAt(etcd), &etcdctl, &etcdctl);
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn members_of_a_cluster_that_ran_go_on() {
     for etcd in peer::etcds() {
         members_of_a_cluster_go_on(&Kind::EtcdAt(etcd.path));
@@ -169,7 +163,7 @@ fn members_of_a_cluster_that_ran_go_on() {
 }
 
 fn members_of_a_cluster_go_on(kind: &Kind) {
-    let mut members = Target::cluster(kind, 3, &[]).unwrap().unwrap();
+    let mut members = Target::cluster(kind, 3, &[]).unwrap();
     let revision = run(async {
         let client = Client::connect(members[0].addr()).await.unwrap();
         write(&client).await;
@@ -218,10 +212,9 @@ fn members_of_a_cluster_go_on(kind: &Kind) {
 
 /// Only members with identical data form the cluster; one that lacks writes has to copy them.
 #[test]
+#[ignore = "tests/run compat"]
 fn members_that_stopped_with_other_data_do_not_meet() {
-    let Some(mut members) = Target::cluster(&Kind::Etcd, 3, &[]).unwrap() else {
-        return;
-    };
+    let mut members = Target::cluster(&Kind::Etcd, 3, &[]).unwrap();
     members[2].stop().unwrap();
     let revision = run(async {
         let client = Client::connect(members[0].addr()).await.unwrap();
@@ -238,7 +231,9 @@ fn members_that_stopped_with_other_data_do_not_meet() {
     // The stale member waits for a peer with the same data.
     let mut alone = members.pop().unwrap();
     let mut waits = alone.command().spawn().unwrap();
+    let deadline = Deadline::start();
     while !alone.data_dir().join("member.etcd").exists() {
+        deadline.check();
         assert!(waits.try_wait().unwrap().is_none(), "it has ended");
         std::thread::yield_now();
     }
@@ -261,10 +256,9 @@ fn members_that_stopped_with_other_data_do_not_meet() {
 
 /// Simulates a rolling replacement of the binary.
 #[test]
+#[ignore = "tests/run compat"]
 fn a_member_does_not_leave_a_cluster_of_etcd_that_runs() {
-    let Some(mut members) = Target::cluster(&Kind::Etcd, 3, &[]).unwrap() else {
-        return;
-    };
+    let mut members = Target::cluster(&Kind::Etcd, 3, &[]).unwrap();
     members[0].stop().unwrap();
     members[0].become_kind(Kind::Stoa(1)).unwrap();
     let (status, text) = members[0].refused().unwrap();
@@ -275,16 +269,18 @@ fn a_member_does_not_leave_a_cluster_of_etcd_that_runs() {
     members[0].restart().unwrap();
     run(async {
         let client = Client::connect(members[0].addr()).await.unwrap();
-        while client.put_pair("k", "v").await.is_err() {}
+        let deadline = Deadline::start();
+        while client.put_pair("k", "v").await.is_err() {
+            deadline.check();
+        }
     });
 }
 
 /// Covers the states that a crash or power loss during migration can leave.
 #[test]
+#[ignore = "tests/run compat"]
 fn a_take_over_that_was_cut_short_begins_again() {
-    let Some(mut old) = Target::start(Kind::Etcd, &[]).unwrap() else {
-        return;
-    };
+    let mut old = Target::start(Kind::Etcd, &[]).unwrap();
     let seen = run(async {
         write(&Client::connect(old.addr()).await.unwrap()).await;
         sight(&old, &[], &[]).await
@@ -326,10 +322,9 @@ fn a_take_over_that_was_cut_short_begins_again() {
 
 /// etcd's `--wal-dir` may have the same name as Stoa's own log directory.
 #[test]
+#[ignore = "tests/run compat"]
 fn a_log_directory_of_its_own_is_taken_along() {
-    let Some(mut member) = Target::prepare(Kind::Etcd, &[]).unwrap() else {
-        return;
-    };
+    let mut member = Target::prepare(Kind::Etcd, &[]).unwrap();
     let wal = member.data_dir().join("wal");
     let wal_dir = ["--wal-dir", wal.to_str().unwrap()];
     member.set_extra(&wal_dir);
@@ -352,7 +347,7 @@ fn a_log_directory_of_its_own_is_taken_along() {
         assert!(text.contains("--wal-dir"), "{text}");
     }
     // A new store also refuses another store's log directory.
-    let mut other = Target::prepare(Kind::Stoa(2), &wal_dir).unwrap().unwrap();
+    let mut other = Target::prepare(Kind::Stoa(2), &wal_dir).unwrap();
     let (status, text) = other.refused().unwrap();
     assert_eq!(status.code(), Some(10), "{text}");
     member.set_extra(&wal_dir);
@@ -363,6 +358,7 @@ fn a_log_directory_of_its_own_is_taken_along() {
 
 /// Otherwise etcd would create an empty store there.
 #[test]
+#[ignore = "tests/run compat"]
 fn etcd_does_not_start_on_data_that_is_not_its_own() {
     let mut own = start(Kind::Stoa(1));
     run(check_it_lives(&own, 1));
@@ -380,10 +376,9 @@ fn etcd_does_not_start_on_data_that_is_not_its_own() {
 
 /// Restore scripts either replace the member directory with etcd's or copy etcd's over it.
 #[test]
+#[ignore = "tests/run compat"]
 fn what_etcd_wrote_after_it_was_put_back_counts() {
-    let Some(mut member) = Target::start(Kind::Etcd, &[]).unwrap() else {
-        return;
-    };
+    let mut member = Target::start(Kind::Etcd, &[]).unwrap();
     run(check_it_lives(&member, 1));
     member.stop().unwrap();
     let (dir, etcd) = (member.data_dir(), member.data_dir().join("member"));

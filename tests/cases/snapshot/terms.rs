@@ -30,10 +30,9 @@ fn raise_term(members: &[Target]) {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn an_import_keeps_the_term() {
-    let Some(mut member) = Target::start(Kind::Etcd, &[]).unwrap() else {
-        return;
-    };
+    let mut member = Target::start(Kind::Etcd, &[]).unwrap();
     member.stop().unwrap();
     member.restart().unwrap();
     let before = header(&member);
@@ -44,10 +43,9 @@ fn an_import_keeps_the_term() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn members_that_stopped_at_different_terms_form_their_cluster() {
-    let Some(mut members) = Target::cluster(&Kind::Etcd, 3, &[]).unwrap() else {
-        return;
-    };
+    let mut members = Target::cluster(&Kind::Etcd, 3, &[]).unwrap();
     header(&members[0]);
     members[0].stop().unwrap();
     raise_term(&members[1..]);
@@ -64,10 +62,9 @@ fn members_that_stopped_at_different_terms_form_their_cluster() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_restore_continues_above_the_terms_that_followed_the_snapshot() {
-    let Some([etcdctl, etcdutl, _]) = tools(LEVEL) else {
-        return;
-    };
+    let [etcdctl, etcdutl, _] = tools(LEVEL);
     let stoa = node::stoa().unwrap();
     let mut server = start(Kind::Stoa(2));
     let file = save(&server, &etcdctl, "saved.db");
@@ -82,7 +79,7 @@ fn a_restore_continues_above_the_terms_that_followed_the_snapshot() {
         check_follows(header(&server), before);
     }
     // The same snapshot gives a cluster the same ID every time.
-    let mut members = Target::prepare_cluster(&Kind::Stoa(2), 2).unwrap().unwrap();
+    let mut members = Target::prepare_cluster(&Kind::Stoa(2), 2).unwrap();
     let restore = |members: &mut [Target]| {
         for member in &mut *members {
             member.kill();
@@ -99,11 +96,10 @@ fn a_restore_continues_above_the_terms_that_followed_the_snapshot() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_forced_cluster_continues_above_the_terms_that_its_member_missed() {
     for kind in [Kind::Stoa(2), Kind::Etcd] {
-        let Some(mut members) = Target::cluster(&kind, 3, &[]).unwrap() else {
-            continue;
-        };
+        let mut members = Target::cluster(&kind, 3, &[]).unwrap();
         members[0].stop().unwrap();
         raise_term(&members[1..]);
         let before = header(&members[run(Target::leader(&members))]);

@@ -442,6 +442,7 @@ fn verdicts(all: &Collection, url: &str) -> Vec<(String, bool)> {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn client_chains_are_judged_as_by_etcd() {
     let mut all = Collection::new();
     all.add_extensions();
@@ -451,16 +452,9 @@ fn client_chains_are_judged_as_by_etcd() {
     all.add_shapes();
     all.pki.write("trusted.pem", &all.trusted);
     let flags = format!("{SERVER} {QUICK} --trusted-ca-file DIR/trusted.pem");
-    let judge = |kind| {
-        Some(verdicts(
-            &all,
-            &TlsServer::start(&kind, &all.pki.0, &flags)?.url,
-        ))
-    };
-    let Some(theirs) = judge(Kind::Etcd) else {
-        return;
-    };
-    let ours = judge(Kind::Stoa(1)).unwrap();
+    let judge = |kind| verdicts(&all, &TlsServer::start(&kind, &all.pki.0, &flags).url);
+    let theirs = judge(Kind::Etcd);
+    let ours = judge(Kind::Stoa(1));
     let admitted = theirs
         .iter()
         .filter(|(_, is_admitted)| *is_admitted)

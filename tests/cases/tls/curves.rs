@@ -27,8 +27,9 @@ fn issue(files: &TestCa, (curve, digest): (&str, &str), name: &str, issuer: Opti
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn p521_keys_and_sha512_signatures_work_and_forgeries_do_not() {
-    let Some(etcdctl) = etcdctl() else { return };
+    let etcdctl = etcdctl();
     for (algorithm, version) in [
         (("P-521", "sha512"), "TLS1.3"),
         (("P-521", "sha256"), "TLS1.2"),
@@ -51,9 +52,7 @@ fn p521_keys_and_sha512_signatures_work_and_forgeries_do_not() {
              --tls-max-version {version}"
         );
         for kind in [Kind::Etcd, Kind::Stoa(1)] {
-            let Some(server) = TlsServer::start(&kind, &files, &flags) else {
-                return;
-            };
+            let server = TlsServer::start(&kind, &files, &flags);
             run(put(&server));
             let accepted = ["client", "forged"].map(|it| gets(&etcdctl, &server, &files, Some(it)));
             assert_eq!(accepted, [true, false], "{kind:?} {algorithm:?}");

@@ -13,8 +13,9 @@ use time::{Duration, OffsetDateTime};
 use super::{etcdctl, gets, put};
 
 #[test]
+#[ignore = "tests/run compat"]
 fn certificates_that_end_soon_are_on_the_page_and_in_the_log() {
-    let Some(etcdctl) = etcdctl() else { return };
+    let etcdctl = etcdctl();
     let authority = TestCa::new();
     let now = OffsetDateTime::now_utc();
     let make = |name, serial, hosts, hours| {
@@ -25,7 +26,7 @@ fn certificates_that_end_soon_are_on_the_page_and_in_the_log() {
     make("server", 1, &["127.0.0.1"], 24 * 3 + 12);
     make("ann", 2, &[], 24 * 5 + 12);
     let flags = "--cert-file DIR/server.pem --key-file DIR/server.key --trusted-ca-file DIR/ca.pem";
-    let server = TlsServer::start(&Kind::Stoa(1), &authority, flags).unwrap();
+    let server = TlsServer::start(&Kind::Stoa(1), &authority, flags);
     run(put(&server));
     assert!(gets(&etcdctl, &server, &authority, Some("ann")));
     let file = |name: &str| format!("file=\"{}\"", authority.file(name).display());
@@ -59,8 +60,9 @@ fn certificates_that_end_soon_are_on_the_page_and_in_the_log() {
 
 /// An expired CA validates nothing that it signed.
 #[test]
+#[ignore = "tests/run compat"]
 fn nobody_is_let_in_by_an_authority_that_is_over() {
-    let Some(etcdctl) = etcdctl() else { return };
+    let etcdctl = etcdctl();
     let authority = TestCa::new();
     authority.make("server", 1, &["127.0.0.1"]);
     authority.make("client", 2, &[]);
@@ -79,9 +81,7 @@ fn nobody_is_let_in_by_an_authority_that_is_over() {
     let own = "--cert-file DIR/server.pem --key-file DIR/server.key";
     let flags = format!("{own} --trusted-ca-file DIR/both.pem");
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
-        let Some(server) = TlsServer::start(&kind, &authority, &flags) else {
-            return;
-        };
+        let server = TlsServer::start(&kind, &authority, &flags);
         run(put(&server));
         let lets_in = |name| gets(&etcdctl, &server, &authority, Some(name));
         assert!(lets_in("client"), "{kind:?}");

@@ -116,6 +116,7 @@ fn flags(manifest: &Value, places: &Places, target: &Target) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn the_patch_mounts_stoa_and_keeps_what_kubeadm_join_reads() {
     let (before, after) = (kubeadm_manifest(), patched(kubeadm_manifest()));
     assert_eq!(after["metadata"], before["metadata"]);
@@ -145,8 +146,9 @@ fn documented(places: &Places, start: &str, programs: &[(&str, &Path)]) -> Comma
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_control_plane_of_kubeadm_goes_on_with_stoa() {
-    let Some(etcdctl) = etcdctl() else { return };
+    let etcdctl = etcdctl();
     let programs = [("etcdctl", &*etcdctl)];
     let authority = TestCa::new();
     let copy = |from: &str, to: &str| std::fs::copy(authority.file(from), authority.file(to));
@@ -157,9 +159,7 @@ fn a_control_plane_of_kubeadm_goes_on_with_stoa() {
         copy(&format!("{name}.pem"), &format!("{name}.crt")).unwrap();
     }
     let mut places = Places::new(&authority);
-    let Some(mut server) = Target::prepare(Kind::Etcd, &[]).unwrap() else {
-        return;
-    };
+    let mut server = Target::prepare(Kind::Etcd, &[]).unwrap();
     let backup = server.home().join("etcd.db");
     places.0.push(("etcd.db", backup.display().to_string()));
     let start = |server: &mut Target, manifest: &Value| {

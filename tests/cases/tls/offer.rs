@@ -14,6 +14,7 @@ const ASKED: &str = "--tls-max 1.2 --ciphers ECDHE-ECDSA-AES128-GCM-SHA256";
 const OTHER: &str = "--tls-max 1.2 --ciphers ECDHE-ECDSA-AES256-GCM-SHA384";
 
 #[test]
+#[ignore = "tests/run compat"]
 fn versions_and_suites_are_those_of_the_flags() {
     let authority = TestCa::new();
     authority.make("server", 1, &["127.0.0.1"]);
@@ -35,9 +36,7 @@ fn versions_and_suites_are_those_of_the_flags() {
         for kind in [Kind::Etcd, Kind::Stoa(1)] {
             let own = "--cert-file DIR/server.pem --key-file DIR/server.key";
             let flags = format!("{own} {flags}");
-            let Some(server) = TlsServer::start(&kind, &authority, &flags) else {
-                return;
-            };
+            let server = TlsServer::start(&kind, &authority, &flags);
             for (offer, is_taken) in offers {
                 let mut curl = Command::new("curl");
                 curl.arg("-sS").args(offer.split(' ')).arg("--cacert");

@@ -168,9 +168,7 @@ fn compare<const N: usize>(
 ) {
     let mut wrong = Vec::new();
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
-        let Some(mut target) = Target::prepare(kind, &[]).unwrap() else {
-            return;
-        };
+        let mut target = Target::prepare(kind, &[]).unwrap();
         let url = format!("https://127.0.0.1:{}", free_port().unwrap());
         let flags = format!(
             "{flags} {QUICK} --listen-client-urls {},{url}",
@@ -194,6 +192,7 @@ fn compare<const N: usize>(
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn key_pairs_are_read_as_by_etcd() {
     let pki = Pki::new();
     let mut cases = key_types(&pki);
@@ -217,6 +216,7 @@ fn key_pairs_are_read_as_by_etcd() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn ca_files_are_read_as_by_etcd() {
     let pki = Pki::new();
     let flags = format!("{} --trusted-ca-file DIR/tried.pem", super::pki::SERVER);
@@ -225,6 +225,7 @@ fn ca_files_are_read_as_by_etcd() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn token_keys_may_be_mislabelled_or_lack_their_public_part() {
     let pki = Pki::new();
     pki.key("ec", P256);

@@ -13,8 +13,8 @@ use super::pki::{Pki, QUICK, SERVER};
 
 /// Starts a server from a configuration file with `setting` in its client section. Returns it with
 /// its HTTPS client URL and its HTTPS metrics URL.
-fn start(kind: Kind, pki: &Pki, setting: &str) -> Option<(Target, [String; 2])> {
-    let mut target = Target::prepare(kind, &[]).unwrap()?;
+fn start(kind: Kind, pki: &Pki, setting: &str) -> (Target, [String; 2]) {
+    let mut target = Target::prepare(kind, &[]).unwrap();
     let urls = [(); 2].map(|()| format!("https://127.0.0.1:{}", free_port().unwrap()));
     let (clients, metrics) = (format!("{},{}", target.endpoint(), urls[0]), &urls[1]);
     let (dir, peer) = (pki.0.dir().display().to_string(), target.peer_url());
@@ -30,7 +30,7 @@ fn start(kind: Kind, pki: &Pki, setting: &str) -> Option<(Target, [String; 2])> 
     pki.write("config.yaml", lines.join("\n"));
     target.set_extra(&["--config-file", &format!("{dir}/config.yaml")]);
     target.restart().unwrap();
-    Some((target, urls))
+    (target, urls)
 }
 
 /// Those of `names` that get an answer at `url`.
@@ -40,6 +40,7 @@ fn admitted<'a>(pki: &Pki, url: &str, names: &[&'a str]) -> Vec<&'a str> {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn only_allowed_common_names_are_admitted() {
     let pki = Pki::new();
     let names = ["ann", "Ann", "ben", "bmp", "teletex", "san"];
@@ -56,15 +57,14 @@ fn only_allowed_common_names_are_admitted() {
     pki.0.make("san", 9, &["ann"]);
     let setting = "allowed-cn: [ann, zoë]";
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
-        let Some((server, [url, _])) = start(kind, &pki, setting) else {
-            return;
-        };
+        let (server, [url, _]) = start(kind, &pki, setting);
         let found = admitted(&pki, &url, &names);
         assert_eq!(found, ["ann", "bmp", "teletex"], "{:?}", server.kind);
     }
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn only_allowed_hosts_are_admitted() {
     let pki = Pki::new();
     let welcome = ["A.etcd", "*.etcd", "b.test", "c_d.1", "::ffff:10.0.0.1"];
@@ -78,14 +78,13 @@ fn only_allowed_hosts_are_admitted() {
     }
     let setting = "allowed-hostname: [a.etcd, b.test., c_d.1, 10.0.0.1]";
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
-        let Some((server, [url, _])) = start(kind, &pki, setting) else {
-            return;
-        };
+        let (server, [url, _]) = start(kind, &pki, setting);
         assert_eq!(admitted(&pki, &url, &names), welcome, "{:?}", server.kind);
     }
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_metrics_client_must_connect_from_an_address_in_its_certificate() {
     let pki = Pki::new();
     pki.0.make("near", 2, &["127.0.0.1"]);
@@ -95,9 +94,7 @@ fn a_metrics_client_must_connect_from_an_address_in_its_certificate() {
     let skips = "skip-client-san-verification: true";
     for (setting, welcome) in [("", &names[..2]), (skips, &names[..])] {
         for kind in [Kind::Etcd, Kind::Stoa(1)] {
-            let Some((server, [clients, metrics])) = start(kind, &pki, setting) else {
-                return;
-            };
+            let (server, [clients, metrics]) = start(kind, &pki, setting);
             assert_eq!(admitted(&pki, &clients, &names), names, "{:?}", server.kind);
             assert_eq!(
                 admitted(&pki, &metrics, &names),
@@ -119,24 +116,23 @@ fn wait_for(pki: &Pki, server: &TlsServer, expected: &[&str]) {
     }
 }
 
-fn with_crl(kind: &Kind) -> Option<(Pki, TlsServer)> {
+fn with_crl(kind: &Kind) -> (Pki, TlsServer) {
     let pki = Pki::new();
     pki.0.make("ann", 0x80, &[]);
     pki.0.make("ben", 3, &[]);
     pki.0.revoke(&[9]);
     pki.write("trusted.pem", pki.read("ca.pem"));
     let flags = format!("{SERVER} {QUICK} --trusted-ca-file DIR/trusted.pem");
-    let server = TlsServer::start(kind, &pki.0, &(flags + " --client-crl-file DIR/crl.der"))?;
+    let server = TlsServer::start(kind, &pki.0, &(flags + " --client-crl-file DIR/crl.der"));
     wait_for(&pki, &server, &["ann", "ben"]);
-    Some((pki, server))
+    (pki, server)
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn nobody_is_admitted_while_the_crl_is_unreadable() {
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
-        let Some((pki, server)) = with_crl(&kind) else {
-            return;
-        };
+        let (pki, server) = with_crl(&kind);
         let rename = |from, to| std::fs::rename(pki.0.file(from), pki.0.file(to)).unwrap();
         rename("crl.der", "aside");
         wait_for(&pki, &server, &[]);
@@ -146,8 +142,9 @@ fn nobody_is_admitted_while_the_crl_is_unreadable() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_broken_file_does_not_hold_up_the_others() {
-    let (pki, server) = with_crl(&Kind::Stoa(1)).unwrap();
+    let (pki, server) = with_crl(&Kind::Stoa(1));
     std::fs::remove_file(pki.0.file("trusted.pem")).unwrap();
     pki.write("server.key", "no key");
     pki.0.revoke(&[0x80]);

@@ -86,10 +86,9 @@ fn is_accepted(listener: &TcpListener, files: &TestCa, name: &str) -> bool {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn without_a_peer_ca_certificates_must_name_the_discovery_domain() {
-    let Some(hosts) = Hosts::new(1).unwrap() else {
-        return;
-    };
+    let hosts = Hosts::new(1).unwrap();
     let here = Hosts::address(1);
     hosts.resolve_at(here).unwrap();
     let dns = UdpSocket::bind((here, 53)).unwrap();
@@ -114,9 +113,7 @@ fn without_a_peer_ca_certificates_must_name_the_discovery_domain() {
                 ..Launch::default()
             };
             let flags: Vec<&str> = flags.split_whitespace().collect();
-            let Some(target) = Target::prepare_as(kind.clone(), &flags, launch).unwrap() else {
-                return;
-            };
+            let target = Target::prepare_as(kind.clone(), &flags, launch).unwrap();
             let mut command = target.command();
             // The test's CA stands in for the system's.
             command.env("SSL_CERT_FILE", files.file("ca.pem"));

@@ -96,11 +96,11 @@ fn wait_for(target: &Target, said: &[(&str, &str)]) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn the_log_says_who_changed_what_and_from_where() {
     // A member is added right after the start.
     let flags = ["--bcrypt-cost", "4", "--strict-reconfig-check=false"];
-    let targets = Target::cluster(&Kind::StoaByDefault, 3, &flags);
-    let targets = targets.unwrap().unwrap();
+    let targets = Target::cluster(&Kind::StoaByDefault, 3, &flags).unwrap();
     let follows = run(async {
         let follows = (Target::leader(&targets).await + 1) % 3;
         secure(&connect(&targets[follows]).await).await;

@@ -36,6 +36,7 @@ async fn put(server: &TlsServer, authority: &TestCa, headers: &[(&str, &[u8])]) 
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn an_unusable_token_does_not_fall_back_to_other_credentials() {
     let authority = TestCa::new();
     authority.make("s", 1, &["127.0.0.1"]);
@@ -43,9 +44,7 @@ fn an_unusable_token_does_not_fall_back_to_other_credentials() {
     let flags = "--cert-file DIR/s.pem --key-file DIR/s.key --trusted-ca-file DIR/ca.pem \
                  --client-cert-auth --bcrypt-cost 4";
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
-        let Some(server) = TlsServer::start(&kind, &authority, flags) else {
-            continue;
-        };
+        let server = TlsServer::start(&kind, &authority, flags);
         run(async {
             secure(&connect(&server.target).await).await;
             let root = log_in(&server.target, "root").await.unwrap().as_bytes();
@@ -80,12 +79,11 @@ fn an_unusable_token_does_not_fall_back_to_other_credentials() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn nobody_logs_in_if_the_token_type_is_empty() {
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
         let flags = ["--bcrypt-cost=4", "--auth-token="];
-        let Some(target) = Target::start(kind, &flags).unwrap() else {
-            continue;
-        };
+        let target = Target::start(kind, &flags).unwrap();
         run(async {
             secure(&connect(&target).await).await;
             let refusal = log_in(&target, "root").await.unwrap_err().message;

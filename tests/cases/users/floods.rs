@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use testkit::client::{Client, Status, pb, run};
+use testkit::limit::Deadline;
 use testkit::target::{Kind, Target};
 use tests::users::{ask, connect, log_in, secure};
 use tokio::task::JoinSet;
@@ -19,10 +20,10 @@ async fn guess(client: Client) -> Result<pb::AuthenticateResponse, Status> {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn wrong_passwords_at_one_member_keep_nobody_out_at_another() {
     let cheap = ["--bcrypt-cost", "7"];
-    let targets = Target::cluster(&Kind::StoaByDefault, 3, &cheap);
-    let targets = targets.unwrap().unwrap();
+    let targets = Target::cluster(&Kind::StoaByDefault, 3, &cheap).unwrap();
     run(async {
         let leader = Target::leader(&targets).await;
         secure(&connect(&targets[leader]).await).await;
@@ -41,7 +42,9 @@ fn wrong_passwords_at_one_member_keep_nobody_out_at_another() {
                 }
             });
         }
+        let deadline = Deadline::start();
         while !IS_FULL.load(Ordering::Relaxed) {
+            deadline.check();
             tokio::task::yield_now().await;
         }
         for other in [leader, (leader + 2) % 3] {

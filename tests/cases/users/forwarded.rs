@@ -2,23 +2,25 @@
 //! member that takes it, whichever member leads.
 
 use testkit::client::{Status, pair, put_op, txn};
-use testkit::limit::WAIT_TIMEOUT;
+use testkit::limit::{Deadline, WAIT_TIMEOUT};
 
 use super::*;
 
-fn start(kind: &Kind, flags: [&[&str]; 3]) -> Option<Vec<Target>> {
-    let mut members = Target::prepare_cluster(kind, 3).unwrap()?;
+fn start(kind: &Kind, flags: [&[&str]; 3]) -> Vec<Target> {
+    let mut members = Target::prepare_cluster(kind, 3).unwrap();
     for (member, flags) in members.iter_mut().zip(flags) {
         member.set_extra(flags);
     }
     Target::restart_all(&mut members).unwrap();
-    Some(members)
+    members
 }
 
 /// Repeats a call until the cluster is fit to judge it. Returns the error message, if any.
 async fn verdict<T>(call: impl AsyncFn() -> Result<T, Status>) -> String {
     const UNAVAILABLE: u32 = 14;
+    let deadline = Deadline::start();
     loop {
+        deadline.check();
         match call().await {
             Ok(_) => return String::new(),
             Err(status) if status.code == UNAVAILABLE && !status.is_transport() => {}
@@ -43,6 +45,7 @@ async fn move_leader(roots: &[Client], ids: &[u64], to: usize) {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn a_token_counts_at_the_members_whose_type_and_key_it_has() {
     let files = TestCa::new();
     let [old, new] = ["old", "new"].map(|key| {
@@ -55,9 +58,7 @@ fn a_token_counts_at_the_members_whose_type_and_key_it_has() {
     });
     let cost = "--bcrypt-cost=4";
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
-        let Some(members) = start(&kind, [&[cost], &[cost, &old], &[cost, &new]]) else {
-            continue;
-        };
+        let members = start(&kind, [&[cost], &[cost, &old], &[cost, &new]]);
         run(async {
             let (mut ids, mut roots) = (Vec::new(), Vec::new());
             for member in &members {
@@ -112,6 +113,7 @@ async fn has_hash(client: &Client, cost: u32) -> bool {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn request_limits_and_bcrypt_cost_are_those_of_the_member_that_takes_a_call() {
     let tight = [
         "--max-txn-ops=2",
@@ -119,9 +121,7 @@ fn request_limits_and_bcrypt_cost_are_those_of_the_member_that_takes_a_call() {
         "--bcrypt-cost=4",
     ];
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
-        let Some(members) = start(&kind, [&tight, &["--bcrypt-cost=5"], &tight]) else {
-            continue;
-        };
+        let members = start(&kind, [&tight, &["--bcrypt-cost=5"], &tight]);
         run(async {
             let (mut ids, mut clients) = (Vec::new(), Vec::new());
             for member in &members {

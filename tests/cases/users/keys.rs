@@ -9,13 +9,14 @@ use super::*;
 
 /// Stoa only: etcd reads the key only at startup.
 #[test]
+#[ignore = "tests/run system"]
 fn tokens_are_signed_with_the_key_that_is_there() {
     let files = TestCa::new();
     let key = files.file("secret");
     std::fs::write(&key, "the first").unwrap();
     let jwt = format!("jwt,sign-method=HS256,priv-key={},ttl=10m", key.display());
     let flags = ["--bcrypt-cost", "4", "--auth-token", &jwt];
-    let target = Target::start(Kind::Stoa(2), &flags).unwrap().unwrap();
+    let target = Target::start(Kind::Stoa(2), &flags).unwrap();
     run(async {
         secure(&connect(&target).await).await;
         let first = with_token(&target, log_in(&target, "ann").await.unwrap()).await;

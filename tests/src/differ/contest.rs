@@ -70,8 +70,8 @@ pub struct Contest {
 }
 
 impl Contest {
-    /// Starts the servers. Records a skip and returns `Ok(None)` if one is not installed.
-    pub async fn start(entrants: &[Entrant]) -> io::Result<Option<Contest>> {
+    /// Starts the servers.
+    pub async fn start(entrants: &[Entrant]) -> io::Result<Contest> {
         let setting = Setting {
             opened: Instant::now(),
             settles_ties: entrants.iter().any(Entrant::is_etcd),
@@ -79,14 +79,12 @@ impl Contest {
         };
         let (mut targets, mut sessions) = (Vec::new(), Vec::new());
         for entrant in entrants {
-            let Some(started) = entrant.start().await? else {
-                return Ok(None);
-            };
+            let started = entrant.start().await?;
             let party = entrant.party(started[0].addr());
             sessions.push(Session::open(party, setting).await?);
             targets.push(started);
         }
-        Ok(Some(Contest {
+        Ok(Contest {
             targets,
             sessions,
             known: Known {
@@ -104,7 +102,7 @@ impl Contest {
             untold: 0,
             number: 0,
             said: Vec::new(),
-        }))
+        })
     }
 
     /// Whether the run should stop: a response was lost or there are too many differences.

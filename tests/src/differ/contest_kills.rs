@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join;
 use testkit::client::Status;
-use testkit::limit::WAIT_TIMEOUT;
+use testkit::limit::{Deadline, WAIT_TIMEOUT};
 use testkit::target::Target;
 
 use super::contest::Contest;
@@ -79,7 +79,9 @@ async fn kill_during(
 ) -> Result<Outcome, Status> {
     // The session's streams are on the first member, so that one must survive.
     let mut leader = Target::leader(targets).await;
+    let deadline = Deadline::start();
     while leader == 0 {
+        deadline.check();
         Target::move_leader(targets).await?;
         leader = Target::leader(targets).await;
     }

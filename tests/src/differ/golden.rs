@@ -58,17 +58,15 @@ pub fn text(entries: &[Entry]) -> String {
 }
 
 /// Runs a script. Returns it with the first server's responses, and the differences between the
-/// servers, or `Ok(None)` if a server is not installed.
+/// servers.
 ///
 /// # Errors
 /// If a server fails to start.
 pub async fn play(
     entrants: &[Entrant],
     entries: &[Entry],
-) -> io::Result<Option<(Vec<Entry>, Vec<String>)>> {
-    let Some(mut contest) = Contest::start(entrants).await? else {
-        return Ok(None);
-    };
+) -> io::Result<(Vec<Entry>, Vec<String>)> {
+    let mut contest = Contest::start(entrants).await?;
     let mut played = Vec::new();
     for entry in entries {
         contest.step(&entry.step).await;
@@ -80,5 +78,5 @@ pub async fn play(
             break;
         }
     }
-    Ok(Some((played, contest.differences)))
+    Ok((played, contest.differences))
 }

@@ -22,15 +22,9 @@ pub enum Entrant {
 }
 
 impl Entrant {
-    /// The installed etcd with this version prefix, if any.
-    pub fn etcd(version: &str) -> Option<Entrant> {
-        let all = peer::etcds().into_iter();
-        all.map(|mut tool| {
-            tool.version.truncate(tool.version.trim().len());
-            tool
-        })
-        .find(|tool| tool.version.starts_with(version))
-        .map(Entrant::Etcd)
+    /// The installed etcd with this version prefix.
+    pub fn etcd(version: &str) -> io::Result<Entrant> {
+        peer::find("etcd", version).map(Entrant::Etcd)
     }
 
     pub(super) fn is_cluster(&self) -> bool {
@@ -47,24 +41,21 @@ impl Entrant {
     }
 
     /// Starts the servers. Requests go to the first.
-    pub(super) async fn start(&self) -> io::Result<Option<Vec<Target>>> {
+    pub(super) async fn start(&self) -> io::Result<Vec<Target>> {
         let (kind, flags) = match self {
             Entrant::Follower(shards) => {
                 // On a busy machine a spurious election would lose responses.
                 let patient = [&["--election-timeout", "5000"], CHEAP].concat();
-                let targets = Target::cluster(&Kind::Stoa(*shards), 3, &patient)?;
-                let Some(mut targets) = targets else {
-                    return Ok(None);
-                };
+                let mut targets = Target::cluster(&Kind::Stoa(*shards), 3, &patient)?;
                 let leader = Target::leader(&targets).await;
                 targets.rotate_left((leader + 1) % 3);
-                return Ok(Some(targets));
+                return Ok(targets);
             }
             Entrant::Etcd(tool) => (Kind::EtcdAt(tool.path.clone()), CHEAP),
             Entrant::Stoa(shards) => (Kind::Stoa(*shards), CHEAP),
             Entrant::Other(flags) => (Kind::Stoa(1), *flags),
         };
-        Ok(Target::start(kind, flags)?.map(|target| vec![target]))
+        Ok(vec![Target::start(kind, flags)?])
     }
 
     pub(super) fn party(&self, addr: SocketAddr) -> Party {

@@ -53,11 +53,9 @@ fn report(contest: Contest, taken: Vec<(Step, i64)>) -> Report {
     }
 }
 
-/// Runs a plan. `Ok(None)` when a server is not on this machine.
-pub async fn run(plan: &Plan) -> io::Result<Option<Report>> {
-    let Some(mut contest) = Contest::start(&plan.entrants).await? else {
-        return Ok(None);
-    };
+/// Runs a plan.
+pub async fn run(plan: &Plan) -> io::Result<Report> {
+    let mut contest = Contest::start(&plan.entrants).await?;
     let mut script = Script::new(plan.seed, plan.restart_every);
     script.any_etcd = plan.entrants.iter().any(Entrant::is_etcd);
     script.has_clusters = plan.entrants.iter().any(Entrant::is_cluster);
@@ -88,14 +86,12 @@ pub async fn run(plan: &Plan) -> io::Result<Option<Report>> {
         contest.step(&step).await;
         taken.push((step, before));
     }
-    Ok(Some(report(contest, taken)))
+    Ok(report(contest, taken))
 }
 
 /// Runs given steps until the first difference.
-pub async fn replay(entrants: &[Entrant], steps: &[Step]) -> io::Result<Option<Report>> {
-    let Some(mut contest) = Contest::start(entrants).await? else {
-        return Ok(None);
-    };
+pub async fn replay(entrants: &[Entrant], steps: &[Step]) -> io::Result<Report> {
+    let mut contest = Contest::start(entrants).await?;
     let mut taken = Vec::new();
     for step in steps {
         let before = contest.known.revision;
@@ -108,7 +104,7 @@ pub async fn replay(entrants: &[Entrant], steps: &[Step]) -> io::Result<Option<R
     if contest.differences.is_empty() && !contest.lost {
         contest.step(&Step::Settle).await;
     }
-    Ok(Some(report(contest, taken)))
+    Ok(report(contest, taken))
 }
 
 /// Removes steps while the rest still fails, within `tries` runs and about `limit`. Returns the
@@ -130,7 +126,7 @@ pub async fn shrink(entrants: &[Entrant], failed: Report, tries: usize, limit: D
             tries_left -= 1;
             match replay(entrants, &rest).await {
                 // A replay stops at the difference, which drops the later steps too.
-                Ok(Some(report)) if !report.differences.is_empty() => {
+                Ok(report) if !report.differences.is_empty() => {
                     best = report;
                     smaller = true;
                 }

@@ -9,12 +9,10 @@ use testkit::volume::Volume;
 use super::{Acknowledged, INSTALLED, SHARDS, caught_up, write_much};
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_checkpoint_that_does_not_fit_is_copied_once_there_is_space() {
-    let Some(volume) = Volume::mount(64).unwrap() else {
-        return;
-    };
-    let targets = Target::prepare_cluster(&Kind::Stoa(SHARDS), 3);
-    let mut targets = targets.unwrap().unwrap();
+    let volume = Volume::mount(64).unwrap();
+    let mut targets = Target::prepare_cluster(&Kind::Stoa(SHARDS), 3).unwrap();
     let data = volume.path().join("data");
     targets[0].set_extra(&["--data-dir", data.to_str().unwrap()]);
     Target::restart_all(&mut targets).unwrap();

@@ -107,6 +107,7 @@ fn wait_for_log(target: &Target, parts: &[&str]) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_caller_of_protocol_5_is_named_and_told_why_it_is_refused() {
     let authority = TestCa::new();
     authority.make("member", 1, &["127.0.0.1"]);
@@ -133,6 +134,7 @@ fn a_caller_of_protocol_5_is_named_and_told_why_it_is_refused() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_later_release_is_accepted_if_it_still_speaks_this_protocol() {
     let targets = two_of_three(&[], &Launch::default());
     run(async {
@@ -161,13 +163,13 @@ fn play_protocol_5(target: &Target) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_called_member_of_protocol_5_is_named_and_not_joined() {
     let targets = two_of_three(&[], &Launch::default());
     play_protocol_5(&targets[2]);
     let cause = "it speaks peer protocol 5";
     wait_for_log(&targets[0], &["no connection to a member", "m3", cause]);
-    let newcomer = Target::prepare(Kind::Stoa(3), &[EXISTING]);
-    let mut newcomer = newcomer.unwrap().unwrap();
+    let mut newcomer = Target::prepare(Kind::Stoa(3), &[EXISTING]).unwrap();
     newcomer.set_members(&[newcomer.named_url(), targets[2].named_url()]);
     let mut process = Process::spawn(&mut newcomer.command(), &newcomer.log_path()).unwrap();
     process.wait_for_line(cause, 0, WAIT_TIMEOUT).unwrap();

@@ -46,8 +46,7 @@ pub struct Args {
 pub fn run(args: Args) -> Result<bool, Failure> {
     let mut entrants = Vec::new();
     for version in &args.peers {
-        let found = Entrant::etcd(version);
-        entrants.push(found.ok_or(format!("no etcd {version} on this machine"))?);
+        entrants.push(Entrant::etcd(version)?);
     }
     for shards in args.shards.split(',').filter(|n| !n.is_empty()) {
         entrants.push(Entrant::Stoa(shards.parse()?));
@@ -67,12 +66,11 @@ pub fn run(args: Args) -> Result<bool, Failure> {
 
 async fn compare(args: Args, plan: Plan) -> Result<bool, Failure> {
     let entrants = &plan.entrants;
-    let report = match &args.script {
+    let mut report = match &args.script {
         Some(path) => {
             let entries = golden::parse(&std::fs::read_to_string(path)?)?;
             if args.record {
-                let played = golden::play(entrants, &entries).await?;
-                let (entries, differences) = played.ok_or("a server is missing")?;
+                let (entries, differences) = golden::play(entrants, &entries).await?;
                 print!("{}", golden::text(&entries));
                 eprintln!("{}", differences.join("\n"));
                 return Ok(differences.is_empty());
@@ -82,7 +80,6 @@ async fn compare(args: Args, plan: Plan) -> Result<bool, Failure> {
         }
         None => shrink::run(&plan).await?,
     };
-    let mut report = report.ok_or("a server is missing")?;
     for (row, count) in &report.explained {
         println!("{count} times: {row}");
     }

@@ -40,7 +40,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         Some(shards) => Kind::Stoa(shards),
         None => Kind::StoaByDefault,
     };
-    let mut target = Target::start(kind, &[])?.ok_or("the server is not here")?;
+    let mut target = Target::start(kind, &[])?;
     println!("idle: {:.1} MB", rss_mb(&target)?);
     wait(idle_watchers(&target, args.watchers))?;
     let begin = Instant::now();

@@ -47,8 +47,7 @@ struct Tools {
 }
 
 pub fn run(args: &Args) -> Result<(), Failure> {
-    let [etcdctl, etcdutl, etcd] =
-        tools(LEVEL).ok_or("etcdctl, etcdutl and etcd 3.7 are needed")?;
+    let [etcdctl, etcdutl, etcd] = tools(LEVEL);
     let tools = Tools {
         etcdctl,
         etcdutl,
@@ -117,8 +116,7 @@ impl Tools {
     }
 
     fn start(&self, stoa: bool) -> io::Result<Target> {
-        let target = Target::start(self.kind(stoa), &[QUOTA])?;
-        target.ok_or_else(|| io::Error::other("the server is not here"))
+        Target::start(self.kind(stoa), &[QUOTA])
     }
 
     /// Snapshots and stops `first`, then restores and starts the other kind of server.
@@ -150,8 +148,7 @@ impl Tools {
     }
 
     fn restored(&self, stoa: bool, file: &Path) -> Result<Target, Failure> {
-        let target = Target::prepare(self.kind(stoa), &[QUOTA])?;
-        let mut target = target.ok_or("the server is not here")?;
+        let mut target = Target::prepare(self.kind(stoa), &[QUOTA])?;
         let shards = self.shards.to_string();
         let (program, more) = match stoa {
             true => (&self.stoa, vec!["--shards", &shards]),

@@ -1,5 +1,5 @@
 //! Simulates several hosts on a partitionable network: one network namespace each, joined by a
-//! bridge in another namespace. Requires root; the test is skipped otherwise.
+//! bridge in another namespace. Requires root and iproute2.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -12,7 +12,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::process::done;
-use crate::skip;
 
 /// Holds each namespace's overrides for files in `/etc`.
 const SETTINGS: &str = "/etc/netns";
@@ -27,21 +26,19 @@ pub struct Hosts {
 
 impl Hosts {
     /// Creates `count` hosts and moves the calling thread into an additional one. That thread and
-    /// those it spawns can then reach only these hosts. Records a skip and returns `None` if
-    /// namespaces cannot be created.
-    pub fn new(count: usize) -> io::Result<Option<Arc<Hosts>>> {
+    /// those it spawns can then reach only these hosts.
+    pub fn new(count: usize) -> io::Result<Arc<Hosts>> {
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         let prefix = format!("stoa-{}-{number}-", std::process::id());
         // Construct first, so that `Drop` cleans up a partial setup.
         let hosts = Hosts { prefix, count };
-        if let Err(error) = hosts.make() {
-            skip::skip(&format!("no network namespaces: {error}"));
-            return Ok(None);
-        }
+        hosts.make().map_err(|why| {
+            io::Error::other(format!("network namespaces need root and iproute2: {why}"))
+        })?;
         let own = std::fs::File::open(Path::new("/run/netns").join(hosts.name(count)))?;
         move_into_link_name_space(own.as_fd(), Some(LinkNameSpaceType::Network))?;
-        Ok(Some(Arc::new(hosts)))
+        Ok(Arc::new(hosts))
     }
 
     fn make(&self) -> io::Result<()> {

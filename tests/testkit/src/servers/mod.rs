@@ -2,6 +2,7 @@
 
 pub mod call;
 pub mod client;
+pub mod env;
 pub mod hosts;
 pub mod limit;
 pub mod node;
@@ -11,8 +12,8 @@ pub mod process;
 pub mod proxy;
 pub mod raw;
 pub mod seccomp;
-pub mod skip;
 pub mod target;
 pub mod target_dir;
 pub mod throttle;
 pub mod volume;
+pub mod watchdog;

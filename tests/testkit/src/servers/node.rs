@@ -8,6 +8,7 @@ use std::sync::OnceLock;
 /// Returns `STOA_BIN`, or else the `stoa` in the running executable's target directory, building it
 /// if it is missing or may be stale.
 pub fn stoa() -> io::Result<PathBuf> {
+    crate::watchdog::arm();
     static FOUND: OnceLock<Result<PathBuf, String>> = OnceLock::new();
     FOUND
         .get_or_init(|| find("STOA_BIN", "stoa", "stoa").map_err(|e| e.to_string()))
@@ -17,6 +18,7 @@ pub fn stoa() -> io::Result<PathBuf> {
 
 /// The `stoa-loadgen` executable: `STOA_LOADGEN_BIN`, else as [`stoa`].
 pub fn loadgen() -> io::Result<PathBuf> {
+    crate::watchdog::arm();
     static FOUND: OnceLock<Result<PathBuf, String>> = OnceLock::new();
     FOUND
         .get_or_init(|| {

@@ -81,6 +81,7 @@ fn no_port_is_given_out_twice() {
 impl Process {
     /// Starts `command` with standard output and error appended to `log`.
     pub fn spawn(command: &mut Command, log: &Path) -> io::Result<Process> {
+        crate::watchdog::arm();
         let file = File::options().create(true).append(true).open(log)?;
         let child = command
             .stdin(Stdio::null())

@@ -21,7 +21,7 @@ use crate::process::{self, Process};
 use crate::proxy::Proxy;
 use crate::target_dir::target_dir;
 use crate::throttle::Throttle;
-use crate::{node, peer, seccomp, skip};
+use crate::{node, peer, seccomp};
 
 /// How often a start checks for cancellation.
 const LISTEN_EVERY: Duration = Duration::from_millis(200);
@@ -29,7 +29,7 @@ const LISTEN_EVERY: Duration = Duration::from_millis(200);
 /// Which program, and how it is set up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The newest real etcd found.
+    /// Real etcd, of the reference release.
     Etcd,
     EtcdAt(PathBuf),
     /// Stoa with this many shards and, unless `--cores` is given, at least two executors (the
@@ -132,46 +132,31 @@ pub fn disk_dir() -> PathBuf {
     dir
 }
 
-/// Returns the executable for `kind`, or records a skip and returns `None` if it is missing.
-fn program(kind: &Kind) -> io::Result<Option<PathBuf>> {
+/// Returns the executable for `kind`.
+fn program(kind: &Kind) -> io::Result<PathBuf> {
     match kind {
-        Kind::EtcdAt(path) => Ok(Some(path.clone())),
-        Kind::Stoa(_) | Kind::StoaByDefault => node::stoa().map(Some),
-        Kind::Etcd => {
-            let found = peer::etcd();
-            if found.is_none() {
-                skip::skip("no etcd found (set STOA_PEER_ETCD)");
-            }
-            Ok(found.map(|tool| tool.path))
-        }
+        Kind::EtcdAt(path) => Ok(path.clone()),
+        Kind::Stoa(_) | Kind::StoaByDefault => node::stoa(),
+        Kind::Etcd => Ok(peer::find("etcd", peer::RELEASES[0])?.path),
     }
 }
 
 impl Target {
-    /// Starts the server on a fresh data directory. Records a skip and returns `Ok(None)` if the
-    /// program is not installed.
-    pub fn start(kind: Kind, extra: &[&str]) -> io::Result<Option<Target>> {
-        let Some(mut target) = Target::prepare(kind, extra)? else {
-            return Ok(None);
-        };
+    /// Starts the server on a fresh data directory.
+    pub fn start(kind: Kind, extra: &[&str]) -> io::Result<Target> {
+        let mut target = Target::prepare(kind, extra)?;
         target.restart()?;
-        Ok(Some(target))
+        Ok(target)
     }
 
     /// As [`Target::start`], but leaves the server stopped.
-    pub fn prepare(kind: Kind, extra: &[&str]) -> io::Result<Option<Target>> {
+    pub fn prepare(kind: Kind, extra: &[&str]) -> io::Result<Target> {
         Target::prepare_as(kind, extra, Launch::default())
     }
 
     /// As [`Target::prepare`], with launch options.
-    pub fn prepare_as(kind: Kind, extra: &[&str], launch: Launch) -> io::Result<Option<Target>> {
-        let Some(program) = launch
-            .program
-            .clone()
-            .map_or_else(|| program(&kind), |it| Ok(Some(it)))?
-        else {
-            return Ok(None);
-        };
+    pub fn prepare_as(kind: Kind, extra: &[&str], launch: Launch) -> io::Result<Target> {
+        let program = launch.program.clone().map_or_else(|| program(&kind), Ok)?;
         let home = tempfile::Builder::new()
             .prefix("stoa-")
             .tempdir_in(&launch.dir)?;
@@ -179,7 +164,7 @@ impl Target {
         let (client_port, peer_port) = (process::free_port()?, process::free_port()?);
         let near = (Ipv4Addr::LOCALHOST, peer_port).into();
         let proxy = launch.peer_delay.map(|delay| Proxy::start(near, delay));
-        Ok(Some(Target {
+        Ok(Target {
             kind,
             program,
             home,
@@ -196,7 +181,7 @@ impl Target {
             is_spread: false,
             ran: false,
             process: None,
-        }))
+        })
     }
 
     /// The index of this server's host.
@@ -209,7 +194,7 @@ impl Target {
     /// # Errors
     /// If that server is not installed.
     pub fn become_kind(&mut self, kind: Kind) -> io::Result<()> {
-        self.program = program(&kind)?.ok_or_else(|| io::Error::other("it is not there"))?;
+        self.program = program(&kind)?;
         self.kind = kind;
         Ok(())
     }
@@ -419,7 +404,7 @@ impl Target {
     /// # Panics
     /// If the server is stopped.
     pub fn process(&self) -> &Process {
-        self.process.as_ref().expect("the case started the server")
+        self.process.as_ref().expect("the server is running")
     }
 
     pub fn addr(&self) -> SocketAddr {

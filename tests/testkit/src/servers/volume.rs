@@ -1,5 +1,5 @@
 //! Dedicated volumes: a small tmpfs for disk-full tests, and a loop device that can be throttled
-//! separately. Mounting requires privileges; tests are skipped without them.
+//! separately. Mounting requires root.
 
 use std::fs::File;
 use std::io;
@@ -7,32 +7,21 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::limit::Deadline;
 use crate::process::done;
-use crate::skip;
 
 /// A mounted volume. Unmounted when this is dropped.
 pub struct Volume(tempfile::TempDir);
 
 impl Volume {
-    /// Mounts a tmpfs of `mib` MiB. Records a skip and returns `None` if that fails.
-    pub fn mount(mib: u64) -> io::Result<Option<Self>> {
+    /// Mounts a tmpfs of `mib` MiB.
+    pub fn mount(mib: u64) -> io::Result<Self> {
         let dir = tempfile::Builder::new().prefix("stoa-volume-").tempdir()?;
-        let mounted = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", &format!("size={mib}m"), "none"])
-            .arg(dir.path())
-            .output();
-        match mounted {
-            Ok(output) if output.status.success() => Ok(Some(Self(dir))),
-            Ok(output) => {
-                let why = String::from_utf8_lossy(&output.stderr).into_owned();
-                skip::skip(&format!("no tmpfs can be mounted: {}", why.trim()));
-                Ok(None)
-            }
-            Err(error) => {
-                skip::skip(&format!("mount: {error}"));
-                Ok(None)
-            }
-        }
+        let mut mount = Command::new("mount");
+        mount.args(["-t", "tmpfs", "-o", &format!("size={mib}m"), "none"]);
+        done(mount.arg(dir.path()))
+            .map_err(|why| io::Error::other(format!("mounting a tmpfs needs root: {why}")))?;
+        Ok(Self(dir))
     }
 
     pub fn path(&self) -> &Path {
@@ -60,10 +49,11 @@ impl Volume {
     pub fn fill(&self, left: u64) -> io::Result<PathBuf> {
         let path = self.path().join("ballast");
         let file = File::create(&path)?;
-        let mut end = 0;
+        let (mut end, deadline) = (0, Deadline::start());
         while let Some(more) = self.free_bytes()?.checked_sub(left)
             && more > 0
         {
+            deadline.check();
             let flags = rustix::fs::FallocateFlags::empty();
             if rustix::fs::fallocate(&file, flags, end, more).is_ok() {
                 end += more;
@@ -108,7 +98,8 @@ impl LoopDisk {
         losetup.args(["--find", "--show", &format!("--sector-size={sector_bytes}")]);
         let attached = losetup.arg(&image).output()?;
         if !attached.status.success() {
-            return Err(io::Error::other(String::from_utf8_lossy(&attached.stderr)));
+            let why = String::from_utf8_lossy(&attached.stderr);
+            return Err(io::Error::other(format!("loop devices need root: {why}")));
         }
         let device = String::from_utf8_lossy(&attached.stdout);
         let device = device.trim();

@@ -7,15 +7,17 @@ use std::time::Duration;
 
 use super::{Kind, Launch, Target};
 use crate::client::{Client, Status, pb};
+use crate::env::number;
 use crate::hosts::Hosts;
+use crate::limit::Deadline;
 use crate::process::{Process, free_port};
-use crate::skip::number;
 
-/// Two executors usually share one log, which keeps all shards on the first. These flags spread them.
+/// Two executors usually share one log, which keeps all shards on the first. These flags spread
+/// them.
 const SPREAD: [&str; 4] = ["--cores", "3", "--tuning-profile", "nvme-plp"];
 
-/// Whether the current test's clusters get [`SPREAD`]. One test in `STOA_SPREAD_ONE_IN` does, chosen
-/// by its name; 0 means none.
+/// Whether the current test's clusters get [`SPREAD`]. One test in `STOA_SPREAD_ONE_IN` does,
+/// chosen by its name; 0 means none.
 fn is_spread() -> bool {
     let thread = std::thread::current();
     let sum: u64 = thread
@@ -29,7 +31,7 @@ fn is_spread() -> bool {
 
 impl Target {
     /// Starts a cluster of `count` members on fresh data directories.
-    pub fn cluster(kind: &Kind, count: usize, extra: &[&str]) -> io::Result<Option<Vec<Target>>> {
+    pub fn cluster(kind: &Kind, count: usize, extra: &[&str]) -> io::Result<Vec<Target>> {
         Target::cluster_as(kind, count, extra, &Launch::default())
     }
 
@@ -39,15 +41,13 @@ impl Target {
         count: usize,
         extra: &[&str],
         launch: &Launch,
-    ) -> io::Result<Option<Vec<Target>>> {
+    ) -> io::Result<Vec<Target>> {
         let mut last = None;
         for _ in 0..3 {
-            let Some(mut targets) = Target::prepare_cluster_as(kind, count, extra, launch)? else {
-                return Ok(None);
-            };
+            let mut targets = Target::prepare_cluster_as(kind, count, extra, launch)?;
             // No member is ready until a quorum is up.
             match Target::restart_all(&mut targets) {
-                Ok(()) => return Ok(Some(targets)),
+                Ok(()) => return Ok(targets),
                 Err(e) if e.to_string().contains("in use") => last = Some(e),
                 Err(e) => return Err(e),
             }
@@ -56,7 +56,7 @@ impl Target {
     }
 
     /// As [`Target::cluster`], but leaves all members stopped.
-    pub fn prepare_cluster(kind: &Kind, count: usize) -> io::Result<Option<Vec<Target>>> {
+    pub fn prepare_cluster(kind: &Kind, count: usize) -> io::Result<Vec<Target>> {
         Target::prepare_cluster_as(kind, count, &[], &Launch::default())
     }
 
@@ -66,13 +66,10 @@ impl Target {
         count: usize,
         extra: &[&str],
         launch: &Launch,
-    ) -> io::Result<Option<Vec<Target>>> {
+    ) -> io::Result<Vec<Target>> {
         let mut targets = Vec::new();
         for number in 1..=count {
-            let prepared = Target::prepare_as(kind.clone(), extra, launch.clone())?;
-            let Some(mut target) = prepared else {
-                return Ok(None);
-            };
+            let mut target = Target::prepare_as(kind.clone(), extra, launch.clone())?;
             target.name = format!("m{number}");
             target.is_spread = !launch.is_bound && is_spread();
             if launch.hosts.is_some() {
@@ -83,14 +80,13 @@ impl Target {
         let members: Vec<String> = targets.iter().map(Target::named_url).collect();
         let each = targets.iter_mut();
         each.for_each(|target| target.set_members(&members));
-        Ok(Some(targets))
+        Ok(targets)
     }
 
     /// Prepares a stopped server that can be added to `other`'s cluster.
     pub fn newcomer(other: &Target) -> io::Result<Target> {
         let existing = ["--initial-cluster-state", "existing"];
-        let prepared = Target::prepare_as(other.kind.clone(), &existing, other.launch.clone())?;
-        let mut target = prepared.ok_or_else(|| io::Error::other("the server is not here"))?;
+        let mut target = Target::prepare_as(other.kind.clone(), &existing, other.launch.clone())?;
         target.name = format!("m{}", target.peer_port);
         target.is_spread = other.is_spread;
         Ok(target)
@@ -110,8 +106,8 @@ impl Target {
         }
     }
 
-    /// Makes the server re-execute itself, as after a checkpoint transfer, and waits until it serves
-    /// again. Release builds do not support this.
+    /// Makes the server re-execute itself, as after a checkpoint transfer, and waits until it
+    /// serves again. Release builds do not support this.
     pub fn reexec(&mut self) -> io::Result<()> {
         let stopped = || io::Error::other("the server is not running");
         let mut process = self.process.take().ok_or_else(stopped)?;
@@ -208,7 +204,9 @@ impl Target {
         for at in order {
             let target = &targets[*at];
             let (mut process, from) = target.begin()?;
+            let deadline = Deadline::start();
             while TcpStream::connect((target.ip, target.peer_port)).is_err() {
+                deadline.check();
                 if let Some(ended) = process.try_wait()? {
                     return Err(io::Error::other(format!("ended with {ended}")));
                 }
@@ -240,7 +238,9 @@ impl Target {
 
     /// Waits for a leader and returns its index in `targets`.
     pub async fn leader(targets: &[Target]) -> usize {
+        let deadline = Deadline::start();
         loop {
+            deadline.check();
             for (at, target) in targets.iter().enumerate() {
                 if target.is_running() && target.leads().await {
                     return at;
@@ -256,7 +256,9 @@ impl Target {
     /// # Errors
     /// Any error other than a timeout.
     pub async fn move_leader(targets: &[Target]) -> Result<usize, Status> {
+        let deadline = Deadline::start();
         loop {
+            deadline.check();
             let leads = Target::leader(targets).await;
             let next = (leads + 1) % targets.len();
             let request = pb::MoveLeaderRequest {
