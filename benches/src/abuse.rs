@@ -128,7 +128,7 @@ fn rss_mb(target: &Target) -> u64 {
 
 /// Measures `attack` on a fresh server of this kind for `duration`.
 fn measure(kind: Kind, attack: &Attack, duration: Duration) -> Result<Impact, Failure> {
-    let mut target = Target::start(kind, &[])?.ok_or("server binary not found")?;
+    let mut target = Target::start(kind, &[])?;
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_all().build()?;
     let local = tokio::task::LocalSet::new();

@@ -93,10 +93,9 @@ fn measure(
 ) -> Result<Effect, Failure> {
     let disk = match fault {
         Fault::Slow(writes) => BadDisk::Slow(Throttle::new(&disk_dir(), writes)?),
-        Fault::Full => BadDisk::Full(Volume::mount(VOLUME_MIB)?.ok_or("a tmpfs needs root")?),
+        Fault::Full => BadDisk::Full(Volume::mount(VOLUME_MIB)?),
     };
-    let targets = Target::prepare_cluster_as(kind, 3, &[], &Launch::bound())?;
-    let mut targets = targets.ok_or("server binary not found")?;
+    let mut targets = Target::prepare_cluster_as(kind, 3, &[], &Launch::bound())?;
     if let BadDisk::Full(volume) = &disk {
         targets[0].set_extra(&["--data-dir", &volume.path().join("data").to_string_lossy()]);
     }

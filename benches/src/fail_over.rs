@@ -135,8 +135,7 @@ pub fn shown(times: impl Iterator<Item = Duration>) -> String {
 /// Returns one cluster's outages and its number of acknowledged writes.
 fn one_cluster(args: &Args, kind: &Kind, way: Way) -> Result<(Vec<Outage>, usize), Failure> {
     let launch = Launch::bound();
-    let targets = Target::cluster_as(kind, 3, &[], &launch)?;
-    let mut targets = targets.ok_or("server binary not found")?;
+    let mut targets = Target::cluster_as(kind, 3, &[], &launch)?;
     let clients = Clients::start(&targets, args.clients.into(), args.patience).at_full_speed();
     // Well above the one response per client that may be in flight when the leader exits.
     let some = usize::from(args.clients) * 10;

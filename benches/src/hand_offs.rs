@@ -36,7 +36,6 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     println!("|---|---|---|---|---|---|");
     for (name, kind) in sides()? {
         let targets = Target::cluster_as(&kind, 3, &[], &Launch::bound())?;
-        let targets = targets.ok_or("server binary not found")?;
         let side = Side {
             name,
             ..stoa("", None, None)?

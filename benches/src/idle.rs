@@ -57,7 +57,6 @@ pub fn run(args: &Args) -> Result<(), Failure> {
 fn start(kind: &Kind, members: usize, flags: &[&str]) -> Result<Vec<Target>, Failure> {
     let launch = Launch::bound();
     let targets = Target::cluster_as(kind, members, flags, &launch)?;
-    let targets = targets.ok_or("server binary not found")?;
     let client = async {
         let client = Client::connect(targets[0].addr()).await?;
         client.put_pair("k", "v").await.map_err(Failure::from)

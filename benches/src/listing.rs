@@ -105,7 +105,7 @@ fn median(figures: impl IntoIterator<Item = f64>) -> f64 {
 }
 
 fn one_server(args: &Args, kind: &Kind, ways: &[Way]) -> Result<Vec<(Way, Cost)>, Failure> {
-    let mut target = Target::start(kind.clone(), &[])?.ok_or("server binary not found")?;
+    let mut target = Target::start(kind.clone(), &[])?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;

@@ -117,8 +117,7 @@ fn one_member(args: &Args, kind: &Kind) -> Result<Cost, Failure> {
     };
     let quota = ((2 * u64::from(args.mib) + 1024) << 20).to_string();
     let quota = ["--quota-backend-bytes", &quota];
-    let first = Target::prepare_as(kind.clone(), &quota, launch)?;
-    let mut first = first.ok_or("server binary not found")?;
+    let mut first = Target::prepare_as(kind.clone(), &quota, launch)?;
     first.restart()?;
     fill(args, first.addr())?;
     let writers = Writers::start(first.addr(), args.rate);

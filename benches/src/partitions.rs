@@ -48,7 +48,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
 /// healing until every member serves linearizable reads.
 fn measure(kind: &Kind, fault: Fault, hold: Duration) -> Result<[Duration; 3], Failure> {
     let launch = Launch::bound();
-    let cluster = Cluster::start(kind, 3, launch)?.ok_or("network namespaces need root")?;
+    let cluster = Cluster::start(kind, 3, launch)?;
     let clients = Clients::start(&cluster.members, CLIENTS, CLIENT_TIMEOUT).at_full_speed();
     clients.more(PROGRESS_WRITES)?;
     let injected = Instant::now();

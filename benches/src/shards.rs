@@ -139,8 +139,7 @@ impl SlowLog {
             throttle: Some(Arc::new(Throttle::new(&disk.path(), writes)?)),
             ..Launch::bound()
         };
-        let target = Target::prepare_as(Kind::Stoa(shards), &[], launch)?;
-        let mut target = target.ok_or("server binary not found")?;
+        let mut target = Target::prepare_as(Kind::Stoa(shards), &[], launch)?;
         let profile = target.home().join("log-each.toml");
         std::fs::write(&profile, LOG_EACH)?;
         let (cores, profile) = (shards.to_string(), profile.display().to_string());

@@ -135,7 +135,7 @@ fn measure(args: &Args, storm: Storm, kind: &Kind) -> Result<[f64; 9], Failure> 
         _ => authority.make("server", 1, &["127.0.0.1"]),
     }
     let flags = "--cert-file DIR/server.pem --key-file DIR/server.key";
-    let server = TlsServer::start(kind, &authority, flags).ok_or("server binary not found")?;
+    let server = TlsServer::start(kind, &authority, flags);
     let mut options = Options {
         endpoints: vec![server.target.endpoint()],
         dial_timeout: 60_000,

@@ -4,14 +4,9 @@
 
 use std::process::Command;
 
-use testkit::peer;
-use testkit::skip::skip;
-
 #[test]
+#[ignore = "tests/run compat"]
 fn leaders_of_both_servers_are_killed_and_moved() {
-    if peer::etcd().is_none() {
-        return skip("no etcd found (set STOA_PEER_ETCD)");
-    }
     let output = Command::new(env!("CARGO_BIN_EXE_benches"))
         .args(["fail_over", "--rounds", "1", "--clients", "4"])
         .args(["--ways", "kill,move-leader"])
@@ -40,10 +35,8 @@ fn leaders_of_both_servers_are_killed_and_moved() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn new_members_of_both_servers_come_into_step() {
-    if peer::etcd().is_none() {
-        return skip("no etcd found (set STOA_PEER_ETCD)");
-    }
     let output = Command::new(env!("CARGO_BIN_EXE_benches"))
         .args(["new_member", "--rounds", "1", "--mib", "8", "--rate", "50"])
         .output()

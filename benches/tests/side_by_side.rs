@@ -8,10 +8,7 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
-use testkit::peer;
-use testkit::skip::skip;
 use testkit::target::disk_dir;
-use testkit::throttle::Throttle;
 
 /// Write IOPS limit of the throttled disk.
 const THROTTLE: f64 = 100.0;
@@ -70,25 +67,12 @@ fn is_complete(load: &Value) {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn both_servers_are_measured_on_every_disk_and_a_throttled_one_is_slow() {
-    if peer::etcd().is_none() {
-        return skip("no etcd found (set STOA_PEER_ETCD)");
-    }
     let home = tempfile::tempdir_in(disk_dir()).unwrap();
     let dir = home.path().join("data");
     fs::create_dir(&dir).unwrap();
-    let can_throttle = match Throttle::new(&dir, 150) {
-        Ok(_) => true,
-        Err(why) => {
-            skip(&why);
-            false
-        }
-    };
-    let disks = if can_throttle {
-        "plain,throttled,busy"
-    } else {
-        "plain,busy"
-    };
+    let disks = "plain,throttled,busy";
     let file = |name: &str| home.path().join(name);
     let output = side_by_side(1)
         .args(["--disk", disks, "--throttle", &THROTTLE.to_string()])
@@ -168,10 +152,8 @@ fn one_round(flags: &[&str]) -> (Value, String) {
 
 /// A baseline Stoa gets its own column and ratio, and busy loops select the shared-host goals.
 #[test]
+#[ignore = "tests/run compat"]
 fn another_stoa_is_a_third_side_and_the_host_may_be_busy() {
-    if peer::etcd().is_none() {
-        return skip("no etcd found (set STOA_PEER_ETCD)");
-    }
     let before = testkit::node::stoa().unwrap();
     let before = before.to_str().unwrap();
     let (json, shown) = one_round(&["--busy-cores", "1", "--before", before]);
@@ -197,10 +179,8 @@ fn another_stoa_is_a_third_side_and_the_host_may_be_busy() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn clusters_are_measured_as_a_whole() {
-    if peer::etcd().is_none() {
-        return skip("no etcd found (set STOA_PEER_ETCD)");
-    }
     let (json, _) = one_round(&["--nodes", "3"]);
     assert_eq!(json["nodes"], 3);
     let load = load(&json, "plain");
@@ -210,10 +190,8 @@ fn clusters_are_measured_as_a_whole() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn told_to_end_it_reports_what_was_measured_and_leaves_nothing() {
-    if peer::etcd().is_none() {
-        return skip("no etcd found (set STOA_PEER_ETCD)");
-    }
     let home = tempfile::tempdir_in(disk_dir()).unwrap();
     let dir = home.path().join("data");
     fs::create_dir(&dir).unwrap();

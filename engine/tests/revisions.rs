@@ -40,6 +40,7 @@ fn try_all(
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn neighbours_that_are_committed_at_once_both_settle() {
     let take = |revisions: &Revisions| {
         (0..2).for_each(|_| assert!(revisions.take(1) > 1));
@@ -55,6 +56,7 @@ fn neighbours_that_are_committed_at_once_both_settle() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn parts_of_one_revision_that_come_at_once_settle_it() {
     try_all(
         2,
@@ -67,6 +69,7 @@ fn parts_of_one_revision_that_come_at_once_settle_it() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn what_is_taken_while_its_neighbour_is_committed_settles_after_it() {
     try_all(
         2,
@@ -85,6 +88,7 @@ fn what_is_taken_while_its_neighbour_is_committed_settles_after_it() {
 /// One core registers as a waiter and rechecks, while another settles the revision and checks for
 /// waiters. The wake-up must not be lost.
 #[test]
+#[ignore = "tests/run system"]
 fn a_core_that_begins_to_wait_is_told_or_sees_it_itself() {
     try_all(
         2,

@@ -75,15 +75,10 @@ fn rate(disk: &Value, pattern: &str, depth: u64) -> f64 {
 #[ignore = "tests/run system"]
 fn a_throttled_disk_is_unfit_and_the_exit_code_and_the_profile_follow() {
     // The tool writes as the server would on this host, and this test expects io_uring.
-    if let Err(why) = runtime::executor::check_io_uring() {
-        return skip(&why);
-    }
+    runtime::executor::check_io_uring().unwrap();
     let _alone = alone();
     let dir = dir_on_disk();
-    let throttle = match Throttle::new(dir.path(), 150) {
-        Ok(throttle) => throttle,
-        Err(why) => return skip(&why),
-    };
+    let throttle = Throttle::new(dir.path(), 150).unwrap();
     let program = loadgen().unwrap();
     let (output, _, plain) = qualify(Command::new(&program), dir.path(), "5s");
     // The plain disk's verdict depends on the machine and its load, so check only that the exit
@@ -350,7 +345,7 @@ fn a_wrong_command_line_is_answered_in_one_line() {
     fs::write(&file, "").unwrap();
     let [dir, file, missing] = [home.path(), &file, &missing].map(|path| path.to_str().unwrap());
     for (args, code, says) in [
-        (&[][..], 2, "give --dir"),
+        (&[][..], 2, "--dir DIR is required"),
         (&["--dir", missing][..], 1, missing),
         (&["--dir", dir, "--duration", "1s"][..], 2, "give 5s"),
         (&["--dir", file][..], 1, file),

@@ -80,7 +80,7 @@ fn clients_never_use_up_the_descriptors_of_the_log() {
         !target
             .process()
             .log_text()
-            .contains("an operation on a file waits")
+            .contains("file operation failed; retrying")
     );
 }
 
@@ -113,7 +113,7 @@ fn where_clients_fill_the_node_they_go_on_and_its_health_is_told() {
         drop(begun);
     });
     let log = target.process().log_text();
-    assert!(log.contains("80% of the connections"), "{log}");
+    assert!(log.contains("80% of the connection limit"), "{log}");
 }
 
 #[test]

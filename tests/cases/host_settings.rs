@@ -307,7 +307,7 @@ fn a_wrong_call_is_explained_in_one_line() {
         (&["--irq-cpus"], "--irq-cpus needs a value"),
         (
             &["--irq-cpus", "first", "--apply", "--yes"],
-            "no list of processors: first",
+            "invalid CPU list: first",
         ),
         (
             &["--irq-cpus", "0-7", "--apply", "--yes"],

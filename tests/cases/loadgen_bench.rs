@@ -306,7 +306,7 @@ fn what_was_measured_is_told_although_the_server_stays_away() {
     let [well, badly] = ["/operations", "/errors"].map(|key| number(&json, key));
     assert!(well >= 1.0 && badly >= 1.0, "{json:#}");
     let told = json["check"]["first_faults"].to_string();
-    assert!(told.contains("cannot be read back"), "{told}");
+    assert!(told.contains("cannot read back"), "{told}");
 }
 
 #[test]
@@ -373,7 +373,7 @@ fn a_server_that_shows_another_value_is_caught() {
     assert_eq!(output.status.code(), Some(2), "{json:#}");
     assert!(number(&json, "/check/faults") >= 1.0);
     let told = json["check"]["first_faults"].to_string();
-    assert!(told.contains("another value"), "{told}");
+    assert!(told.contains("differs from"), "{told}");
     let (output, _) = run(target.addr(), &words);
     assert_eq!(output.status.code(), Some(0), "the server itself is sound");
 }
@@ -384,11 +384,11 @@ fn what_cannot_be_run_is_refused_on_one_line() {
     let (_socket, gone) = crate::loadgen_guard::closed_endpoint();
     for (endpoints, words, wanted) in [
         (gone.as_str(), "--workload put", "cannot connect to"),
-        ("ftp://127.0.0.1", "--workload put", "is no endpoint"),
+        ("ftp://127.0.0.1", "--workload put", "invalid endpoint"),
         (gone.as_str(), "--workload nothing", "invalid value"),
-        (gone.as_str(), "--mix put=0", "share above 0"),
+        (gone.as_str(), "--mix put=0", "weight above 0"),
         (gone.as_str(), "", "--workload"),
-        (gone.as_str(), "--workload put --rate 0", "is no rate"),
+        (gone.as_str(), "--workload put --rate 0", "invalid rate"),
         (
             gone.as_str(),
             "--workload put --rate 5 --steps 1,2",
@@ -403,7 +403,7 @@ fn what_cannot_be_run_is_refused_on_one_line() {
         (
             gone.as_str(),
             "--workload put --duration 5",
-            "no span of time",
+            "invalid duration",
         ),
     ] {
         let output = bench(endpoints, words, None).output().unwrap();

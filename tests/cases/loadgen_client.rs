@@ -158,7 +158,7 @@ fn tls_is_spoken_with_servers_that_can_prove_who_they_are() {
         };
         let refused = put_over(&unknown, "1").await.unwrap_err();
         assert_eq!(refused.code, Status::UNAVAILABLE);
-        assert!(refused.message.contains("no TLS with"), "{refused}");
+        assert!(refused.message.contains("TLS handshake"), "{refused}");
         let mut known = Options {
             cacert: Some(papers.path("ca.pem")),
             ..unknown.clone()
@@ -220,10 +220,10 @@ fn endpoints_and_tls_flags_work_as_in_etcdctl() {
             ),
             (format!("{own} --cacert own.pem"), None),
             ("unix://etcd.sock".to_owned(), None),
-            (format!("{own} --cacert ca.pem"), Some("no TLS with")),
+            (format!("{own} --cacert ca.pem"), Some("TLS handshake")),
             (
                 format!("localhost:{} --cacert own.pem", own.port()),
-                Some("no TLS with"),
+                Some("TLS handshake"),
             ),
             (format!("{open} --insecure-transport=false"), Some("")),
             (

@@ -282,8 +282,8 @@ fn what_cannot_be_meant_is_refused_in_a_line() {
     let bad = [
         (vec!["--nodes", "0"], "--nodes"),
         (vec!["--duration", "5"], "500ms, 60s, 5m or 1h"),
-        (vec!["--duration", "10ms"], "a second at least"),
-        (vec!["--changes=-1"], "--changes has to be"),
+        (vec!["--duration", "10ms"], "at least 1s"),
+        (vec!["--changes=-1"], "--changes must be"),
         (vec!["--endpoints", "ftp://localhost"], "http or https"),
         (vec![], "cannot connect to 127.0.0.1:"),
     ];

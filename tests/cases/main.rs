@@ -31,6 +31,7 @@ mod loadgen_kubernetes;
 mod loadgen_report;
 mod locking;
 mod malformed;
+mod manual;
 mod members;
 mod pages;
 mod quota;

@@ -255,18 +255,14 @@ fn damaged_and_cut_files_are_refused() {
     };
     let mut flipped = whole.clone();
     flipped[5 * 4096 + 100] ^= 1;
-    check(&flipped, false, "its SHA-256 is another");
+    check(&flipped, false, "SHA-256 mismatch");
     let (code, said) = refused(&["snapshot", "status", place]);
     assert!(code == 23 && said.contains("SHA-256"), "{said}");
-    check(&whole[..whole.len() - 32], false, "no hash");
-    check(
-        &whole[..whole.len() - 4096],
-        false,
-        "its SHA-256 is another",
-    );
-    check(&whole[..20_480], true, "it is cut");
-    check(b"no database at all", true, "does not begin");
-    check(b"", true, "does not begin");
+    check(&whole[..whole.len() - 32], false, "no integrity hash");
+    check(&whole[..whole.len() - 4096], false, "SHA-256 mismatch");
+    check(&whole[..20_480], true, "file is truncated");
+    check(b"no database at all", true, "no valid meta page");
+    check(b"", true, "no valid meta page");
     let mut torn = whole.clone();
     torn[3 * 4096..6 * 4096].fill(0);
     check(&torn, true, "page");

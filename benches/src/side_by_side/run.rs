@@ -272,7 +272,7 @@ impl Turn<'_> {
         };
         let extra: Vec<&str> = side.extra.iter().map(String::as_str).collect();
         match Target::cluster_as(&side.kind, self.settings.nodes, &extra, &launch) {
-            Ok(targets) => targets.ok_or_else(|| failed("server binary not found")),
+            Ok(targets) => Ok(targets),
             Err(_) if self.stop.is_set() => Err(Early::Stopped),
             Err(e) => Err(failed(format!("{} failed to start: {e}", side.name))),
         }

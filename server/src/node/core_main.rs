@@ -137,7 +137,7 @@ async fn drain_clients(drain: &Drain, handle: &CoreHandle) {
 
 async fn open_disk(config: &Config, tuning: &Profile) -> Result<DirectDisk, BootError> {
     let dir = store_dir::of(&config.data_dir);
-    let disk = DirectDisk::open_with(&dir, config.wal_dir.as_deref())
+    let disk = DirectDisk::open_with(&dir, store_dir::wal_mount(config.wal_dir.as_deref()))
         .await
         .map_err(|error| {
             let dir = dir.display().to_string();

@@ -138,7 +138,7 @@ pub async fn serve(local: Rc<Local>, links: Rc<Links>, accepted: Receiver<Accept
             }
             // A member that was just added may have no link yet, and dials again.
             if let Some(link) = links.get(hello.from) {
-                let error = serve_one(&link, io, &hello, version).await;
+                let error = crate::tls::go_errors::of(&serve_one(&link, io, &hello, version).await);
                 tracing::info!(member, %error, "the connection of a member ended");
             }
         }));

@@ -219,7 +219,7 @@ fn a_member_waits_for_the_address_that_it_listens_on() {
     };
     address("delete");
     let mut process = network.spawn(&mut network.targets[0].command());
-    let waits = process.wait_for_line("does not have the address", 0, WAIT_TIMEOUT);
+    let waits = process.wait_for_line("not available on this host", 0, WAIT_TIMEOUT);
     waits.unwrap();
     address("add");
     process.wait_for_line(READY, 0, WAIT_TIMEOUT).unwrap();

@@ -16,14 +16,19 @@ use crate::timer::Sleep;
 
 /// One executor on io_uring, if available, and one on epoll.
 pub(crate) fn executors() -> Vec<Executor> {
-    let uring = Driver::on_uring().inspect_err(|why| {
-        assert!(std::env::var_os("CI").is_none(), "no io_uring: {why}");
-        eprintln!("skipped on io_uring, which is not to be had here: {why}");
-    });
-    let drivers = uring.into_iter().chain(Driver::on_epoll());
+    let epoll = Driver::on_epoll().unwrap();
+    let drivers = Driver::on_uring().into_iter().chain([epoll]);
     drivers
         .map(|driver| Executor::on(driver, Duration::ZERO).unwrap())
         .collect()
+}
+
+/// Without io_uring the other tests cover only epoll.
+#[test]
+#[ignore = "tests/run system"]
+fn io_uring_is_available() {
+    let error = Driver::on_uring().err();
+    assert!(error.is_none(), "this tier needs io_uring: {error:?}");
 }
 
 fn on_each(test: impl AsyncFn()) {

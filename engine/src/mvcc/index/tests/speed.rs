@@ -50,7 +50,7 @@ fn sealed(main: i64) -> Version {
 }
 
 #[test]
-#[ignore = "prints numbers"]
+#[ignore = "a measurement"]
 fn speed() {
     let names: Vec<String> = (0..KEYS).map(name).collect();
     let before = resident();

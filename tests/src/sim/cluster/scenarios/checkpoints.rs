@@ -30,6 +30,7 @@ impl Cluster {
 
 /// A restarted member writes no checkpoint before a quorum serves, so it cannot offer a newer one.
 #[test]
+#[ignore = "tests/run system"]
 fn a_member_completes_its_log_from_a_checkpoint_at_an_earlier_revision() {
     scenario(3, |cluster| {
         let [leader, behind, third] = cluster.started();
@@ -45,6 +46,7 @@ fn a_member_completes_its_log_from_a_checkpoint_at_an_earlier_revision() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_member_copies_a_checkpoint_that_covers_less_of_one_log_than_its_own() {
     scenario(3, |cluster| {
         let [leader, behind, third] = cluster.started();
@@ -62,6 +64,7 @@ fn a_member_copies_a_checkpoint_that_covers_less_of_one_log_than_its_own() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn two_members_that_need_each_others_checkpoints_do_not_wait_for_each_other() {
     scenario(3, |cluster| {
         let [leader, one, other] = cluster.started();
@@ -74,6 +77,7 @@ fn two_members_that_need_each_others_checkpoints_do_not_wait_for_each_other() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_member_installs_a_checkpoint_although_its_disk_has_filled_since_the_copy() {
     scenario(3, |cluster| {
         let [leader, behind, _] = cluster.started();
@@ -96,6 +100,7 @@ fn a_member_installs_a_checkpoint_although_its_disk_has_filled_since_the_copy() 
 
 /// Otherwise it would copy one checkpoint after another for as long as the load lasts.
 #[test]
+#[ignore = "tests/run system"]
 fn the_log_after_a_copied_checkpoint_is_kept_while_its_receiver_works_through_it() {
     let roomy =
         |shape: &mut Shape| (shape.segment_bytes, shape.checkpoint_bytes) = (4 << 20, 1 << 20);

@@ -23,6 +23,7 @@ impl Cluster {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn large_values_on_slow_links_do_not_depose_the_leader() {
     let roomy = |shape: &mut Shape| {
         (shape.segment_bytes, shape.checkpoint_bytes) = (8 << 20, 1 << 30);
@@ -50,6 +51,7 @@ fn large_values_on_slow_links_do_not_depose_the_leader() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_winner_that_lags_gives_way_to_the_member_with_the_entries() {
     for seed in 0..12 {
         run_script(
@@ -73,6 +75,7 @@ fn a_winner_that_lags_gives_way_to_the_member_with_the_entries() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_leader_that_is_cut_off_in_one_log_gives_way() {
     scenario(3, |cluster| {
         let [leader] = cluster.started();
@@ -87,6 +90,7 @@ fn a_leader_that_is_cut_off_in_one_log_gives_way() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_removal_is_acknowledged_only_once_the_remaining_voters_suffice() {
     // The leader's entries stop arriving after each of the four that a removal takes.
     for arriving in 0..=4 {
@@ -114,6 +118,7 @@ fn a_removal_is_acknowledged_only_once_the_remaining_voters_suffice() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_lost_vote_or_request_to_take_over_costs_no_election_timeout() {
     scenario(3, |cluster| {
         let [leader, next, _] = cluster.started();
@@ -141,6 +146,7 @@ fn a_lost_vote_or_request_to_take_over_costs_no_election_timeout() {
 
 /// The candidate may count that vote at any later time, so no wait would make the member safe.
 #[test]
+#[ignore = "tests/run system"]
 fn a_vote_from_before_a_disk_was_lost_elects_nobody_after_the_member_has_returned() {
     scenario(5, |cluster| {
         let [leader, candidate, wiped, late, _] = cluster.started();
@@ -184,6 +190,7 @@ fn a_vote_from_before_a_disk_was_lost_elects_nobody_after_the_member_has_returne
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_copy_waits_for_a_checkpoint_that_takes_the_sender_a_minute() {
     scenario(3, |cluster| {
         let [leader, wiped, _] = cluster.started();
@@ -205,6 +212,7 @@ fn a_copy_waits_for_a_checkpoint_that_takes_the_sender_a_minute() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_checkpoint_is_copied_over_a_link_on_which_a_part_takes_long() {
     scenario(3, |cluster| {
         let [_, wiped, _] = cluster.started();
@@ -218,6 +226,7 @@ fn a_checkpoint_is_copied_over_a_link_on_which_a_part_takes_long() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_lagging_member_gets_old_entries_many_at_a_time() {
     run_script(
         3,

@@ -39,16 +39,19 @@ fn restart_after_a_move(busy: u16) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_busy_lane_does_not_release_the_log_of_a_quiet_shard_that_has_left_it() {
     restart_after_a_move(0);
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_quiet_lane_that_keeps_the_old_log_of_a_busy_shard_does_not_stop_a_start() {
     restart_after_a_move(1);
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_write_that_a_kill_left_unsynced_in_a_lane_that_is_given_up_survives_a_power_cut() {
     let script = |cluster: &Cluster| {
         cluster.members().for_each(|it| it.executors.set((2, 2)));

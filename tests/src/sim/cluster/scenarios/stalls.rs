@@ -16,6 +16,7 @@ impl Cluster {
 /// If the promotion of `d` is never activated, elections come to use {a, b, c, d, e} while commits
 /// still use {a, b, c}. Then c, d and e overwrite a put that only a and b have.
 #[test]
+#[ignore = "tests/run system"]
 fn a_promotion_that_commits_after_a_failed_transfer_loses_no_write() {
     scenario(3, |cluster| {
         let [a, b, c] = cluster.started();
@@ -63,6 +64,7 @@ fn a_promotion_that_commits_after_a_failed_transfer_loses_no_write() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_removal_that_commits_after_a_failed_transfer_is_activated() {
     scenario(5, |cluster| {
         let [leader] = cluster.started();
@@ -78,6 +80,7 @@ fn a_removal_that_commits_after_a_failed_transfer_is_activated() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_lease_whose_grant_commits_after_a_failed_transfer_takes_keys() {
     scenario(5, |cluster| {
         cluster.started::<5>();
@@ -90,6 +93,7 @@ fn a_lease_whose_grant_commits_after_a_failed_transfer_takes_keys() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn a_compaction_that_commits_after_a_failed_transfer_applies_to_the_leader_too() {
     scenario(5, |cluster| {
         cluster.started::<5>();

@@ -53,6 +53,7 @@ impl Cluster {
 
 /// The winner lacks an acknowledged write, and the former leader is still there to compete.
 #[test]
+#[ignore = "tests/run system"]
 fn a_takeover_survives_the_death_of_any_member_at_any_step() {
     at_every_step(3, 3, |cluster, step, victim| {
         let members @ [leader, winner, _] = cluster.started();
@@ -110,31 +111,37 @@ fn change_voters(founders: u64, adds: bool) {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn growing_from_one_voter_survives_a_death_at_any_step() {
     change_voters(1, true);
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn growing_from_two_voters_survives_a_death_at_any_step() {
     change_voters(2, true);
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn growing_from_three_voters_survives_a_death_at_any_step() {
     change_voters(3, true);
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn shrinking_from_four_voters_survives_a_death_at_any_step() {
     change_voters(4, false);
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn shrinking_from_three_voters_survives_a_death_at_any_step() {
     change_voters(3, false);
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn shrinking_from_two_voters_survives_a_death_at_any_step() {
     change_voters(2, false);
 }
