@@ -6,7 +6,7 @@ use std::process::Command;
 
 #[test]
 #[ignore = "tests/run compat"]
-fn leaders_of_both_servers_are_killed_and_moved() {
+fn fail_over_bench_runs_on_both_servers() {
     let output = Command::new(env!("CARGO_BIN_EXE_benches"))
         .args(["fail_over", "--rounds", "1", "--clients", "4"])
         .args(["--ways", "kill,move-leader"])
@@ -36,7 +36,7 @@ fn leaders_of_both_servers_are_killed_and_moved() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn new_members_of_both_servers_come_into_step() {
+fn new_member_bench_runs_on_both_servers() {
     let output = Command::new(env!("CARGO_BIN_EXE_benches"))
         .args(["new_member", "--rounds", "1", "--mib", "8", "--rate", "50"])
         .output()

@@ -68,7 +68,7 @@ fn is_complete(load: &Value) {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn both_servers_are_measured_on_every_disk_and_a_throttled_one_is_slow() {
+fn measures_both_servers_on_every_disk() {
     let home = tempfile::tempdir_in(disk_dir()).unwrap();
     let dir = home.path().join("data");
     fs::create_dir(&dir).unwrap();
@@ -153,7 +153,7 @@ fn one_round(flags: &[&str]) -> (Value, String) {
 /// A baseline Stoa gets its own column and ratio, and busy loops select the shared-host goals.
 #[test]
 #[ignore = "tests/run compat"]
-fn another_stoa_is_a_third_side_and_the_host_may_be_busy() {
+fn baseline_build_and_busy_host_options() {
     let before = testkit::node::stoa().unwrap();
     let before = before.to_str().unwrap();
     let (json, shown) = one_round(&["--busy-cores", "1", "--before", before]);
@@ -180,7 +180,7 @@ fn another_stoa_is_a_third_side_and_the_host_may_be_busy() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn clusters_are_measured_as_a_whole() {
+fn measures_three_node_clusters() {
     let (json, _) = one_round(&["--nodes", "3"]);
     assert_eq!(json["nodes"], 3);
     let load = load(&json, "plain");
@@ -191,7 +191,7 @@ fn clusters_are_measured_as_a_whole() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn told_to_end_it_reports_what_was_measured_and_leaves_nothing() {
+fn interrupt_reports_results_and_cleans_up() {
     let home = tempfile::tempdir_in(disk_dir()).unwrap();
     let dir = home.path().join("data");
     fs::create_dir(&dir).unwrap();
@@ -225,7 +225,7 @@ fn told_to_end_it_reports_what_was_measured_and_leaves_nothing() {
 }
 
 #[test]
-fn a_wrong_command_line_is_answered_in_one_line() {
+fn bad_arguments_give_one_line_error() {
     let script = tempfile::tempdir().unwrap();
     let script = script.path().join("etcd");
     fs::write(&script, "#!/bin/sh\nexec etcd \"$@\"\n").unwrap();

@@ -41,7 +41,7 @@ fn try_all(
 
 #[test]
 #[ignore = "tests/run system"]
-fn neighbours_that_are_committed_at_once_both_settle() {
+fn concurrent_adjacent_commits_both_settle() {
     let take = |revisions: &Revisions| {
         (0..2).for_each(|_| assert!(revisions.take(1) > 1));
     };
@@ -57,7 +57,7 @@ fn neighbours_that_are_committed_at_once_both_settle() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn parts_of_one_revision_that_come_at_once_settle_it() {
+fn concurrent_parts_settle_their_revision() {
     try_all(
         2,
         |_| {},
@@ -70,7 +70,7 @@ fn parts_of_one_revision_that_come_at_once_settle_it() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn what_is_taken_while_its_neighbour_is_committed_settles_after_it() {
+fn allocation_racing_with_commit_settles() {
     try_all(
         2,
         |revisions| assert_eq!(revisions.take(1), 2),
@@ -89,7 +89,7 @@ fn what_is_taken_while_its_neighbour_is_committed_settles_after_it() {
 /// waiters. The wake-up must not be lost.
 #[test]
 #[ignore = "tests/run system"]
-fn a_core_that_begins_to_wait_is_told_or_sees_it_itself() {
+fn waiter_registration_loses_no_wakeup() {
     try_all(
         2,
         |revisions| assert_eq!(revisions.take(1), 2),

@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_process_behind_a_port_is_found() {
+    fn finds_process_by_listening_port() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let port = listener.local_addr().expect("bound").port();
         assert_eq!(find(port), Some(std::process::id()));
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_has_gone_is_looked_for_once_a_second_and_one_never_seen_not_again() {
+    fn lookup_of_exited_server_is_rate_limited() {
         let local = |pid, find_at| Local {
             port: 1,
             pid,

@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_are_read_with_their_units() {
+    fn durations_parse_with_units() {
         assert_eq!(parse("500ms"), Ok(Duration::from_millis(500)));
         assert_eq!(parse("1.5s"), Ok(Duration::from_millis(1500)));
         assert_eq!(parse("5m"), Ok(Duration::from_secs(300)));

@@ -5,7 +5,7 @@
 use std::process::Command;
 
 #[test]
-fn it_says_its_version() {
+fn prints_version() {
     let program = env!("CARGO_BIN_EXE_stoa-loadgen");
     let said = Command::new(program).arg("--version").output().unwrap();
     let text = String::from_utf8(said.stdout).unwrap();

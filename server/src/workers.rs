@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_alone_runs_beside_others_and_the_rest_after_them() {
+    fn lone_job_runs_at_normal_priority_and_bursts_lower() {
         let (tell, told) = flume::bounded(128);
         let workers = Workers::start(64, move |()| {
             let _ = tell.send(nice());

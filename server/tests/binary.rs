@@ -5,7 +5,7 @@
 use std::process::Command;
 
 #[test]
-fn it_says_its_version_and_that_of_etcd() {
+fn prints_version() {
     let said = Command::new(env!("CARGO_BIN_EXE_stoa"))
         .arg("--version")
         .output()

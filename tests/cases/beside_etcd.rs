@@ -7,7 +7,7 @@ use testkit::target::{Kind, Target};
 /// Restore tools use the Raft index to bump the revision past any that clients have seen.
 #[test]
 #[ignore = "tests/run compat"]
-fn the_index_is_never_below_the_revision() {
+fn raft_index_is_never_below_revision() {
     for kind in [Kind::Etcd, Kind::Stoa(3)] {
         let target = Target::start(kind, &[]).unwrap();
         run(async {
@@ -37,7 +37,7 @@ fn the_index_is_never_below_the_revision() {
 /// Without these directories, scripts treat the member as uninitialized.
 #[test]
 #[ignore = "tests/run compat"]
-fn the_data_directory_has_the_directories_of_etcd_s() {
+fn data_dir_has_etcd_subdirectories() {
     for kind in [Kind::Etcd, Kind::StoaByDefault] {
         let mut target = Target::start(kind, &[]).unwrap();
         for part in ["member/snap", "member/wal"] {
@@ -51,7 +51,7 @@ fn the_data_directory_has_the_directories_of_etcd_s() {
 /// Container images and operators wait for these lines after restarting a member.
 #[test]
 #[ignore = "tests/run compat"]
-fn the_log_says_in_etcd_s_words_that_members_meet() {
+fn peer_connection_log_matches_etcd() {
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         targets[0].stop().unwrap();
@@ -71,7 +71,7 @@ fn the_log_says_in_etcd_s_words_that_members_meet() {
 /// Operators copy `member` to back up a stopped member, and delete it to reset one.
 #[test]
 #[ignore = "tests/run compat"]
-fn all_data_is_in_the_directory_member() {
+fn all_data_is_under_member_directory() {
     for kind in [Kind::Etcd, Kind::StoaByDefault] {
         let mut target = Target::start(kind.clone(), &[]).unwrap();
         let put = async |target: &Target| {

@@ -45,7 +45,7 @@ fn all() -> pb::RangeRequest {
 
 #[test]
 #[ignore = "tests/run system"]
-fn reads_of_much_run_few_at_once_and_others_are_answered() {
+fn heavy_reads_are_limited_and_do_not_block_others() {
     const KEYS: usize = 12_000;
     const READS: usize = 48;
     let target = Target::start(Kind::Stoa(2), &[]).unwrap();
@@ -147,7 +147,7 @@ fn check(request: &pb::RangeRequest, answer: &pb::RangeResponse, keys: usize, re
 /// Sends requests on a watch stream without reading, then checks that all get responses.
 #[test]
 #[ignore = "tests/run system"]
-fn a_watch_stream_that_was_not_read_is_answered_when_it_is() {
+fn unread_watch_stream_resumes_when_read() {
     // The client library closes the connection after thousands of consecutive small responses.
     const ASKED: usize = 200;
     let target = Target::start(Kind::Stoa(2), &[]).unwrap();
@@ -201,7 +201,7 @@ fn a_watch_stream_that_was_not_read_is_answered_when_it_is() {
 /// A read-only transaction takes one permit for all its reads.
 #[test]
 #[ignore = "tests/run system"]
-fn a_transaction_of_long_reads_sees_one_state() {
+fn read_only_txn_of_heavy_reads_completes() {
     const KEYS: usize = 6000;
     let target = Target::start(Kind::Stoa(2), &[]).unwrap();
     run(async {
@@ -243,7 +243,7 @@ fn a_transaction_of_long_reads_sees_one_state() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn many_who_wait_for_one_lock_cost_one_watch_and_a_read_for_each_turn() {
+fn lock_waiters_share_one_watch() {
     const WAITERS: usize = 200;
     let target = Target::start(Kind::Stoa(2), &[]).unwrap();
     let addr = target.addr();
@@ -293,7 +293,7 @@ fn many_who_wait_for_one_lock_cost_one_watch_and_a_read_for_each_turn() {
 /// As in etcd, responses are limited to 2 GiB. The node survives the request.
 #[test]
 #[ignore = "tests/run system"]
-fn an_answer_that_no_client_can_be_sent_is_refused() {
+fn response_over_2_gib_is_rejected() {
     let target = Target::start(Kind::Stoa(2), &[]).unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();

@@ -55,24 +55,24 @@ fn watchers(kind: Kind) {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn etcd_takes_a_burst_of_renewals() {
+fn etcd_handles_keepalive_burst() {
     renewals(Kind::Etcd);
 }
 
 #[test]
 #[ignore = "tests/run system"]
-fn stoa_takes_a_burst_of_renewals() {
+fn stoa_handles_keepalive_burst() {
     renewals(Kind::Stoa(2));
 }
 
 #[test]
 #[ignore = "tests/run compat"]
-fn etcd_takes_a_burst_of_watchers() {
+fn etcd_handles_watcher_burst() {
     watchers(Kind::Etcd);
 }
 
 #[test]
 #[ignore = "tests/run system"]
-fn stoa_takes_a_burst_of_watchers() {
+fn stoa_handles_watcher_burst() {
     watchers(Kind::Stoa(2));
 }

@@ -105,7 +105,7 @@ async fn ask<A: Message + Default>(client: &Client, call: &str, request: &impl M
 
 #[test]
 #[ignore = "tests/run compat"]
-fn every_member_serves_everything() {
+fn every_member_serves_all_requests() {
     for kind in kinds() {
         let targets = Target::cluster(&kind, 3, &[]).unwrap();
         run(async {
@@ -215,7 +215,7 @@ fn goes_on_after(kind: &Kind, rounds: u64, end: fn(&mut Target)) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_killed_leader_takes_nothing_with_it() {
+fn leader_kill_loses_no_writes() {
     for kind in kinds_for_faults() {
         goes_on_after(&kind, number("STOA_CLUSTER_ROUNDS", 3), Target::kill);
     }
@@ -223,7 +223,7 @@ fn a_killed_leader_takes_nothing_with_it() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_leader_that_is_stopped_hands_over() {
+fn stopping_leader_transfers_leadership() {
     for kind in kinds_for_faults() {
         goes_on_after(&kind, 2, |target| {
             target.stop().unwrap();
@@ -233,7 +233,7 @@ fn a_leader_that_is_stopped_hands_over() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn the_power_of_all_goes_and_nothing_with_it() {
+fn killing_all_members_loses_no_writes() {
     for kind in kinds_for_faults() {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         let clients = Clients::start(&targets, WRITERS, TIMEOUT);
@@ -251,7 +251,7 @@ fn the_power_of_all_goes_and_nothing_with_it() {
 /// Stoa only: etcd either readmits such a member as if it had lost nothing, or panics.
 #[test]
 #[ignore = "tests/run system"]
-fn a_member_that_lost_its_data_is_refused_until_that_is_meant() {
+fn wiped_member_rejoins_only_with_state_existing() {
     let mut targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap();
     let (acknowledged, next) = (RefCell::new(BTreeMap::new()), Cell::new(0));
     let put = async |target: &Target, count: usize| {
@@ -305,7 +305,7 @@ fn a_member_that_lost_its_data_is_refused_until_that_is_meant() {
 /// it must not be lost.
 #[test]
 #[ignore = "tests/run compat"]
-fn large_answers_come_through_any_member() {
+fn large_responses_are_forwarded() {
     // Long timeouts prevent spurious elections on a busy machine.
     let timers = ["--heartbeat-interval=300", "--election-timeout=4000"];
     for kind in [Kind::Etcd, Kind::Stoa(2)] {

@@ -141,13 +141,13 @@ fn compare(cases: &[Case]) {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_file_protects_stoa_as_it_protects_etcd() {
+fn security_settings_match_etcd() {
     compare(files::PROTECTED);
 }
 
 #[test]
 #[ignore = "tests/run compat"]
-fn files_are_read_as_editors_and_templates_save_them() {
+fn encodings_and_yaml_variants_match_etcd() {
     compare(files::SAVED);
 }
 
@@ -160,7 +160,7 @@ fn a_file_that_etcd_cannot_read_is_refused() {
 /// The first reason to differ from etcd, which ignores such a setting and stays open.
 #[test]
 #[ignore = "tests/run compat"]
-fn a_security_setting_that_is_not_understood_stops_the_start() {
+fn misplaced_security_setting_fails_startup() {
     compare(files::MISPLACED);
 }
 
@@ -168,6 +168,6 @@ fn a_security_setting_that_is_not_understood_stops_the_start() {
 /// the name of any flag.
 #[test]
 #[ignore = "tests/run compat"]
-fn stoa_takes_some_clear_settings_that_etcd_refuses_or_ignores() {
+fn unambiguous_settings_are_accepted_unlike_in_etcd() {
     compare(files::LENIENT);
 }

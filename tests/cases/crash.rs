@@ -339,13 +339,13 @@ fn crash_of(mut target: Target, checkpoints: bool) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn one_shard_keeps_what_it_acknowledged() {
+fn one_shard_keeps_acknowledged_writes() {
     crash(Kind::Stoa(1));
 }
 
 #[test]
 #[ignore = "tests/run system"]
-fn three_shards_keep_what_they_acknowledged() {
+fn three_shards_keep_acknowledged_writes() {
     crash(Kind::Stoa(3));
 }
 
@@ -363,7 +363,7 @@ fn a_crash_in_a_checkpoint_loses_nothing() {
 /// One core per shard, which may exceed the number of CPUs.
 #[test]
 #[ignore = "tests/run system"]
-fn four_cores_keep_what_they_acknowledged() {
+fn four_cores_keep_acknowledged_writes() {
     crash_with(
         Kind::Stoa(4),
         &["--cores", "4", "--tuning-profile", "virtio"],
@@ -374,7 +374,7 @@ fn four_cores_keep_what_they_acknowledged() {
 /// Default container profiles block io_uring.
 #[test]
 #[ignore = "tests/run system"]
-fn without_io_uring_nothing_is_lost_either() {
+fn epoll_backend_keeps_acknowledged_writes() {
     let launch = Launch {
         no_io_uring: Some(libc::EPERM),
         ..Launch::default()

@@ -80,7 +80,7 @@ fn refuses(target: &mut Target, file: &Path) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_damaged_superblock_is_named() {
+fn corrupt_superblock_is_reported() {
     let mut target = written();
     let file = found(&target, |name| name == "SUPERBLOCK").remove(0);
     flip_bit(&file, 0, 150, &mut Random(1)).unwrap();
@@ -89,7 +89,7 @@ fn a_damaged_superblock_is_named() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn data_without_its_superblock_is_not_taken_for_a_new_directory() {
+fn missing_superblock_is_not_a_new_store() {
     let mut target = written();
     let superblock = found(&target, |name| name == "SUPERBLOCK").remove(0);
     std::fs::remove_file(&superblock).unwrap();
@@ -113,7 +113,7 @@ fn data_without_its_superblock_is_not_taken_for_a_new_directory() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_damaged_manifest_is_named() {
+fn corrupt_manifest_is_reported() {
     let mut target = written();
     let file = found(&target, |name| name == "MANIFEST").remove(0);
     flip_bit(&file, 0, 150, &mut Random(2)).unwrap();
@@ -122,7 +122,7 @@ fn a_damaged_manifest_is_named() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_damaged_index_is_named() {
+fn corrupt_index_is_reported() {
     let mut target = written();
     let file = found(&target, |name| name.ends_with(".index")).remove(0);
     let end = written_end(&file).unwrap();
@@ -132,7 +132,7 @@ fn a_damaged_index_is_named() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_damaged_log_is_named() {
+fn corrupt_wal_is_reported() {
     let mut target = written();
     let all = found(&target, |name| name.ends_with(".seg"));
     let file = all
@@ -148,7 +148,7 @@ fn a_damaged_log_is_named() {
 /// Corrupts one byte of the last acknowledged write, which has no frame after it.
 #[test]
 #[ignore = "tests/run system"]
-fn a_damaged_last_write_is_never_taken_for_a_torn_one() {
+fn corrupt_last_write_is_not_a_torn_write() {
     for is_stopped in [true, false] {
         let args = ["--cores", "1", "--shards", "1"];
         let mut target = Target::start(Kind::Stoa(1), &args).unwrap();
@@ -189,7 +189,7 @@ fn position(path: &Path, bytes: &[u8]) -> Option<u64> {
 /// A write with missing sectors was never acknowledged, so it is truncated with a warning.
 #[test]
 #[ignore = "tests/run system"]
-fn a_torn_tail_is_cut_with_a_warning() {
+fn torn_tail_is_truncated_with_warning() {
     let mut target = written();
     let all = found(&target, |name| name.ends_with(".seg"));
     let file = all
@@ -230,7 +230,7 @@ fn inflict(fate: &str, path: &Path) {
 /// A missing file is not a device failure: a restart by the service manager cannot fix it.
 #[test]
 #[ignore = "tests/run system"]
-fn files_that_are_gone_or_no_files_are_named_and_are_no_failure_of_the_disk() {
+fn missing_files_are_corruption_not_disk_failure() {
     let mut target = written();
     target.set_extra(&["--cores", "2"]);
     let tuning = target.data_dir().join("member/TUNING.toml");
@@ -284,7 +284,7 @@ fn files_that_are_gone_or_no_files_are_named_and_are_no_failure_of_the_disk() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_missing_end_of_the_log_is_named() {
+fn missing_last_segment_is_reported() {
     // This is lane 1's only used segment; without it the lane looks as if it was never written.
     let mut target = written();
     let lane = target.store_dir().join("wal/lane-00001");
@@ -301,7 +301,7 @@ fn a_missing_end_of_the_log_is_named() {
 /// reveal the gap.
 #[test]
 #[ignore = "tests/run system"]
-fn a_missing_end_of_the_log_behind_the_checkpoint_is_named() {
+fn missing_segment_after_checkpoint_is_reported() {
     let mut target = written();
     // Each start opens a new segment.
     target.restart().unwrap();
@@ -344,7 +344,7 @@ fn a_missing_end_of_the_log_behind_the_checkpoint_is_named() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_missing_page_file_is_named() {
+fn missing_page_file_is_reported() {
     let mut target = written();
     let file = found(&target, |name| name.ends_with(".pages")).remove(0);
     std::fs::remove_file(&file).unwrap();

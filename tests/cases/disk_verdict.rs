@@ -73,7 +73,7 @@ fn rate(disk: &Value, pattern: &str, depth: u64) -> f64 {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_throttled_disk_is_unfit_and_the_exit_code_and_the_profile_follow() {
+fn throttled_disk_is_unfit() {
     // The tool writes as the server would on this host, and this test expects io_uring.
     runtime::executor::check_io_uring().unwrap();
     let _alone = alone();
@@ -125,7 +125,7 @@ fn a_throttled_disk_is_unfit_and_the_exit_code_and_the_profile_follow() {
 /// takes more than a minute.
 #[test]
 #[ignore = "tests/run system"]
-fn a_very_slow_disk_is_inconclusive_within_about_the_duration() {
+fn very_slow_disk_is_inconclusive_within_duration() {
     let _alone = alone();
     let dir = dir_on_disk();
     let throttle = Throttle::new(dir.path(), 10).unwrap();
@@ -166,7 +166,7 @@ impl Drop for Overlay {
 
 #[test]
 #[ignore = "tests/run system"]
-fn an_overlay_that_is_volatile_or_on_memory_is_named_as_the_cause() {
+fn volatile_or_in_memory_overlay_is_unfit() {
     let _alone = alone();
     let (disk, memory) = (dir_on_disk(), Volume::mount(1600).unwrap());
     for (home, more, name) in [
@@ -189,7 +189,7 @@ fn an_overlay_that_is_volatile_or_on_memory_is_named_as_the_cause() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn ctrl_c_ends_a_run_with_what_was_measured_and_leaves_nothing_behind() {
+fn ctrl_c_reports_results_and_cleans_up() {
     let _alone = alone();
     let dir = dir_on_disk();
     let out = tempfile::tempdir().unwrap();
@@ -234,7 +234,7 @@ fn wait_until(child: &mut Child, mut is_so: impl FnMut() -> bool) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_disk_in_a_file_in_memory_is_unfit() {
+fn loop_device_on_tmpfs_is_unfit() {
     let _alone = alone();
     let memory = Volume::mount(1600).unwrap();
     let disk = LoopDisk::mount(memory.path(), 1500).unwrap();
@@ -250,7 +250,7 @@ fn a_disk_in_a_file_in_memory_is_unfit() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn promised_records_are_checked_with_what_the_observer_heard() {
+fn power_cut_verify_uses_observer() {
     let _alone = alone();
     let dir = dir_on_disk();
     let program = loadgen().unwrap();
@@ -331,7 +331,7 @@ fn promised_records_are_checked_with_what_the_observer_heard() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_wrong_command_line_is_answered_in_one_line() {
+fn bad_arguments_give_one_line_error() {
     let program = loadgen().unwrap();
     let run = |args: &[&str]| {
         Command::new(&program)

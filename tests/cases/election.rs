@@ -271,18 +271,18 @@ fn same<F: Future<Output = Record>>(name: &str, kind: &Kind, story: impl Fn(&'st
     assert_recorded(name, kind, &record.0);
 }
 
-fn elections_are_as_in_etcd(kind: &Kind) {
+fn elections_match_etcd(kind: &Kind) {
     same("elections", kind, elections);
 }
 
-fn locks_are_as_in_etcd(kind: &Kind) {
+fn locks_match_etcd(kind: &Kind) {
     same("locks", kind, locks);
 }
 
-on_stoa_and_etcd!(elections_are_as_in_etcd, locks_are_as_in_etcd);
+on_stoa_and_etcd!(elections_match_etcd, locks_match_etcd);
 
 #[test]
-fn who_waits_is_told_that_the_server_stops() {
+fn lock_waiter_gets_server_stopped() {
     let mut target = Target::start(Kind::Stoa(2), &[]).unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();

@@ -17,7 +17,7 @@ use testkit::target::{Kind, Target};
 use self::keys::{
     compaction, deletes, get_options, leases, put_and_get, sorts_and_filters, transactions, watches,
 };
-use self::node::{elections, endpoints, locks, maintenance, members, mirror, snapshot_is_whole};
+use self::node::{elections, endpoints, locks, maintenance, members, mirror, snapshot_save_and_status};
 
 /// One etcdctl aimed at one server.
 struct Ctl<'a> {
@@ -148,7 +148,7 @@ cases!(
     elections,
     mirror,
     members,
-    snapshot_is_whole,
+    snapshot_save_and_status,
 );
 
 const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;

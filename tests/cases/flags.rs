@@ -76,7 +76,7 @@ fn a_value_that_etcd_cannot_parse_is_refused() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_misspelt_variable_that_would_keep_callers_out_stops_the_start() {
+fn misspelt_security_variable_fails_startup() {
     for name in [
         "ETCD_TRUSTED_CAFILE",
         "ETCD_CLIENT_CERTS_AUTH",
@@ -92,7 +92,7 @@ fn a_misspelt_variable_that_would_keep_callers_out_stops_the_start() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_command_line_of_an_older_etcd_runs() {
+fn flags_of_older_etcd_are_accepted() {
     let old = [
         "--experimental-initial-corrupt-check",
         "--experimental-watch-progress-notify-interval=100ms",

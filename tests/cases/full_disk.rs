@@ -174,13 +174,13 @@ fn fills_and_recovers(restarts: bool) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_full_disk_is_left_from_inside() {
+fn recovers_from_full_disk_through_api() {
     fills_and_recovers(false);
 }
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_disk_that_was_full_at_the_start_is_left_from_inside() {
+fn recovers_from_full_disk_after_restarts() {
     fills_and_recovers(true);
 }
 
@@ -188,7 +188,7 @@ fn a_disk_that_was_full_at_the_start_is_left_from_inside() {
 /// space is freed.
 #[test]
 #[ignore = "tests/run system"]
-fn a_disk_filled_by_others_serves_on_when_they_are_gone() {
+fn recovers_when_external_files_are_deleted() {
     let volume = Volume::mount(200).unwrap();
     let mut target = on(&volume, "virtio");
     target.restart().unwrap();
@@ -223,7 +223,7 @@ fn a_disk_filled_by_others_serves_on_when_they_are_gone() {
 /// etcd runs in 123 MB. Repeated overwrites must fit as long as their history is compacted.
 #[test]
 #[ignore = "tests/run system"]
-fn a_small_volume_is_enough() {
+fn runs_on_small_volume() {
     for (mib, profile) in [(64, "virtio"), (123, "nvme-plp"), (200, "nvme-plp")] {
         let volume = Volume::mount(mib).unwrap();
         let mut target = on(&volume, profile);
@@ -249,7 +249,7 @@ fn a_small_volume_is_enough() {
 /// The calls leak neither files nor descriptors.
 #[test]
 #[ignore = "tests/run system"]
-fn puts_and_defragments_in_turns_leave_few_files() {
+fn repeated_defragment_leaks_no_files() {
     let mut target = Target::start(Kind::Stoa(2), &[]).unwrap();
     let descriptors = |target: &Target| {
         let dir = format!("/proc/{}/fd", target.process().pid());

@@ -265,7 +265,7 @@ fn agree(name: &str, kind: &Kind, mut answers: Value) {
     assert_recorded(&format!("gateway_{name}"), kind, &lines.collect::<Vec<_>>());
 }
 
-fn requests_are_answered_as_etcd_answers_them(kind: &Kind) {
+fn responses_match_etcd(kind: &Kind) {
     let story = ask(kind, |addr, _| {
         let mut http = Http::connect(addr);
         let mut answers = Vec::new();
@@ -281,7 +281,7 @@ fn requests_are_answered_as_etcd_answers_them(kind: &Kind) {
     agree("requests", kind, json!(story));
 }
 
-fn what_is_malformed_is_refused_as_etcd_refuses_it(kind: &Kind) {
+fn malformed_requests_fail_as_in_etcd(kind: &Kind) {
     ask(kind, |addr, is_stoa| {
         let mut http = Http::connect(addr);
         let unary = MALFORMED.iter().map(|step| (step, 400, 3));
@@ -314,7 +314,7 @@ fn what_is_malformed_is_refused_as_etcd_refuses_it(kind: &Kind) {
     });
 }
 
-fn what_is_not_served_is_said_to_be_so(kind: &Kind) {
+fn maintenance_and_member_routes_are_served(kind: &Kind) {
     ask(kind, |addr, _| {
         let mut http = Http::connect(addr);
         let served = [
@@ -346,7 +346,7 @@ fn events(mut next: impl FnMut() -> Value, count: usize) -> (Vec<Value>, Vec<Val
     (before, events)
 }
 
-fn a_watch_comes_line_by_line(kind: &Kind) {
+fn watch_streams_json_lines(kind: &Kind) {
     let story = ask(kind, |addr, _| {
         let mut http = Http::connect(addr);
         for value in ["MQ==", "Mg=="] {
@@ -381,7 +381,7 @@ fn a_watch_comes_line_by_line(kind: &Kind) {
     agree("watch", kind, json!(story));
 }
 
-fn a_websocket_carries_a_watch_and_other_calls(kind: &Kind) {
+fn websocket_serves_watch_and_unary_calls(kind: &Kind) {
     let story = ask(kind, |addr, is_stoa| {
         let mut http = Http::connect(addr);
         let mut socket = Http::connect(addr);
@@ -422,7 +422,7 @@ fn a_websocket_carries_a_watch_and_other_calls(kind: &Kind) {
     agree("websocket", kind, json!(story));
 }
 
-fn a_message_may_come_in_several_of_a_websocket(kind: &Kind) {
+fn json_message_may_span_websocket_messages(kind: &Kind) {
     let story = ask(kind, |addr, _| {
         let mut socket = Http::connect(addr);
         socket.upgrade("/v3/watch");
@@ -438,7 +438,7 @@ fn a_message_may_come_in_several_of_a_websocket(kind: &Kind) {
     agree("websocket_fragments", kind, json!(story));
 }
 
-fn an_observer_is_told_and_a_client_that_leaves_stands_in_no_queue(kind: &Kind) {
+fn observe_streams_and_disconnect_leaves_queue(kind: &Kind) {
     let story = ask(kind, |addr, _| {
         let mut http = Http::connect(addr);
         for id in [7, 8] {
@@ -474,11 +474,11 @@ fn an_observer_is_told_and_a_client_that_leaves_stands_in_no_queue(kind: &Kind) 
 }
 
 on_stoa_and_etcd!(
-    requests_are_answered_as_etcd_answers_them,
-    what_is_malformed_is_refused_as_etcd_refuses_it,
-    what_is_not_served_is_said_to_be_so,
-    a_watch_comes_line_by_line,
-    a_websocket_carries_a_watch_and_other_calls,
-    a_message_may_come_in_several_of_a_websocket,
-    an_observer_is_told_and_a_client_that_leaves_stands_in_no_queue,
+    responses_match_etcd,
+    malformed_requests_fail_as_in_etcd,
+    maintenance_and_member_routes_are_served,
+    watch_streams_json_lines,
+    websocket_serves_watch_and_unary_calls,
+    json_message_may_span_websocket_messages,
+    observe_streams_and_disconnect_leaves_queue,
 );

@@ -52,7 +52,7 @@ fn open_many() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn clients_never_use_up_the_descriptors_of_the_log() {
+fn clients_cannot_exhaust_wal_descriptors() {
     open_many();
     let (_dir, mut target) = under("ulimit -n 1024", &[]);
     target.restart().unwrap();
@@ -86,7 +86,7 @@ fn clients_never_use_up_the_descriptors_of_the_log() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn where_clients_fill_the_node_they_go_on_and_its_health_is_told() {
+fn health_is_served_at_connection_limit() {
     open_many();
     let pages = format!("http://127.0.0.1:{}", free_port().unwrap());
     let (_dir, mut target) = under("ulimit -n 512", &["--listen-metrics-urls", &pages]);
@@ -127,7 +127,7 @@ fn the_soft_limit_on_open_files_is_raised_to_the_hard_one() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_start_that_leaves_no_descriptors_for_clients_is_refused() {
+fn low_descriptor_limit_fails_startup() {
     let (_dir, mut target) = under("ulimit -n 150", &[]);
     let (status, told) = target.refused().unwrap();
     assert_eq!(status.code(), Some(50));
@@ -137,7 +137,7 @@ fn a_start_that_leaves_no_descriptors_for_clients_is_refused() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_limit_on_the_size_of_files_is_named_at_the_start() {
+fn file_size_limit_is_reported_at_startup() {
     let (_dir, mut target) = under("ulimit -f 100", &[]);
     let (status, told) = target.refused().unwrap();
     assert_eq!(status.code(), Some(51), "{told}");
@@ -147,7 +147,7 @@ fn a_limit_on_the_size_of_files_is_named_at_the_start() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_limit_on_the_size_of_files_is_named_while_the_server_runs() {
+fn file_size_limit_is_reported_at_runtime() {
     let mut target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let pid = Pid::from_raw(target.process().pid() as i32);
     let limit = Rlimit {
@@ -200,13 +200,13 @@ fn survives_signals(kind: Kind) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn signals_without_a_meaning_change_nothing() {
+fn unused_signals_are_ignored() {
     survives_signals(Kind::Stoa(1));
 }
 
 #[test]
 #[ignore = "tests/run compat"]
-fn signals_without_a_meaning_change_nothing_in_etcd() {
+fn unused_signals_are_ignored_by_etcd() {
     survives_signals(Kind::Etcd);
 }
 
@@ -215,7 +215,7 @@ const WAKES_MAX: f64 = 50.0;
 
 #[test]
 #[ignore = "tests/run system"]
-fn an_idle_node_hardly_wakes() {
+fn idle_node_rarely_wakes() {
     let target = Target::start(Kind::Stoa(2), &["--cores", "2"]).unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();

@@ -129,7 +129,7 @@ impl Host {
 
 #[test]
 #[ignore = "tests/run system"]
-fn what_differs_is_shown_and_nothing_is_changed() {
+fn check_reports_differences_without_changes() {
     let host = Host::new();
     let before = host.everything();
     let (code, said) = host.check(&[], "y\n");
@@ -158,7 +158,7 @@ fn what_differs_is_shown_and_nothing_is_changed() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn what_differs_is_changed_when_it_is_told_so() {
+fn apply_changes_settings_idempotently() {
     let host = Host::new();
     let (code, said) = host.check(&["--apply", "--yes"], "");
     assert_eq!(code, 0, "{said}");
@@ -198,7 +198,7 @@ fn what_differs_is_changed_when_it_is_told_so() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_question_is_asked_first_and_no_answer_is_a_no() {
+fn apply_prompts_and_defaults_to_no() {
     let host = Host::new();
     let before = host.everything();
     for answer in ["n\n", "", "\n", "what?\n"] {
@@ -215,7 +215,7 @@ fn a_question_is_asked_first_and_no_answer_is_a_no() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_boot_sets_what_the_kernel_holds_and_writes_no_file() {
+fn live_mode_writes_no_config_files() {
     let host = Host::new();
     let (code, said) = host.check(&["--live", "--apply", "--yes"], "");
     assert_eq!(code, 0, "{said}");
@@ -225,7 +225,7 @@ fn a_boot_sets_what_the_kernel_holds_and_writes_no_file() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn few_processors_are_not_given_away() {
+fn small_host_reserves_no_cpus_for_interrupts() {
     let host = Host::new();
     std::fs::remove_dir_all(host.path("sys/devices/system/cpu")).unwrap();
     host.processors(4);
@@ -244,7 +244,7 @@ fn few_processors_are_not_given_away() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn what_the_host_does_not_have_is_passed_over() {
+fn absent_settings_are_skipped() {
     let host = Host::new();
     std::fs::remove_dir_all(host.path("proc/sys")).unwrap();
     std::fs::remove_dir_all(host.path("sys/kernel")).unwrap();
@@ -259,7 +259,7 @@ fn what_the_host_does_not_have_is_passed_over() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_file_of_somebody_else_is_left_alone() {
+fn foreign_file_is_not_overwritten() {
     let host = Host::new();
     assert_eq!(host.check(&["--apply", "--yes"], "").0, 0);
     let unit = "etc/systemd/system/stoa.service";
@@ -275,7 +275,7 @@ fn a_file_of_somebody_else_is_left_alone() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn what_cannot_be_changed_is_named_and_holds_up_nothing() {
+fn failed_change_is_reported_and_others_continue() {
     let host = Host::new();
     // The kernel refuses to move some interrupts; simulate that with a read-only /proc file.
     let refusing = host.path("proc/irq/30/smp_affinity_list");
@@ -290,7 +290,7 @@ fn what_cannot_be_changed_is_named_and_holds_up_nothing() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_program_that_moves_interrupts_back_is_told_of() {
+fn running_irqbalance_is_reported() {
     let host = Host::new();
     assert!(!host.check(&[], "").1.contains("irqbalance"));
     host.put("proc/1234/comm", "irqbalance");
@@ -299,7 +299,7 @@ fn a_program_that_moves_interrupts_back_is_told_of() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_wrong_call_is_explained_in_one_line() {
+fn bad_arguments_give_one_line_error() {
     let host = Host::new();
     let before = host.everything();
     for (options, what) in [
@@ -327,7 +327,7 @@ fn a_wrong_call_is_explained_in_one_line() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn every_setting_says_what_it_changes_and_why() {
+fn every_setting_has_an_explanation() {
     for name in ["sysctl.conf", "sysfs.conf", "cpus.conf"] {
         let text = text(name);
         for block in text.split("\n\n").filter(|block| block.contains(" = ")) {
@@ -342,7 +342,7 @@ fn every_setting_says_what_it_changes_and_why() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn the_unit_restarts_after_the_codes_that_the_documents_name() {
+fn unit_restart_codes_match_docs() {
     let root = directory().join("../..");
     let documents = std::fs::read_to_string(root.join("docs/reference/exit-codes.md")).unwrap();
     let (_, rest) = documents.split_once("`RestartPreventExitStatus=").unwrap();
@@ -353,7 +353,7 @@ fn the_unit_restarts_after_the_codes_that_the_documents_name() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn systemd_understands_the_units() {
+fn units_pass_systemd_analyze() {
     let analyze = |arguments: &[&str]| {
         let output = Command::new("systemd-analyze").args(arguments).output();
         output.ok().map(|output| {

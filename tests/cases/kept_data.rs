@@ -55,33 +55,33 @@ fn opens_whole(name: &str) {
 }
 
 #[test]
-fn stores_of_format_1_open_whole() {
+fn format_1_stores_open() {
     let names = SINGLE.iter().filter(|name| name.starts_with("format1"));
     names.for_each(|name| opens_whole(name));
 }
 
 #[test]
-fn stores_of_format_2_open_whole() {
+fn format_2_stores_open() {
     let names = SINGLE.iter().filter(|name| name.starts_with("format2"));
     names.for_each(|name| opens_whole(name));
 }
 
 #[test]
-fn stores_of_format_3_open_whole() {
+fn format_3_stores_open() {
     let names = SINGLE.iter().filter(|name| name.starts_with("format3"));
     names.for_each(|name| opens_whole(name));
 }
 
 #[test]
 #[ignore = "tests/run system"]
-fn killed_clusters_open_whole() {
+fn killed_cluster_stores_open() {
     // The members' stored peer ports are free in a network namespace of this test's own.
     let _network = Hosts::new(0).unwrap();
     CLUSTERS.into_iter().for_each(opens_whole);
 }
 
 #[test]
-fn data_of_earlier_builds_is_there() {
+fn oldest_store_opens() {
     let mut target = Target::prepare(Kind::StoaByDefault, &[]).unwrap();
     archive::untar(OLDEST.0, target.home());
     target.restart().unwrap();

@@ -129,20 +129,20 @@ fn large(shards: u16) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn large_requests_are_whole_after_a_kill_and_a_stop_with_one_shard() {
+fn large_requests_survive_restart_on_one_shard() {
     large(1);
 }
 
 #[test]
 #[ignore = "tests/run system"]
-fn large_requests_are_whole_after_a_kill_and_a_stop_with_several_shards() {
+fn large_requests_survive_restart_on_several_shards() {
     large(3);
 }
 
 /// A live watcher receives large values as they are put.
 #[test]
 #[ignore = "tests/run system"]
-fn watchers_are_told_of_large_values() {
+fn watchers_receive_large_values() {
     let target = Target::start(Kind::Stoa(2), ALLOWED).unwrap();
     run(async {
         let client = connect(&target).await;

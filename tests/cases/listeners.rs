@@ -24,7 +24,7 @@ fn puts(etcdctl: &Path, endpoint: &str, more: &[&str]) -> bool {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn http_is_served_apart_from_grpc() {
+fn separate_http_and_grpc_listeners() {
     let [etcdctl, ..] = tools(LEVEL);
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
         let [http, metrics] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port().unwrap()));
@@ -55,7 +55,7 @@ fn http_is_served_apart_from_grpc() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn clients_of_the_same_host_use_a_file() {
+fn clients_connect_over_unix_sockets() {
     let [etcdctl, ..] = tools(LEVEL);
     let authority = TestCa::new();
     // Clients use the last path component as the TLS server name.
@@ -100,7 +100,7 @@ fn clients_of_the_same_host_use_a_file() {
 /// A default advertised URL then becomes the host's own address.
 #[test]
 #[ignore = "tests/run compat"]
-fn a_port_takes_what_the_flags_say_by_whatever_way_it_comes() {
+fn wildcard_and_dual_scheme_listeners_match_etcd() {
     let [etcdctl, ..] = tools(LEVEL);
     let authority = TestCa::new();
     authority.make("server", 1, &["127.0.0.1", "::1"]);

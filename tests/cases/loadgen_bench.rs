@@ -49,7 +49,7 @@ fn servers() -> Vec<Target> {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn every_workload_runs_against_stoa_and_etcd_and_is_found_sound() {
+fn every_workload_passes_check_on_stoa_and_etcd() {
     for target in servers() {
         for workload in [
             "put",
@@ -85,7 +85,7 @@ fn every_workload_runs_against_stoa_and_etcd_and_is_found_sound() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn the_figures_of_a_run_fit_each_other() {
+fn reported_figures_are_consistent() {
     for target in servers() {
         let (_, json) = run(
             target.addr(),
@@ -117,7 +117,7 @@ fn the_figures_of_a_run_fit_each_other() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn schedules_change_the_rate_on_the_way() {
+fn steps_and_ramp_change_the_rate() {
     let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let ramp: Vec<f64> = (0..10).map(|n| f64::from(120 + 40 * n)).collect();
     for (flag, rates) in [
@@ -168,7 +168,7 @@ fn schedules_change_the_rate_on_the_way() {
 /// are shared.
 #[test]
 #[ignore = "tests/run compat"]
-fn every_watcher_of_a_fan_out_is_told_of_every_put() {
+fn fan_out_delivers_every_put_to_every_watcher() {
     let servers = servers();
     for (target, per_stream) in servers.iter().flat_map(|t| [(t, 1), (t, 3)]) {
         let words = format!(
@@ -232,7 +232,7 @@ fn until_more_is_put(target: &Target) {
 /// closed loop would not have sent during the pause.
 #[test]
 #[ignore = "tests/run compat"]
-fn a_pause_of_the_server_is_in_the_latencies_of_all_that_were_due_in_it() {
+fn latency_has_no_coordinated_omission() {
     for target in servers() {
         let dir = tempfile::tempdir().unwrap();
         let json = dir.path().join("bench.json");
@@ -256,7 +256,7 @@ fn a_pause_of_the_server_is_in_the_latencies_of_all_that_were_due_in_it() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_server_that_dies_and_comes_back_is_counted_and_the_run_goes_on() {
+fn run_continues_across_server_restart() {
     for mut target in servers() {
         let dir = tempfile::tempdir().unwrap();
         let json = dir.path().join("bench.json");
@@ -281,7 +281,7 @@ fn a_server_that_dies_and_comes_back_is_counted_and_the_run_goes_on() {
 /// Within a client, one kind of operation must not interfere with another's keys.
 #[test]
 #[ignore = "tests/run compat"]
-fn kinds_of_operations_in_a_mix_keep_apart() {
+fn mixed_operations_do_not_interfere() {
     for target in servers() {
         let words = "--mix compare-and-put=1,watch-churn=1 --clients 4 --duration 1s --warmup 0s \
                      --check";
@@ -294,7 +294,7 @@ fn kinds_of_operations_in_a_mix_keep_apart() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn what_was_measured_is_told_although_the_server_stays_away() {
+fn results_are_reported_if_server_stays_down() {
     let mut target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let json = dir.path().join("bench.json");
@@ -311,7 +311,7 @@ fn what_was_measured_is_told_although_the_server_stays_away() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn ctrl_c_ends_a_run_with_what_was_measured() {
+fn ctrl_c_reports_partial_results() {
     let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let json = dir.path().join("bench.json");
@@ -360,7 +360,7 @@ fn corrupting_proxy(behind: SocketAddr, from: &'static [u8], to: &'static [u8]) 
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_server_that_shows_another_value_is_caught() {
+fn check_detects_corrupted_values() {
     let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     // The seed is a part of every value.
     let (seed, other) = (&[0xa1; 8], &[0xa2; 8]);
@@ -380,7 +380,7 @@ fn a_server_that_shows_another_value_is_caught() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn what_cannot_be_run_is_refused_on_one_line() {
+fn bad_arguments_give_clear_errors() {
     let (_socket, gone) = crate::loadgen_guard::closed_endpoint();
     for (endpoints, words, wanted) in [
         (gone.as_str(), "--workload put", "cannot connect to"),

@@ -48,7 +48,7 @@ fn keys_left(target: &Target) -> i64 {
 /// Loose objectives and capped rates, since the machine may be busy.
 #[test]
 #[ignore = "tests/run compat"]
-fn the_highest_rate_is_one_that_held() {
+fn reported_rate_passed_its_hold_trial() {
     for kind in [Kind::Stoa(2), Kind::Etcd] {
         let target = Target::start(kind, &[]).unwrap();
         let args = ["--workload", "put,get,range", "--value-size", "100,2000"];
@@ -76,7 +76,7 @@ fn the_highest_rate_is_one_that_held() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn an_objective_that_nothing_meets_is_said_so() {
+fn unreachable_objective_exits_with_3() {
     let target = Target::start(Kind::Stoa(2), &[]).unwrap();
     let (out, json) = search(&target, &["--objective", "max<1us", "--first-rate", "4"]);
     assert_eq!(out.status.code(), Some(3), "{out:?}");
@@ -91,7 +91,7 @@ fn an_objective_that_nothing_meets_is_said_so() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_question_is_answered_in_words() {
+fn sizing_question_gets_verdict() {
     let target = Target::start(Kind::Stoa(2), &[]).unwrap();
     let ask = |objective, question| {
         let args = [
@@ -128,7 +128,7 @@ fn a_question_is_answered_in_words() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn what_cannot_be_meant_is_refused_in_a_line() {
+fn bad_arguments_give_clear_errors() {
     let (_socket, gone) = crate::loadgen_guard::closed_endpoint();
     for (args, words) in [
         (["--objective", "fast"], "p99<10ms,errors=0"),

@@ -147,7 +147,7 @@ async fn put_over(options: &Options, text: &str) -> Result<(), Status> {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn tls_is_spoken_with_servers_that_can_prove_who_they_are() {
+fn tls_verifies_server_certificate() {
     let papers = Certs::make();
     let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     run(async {
@@ -251,7 +251,7 @@ fn endpoints_and_tls_flags_work_as_in_etcdctl() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_user_logs_in() {
+fn client_authenticates_with_password() {
     let target = Target::start(Kind::Etcd, &[]).unwrap();
     let etcdctl = peer::reference("etcdctl");
     for order in [
@@ -297,7 +297,7 @@ fn watch_of(key: &str) -> pb::WatchCreateRequest {
 /// gives up its slot.
 #[test]
 #[ignore = "tests/run system"]
-fn calls_beyond_the_limit_of_a_connection_wait_in_order() {
+fn calls_over_stream_limit_queue_in_order() {
     let limit = ["--max-concurrent-streams", "3"];
     let target = Target::start(Kind::Stoa(1), &limit).unwrap();
     run(async {
@@ -341,7 +341,7 @@ fn calls_beyond_the_limit_of_a_connection_wait_in_order() {
 /// Queued calls fail with the connection instead of hanging.
 #[test]
 #[ignore = "tests/run system"]
-fn calls_that_wait_fail_when_the_server_has_gone() {
+fn queued_calls_fail_on_disconnect() {
     let limit = ["--max-concurrent-streams", "1"];
     let mut target = Target::start(Kind::Stoa(1), &limit).unwrap();
     run(async {
@@ -365,7 +365,7 @@ fn sent(addr: SocketAddr) -> u64 {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_server_has_to_wait_for_a_slow_reader_and_others_do_not() {
+fn slow_reader_backpressures_only_its_stream() {
     const VALUE_BYTES: usize = 1 << 20;
     const KEYS: usize = 64;
     let target = Target::start(Kind::Stoa(1), &[]).unwrap();

@@ -101,7 +101,7 @@ fn wait_until(process: &mut Process, is_so: impl Fn() -> bool) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_run_that_would_harm_other_keys_is_refused_and_changes_nothing() {
+fn run_refuses_to_touch_foreign_keys() {
     let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let bench = format!("{BENCH} --duration 200ms --workload");
     let kubernetes = format!("{KUBERNETES} --duration 1s");
@@ -190,7 +190,7 @@ fn a_run_that_fails_removes_its_keys() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn kept_keys_stop_the_next_run_until_it_is_told_to_wipe_them() {
+fn kept_keys_require_wipe() {
     let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let bench = |more: &str| {
         let words = format!("{BENCH} --workload get --rate 50 --duration 100ms {more}");
@@ -221,7 +221,7 @@ fn with_small_quota(kind: Kind) -> Target {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn every_command_stops_short_of_the_quota_and_gives_the_space_back() {
+fn commands_stop_below_quota_and_free_space() {
     for kind in [Kind::Stoa(2), Kind::Etcd] {
         let target = with_small_quota(kind);
         for words in greedy_runs() {
@@ -238,7 +238,7 @@ fn every_command_stops_short_of_the_quota_and_gives_the_space_back() {
 /// The oldest etcd reports its quota only as a metric.
 #[test]
 #[ignore = "tests/run compat"]
-fn a_shared_store_keeps_its_history_and_room_to_write() {
+fn shared_store_keeps_history_and_headroom() {
     let [.., oldest] = peer::etcds();
     for kind in [Kind::Stoa(2), Kind::EtcdAt(oldest.path)] {
         let target = with_small_quota(kind);
@@ -261,7 +261,7 @@ fn a_shared_store_keeps_its_history_and_room_to_write() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn an_alarm_from_before_the_run_refuses_it_and_stays() {
+fn existing_alarm_blocks_run_and_is_kept() {
     let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let request = pb::AlarmRequest {
         action: pb::alarm_request::AlarmAction::Activate as i32,

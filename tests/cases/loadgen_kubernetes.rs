@@ -130,7 +130,7 @@ fn small(duration: &'static str, more: &[&'static str]) -> Vec<&'static str> {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn the_model_is_what_is_played_and_every_cache_is_as_listed() {
+fn load_follows_model_and_caches_match_lists() {
     for kind in kinds() {
         let more = ["--compact-every", "2s", "--keep-keys"];
         let mut game = Run::begin(kind, &small("8s", &more));
@@ -200,7 +200,7 @@ fn the_model_is_what_is_played_and_every_cache_is_as_listed() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn an_apiserver_that_restarts_lists_all_again() {
+fn restarted_apiserver_relists() {
     let more = ["--restart-apiserver-every", "2s", "--range-stream"];
     for kind in kinds() {
         let mut game = Run::begin(kind, &small("8s", &more));
@@ -223,7 +223,7 @@ fn an_apiserver_that_restarts_lists_all_again() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_killed_server_costs_errors_but_no_event() {
+fn server_kill_loses_no_events() {
     for kind in kinds() {
         let mut game = Run::begin(kind, &small("12s", &[]));
         game.wait_for_events();
@@ -242,7 +242,7 @@ fn a_killed_server_costs_errors_but_no_event() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn ctrl_c_ends_with_what_was_measured() {
+fn ctrl_c_reports_partial_results() {
     let args = small("10m", &[]);
     let mut game = Run::begin(Kind::Stoa(2), &args);
     game.wait_for_events();
@@ -257,7 +257,7 @@ fn ctrl_c_ends_with_what_was_measured() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn it_does_not_write_over_another_cluster() {
+fn existing_registry_keys_require_wipe() {
     let mut game = Run::begin(Kind::Stoa(2), &small("1s", &["--keep-keys"]));
     let _ = game.end();
     let mut again = play(&game.target, &small("1s", &[]));
@@ -277,7 +277,7 @@ fn it_does_not_write_over_another_cluster() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn what_cannot_be_meant_is_refused_in_a_line() {
+fn bad_arguments_give_clear_errors() {
     let (_socket, gone) = crate::loadgen_guard::closed_endpoint();
     let bad = [
         (vec!["--nodes", "0"], "--nodes"),

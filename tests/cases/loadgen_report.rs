@@ -71,7 +71,7 @@ fn a_report_of_real_disks_is_readable_on_a_phone_and_on_a_desktop() {
 /// Validates the layout script against deliberately broken pages.
 #[test]
 #[ignore = "tests/run compat"]
-fn the_measuring_sees_what_is_wrong() {
+fn layout_check_detects_broken_pages() {
     let browser = Browser::find();
     let html = sample::report().html(&sample::run()).unwrap();
     let broken = |from: &str, to: &str| {

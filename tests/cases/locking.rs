@@ -44,7 +44,7 @@ fn a_server_on_another_host_is_locked_out() {
 /// host.
 #[test]
 #[ignore = "tests/run system"]
-fn a_held_lock_file_at_the_top_level_keeps_a_server_out() {
+fn held_top_level_lock_blocks_startup() {
     let mut target = Target::prepare(Kind::Stoa(1), &[]).unwrap();
     fs::create_dir(target.data_dir()).unwrap();
     let other = File::create(target.data_dir().join("LOCK")).unwrap();

@@ -196,7 +196,7 @@ fn puts_under(target: &Target, head: &[(&str, &str)], key: &str) -> (bool, bool)
 /// CVE-2026-33186 in grpc-go: authorization and routing interpret a path differently.
 #[test]
 #[ignore = "tests/run compat"]
-fn heads_that_no_client_sends_do_what_they_do_in_etcd() {
+fn malformed_headers_behave_as_in_etcd() {
     let servers = [Kind::Etcd, Kind::Stoa(2)].map(|kind| Target::start(kind, &[]).unwrap());
     let [theirs, ours] = servers;
     let path = "/etcdserverpb.KV/Put";
@@ -229,7 +229,7 @@ fn heads_that_no_client_sends_do_what_they_do_in_etcd() {
 /// Rapid stream resets and byte-by-byte bodies do not affect other clients.
 #[test]
 #[ignore = "tests/run system"]
-fn calls_given_up_at_once_and_bytes_one_by_one_keep_nobody_out() {
+fn rapid_resets_and_trickled_bodies_block_no_clients() {
     let target = Target::start(Kind::Stoa(2), &[]).unwrap();
     let before = target.process().usage().unwrap().rss_bytes;
     let body = framed(&pair("slow", "v").encode_to_vec());
@@ -271,7 +271,7 @@ fn calls_given_up_at_once_and_bytes_one_by_one_keep_nobody_out() {
 /// CVE-2026-73500: silent connections use bounded memory, do not block others and time out.
 #[test]
 #[ignore = "tests/run system"]
-fn ten_thousand_silent_connections_keep_nobody_out() {
+fn silent_connections_block_no_clients() {
     let target = Target::start(Kind::Stoa(2), &[]).unwrap();
     run(async { connect(&target).await.put_pair("k", "v").await.unwrap() });
     let before = target.process().usage().unwrap().rss_bytes;

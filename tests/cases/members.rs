@@ -47,13 +47,13 @@ fn changes(kind: Kind) {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn peer_urls_are_changed_as_in_etcd() {
+fn peer_url_update_on_etcd() {
     changes(Kind::Etcd);
 }
 
 #[test]
 #[ignore = "tests/run system"]
-fn peer_urls_are_changed_and_stay_so() {
+fn peer_url_update_on_stoa() {
     changes(Kind::Stoa(1));
     changes(Kind::Stoa(3));
 }

@@ -86,7 +86,7 @@ async fn a_broken_stream_counts(client: &Client, addr: SocketAddr) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn metrics_move_with_what_clients_do() {
+fn metrics_track_client_activity() {
     let target = Target::start(Kind::Stoa(2), &[]).unwrap();
     let addr = target.addr();
     let before = samples(addr);
@@ -157,7 +157,7 @@ fn metrics_move_with_what_clients_do() {
 /// An acknowledged write shows in the next scrape, whichever core handled it.
 #[test]
 #[ignore = "tests/run system"]
-fn what_was_acknowledged_is_on_the_next_page() {
+fn acknowledged_write_is_in_next_scrape() {
     let target = Target::start(Kind::Stoa(2), &["--cores", "2"]).unwrap();
     let addr = target.addr();
     run(async {
@@ -174,7 +174,7 @@ fn what_was_acknowledged_is_on_the_next_page() {
 /// Scripts search for etcd's wording.
 #[test]
 #[ignore = "tests/run compat"]
-fn requests_that_take_long_are_told_in_the_log() {
+fn slow_requests_are_logged() {
     let limits = [
         "--warning-apply-duration=1ns",
         "--warning-unary-request-duration=1ns",
@@ -210,7 +210,7 @@ fn requests_that_take_long_are_told_in_the_log() {
 /// Metrics that are determined by the requests alone.
 #[test]
 #[ignore = "tests/run compat"]
-fn single_facts_have_the_values_of_etcd() {
+fn deterministic_metrics_match_etcd() {
     let mut stories = Vec::new();
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
         let target = Target::start(kind, &[]).unwrap();
@@ -247,7 +247,7 @@ fn unix_s() -> f64 {
 /// Compares the status, `Content-Type` and `X-Content-Type-Options`.
 #[test]
 #[ignore = "tests/run compat"]
-fn pages_of_health_have_the_heads_of_etcd() {
+fn health_headers_match_etcd() {
     let mut stories = Vec::new();
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
         let target = Target::start(kind, &[]).unwrap();
@@ -326,7 +326,7 @@ fn an_alarm_makes_a_node_unhealthy_and_leaves_it_ready() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_node_says_how_it_treats_the_disk_and_keeps_to_it() {
+fn tuning_profile_is_logged_and_persisted() {
     let mut target = Target::start(Kind::Stoa(2), &[]).unwrap();
     let kept = target.data_dir().join("member/TUNING.toml");
     let text = std::fs::read_to_string(&kept).unwrap();
@@ -352,7 +352,7 @@ fn a_node_says_how_it_treats_the_disk_and_keeps_to_it() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn variables_are_shown_as_etcd_shows_them() {
+fn debug_vars_match_etcd() {
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
         let is_stoa = kind != Kind::Etcd;
         let target = Target::start(kind, &[]).unwrap();
@@ -420,7 +420,7 @@ fn types(addr: SocketAddr) -> Vec<String> {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn metrics_have_the_names_and_types_of_etcds() {
+fn metric_names_and_types_match_etcd() {
     let extensive = ["--metrics", "extensive"];
     let etcd = Target::start(Kind::Etcd, &extensive).unwrap();
     let stoa = Target::start(Kind::Stoa(1), &extensive).unwrap();
@@ -448,7 +448,7 @@ fn metrics_have_the_names_and_types_of_etcds() {
 /// reported as given, and irrelevant flags and variables are ignored.
 #[test]
 #[ignore = "tests/run compat"]
-fn scripts_find_what_they_look_for() {
+fn version_and_quota_output_match_etcd() {
     let told = |kind: Kind| {
         let flags = [
             "--quota-backend-bytes=-1",

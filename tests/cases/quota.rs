@@ -45,7 +45,7 @@ async fn wait_until_files_fit(target: &Target) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn compacted_data_does_not_count_and_leaves_the_disk() {
+fn compaction_frees_quota_and_disk() {
     for (shards, keys, value_bytes) in [(4, 1, 900_000), (64, 4, 300_000)] {
         let (mut target, _volume) = start(shards);
         for _ in 0..2 {
@@ -68,7 +68,7 @@ fn compacted_data_does_not_count_and_leaves_the_disk() {
 /// Each page keeps one small record when its file is rewritten.
 #[test]
 #[ignore = "tests/run system"]
-fn small_values_among_garbage_are_packed_together() {
+fn defragment_packs_small_values() {
     let (target, _volume) = start(1);
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
@@ -88,7 +88,7 @@ fn small_values_among_garbage_are_packed_together() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn the_quota_takes_the_same_puts_at_any_shard_count_and_across_restarts() {
+fn quota_is_independent_of_shards_and_restarts() {
     let taken = [1, 64].map(|shards| {
         let (mut target, _volume) = start(shards);
         let mut taken = 0;

@@ -139,7 +139,7 @@ fn unordered(parts: &[String]) -> Vec<Vec<String>> {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn streamed_ranges_are_those_of_etcd() {
+fn streamed_ranges_match_etcd() {
     let etcd = answers(Kind::Etcd);
     for shards in [1, 3] {
         let stoa = answers(Kind::Stoa(shards));
@@ -202,7 +202,7 @@ fn history(kind: Kind, fragment: bool) -> Vec<(usize, bool)> {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_watch_from_the_past_is_sent_as_many_responses_as_by_etcd() {
+fn watch_history_batching_matches_etcd() {
     for fragment in [false, true] {
         let etcd = history(Kind::Etcd, fragment);
         // etcd does not fragment a response that is ready before it sends `created`.

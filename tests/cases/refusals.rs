@@ -30,7 +30,7 @@ fn refuses(home: &Path, command: &mut Command, code: i32, name: &str, says: &str
 
 #[test]
 #[ignore = "tests/run system"]
-fn an_unknown_flag() {
+fn unknown_flag_exits_bad_config() {
     let target = prepared(&["--no-such-flag"]);
     refuses(
         target.home(),
@@ -43,7 +43,7 @@ fn an_unknown_flag() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_data_directory_in_use() {
+fn locked_data_dir_exits_in_use() {
     let first = Target::start(Kind::Stoa(2), &[]).unwrap();
     let dir = first.data_dir();
     let dir = dir.to_str().unwrap();
@@ -61,7 +61,7 @@ fn a_data_directory_in_use() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_data_directory_that_is_a_file() {
+fn file_as_data_dir_exits_unusable() {
     let target = prepared(&[]);
     std::fs::write(target.data_dir(), "in the way").unwrap();
     let dir = target.data_dir();
@@ -77,7 +77,7 @@ fn a_data_directory_that_is_a_file() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_cluster_that_exists_and_a_data_directory_without_data() {
+fn state_existing_without_data_exits_bad_config() {
     let existing = ["--initial-cluster-state", "existing"];
     let mut target = prepared(&existing);
     let mut command = target.command();
@@ -91,7 +91,7 @@ fn a_cluster_that_exists_and_a_data_directory_without_data() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn the_data_of_etcd_beside_something_else() {
+fn mixed_etcd_and_stoa_data_is_rejected() {
     let mut etcd = Target::start(Kind::Etcd, &[]).unwrap();
     etcd.stop().unwrap();
     let target = prepared(&[]);
@@ -114,7 +114,7 @@ fn the_data_of_etcd_beside_something_else() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_client_port_in_use() {
+fn used_client_port_exits_port_in_use() {
     let target = prepared(&[]);
     let _taken = TcpListener::bind(target.addr()).unwrap();
     let port = target.addr().to_string();
@@ -123,7 +123,7 @@ fn a_client_port_in_use() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_metrics_port_in_use() {
+fn used_metrics_port_exits_port_in_use() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().to_string();
     let target = prepared(&["--listen-metrics-urls", &format!("http://{port}")]);
@@ -135,7 +135,7 @@ fn a_metrics_port_in_use() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_data_directory_of_a_newer_version() {
+fn newer_data_dir_exits_newer_format() {
     let mut target = Target::start(Kind::Stoa(2), &[]).unwrap();
     target.stop().unwrap();
     // Header layout: the version is at offset 8, and a checksum of bytes 0..28 at offset 28.
@@ -161,7 +161,7 @@ fn crc32c(bytes: &[u8]) -> u32 {
 
 #[test]
 #[ignore = "tests/run system"]
-fn another_server_on_the_client_port() {
+fn second_server_cannot_share_client_port() {
     // SO_REUSEPORT would let a second server in without an error.
     let first = Target::start(Kind::Stoa(2), &[]).unwrap();
     let url = first.endpoint();
@@ -183,7 +183,7 @@ fn another_server_on_the_client_port() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_full_disk() {
+fn full_disk_exits_no_space() {
     let target = prepared(&[]);
     let dir = target.data_dir();
     std::fs::create_dir(&dir).unwrap();

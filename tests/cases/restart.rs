@@ -68,7 +68,7 @@ async fn checkpoint(target: &Target) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_stop_is_quick_clean_and_loses_nothing() {
+fn shutdown_is_quick_and_loses_nothing() {
     let mut target = start(2, &[]);
     let last = run(write(&target, 0, 50));
     // Unresponsive clients that stay connected: a watch and a silent connection.
@@ -124,7 +124,7 @@ fn a_killed_server_starts_again_on_its_port_at_once() {
 /// Each start opens a new segment per log; a crash loop must not fill the disk with them.
 #[test]
 #[ignore = "tests/run system"]
-fn a_server_that_is_killed_again_and_again_does_not_fill_the_disk() {
+fn crash_loop_does_not_fill_disk() {
     const ROUNDS: u32 = 12;
     let profile = ["--tuning-profile", A_LOG_A_CORE];
     let mut target = start(2, &profile);
@@ -182,7 +182,7 @@ fn a_data_directory_opens_with_any_number_of_cores_and_logs() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn the_log_lies_where_wal_dir_says() {
+fn wal_dir_is_honoured() {
     let mut target = Target::prepare(Kind::Stoa(2), &[]).unwrap();
     let wal = target.home().join("log");
     target.set_extra(&["--wal-dir", wal.to_str().unwrap()]);
@@ -234,7 +234,7 @@ fn segments(target: &Target) -> usize {
 
 #[test]
 #[ignore = "tests/run system"]
-fn garbage_behind_the_tail_is_not_read_and_nothing_acknowledged_is_lost() {
+fn garbage_after_wal_tail_is_ignored() {
     let mut target = start(3, &["--cores", "2", "--tuning-profile", A_LOG_A_CORE]);
     let mut random = Random(7);
     let mut last = run(write(&target, 0, 100));
@@ -278,7 +278,7 @@ fn garbage_behind_the_tail_is_not_read_and_nothing_acknowledged_is_lost() {
 /// Recycled segments hold stale frames after the tail.
 #[test]
 #[ignore = "tests/run system"]
-fn recycled_segments_tell_nothing_old() {
+fn recycled_segments_replay_no_stale_frames() {
     const PUTS: u32 = 360;
     let mut target = start(1, &["--cores", "1"]);
     let mut random = Random(9);
@@ -328,7 +328,7 @@ fn recycled_segments_tell_nothing_old() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_directory_whose_making_was_cut_short_is_made_again() {
+fn interrupted_initialization_is_redone() {
     let mut target = Target::prepare(Kind::Stoa(2), &[]).unwrap();
     let data = target.data_dir();
     for dir in ["wal", "checkpoint", "pages/0"] {
@@ -350,7 +350,7 @@ fn a_directory_whose_making_was_cut_short_is_made_again() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn all_of_the_data_directory_is_for_its_user_alone() {
+fn data_dir_is_owner_only() {
     // SAFETY: `umask` only sets this process's file mode mask, which the server inherits.
     let umask = unsafe { libc::umask(0) };
     let mut target = start(2, &[]);
@@ -375,7 +375,7 @@ fn all_of_the_data_directory_is_for_its_user_alone() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn alarms_are_known_after_a_restart_and_one_of_no_kind_does_no_harm() {
+fn alarms_persist_and_unknown_types_are_ignored() {
     let mut target = Target::start(Kind::Stoa(2), &[]).unwrap();
     let alarm = |action, alarm| pb::AlarmRequest {
         action,

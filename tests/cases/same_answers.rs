@@ -102,13 +102,13 @@ fn beside(version: &str) -> Vec<Entrant> {
 
 #[test]
 #[ignore = "tests/run system"]
-fn one_two_and_five_shards_answer_alike() {
+fn shard_counts_give_same_responses() {
     same(stoas(), 3_000, 1_000);
 }
 
 #[test]
 #[ignore = "tests/run compat"]
-fn stoa_answers_as_etcd_3_7() {
+fn stoa_matches_etcd_3_7() {
     let report = same(beside("3.7."), 6_000, 1_500);
     let missing = MET.iter().filter(|what| !report.seen.contains_key(**what));
     let missing: Vec<_> = missing.collect();
@@ -136,7 +136,7 @@ const MET_BY_USERS: &[&str] = &[
 /// Users with different roles, whose roles change in the middle.
 #[test]
 #[ignore = "tests/run compat"]
-fn users_may_do_what_they_may_in_etcd() {
+fn permissions_match_etcd() {
     let entrants = vec![
         etcd("3.7."),
         Entrant::Stoa(1),
@@ -152,7 +152,7 @@ fn users_may_do_what_they_may_in_etcd() {
 /// Sends every request through one member of a cluster whose leaders are moved and killed.
 #[test]
 #[ignore = "tests/run compat"]
-fn a_follower_answers_as_etcd() {
+fn follower_matches_etcd() {
     let report = same(vec![etcd("3.7."), Entrant::Follower(2)], 3_000, 1_000);
     assert!(report.seen.contains_key("a killed leader") || !is_fixed());
 }
@@ -160,20 +160,20 @@ fn a_follower_answers_as_etcd() {
 /// Older versions may differ only in the known ways.
 #[test]
 #[ignore = "tests/run compat"]
-fn stoa_answers_as_etcd_3_5() {
+fn stoa_matches_etcd_3_5() {
     same(beside("3.5."), 2_500, 1_000);
 }
 
 #[test]
 #[ignore = "tests/run compat"]
-fn stoa_answers_as_etcd_3_4() {
+fn stoa_matches_etcd_3_4() {
     same(beside("3.4."), 2_500, 1_000);
 }
 
 /// A server with a lower operation limit is detected, and the script shrinks to a few steps.
 #[test]
 #[ignore = "tests/run system"]
-fn a_difference_is_found_and_made_short() {
+fn difference_is_detected_and_shrunk() {
     let plan = shrink::Plan {
         entrants: vec![Entrant::Stoa(1), Entrant::Other(&["--max-txn-ops", "100"])],
         seed: 1,
@@ -199,7 +199,7 @@ fn a_difference_is_found_and_made_short() {
 }
 
 #[test]
-fn what_was_found_once_stays_mended() {
+fn recorded_scripts_pass() {
     let mut count = 0;
     for file in std::fs::read_dir(golden::dir()).unwrap() {
         let path = file.unwrap().path();

@@ -42,7 +42,7 @@ fn short(seed: u64) -> Plan {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_run_and_another_seed_another() {
+fn run_is_deterministic_per_seed() {
     let plan = Plan::new(1);
     let (first, second) = (must_hold(&plan), must_hold(&plan));
     assert_eq!(first, second);
@@ -51,7 +51,7 @@ fn the_same_seed_gives_the_same_run_and_another_seed_another() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn nothing_is_lost_or_invented_over_many_seeds() {
+fn invariants_hold_over_many_seeds() {
     let runs: Vec<Summary> = (0..24).map(|seed| must_hold(&Plan::new(seed))).collect();
     let sum = |of: fn(&Summary) -> u64| runs.iter().map(of).sum::<u64>();
     assert!(sum(|run| run.crashes) > 24, "too few crashes prove little");
@@ -65,7 +65,7 @@ fn nothing_is_lost_or_invented_over_many_seeds() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_crash_at_any_operation_of_the_disk_loses_nothing_that_was_told() {
+fn crash_at_any_disk_operation_loses_no_acked_write() {
     let mut runs = 0;
     for (seed, stride) in [(1, 7), (5, 11)] {
         runs += must_hold_all(crash_everywhere(&short(seed), stride));
@@ -75,7 +75,7 @@ fn a_crash_at_any_operation_of_the_disk_loses_nothing_that_was_told() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_process_killed_at_any_operation_of_the_disk_loses_nothing_that_was_told() {
+fn kill_at_any_disk_operation_loses_no_acked_write() {
     let plan = Plan {
         kill: true,
         ..short(3)
@@ -85,7 +85,7 @@ fn a_process_killed_at_any_operation_of_the_disk_loses_nothing_that_was_told() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_crash_at_any_operation_of_a_boot_loses_nothing_that_was_told() {
+fn crash_during_boot_loses_no_acked_write() {
     assert!(must_hold_all(crash_every_boot(&short(1))) > 5);
 }
 
@@ -111,7 +111,7 @@ fn two_cores() -> Shape {
 /// it is re-elected, and its first write has the new term.
 #[test]
 #[ignore = "tests/run system"]
-fn a_leader_that_starts_again_leads_a_new_term() {
+fn restarted_leader_uses_new_term() {
     let mut world = World::new(1);
     let mut last = world.boot(two_cores()).unwrap()[0].term();
     for _ in 0..3 {
@@ -208,7 +208,7 @@ fn near(seed: u64, from: u64, fails: &dyn Fn(u64, u64) -> bool) -> bool {
 
 #[test]
 #[ignore = "tests/run system"]
-fn every_promise_of_durability_is_missed_when_it_is_broken() {
+fn every_omitted_sync_is_detected() {
     let unnoticed: Vec<SyncClass> = SyncClass::value_variants()
         .iter()
         .copied()
@@ -223,7 +223,7 @@ fn every_promise_of_durability_is_missed_when_it_is_broken() {
 /// No lost wake-up when a request arrives just as the background task goes idle.
 #[test]
 #[ignore = "tests/run system"]
-fn a_defragment_at_any_moment_comes_to_its_end() {
+fn defragment_always_completes() {
     let mut world = World::new(3);
     let shape = Shape {
         shards: Some(2),

@@ -79,12 +79,12 @@ fn slow(kind: Kind) {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn etcd_bears_slow_clients() {
+fn etcd_tolerates_slow_clients() {
     slow(Kind::Etcd);
 }
 
 #[test]
 #[ignore = "tests/run system"]
-fn stoa_bears_slow_clients() {
+fn stoa_tolerates_slow_clients() {
     slow(Kind::Stoa(2));
 }

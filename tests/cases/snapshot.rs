@@ -74,7 +74,7 @@ async fn check_it_lives(target: &Target, last: i64) {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn every_part_of_a_snapshot_names_the_version_of_its_form() {
+fn snapshot_chunks_carry_storage_version() {
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
         let target = Target::start(kind, &[]).unwrap();
         run(async {
@@ -96,14 +96,14 @@ fn every_part_of_a_snapshot_names_the_version_of_its_form() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn etcd_serves_what_stoa_wrote() {
+fn etcd_restores_stoa_snapshot() {
     serves(LEVEL);
 }
 
 /// The snapshot uses nothing newer than etcd 3.5.
 #[test]
 #[ignore = "tests/run compat"]
-fn etcd_3_5_serves_what_stoa_wrote() {
+fn etcd_3_5_restores_stoa_snapshot() {
     serves("3.5");
 }
 
@@ -153,7 +153,7 @@ fn check_status(etcdutl: &Path, place: &str) {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn stoa_serves_what_etcd_wrote() {
+fn stoa_restores_etcd_snapshot() {
     let etcdctl = peer::reference("etcdctl");
     for peer in peer::etcds() {
         let theirs = start(Kind::EtcdAt(peer.path));
@@ -179,7 +179,7 @@ fn stoa_serves_what_etcd_wrote() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn another_number_of_shards_serves_the_same() {
+fn restore_may_change_shard_count() {
     let etcdctl = peer::reference("etcdctl");
     let first = start(Kind::Stoa(3));
     run(async { write(&Client::connect(first.addr()).await.unwrap()).await });
@@ -204,7 +204,7 @@ fn another_number_of_shards_serves_the_same() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_raised_revision_is_compacted_up_to_it() {
+fn bump_revision_marks_compacted() {
     let etcdctl = peer::reference("etcdctl");
     let first = start(Kind::Stoa(2));
     run(async { write(&Client::connect(first.addr()).await.unwrap()).await });
@@ -237,7 +237,7 @@ fn a_raised_revision_is_compacted_up_to_it() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn damaged_and_cut_files_are_refused() {
+fn corrupt_and_truncated_snapshots_are_rejected() {
     let etcdctl = peer::reference("etcdctl");
     let ours = start(Kind::Stoa(2));
     run(async { write(&Client::connect(ours.addr()).await.unwrap()).await });
@@ -277,7 +277,7 @@ fn damaged_and_cut_files_are_refused() {
 /// Restore progress is shown on a terminal but not on a pipe.
 #[test]
 #[ignore = "tests/run compat"]
-fn a_terminal_sees_how_far_a_restore_is() {
+fn restore_shows_progress_only_on_terminal() {
     let etcdctl = peer::reference("etcdctl");
     let first = start(Kind::Stoa(2));
     run(async {
@@ -317,7 +317,7 @@ fn a_terminal_sees_how_far_a_restore_is() {
 /// A snapshot taken during writes and compactions is consistent at one settled revision.
 #[test]
 #[ignore = "tests/run compat"]
-fn writes_and_compactions_go_on_meanwhile() {
+fn snapshot_is_consistent_under_writes_and_compactions() {
     let etcdctl = peer::reference("etcdctl");
     let ours = start(Kind::Stoa(3));
     let (addr, over) = (ours.addr(), Arc::new(AtomicBool::new(false)));
@@ -397,7 +397,7 @@ fn writes_and_compactions_go_on_meanwhile() {
 /// flags.
 #[test]
 #[ignore = "tests/run compat"]
-fn a_restored_directory_knows_its_members() {
+fn default_restore_starts_with_usual_flags() {
     let [etcdctl, etcdutl, _] = tools(LEVEL);
     let stoa = node::stoa().unwrap();
     for (kind, program) in [(Kind::Etcd, &etcdutl), (Kind::StoaByDefault, &stoa)] {

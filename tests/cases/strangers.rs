@@ -44,7 +44,7 @@ fn delete(key: &str) -> pb::DeleteRangeRequest {
 /// CVE-2026-33413: methods that did not require a token.
 #[test]
 #[ignore = "tests/run compat"]
-fn every_call_asks_for_the_rights_that_it_needs() {
+fn every_rpc_checks_permissions() {
     let servers = both();
     run(async {
         let mut said = Vec::new();
@@ -89,7 +89,7 @@ fn every_call_asks_for_the_rights_that_it_needs() {
 /// CVE-2026-33343: operations in nested transactions.
 #[test]
 #[ignore = "tests/run compat"]
-fn rights_are_asked_for_at_every_depth() {
+fn nested_txns_check_permissions() {
     let servers = both();
     run(async {
         let mut said = Vec::new();
@@ -136,7 +136,7 @@ fn branch(op: pb::RequestOp, is_success: bool) -> pb::TxnRequest {
 /// CVE-2026-44283: a write-only user requests `prev_kv`, or attaches a key to another user's lease.
 #[test]
 #[ignore = "tests/run compat"]
-fn a_put_tells_nothing_to_who_may_only_write() {
+fn put_leaks_nothing_to_write_only_user() {
     let servers = both();
     run(async {
         let mut said = Vec::new();
@@ -203,7 +203,7 @@ async fn only_writes(target: &Target, key: &'static str) {
 /// etcd PR 22386: the NOSPACE alarm must not give users admin rights.
 #[test]
 #[ignore = "tests/run compat"]
-fn a_full_server_still_asks_for_rights() {
+fn permissions_apply_under_nospace_alarm() {
     let servers = both();
     run(async {
         let mut said = Vec::new();
@@ -244,7 +244,7 @@ async fn tries(client: &Client, name: &str) -> [i32; 2] {
 /// GHSA-3wh4-j44w-pg92: a separate listener that does not check the CRL.
 #[test]
 #[ignore = "tests/run compat"]
-fn a_revoked_certificate_opens_no_listener() {
+fn crl_applies_to_every_listener() {
     let [etcdctl, ..] = tools(LEVEL);
     let authority = TestCa::new();
     authority.make("server", 1, &["127.0.0.1"]);

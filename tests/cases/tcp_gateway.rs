@@ -11,7 +11,7 @@ use testkit::target::{Kind, Target};
 
 #[test]
 #[ignore = "tests/run compat"]
-fn clients_reach_the_members_that_are_there() {
+fn gateway_skips_dead_endpoints() {
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
         let target = Target::start(kind, &[]).unwrap();
         let program = target.command().get_program().to_owned();

@@ -79,7 +79,7 @@ fn the_rust_files_are_tidy() {
 }
 
 #[test]
-fn no_files_import_each_other_in_a_circle() {
+fn no_import_cycles() {
     let files = rust_files().into_iter();
     let files: Vec<_> = files.filter(|(name, _)| !rules::is_test(name)).collect();
     let circles = imports::circles(&files);
@@ -91,7 +91,7 @@ fn no_files_import_each_other_in_a_circle() {
 }
 
 #[test]
-fn no_file_names_a_path_of_one_machine() {
+fn no_machine_specific_paths() {
     let readable = files().into_iter().filter_map(|(name, path)| {
         let text = std::fs::read(path)
             .ok()
@@ -140,7 +140,7 @@ fn unsafe_code_is_listed_with_its_reasons() {
 
 /// `tests/bugs/find` applies them.
 #[test]
-fn every_planted_bug_still_fits() {
+fn bug_patches_still_apply() {
     let patches = files()
         .into_iter()
         .filter(|(name, _)| name.ends_with(".patch"));
@@ -211,13 +211,13 @@ fn whats(path: &str, source: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_file_needs_a_first_line_that_tells_its_job() {
+fn detects_missing_module_comment() {
     assert!(whats("server/src/a.rs", "fn a() {}\n")[0].contains("//!"));
     assert!(whats("server/src/a.rs", "//! A.\nfn a() {}\n").is_empty());
 }
 
 #[test]
-fn long_files_functions_and_lines_are_found() {
+fn detects_long_files_functions_and_lines() {
     let file = format!("//! A.\n{}", "const A: u8 = 1;\n".repeat(500));
     assert_eq!(
         whats("server/src/a.rs", &file),
@@ -262,7 +262,7 @@ fn braces_in_literals_and_comments_do_not_count() {
 }
 
 #[test]
-fn functions_without_a_body_and_pointers_are_no_functions() {
+fn scanner_skips_declarations_and_fn_pointers() {
     let source = "trait T {\n    fn a(&self, x: [u8; 3]);\n    fn b(f: fn(u8) -> u8) {\n    }\n}\n";
     let functions = scan::functions(&scan::lines(source));
     assert_eq!(functions.len(), 1);
@@ -270,7 +270,7 @@ fn functions_without_a_body_and_pointers_are_no_functions() {
 }
 
 #[test]
-fn leftovers_are_found_in_comments_and_code_but_not_in_text() {
+fn detects_leftover_markers_outside_strings() {
     let source = "//! A.\n// FIXME later\nfn f() {\n    dbg!(1); todo!()\n}\n/* XXX */\n";
     let expected = [
         "2: leftover FIXME",
@@ -284,7 +284,7 @@ fn leftovers_are_found_in_comments_and_code_but_not_in_text() {
 }
 
 #[test]
-fn unsafe_needs_its_reason_right_above() {
+fn detects_unsafe_without_safety_comment() {
     let bare = "//! A.\nfn f() {\n    // It is fine.\n    unsafe { g() }\n}\n";
     assert_eq!(
         whats("server/src/a.rs", bare),
@@ -303,14 +303,14 @@ fn unsafe_needs_its_reason_right_above() {
 }
 
 #[test]
-fn the_process_ends_in_one_file_only() {
+fn detects_process_exit_outside_fatal() {
     let source = "//! A.\nfn f() {\n    std::process::exit(1)\n}\n";
     assert_eq!(whats("server/src/main.rs", source).len(), 1);
     assert!(whats("server/src/fatal.rs", source).is_empty());
 }
 
 #[test]
-fn circles_of_imports_are_found() {
+fn detects_import_cycles() {
     let file = |name: &str, source: &str| (format!("a/src/{name}"), source.to_owned());
     let lib = file(
         "lib.rs",
@@ -415,7 +415,7 @@ fn engine_has_no_ambient_inputs() {
 }
 
 #[test]
-fn paths_of_a_machine_and_runtimes_are_found() {
+fn detects_machine_paths_and_runtime_dependencies() {
     let root = "root";
     assert_eq!(
         machine_paths("a.md", &format!("see `/{root}/x`\n")).len(),
@@ -429,7 +429,7 @@ fn paths_of_a_machine_and_runtimes_are_found() {
 }
 
 #[test]
-fn a_citation_of_nothing_is_found() {
+fn detects_dangling_citations() {
     let files = ["engine/src/wal/lane.rs", "docs/protocol.md"];
     let missing =
         |name: &str, text: &str| cited::missing(name, text, &files, "**Rule 7: x.**").len();

@@ -60,7 +60,7 @@ async fn put(server: &TlsServer) {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn clients_are_let_in_whose_certificates_will_do() {
+fn only_valid_client_certificates_are_accepted() {
     let etcdctl = etcdctl();
     let authority = TestCa::new();
     authority.make("server", 1, &["localhost", "127.0.0.1"]);
@@ -116,7 +116,7 @@ fn clients_are_let_in_whose_certificates_will_do() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn pages_and_calls_in_json_come_by_tls_too() {
+fn http_and_json_gateway_work_over_tls() {
     let authority = TestCa::new();
     authority.make("server", 1, &["127.0.0.1"]);
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
@@ -156,7 +156,7 @@ fn pages_and_calls_in_json_come_by_tls_too() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_certificate_is_made_where_that_is_asked_for() {
+fn auto_tls_generates_persistent_certificate() {
     let etcdctl = etcdctl();
     let authority = TestCa::new();
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
@@ -179,7 +179,7 @@ fn a_certificate_is_made_where_that_is_asked_for() {
 /// Stoa only: etcd reads CAs only at startup.
 #[test]
 #[ignore = "tests/run compat"]
-fn authorities_and_lists_that_change_count_for_the_next_connections() {
+fn reloaded_ca_and_crl_apply_to_new_connections() {
     let etcdctl = etcdctl();
     let (first, second) = (TestCa::new(), TestCa::new());
     for authority in [&first, &second] {
@@ -233,7 +233,7 @@ fn authorities_and_lists_that_change_count_for_the_next_connections() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn connections_that_never_finish_their_handshake_end_and_keep_nobody_out() {
+fn stalled_handshakes_time_out_and_block_no_clients() {
     let etcdctl = etcdctl();
     let authority = TestCa::new();
     authority.make("server", 1, &["127.0.0.1"]);
@@ -261,7 +261,7 @@ fn connections_that_never_finish_their_handshake_end_and_keep_nobody_out() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn what_does_not_fit_is_refused_in_one_line() {
+fn invalid_tls_flags_fail_startup() {
     let authority = TestCa::new();
     authority.make("server", 1, &["127.0.0.1"]);
     authority.make("other", 2, &["127.0.0.1"]);
@@ -289,7 +289,7 @@ fn what_does_not_fit_is_refused_in_one_line() {
 /// Otherwise the holder of a directly trusted leaf certificate could issue one for `root`.
 #[test]
 #[ignore = "tests/run compat"]
-fn who_is_trusted_vouches_for_others_only_as_an_authority() {
+fn trusted_non_ca_certificate_cannot_issue() {
     let etcdctl = etcdctl();
     let authority = TestCa::new();
     authority.make("server", 1, &["localhost", "127.0.0.1"]);

@@ -58,7 +58,7 @@ async fn txn(on: &Client, success: Vec<pb::RequestOp>) -> Result<pb::TxnResponse
 
 /// Since 3.6 etcd checks the operations in their order, since 3.7 a put's lease before its key.
 #[test]
-fn the_first_operation_that_cannot_be_done_names_the_reason() {
+fn first_failing_op_determines_error() {
     on_all(async |client| {
         let mut revision = 0;
         for _ in 0..3 {
@@ -102,7 +102,7 @@ fn the_first_operation_that_cannot_be_done_names_the_reason() {
 /// etcd's duplicate-key check treats a range whose end is not above its start as empty, even though
 /// deleting `[b, \0)` removes everything from `b` on.
 #[test]
-fn a_put_may_stand_beside_a_delete_whose_end_is_not_above_its_start() {
+fn put_does_not_conflict_with_empty_delete_range() {
     on_all(async |client| {
         for end in ["\0", "a", "b"] {
             let both = vec![delete("b", end), put("b", 0, false), put("c", 0, false)];
@@ -120,7 +120,7 @@ fn a_put_may_stand_beside_a_delete_whose_end_is_not_above_its_start() {
 
 /// Validation passes because the key exists before the transaction; etcd then panics at the put.
 #[test]
-fn a_put_that_keeps_what_its_transaction_deleted_is_refused_and_nothing_changes() {
+fn ignore_value_put_after_delete_fails_atomically() {
     on_all(async |client| {
         let written = txn(&client, vec![put("b", 0, false)]).await.unwrap();
         let ops = vec![put("a", 0, false), delete("b", "\0"), put("b", 0, true)];
@@ -161,7 +161,7 @@ async fn told(client: &Client, revision: i64, start_revision: i64) -> Vec<pb::Ev
 /// If a transaction deletes a key and recreates it, the delete event has `prev_kv` and the put
 /// event does not.
 #[test]
-fn a_key_deleted_and_put_by_one_transaction_is_told_as_created() {
+fn key_recreated_in_txn_has_no_prev_kv() {
     on_all(async |client| {
         txn(&client, vec![put("b", 0, false)]).await.unwrap();
         let both = vec![delete("b", "\0"), put("b", 0, false)];

@@ -80,7 +80,7 @@ fn server() -> Target {
 /// A client with the maximum frame size lets megabytes queue up, then reads them all.
 #[test]
 #[ignore = "tests/run system"]
-fn a_large_answer_is_read_to_its_end_after_a_pause() {
+fn large_response_completes_after_client_pause() {
     let target = server();
     let addr = target.addr();
     run(async { fill(&Client::connect(addr).await.unwrap(), 40).await });
@@ -105,7 +105,7 @@ fn a_large_answer_is_read_to_its_end_after_a_pause() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn unread_answers_of_one_connection_are_bounded_as_they_are_asked_for() {
+fn unread_responses_are_bounded_per_connection() {
     let target = server();
     let addr = target.addr();
     run(async { fill(&Client::connect(addr).await.unwrap(), 5).await });
@@ -137,7 +137,7 @@ fn unread_answers_of_one_connection_are_bounded_as_they_are_asked_for() {
 /// connections land on a core that must fetch it from another.
 #[test]
 #[ignore = "tests/run system"]
-fn one_large_value_asked_for_many_times_is_held_a_few_times() {
+fn repeated_reads_of_large_value_use_bounded_memory() {
     const CALLS: u32 = 200;
     let target = server();
     let addr = target.addr();
@@ -196,7 +196,7 @@ fn one_large_value_asked_for_many_times_is_held_a_few_times() {
 /// The writes arrive together, before any response has shown the server how large they are.
 #[test]
 #[ignore = "tests/run system"]
-fn unread_answers_of_a_burst_of_writes_hold_no_copies_of_a_value() {
+fn unread_write_responses_do_not_copy_values() {
     let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let addr = target.addr();
     run(async { fill(&Client::connect(addr).await.unwrap(), 1).await });
@@ -228,7 +228,7 @@ fn unread_answers_of_a_burst_of_writes_hold_no_copies_of_a_value() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn unread_answers_of_many_connections_are_bounded_together() {
+fn unread_responses_are_bounded_across_connections() {
     let target = server();
     let addr = target.addr();
     run(async { fill(&Client::connect(addr).await.unwrap(), 20).await });
@@ -260,7 +260,7 @@ fn unread_answers_of_many_connections_are_bounded_together() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn unfinished_messages_of_many_connections_are_bounded_together() {
+fn partial_messages_are_bounded_across_connections() {
     let target = server();
     let addr = target.addr();
     run(async { fill(&Client::connect(addr).await.unwrap(), 5).await });
@@ -293,7 +293,7 @@ fn unfinished_messages_of_many_connections_are_bounded_together() {
 /// A call rejected by this limit reports the reason.
 #[test]
 #[ignore = "tests/run system"]
-fn an_unfinished_message_too_many_is_refused_by_name() {
+fn excess_partial_message_is_rejected() {
     let target = server();
     let mut raw = Raw::connect(target.addr(), &[]).unwrap();
     let half = vec![0; 1 << 20];

@@ -51,7 +51,7 @@ fn a_store_works_on_sectors_of_16_kib() {
 /// The lowest limit at which the server starts leaves no thread for disk I/O.
 #[test]
 #[ignore = "tests/run system"]
-fn a_limit_on_threads_is_not_taken_for_a_failed_disk() {
+fn thread_limit_is_not_a_disk_failure() {
     let volume = Volume::mount(100).unwrap();
     let (program, stoa) = (volume.path().join("stoa"), node::stoa().unwrap());
     for no_io_uring in [None, Some(libc::EPERM)] {

@@ -129,7 +129,7 @@ fn answer(etcdctl: &Path, target: &Target, line: &str) -> String {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn etcdctl_says_the_same_of_users_and_roles() {
+fn auth_commands_match_etcd() {
     let [etcdctl, ..] = tools(LEVEL);
     let cheap = ["--bcrypt-cost", "4"];
     let servers = [Kind::Etcd, Kind::Stoa(2)].map(|kind| Target::start(kind, &cheap).unwrap());
@@ -158,7 +158,7 @@ async fn check(targets: &[Target]) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn every_member_knows_users_and_tokens_also_after_crashes() {
+fn auth_state_is_replicated_and_survives_crashes() {
     let cheap = ["--bcrypt-cost", "4"];
     let mut targets = Target::cluster(&Kind::StoaByDefault, 3, &cheap).unwrap();
     run(async {
@@ -181,7 +181,7 @@ fn every_member_knows_users_and_tokens_also_after_crashes() {
 /// Once a member has acknowledged a permission change, its local reads enforce it.
 #[test]
 #[ignore = "tests/run system"]
-fn a_member_knows_the_rights_that_it_said_were_changed() {
+fn permission_change_applies_locally_once_acknowledged() {
     let cheap = ["--bcrypt-cost", "4"];
     // Add latency, so that the leader's response arrives before the replicated change.
     let launch = Launch {
@@ -246,7 +246,7 @@ async fn used_for_long(target: &Target, ttl: Duration) -> Option<Client> {
 /// for writes.
 #[test]
 #[ignore = "tests/run compat"]
-fn a_token_in_use_holds_for_what_is_passed_on() {
+fn token_renewed_on_follower_is_valid_on_leader() {
     let flags = ["--bcrypt-cost", "4", "--auth-token-ttl", "2"];
     for kind in [Kind::Etcd, Kind::StoaByDefault] {
         let targets = Target::cluster(&kind, 3, &flags).unwrap();
@@ -270,7 +270,7 @@ fn a_token_in_use_holds_for_what_is_passed_on() {
 /// Changing a password or deleting a user invalidates its tokens immediately.
 #[test]
 #[ignore = "tests/run system"]
-fn a_token_ends_with_what_it_was_given_for() {
+fn password_change_and_user_delete_revoke_tokens() {
     let target = Target::start(Kind::Stoa(2), &["--bcrypt-cost", "4"]).unwrap();
     run(async {
         secure(&connect(&target).await).await;
@@ -299,7 +299,7 @@ fn a_token_ends_with_what_it_was_given_for() {
 /// Permissions survive snapshots in both directions between etcd and Stoa.
 #[test]
 #[ignore = "tests/run compat"]
-fn snapshots_take_users_and_roles_along() {
+fn snapshots_include_users_and_roles() {
     let [etcdctl, etcdutl, ..] = tools(LEVEL);
     let cheap = ["--bcrypt-cost", "4"];
     let stoa = testkit::node::stoa().unwrap();
@@ -339,7 +339,7 @@ fn snapshots_take_users_and_roles_along() {
 /// With `--client-cert-auth` a certificate's common name is the user, except in the JSON gateway.
 #[test]
 #[ignore = "tests/run compat"]
-fn a_certificate_names_its_user() {
+fn certificate_common_name_is_the_user() {
     let [etcdctl, ..] = tools(LEVEL);
     let authority = TestCa::new();
     authority.make("server", 1, &["localhost", "127.0.0.1"]);
@@ -383,7 +383,7 @@ fn a_certificate_names_its_user() {
 /// A JWT is valid on every server that has the key, until users or roles change.
 #[test]
 #[ignore = "tests/run compat"]
-fn signed_tokens_are_taken_as_in_etcd() {
+fn jwts_interoperate_with_etcd() {
     exchange_tokens("HS256", b"a secret of the cluster");
     let mut openssl = std::process::Command::new("openssl");
     openssl.args(["ecparam", "-name", "secp521r1", "-genkey", "-noout"]);
@@ -434,7 +434,7 @@ fn exchange_tokens(method: &str, private_key: &[u8]) {
 /// Permissions are checked per watcher; a denial does not affect others on the stream.
 #[test]
 #[ignore = "tests/run compat"]
-fn watchers_are_refused_one_by_one() {
+fn permissions_are_checked_per_watcher() {
     let cheap = ["--bcrypt-cost", "4"];
     let mut told = Vec::new();
     for kind in [Kind::Etcd, Kind::Stoa(2)] {

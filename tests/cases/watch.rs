@@ -175,24 +175,24 @@ fn selection(kind: Kind) {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn etcd_promises() {
+fn etcd_keeps_watch_guarantees() {
     promises(Kind::Etcd);
 }
 
 #[test]
 #[ignore = "tests/run system"]
-fn stoa_promises() {
+fn stoa_keeps_watch_guarantees() {
     promises(Kind::Stoa(3));
 }
 
 #[test]
 #[ignore = "tests/run compat"]
-fn etcd_selection() {
+fn etcd_applies_watch_ranges_and_filters() {
     selection(Kind::Etcd);
 }
 
 #[test]
 #[ignore = "tests/run system"]
-fn stoa_selection() {
+fn stoa_applies_watch_ranges_and_filters() {
     selection(Kind::Stoa(3));
 }

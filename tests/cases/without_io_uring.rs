@@ -20,7 +20,7 @@ fn launch(errno: i32) -> Launch {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_server_says_why_it_has_none_and_serves() {
+fn fallback_logs_cause_and_serves() {
     // The errors from a container, and from a sandbox that looks like an old kernel.
     for (errno, why) in [(libc::EPERM, "seccomp profile"), (libc::ENOSYS, "5.11")] {
         let mut target = Target::prepare_as(Kind::Stoa(2), &[], launch(errno)).unwrap();
@@ -47,7 +47,7 @@ fn a_server_says_why_it_has_none_and_serves() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn members_that_have_none_lose_nothing_when_they_are_killed() {
+fn fallback_cluster_survives_kills() {
     let mut targets = Target::cluster_as(&Kind::Stoa(3), 3, &[], &launch(libc::EPERM)).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     for member in &mut targets {

@@ -366,7 +366,7 @@ impl Model for DiskLoss {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_member_that_lost_its_disk_does_no_harm() {
+fn disk_loss_preserves_raft_safety() {
     // With three members, the barrier reaches every candidate. A late vote needs five.
     let bounds: &[_] = match is_full() {
         true => &[(5, 2, 1, 2), (5, 3, 0, 1)],

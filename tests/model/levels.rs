@@ -377,7 +377,7 @@ impl Model for Releases {
 
 #[test]
 #[ignore = "tests/run system"]
-fn no_release_applies_what_it_cannot_read() {
+fn no_release_applies_unreadable_data() {
     let batches = if is_full() { 2 } else { 1 };
     let releases = Releases {
         without: None,

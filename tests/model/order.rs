@@ -388,7 +388,7 @@ impl Model for Order {
 
 #[test]
 #[ignore = "tests/run system"]
-fn all_members_show_one_order_that_keeps_what_was_acknowledged() {
+fn members_agree_on_order_and_keep_acked_writes() {
     use Request::{Compact, Revoke, Transaction};
     let bounds: &[(_, _, &[_])] = match is_full() {
         true => &[
@@ -414,7 +414,7 @@ fn all_members_show_one_order_that_keeps_what_was_acknowledged() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn every_safeguard_of_the_order_is_needed() {
+fn every_ordering_safeguard_is_needed() {
     use Request::{Compact, Revoke, Transaction};
     use {Safeguard as S, Violation as V};
     let cases: [(_, _, &[_], _); _] = [

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_has_a_cell_for_each_column_whatever_is_in_it() {
+    fn table_cells_are_escaped_and_aligned() {
         let cells = |row: [&str; 3]| row.map(str::to_owned).to_vec();
         let table = Table {
             title: String::new(),

@@ -411,7 +411,7 @@ mod orders {
     use super::order;
 
     #[test]
-    fn sides_come_in_all_their_orders() {
+    fn rounds_cover_all_server_orders() {
         let of = |sides, rounds| -> BTreeSet<Vec<usize>> {
             (0..rounds).map(|round| order(sides, round)).collect()
         };

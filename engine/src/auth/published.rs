@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_table_has_room_again_when_tokens_are_over() {
+    fn expired_tokens_free_session_slots() {
         let published = SharedAuth::default();
         published.set_ttl_ns(10 * DROP_EVERY_NS);
         for number in 0..SESSIONS_MAX as u64 {

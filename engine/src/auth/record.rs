@@ -107,7 +107,7 @@ mod tests {
     use crate::auth::{Permission, ROOT};
 
     #[test]
-    fn accounts_and_entries_come_back_as_they_were() {
+    fn accounts_and_records_round_trip() {
         let mut accounts = Accounts::default();
         let root = User {
             password: b"$2b$".into(),

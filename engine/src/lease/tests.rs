@@ -59,7 +59,7 @@ fn grants_are_checked_as_in_etcd() {
 
 /// Members may have different election timeouts, and so different minimum TTLs.
 #[test]
-fn a_committed_grant_is_the_same_on_every_member() {
+fn committed_grant_ignores_local_minimum_ttl() {
     let mut other = Table::new(8);
     other.grant(LeaseId(1), 2, 0).unwrap();
     other.promote(0, 0);
@@ -69,7 +69,7 @@ fn a_committed_grant_is_the_same_on_every_member() {
 }
 
 #[test]
-fn a_picked_id_is_positive_and_free() {
+fn generated_id_is_positive_and_unused() {
     struct Fixed(Cell<u64>);
     impl Entropy for Fixed {
         fn next_u64(&self) -> u64 {
@@ -87,7 +87,7 @@ fn a_picked_id_is_positive_and_free() {
 }
 
 #[test]
-fn a_lease_ends_after_its_time_and_not_before() {
+fn lease_expires_exactly_at_ttl() {
     let mut table = leader();
     table.grant(LeaseId(7), 10, 5 * SECOND_NS).unwrap();
     assert_eq!(table.next_deadline(), Some(15 * SECOND_NS));
@@ -117,7 +117,7 @@ fn a_lease_ends_after_its_time_and_not_before() {
 }
 
 #[test]
-fn a_renewal_gives_the_full_time_again() {
+fn renewal_resets_ttl() {
     let mut table = leader();
     table.grant(LeaseId(7), 10, 0).unwrap();
     assert_eq!(table.renew(LeaseId(7), 9 * SECOND_NS), Renewal::Renewed(10));
@@ -127,7 +127,7 @@ fn a_renewal_gives_the_full_time_again() {
 }
 
 #[test]
-fn many_renewed_leases_are_put_off_in_bounded_steps() {
+fn renewed_leases_are_requeued_in_bounded_steps() {
     let mut table = leader();
     for id in 1..=20_000 {
         table.grant(LeaseId(id), 10, 0).unwrap();
@@ -147,7 +147,7 @@ fn many_renewed_leases_are_put_off_in_bounded_steps() {
 }
 
 #[test]
-fn a_lease_that_was_not_revoked_is_offered_again_after_three_seconds() {
+fn unrevoked_expiry_is_retried_after_three_seconds() {
     let mut table = leader();
     table.grant(LeaseId(7), 10, 0).unwrap();
     assert_eq!(table.expired(10 * SECOND_NS, 100), [LeaseId(7)]);
@@ -158,7 +158,7 @@ fn a_lease_that_was_not_revoked_is_offered_again_after_three_seconds() {
 
 /// Clients could not renew while the leader was stalled.
 #[test]
-fn leases_that_had_not_ended_get_the_time_back_in_which_nothing_was_done() {
+fn stall_extends_unexpired_leases() {
     let mut table = leader();
     table.grant(LeaseId(1), 2, 0).unwrap();
     table.grant(LeaseId(2), 5, 0).unwrap();
@@ -177,7 +177,7 @@ fn leases_that_had_not_ended_get_the_time_back_in_which_nothing_was_done() {
 }
 
 #[test]
-fn at_most_500_leases_are_offered_in_half_a_second() {
+fn expiry_is_rate_limited() {
     let mut table = leader();
     for id in 1..=1200 {
         table.grant(LeaseId(id), 10 + id % 2, 0).unwrap();
@@ -205,7 +205,7 @@ fn at_most_500_leases_are_offered_in_half_a_second() {
 }
 
 #[test]
-fn promotion_gives_full_times_and_spreads_the_ends() {
+fn promotion_resets_ttls_and_spreads_deadlines() {
     let mut table = Table::new(2);
     for id in 1..=3000 {
         table.grant(LeaseId(id), 10, 0).unwrap();
@@ -258,7 +258,7 @@ fn promotion_gives_full_times_and_spreads_the_ends() {
 }
 
 #[test]
-fn leases_are_listed_by_their_end() {
+fn leases_are_listed_by_deadline() {
     let mut table = leader();
     for (id, ttl) in [(1, 30), (2, 10), (3, 20)] {
         table.grant(LeaseId(id), ttl, 0).unwrap();
@@ -273,7 +273,7 @@ fn leases_are_listed_by_their_end() {
 
 /// Random grants, renewals, revokes and time against a plain map of deadlines.
 #[test]
-fn expiry_agrees_with_a_plain_map() {
+fn expiry_matches_model() {
     for seed in 0..50 {
         let random = Seeded(RefCell::new(Random(seed)));
         let mut table = leader();
@@ -347,7 +347,7 @@ fn expiry_agrees_with_a_plain_map() {
 }
 
 #[test]
-fn a_table_survives_its_checkpoint() {
+fn table_round_trip() {
     let mut table = leader();
     table.grant(LeaseId(5), 10, 0).unwrap();
     table.grant(LeaseId(-3), 3600, 0).unwrap();
@@ -360,7 +360,7 @@ fn a_table_survives_its_checkpoint() {
 }
 
 #[test]
-fn the_bytes_of_a_checkpoint_are_fixed() {
+fn table_golden_bytes() {
     let mut table = Table::new(2);
     table.grant(LeaseId(0x0102), 60, 0).unwrap();
     let expected = [
@@ -373,7 +373,7 @@ fn the_bytes_of_a_checkpoint_are_fixed() {
 }
 
 #[test]
-fn broken_checkpoints_are_refused_with_the_place() {
+fn corrupt_table_error_has_offset() {
     let mut table = Table::new(2);
     table.grant(LeaseId(1), 60, 0).unwrap();
     table.grant(LeaseId(2), 60, 0).unwrap();
@@ -409,7 +409,7 @@ fn broken_checkpoints_are_refused_with_the_place() {
 }
 
 #[test]
-fn mutated_checkpoints_are_refused_or_taken_whole() {
+fn mutated_tables_fail_or_round_trip() {
     let mut table = Table::new(2);
     for id in [-3, 1, 2, 1 << 40] {
         table.grant(LeaseId(id), 60, 0).unwrap();
@@ -423,7 +423,7 @@ fn mutated_checkpoints_are_refused_or_taken_whole() {
 }
 
 #[test]
-fn a_key_hangs_on_one_lease_and_keys_come_sorted() {
+fn key_has_one_lease_and_keys_are_sorted() {
     let mut attachments = Attachments::default();
     let key = |text: &'static str| Bytes::from_static(text.as_bytes());
     for text in ["b", "a", "ab", "c"] {

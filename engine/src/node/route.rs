@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_shard_of_a_key_is_part_of_the_format() {
+    fn shard_hash_is_stable() {
         let shards: Vec<u16> = [&b"a"[..], b"b", b"/registry/pods/default/x", b"", b"\0"]
             .iter()
             .map(|key| shard_of(key, 5).0)
@@ -39,7 +39,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_differ_in_a_number_spread_over_the_shards() {
+    fn sequential_keys_spread_across_shards() {
         let mut counts = [0; 4];
         for n in 0..4000 {
             counts[shard_of(format!("key-{n:08}").as_bytes(), 4).0 as usize] += 1;

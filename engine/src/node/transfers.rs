@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_transfer_counts_once_however_it_ends() {
+    fn transfer_is_counted_once() {
         let mut all = Transfers::default();
         for outcome in [Outcome::Copied, Outcome::Failed, Outcome::Needless] {
             all.note_activity(7, 0);

@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mixes_are_read_and_drawn_by_their_shares() {
+    fn mix_is_parsed_and_sampled_by_weight() {
         let mix = Mix::parse("put=1, get=3,txn=0").expect("a mix");
         let mix = &mix;
         let drawn = |n: u32| (0..n).map(move |i| mix.at((f64::from(i) + 0.5) / f64::from(n)));

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_question_is_read_and_what_it_leaves_out_is_as_published() {
+    fn question_is_parsed_with_defaults() {
         let model = parse("5000 nodes, 150_000 pods, 200 changes a second").unwrap();
         assert_eq!(
             (model.nodes, model.pods, model.changes),
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn the_answer_says_what_is_left() {
+    fn answer_reports_headroom() {
         let model = parse("5000 nodes, 150000 pods, 200 changes a second").unwrap();
         let said = answer(&model, 600.0, 1000.0);
         assert!(

@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kubernetes_is_mixed_as_its_model_says() {
+    fn kubernetes_mix_matches_model() {
         let model = Model::of_nodes(5000);
         let workload = Workload::kubernetes(&model, 100, 1);
         let draws = 20_000;

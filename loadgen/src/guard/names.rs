@@ -47,7 +47,7 @@ mod tests {
     use super::is_generated;
 
     #[test]
-    fn names_that_only_resemble_generated_ones_are_foreign() {
+    fn lookalike_keys_are_not_treated_as_generated() {
         for key in [
             "stoa-loadgen/",
             "stoa-loadgen/1",

@@ -265,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn progress_is_trusted_from_the_version_on_that_tells_it_right() {
+    fn progress_notify_is_trusted_by_version() {
         for good in ["3.4.31", "3.5.13", "3.6.0", "3.7.0-rc.1", "4.0.0"] {
             assert!(has_progress(good), "{good}");
         }

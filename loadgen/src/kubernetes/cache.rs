@@ -337,7 +337,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_that_is_not_whole_counts_once_it_took_too_long() {
+    fn unfinished_list_counts_after_timeout() {
         let record = Record::new();
         record.measure(true);
         let cache = Cache::new(Resource::Pods, false, &Rc::default());

@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_write_after_the_list_is_no_difference() {
+    async fn write_after_list_is_not_a_mismatch() {
         let newer = || map(&[("a", (3, 8))]);
         let cache = Cache::new(Resource::Pods, false, &Default::default());
         cache.fill(newer(), 3);
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cache_is_a_list_or_it_is_said_how_not() {
+    fn cache_and_list_differences_are_described() {
         let listed = map(&[("a", (2, 7)), ("b", (3, 8))]);
         assert_eq!(difference(&listed, &listed), None);
         let cached = map(&[("a", (1, 7)), ("c", (3, 8))]);

@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_busy_is_asked_again_and_who_is_full_is_not() {
+    fn overload_is_retried_but_nospace_is_not() {
         let busy = "etcdserver: too many requests";
         let full = "etcdserver: mvcc: database space exceeded";
         assert!(is_transient(&Status::new(Status::RESOURCE_EXHAUSTED, busy)));

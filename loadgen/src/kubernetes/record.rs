@@ -243,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lag_is_counted_from_the_acknowledgement_and_none_is_none() {
+    fn watch_lag_is_measured_from_acknowledgement() {
         let record = Record::new();
         record.measure(true);
         record.acknowledged(Resource::Pods, 10);
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_noted_before_the_measurement_begins() {
+    fn nothing_is_recorded_during_warmup() {
         let record = Record::new();
         record.took(Kind::Get, Resource::Pods, Instant::now());
         record.failed(&Status::unavailable("gone"));

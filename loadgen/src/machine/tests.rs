@@ -17,7 +17,7 @@ physical id\t: 0\ncore id\t\t: 0\nflags\t\t: fpu vme\n\nprocessor\t: 2\n\
 physical id\t: 1\ncore id\t\t: 0\n";
 
 #[test]
-fn a_bare_machine_is_described() {
+fn bare_metal_machine_is_described() {
     let root = tempfile::tempdir().unwrap();
     let root = root.path();
     put(root, "proc/cpuinfo", CPU);
@@ -53,7 +53,7 @@ fn a_bare_machine_is_described() {
 }
 
 #[test]
-fn a_virtual_machine_is_known_by_its_processor_or_its_firmware() {
+fn vm_is_detected_by_cpu_flag_or_dmi() {
     let root = tempfile::tempdir().unwrap();
     put(root.path(), "proc/cpuinfo", "flags : fpu hypervisor\n");
     assert_eq!(Machine::read_below(root.path()).is_virtual, Some(true));
@@ -67,7 +67,7 @@ fn a_virtual_machine_is_known_by_its_processor_or_its_firmware() {
 }
 
 #[test]
-fn what_is_not_there_is_not_told() {
+fn unavailable_facts_are_omitted() {
     let root = tempfile::tempdir().unwrap();
     let machine = Machine::read_below(root.path());
     assert_eq!(machine.is_virtual, None);
@@ -78,7 +78,7 @@ fn what_is_not_there_is_not_told() {
 }
 
 #[test]
-fn the_host_is_named_only_on_request() {
+fn hostname_is_opt_in() {
     let named = |machine: &Machine| serde_json::to_value(machine).unwrap().get("host").is_some();
     assert!(!named(&Machine::read()));
     assert!(named(&Machine::read().with_host()));

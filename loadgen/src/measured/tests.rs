@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn latencies_out_of_bounds_count_as_the_nearest_within() {
+fn out_of_range_latencies_are_clamped() {
     let mut some = histogram();
     note(&mut some, Duration::ZERO);
     note(&mut some, Duration::MAX);
@@ -14,7 +14,7 @@ fn latencies_out_of_bounds_count_as_the_nearest_within() {
 }
 
 #[test]
-fn failed_calls_are_counted_by_their_code_with_the_last_words() {
+fn errors_are_counted_by_code_with_last_message() {
     let mut errors = Errors::new();
     failed(&mut errors, &Status::unavailable("first"));
     failed(&mut errors, &Status::unavailable("second"));

@@ -24,7 +24,7 @@ fn child(role: &str) -> (Child, impl Iterator<Item = String>) {
 /// Like `child`, with stderr redirected to `screen`.
 fn child_on(role: &str, screen: Stdio) -> (Child, impl Iterator<Item = String>) {
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "progress::tests::plays_its_role", "--nocapture"])
+        .args(["--exact", "progress::tests::child_process_entry", "--nocapture"])
         .env(ROLE, role)
         .stdout(Stdio::piped())
         .stderr(screen)
@@ -40,7 +40,7 @@ fn send(child: &Child, signal: Signal) {
 }
 
 #[test]
-fn plays_its_role() {
+fn child_process_entry() {
     let Ok(role) = std::env::var(ROLE) else {
         return;
     };
@@ -63,7 +63,7 @@ fn plays_its_role() {
 }
 
 #[test]
-fn one_signal_lets_a_run_end_by_itself() {
+fn first_signal_stops_gracefully() {
     for signal in [Signal::INT, Signal::TERM] {
         let (mut child, mut lines) = child("ends");
         assert!(lines.any(|line| line == "ready"));
@@ -75,7 +75,7 @@ fn one_signal_lets_a_run_end_by_itself() {
 }
 
 #[test]
-fn a_second_signal_ends_a_run_that_hangs() {
+fn second_signal_forces_exit() {
     let (mut child, mut lines) = child("hangs");
     assert!(lines.any(|line| line == "ready"));
     send(&child, Signal::INT);
@@ -86,7 +86,7 @@ fn a_second_signal_ends_a_run_that_hangs() {
 }
 
 #[test]
-fn no_bar_is_drawn_where_there_is_no_terminal() {
+fn no_progress_bar_without_terminal() {
     let (mut child, mut lines) = child("ends");
     assert!(lines.any(|line| line == "ready"));
     send(&child, Signal::INT);
@@ -114,7 +114,7 @@ fn terminal() -> (File, File) {
 }
 
 #[test]
-fn a_terminal_sees_how_far_a_run_is_and_no_bar_when_it_has_ended() {
+fn progress_bar_is_drawn_and_cleared() {
     let (mut screen, theirs) = terminal();
     let (mut child, mut lines) = child_on("ends", Stdio::from(theirs));
     assert!(lines.any(|line| line == "ready"));
@@ -134,7 +134,7 @@ fn a_terminal_sees_how_far_a_run_is_and_no_bar_when_it_has_ended() {
 }
 
 #[test]
-fn each_deaf_one_is_told_by_hand_alone() {
+fn manual_stop_flags_are_independent() {
     let (one, other) = (Stop::without_signals(), Stop::without_signals());
     one.set();
     assert!(one.is_set() && !other.is_set());

@@ -67,7 +67,7 @@ fn evil_everywhere() -> Report {
 }
 
 #[test]
-fn names_are_text_in_html_wherever_they_stand() {
+fn html_escapes_all_names() {
     let html = evil_everywhere().html(&run()).unwrap();
     assert!(!html.contains("<script"), "a name became a script");
     assert!(!html.contains("\"1\""), "a name ended an attribute");
@@ -77,7 +77,7 @@ fn names_are_text_in_html_wherever_they_stand() {
 }
 
 #[test]
-fn the_html_asks_for_nothing_from_elsewhere() {
+fn html_has_no_external_resources() {
     let html = evil_everywhere().html(&run()).unwrap();
     for word in [
         "http:", "https:", "//cdn", "src=", "@import", "url(", "<link",
@@ -87,7 +87,7 @@ fn the_html_asks_for_nothing_from_elsewhere() {
 }
 
 #[test]
-fn the_terminal_is_commanded_by_no_name() {
+fn text_output_has_no_control_characters() {
     let mut report = evil_everywhere();
     report.title = "/mnt/\u{1b}[2J\r".to_owned();
     report.facts = vec![("Dir".to_owned(), "a\u{1b}]0;x\u{7}".to_owned())];
@@ -97,7 +97,7 @@ fn the_terminal_is_commanded_by_no_name() {
 }
 
 #[test]
-fn numbers_stand_to_the_right_below_each_other_and_the_verdict_comes_last() {
+fn text_aligns_numbers_and_ends_with_verdict() {
     let report = Report {
         title: "Disk /a".to_owned(),
         verdict: Some((Tone::Good, "fit for a large cluster".to_owned())),
@@ -122,7 +122,7 @@ fn numbers_stand_to_the_right_below_each_other_and_the_verdict_comes_last() {
 }
 
 #[test]
-fn long_text_is_broken_into_lines() {
+fn long_text_is_wrapped() {
     let report = Report {
         parts: vec![Part::Warning("word ".repeat(60))],
         ..Report::default()
@@ -134,7 +134,7 @@ fn long_text_is_broken_into_lines() {
 }
 
 #[test]
-fn the_json_says_what_is_needed_to_repeat_a_run() {
+fn json_includes_run_metadata() {
     let value: serde_json::Value =
         serde_json::from_str(&evil_everywhere().json(&run()).unwrap()).unwrap();
     assert_eq!(value["format"], "stoa-loadgen");
@@ -152,7 +152,7 @@ fn the_json_says_what_is_needed_to_repeat_a_run() {
 }
 
 #[test]
-fn passwords_are_not_told() {
+fn passwords_are_redacted() {
     let line = [
         "bench",
         "--user",
@@ -174,7 +174,7 @@ fn passwords_are_not_told() {
 }
 
 #[test]
-fn one_file_that_cannot_be_written_is_named_and_costs_no_other() {
+fn unwritable_output_does_not_block_others() {
     let dir = tempfile::tempdir().unwrap();
     let outputs = Outputs {
         json: Some(dir.path().join("missing/report.json")),
@@ -190,7 +190,7 @@ fn one_file_that_cannot_be_written_is_named_and_costs_no_other() {
 }
 
 #[test]
-fn looking_whether_a_file_can_be_written_leaves_nothing_and_keeps_what_is_there() {
+fn output_check_has_no_side_effects() {
     let dir = tempfile::tempdir().unwrap();
     let (json, html) = (dir.path().join("a.json"), dir.path().join("b.html"));
     std::fs::write(&json, "old").unwrap();

@@ -7,7 +7,7 @@ use prost::Message;
 use crate::{authpb, etcdserverpb as pb, mvccpb};
 
 #[test]
-fn a_key_value_has_etcds_bytes() {
+fn key_value_encoding_matches_etcd() {
     let kv = mvccpb::KeyValue {
         key: Bytes::from_static(b"k"),
         create_revision: 2,
@@ -68,7 +68,7 @@ fn decoding_from_bytes_borrows_keys_and_values() {
 }
 
 #[test]
-fn permissions_name_their_type() {
+fn permission_type_is_encoded() {
     let permission = authpb::Permission {
         perm_type: authpb::permission::Type::Readwrite.into(),
         ..Default::default()
@@ -77,7 +77,7 @@ fn permissions_name_their_type() {
 }
 
 #[test]
-fn every_rpc_of_the_catalogue_is_listed() {
+fn all_rpcs_are_listed() {
     let of = |service: &str| {
         let prefix = format!("/{service}/");
         crate::METHODS

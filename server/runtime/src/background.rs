@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thread_may_run_after_others() {
+    fn lower_priority_sets_nice_10() {
         let thread = std::thread::spawn(|| {
             lower_priority().expect("every process may");
             // SAFETY: the call takes no pointers and only reads this thread's priority.

@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_buffer_used_again_is_zeroed_and_aligned() {
+    fn reused_buffer_is_zeroed_and_aligned() {
         for _ in 0..3 {
             let mut buf = DirectBuf::zeroed(10_000);
             assert_eq!(buf.len(), 10_000);
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_keeps_no_more_than_its_share() {
+    fn per_thread_pool_is_bounded() {
         let many: Vec<_> = (0..64).map(|_| DirectBuf::zeroed(1 << 17)).collect();
         drop(many);
         drop(DirectBuf::zeroed(POOLED_BUFFER_MAX_BYTES + 1));

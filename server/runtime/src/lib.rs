@@ -56,7 +56,7 @@ impl Env for NodeEnv {
 
 #[cfg(test)]
 #[test]
-fn the_executor_passes_openrafts_suite_for_runtimes() {
+fn executor_passes_openraft_runtime_suite() {
     engine::env::raft_runtime::check::<NodeEnv>(|future| {
         let executor = local::Executor::new(Duration::ZERO).expect("an executor");
         executor.block_on(future);

@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_header_of_a_leaders_response_is_found_and_other_bytes_do_no_harm() {
+    fn response_header_is_extracted_without_panic() {
         let header = Some(pb::ResponseHeader {
             cluster_id: u64::MAX,
             member_id: u64::MAX,

@@ -323,7 +323,7 @@ mod tests {
 
     /// Every call moves this whole future. At 3.3 KB, gets used 13 to 29% more CPU.
     #[test]
-    fn an_open_call_is_small() {
+    fn call_future_is_small() {
         let bytes = call_bytes::<Api, LocalTime>();
         assert!(bytes <= 2048, "{bytes}: box what is rare or long");
     }

@@ -146,7 +146,7 @@ mod tests {
     use crate::testing::run;
 
     #[test]
-    fn a_password_is_right_for_its_own_hash_alone_also_the_second_time() {
+    fn cached_check_matches_only_own_hash() {
         let passwords = Passwords::new(4);
         let hash = |password: &str| {
             let made = run(passwords.hash(password.to_owned(), 4));
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_bcrypt_does_not_look_at_is_refused() {
+    fn password_over_72_bytes_is_rejected() {
         let passwords = Passwords::new(4);
         let hash = |len: usize| run(passwords.hash("p".repeat(len), 4)).expect("there is room");
         assert!(hash(72).is_some() && hash(73).is_none());

@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_answer_from_stoa_rules_etcd_out() {
+    fn only_a_stoa_response_rules_out_etcd() {
         let found = |answer: &str| read_head(answer.as_bytes());
         let ours = format!("HTTP/1.1 200 OK\r\n{SHARDS_HEADER}: 4\r\n\r\n");
         assert_eq!(found(&ours), Some(Found::Stoa));

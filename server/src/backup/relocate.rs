@@ -83,7 +83,7 @@ mod tests {
     use crate::store_dir::{has_store, of};
 
     #[test]
-    fn a_store_is_moved_to_its_place_and_is_whole_whenever_that_ends() {
+    fn interrupted_move_is_resumed() {
         let home = tempfile::tempdir().unwrap();
         let dir = home.path();
         fs::create_dir_all(dir.join("wal/lane-00000")).unwrap();
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_directory_of_somebody_elses_stays() {
+    fn foreign_wal_directory_is_not_moved() {
         let home = tempfile::tempdir().unwrap();
         let dir = home.path();
         fs::create_dir_all(dir.join("wal/wal/lane-00000")).unwrap();

@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn members_are_known_by_what_the_list_calls_them() {
+    fn member_ids_derive_from_initial_cluster() {
         let list = "--initial-cluster a=http://localhost:1,b=http://localhost:2";
         let of = |name: &str, url: &str| {
             let own = format!("{list} --name {name} --initial-advertise-peer-urls {url}");
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn switches_are_given_as_etcdutl_takes_them() {
+    fn boolean_flags_parse_as_in_etcdutl() {
         let given = args("--skip-hash-check=true --mark-compacted --bump-revision 1");
         assert!(given.skip_hash_check && given.mark_compacted);
         let off = args("--mark-compacted=false --initial-memory-map-size 100");

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn options_of_jwt_are_taken_as_in_etcd() {
+    fn jwt_options_parse_as_in_etcd() {
         assert_eq!(parse("simple"), Ok(Tokens::Simple));
         let jwt = parse("jwt,pub-key=a.pub,priv-key=a.key,sign-method=RS256,ttl=10m");
         let config = JwtConfig {

@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_defaults_are_replaced_and_only_where_all_addresses_are_listened_on() {
+    fn default_urls_use_host_address_on_wildcard_listen() {
         let url = |text: &str| vec![Url::parse(text).expect("well formed")];
         let default = "http://localhost:2380";
         let of = |advertised: &str, listened: &str| {

@@ -21,7 +21,7 @@ pub(crate) fn config(args: &str) -> Config {
 }
 
 #[test]
-fn the_defaults_are_those_of_etcd_but_for_the_directory() {
+fn defaults_match_etcd_except_data_dir() {
     let c = config("");
     assert_eq!(c.flags.name, "default");
     assert!(c.data_dir.is_absolute() && c.data_dir.ends_with("default.stoa"));
@@ -70,7 +70,7 @@ fn the_defaults_are_those_of_etcd_but_for_the_directory() {
 }
 
 #[test]
-fn who_may_ask_over_http_is_told_as_in_etcd() {
+fn cors_and_host_whitelist_parse_as_in_etcd() {
     let c = config("").flags;
     let all = ["*".to_owned()];
     assert_eq!((c.cors, c.host_whitelist), (all.to_vec(), all.to_vec()));
@@ -89,7 +89,7 @@ fn who_may_ask_over_http_is_told_as_in_etcd() {
 }
 
 #[test]
-fn the_name_goes_into_directory_and_cluster() {
+fn name_sets_default_data_dir_and_cluster() {
     let c = config("--name n1 --initial-advertise-peer-urls http://10.0.0.1:2380");
     assert!(c.data_dir.ends_with("n1.stoa"));
     // Simulate an etcd that ran here without `--data-dir`.
@@ -127,7 +127,7 @@ fn quota_has_a_default_and_can_be_off() {
 }
 
 #[test]
-fn retention_is_read_by_its_mode() {
+fn retention_is_parsed_by_mode() {
     let periodic =
         |text: &str| config(&format!("--auto-compaction-retention {text}")).auto_compaction;
     assert_eq!(periodic("5m"), AutoCompaction::Periodic(ms(300_000)));
@@ -139,7 +139,7 @@ fn retention_is_read_by_its_mode() {
 
 /// Generated start scripts pass empty values.
 #[test]
-fn flags_without_a_value_ask_for_what_is_usual() {
+fn empty_flag_values_use_defaults() {
     let c = config("--auto-compaction-retention= --discovery-srv= --discovery-fallback=proxy");
     assert_eq!(c.auto_compaction, AutoCompaction::Off);
     assert_eq!(config("--log-level=warning").log.level, Level::WARN);
@@ -152,7 +152,7 @@ fn flags_without_a_value_ask_for_what_is_usual() {
 }
 
 #[test]
-fn members_are_found_in_one_way() {
+fn discovery_flags_select_one_method() {
     assert!(config("--discovery-srv=").discovery.is_none());
     let c =
         config("--discovery-endpoints=h:1,https://i:2 --discovery-token=t --discovery-user=a:b");
@@ -166,7 +166,7 @@ fn members_are_found_in_one_way() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_in_one_line_that_says_what_to_do() {
+fn invalid_flags_give_one_line_error() {
     for (args, why) in [
         ("--discovery-token t", "both --discovery-token"),
         ("--discovery-endpoints h:1", "both --discovery-token"),
@@ -251,7 +251,7 @@ fn what_cannot_be_is_refused_in_one_line_that_says_what_to_do() {
 }
 
 #[test]
-fn a_bad_variable_is_named_as_such() {
+fn error_names_the_environment_variable() {
     let env = [("ETCD_ELECTION_TIMEOUT".to_owned(), "abc".to_owned())];
     let error = parse(&[], env.into_iter()).unwrap_err();
     assert!(
@@ -261,7 +261,7 @@ fn a_bad_variable_is_named_as_such() {
 }
 
 #[test]
-fn help_lists_the_flags_and_version_both_versions() {
+fn help_and_version_output() {
     let text = |args| match try_parse(args).unwrap() {
         Parsed::Print(text) => text,
         other => panic!("{other:?}"),
@@ -276,7 +276,7 @@ fn help_lists_the_flags_and_version_both_versions() {
 }
 
 #[test]
-fn log_outputs_may_be_several() {
+fn multiple_log_outputs_are_deduplicated() {
     let c = config("--log-outputs stdout,/tmp/x.log,stdout");
     assert_eq!(
         c.log.outputs,
@@ -285,7 +285,7 @@ fn log_outputs_may_be_several() {
 }
 
 #[test]
-fn flags_of_tls_have_to_fit() {
+fn tls_flags_are_validated() {
     let secure = "--listen-client-urls https://127.0.0.1:1 --advertise-client-urls https://h:1";
     let error = |flags: &str| try_parse(&format!("{secure} {flags}")).unwrap_err();
     assert!(error("").contains("(--cert-file, --key-file) must be provided for client url"));
@@ -333,7 +333,7 @@ fn plain_urls_warn_of_unchecked_certificates_except_for_metrics() {
 }
 
 #[test]
-fn a_profile_is_read_at_once() {
+fn tuning_profile_is_loaded_at_parse_time() {
     let c = config("--tuning-profile spinning");
     assert_eq!(c.tuning.unwrap().name, "spinning");
 }
@@ -388,7 +388,7 @@ const LINES: [&str; 4] = [
 ];
 
 #[test]
-fn mutated_command_lines_are_refused_in_one_line_or_followed() {
+fn mutated_command_lines_parse_or_give_one_line_error() {
     let mut random = testkit::random::Random(8);
     let mut followed = 0;
     for case in 0..4_000 {
@@ -422,7 +422,7 @@ fn mutated_command_lines_are_refused_in_one_line_or_followed() {
 }
 
 #[test]
-fn mutated_variables_are_refused_or_followed() {
+fn mutated_variables_parse_or_fail() {
     let good = [
         ("ETCD_NAME", "n1"),
         ("ETCD_ELECTION_TIMEOUT", "1000"),

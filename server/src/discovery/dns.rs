@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_tried_in_the_order_of_other_programs() {
+    fn search_domains_follow_ndots() {
         let servers = Resolver {
             addresses: Vec::new(),
             timeout: Duration::ZERO,

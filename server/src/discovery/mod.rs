@@ -153,7 +153,7 @@ mod tests {
     use crate::config::tests::config;
 
     #[test]
-    fn members_with_one_name_are_no_cluster() {
+    fn duplicate_or_missing_member_is_rejected() {
         let own = config("--discovery-srv d");
         assert!(read("default=http://localhost:2380,b=http://b:2", &own, true).is_ok());
         for found in [
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_found_once_counts_from_then_on() {
+    fn saved_discovery_result_is_reused() {
         let dir = tempfile::tempdir().expect("a directory");
         let flags = format!("--discovery-srv d --data-dir {}", dir.path().display());
         let found = "b=http://b:2,default=http://localhost:2380";

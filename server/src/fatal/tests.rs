@@ -89,7 +89,7 @@ fn the_documentation_lists_exactly_these_names_and_codes() {
 }
 
 #[test]
-fn codes_are_out_of_the_way_and_lines_are_single() {
+fn codes_are_in_range_and_messages_are_one_line() {
     for exit in one_of_each() {
         assert!((10..=125).contains(&exit.code()), "{}", exit.line());
         assert!(!exit.line().contains('\n'));
@@ -102,7 +102,7 @@ fn codes_are_out_of_the_way_and_lines_are_single() {
 }
 
 #[test]
-fn a_full_disk_is_told_apart_from_a_broken_one() {
+fn io_errors_map_to_exit_codes() {
     let named = |errno| Exit::of_io("wal/0", &std::io::Error::from_raw_os_error(errno)).name();
     assert_eq!(named(libc::ENOSPC), "NoSpace");
     assert_eq!(named(libc::EDQUOT), "NoSpace");
@@ -116,7 +116,7 @@ fn a_full_disk_is_told_apart_from_a_broken_one() {
 }
 
 #[test]
-fn what_the_engine_says_of_its_disk_is_named_as_at_the_start() {
+fn storage_errors_map_to_exit_codes() {
     let named = |errno| {
         let error = std::io::Error::from_raw_os_error(errno);
         // The runtime adds advice, which drops the number and keeps the kind.
@@ -139,7 +139,7 @@ fn the_text_of_an_error_does_not_choose_the_exit_code() {
 }
 
 #[test]
-fn a_data_directory_is_held_by_one_and_free_after_it() {
+fn data_dir_lock_is_exclusive_until_dropped() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("made/if/missing");
     let held = lock::take(&data, Duration::ZERO).unwrap();
@@ -176,7 +176,7 @@ fn child_that_exits() {
 }
 
 #[test]
-fn exit_prints_one_line_and_leaves_with_its_code() {
+fn exit_prints_one_line_and_sets_code() {
     let output = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "fatal::tests::child_that_exits", "--nocapture"])
         .env("STOA_TEST_EXIT", "1")
@@ -195,7 +195,7 @@ fn exit_prints_one_line_and_leaves_with_its_code() {
 }
 
 #[test]
-fn a_port_that_cannot_be_had_ends_by_its_name_and_flag() {
+fn listen_errors_name_the_flag() {
     use crate::net::port;
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -219,7 +219,7 @@ fn a_port_that_cannot_be_had_ends_by_its_name_and_flag() {
 
 /// A supervisor may start the next process before the kernel has torn down the killed one.
 #[test]
-fn a_directory_is_waited_for_while_its_last_holder_ends() {
+fn lock_waits_for_previous_holder() {
     let dir = tempfile::tempdir().unwrap();
     let held = lock::take(dir.path(), Duration::ZERO).unwrap();
     let path = dir.path().to_owned();

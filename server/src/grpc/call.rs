@@ -343,7 +343,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_is_told_by_its_keys_and_sizes_and_not_by_its_values() {
+    fn logged_request_omits_values() {
         let put = pb::PutRequest {
             key: "a\"b".into(),
             value: "secret".into(),
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_took_long_counts_and_no_limit_is_none() {
+    fn slow_request_threshold_and_zero_disables() {
         let counters = Counters::default();
         let mut limits = Limits::default();
         let mut answered = Answered {

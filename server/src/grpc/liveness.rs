@@ -77,7 +77,7 @@ mod tests {
     const MIN_TIME: Duration = Duration::from_secs(5);
 
     #[test]
-    fn the_third_ping_that_is_too_early_is_one_too_many() {
+    fn third_early_ping_exceeds_limit() {
         let mut pings = Pings::default();
         let early = (0..4).map(|at| pings.is_one_too_many(at * SECOND, MIN_TIME, true));
         assert_eq!(early.collect::<Vec<_>>(), [false, false, false, true]);
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_forgive_and_a_connection_without_calls_has_nothing_to_keep_alive() {
+    fn responses_reset_ping_strikes_and_idle_pings_count() {
         let mut pings = Pings::default();
         let answered = |at: u64| {
             pings.has_answered = true;

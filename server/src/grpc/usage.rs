@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_opens_many_is_refused_and_who_opens_few_is_not() {
+    fn call_limit_spares_connections_with_few_calls() {
         let calls = OpenCalls::new(1000);
         let [greedy, modest] = [(); 2].map(|()| Rc::new(Cell::new(0)));
         let mut held: Vec<_> = (0..2000).map_while(|_| calls.take(&greedy)).collect();

@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn only_paths_not_in_their_shortest_form_lead_elsewhere() {
+    fn only_unclean_paths_redirect() {
         for (path, to) in [
             ("/v3//kv/put", "/v3/kv/put"),
             ("//health", "/health"),

@@ -32,7 +32,7 @@ fn logged(level: Level, events: impl FnOnce()) -> Vec<serde_json::Value> {
 }
 
 #[test]
-fn the_ready_line_reads_as_etcds_does() {
+fn ready_line_matches_etcd() {
     let lines = logged(Level::INFO, || {
         tracing::info!(address = "127.0.0.1:2379", "{READY}")
     });
@@ -65,7 +65,7 @@ fn fields_keep_their_types() {
 }
 
 #[test]
-fn levels_and_foreign_chatter_are_filtered() {
+fn levels_and_dependency_logs_are_filtered() {
     let all = || {
         tracing::debug!("ours debug");
         tracing::info!("ours info");

@@ -27,7 +27,7 @@ fn samples(text: &str) -> BTreeMap<String, f64> {
 }
 
 #[test]
-fn cores_add_up_under_the_names_of_etcd() {
+fn per_core_metrics_sum_under_etcd_names() {
     let metrics = metrics();
     metrics.core(0).unwrap().puts.add(3);
     metrics.core(1).unwrap().puts.inc();
@@ -107,7 +107,7 @@ fn grpc_calls_are_labelled_as_dashboards_expect() {
 }
 
 #[test]
-fn clients_are_counted_by_version_as_far_as_there_is_room() {
+fn client_version_labels_are_bounded() {
     let metrics = metrics();
     let counters = Arc::<Counters>::default();
     let block = metrics.core(0).unwrap();
@@ -134,7 +134,7 @@ fn clients_are_counted_by_version_as_far_as_there_is_room() {
 
 /// A member counts once, however many cores have links with it.
 #[test]
-fn links_of_all_cores_are_one_peer() {
+fn peer_metrics_merge_across_cores() {
     let metrics = metrics();
     let links = [0, 1].map(|core| metrics.core(core).unwrap().peers.link(0xab));
     for link in &links {
@@ -155,7 +155,7 @@ fn links_of_all_cores_are_one_peer() {
 
 /// The metrics used by the dashboards and alerts of etcd's mixin that apply to a single node.
 #[test]
-fn the_mixins_names_are_all_there() {
+fn etcd_mixin_metrics_are_present() {
     let text = metrics().render();
     for name in [
         "etcd_server_has_leader",
@@ -184,7 +184,7 @@ fn the_mixins_names_are_all_there() {
 }
 
 #[test]
-fn the_page_is_well_formed() {
+fn exposition_is_well_formed() {
     let text = metrics().render();
     let mut seen = BTreeSet::new();
     let mut current = String::new();

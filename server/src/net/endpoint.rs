@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_nobody_listens_at_is_replaced() {
+    fn only_stale_socket_file_is_replaced() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("s");
         let first = Endpoint::file(&path).expect("it is free");

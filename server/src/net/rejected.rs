@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_at_once_are_few_lines() {
+    fn rejection_logs_are_rate_limited() {
         let lines = (0..10 * LINES_MAX).filter(|_| has_room()).count();
         assert!((1..=2 * LINES_MAX as usize).contains(&lines), "{lines}");
     }

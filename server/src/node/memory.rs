@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_limit_on_the_way_up_counts() {
+    fn lowest_cgroup_limit_applies() {
         let root = made(&[
             ("system.slice/memory.max", "4000\n"),
             ("system.slice/stoa.service/memory.max", "max\n"),
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn the_throttling_limit_counts() {
+    fn memory_high_is_a_limit() {
         let root = made(&[
             ("a/memory.high", "2000\n"),
             ("a/b/memory.max", "3000\n"),
@@ -118,19 +118,19 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_above_a_group_without_the_controller_counts() {
+    fn parent_limit_applies_without_controller() {
         let root = made(&[("a/memory.max", "2000\n"), ("a/b/cgroup.procs", "")]);
         assert_eq!(limit("0::/a/b\n", root.path()), 2000);
     }
 
     #[test]
-    fn a_container_sees_its_limit_at_the_root() {
+    fn container_limit_is_read_at_cgroup_root() {
         let root = made(&[("memory.max", "3000\n")]);
         assert_eq!(limit("0::/docker/abc\n", root.path()), 3000);
     }
 
     #[test]
-    fn a_machine_has_memory() {
+    fn usable_memory_is_nonzero() {
         assert!(usable() > 1 << 20);
     }
 }

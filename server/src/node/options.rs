@@ -188,7 +188,7 @@ mod tests {
     use crate::config::tests::config;
 
     #[test]
-    fn pages_take_a_quarter_of_the_memory_but_no_more_than_data_may() {
+    fn page_cache_is_quarter_of_memory_capped_by_quota() {
         let of = |flags: &str, memory: u64| page_cache_of(&config(flags), memory);
         assert_eq!(of("", 6 << 30), 3 << 29);
         assert_eq!(of("", 64 << 30), 2 << 30);
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_container_holds_little_of_what_is_not_done() {
+    fn buffer_limits_shrink_in_small_container() {
         let all = |memory: u64| {
             let grpc = call_limits(&config("")).shared_by(1, memory);
             let answers = grpc.core_unread_bytes_max + grpc.core_large_bytes_max;
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shortest_lease_is_that_of_etcd_whatever_the_profile() {
+    fn minimum_lease_ttl_matches_etcd() {
         for profile in Profile::built_in_names() {
             let profile = Profile::built_in(profile).expect("built in");
             let of = |flags: &str| node_options(&config(flags), &profile, 1).ttl_min_s;
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn members_keep_the_time_of_their_flags_whatever_their_disks() {
+    fn raft_timers_ignore_tuning_profile() {
         let spinning = Profile::built_in("spinning").expect("built in");
         let of = |flags: &str| {
             let found = node_options(&config(flags), &spinning, 1).timing;

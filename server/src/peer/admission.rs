@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_peer_that_is_unverified_or_does_not_read_is_told_to_retry() {
+    fn unverified_or_stalled_peer_gets_no_leader() {
         let admission = Admission::default();
         for (is_member, unread) in [(false, 0), (true, NODE_UNREAD_BYTES + 1)] {
             let put = admission.admit(1, is_member, unread);
@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_are_bounded_in_number_and_bytes_until_they_end() {
+    fn inflight_calls_are_bounded_by_count_and_bytes() {
         let admission = Admission::default();
         let put = |bytes: usize| admission.admit(bytes, true, 0);
         for (calls, bytes) in [(NODE_CALLS, 1), (2, NODE_REQUEST_BYTES / 2)] {

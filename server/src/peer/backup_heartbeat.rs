@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn heartbeats_come_while_core_0_is_busy_and_end_when_it_goes_on() {
+    fn backup_heartbeats_run_only_while_core_0_is_busy() {
         let member = TcpListener::bind("127.0.0.1:0").expect("a port");
         let url = format!("http://{}", member.local_addr().expect("bound"));
         let others = Others::default();

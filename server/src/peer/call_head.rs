@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_calls_comes_along() {
+    fn credentials_round_trip() {
         for credentials in [
             Credentials::None,
             Credentials::Token("abc.1".into()),

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_come_back_one_by_one_however_they_arrive() {
+    fn frames_survive_any_fragmentation() {
         let all = sent(&[
             (Kind::Engine, 0, vec!["ab".into(), "cd".into()]),
             (Kind::Cancel, TOKEN_MAX, vec![]),
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn only_awaited_answers_may_be_longer_than_requests() {
+    fn only_awaited_responses_may_exceed_request_limit() {
         let begun = |kind, awaits_answers| {
             let mut received = sent(&[(kind, 1, vec![])]);
             received[..4].copy_from_slice(&(PAYLOAD_BYTES_MAX as u32 + 1).to_le_bytes());
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn no_changed_byte_goes_unnoticed() {
+    fn any_corrupt_byte_is_detected() {
         let whole = sent(&[(Kind::Call, 7, vec!["payload".into()])]);
         for at in 0..whole.len() {
             let mut received = whole.clone();

@@ -290,7 +290,7 @@ pub(super) mod tests {
     };
 
     #[test]
-    fn the_newest_version_that_both_speak_is_chosen() {
+    fn newest_common_version_is_negotiated() {
         let agree = |oldest, newest| {
             Hello {
                 oldest,
@@ -307,7 +307,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_hello_comes_back_and_a_damaged_one_does_not() {
+    fn hello_round_trips_and_detects_corruption() {
         let bytes = OWN.encode();
         assert_eq!(Hello::decode(&bytes), Ok(OWN));
         for at in 0..HELLO_BYTES {
@@ -318,7 +318,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn any_fields_under_a_right_checksum_are_judged() {
+    fn mutated_hello_with_valid_checksum_never_panics() {
         let mut members = Members::default();
         members.peers.insert(OWN.from, Default::default());
         testkit::mutate::feed(1, 10_000, &[&OWN.encode()], |bytes| {
@@ -333,7 +333,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_member_that_does_not_fit_is_told_why() {
+    fn mismatched_hello_is_rejected_with_reason() {
         let theirs = Hello {
             from: OWN.to,
             to: OWN.from,

@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mark_fits_only_the_directory_that_it_was_made_in() {
+    fn home_marker_is_invalid_in_a_copy() {
         let root = tempfile::tempdir().unwrap();
         let (data, dir) = (root.path(), root.path().join("member"));
         let read = |member, url| Home::read(data, member, &[Url::parse(url).unwrap()]);

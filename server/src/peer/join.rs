@@ -321,7 +321,7 @@ mod tests {
     use super::{has_urls, read_answer};
 
     #[test]
-    fn a_list_is_read_and_what_is_none_is_refused() {
+    fn member_list_is_parsed_or_rejected() {
         let head = "HTTP/1.1 200 OK\r\nx-etcd-cluster-id: ab\r\nX-Stoa-Shards: 4\r\n\
                     X-Stoa-Level: 7\r\nX-Stoa-Protocol: 6\r\n\r\n";
         let list = r#"[{"id":18446744073709551615,"peerURLs":["http://h:1"],"isLearner":true}]"#;
@@ -345,7 +345,7 @@ mod tests {
 
     /// Pods start before their DNS records exist. A match would give one the ID of another.
     #[test]
-    fn two_names_that_do_not_resolve_are_different_members() {
+    fn distinct_unresolvable_names_do_not_match() {
         let member = ["http://a.invalid:2380".to_owned()];
         let matches = |url: &str| has_urls(&[url.to_owned()].into(), &member);
         assert!(matches("http://a.invalid:2380"));

@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_are_kept_where_the_engine_has_to_say_it_again() {
+    fn full_outbox_drops_raft_messages_but_keeps_responses() {
         let outbox = Outbox::new(Arc::default());
         let large = Bytes::from(vec![0; QUEUED_BYTES_MAX]);
         let frame = |bytes: &Bytes| VecDeque::from([bytes.clone()]);

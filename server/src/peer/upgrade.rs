@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_is_granted_with_or_without_the_headers_that_proxies_drop() {
+    fn upgrade_works_without_hop_by_hop_headers() {
         let whole = request(&Url::parse("http://a.example:2380").unwrap());
         assert!(whole.contains("Host: a.example:2380\r\n"));
         let proxied = whole.replace("HTTP/1.1", "HTTP/1.0");
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn other_responses_say_who_gave_them() {
+    fn failed_upgrade_error_describes_response() {
         for (head, why) in [
             ("HTTP/1.1 502 Bad Gateway\r\n\r\n", "HTTP 502 Bad Gateway"),
             ("HTTP/1.1 404 Not Found\r\n\r\n", "HTTP 404"),

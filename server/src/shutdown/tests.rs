@@ -66,7 +66,7 @@ fn signal(child: &Child, signal: rustix::process::Signal) {
 }
 
 #[test]
-fn one_signal_stops_in_order() {
+fn sigterm_shuts_down_cleanly() {
     let (mut child, mut lines) = child("leaves");
     signal(&child, rustix::process::Signal::TERM);
     assert!(lines.any(|line| line == "stopping on terminated"));
@@ -74,7 +74,7 @@ fn one_signal_stops_in_order() {
 }
 
 #[test]
-fn further_signals_change_nothing() {
+fn repeated_signals_are_ignored() {
     let (mut child, mut lines) = child("lingers");
     signal(&child, rustix::process::Signal::INT);
     assert!(lines.any(|line| line == "stopping on interrupt"));
@@ -86,14 +86,14 @@ fn further_signals_change_nothing() {
 }
 
 #[test]
-fn a_stop_that_hangs_is_cut_off() {
+fn hung_shutdown_times_out() {
     let (mut child, _lines) = child("hangs");
     signal(&child, rustix::process::Signal::TERM);
     assert_eq!(child.wait().unwrap().code(), Some(41));
 }
 
 #[test]
-fn the_service_manager_hears_ready_and_stopping() {
+fn sd_notify_sends_ready_and_stopping() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("notify");
     let manager = UnixDatagram::bind(&path).unwrap();

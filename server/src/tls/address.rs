@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_is_known_by_its_addresses_too() {
+    fn host_name_matches_its_addresses() {
         let hosts = |names: &[&str]| -> Vec<String> {
             names.iter().map(|name| (*name).to_owned()).collect()
         };
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_has_all_names_that_are_listed() {
+    fn hosts_file_yields_all_names_of_address() {
         let listed =
             "127.0.0.1 localhost\n10.9.0.11\tnode1 node1.example.com # one\n#10.9.0.11 x\n";
         let names: Vec<&str> = listed_names(listed, [10, 9, 0, 11].into()).collect();

@@ -77,7 +77,7 @@ mod tests {
     const LISTS: &str = include_str!("revoked.pem");
 
     #[test]
-    fn all_lists_of_a_file_count() {
+    fn all_crls_in_a_file_are_used() {
         let all = BTreeSet::from([vec![5], vec![7], vec![9]]);
         assert_eq!(revoked(LISTS.as_bytes()), Some(all));
         let first = crypto::pem::blocks(LISTS.as_bytes())[0].decode().unwrap();

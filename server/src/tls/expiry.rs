@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_certificate_of_a_name_counts_until_it_is_over() {
+    fn latest_unexpired_certificate_per_name_is_tracked() {
         let presented = PresentedCerts::default();
         let left = |name: &str| {
             presented

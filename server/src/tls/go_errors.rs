@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn operators_find_what_they_look_for() {
+    fn tls_errors_match_go_wording() {
         let of = |error: Error| of(&io::Error::new(io::ErrorKind::InvalidData, error));
         let alert = Error::AlertReceived(Alert::BadCertificate);
         assert_eq!(of(alert), "remote error: tls: bad certificate");

@@ -33,7 +33,7 @@ fn load(dir: &Path, flags: &str) -> Result<Arc<Tls>, String> {
 }
 
 #[test]
-fn what_is_wrong_with_a_file_is_said_by_its_name() {
+fn tls_file_errors_name_the_file() {
     let dir = dir_with_key_pair();
     let path = |name: &str| dir.path().join(name);
     load(dir.path(), "").unwrap();
@@ -73,7 +73,7 @@ fn what_is_wrong_with_a_file_is_said_by_its_name() {
 }
 
 #[test]
-fn suites_have_the_names_that_go_gives_them() {
+fn cipher_suites_use_go_names() {
     let dir = dir_with_key_pair();
     let suites = |flags: &str| {
         let tls = load(dir.path(), flags).unwrap();
@@ -93,7 +93,7 @@ fn suites_have_the_names_that_go_gives_them() {
 }
 
 #[test]
-fn files_that_change_are_read_again_and_bad_ones_are_not_taken() {
+fn changed_files_are_reloaded_unless_invalid() {
     let dir = dir_with_key_pair();
     let tls = load(dir.path(), "").unwrap();
     let server = || Arc::as_ptr(&tls.current().server);
@@ -155,7 +155,7 @@ fn connect(
 }
 
 #[test]
-fn a_session_is_resumed_until_the_certificate_of_the_client_expires() {
+fn session_resumes_until_client_certificate_expires() {
     let dir = dir_with_key_pair();
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -222,7 +222,7 @@ fn bytes_after_a_close_notify_do_not_occupy_a_handshake_worker() {
 }
 
 #[test]
-fn a_validity_beyond_the_calendar_is_an_error() {
+fn overlong_validity_is_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("file");
     for years in [10_000, u32::MAX] {

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_half_written_or_will_not_do_is_looked_at_again() {
+    fn partial_or_invalid_file_is_retried() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("file");
         let write = |text: &str| std::fs::write(&file, text).unwrap();

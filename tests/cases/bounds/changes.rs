@@ -27,7 +27,7 @@ fn read_of(answer: &pb::TxnResponse) -> Vec<&pb::RangeResponse> {
 /// A write builds its whole response in one turn, so only a few large ones may run at once.
 #[test]
 #[ignore = "tests/run system"]
-fn changes_that_tell_much_run_few_at_once() {
+fn heavy_writes_are_limited() {
     const KEYS: usize = 12_000;
     const CHANGES: usize = 24;
     let target = Target::start(Kind::Stoa(2), &[]).unwrap();
@@ -67,7 +67,7 @@ fn changes_that_tell_much_run_few_at_once() {
 /// each scanning all keys, blocked every other request.
 #[test]
 #[ignore = "tests/run system"]
-fn a_change_that_looks_at_all_keys_again_and_again_is_refused_and_changes_nothing() {
+fn txn_exceeding_scan_limit_is_rejected_atomically() {
     const KEYS: usize = 20_000;
     for shards in [1, 2] {
         let target = Target::start(Kind::Stoa(shards), &[]).unwrap();
@@ -104,7 +104,7 @@ fn a_change_that_looks_at_all_keys_again_and_again_is_refused_and_changes_nothin
 /// Permits limit their concurrency, so many clients together cannot stall a core either.
 #[test]
 #[ignore = "tests/run system"]
-fn a_change_that_looks_at_many_keys_for_one_needs_a_permit() {
+fn write_txn_with_large_scan_needs_permit() {
     let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
@@ -124,7 +124,7 @@ fn a_change_that_looks_at_many_keys_for_one_needs_a_permit() {
 /// A write retains only the keys that can appear in its response, for any sort order.
 #[test]
 #[ignore = "tests/run system"]
-fn a_change_that_reads_the_first_of_many_keys_keeps_no_others() {
+fn write_txn_with_limit_retains_only_returned_keys() {
     const KEYS: usize = 20_000;
     const MOST_MB: u64 = 40;
     let target = Target::start(Kind::Stoa(1), &[]).unwrap();
@@ -159,7 +159,7 @@ fn a_change_that_reads_the_first_of_many_keys_keeps_no_others() {
 /// a permit.
 #[test]
 #[ignore = "tests/run system"]
-fn changes_that_turn_out_to_tell_or_to_load_much_need_a_permit() {
+fn write_txn_discovered_to_be_heavy_needs_permit() {
     for shards in [1, 2] {
         let mut target = Target::start(Kind::Stoa(shards), &[]).unwrap();
         let value = vec![b'v'; 1 << 20];
@@ -209,7 +209,7 @@ fn changes_that_turn_out_to_tell_or_to_load_much_need_a_permit() {
 /// budget.
 #[test]
 #[ignore = "tests/run system"]
-fn a_change_that_tells_a_little_of_each_shard_needs_a_permit_for_all() {
+fn multi_shard_txn_is_charged_for_total_response() {
     const READS: usize = 24;
     let target = Target::start(Kind::Stoa(4), &[]).unwrap();
     let value = vec![b'v'; 256 << 10];
@@ -236,7 +236,7 @@ fn a_change_that_tells_a_little_of_each_shard_needs_a_permit_for_all() {
 /// Preloading used as much memory as the data.
 #[test]
 #[ignore = "tests/run system"]
-fn a_delete_of_many_keys_loads_few_former_values_and_watchers_are_told_all() {
+fn large_delete_delivers_prev_kv_in_bounded_memory() {
     const KEYS: usize = 2000;
     const MOST_MB: u64 = 64;
     let mut target = Target::start(Kind::Stoa(1), &["--page-cache-bytes", "67108864"]).unwrap();
@@ -291,7 +291,7 @@ fn a_delete_of_many_keys_loads_few_former_values_and_watchers_are_told_all() {
 /// For every sort order, a range after a transaction's own writes matches a later read.
 #[test]
 #[ignore = "tests/run system"]
-fn a_change_reads_what_it_wrote_in_every_order() {
+fn txn_reads_own_writes_in_every_sort_order() {
     for shards in [1, 3] {
         let target = Target::start(Kind::Stoa(shards), &[]).unwrap();
         run(async {
@@ -337,7 +337,7 @@ fn a_change_reads_what_it_wrote_in_every_order() {
 /// The compare gets a small permit, whose estimate omits the single keys that follow.
 #[test]
 #[ignore = "tests/run system"]
-fn a_read_only_transaction_that_outgrows_its_permit_is_answered_whole() {
+fn read_only_txn_may_outgrow_its_permit() {
     let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let value = vec![b'v'; 1 << 20];
     run(async {

@@ -49,7 +49,7 @@ async fn catch_up(target: &Target) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_member_with_damaged_files_is_made_anew_from_the_others() {
+fn corrupt_member_is_rebuilt_from_peers() {
     let mut targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     // Each member in turn, beginning with the leader.
@@ -94,7 +94,7 @@ fn a_member_with_damaged_files_is_made_anew_from_the_others() {
 /// of it restores all three.
 #[test]
 #[ignore = "tests/run compat"]
-fn with_a_damaged_majority_only_the_intact_member_can_be_forced() {
+fn only_intact_member_can_force_new_cluster() {
     let [etcdctl, ..] = tools(LEVEL);
     let mut targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
@@ -190,20 +190,20 @@ fn goes_on_beside_a_full_disk(pick: fn(usize) -> usize) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_follower_whose_disk_is_full_holds_nobody_up() {
+fn follower_with_full_disk_blocks_no_writes() {
     goes_on_beside_a_full_disk(|leader| (leader + 1) % 3);
 }
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_leader_whose_disk_is_full_has_another_one_lead() {
+fn leader_with_full_disk_transfers_leadership() {
     goes_on_beside_a_full_disk(|leader| leader);
 }
 
 /// With all disks full the leader rejects puts. Recovery is the same as for a single node.
 #[test]
 #[ignore = "tests/run system"]
-fn a_cluster_whose_disks_are_all_full_says_so_and_is_left_from_inside() {
+fn cluster_with_all_disks_full_alarms_and_recovers() {
     let mut targets = Target::prepare_cluster(&Kind::Stoa(2), 3).unwrap();
     let mut volumes = Vec::new();
     for target in &mut targets {

@@ -124,7 +124,7 @@ fn report_one_copy(targets: &[Target], direction: &str) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_member_that_was_away_for_long_is_brought_up_to_date() {
+fn lagging_member_catches_up_from_checkpoint() {
     for kind in super::with_etcd_in_long_runs(Kind::Stoa(SHARDS)) {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         run(async {
@@ -160,7 +160,7 @@ async fn lose_one_disk(targets: &mut [Target], all: &mut Acknowledged) -> usize 
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_member_that_lost_its_disk_copies_the_data_of_another() {
+fn wiped_member_copies_checkpoint() {
     let mut targets = Target::cluster(&Kind::Stoa(SHARDS), 3, &[]).unwrap();
     run(async {
         let mut all = Acknowledged::new();
@@ -177,7 +177,7 @@ fn a_member_that_lost_its_disk_copies_the_data_of_another() {
 /// checkpoint continuously.
 #[test]
 #[ignore = "tests/run system"]
-fn a_copy_ends_however_often_the_data_is_written_anew() {
+fn transfer_finishes_despite_repeated_checkpoints() {
     let mut targets = Target::cluster(&Kind::Stoa(SHARDS), 3, &[]).unwrap();
     run(async {
         let mut all = Acknowledged::new();
@@ -213,7 +213,7 @@ fn a_copy_ends_however_often_the_data_is_written_anew() {
 /// The leader has a corrupt page and detects it when sending it.
 #[test]
 #[ignore = "tests/run system"]
-fn a_member_that_lost_its_disk_copies_nothing_that_is_damaged() {
+fn corrupt_pages_are_not_transferred() {
     let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap();
     run(async {
         let mut all = Acknowledged::new();
@@ -258,7 +258,7 @@ fn pause_during_copy(target: &Target) -> Option<Process> {
 /// The receiver is killed during the first copy, and the sender during the second.
 #[test]
 #[ignore = "tests/run system"]
-fn a_copy_ends_although_its_receiver_and_then_its_sender_are_killed() {
+fn transfer_survives_receiver_and_sender_kills() {
     let mut targets = Target::cluster(&Kind::Stoa(SHARDS), 3, &[]).unwrap();
     let ids = [0, 1].map(|at: usize| format!("{:x}", run(id(&targets[at]))));
     let mut all = Acknowledged::new();
@@ -348,7 +348,7 @@ pub(super) async fn until_purged(target: &Target, entries: f64) {
 /// Unlike a dead member, a paused one keeps its connections open.
 #[test]
 #[ignore = "tests/run system"]
-fn a_paused_member_holds_nobody_up_and_its_watcher_sees_no_gap() {
+fn paused_member_blocks_no_writes_and_misses_no_events() {
     let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap();
     let follower = (run(Target::leader(&targets)) + 1) % 3;
     let paused = targets.remove(follower);

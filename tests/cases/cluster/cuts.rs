@@ -47,7 +47,7 @@ fn goes_on_despite(kind: &Kind, size: usize, faults: &[(&str, Fault)]) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn stoa_goes_on_while_a_quorum_is_connected() {
+fn stoa_survives_partitions_with_quorum() {
     for kind in with_etcd_in_long_runs(Kind::Stoa(4)) {
         goes_on_despite(&kind, 3, &FAULTS);
     }
@@ -55,7 +55,7 @@ fn stoa_goes_on_while_a_quorum_is_connected() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn five_members_go_on_when_they_are_split() {
+fn five_members_survive_partitions() {
     for kind in with_etcd_in_long_runs(Kind::Stoa(2)) {
         goes_on_despite(&kind, 5, &FAULTS_OF_FIVE);
     }
@@ -63,7 +63,7 @@ fn five_members_go_on_when_they_are_split() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_member_that_is_behind_hashes_only_the_revisions_that_it_has() {
+fn lagging_member_rejects_hash_of_future_revision() {
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
         let cluster = Cluster::start(&kind, 3, Launch::default()).unwrap();
         let follower = (run(Target::leader(&cluster.members)) + 1) % 3;

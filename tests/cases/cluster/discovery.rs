@@ -30,7 +30,7 @@ async fn names(member: &Target) -> Vec<String> {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn members_meet_at_another_etcd() {
+fn bootstraps_via_discovery_service() {
     for (kind, other) in [(Kind::Etcd, Kind::Stoa(1)), (Kind::Stoa(2), Kind::Etcd)] {
         let mut registry = Target::start(other, &[]).unwrap();
         let mut targets = Target::prepare_cluster(&kind, 4).unwrap();
@@ -101,7 +101,7 @@ fn serve_dns(socket: &UdpSocket, ports: &[u16]) {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn members_are_records_of_the_dns() {
+fn bootstraps_via_dns_srv() {
     for kind in kinds() {
         let hosts = Hosts::new(DNS_HOST).unwrap();
         let dns: SocketAddr = (Hosts::address(DNS_HOST), 53).into();

@@ -243,7 +243,7 @@ fn assert_same_output(story: fn(&mut Story)) {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn members_come_and_go_by_etcdctl() {
+fn member_commands_match_etcd() {
     assert_same_output(|story| {
         story.type_at(&[1], "member list");
         story.type_at(&[1], "member list -w table");
@@ -291,7 +291,7 @@ fn members_come_and_go_by_etcdctl() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_cluster_is_looked_at_by_etcdctl() {
+fn endpoint_commands_match_etcd() {
     assert_same_output(|story| {
         for n in 0..5 {
             story.type_at(&[n % 3], &format!("put k{n} v"));

@@ -30,7 +30,7 @@ fn goes_on(kind: &Kind) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn members_far_apart_go_on_over_connections_that_break() {
+fn survives_high_latency_and_broken_connections() {
     for kind in super::with_etcd_in_long_runs(Kind::Stoa(4)) {
         goes_on(&kind);
     }

@@ -26,7 +26,7 @@ fn restart_with_two_peer_urls(target: &mut Target) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn five_members_go_on_without_two() {
+fn five_members_survive_two_failures() {
     for kind in super::with_etcd_in_long_runs(Kind::Stoa(2)) {
         let mut targets = Target::cluster(&kind, 5, &[]).unwrap();
         let clients = Clients::start(&targets, WRITERS, TIMEOUT);
@@ -49,7 +49,7 @@ fn five_members_go_on_without_two() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn members_start_in_every_order_after_all_were_killed() {
+fn killed_cluster_restarts_in_any_order() {
     const ORDERS: [[usize; 3]; 6] = [
         [0, 1, 2],
         [0, 2, 1],
@@ -75,7 +75,7 @@ fn members_start_in_every_order_after_all_were_killed() {
 /// Each core connects to the same-numbered core on other members, which may have fewer.
 #[test]
 #[ignore = "tests/run system"]
-fn members_with_different_numbers_of_cores_go_on() {
+fn members_may_have_different_core_counts() {
     let mut targets = Target::prepare_cluster(&Kind::Stoa(4), 3).unwrap();
     let give = |targets: &mut [Target], round: usize| {
         for (at, target) in targets.iter_mut().enumerate() {

@@ -64,7 +64,7 @@ fn endpoints(targets: &[Target]) -> String {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn etcds_go_client_goes_through_fail_overs() {
+fn go_client_survives_failovers() {
     let program = &*PROGRAM;
     for kind in kinds() {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
@@ -87,7 +87,7 @@ fn etcds_go_client_goes_through_fail_overs() {
 /// progress to wait for. Each fault lasts until other clients have written past it.
 #[test]
 #[ignore = "tests/run compat"]
-fn etcds_go_client_goes_through_partitions() {
+fn go_client_survives_partitions() {
     let program = &*PROGRAM;
     let cuts = FAULTS
         .iter()
@@ -136,7 +136,7 @@ fn change_members(program: &Path, kind: &Kind) -> Vec<String> {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn etcds_go_client_changes_the_members() {
+fn go_client_changes_membership() {
     let program = go_story("members");
     // Concurrently, because both wait five seconds before they remove a new member.
     let (etcd, stoa) = std::thread::scope(|scope| {

@@ -46,7 +46,7 @@ async fn ask(
 /// Stoa only: etcd drops proposals during a leadership transfer.
 #[test]
 #[ignore = "tests/run system"]
-fn a_leader_that_hands_over_fails_no_request() {
+fn leader_transfer_fails_no_request() {
     // A long timeout prevents spurious elections on a busy machine.
     let patient = ["--election-timeout", "5000"];
     let targets = Target::cluster(&Kind::Stoa(2), 3, &patient).unwrap();
@@ -84,7 +84,7 @@ fn a_leader_that_hands_over_fails_no_request() {
 /// Followers forward calls as soon as they know the new leader, which may not be ready for them.
 #[test]
 #[ignore = "tests/run system"]
-fn a_new_leader_never_denies_a_lease_that_its_predecessor_granted() {
+fn new_leader_knows_all_granted_leases() {
     let patient = ["--election-timeout", "5000"];
     let targets = Target::cluster(&Kind::Stoa(2), 3, &patient).unwrap();
     run(async {
@@ -116,7 +116,7 @@ fn a_new_leader_never_denies_a_lease_that_its_predecessor_granted() {
 /// A member that has just died may be as up to date as the live ones.
 #[test]
 #[ignore = "tests/run system"]
-fn a_leader_that_stops_hands_over_to_one_that_is_there() {
+fn stopping_leader_transfers_to_live_member() {
     // A transfer to a dead member would wait this long.
     let patient = ["--election-timeout", "5000"];
     let mut targets = Target::cluster(&Kind::Stoa(2), 5, &patient).unwrap();
@@ -152,7 +152,7 @@ fn a_leader_that_stops_hands_over_to_one_that_is_there() {
 /// Followers leave auto-compaction to the leader.
 #[test]
 #[ignore = "tests/run compat"]
-fn whoever_leads_compacts_by_itself() {
+fn auto_compaction_follows_the_leader() {
     let flags = [
         "--auto-compaction-mode=periodic",
         "--auto-compaction-retention=1s",

@@ -127,7 +127,7 @@ const LATE_HOSTS: Zone = |name, is_published| exists_if(is_published && is_host(
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_member_waits_for_its_own_name() {
+fn startup_waits_for_own_name_to_resolve() {
     let mut network = Network::new(LATE_HOSTS);
     let named = format!("m1=http://m0.example.test:{}", port(&network.targets[0]));
     network.targets[0].set_members(&[named]);
@@ -136,7 +136,7 @@ fn a_member_waits_for_its_own_name() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_name_that_never_resolves_ends_in_a_code_that_is_restarted() {
+fn unresolvable_name_exits_with_retryable_code() {
     let mut network = Network::new(LATE_HOSTS);
     let target = &mut network.targets[0];
     target.set_members(&[format!("m1=http://m0.example.test:{}", port(target))]);
@@ -146,7 +146,7 @@ fn a_name_that_never_resolves_ends_in_a_code_that_is_restarted() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_new_member_waits_for_the_name_that_it_was_added_with() {
+fn new_member_waits_for_its_peer_url_to_resolve() {
     let mut network = Network::new(LATE_HOSTS);
     let [first, second] = &mut network.targets[..] else {
         unreachable!()
@@ -185,7 +185,7 @@ fn a_new_member_waits_for_peers_that_are_down() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn discovery_waits_for_records_that_are_late_or_fail_under_a_search_domain() {
+fn discovery_retries_late_or_failing_srv_lookups() {
     let late: Zone = |name, is_there| exists_if(is_host(name) || is_there && name == SRV_NAME);
     let failing: Zone = |name, is_there| match name.strip_suffix(".search.test") {
         Some(SRV_NAME) if is_there => RCODE::NoError,
@@ -199,7 +199,7 @@ fn discovery_waits_for_records_that_are_late_or_fail_under_a_search_domain() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn discovery_goes_on_if_the_name_of_the_other_scheme_always_fails() {
+fn discovery_tolerates_failure_of_other_scheme() {
     let zone: Zone = |name, _| match is_host(name) || name == SRV_NAME {
         true => RCODE::NoError,
         false => RCODE::ServerFailure,
@@ -210,7 +210,7 @@ fn discovery_goes_on_if_the_name_of_the_other_scheme_always_fails() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_member_waits_for_the_address_that_it_listens_on() {
+fn startup_waits_for_listen_address() {
     let network = Network::new(LATE_HOSTS);
     let address = |verb: &str| {
         let mut ip = network.hosts.command(0, Path::new("ip"));

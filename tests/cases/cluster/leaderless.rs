@@ -166,7 +166,7 @@ async fn lose_the_others(targets: &mut [Target]) -> (Story, Vec<(u16, String)>) 
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_member_without_a_leader_says_so_in_etcds_words() {
+fn leaderless_errors_match_etcd() {
     let mut stories = Vec::new();
     for kind in kinds() {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
@@ -179,7 +179,7 @@ fn a_member_without_a_leader_says_so_in_etcds_words() {
 /// The leader hangs without disconnecting, and the others lack a quorum.
 #[test]
 #[ignore = "tests/run compat"]
-fn a_leader_that_hangs_is_not_waited_for_for_ever() {
+fn write_to_hung_leader_times_out() {
     for kind in kinds() {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         run(async {
@@ -200,7 +200,7 @@ fn a_leader_that_hangs_is_not_waited_for_for_ever() {
 /// A leader does not notice immediately that it has lost its quorum.
 #[test]
 #[ignore = "tests/run compat"]
-fn what_a_leader_cannot_commit_is_answered_all_the_same() {
+fn uncommittable_requests_time_out() {
     for kind in kinds() {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         run(async {

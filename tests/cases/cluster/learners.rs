@@ -117,7 +117,7 @@ fn promotions_are_counted(leader: &Target) {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn changes_are_refused_and_learners_answer_as_with_etcd() {
+fn membership_errors_and_learner_responses_match_etcd() {
     let mut stories = Vec::new();
     for kind in kinds() {
         let mut targets = of_one(&kind, 2);
@@ -131,7 +131,7 @@ fn changes_are_refused_and_learners_answer_as_with_etcd() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn max_learners_is_the_number_of_learners_that_may_be_added() {
+fn max_learners_is_enforced() {
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
         let first = Target::start(kind, &["--max-learners", "2"]).unwrap();
         let [one, two, three] = [(); 3].map(|()| {

@@ -84,7 +84,7 @@ async fn lose_leader(targets: &mut [Target]) -> [usize; 3] {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_lease_has_its_whole_time_again_after_a_fail_over_and_then_ends() {
+fn failover_resets_lease_ttl() {
     const TTL: i64 = 12;
     for kind in kinds() {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
@@ -118,7 +118,7 @@ fn a_lease_has_its_whole_time_again_after_a_fail_over_and_then_ends() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn leases_are_renewed_told_of_and_revoked_through_followers_after_fail_overs() {
+fn lease_calls_work_through_followers_after_failover() {
     const TTL: i64 = 60;
     for kind in kinds() {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
@@ -183,7 +183,7 @@ fn leases_are_renewed_told_of_and_revoked_through_followers_after_fail_overs() {
 /// Otherwise the second revoke could hit a new lease that reuses the id.
 #[test]
 #[ignore = "tests/run compat"]
-fn of_two_who_revoke_a_lease_one_is_told_that_there_is_none() {
+fn concurrent_revokes_succeed_once() {
     for kind in kinds() {
         let targets = Target::cluster(&kind, 3, &[]).unwrap();
         run(async {
@@ -218,7 +218,7 @@ async fn answered_or_refused(client: &Client, revoke: &pb::LeaseRevokeRequest) -
 /// A lock's holder keeps renewing its lease. If that outlived the key, the lock had two holders.
 #[test]
 #[ignore = "tests/run compat"]
-fn leases_and_their_keys_end_together_when_the_leader_is_killed() {
+fn lease_and_keys_expire_atomically_across_leader_kill() {
     for (kind, size) in [(Kind::Etcd, 3), (Kind::Stoa(1), 1), (Kind::Stoa(3), 3)] {
         let mut targets = Target::cluster(&kind, size, &[]).unwrap();
         let leases = run(async {

@@ -139,7 +139,7 @@ fn goes_through_fail_overs(kind: &Kind) {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn etcdctl_keeps_what_it_holds_through_fail_overs() {
+fn etcdctl_keeps_locks_across_failovers() {
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
         goes_through_fail_overs(&kind);
     }
@@ -170,7 +170,7 @@ async fn until_in_queue(client: &Client, count: i64) {
 /// does not block the others.
 #[test]
 #[ignore = "tests/run compat"]
-fn a_lock_of_the_servers_own_outlives_a_hand_over() {
+fn lock_queue_survives_leader_transfer() {
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
         // A long timeout prevents spurious elections on a busy machine.
         let patient = ["--election-timeout", "5000"];

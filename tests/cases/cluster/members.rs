@@ -178,7 +178,7 @@ fn shrink(targets: &mut Vec<Target>, size: usize) {
 /// As in etcd, a member that has only just connected does not count as healthy.
 #[test]
 #[ignore = "tests/run compat"]
-fn members_are_added_when_the_others_have_been_there_for_five_seconds() {
+fn member_add_requires_five_seconds_of_health() {
     for kind in kinds() {
         let begun = std::time::Instant::now();
         let targets = Target::cluster(&kind, 3, &[]).unwrap();
@@ -196,7 +196,7 @@ fn members_are_added_when_the_others_have_been_there_for_five_seconds() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_cluster_grows_and_shrinks_while_clients_go_on() {
+fn cluster_grows_and_shrinks_under_load() {
     for kind in super::kinds_for_faults() {
         let mut targets = of_one(&kind, 0);
         for _ in 0..number("STOA_CLUSTER_ROUNDS", 1) {
@@ -214,7 +214,7 @@ fn a_cluster_grows_and_shrinks_while_clients_go_on() {
 /// multi-member cluster.
 #[test]
 #[ignore = "tests/run system"]
-fn a_member_starts_again_with_the_flags_that_it_came_with() {
+fn added_member_restarts_with_original_flags() {
     let flags = ["--cores", "1"];
     let first = Target::start(Kind::StoaByDefault, &flags).unwrap();
     let newcomer = Target::newcomer(&first).unwrap();
@@ -274,7 +274,7 @@ fn every_member_can_be_replaced() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_member_that_was_away_finds_the_others_where_they_went() {
+fn offline_member_finds_peers_at_new_urls() {
     for kind in super::kinds_for_faults() {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         let clients = Clients::start(&targets[..2], WRITERS, TIMEOUT);
@@ -297,7 +297,7 @@ fn a_member_that_was_away_finds_the_others_where_they_went() {
 /// Nobody is left who could tell it of the new members, and it is needed for their quorum.
 #[test]
 #[ignore = "tests/run system"]
-fn a_member_that_was_away_while_all_others_were_replaced_finds_their_successors() {
+fn offline_member_finds_replaced_peers() {
     finds_successors(&[], &Launch::default());
 }
 
@@ -332,7 +332,7 @@ pub(super) fn finds_successors(flags: &[&str], launch: &Launch) {
 /// Host decommissioning scripts do this.
 #[test]
 #[ignore = "tests/run compat"]
-fn a_member_that_has_just_stopped_is_removed_at_once() {
+fn stopped_member_can_be_removed_immediately() {
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         let leads = run(Target::leader(&targets));

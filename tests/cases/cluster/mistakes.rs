@@ -57,7 +57,7 @@ pub(super) fn copy_data(target: &mut Target) -> PathBuf {
 /// Stoa only: etcd panics.
 #[test]
 #[ignore = "tests/run system"]
-fn a_follower_that_is_put_back_to_an_older_copy_catches_up() {
+fn rolled_back_follower_catches_up() {
     let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap();
     let follower = (run(Target::leader(&targets)) + 1) % 3;
     let follower = &mut targets[follower];
@@ -75,7 +75,7 @@ fn a_follower_that_is_put_back_to_an_older_copy_catches_up() {
 /// The first control plane node of kubeadm keeps such flags. Stoa only: etcd rejoins by itself.
 #[test]
 #[ignore = "tests/run system"]
-fn a_wiped_founder_whose_flags_name_only_itself_is_refused_until_it_is_forced() {
+fn wiped_sole_founder_is_rejected_unless_forced() {
     let mut targets = of_one(&Kind::Stoa(1), 2);
     admit(&mut targets[..2], 1);
     admit(&mut targets, 2);
@@ -154,7 +154,7 @@ fn a_second_member_of_the_same_name_has_no_vote() {
 /// Stoa only: etcd does not support restarting a member without its data.
 #[test]
 #[ignore = "tests/run system"]
-fn members_without_data_do_not_begin_the_cluster_anew() {
+fn empty_members_do_not_bootstrap_again() {
     let mut targets = Target::prepare_cluster(&Kind::StoaByDefault, 3).unwrap();
     Target::restart_all(&mut targets[..2]).unwrap();
     run(async { put(&connect(&targets[0]).await, "k", "v").await });
@@ -181,7 +181,7 @@ fn members_without_data_do_not_begin_the_cluster_anew() {
 /// data than the others if it is restored from another.
 #[test]
 #[ignore = "tests/run compat"]
-fn a_member_that_is_restored_again_is_refused() {
+fn second_restore_of_member_is_rejected() {
     let [etcdctl, _, _] = tools(LEVEL);
     let restore = |target: &Target, file: &Path| {
         said(restore_command(
@@ -246,7 +246,7 @@ fn a_member_that_is_restored_again_is_refused() {
 /// Members 0 and 1 are running, 2 has never started, and 3 was never added.
 #[test]
 #[ignore = "tests/run system"]
-fn a_node_whose_flags_do_not_match_the_cluster_is_told_which() {
+fn mismatched_join_flags_are_explained() {
     const JOIN: &str = "--initial-cluster-state=existing";
     /// The node, the members that it names, its flags and what it is told.
     type Case = (

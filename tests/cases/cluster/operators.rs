@@ -18,7 +18,7 @@ const SLOW: [&str; 4] = ["--heartbeat-interval", "500", "--election-timeout", "5
 /// Stoa only: with these timers etcd reports that a removal timed out, yet applies it.
 #[test]
 #[ignore = "tests/run system"]
-fn a_member_that_lost_its_data_is_replaced_where_it_was() {
+fn wiped_member_is_replaced_at_same_url() {
     let mut targets = Target::cluster(&Kind::Stoa(2), 3, &SLOW).unwrap();
     let existing = ["--initial-cluster-state", "existing"];
     for _ in 0..2 {
@@ -47,7 +47,7 @@ fn a_member_that_lost_its_data_is_replaced_where_it_was() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn the_leader_is_told_of_other_urls_through_any_member() {
+fn leader_urls_can_be_updated_through_follower() {
     for kind in [Kind::Etcd, Kind::Stoa(2)] {
         let targets = Target::cluster(&kind, 3, &[]).unwrap();
         run(async {
@@ -95,7 +95,7 @@ fn a_learner_is_not_ready() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_member_that_waits_for_others_ends_when_it_is_told_to() {
+fn member_waiting_for_quorum_stops_on_sigterm() {
     let targets = Target::prepare_cluster(&Kind::Stoa(2), 3).unwrap();
     let mut command = targets[0].command();
     let mut member = command.stderr(Stdio::piped()).spawn().unwrap();

@@ -159,7 +159,7 @@ async fn move_leader(targets: &[Target]) -> usize {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn all_members_count_what_is_between_them() {
+fn peer_metrics_match_etcd() {
     let mut names = Vec::new();
     for kind in kinds() {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();

@@ -14,7 +14,7 @@ use super::{TIMEOUT, WRITERS, connect, kinds, put};
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_cluster_that_lost_its_majority_goes_on_with_one_member() {
+fn force_new_cluster_recovers_from_quorum_loss() {
     for kind in kinds() {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         let clients = Clients::start(&targets, WRITERS, TIMEOUT);
@@ -59,7 +59,7 @@ fn saved(target: &Target, etcdctl: &Path) -> (ClientLog, PathBuf) {
 /// Restored data is not in any log, so a new member has to copy it.
 #[test]
 #[ignore = "tests/run compat"]
-fn a_restored_cluster_grows_and_its_new_members_have_all() {
+fn restored_data_reaches_added_members() {
     let [etcdctl, etcdutl, _] = tools(LEVEL);
     for kind in kinds() {
         let first = Target::start(kind.clone(), &[]).unwrap();
@@ -90,7 +90,7 @@ fn a_restored_cluster_grows_and_its_new_members_have_all() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn one_file_restores_all_members_of_a_new_cluster() {
+fn one_snapshot_restores_all_members() {
     let [etcdctl, etcdutl, _] = tools(LEVEL);
     for kind in [Kind::Etcd, Kind::Stoa(3)] {
         let first = Target::start(kind.clone(), &[]).unwrap();

@@ -45,7 +45,7 @@ fn until_installed(target: &Target) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_forced_member_that_copies_a_checkpoint_does_not_force_again() {
+fn reexec_does_not_repeat_force_new_cluster() {
     let mut targets = Target::cluster(&Kind::Stoa(1), 1, &[]).unwrap();
     targets[0].set_extra(&[
         "--force-new-cluster",

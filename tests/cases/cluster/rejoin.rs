@@ -79,7 +79,7 @@ fn assert_refused(target: &Target, code: i32) -> String {
 /// With the default token the callers expect the ID that the flags give, and otherwise another.
 #[test]
 #[ignore = "tests/run compat"]
-fn a_wiped_first_member_of_a_restored_cluster_never_serves_and_can_rejoin() {
+fn wiped_founder_of_restored_cluster_must_rejoin() {
     let (_source, file) = snapshot();
     for (token, peers_secured) in [("etcd-cluster", false), ("other", true)] {
         let launch = Launch {
@@ -106,7 +106,7 @@ fn a_wiped_first_member_of_a_restored_cluster_never_serves_and_can_rejoin() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_wiped_first_member_that_nobody_called_in_time_stops_when_one_does() {
+fn wiped_founder_exits_when_a_peer_connects() {
     let (_source, file) = snapshot();
     for token in ["etcd-cluster", "other"] {
         let mut targets = restored(&file, token, &[], &Launch::default());
@@ -124,7 +124,7 @@ fn a_wiped_first_member_that_nobody_called_in_time_stops_when_one_does() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn two_wiped_members_do_not_begin_a_cluster_beside_a_restored_one() {
+fn wiped_majority_does_not_bootstrap_second_cluster() {
     let (_source, file) = snapshot();
     let mut targets = restored(&file, "other", &[], &Launch::default());
     let all: Vec<String> = targets.iter().map(Target::named_url).collect();
@@ -145,7 +145,7 @@ fn two_wiped_members_do_not_begin_a_cluster_beside_a_restored_one() {
 /// The second member's flags name only the first, which in the second round has moved.
 #[test]
 #[ignore = "tests/run system"]
-fn a_wiped_member_rejoins_with_flags_that_name_part_of_the_cluster() {
+fn wiped_member_rejoins_with_partial_initial_cluster() {
     let mut targets = Target::cluster(&KIND, 3, &[]).unwrap();
     write(&targets[0], "k");
     let gone = Target::newcomer(&targets[0]).unwrap().named_url();
@@ -161,7 +161,7 @@ fn a_wiped_member_rejoins_with_flags_that_name_part_of_the_cluster() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_member_that_is_restored_alone_yields_only_to_a_running_majority() {
+fn lone_restored_member_yields_only_to_majority() {
     let (_source, file) = snapshot();
     let mut targets = Target::cluster(&KIND, 1, &[]).unwrap();
     for at in 1..3 {
@@ -193,7 +193,7 @@ fn a_member_that_is_restored_alone_yields_only_to_a_running_majority() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_member_that_is_left_over_does_not_stop_a_restored_majority() {
+fn stale_member_does_not_stop_restored_majority() {
     let (_source, file) = snapshot();
     let mut targets = Target::cluster(&KIND, 3, &[]).unwrap();
     for target in &mut targets[..2] {
@@ -213,7 +213,7 @@ fn a_member_that_is_left_over_does_not_stop_a_restored_majority() {
 /// The operator mistypes the URL of a new member.
 #[test]
 #[ignore = "tests/run system"]
-fn a_stranger_does_not_stop_a_single_member() {
+fn foreign_cluster_does_not_stop_single_member() {
     let [single, stranger] = [(); 2].map(|()| Target::start(KIND, &[]).unwrap());
     run(async { add(&connect(&stranger).await, &single, true).await }).unwrap();
     let refusals = || {
@@ -291,7 +291,7 @@ fn a_new_member_is_not_misled_by_a_stale_peer() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn the_log_names_members_that_are_unreachable_or_dropped() {
+fn log_identifies_unreachable_and_dropped_members() {
     let mut targets = Target::cluster(&KIND, 2, &[]).unwrap();
     let id = format!("{:x}", run(id(&targets[1])));
     let facts = [id, "\"m2\"".to_owned(), targets[1].peer_url()];

@@ -97,7 +97,7 @@ fn refused(mut command: Command) -> String {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_cluster_goes_to_the_next_release_and_back_under_load() {
+fn cluster_upgrades_and_downgrades_under_load() {
     let etcdctl = etcdctl();
     let mut targets = Target::cluster(&Kind::Stoa(3), 3, &[]).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
@@ -154,7 +154,7 @@ fn a_cluster_goes_to_the_next_release_and_back_under_load() {
 /// At startup a member may read a recorded level for itself that is older than the one in its log.
 #[test]
 #[ignore = "tests/run compat"]
-fn members_that_are_killed_say_anew_which_release_they_are() {
+fn killed_members_report_their_level_again() {
     let etcdctl = etcdctl();
     let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap();
     let kill_as = |targets: &mut [Target], level| {
@@ -184,7 +184,7 @@ fn members_that_are_killed_say_anew_which_release_they_are() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn one_node_goes_to_the_next_release_and_back() {
+fn single_node_upgrades_and_downgrades() {
     let etcdctl = etcdctl();
     let mut target = Target::start(Kind::Stoa(2), &[]).unwrap();
     is_at(std::slice::from_ref(&target), OWN);
@@ -239,7 +239,7 @@ fn check_downgrade_answers(etcdctl: &Path, target: &Target, level: u16) {
 /// Stoa emulates its next release, because this one has no predecessor to go back to.
 #[test]
 #[ignore = "tests/run compat"]
-fn downgrades_are_answered_as_by_etcd() {
+fn downgrade_responses_match_etcd() {
     let etcdctl = etcdctl();
     for kind in with_etcd_in_long_runs(Kind::Stoa(1)) {
         let mut target = Target::prepare(kind, &[]).unwrap();

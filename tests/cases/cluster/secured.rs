@@ -49,7 +49,7 @@ fn goes_on(kind: &Kind, flags: &[&str]) -> Vec<Target> {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn members_talk_by_tls_and_take_nobody_in_whom_they_do_not_trust() {
+fn peer_tls_rejects_untrusted_members() {
     let authority = TestCa::new();
     authority.make("member", 1, &["127.0.0.1"]);
     authority.make("other", 2, &["127.0.0.1"]);
@@ -93,7 +93,7 @@ fn members_talk_by_tls_and_take_nobody_in_whom_they_do_not_trust() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn members_make_their_certificates_where_that_is_asked_for() {
+fn peer_auto_tls_forms_cluster() {
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
         // As in etcd, members cannot verify each other's auto-generated certificates.
         goes_on(&kind, &["--peer-auto-tls", "--peer-client-cert-auth"]);
@@ -102,7 +102,7 @@ fn members_make_their_certificates_where_that_is_asked_for() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_member_that_was_away_finds_the_successors_of_all_others_over_tls() {
+fn offline_member_finds_replaced_peers_over_tls() {
     let authority = TestCa::new();
     authority.make("member", 1, &["127.0.0.1"]);
     finds_successors(&words(&flags(&authority, "member", "")), &secured());
@@ -111,7 +111,7 @@ fn a_member_that_was_away_finds_the_successors_of_all_others_over_tls() {
 /// Every member needs its certificate before its own listener switches to TLS.
 #[test]
 #[ignore = "tests/run compat"]
-fn members_change_to_tls_one_after_the_other() {
+fn rolling_switch_to_peer_tls() {
     let authority = TestCa::new();
     authority.make("member", 1, &["127.0.0.1"]);
     let flags = flags(&authority, "member", "");
@@ -132,7 +132,7 @@ fn members_change_to_tls_one_after_the_other() {
 /// them.
 #[test]
 #[ignore = "tests/run compat"]
-fn members_connect_with_a_certificate_of_their_own_for_that() {
+fn separate_peer_client_certificate() {
     let authority = TestCa::new();
     for (serial, name, usage) in [
         (1, "server", ExtendedKeyUsagePurpose::ServerAuth),

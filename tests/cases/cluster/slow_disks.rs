@@ -39,7 +39,7 @@ fn goes_on_beside(pick: fn(usize) -> usize, what: fn(&[Target], usize)) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_leader_whose_disk_stands_still_hands_over() {
+fn leader_with_stalled_disk_transfers_leadership() {
     goes_on_beside(
         |leader| leader,
         |targets, slow| {
@@ -53,7 +53,7 @@ fn a_leader_whose_disk_stands_still_hands_over() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_follower_whose_disk_stands_still_holds_nobody_up() {
+fn follower_with_stalled_disk_blocks_no_writes() {
     // The cause is logged in etcd's wording.
     let says_so = |targets: &[Target], slow: usize| {
         let deadline = Deadline::start();
@@ -81,7 +81,7 @@ fn fail_disk(target: &Target) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_leader_whose_disk_fails_has_another_one_lead() {
+fn leader_with_failed_disk_transfers_leadership() {
     let mut targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     clients.more(100).unwrap();

@@ -79,7 +79,7 @@ fn nginx(dir: &Path, block: &str) -> Process {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn members_pass_a_plain_proxy_pass_of_nginx() {
+fn peers_connect_through_nginx_proxy_pass() {
     let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
     let mut servers = temporary.map(|it| format!("{it}_temp_path {it};")).concat();
     let mut hide = |target: &mut Target| {
@@ -102,7 +102,7 @@ fn members_pass_a_plain_proxy_pass_of_nginx() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn members_pass_a_router_that_goes_by_sni_and_alpn() {
+fn peers_connect_through_sni_router() {
     let authority = TestCa::new();
     authority.make("member", 1, &["localhost", "127.0.0.1"]);
     let (flags, mut servers) = (flags(&authority, "member", ""), String::new());
@@ -121,7 +121,7 @@ fn members_pass_a_router_that_goes_by_sni_and_alpn() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn members_talk_over_unix_sockets() {
+fn peers_connect_over_unix_sockets() {
     let authority = TestCa::new();
     authority.make("member", 1, &["localhost"]);
     let flags = flags(&authority, "member", "");
@@ -151,7 +151,7 @@ fn members_talk_over_unix_sockets() {
 /// The value is on its way for longer than an election timeout, and than a silent connection lives.
 #[test]
 #[ignore = "tests/run system"]
-fn heartbeats_pass_a_value_that_is_slow_and_its_connection_stays() {
+fn slow_value_does_not_block_heartbeats() {
     const VALUE_BYTES: usize = 1400 << 10;
     const SECONDS: usize = 23;
     let (targets, relays) = relayed(&["--election-timeout=4000"], |_, _| {});

@@ -51,7 +51,7 @@ fn announce(first: &Target, newcomer: &Target) -> u64 {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_second_member_that_never_starts_blocks_no_writes_and_can_be_removed() {
+fn unstarted_member_blocks_no_writes_and_is_removable() {
     let mut targets = of_one(&Kind::Stoa(2), 1);
     let id = announce(&targets[0], &targets[1]);
     let first = &mut targets[0];
@@ -72,7 +72,7 @@ fn a_second_member_that_never_starts_blocks_no_writes_and_can_be_removed() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_second_member_counts_once_it_serves() {
+fn second_member_joins_quorum_once_serving() {
     let mut targets = of_one(&Kind::Stoa(2), 1);
     announce(&targets[0], &targets[1]);
     write(&targets[0], "added");
@@ -97,7 +97,7 @@ fn a_second_member_counts_once_it_serves() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn without_the_strict_check_several_members_are_added_first_and_started_later() {
+fn non_strict_check_allows_several_unstarted_members() {
     let first = Target::start(Kind::Stoa(2), &["--strict-reconfig-check=false"]);
     let mut targets = vec![first.unwrap()];
     // More than the default of `--max-learners`, which must not apply to them.

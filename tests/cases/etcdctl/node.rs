@@ -119,7 +119,7 @@ pub fn members(ctl: &Ctl) {
     assert!(last.contains("not enough started members"), "{last}");
 }
 
-pub fn snapshot_is_whole(ctl: &Ctl) {
+pub fn snapshot_save_and_status(ctl: &Ctl) {
     ctl.ok(&["put", "k", "1"]);
     let file = ctl.target.home().join("copy.db");
     let file = file.to_str().unwrap();

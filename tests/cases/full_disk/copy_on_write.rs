@@ -131,7 +131,7 @@ fn an_exhausted_disk_quota_refuses_puts_until_it_is_lifted() {
 /// A snapshot shares the reserve, so deleting that frees nothing and the log cannot go on.
 #[test]
 #[ignore = "tests/run system"]
-fn a_log_that_cannot_be_written_waits_for_space_while_reads_go_on() {
+fn unwritable_wal_waits_for_space_and_serves_reads() {
     let (disk, mut target) = start_on("btrfs");
     let mut btrfs = Command::new("btrfs");
     btrfs.args(["subvolume", "snapshot"]).arg(disk.path());

@@ -66,7 +66,7 @@ fn asked_from(addr: SocketAddr, origins: &[&str]) -> Vec<(String, HeadSummary)> 
     answers
 }
 
-fn scripts_of_all_origins_may_read_or_of_those_that_are_named(kind: &Kind) {
+fn cors_matches_etcd(kind: &Kind) {
     let origins = [
         "",
         "http://a.example:80",
@@ -83,7 +83,7 @@ fn scripts_of_all_origins_may_read_or_of_those_that_are_named(kind: &Kind) {
     assert_eq!(origin(18), None, "{:?}", story[18]);
 }
 
-fn a_host_that_is_not_listed_is_misdirected(kind: &Kind) {
+fn unlisted_host_gets_421(kind: &Kind) {
     let flags = ["--host-whitelist=a.example,localhost,::1"];
     let story = ask_with(kind, &flags, |addr, _| {
         let mut http = Http::connect(addr);
@@ -126,7 +126,7 @@ fn a_host_that_is_not_listed_is_misdirected(kind: &Kind) {
 }
 
 /// Request smuggling: a cross-site page controls a request's body but not its Host header.
-fn what_is_left_of_a_refused_body_is_no_request(kind: &Kind) {
+fn rejected_body_is_not_parsed_as_request(kind: &Kind) {
     ask_with(kind, &["--host-whitelist=a.example"], |addr, is_stoa| {
         let inner = request("POST", "/v3/kv/put", "a.example", "", ASK);
         // Servers skip empty lines before a request.
@@ -153,7 +153,7 @@ fn what_is_left_of_a_refused_body_is_no_request(kind: &Kind) {
     });
 }
 
-fn without_the_gateway_its_paths_are_nowhere(kind: &Kind) {
+fn disabled_gateway_matches_etcd(kind: &Kind) {
     let story = ask_with(kind, &["--enable-grpc-gateway=false"], |addr, _| {
         let mut http = Http::connect(addr);
         let mut answers = Vec::new();
@@ -184,7 +184,7 @@ fn chunked(path: &str, chunks: &[&str], end: &str) -> String {
     chunks.fold(head, |wire, chunk| wire + &chunk) + end
 }
 
-fn a_body_may_come_in_chunks_and_requests_without_waiting(kind: &Kind) {
+fn chunked_and_pipelined_requests_match_etcd(kind: &Kind) {
     let story = ask(kind, |addr, _| {
         let put = r#"{"key":"Zm9v","value":"YmFy"}"#;
         let end = "0\r\n\r\n";
@@ -246,7 +246,7 @@ fn a_body_may_come_in_chunks_and_requests_without_waiting(kind: &Kind) {
     agree("chunks", kind, json!(story));
 }
 
-fn a_body_that_is_none_is_refused_in_the_manner_of_the_call(kind: &Kind) {
+fn malformed_chunk_gets_json_error(kind: &Kind) {
     let story = ask(kind, |addr, _| {
         let mut http = Http::connect(addr);
         http.raw(&chunked("/v3/kv/range", &[r#"{"key"#], "zz\r\n"));
@@ -263,7 +263,7 @@ fn a_body_that_is_none_is_refused_in_the_manner_of_the_call(kind: &Kind) {
 
 /// Some clients read the answer only after they have sent everything.
 #[test]
-fn a_client_that_says_too_much_is_told_so() {
+fn oversized_body_gets_429() {
     // The body limit is twice the message limit, since JSON is larger.
     const BYTES: usize = (4 << 20) + 1;
     let target = Target::start(Kind::Stoa(1), &[]).unwrap();
@@ -274,7 +274,7 @@ fn a_client_that_says_too_much_is_told_so() {
 }
 
 /// etcd responds after the body ends and Stoa immediately; the responses are the same.
-fn a_body_may_go_on_while_it_is_answered(kind: &Kind) {
+fn request_body_may_continue_during_response(kind: &Kind) {
     let story = ask(kind, |addr, is_stoa| {
         let mut http = Http::connect(addr);
         let mut watch = Http::connect(addr);
@@ -314,11 +314,11 @@ fn a_body_may_go_on_while_it_is_answered(kind: &Kind) {
 }
 
 on_stoa_and_etcd!(
-    scripts_of_all_origins_may_read_or_of_those_that_are_named,
-    a_host_that_is_not_listed_is_misdirected,
-    what_is_left_of_a_refused_body_is_no_request,
-    without_the_gateway_its_paths_are_nowhere,
-    a_body_may_come_in_chunks_and_requests_without_waiting,
-    a_body_that_is_none_is_refused_in_the_manner_of_the_call,
-    a_body_may_go_on_while_it_is_answered,
+    cors_matches_etcd,
+    unlisted_host_gets_421,
+    rejected_body_is_not_parsed_as_request,
+    disabled_gateway_matches_etcd,
+    chunked_and_pipelined_requests_match_etcd,
+    malformed_chunk_gets_json_error,
+    request_body_may_continue_during_response,
 );

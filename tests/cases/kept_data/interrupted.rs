@@ -137,7 +137,7 @@ fn an_upgrade_survives_a_power_cut_at_every_disk_operation() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn an_upgrade_that_runs_out_of_space_ends_once_there_is_more() {
+fn upgrade_resumes_after_full_disk() {
     let all = stored("format1-stopped");
     let whole = disk_with(&all, 0);
     attempt(&whole).unwrap().unwrap();

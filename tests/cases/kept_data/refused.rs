@@ -109,7 +109,7 @@ fn a_store_of_format_1_on_a_full_disk_waits_for_space() {
 
 /// Builds that cannot read format 1 move the store into `member` before they refuse it.
 #[test]
-fn a_store_of_format_1_that_was_moved_wholly_or_in_part_opens() {
+fn fully_or_partly_moved_format_1_store_opens() {
     for moved in [1, 4] {
         let mut kept = Kept::unpack("format1-stopped");
         let target = &mut kept.members[0];

@@ -440,24 +440,24 @@ fn cluster(kind: Kind, writes: usize, restarts: usize) {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn etcd_serves_a_cluster() {
+fn apiserver_workload_on_etcd() {
     cluster(Kind::Etcd, 3000, 0);
 }
 
 #[test]
 #[ignore = "tests/run system"]
-fn one_shard_serves_a_cluster() {
+fn apiserver_workload_on_one_shard() {
     cluster(Kind::Stoa(1), 3000, 0);
 }
 
 #[test]
 #[ignore = "tests/run system"]
-fn four_shards_serve_a_cluster() {
+fn apiserver_workload_on_four_shards() {
     cluster(Kind::Stoa(4), 5000, 0);
 }
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_cluster_goes_on_after_crashes() {
+fn apiserver_workload_survives_crashes() {
     cluster(Kind::Stoa(3), 4000, 3);
 }

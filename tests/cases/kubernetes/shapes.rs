@@ -212,7 +212,7 @@ async fn watches_and_rest(api: &Api, said: &mut Transcript) {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn every_answer_is_that_of_etcd() {
+fn apiserver_responses_match_etcd() {
     let theirs = peer::etcds().map(|etcd| (etcd.version, play(Kind::EtcdAt(etcd.path))));
     for shards in [1, 4] {
         let ours = play(Kind::Stoa(shards));
@@ -229,7 +229,7 @@ fn every_answer_is_that_of_etcd() {
 /// reads from the apiserver's caches, and kubeadm's probes.
 #[test]
 #[ignore = "tests/run system"]
-fn what_the_apiserver_asks_of_a_new_etcd_is_there() {
+fn newer_apiserver_features_are_supported() {
     let target = Target::start(Kind::Stoa(3), &[]).unwrap();
     run(async {
         let api = Api::connect(target.addr()).await.unwrap();

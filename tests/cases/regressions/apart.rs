@@ -24,7 +24,7 @@ fn range_op(key: &str, revision: i64) -> pb::RequestOp {
 /// uses no revision and leaves no key, before or after a restart.
 #[test]
 #[ignore = "tests/run system"]
-fn issue_18667_a_transaction_that_reads_what_is_compacted_writes_nothing() {
+fn issue_18667_txn_with_compacted_read_writes_nothing() {
     let mut target = start(3, &[]);
     let last = run(async {
         let client = connect(&target).await;
@@ -108,7 +108,7 @@ async fn snapshot(client: &Client) -> Vec<u8> {
 /// nothing.
 #[test]
 #[ignore = "tests/run system"]
-fn issue_20271_what_exchanges_files_does_not_meet() {
+fn issue_20271_concurrent_defragment_and_snapshot() {
     let mut target = start(2, &[]);
     let last = run(async {
         let client = connect(&target).await;
@@ -167,7 +167,7 @@ fn issue_20271_what_exchanges_files_does_not_meet() {
 /// write was acknowledged must include that write.
 #[test]
 #[ignore = "tests/run system"]
-fn issue_20418_a_process_that_slept_answers_nothing_stale() {
+fn issue_20418_paused_process_serves_no_stale_reads() {
     let target = start(2, &[]);
     run(async {
         let client = connect(&target).await;

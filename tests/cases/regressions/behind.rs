@@ -24,7 +24,7 @@ const WRITES: i64 = 400;
 /// gap or is cancelled with the compaction revision.
 #[test]
 #[ignore = "tests/run system"]
-fn issue_17529_starved_watchers_are_told_everything_or_ended() {
+fn issue_17529_starved_watchers_skip_no_events() {
     let target = start(3, &[]);
     run(async {
         let client = connect(&target).await;
@@ -75,7 +75,7 @@ const BEHIND: i64 = 20_000;
 /// watcher, even while the lagging one reads nothing.
 #[test]
 #[ignore = "tests/run system"]
-fn issue_22264_a_watcher_far_behind_holds_up_neither_writes_nor_watchers() {
+fn issue_22264_lagging_watcher_blocks_no_writes() {
     let target = start(2, &[]);
     run(async {
         let client = connect(&target).await;
@@ -133,7 +133,7 @@ const GROWTH_MB: u64 = 600;
 /// took gigabytes and exhausted memory. Stoa bounds the bytes read for a lagging watcher.
 #[test]
 #[ignore = "tests/run system"]
-fn issue_16839_watchers_behind_large_values_take_little_memory() {
+fn issue_16839_watch_backlog_memory_is_bounded() {
     // Cap the page cache, which is not under test.
     let mut target = start(2, &["--page-cache-bytes", "67108864"]);
     run(async {

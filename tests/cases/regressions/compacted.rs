@@ -38,7 +38,7 @@ async fn told_from(client: &Client, start: i64, last: i64) -> Vec<String> {
 /// defragmentation and after a crash.
 #[test]
 #[ignore = "tests/run system"]
-fn issue_18089_deletes_at_the_compaction_are_told() {
+fn issue_18089_delete_at_compact_revision_is_delivered() {
     let mut target = start(3, &[]);
     let (at, last) = run(async {
         let client = connect(&target).await;
@@ -72,7 +72,7 @@ fn issue_18089_deletes_at_the_compaction_are_told() {
 /// and an earlier one gets everything or is cancelled.
 #[test]
 #[ignore = "tests/run system"]
-fn issue_19179_a_watch_that_meets_the_compaction_gets_its_delete() {
+fn issue_19179_watch_racing_compaction_gets_its_delete() {
     let target = start(3, &[]);
     run(async {
         let client = connect(&target).await;
@@ -128,7 +128,7 @@ const EVENTS: i64 = 100;
 /// left. Stoa cancels each once and leaks none.
 #[test]
 #[ignore = "tests/run system"]
-fn issue_22294_a_watcher_behind_the_compaction_is_ended_once() {
+fn issue_22294_compacted_watcher_is_cancelled_once() {
     let target = start(2, &[]);
     run(async {
         let client = connect(&target).await;

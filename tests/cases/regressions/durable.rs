@@ -147,7 +147,7 @@ fn issue_13766_a_crash_under_load_neither_loses_nor_repeats() {
 /// nothing, wherever the crash occurs.
 #[test]
 #[ignore = "tests/run system"]
-fn issue_14685_a_crash_in_a_defragmentation_repeats_nothing() {
+fn issue_14685_crash_during_defragment_repeats_nothing() {
     counted_once(2, true);
 }
 
@@ -156,7 +156,7 @@ fn issue_14685_a_crash_in_a_defragmentation_repeats_nothing() {
 /// operation.)
 #[test]
 #[ignore = "tests/run system"]
-fn issue_14370_the_only_member_answers_when_the_write_is_durable() {
+fn issue_14370_single_member_acks_only_durable_writes() {
     let mut target = start(2, &[]);
     for round in 0..12 {
         let (key, value) = (format!("k{round}"), format!("{round}"));
@@ -182,7 +182,7 @@ fn issue_14370_the_only_member_answers_when_the_write_is_durable() {
 /// In Stoa the next write gets the next revision and the compaction persists.
 #[test]
 #[ignore = "tests/run system"]
-fn issue_17780_a_crash_behind_a_compaction_does_not_lower_the_revision() {
+fn issue_17780_crash_after_compaction_keeps_revision() {
     for shards in [1, 3] {
         let mut target = start(shards, &[]);
         let mut last = 1;

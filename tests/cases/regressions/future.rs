@@ -26,7 +26,7 @@ fn with_notices(request: pb::WatchCreateRequest) -> pb::WatchCreateRequest {
 /// periodic nor requested notifications before the start revision.
 #[test]
 #[ignore = "tests/run system"]
-fn issue_20221_no_progress_is_told_below_a_future_start() {
+fn issue_20221_no_progress_below_future_start() {
     let target = start_with_notices();
     run(async {
         let client = connect(&target).await;
@@ -88,7 +88,7 @@ async fn begins_where_asked(client: &Client, defragmenting: bool) {
 /// stream, across a defragmentation, and when recreated after a crash.
 #[test]
 #[ignore = "tests/run system"]
-fn issue_20221_no_event_is_told_below_a_future_start() {
+fn issue_20221_no_event_below_future_start() {
     let mut target = start_with_notices();
     for round in 0..3 {
         run(async {

@@ -11,7 +11,7 @@ use super::{LIMIT, Stream, connect, put, put_op, start, txn, watch_of};
 /// earlier notification, under concurrent writes and constant progress requests.
 #[test]
 #[ignore = "tests/run system"]
-fn issue_15220_no_notice_of_progress_overtakes_an_event() {
+fn issue_15220_progress_never_overtakes_events() {
     let target = start(3, &[]);
     run(async {
         let client = connect(&target).await;
@@ -56,7 +56,7 @@ fn issue_15220_no_notice_of_progress_overtakes_an_event() {
 /// keys in random order, and watchers starting at any revision get the same events.
 #[test]
 #[ignore = "tests/run system"]
-fn issue_17247_a_transaction_in_any_order_of_keys_is_told_once() {
+fn issue_17247_unordered_txn_events_are_sent_once() {
     let target = start(3, &[]);
     run(async {
         let client = connect(&target).await;
@@ -112,7 +112,7 @@ fn issue_17247_a_transaction_in_any_order_of_keys_is_told_once() {
 /// just after the current revision; none may miss an event.
 #[test]
 #[ignore = "tests/run system"]
-fn issue_20655_watchers_made_quickly_miss_nothing() {
+fn issue_20655_rapidly_created_watchers_miss_nothing() {
     let target = start(3, &[]);
     run(async {
         let client = connect(&target).await;

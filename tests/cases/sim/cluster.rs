@@ -23,7 +23,7 @@ fn must_hold(plan: &ClusterPlan) -> ClusterSummary {
 #[test]
 #[ignore = "tests/run system"]
 #[allow(clippy::print_stdout)]
-fn a_cluster_loses_and_invents_nothing_whatever_fails() {
+fn cluster_invariants_hold_under_faults() {
     let seeds = seeds();
     let count = seeds.end - seeds.start;
     let runs: Vec<ClusterSummary> = seeds
@@ -47,7 +47,7 @@ fn a_cluster_loses_and_invents_nothing_whatever_fails() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_cluster() {
+fn cluster_run_is_deterministic_per_seed() {
     let plan = ClusterPlan::new(0);
     assert_eq!(must_hold(&plan), must_hold(&plan));
 }

@@ -17,7 +17,7 @@ use super::{step_until, two_cores};
 /// node accepts puts again without a restart.
 #[test]
 #[ignore = "tests/run system"]
-fn a_disk_that_is_full_for_a_while_loses_nothing_and_holds_nobody_up() {
+fn temporary_full_disk_loses_and_hangs_nothing() {
     let mut refused = 0;
     for seed in 0..12 {
         refused += full_for_a_while(seed);
@@ -118,7 +118,7 @@ fn sized_put(key: &str, bytes: usize) -> PutRequest {
 /// segments in space that another log needs.
 #[test]
 #[ignore = "tests/run system"]
-fn any_number_of_starts_find_room_on_a_full_disk() {
+fn repeated_restarts_succeed_on_full_disk() {
     for seed in 0..60 {
         start_full(seed);
     }

@@ -86,7 +86,7 @@ fn the_log_store_passes_openrafts_suite() {
 }
 
 #[test]
-fn a_vote_that_is_being_saved_is_the_one_that_a_checkpoint_restates() {
+fn checkpoint_restates_inflight_vote() {
     tasks::run(async {
         let (disk, lane) = new_lane().await;
         let found = GroupLog {
@@ -115,7 +115,7 @@ fn a_vote_that_is_being_saved_is_the_one_that_a_checkpoint_restates() {
 }
 
 #[test]
-fn what_was_purged_may_be_missing_at_the_beginning_and_nothing_else() {
+fn range_reads_omit_only_purged_prefix() {
     tasks::run(async {
         let (_disk, lane) = new_lane().await;
         start(&lane);
@@ -133,7 +133,7 @@ fn what_was_purged_may_be_missing_at_the_beginning_and_nothing_else() {
 }
 
 #[test]
-fn a_truncation_gives_back_what_its_entries_took() {
+fn truncation_releases_cached_bytes() {
     tasks::run(async {
         let (_disk, lane) = new_lane().await;
         start(&lane);
@@ -155,7 +155,7 @@ fn a_truncation_gives_back_what_its_entries_took() {
 }
 
 #[test]
-fn entries_of_an_earlier_opening_keep_no_later_ones_in_memory() {
+fn recovered_entries_do_not_block_cache_eviction() {
     tasks::run(async {
         let (_disk, lane) = new_lane().await;
         start(&lane);

@@ -17,7 +17,7 @@ use super::{step_until, two_cores};
 /// Clients that outpace page writes wait instead of being rejected. A shard used to stop responding
 /// to writes after its first rejection.
 #[test]
-fn who_writes_faster_than_pages_are_written_waits() {
+fn slow_page_writes_apply_backpressure() {
     let shape = Shape {
         seal_bytes: 1 << 30,
         staged_bytes_max: 96 << 10,
@@ -29,7 +29,7 @@ fn who_writes_faster_than_pages_are_written_waits() {
 /// Many shards share a log that queues one frame and whose segments hold only a few. A full queue
 /// used to be treated as a disk failure.
 #[test]
-fn who_writes_faster_than_the_log_waits() {
+fn slow_wal_applies_backpressure() {
     let shape = Shape {
         shards: Some(8),
         lanes: 1,
@@ -50,7 +50,7 @@ fn refused_of_many_puts(shape: Shape, value_bytes: usize) -> Vec<Error> {
 /// page writes kept up with the log. A shard throttled during replay used to stall forever, so the
 /// node never became ready.
 #[test]
-fn a_log_with_more_than_may_be_staged_is_read_to_its_end() {
+fn replay_may_exceed_staging_limit() {
     let mut world = World::new(1);
     let refused = put_many(&mut world, two_cores(), 4096);
     assert_eq!(refused, []);
@@ -97,7 +97,7 @@ fn put_many(world: &mut World, shape: Shape, value_bytes: usize) -> Vec<Error> {
 /// A tiny per-core load limit rejects many requests, but never part of a multi-shard operation.
 /// That used to take a revision and lose its parts, after which nothing settled.
 #[test]
-fn what_is_refused_is_refused_whole_and_the_rest_goes_on() {
+fn overload_rejects_whole_requests_only() {
     let mut world = World::new(1);
     let load_max = Some(LoadMax {
         requests: 8,
@@ -146,7 +146,7 @@ fn what_is_refused_is_refused_whole_and_the_rest_goes_on() {
 /// Under shard backpressure, multi-shard transactions wait for page writes. They used to block
 /// everything queued behind them, including the deletes and revokes that free space.
 #[test]
-fn deletes_and_revokes_pass_transactions_that_wait_for_pages() {
+fn deletes_bypass_throttled_txns() {
     let mut world = World::new(1);
     let core = world.boot(two_cores()).unwrap()[0].clone();
     let status = core.context().status.clone();

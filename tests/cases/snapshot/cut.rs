@@ -58,7 +58,7 @@ fn has_begun(target: &Target) -> bool {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_restore_that_was_killed_is_refused_and_never_an_empty_store() {
+fn killed_restore_never_yields_empty_store() {
     let mut server = Target::start(Kind::Stoa(2), &[]).unwrap();
     let (file, revision) = snapshot(&server);
     server.kill();

@@ -129,7 +129,7 @@ fn check_all_serve_the_same(members: &[Target]) {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn an_imported_member_is_refused_if_anything_but_its_compaction_progress_differs() {
+fn imported_members_may_differ_only_in_compaction() {
     let [_, _, etcd] = tools(LEVEL);
     let mut members = filled(&etcd);
     become_stoa(&mut members);
@@ -186,7 +186,7 @@ fn restored_members_are_compared_by_their_data_and_not_by_their_files() {
 /// Each member of 3.4 hashed a password for itself, and an upgrade keeps these hashes.
 #[test]
 #[ignore = "tests/run compat"]
-fn members_whose_user_was_added_under_3_4_form_their_cluster() {
+fn members_with_3_4_password_hashes_form_cluster() {
     let [_, new, old] = peer::etcds();
     let mut members = Target::cluster(&Kind::EtcdAt(old.path), 2, &[]).unwrap();
     run(async { add_user(&connect(&members[0]).await).await });

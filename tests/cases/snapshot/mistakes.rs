@@ -82,7 +82,7 @@ fn an_import_is_refused_while_a_peer_may_run_etcd() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn members_that_are_swapped_one_at_a_time_have_a_way_out() {
+fn rolling_swap_from_etcd_is_recoverable() {
     for etcd in peer::etcds() {
         let etcd = Kind::EtcdAt(etcd.path);
         let mut members = Target::cluster(&etcd, 3, &[]).unwrap();
@@ -124,7 +124,7 @@ fn members_that_are_swapped_one_at_a_time_have_a_way_out() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn etcd_starts_in_an_empty_directory_where_stoa_was_refused() {
+fn failed_start_leaves_directory_usable_by_etcd() {
     let first = start(Kind::Stoa(1));
     let mut member = Target::newcomer(&first).unwrap();
     member.set_members(&[first.named_url(), member.named_url()]);
@@ -145,7 +145,7 @@ fn etcd_starts_in_an_empty_directory_where_stoa_was_refused() {
 /// Bitnami's start script deletes the data directory when it finds this level in the output.
 #[test]
 #[ignore = "tests/run system"]
-fn a_refusal_is_not_logged_as_fatal() {
+fn startup_error_is_not_logged_as_fatal() {
     let existing = ["--initial-cluster-state=existing"];
     let mut member = Target::prepare(Kind::Stoa(1), &existing).unwrap();
     let (_, text) = member.refused().unwrap();
@@ -155,7 +155,7 @@ fn a_refusal_is_not_logged_as_fatal() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_store_restored_for_one_member_is_refused_if_the_flags_name_others() {
+fn single_member_restore_rejects_multi_member_flags() {
     let [etcdctl, etcdutl, _] = tools(LEVEL);
     let first = start(Kind::Stoa(2));
     let revision = put(&first, "k");
@@ -205,7 +205,7 @@ async fn add_and_remove(member: &Target, url: String) {
 /// Otherwise etcd would create an empty store there.
 #[test]
 #[ignore = "tests/run compat"]
-fn etcd_does_not_start_on_what_stoa_restored() {
+fn etcd_refuses_directory_restored_by_stoa() {
     let [etcdctl, _, etcd] = tools(LEVEL);
     let file_of = start(Kind::Stoa(1));
     let file = save(&file_of, &etcdctl, "saved.db");

@@ -40,7 +40,7 @@ fn rights(target: &Target) -> (Vec<String>, Vec<proto::authpb::Permission>) {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_permission_that_grants_nothing_in_etcd_grants_nothing_here() {
+fn ineffective_etcd_permissions_stay_ineffective() {
     let [etcdctl, etcdutl, newest] = tools(LEVEL);
     let etcd = peer::require("etcd", "3.4.23");
     let mut old = start(Kind::EtcdAt(etcd.path));

@@ -25,7 +25,7 @@ pub fn heir(of: &Target, kind: Kind, extra: &[&str]) -> Target {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_server_goes_on_with_the_data_of_every_etcd() {
+fn imports_data_of_every_etcd_version() {
     for etcd in peer::etcds() {
         let mut old = start(Kind::EtcdAt(etcd.path));
         let seen = run(async {
@@ -52,7 +52,7 @@ fn a_server_goes_on_with_the_data_of_every_etcd() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn what_etcd_has_in_its_log_alone_is_not_lost() {
+fn import_does_not_lose_unapplied_wal_entries() {
     let mut old = Target::start(Kind::Etcd, &[]).unwrap();
     // etcd commits its database every 100 ms. Retry until it is killed with writes only in its WAL.
     loop {
@@ -117,7 +117,7 @@ fn members_that_were_restored_begin_a_cluster(kind: Kind, etcdctl: &Path, restor
 
 #[test]
 #[ignore = "tests/run compat"]
-fn members_that_etcdutl_restored_begin_a_cluster() {
+fn etcdutl_restored_members_form_cluster() {
     let [etcdctl, etcdutl, etcd] = tools(LEVEL);
     members_that_were_restored_begin_a_cluster(Kind::EtcdAt(etcd), &etcdctl, &etcdutl);
 }
@@ -125,7 +125,7 @@ fn members_that_etcdutl_restored_begin_a_cluster() {
 /// Operators move the old data away before a restore, and `etcdutl` requires an empty directory.
 #[test]
 #[ignore = "tests/run compat"]
-fn a_snapshot_is_restored_where_the_old_data_was_moved_away() {
+fn restore_works_after_old_data_is_moved() {
     let [etcdctl, etcdutl, _] = tools(LEVEL);
     let mut server = start(Kind::Stoa(2));
     let file = server.home().join("saved.db");
@@ -149,14 +149,14 @@ fn a_snapshot_is_restored_where_the_old_data_was_moved_away() {
 /// After a 3.4 restore, the snapshot lists no voters and the database still has the old members.
 #[test]
 #[ignore = "tests/run compat"]
-fn members_that_an_old_etcdctl_restored_begin_a_cluster() {
+fn etcdctl_3_4_restored_members_form_cluster() {
     let [etcd, etcdctl] = ["etcd", "etcdctl"].map(|name| peer::require(name, "3.4").path);
     members_that_were_restored_begin_a_cluster(Kind::EtcdAt(etcd), &etcdctl, &etcdctl);
 }
 
 #[test]
 #[ignore = "tests/run compat"]
-fn members_of_a_cluster_that_ran_go_on() {
+fn imports_stopped_etcd_cluster() {
     for etcd in peer::etcds() {
         members_of_a_cluster_go_on(&Kind::EtcdAt(etcd.path));
     }
@@ -213,7 +213,7 @@ fn members_of_a_cluster_go_on(kind: &Kind) {
 /// Only members with identical data form the cluster; one that lacks writes has to copy them.
 #[test]
 #[ignore = "tests/run compat"]
-fn members_that_stopped_with_other_data_do_not_meet() {
+fn imported_members_with_different_data_are_rejected() {
     let mut members = Target::cluster(&Kind::Etcd, 3, &[]).unwrap();
     members[2].stop().unwrap();
     let revision = run(async {
@@ -257,7 +257,7 @@ fn members_that_stopped_with_other_data_do_not_meet() {
 /// Simulates a rolling replacement of the binary.
 #[test]
 #[ignore = "tests/run compat"]
-fn a_member_does_not_leave_a_cluster_of_etcd_that_runs() {
+fn import_is_rejected_while_etcd_cluster_runs() {
     let mut members = Target::cluster(&Kind::Etcd, 3, &[]).unwrap();
     members[0].stop().unwrap();
     members[0].become_kind(Kind::Stoa(1)).unwrap();
@@ -279,7 +279,7 @@ fn a_member_does_not_leave_a_cluster_of_etcd_that_runs() {
 /// Covers the states that a crash or power loss during migration can leave.
 #[test]
 #[ignore = "tests/run compat"]
-fn a_take_over_that_was_cut_short_begins_again() {
+fn interrupted_import_restarts() {
     let mut old = Target::start(Kind::Etcd, &[]).unwrap();
     let seen = run(async {
         write(&Client::connect(old.addr()).await.unwrap()).await;
@@ -323,7 +323,7 @@ fn a_take_over_that_was_cut_short_begins_again() {
 /// etcd's `--wal-dir` may have the same name as Stoa's own log directory.
 #[test]
 #[ignore = "tests/run compat"]
-fn a_log_directory_of_its_own_is_taken_along() {
+fn import_handles_separate_wal_dir() {
     let mut member = Target::prepare(Kind::Etcd, &[]).unwrap();
     let wal = member.data_dir().join("wal");
     let wal_dir = ["--wal-dir", wal.to_str().unwrap()];
@@ -359,7 +359,7 @@ fn a_log_directory_of_its_own_is_taken_along() {
 /// Otherwise etcd would create an empty store there.
 #[test]
 #[ignore = "tests/run compat"]
-fn etcd_does_not_start_on_data_that_is_not_its_own() {
+fn etcd_refuses_stoa_data_dir() {
     let mut own = start(Kind::Stoa(1));
     run(check_it_lives(&own, 1));
     own.stop().unwrap();
@@ -377,7 +377,7 @@ fn etcd_does_not_start_on_data_that_is_not_its_own() {
 /// Restore scripts either replace the member directory with etcd's or copy etcd's over it.
 #[test]
 #[ignore = "tests/run compat"]
-fn what_etcd_wrote_after_it_was_put_back_counts() {
+fn reimport_includes_writes_after_rollback() {
     let mut member = Target::start(Kind::Etcd, &[]).unwrap();
     run(check_it_lives(&member, 1));
     member.stop().unwrap();

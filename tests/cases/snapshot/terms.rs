@@ -63,7 +63,7 @@ fn members_that_stopped_at_different_terms_form_their_cluster() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_restore_continues_above_the_terms_that_followed_the_snapshot() {
+fn restore_keeps_term_monotonic() {
     let [etcdctl, etcdutl, _] = tools(LEVEL);
     let stoa = node::stoa().unwrap();
     let mut server = start(Kind::Stoa(2));
@@ -97,7 +97,7 @@ fn a_restore_continues_above_the_terms_that_followed_the_snapshot() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_forced_cluster_continues_above_the_terms_that_its_member_missed() {
+fn force_new_cluster_keeps_term_monotonic() {
     for kind in [Kind::Stoa(2), Kind::Etcd] {
         let mut members = Target::cluster(&kind, 3, &[]).unwrap();
         members[0].stop().unwrap();

@@ -443,7 +443,7 @@ fn verdicts(all: &Collection, url: &str) -> Vec<(String, bool)> {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn client_chains_are_judged_as_by_etcd() {
+fn client_chain_validation_matches_etcd() {
     let mut all = Collection::new();
     all.add_extensions();
     all.add_name_constraints();

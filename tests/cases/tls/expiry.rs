@@ -14,7 +14,7 @@ use super::{etcdctl, gets, put};
 
 #[test]
 #[ignore = "tests/run compat"]
-fn certificates_that_end_soon_are_on_the_page_and_in_the_log() {
+fn expiring_certificates_appear_in_metrics_and_log() {
     let etcdctl = etcdctl();
     let authority = TestCa::new();
     let now = OffsetDateTime::now_utc();
@@ -61,7 +61,7 @@ fn certificates_that_end_soon_are_on_the_page_and_in_the_log() {
 /// An expired CA validates nothing that it signed.
 #[test]
 #[ignore = "tests/run compat"]
-fn nobody_is_let_in_by_an_authority_that_is_over() {
+fn expired_ca_is_rejected() {
     let etcdctl = etcdctl();
     let authority = TestCa::new();
     authority.make("server", 1, &["127.0.0.1"]);

@@ -117,7 +117,7 @@ fn flags(manifest: &Value, places: &Places, target: &Target) -> Vec<String> {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn the_patch_mounts_stoa_and_keeps_what_kubeadm_join_reads() {
+fn kubeadm_patch_mounts_stoa_and_keeps_metadata() {
     let (before, after) = (kubeadm_manifest(), patched(kubeadm_manifest()));
     assert_eq!(after["metadata"], before["metadata"]);
     let container = &after["spec"]["containers"][0];
@@ -147,7 +147,7 @@ fn documented(places: &Places, start: &str, programs: &[(&str, &Path)]) -> Comma
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_control_plane_of_kubeadm_goes_on_with_stoa() {
+fn kubeadm_control_plane_migrates_to_stoa() {
     let etcdctl = etcdctl();
     let programs = [("etcdctl", &*etcdctl)];
     let authority = TestCa::new();

@@ -22,7 +22,7 @@ fn ask(target: &Target, authority: &TestCa, name: &str) -> Output {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn members_are_let_in_by_what_their_certificates_say() {
+fn peer_certificate_checks_match_etcd() {
     let authority = TestCa::new();
     let here = "127.0.0.1";
     authority.make("member", 1, &[here]);

@@ -15,7 +15,7 @@ const OTHER: &str = "--tls-max 1.2 --ciphers ECDHE-ECDSA-AES256-GCM-SHA384";
 
 #[test]
 #[ignore = "tests/run compat"]
-fn versions_and_suites_are_those_of_the_flags() {
+fn tls_version_and_cipher_flags_are_enforced() {
     let authority = TestCa::new();
     authority.make("server", 1, &["127.0.0.1"]);
     for (flags, offers) in [

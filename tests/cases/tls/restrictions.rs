@@ -130,7 +130,7 @@ fn with_crl(kind: &Kind) -> (Pki, TlsServer) {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn nobody_is_admitted_while_the_crl_is_unreadable() {
+fn unreadable_crl_rejects_all_clients() {
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
         let (pki, server) = with_crl(&kind);
         let rename = |from, to| std::fs::rename(pki.0.file(from), pki.0.file(to)).unwrap();
@@ -143,7 +143,7 @@ fn nobody_is_admitted_while_the_crl_is_unreadable() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_broken_file_does_not_hold_up_the_others() {
+fn broken_file_does_not_block_other_reloads() {
     let (pki, server) = with_crl(&Kind::Stoa(1));
     std::fs::remove_file(pki.0.file("trusted.pem")).unwrap();
     pki.write("server.key", "no key");

@@ -97,7 +97,7 @@ fn wait_for(target: &Target, said: &[(&str, &str)]) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn the_log_says_who_changed_what_and_from_where() {
+fn audit_log_has_user_action_and_address() {
     // A member is added right after the start.
     let flags = ["--bcrypt-cost", "4", "--strict-reconfig-check=false"];
     let targets = Target::cluster(&Kind::StoaByDefault, 3, &flags).unwrap();

@@ -80,7 +80,7 @@ fn an_unusable_token_does_not_fall_back_to_other_credentials() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn nobody_logs_in_if_the_token_type_is_empty() {
+fn empty_token_type_rejects_logins() {
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
         let flags = ["--bcrypt-cost=4", "--auth-token="];
         let target = Target::start(kind, &flags).unwrap();

@@ -21,7 +21,7 @@ async fn guess(client: Client) -> Result<pb::AuthenticateResponse, Status> {
 
 #[test]
 #[ignore = "tests/run system"]
-fn wrong_passwords_at_one_member_keep_nobody_out_at_another() {
+fn login_flood_does_not_affect_other_members() {
     let cheap = ["--bcrypt-cost", "7"];
     let targets = Target::cluster(&Kind::StoaByDefault, 3, &cheap).unwrap();
     run(async {

@@ -46,7 +46,7 @@ async fn move_leader(roots: &[Client], ids: &[u64], to: usize) {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn a_token_counts_at_the_members_whose_type_and_key_it_has() {
+fn token_is_valid_only_on_members_with_its_key() {
     let files = TestCa::new();
     let [old, new] = ["old", "new"].map(|key| {
         std::fs::write(files.file(key), key).unwrap();
@@ -114,7 +114,7 @@ async fn has_hash(client: &Client, cost: u32) -> bool {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn request_limits_and_bcrypt_cost_are_those_of_the_member_that_takes_a_call() {
+fn receiving_member_applies_its_own_limits() {
     let tight = [
         "--max-txn-ops=2",
         "--max-request-bytes=1000",

@@ -10,7 +10,7 @@ use super::*;
 /// Stoa only: etcd reads the key only at startup.
 #[test]
 #[ignore = "tests/run system"]
-fn tokens_are_signed_with_the_key_that_is_there() {
+fn jwt_key_is_reloaded() {
     let files = TestCa::new();
     let key = files.file("secret");
     std::fs::write(&key, "the first").unwrap();

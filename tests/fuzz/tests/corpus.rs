@@ -11,7 +11,7 @@ use testkit::mutate;
 const CASES: usize = 20_000;
 
 #[test]
-fn every_target_takes_its_corpus_and_what_comes_of_it() {
+fn targets_survive_corpus_and_mutations() {
     for (seed, target) in (1..).zip(TARGETS) {
         let dir = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("corpus")

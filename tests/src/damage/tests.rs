@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn damage_hits_the_place_it_names() {
+fn corruption_helpers_hit_requested_range() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("sub");
     fs::create_dir(&path).unwrap();

@@ -88,7 +88,7 @@ mod tests {
     use testkit::client::pb;
 
     #[test]
-    fn what_is_written_is_read_again() {
+    fn request_text_round_trip() {
         let mut value = vec![b'x'; 100_000];
         value.extend(b"\0\xff\"<<");
         let put = pb::PutRequest {

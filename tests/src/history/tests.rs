@@ -31,7 +31,7 @@ fn after(responses: &[pb::WatchResponse]) -> Result<History, String> {
 }
 
 #[test]
-fn a_good_history_passes() {
+fn valid_history_passes() {
     let history = after(&[
         told(3, &[(2, "a"), (3, "a"), (3, "b")]),
         told(3, &[]),
@@ -43,7 +43,7 @@ fn a_good_history_passes() {
 }
 
 #[test]
-fn broken_promises_are_named() {
+fn guarantee_violations_are_reported() {
     let bad = [
         ("ordered", vec![told(3, &[(3, "a")]), told(3, &[(2, "b")])]),
         ("atomic", vec![told(3, &[(3, "a")]), told(3, &[(3, "b")])]),
@@ -65,7 +65,7 @@ fn a_fragment_may_split_a_revision() {
 }
 
 #[test]
-fn holes_and_changed_pasts_are_found() {
+fn gaps_and_rewritten_history_are_detected() {
     let history = after(&[told(4, &[(2, "a"), (4, "a")])]).unwrap();
     assert!(history.dense(2, 4).unwrap_err().contains("3 of 2..=4"));
     let other = after(&[told(4, &[(2, "b"), (4, "a")])]).unwrap();

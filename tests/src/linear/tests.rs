@@ -39,7 +39,7 @@ fn read(value: &'static str, at: i64, revision: i64) -> OpKind {
 }
 
 #[test]
-fn what_one_store_can_answer_passes() {
+fn linearizable_history_passes() {
     let over = |over, value: &'static str, revision| OpKind::Put {
         value: value.into(),
         over: Some(over),
@@ -66,7 +66,7 @@ fn what_one_store_can_answer_passes() {
 }
 
 #[test]
-fn what_no_store_can_answer_is_found() {
+fn non_linearizable_histories_are_detected() {
     let over = |over, revision| OpKind::Put {
         value: "c".into(),
         over: Some(over),
@@ -124,7 +124,7 @@ fn what_no_store_can_answer_is_found() {
 }
 
 #[test]
-fn half_a_transaction_is_detected() {
+fn partial_txn_is_detected() {
     let both = |revision| OpKind::PutAll {
         pairs: vec![("j".into(), "x".into()), ("k".into(), "b".into())],
         revision,

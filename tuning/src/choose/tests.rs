@@ -12,7 +12,7 @@ fn even(p50_us: u64, p99_us: u64) -> Durable {
 }
 
 #[test]
-fn picks_by_what_a_durable_write_costs() {
+fn profile_is_chosen_by_write_latency() {
     for (p50, p99, rotational, name) in [
         (20, 60, Some(false), "nvme-plp"),
         (20, 60, None, "nvme-plp"),
@@ -45,7 +45,7 @@ fn picks_by_what_a_durable_write_costs() {
 }
 
 #[test]
-fn a_virtual_disk_is_not_taken_for_the_drive_behind_it() {
+fn virtual_disk_gets_no_physical_drive_profile() {
     let told = DeviceInfo {
         rotational: Some(false),
         is_virtual: true,
@@ -67,7 +67,7 @@ fn a_virtual_disk_is_not_taken_for_the_drive_behind_it() {
 }
 
 #[test]
-fn a_limit_on_operations_is_seen_behind_its_bursts() {
+fn iops_throttling_is_detected_despite_bursts() {
     let durable = Durable {
         p50_us: 90,
         mean_us: 6_600,

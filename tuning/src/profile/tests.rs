@@ -10,7 +10,7 @@ fn spinning_with(from: &str, to: &str) -> Result<Profile, super::ProfileError> {
 }
 
 #[test]
-fn every_built_in_profile_reads_under_its_own_name() {
+fn built_in_profiles_load_and_round_trip() {
     assert_eq!(Profile::built_in_names().count(), 6);
     for name in Profile::built_in_names() {
         let profile = Profile::built_in(name).unwrap();
@@ -20,7 +20,7 @@ fn every_built_in_profile_reads_under_its_own_name() {
 }
 
 #[test]
-fn a_spindle_has_one_log_and_gathers_many_writes_into_one() {
+fn spinning_profile_uses_one_lane_and_group_commit() {
     let profile = Profile::load("spinning").unwrap();
     assert_eq!(profile.wal.lanes, Lanes::Device);
     assert_eq!(profile.wal.durable_writes, DurableWrites::Dsync);
@@ -28,7 +28,7 @@ fn a_spindle_has_one_log_and_gathers_many_writes_into_one() {
 }
 
 #[test]
-fn a_virtual_disk_has_one_log_for_two_cores_and_more_for_more() {
+fn lane_count_depends_on_cores() {
     let lanes = Profile::load("virtio").unwrap().wal.lanes;
     assert_eq!([1, 2, 3, 16].map(|cores| lanes.count(cores)), [1, 1, 3, 16]);
     assert_eq!([1, 2, 16].map(|cores| Lanes::Core.count(cores)), [1, 2, 16]);
@@ -39,7 +39,7 @@ fn a_virtual_disk_has_one_log_for_two_cores_and_more_for_more() {
 }
 
 #[test]
-fn what_will_not_do_is_named_with_file_and_line_or_setting() {
+fn invalid_profile_error_has_location() {
     for (from, to, why) in [
         (
             "segment_count = 6",
@@ -92,7 +92,7 @@ fn what_will_not_do_is_named_with_file_and_line_or_setting() {
 }
 
 #[test]
-fn a_syntax_error_is_placed_on_its_line() {
+fn syntax_error_has_line_number() {
     let error = Profile::parse("f", "name = \"a\"\n\n???")
         .unwrap_err()
         .to_string();
@@ -100,7 +100,7 @@ fn a_syntax_error_is_placed_on_its_line() {
 }
 
 #[test]
-fn an_unknown_name_lists_the_known_ones_and_a_missing_file_is_named() {
+fn unknown_profile_and_missing_file_are_reported() {
     let unknown = Profile::load("ssd").unwrap_err().to_string();
     assert!(
         unknown.contains("sata-ssd") && unknown.contains("\"ssd\""),
@@ -137,7 +137,7 @@ fn mutate(text: &str, seed: &mut u64) -> String {
 }
 
 #[test]
-fn mutated_profiles_are_refused_in_one_line_or_within_bounds() {
+fn mutated_profiles_fail_or_stay_within_bounds() {
     let mut seed = 10;
     let mut taken = 0;
     let texts: Vec<String> = Profile::built_in_names()

@@ -39,7 +39,7 @@ fn put_64(disk: Disk, rounds: &[[(f64, f64); 2]]) -> Results {
 }
 
 #[test]
-fn one_wild_round_moves_the_spread_and_not_the_median() {
+fn median_ignores_outlier_round() {
     let of = |numbers: &[f64]| Spread::of(numbers.iter().copied());
     let spread = of(&[100.0, 9000.0, 101.0]).unwrap();
     assert_eq!(
@@ -52,7 +52,7 @@ fn one_wild_round_moves_the_spread_and_not_the_median() {
 }
 
 #[test]
-fn a_ratio_is_formed_within_a_round() {
+fn ratio_is_computed_per_round() {
     // The machine's speed varies between rounds: the ratio of the medians would be 1.
     let rounds = [
         [(400.0, 1.0), (200.0, 1.0)],
@@ -70,7 +70,7 @@ fn a_ratio_is_formed_within_a_round() {
 }
 
 #[test]
-fn bars_are_judged_in_their_direction_and_on_their_disk() {
+fn goals_use_their_direction_and_disk() {
     let rounds = [[(250.0, 30.0), (100.0, 100.0)]; 3];
     let reached = |disk: Disk| -> Vec<(Figure, bool)> {
         let results = put_64(disk, &rounds);
@@ -91,7 +91,7 @@ fn bars_are_judged_in_their_direction_and_on_their_disk() {
 }
 
 #[test]
-fn a_busy_host_has_bars_of_its_own() {
+fn busy_host_has_separate_goals() {
     let mut results = put_64(Disk::Plain, &[[(90.0, 30.0), (100.0, 100.0)]; 3]);
     results.setup = Setup::BusyHost;
     let measured = results.on(Disk::Plain).next().unwrap();
@@ -107,7 +107,7 @@ fn a_busy_host_has_bars_of_its_own() {
 }
 
 #[test]
-fn another_stoa_has_a_ratio_of_its_own() {
+fn baseline_build_has_separate_ratio() {
     let mut results = put_64(Disk::Plain, &[[(200.0, 30.0), (100.0, 100.0)]; 2]);
     let at = (Disk::Plain, workload("put-64"));
     results.add(at, 1, BEFORE, sample(400.0, 30.0));
@@ -117,7 +117,7 @@ fn another_stoa_has_a_ratio_of_its_own() {
 }
 
 #[test]
-fn a_side_without_samples_reaches_nothing() {
+fn missing_samples_meet_no_goal() {
     let mut results = Results::default();
     let at = (Disk::Plain, workload("put-64"));
     results.add(at, 0, 0, sample(250.0, 30.0));

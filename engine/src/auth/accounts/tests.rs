@@ -31,7 +31,7 @@ fn with_root() -> Accounts {
 }
 
 #[test]
-fn they_count_only_with_a_root_that_has_its_role() {
+fn enabling_auth_requires_root_user_and_role() {
     let mut accounts = Accounts::default();
     assert_eq!(accounts.apply(&Change::Enable), Err(AuthError::NoRootUser));
     accounts = made([Change::AddUser(text(ROOT), User::default())]);
@@ -56,7 +56,7 @@ fn they_count_only_with_a_root_that_has_its_role() {
 }
 
 #[test]
-fn a_role_that_goes_goes_from_all_users() {
+fn deleting_role_revokes_it_from_users() {
     let mut accounts = made([
         Change::AddUser(text("a"), User::default()),
         Change::AddUser(text("b"), User::default()),
@@ -75,7 +75,7 @@ fn a_role_that_goes_goes_from_all_users() {
 }
 
 #[test]
-fn the_same_keys_are_permitted_otherwise_and_not_twice() {
+fn regranting_range_replaces_permission() {
     let mut accounts = made([
         Change::AddRole(text("r")),
         Change::GrantPermission(text("r"), permission(0, "k", "l")),

@@ -62,7 +62,7 @@ fn one(key: &'static str) -> KeyRange {
 }
 
 #[test]
-fn before_they_count_everybody_may_do_everything() {
+fn disabled_auth_permits_everything() {
     let mut node = Node::new();
     let guard = Guard::new(node.published.clone());
     let permit = guard.permit_if_auth_disabled().expect("nobody is asked");
@@ -73,7 +73,7 @@ fn before_they_count_everybody_may_do_everything() {
 }
 
 #[test]
-fn a_user_may_do_what_its_roles_permit() {
+fn permissions_follow_user_roles() {
     let node = secured();
     node.log_in("u", "t");
     let guard = Guard::new(node.published.clone());
@@ -92,7 +92,7 @@ fn a_user_may_do_what_its_roles_permit() {
 }
 
 #[test]
-fn a_token_that_names_former_accounts_is_old() {
+fn token_with_old_auth_revision_is_stale() {
     let mut node = secured();
     let guard = Guard::new(node.published.clone());
     let caller = Caller {
@@ -109,7 +109,7 @@ fn a_token_that_names_former_accounts_is_old() {
 }
 
 #[test]
-fn a_token_holds_as_long_as_it_is_used() {
+fn token_use_renews_its_ttl() {
     let node = secured();
     node.log_in("u", "t");
     let guard = Guard::new(node.published.clone());
@@ -124,7 +124,7 @@ fn a_token_holds_as_long_as_it_is_used() {
 }
 
 #[test]
-fn a_user_that_is_logged_out_is_so_on_all_cores() {
+fn logout_invalidates_tokens_on_all_cores() {
     let node = secured();
     node.log_in("u", "t");
     node.log_in(ROOT, "s");

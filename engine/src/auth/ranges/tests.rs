@@ -11,7 +11,7 @@ fn set(ranges: &[(&'static str, &'static str)]) -> Ranges {
 }
 
 #[test]
-fn ranges_that_touch_are_one() {
+fn adjacent_ranges_merge() {
     let all = set(&[("m", "p"), ("a", "c"), ("c", "f"), ("b", "d")]);
     assert!(all.covers(&range("a", "f")));
     assert!(all.covers(&range("a", "")) && all.covers(&range("e", "")));
@@ -20,14 +20,14 @@ fn ranges_that_touch_are_one() {
 }
 
 #[test]
-fn a_key_is_a_range_up_to_the_next_key() {
+fn single_key_covers_only_itself() {
     let all = set(&[("k", ""), ("k\0", "")]);
     assert!(all.covers(&range("k", "k\0\0")));
     assert!(!all.covers(&range("k", "k1")));
 }
 
 #[test]
-fn an_open_end_is_above_all_keys() {
+fn open_range_covers_all_later_keys() {
     let all = set(&[("k", "\0")]);
     assert!(all.covers(&range("k", "\0")) && all.covers(&range("z", "zz")));
     assert!(!all.covers(&range("j", "\0")));
@@ -36,7 +36,7 @@ fn an_open_end_is_above_all_keys() {
 }
 
 #[test]
-fn a_short_range_does_not_cut_a_long_one_off() {
+fn nested_range_does_not_shorten_outer() {
     let all = set(&[("a", "z"), ("b", "c")]);
     assert!(all.covers(&range("d", "e")));
     let all = set(&[("a", "\0"), ("b", "c")]);

@@ -27,7 +27,7 @@ fn now<F: Future>(future: F) -> F::Output {
 }
 
 #[test]
-fn waiting_senders_get_their_places_in_the_order_they_came() {
+fn blocked_senders_are_served_fifo() {
     let (tx, mut rx) = LocalMpsc::channel(1);
     now(tx.send(0)).unwrap();
     let mut first = pin!(tx.send(1));
@@ -49,7 +49,7 @@ fn waiting_senders_get_their_places_in_the_order_they_came() {
 }
 
 #[test]
-fn a_cancelled_sender_passes_its_place_on() {
+fn cancelled_sender_yields_its_slot() {
     let (tx, mut rx) = LocalMpsc::channel(1);
     now(tx.send(0)).unwrap();
     let mut first = Box::pin(tx.send(1));
@@ -62,7 +62,7 @@ fn a_cancelled_sender_passes_its_place_on() {
 }
 
 #[test]
-fn dropping_the_receiver_drops_what_is_queued_and_fails_waiting_sends() {
+fn dropping_receiver_drops_queue_and_fails_sends() {
     let (tx, rx) = LocalMpsc::channel(1);
     let (answer, mut waits) = LocalOneshot::channel::<u8>();
     now(tx.send(Some(answer))).ok().unwrap();
@@ -75,7 +75,7 @@ fn dropping_the_receiver_drops_what_is_queued_and_fails_waiting_sends() {
 }
 
 #[test]
-fn a_lock_is_handed_on_in_order_and_past_those_who_gave_up() {
+fn mutex_is_fifo_and_skips_cancelled_waiters() {
     let lock = LocalMutex::new(0);
     let guard = now(lock.lock());
     let mut first = Box::pin(lock.lock());
@@ -93,7 +93,7 @@ fn a_lock_is_handed_on_in_order_and_past_those_who_gave_up() {
 }
 
 #[test]
-fn a_watched_value_reports_a_change_once_and_the_end_after_it() {
+fn watch_reports_change_once_then_close() {
     let (tx, mut rx) = LocalWatch::channel(1);
     assert!(poll(&mut pin!(rx.changed())).is_pending());
     tx.send(2).unwrap();
@@ -108,7 +108,7 @@ fn a_watched_value_reports_a_change_once_and_the_end_after_it() {
 }
 
 #[test]
-fn an_unread_answer_is_dropped_with_its_receiver() {
+fn oneshot_value_is_dropped_with_receiver() {
     struct Dropped(Rc<Cell<bool>>);
     impl Drop for Dropped {
         fn drop(&mut self) {

@@ -59,7 +59,7 @@ fn outcomes(make: impl Fn(&MemoryDisk)) -> BTreeSet<Vec<u8>> {
 }
 
 #[test]
-fn passes_the_suite_stepping_and_immediate() {
+fn passes_disk_suite_in_both_modes() {
     for immediate in [false, true] {
         let disk = MemoryDisk::new(1);
         disk.set_immediate(immediate);
@@ -68,7 +68,7 @@ fn passes_the_suite_stepping_and_immediate() {
 }
 
 #[test]
-fn what_is_synced_survives_and_what_is_not_tears_by_sector() {
+fn unsynced_writes_tear_by_sector() {
     let kept = outcomes(|disk| {
         run(disk, async {
             let file = prepare(disk).await;
@@ -94,7 +94,7 @@ fn what_is_synced_survives_and_what_is_not_tears_by_sector() {
 }
 
 #[test]
-fn a_durable_write_survives_when_it_returns_and_may_tear_before() {
+fn durable_write_survives_only_after_return() {
     let kept = outcomes(|disk| {
         run(disk, async {
             prepare(disk).await;
@@ -118,7 +118,7 @@ fn a_durable_write_survives_when_it_returns_and_may_tear_before() {
 }
 
 #[test]
-fn a_sync_covers_only_what_completed_before_it_was_asked_for() {
+fn sync_covers_only_completed_writes() {
     let seen = outcomes(|disk| {
         run(disk, async {
             let file = prepare(disk).await;
@@ -130,7 +130,7 @@ fn a_sync_covers_only_what_completed_before_it_was_asked_for() {
 }
 
 #[test]
-fn names_are_volatile_until_the_directory_is_synced() {
+fn directory_entries_need_directory_sync() {
     let mut seen = BTreeSet::new();
     for seed in 0..100 {
         let disk = MemoryDisk::new(seed);
@@ -165,7 +165,7 @@ fn names_are_volatile_until_the_directory_is_synced() {
 }
 
 #[test]
-fn handles_die_in_a_crash_and_pending_operations_fail() {
+fn crash_invalidates_open_handles() {
     let disk = MemoryDisk::new(5);
     let file = run(&disk, prepare(&disk));
     disk.crash();
@@ -176,7 +176,7 @@ fn handles_die_in_a_crash_and_pending_operations_fail() {
 }
 
 #[test]
-fn faults_are_felt_once_and_a_failed_sync_keeps_nothing_for_good() {
+fn injected_faults_fire_once_and_failed_sync_loses_data() {
     let seen = outcomes(|disk| {
         run(disk, async {
             let file = prepare(disk).await;
@@ -200,7 +200,7 @@ fn faults_are_felt_once_and_a_failed_sync_keeps_nothing_for_good() {
 }
 
 #[test]
-fn a_full_disk_refuses_growth_and_takes_space_back() {
+fn full_disk_rejects_growth_until_space_is_freed() {
     let disk = MemoryDisk::new(1);
     run(&disk, async {
         let file = prepare(&disk).await;
@@ -216,7 +216,7 @@ fn a_full_disk_refuses_growth_and_takes_space_back() {
 }
 
 #[test]
-fn an_ignored_sync_succeeds_and_keeps_nothing() {
+fn ignored_sync_persists_nothing() {
     let seen = outcomes(|disk| {
         run(disk, async {
             let file = prepare(disk).await;
@@ -229,7 +229,7 @@ fn an_ignored_sync_succeeds_and_keeps_nothing() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_trace_and_another_seed_another() {
+fn trace_is_deterministic_per_seed() {
     let trace = |seed| {
         let disk = MemoryDisk::new(seed);
         run(&disk, async {

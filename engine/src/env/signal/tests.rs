@@ -94,7 +94,7 @@ fn all_done(requests: &[u32]) -> bool {
 }
 
 #[test]
-fn a_request_at_any_step_of_a_worker_is_worked_off() {
+fn no_wakeup_is_lost_at_any_step() {
     for first in 0..16 {
         assert!(all_done(&[first]), "one request before step {first}");
         for second in first..16 {
@@ -107,7 +107,7 @@ fn a_request_at_any_step_of_a_worker_is_worked_off() {
 }
 
 #[test]
-fn everybody_who_waits_for_a_change_is_woken_by_it() {
+fn notify_wakes_all_waiters() {
     let shared = Rc::new((Signal::default(), Cell::new(0)));
     let waiter = |wanted: u32| {
         let shared = shared.clone();
@@ -126,7 +126,7 @@ fn everybody_who_waits_for_a_change_is_woken_by_it() {
 }
 
 #[test]
-fn who_waits_no_more_is_not_kept() {
+fn dropped_waiters_are_removed() {
     let signal = Signal::default();
     let mut context = Context::from_waker(Waker::noop());
     let mut stays = Box::pin(signal.until(|| None::<()>));

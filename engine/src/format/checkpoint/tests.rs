@@ -55,7 +55,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn a_manifest_of_version_2_keeps_its_bytes() {
+fn manifest_v2_golden_bytes() {
     let image = manifest().encode();
     let used = image.iter().rposition(|byte| *byte != 0).unwrap() + 1;
     assert_eq!(hex(&image[..used]), GOLDEN_MANIFEST);
@@ -63,7 +63,7 @@ fn a_manifest_of_version_2_keeps_its_bytes() {
 }
 
 #[test]
-fn a_manifest_of_version_1_is_refused_by_name() {
+fn manifest_v1_is_rejected_as_older() {
     let mut image = manifest().encode();
     put(&mut image, 8, 1u16.to_le_bytes());
     let crc = crc32c::crc32c(&image[..28]);
@@ -75,7 +75,7 @@ fn a_manifest_of_version_1_is_refused_by_name() {
 }
 
 #[test]
-fn any_flipped_bit_or_cut_of_the_manifest_is_found_and_the_file_named() {
+fn manifest_bit_flips_and_truncation_are_detected() {
     let mut image = manifest().encode();
     for at in 0..image.len() {
         for bit in 0..8 {
@@ -95,13 +95,13 @@ fn any_flipped_bit_or_cut_of_the_manifest_is_found_and_the_file_named() {
 }
 
 #[test]
-fn an_index_header_of_version_1_keeps_its_bytes() {
+fn index_header_v1_golden_bytes() {
     assert_eq!(hex(&head().encode()), GOLDEN_HEAD);
     head().check(PATH, &head().encode()).unwrap();
 }
 
 #[test]
-fn an_index_header_of_another_file_is_refused() {
+fn mismatched_index_header_is_rejected() {
     let bytes = head().encode();
     let others = [
         IndexHead {
@@ -134,7 +134,7 @@ fn an_index_header_of_another_file_is_refused() {
 }
 
 #[test]
-fn a_newer_index_says_so() {
+fn newer_index_version_is_reported() {
     let mut bytes = head().encode();
     put(&mut bytes, 8, 2u16.to_le_bytes());
     let crc = crc32c::crc32c(&bytes[..60]);
@@ -151,7 +151,7 @@ fn a_newer_index_says_so() {
 }
 
 #[test]
-fn a_chunk_of_version_1_keeps_its_bytes() {
+fn chunk_v1_golden_bytes() {
     let files = vec![FileImage {
         number: 2,
         blocks: 300,
@@ -181,7 +181,7 @@ fn a_chunk_of_version_1_keeps_its_bytes() {
 }
 
 #[test]
-fn numbers_come_back_and_cut_or_endless_ones_do_not() {
+fn varints_round_trip_and_reject_malformed() {
     for value in [0, 1, 127, 128, 1 << 35, u64::MAX - 1, u64::MAX] {
         let mut bytes = Vec::new();
         varint::put(&mut bytes, value);
@@ -198,7 +198,7 @@ fn resealed(random: &mut Random, image: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn mutated_manifests_are_refused_or_make_sense() {
+fn mutated_manifests_fail_or_round_trip() {
     let image = manifest().encode();
     let used = image.iter().rposition(|byte| *byte != 0).unwrap() + 1;
     mutate::feed(4, 5_000, &[&image[..used]], |bytes| {
@@ -247,7 +247,7 @@ fn mutated_index_headers_and_chunks_are_refused() {
 }
 
 #[test]
-fn mutated_footers_are_refused_or_mean_what_they_say() {
+fn mutated_footers_fail_or_round_trip() {
     let file = |number| FileImage {
         number,
         blocks: 300,

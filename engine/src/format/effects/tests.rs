@@ -66,13 +66,13 @@ fn read(bytes: Bytes) -> Result<(u64, Vec<Record>), Broken> {
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn batch_round_trip() {
     let (bytes, records) = sample();
     assert_eq!(read(bytes).unwrap(), (4, records));
 }
 
 #[test]
-fn bytes_on_disk_stay_as_they_are() {
+fn batch_golden_bytes() {
     let (bytes, _) = sample();
     let hex: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
     assert_eq!(
@@ -86,7 +86,7 @@ fn bytes_on_disk_stay_as_they_are() {
 }
 
 #[test]
-fn every_cut_and_every_flipped_tag_is_refused_without_panic() {
+fn truncated_or_flipped_batches_are_detected() {
     let (bytes, records) = sample();
     for cut in 0..bytes.len() {
         assert!(read(bytes.slice(..cut)).is_err(), "cut at {cut}");
@@ -104,7 +104,7 @@ fn every_cut_and_every_flipped_tag_is_refused_without_panic() {
 }
 
 #[test]
-fn mutated_batches_are_refused_or_read_to_their_end() {
+fn mutated_batches_fail_or_round_trip() {
     let (bytes, _) = sample();
     let mut read_whole = 0;
     mutate::feed(11, 20_000, &[&bytes], |input| {
@@ -147,7 +147,7 @@ fn mutated_batches_are_refused_or_read_to_their_end() {
 }
 
 #[test]
-fn a_large_put_and_its_pieces_are_read_back_and_broken_ones_are_refused() {
+fn split_put_round_trips_and_rejects_truncation() {
     let put = Put {
         create_revision: 2,
         version: 3,

@@ -30,7 +30,7 @@ fn sample() -> Vec<u8> {
 }
 
 #[test]
-fn the_bytes_are_these() {
+fn frame_golden_bytes() {
     // Changing these bytes changes the format and requires a new version in the segment header.
     #[rustfmt::skip]
     let golden: [u8; 72] = [
@@ -48,7 +48,7 @@ fn the_bytes_are_these() {
 }
 
 #[test]
-fn what_was_written_is_read() {
+fn frame_round_trip() {
     let mut bytes = sample();
     bytes.extend([0xff; 40]);
     let frame = parse(&bytes, 11, 12).unwrap();
@@ -61,7 +61,7 @@ fn what_was_written_is_read() {
 }
 
 #[test]
-fn a_mark_changes_neither_crc_nor_chain() {
+fn durable_mark_keeps_frame_crc() {
     let mut bytes = sample();
     let before = parse(&bytes, 11, 12).unwrap();
     mark(&mut bytes, 5);
@@ -70,7 +70,7 @@ fn a_mark_changes_neither_crc_nor_chain() {
 }
 
 #[test]
-fn every_flipped_bit_is_seen() {
+fn every_bit_flip_is_detected() {
     let good = sample();
     for at in 0..HEAD_BYTES + 5 {
         for bit in 0..8 {
@@ -82,7 +82,7 @@ fn every_flipped_bit_is_seen() {
 }
 
 #[test]
-fn a_frame_is_valid_only_in_its_own_segment_and_only_whole() {
+fn foreign_or_truncated_frame_is_rejected() {
     let bytes = sample();
     assert!(parse(&bytes, 11, 12).is_some());
     assert_eq!(parse(&bytes, 10, 12), None);
@@ -94,7 +94,7 @@ fn a_frame_is_valid_only_in_its_own_segment_and_only_whole() {
 }
 
 #[test]
-fn mutated_frames_are_taken_only_where_nothing_that_counts_has_changed() {
+fn mutated_frames_fail_or_are_unchanged() {
     let good = sample();
     let whole = parse(&good, 11, 12).unwrap();
     let used = HEAD_BYTES + whole.len;
@@ -107,7 +107,7 @@ fn mutated_frames_are_taken_only_where_nothing_that_counts_has_changed() {
 }
 
 #[test]
-fn a_head_is_read_without_its_payload_and_only_whole() {
+fn header_parses_without_payload() {
     let good = sample();
     let mut bad = good.clone();
     bad[HEAD_BYTES] ^= 1;
@@ -123,7 +123,7 @@ fn a_head_is_read_without_its_payload_and_only_whole() {
 }
 
 #[test]
-fn a_head_lies_within_one_sector() {
+fn header_never_spans_sectors() {
     let places = [
         (0, 0),
         (440, 440),

@@ -6,7 +6,7 @@ use testkit::mutate;
 use super::*;
 
 #[test]
-fn bytes_are_those_of_the_go_marshaller() {
+fn encoding_matches_go_protobuf() {
     let kv = KvFields {
         key: b"foo",
         create_revision: 2,
@@ -28,7 +28,7 @@ fn bytes_are_those_of_the_go_marshaller() {
 }
 
 #[test]
-fn zero_and_empty_fields_are_left_out() {
+fn default_fields_are_omitted() {
     let mut out = Vec::new();
     KvFields {
         key: b"k",
@@ -39,7 +39,7 @@ fn zero_and_empty_fields_are_left_out() {
 }
 
 #[test]
-fn varint_lengths_are_right_at_every_step() {
+fn varint_len_matches_encoding() {
     for bits in 0..64 {
         for value in [1u64 << bits, (1u64 << bits) - 1, u64::MAX >> bits] {
             let mut out = Vec::new();
@@ -53,7 +53,7 @@ fn varint_lengths_are_right_at_every_step() {
 }
 
 #[test]
-fn an_entry_reads_back() {
+fn entry_round_trip() {
     let value = vec![7; 300];
     let kv = KvFields {
         key: b"some/key",
@@ -74,7 +74,7 @@ fn an_entry_reads_back() {
 }
 
 #[test]
-fn mutated_entries_are_refused_or_read_back_the_same() {
+fn mutated_entries_fail_or_round_trip() {
     let kv = KvFields {
         key: b"some/key",
         create_revision: 9,

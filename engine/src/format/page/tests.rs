@@ -47,7 +47,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn a_page_of_version_1_keeps_its_bytes() {
+fn page_v1_golden_bytes() {
     let page = page(&[record(b"key-a", 5, b"value-1"), record(b"b", 6, b"")]);
     let image = page.image();
     assert_eq!(image.len(), BLOCK_BYTES);
@@ -57,7 +57,7 @@ fn a_page_of_version_1_keeps_its_bytes() {
 }
 
 #[test]
-fn records_come_back_as_they_were_sealed() {
+fn records_round_trip() {
     let long = vec![7; 9000];
     let records = [
         record(b"a", 5, b"one"),
@@ -83,7 +83,7 @@ fn records_come_back_as_they_were_sealed() {
 }
 
 #[test]
-fn a_value_is_a_slice_of_its_page() {
+fn value_is_zero_copy_slice_of_page() {
     let page = page(&[record(b"a", 5, b"some value")]);
     let value = page.value(0).unwrap();
     assert!(page.image().as_ptr_range().contains(&value.as_ptr()));
@@ -92,7 +92,7 @@ fn a_value_is_a_slice_of_its_page() {
 }
 
 #[test]
-fn a_page_at_an_odd_address_is_read() {
+fn unaligned_page_is_readable() {
     let written = page(&[record(b"key", 5, b"value")]);
     let mut shifted = vec![0; 3];
     shifted.extend_from_slice(written.image());
@@ -108,7 +108,7 @@ fn a_page_at_an_odd_address_is_read() {
 }
 
 #[test]
-fn a_value_larger_than_a_page_has_one_of_its_own() {
+fn oversized_value_gets_larger_page() {
     let value = vec![3; PAGE_BYTES * 2];
     let page = page(&[record(b"key", 5, &value)]);
     assert!(page.image().len() > PAGE_BYTES * 2);
@@ -116,7 +116,7 @@ fn a_value_larger_than_a_page_has_one_of_its_own() {
 }
 
 #[test]
-fn the_room_of_a_page_is_what_its_size_allows() {
+fn full_page_fits_page_size() {
     let key = [1; 13];
     let value = vec![2; 1000];
     let count = PAGE_CAPACITY_BYTES / record_bytes(key.len(), value.len());
@@ -128,7 +128,7 @@ fn the_room_of_a_page_is_what_its_size_allows() {
 }
 
 #[test]
-fn any_flipped_bit_is_found_and_its_page_named() {
+fn bit_flips_are_detected_with_location() {
     let image = page(&[record(b"key-a", 5, b"value-1"), record(b"b", 6, b"2")]);
     let mut image = image.image().to_vec();
     for at in 0..image.len() {
@@ -144,7 +144,7 @@ fn any_flipped_bit_is_found_and_its_page_named() {
 }
 
 #[test]
-fn a_page_cut_anywhere_is_found() {
+fn truncated_page_is_detected() {
     let image = page(&[record(b"key-a", 5, &[1; 5000])]);
     for len in 0..image.image().len() {
         assert!(
@@ -155,7 +155,7 @@ fn a_page_cut_anywhere_is_found() {
 }
 
 #[test]
-fn a_page_of_another_place_is_found() {
+fn misplaced_page_is_detected() {
     let image = page(&[record(b"key-a", 5, b"value")]);
     for other in [
         PageLocation {
@@ -187,7 +187,7 @@ fn a_page_of_another_place_is_found() {
 }
 
 #[test]
-fn a_newer_page_says_so() {
+fn newer_page_version_is_reported() {
     let mut image = page(&[record(b"key-a", 5, b"value")]).image().to_vec();
     put(&mut image, 8, 9u16.to_le_bytes());
     reseal(&mut image);
@@ -201,7 +201,7 @@ fn a_newer_page_says_so() {
 }
 
 #[test]
-fn wrong_fields_under_right_checksums_are_refused() {
+fn invalid_fields_with_valid_checksum_are_rejected() {
     let good = page(&[record(b"a", 5, b"1"), record(b"b", 6, b"2")])
         .image()
         .to_vec();
@@ -234,7 +234,7 @@ fn records_out_of_order_are_refused() {
 }
 
 #[test]
-fn mutated_pages_under_right_checksums_are_refused_or_can_be_read() {
+fn mutated_pages_with_valid_checksum_are_safe() {
     let records = [
         record(b"a", 5, b"1"),
         record(b"key/long", 6, &[7; 300]),

@@ -10,7 +10,7 @@ fn stamped(segment: u64, offset: u64) -> Vec<u8> {
 }
 
 #[test]
-fn the_bytes_are_these() {
+fn stamp_golden_bytes() {
     // Changing these bytes changes the format and requires a new version in the segment header.
     let mut sectors = vec![0; 2 * SECTOR_BYTES];
     stamp(&mut sectors, 0x0000_0001_0000_0203, 4096);
@@ -30,7 +30,7 @@ fn the_bytes_are_these() {
 }
 
 #[test]
-fn a_stamp_tells_this_use_of_a_file_from_those_before() {
+fn stamp_distinguishes_current_stale_and_damaged() {
     let sector = stamped(9, 8192);
     assert_eq!(written(&sector, 9, 8192), Written::Now);
     assert_eq!(written(&sector, 10, 8192), Written::Before);
@@ -49,7 +49,7 @@ fn a_stamp_tells_this_use_of_a_file_from_those_before() {
 }
 
 #[test]
-fn data_goes_on_over_the_stamps() {
+fn data_round_trips_around_stamps() {
     let data: Vec<u8> = (0..3000).map(|n: usize| (n * 7) as u8).collect();
     for at in [0, 1, 440, 503, 504, 1000] {
         let mut sectors = vec![0xff; 8 * SECTOR_BYTES];

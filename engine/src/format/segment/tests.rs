@@ -25,7 +25,7 @@ fn sample() -> Vec<u8> {
 }
 
 #[test]
-fn the_bytes_are_these() {
+fn header_golden_bytes() {
     // Changing these bytes changes the format and requires a new version.
     #[rustfmt::skip]
     let golden: [u8; 80] = [
@@ -52,7 +52,7 @@ fn the_bytes_are_these() {
 }
 
 #[test]
-fn one_damaged_copy_is_survived_and_two_are_not() {
+fn header_survives_one_damaged_copy() {
     let good = sample();
     let Found::Header(header, seed) = Header::parse(&good) else {
         panic!("no header")
@@ -77,7 +77,7 @@ fn one_damaged_copy_is_survived_and_two_are_not() {
 }
 
 #[test]
-fn a_later_version_is_told_from_damage() {
+fn newer_version_is_not_corruption() {
     let mut block = sample();
     for at in [8, 2056] {
         block[at] = 3;
@@ -86,7 +86,7 @@ fn a_later_version_is_told_from_damage() {
 }
 
 #[test]
-fn an_earlier_version_is_told_from_damage() {
+fn older_version_is_not_corruption() {
     let mut block = sample();
     for at in [0, 2048] {
         block[at + 8] = 1;
@@ -97,7 +97,7 @@ fn an_earlier_version_is_told_from_damage() {
 }
 
 #[test]
-fn mutated_headers_are_the_same_or_none() {
+fn mutated_headers_fail_or_are_unchanged() {
     let good = sample();
     let mut random = Random(2);
     let mut survived = 0;

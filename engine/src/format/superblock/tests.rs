@@ -27,7 +27,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn a_superblock_of_version_1_keeps_its_bytes() {
+fn superblock_v1_golden_bytes() {
     let payload = KIND.decode(NAME, &block().encode()).unwrap();
     let image = FORMER_KIND.encode(&payload);
     let used = image.iter().rposition(|byte| *byte != 0).unwrap() + 1;
@@ -36,7 +36,7 @@ fn a_superblock_of_version_1_keeps_its_bytes() {
 }
 
 #[test]
-fn any_flipped_bit_or_cut_is_found_and_the_file_named() {
+fn bit_flips_and_truncation_are_detected() {
     let mut image = block().encode();
     for at in 0..image.len() {
         for bit in 0..8 {
@@ -56,7 +56,7 @@ fn any_flipped_bit_or_cut_is_found_and_the_file_named() {
 }
 
 #[test]
-fn a_newer_superblock_says_so() {
+fn newer_superblock_version_is_reported() {
     let mut image = block().encode();
     put(&mut image, 8, 3u16.to_le_bytes());
     let crc = crc32c::crc32c(&image[..28]);
@@ -113,7 +113,7 @@ fn crash_at(seed: u64, at: u64, ignored: Option<usize>) -> Result<bool, String> 
 }
 
 #[test]
-fn a_crash_anywhere_leaves_none_or_a_whole_one() {
+fn creation_is_crash_atomic() {
     for seed in 0..40 {
         let through = (1..100)
             .find(|at| crash_at(seed, *at, None).unwrap())
@@ -123,7 +123,7 @@ fn a_crash_anywhere_leaves_none_or_a_whole_one() {
 }
 
 #[test]
-fn each_sync_of_the_creation_is_needed() {
+fn creation_needs_every_sync() {
     // Root and `pages`, the file, and the root again.
     for ignored in 0..4 {
         let fails = |seed| (1..30).any(|at| crash_at(seed, at, Some(ignored)).is_err());
@@ -136,7 +136,7 @@ const GOLDEN: &str = "\
     00000000020000007878ffffffffffff01000000302e312e30ffffff";
 
 #[test]
-fn mutated_superblocks_are_refused_or_make_sense() {
+fn mutated_superblocks_fail_or_round_trip() {
     let image = block().encode();
     let used = image.iter().rposition(|byte| *byte != 0).unwrap() + 1;
     mutate::feed(9, 5_000, &[&image[..used]], |bytes| {

@@ -31,7 +31,7 @@ fn members() -> Members {
 }
 
 #[test]
-fn entries_come_back_as_they_went() {
+fn entries_round_trip() {
     let payloads = [
         Payload::Blank,
         Payload::Batch(Bytes::from_static(b"batch")),
@@ -55,7 +55,7 @@ fn entries_come_back_as_they_went() {
 
 /// Those are the founders, whatever has changed since.
 #[test]
-fn the_members_that_format_2_kept_above_group_0_are_not_taken_for_voters() {
+fn format_2_members_above_group_0_are_ignored() {
     let (group, image) = (GroupId(1), put_members(&members()));
     let entry = read_entry(&head(group, MEMBERSHIP, AT), image.clone()).unwrap();
     assert_eq!(entry.payload, Payload::Blank);
@@ -66,7 +66,7 @@ fn the_members_that_format_2_kept_above_group_0_are_not_taken_for_voters() {
 }
 
 #[test]
-fn votes_come_back_as_they_went() {
+fn votes_round_trip() {
     let (head, mut bytes) = vote_frame(GroupId(1), VOTE_OF_7);
     assert_eq!(read_vote(&head, &bytes), Some((VOTE_OF_7, false)));
     // Early versions set this byte if the candidate had won.
@@ -76,7 +76,7 @@ fn votes_come_back_as_they_went() {
 }
 
 #[test]
-fn cut_members_are_refused() {
+fn truncated_membership_is_rejected() {
     let members = members();
     let bytes = put_members(&members);
     // Records from early versions end at these two offsets.
@@ -92,7 +92,7 @@ fn cut_members_are_refused() {
 }
 
 #[test]
-fn mutated_payloads_are_refused_or_come_back_as_they_are_read() {
+fn mutated_payloads_fail_or_round_trip() {
     let members = put_members(&members());
     let (_, vote) = vote_frame(GroupId(1), VOTE_OF_7);
     mutate::feed(13, 20_000, &[&members, &vote], |bytes| {

@@ -21,7 +21,7 @@ fn take_vote(log: &mut GroupLog, vote: Vote) {
 }
 
 #[test]
-fn the_greatest_vote_counts_whatever_is_restated_behind_it() {
+fn highest_vote_wins_on_replay() {
     let mut log = GroupLog::default();
     let vote = |term, member| Vote { term, member };
     for (term, member) in [(4, 7), (5, 8), (4, 7), (5, 9)] {
@@ -32,7 +32,7 @@ fn the_greatest_vote_counts_whatever_is_restated_behind_it() {
 }
 
 #[test]
-fn a_truncation_to_the_first_entry_keeps_it_and_one_to_nothing_does_not() {
+fn truncation_distinguishes_first_entry_from_none() {
     let first = LogId::default();
     for (left, expected) in [(Some(first), vec![first]), (None, vec![])] {
         let mut log = GroupLog::default();
@@ -46,7 +46,7 @@ fn a_truncation_to_the_first_entry_keeps_it_and_one_to_nothing_does_not() {
 }
 
 #[test]
-fn a_log_begins_anew_only_where_the_checkpoint_does_not_go_on_from_it() {
+fn log_resets_only_if_checkpoint_diverges() {
     let id = |term, index| LogId { term, index };
     let log = || {
         let entries = [id(0, 0), id(1, 1), id(1, 2), id(2, 3)];
@@ -105,7 +105,7 @@ fn a_gap_is_closed_if_the_checkpoint_covers_it() {
 }
 
 #[test]
-fn truncated_entries_do_not_return_when_only_their_lane_is_left() {
+fn truncated_entries_stay_gone_after_lane_release() {
     let purged = codec::head(GROUP, codec::PURGED, LogId { term: 2, index: 2 });
     let stale = || (0..5).map(|index| blank(1, index));
     assert!(replayed(stale().chain([purged])).entries.is_empty());

@@ -134,7 +134,7 @@ fn read(disk: &MemoryDisk, image: ShardImage) -> Result<Entries, CheckpointError
 }
 
 #[test]
-fn entries_come_back_and_page_files_are_counted() {
+fn index_round_trips_and_counts_page_files() {
     for keys in [0, 1, 2, 30_000] {
         let disk = disk();
         let entries = entries(keys);
@@ -162,7 +162,7 @@ fn entries_come_back_and_page_files_are_counted() {
 }
 
 #[test]
-fn a_key_with_very_many_versions_comes_back_whole() {
+fn key_with_many_versions_spans_chunks() {
     let disk = disk();
     let mut entries = entries(3);
     entries[1].1 = (1..20_000)
@@ -188,7 +188,7 @@ fn an_index_is_written_in_large_bounded_writes() {
 }
 
 #[test]
-fn a_value_without_a_page_a_wrong_order_and_an_unknown_file_are_refused() {
+fn writer_rejects_invalid_entries() {
     let disk = disk();
     let mut writer = disk
         .run(IndexWriter::create(&disk, head()))
@@ -220,7 +220,7 @@ fn a_value_without_a_page_a_wrong_order_and_an_unknown_file_are_refused() {
 }
 
 #[test]
-fn any_flipped_bit_or_cut_of_an_index_is_found_with_file_and_offset() {
+fn index_corruption_reports_file_and_offset() {
     let disk = disk();
     let summary = write(&disk, &entries(3000));
     let image = image(&summary);
@@ -253,7 +253,7 @@ fn only_this_image_reads(disk: &MemoryDisk, image: ShardImage) {
 }
 
 #[test]
-fn every_flipped_bit_of_a_small_index_is_found() {
+fn small_index_detects_every_bit_flip() {
     let disk = disk();
     let image = image(&write(&disk, &entries(9)));
     for at in 0..image.index_bytes {
@@ -301,7 +301,7 @@ fn rearranged(entries: &Entries, arrange: &dyn Fn(&mut Vec<Vec<u8>>)) -> MemoryD
 }
 
 #[test]
-fn a_lost_doubled_or_moved_chunk_is_found() {
+fn missing_duplicate_or_reordered_chunk_is_detected() {
     let entries = entries(9000);
     let whole = disk();
     let image = image(&write(&whole, &entries));
@@ -344,7 +344,7 @@ fn a_lost_doubled_or_moved_chunk_is_found() {
 }
 
 #[test]
-fn a_fresh_directory_has_no_manifest_and_leftovers_go() {
+fn leftovers_without_manifest_are_removed() {
     let empty = MemoryDisk::new(1);
     empty.set_immediate(true);
     assert_eq!(
@@ -377,7 +377,7 @@ fn manifest(generation: u64) -> Manifest {
 }
 
 #[test]
-fn a_damaged_or_foreign_manifest_is_named_and_nothing_is_removed() {
+fn bad_manifest_is_reported_and_deletes_nothing() {
     let disk = disk();
     write(&disk, &entries(3));
     disk.run(commit(&disk, &manifest(4))).unwrap().unwrap();
@@ -405,7 +405,7 @@ fn a_damaged_or_foreign_manifest_is_named_and_nothing_is_removed() {
 }
 
 #[test]
-fn a_full_disk_fails_the_checkpoint_and_keeps_the_former() {
+fn full_disk_keeps_previous_checkpoint() {
     let disk = disk();
     write(&disk, &entries(3));
     disk.run(commit(&disk, &manifest(4))).unwrap().unwrap();
@@ -438,7 +438,7 @@ fn a_full_disk_fails_the_checkpoint_and_keeps_the_former() {
 #[test]
 #[ignore = "a measurement"]
 #[allow(clippy::disallowed_methods, clippy::print_stdout)]
-fn a_million_keys() {
+fn million_key_index_timing() {
     let disk = disk();
     let entries = entries(1_000_000);
     let start = std::time::Instant::now();
@@ -458,7 +458,7 @@ fn a_million_keys() {
 /// Some file systems need free space to change a directory. If that error were retryable after the
 /// rename, the caller would assume the old checkpoint is current and remove the new one's files.
 #[test]
-fn a_manifest_that_has_its_name_is_in_force_on_a_full_disk() {
+fn enospc_after_manifest_rename_is_fatal() {
     let disk = disk();
     let replace = async |generation| {
         let image = manifest(generation).encode();
@@ -474,7 +474,7 @@ fn a_manifest_that_has_its_name_is_in_force_on_a_full_disk() {
 }
 
 #[test]
-fn a_checkpoint_holds_whose_former_files_cannot_be_removed() {
+fn commit_survives_failed_cleanup() {
     let disk = disk();
     let former = index_path(1, ShardId(0));
     disk.run(disk.open(&former, OpenMode::CREATE))

@@ -100,7 +100,7 @@ fn all(walk: &mut DumpWalk, index: &Index, values: bool) -> Vec<(DumpHead, Vec<u
 }
 
 #[test]
-fn a_dump_is_what_the_last_compaction_left() {
+fn dump_matches_compacted_model() {
     for seed in 0..200 {
         let mut rng = StdRng::seed_from_u64(seed);
         let (mut index, bucket) = random(&mut rng, 60);

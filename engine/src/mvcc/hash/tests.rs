@@ -202,7 +202,7 @@ impl World {
 }
 
 #[test]
-fn it_is_the_hash_that_etcd_computes() {
+fn hash_matches_etcd_model() {
     for seed in 0..60 {
         let mut world = World::new(seed);
         for _ in 0..60 {
@@ -217,7 +217,7 @@ fn it_is_the_hash_that_etcd_computes() {
 }
 
 #[test]
-fn one_put_hashes_to_these_bytes() {
+fn single_put_golden_hash() {
     let mut index = Index::new();
     let version = Version {
         revision: Revision::new(2, 0),
@@ -237,7 +237,7 @@ fn one_put_hashes_to_these_bytes() {
 }
 
 #[test]
-fn a_walk_that_a_compaction_overtakes_says_so() {
+fn compaction_aborts_hash_walk() {
     // Overtaken before the keys are gathered, among the keys, and among the records.
     for steps in [0, 5, 20] {
         let mut world = World::new(1);
@@ -269,7 +269,7 @@ fn a_walk_that_a_compaction_overtakes_says_so() {
 
 /// The store may exceed memory, so pages must be releasable as soon as a step makes progress.
 #[test]
-fn a_walk_needs_few_pages_at_a_time() {
+fn hash_walk_pins_few_pages() {
     let mut index = Index::new();
     for n in 0..2000_i64 {
         let slot = PageSlot {
@@ -313,7 +313,7 @@ fn a_walk_needs_few_pages_at_a_time() {
 }
 
 #[test]
-fn a_step_over_large_values_ends_early() {
+fn hash_step_is_bounded_by_bytes() {
     let (mut index, value) = (Index::new(), Bytes::from(vec![0; READ_TURN_BYTES / 2]));
     for n in 2..10 {
         let (revision, value) = (Revision::new(n, 0), Value::Staged(value.clone()));

@@ -61,7 +61,7 @@ mod tests {
     use super::append;
 
     #[test]
-    fn two_pieces_have_the_crc_of_both() {
+    fn combined_crc_matches_concatenation() {
         let bytes: Vec<u8> = (0..=u8::MAX).cycle().take(5000).collect();
         for cut in [0, 1, 2, 3, 255, 256, 4099, 5000] {
             let (first, second) = bytes.split_at(cut);

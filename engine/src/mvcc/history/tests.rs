@@ -14,7 +14,7 @@ fn change(n: i64) -> Change {
 }
 
 #[test]
-fn it_is_a_queue_that_can_be_searched_at_every_length() {
+fn history_matches_deque_model() {
     let mut history = History::default();
     let mut model = VecDeque::new();
     let mut next = 0;

@@ -31,7 +31,7 @@ fn unsealed(index: &Index, upto: i64, most: usize) -> Vec<(Unsealed, Key, Versio
 }
 
 #[test]
-fn it_agrees_with_a_naive_model_under_random_operations() {
+fn index_matches_model() {
     let seeds = std::env::var("STOA_SEEDS")
         .ok()
         .and_then(|s| s.parse().ok())
@@ -95,7 +95,7 @@ fn compact(index: &mut Index, rev: i64) {
 }
 
 #[test]
-fn a_delete_at_the_compaction_revision_stays_until_the_next_compaction() {
+fn tombstone_at_compact_revision_is_kept() {
     // The example in etcd's key_index.go.
     let mut index = Index::new();
     put(&mut index, 2, "foo");
@@ -122,7 +122,7 @@ fn a_delete_at_the_compaction_revision_stays_until_the_next_compaction() {
 }
 
 #[test]
-fn reads_at_the_compaction_revision_work_and_previous_values_below_it_are_gone() {
+fn compact_revision_is_readable_without_prev_kv() {
     let mut index = Index::new();
     put(&mut index, 2, "k");
     put(&mut index, 3, "k");
@@ -134,7 +134,7 @@ fn reads_at_the_compaction_revision_work_and_previous_values_below_it_are_gone()
 }
 
 #[test]
-fn an_ended_principalship_leaves_no_trace() {
+fn drop_above_discards_void_revisions() {
     let mut index = Index::new();
     put(&mut index, 2, "a");
     put(&mut index, 3, "b");
@@ -162,7 +162,7 @@ fn an_ended_principalship_leaves_no_trace() {
 }
 
 #[test]
-fn a_dump_as_of_a_revision_has_nothing_newer() {
+fn dump_excludes_newer_revisions() {
     let mut index = Index::new();
     put(&mut index, 2, "a");
     put(&mut index, 3, "a");
@@ -182,7 +182,7 @@ fn a_dump_as_of_a_revision_has_nothing_newer() {
 }
 
 #[test]
-fn a_place_for_a_version_that_is_gone_is_refused() {
+fn relocating_missing_version_fails() {
     let mut index = Index::new();
     put(&mut index, 2, "a");
     put(&mut index, 3, "a");
@@ -206,7 +206,7 @@ fn a_place_for_a_version_that_is_gone_is_refused() {
 }
 
 #[test]
-fn many_keys_come_and_go_in_every_order() {
+fn bulk_insert_and_delete_in_any_order() {
     for (step, back) in [(1, false), (1, true), (7919, false), (7919, true)] {
         let mut index = Index::new();
         let count = 20_000;

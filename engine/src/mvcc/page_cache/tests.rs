@@ -37,7 +37,7 @@ fn has(cache: &PageCache, block: u32) -> bool {
 }
 
 #[test]
-fn the_bound_holds_whatever_comes() {
+fn cache_stays_within_capacity() {
     let mut cache = PageCache::new(5 * BLOCK_BYTES, 5 * BLOCK_BYTES);
     for block in 0..1000 {
         cache.insert(id(block % 37), page(block % 37));
@@ -56,7 +56,7 @@ fn the_bound_holds_whatever_comes() {
 }
 
 #[test]
-fn a_page_in_use_outlives_pages_that_pass_through() {
+fn hot_page_survives_scan() {
     let mut cache = PageCache::new(4 * BLOCK_BYTES, 4 * BLOCK_BYTES);
     cache.insert(id(0), page(0));
     for block in 1..100 {
@@ -66,7 +66,7 @@ fn a_page_in_use_outlives_pages_that_pass_through() {
 }
 
 #[test]
-fn pinned_pages_stay_beyond_the_bound_and_go_when_unpinned() {
+fn pinned_pages_are_not_evicted() {
     let mut cache = PageCache::new(2 * BLOCK_BYTES, 0);
     for block in 0..6 {
         cache.pin(id(block), page(block));
@@ -83,7 +83,7 @@ fn pinned_pages_stay_beyond_the_bound_and_go_when_unpinned() {
 }
 
 #[test]
-fn the_pages_of_a_removed_file_go() {
+fn removing_file_evicts_its_pages() {
     let mut cache = PageCache::new(100 * BLOCK_BYTES, 100 * BLOCK_BYTES);
     cache.insert(id(0), page(0));
     cache.pin(id(1), page(1));
@@ -96,7 +96,7 @@ fn the_pages_of_a_removed_file_go() {
 }
 
 #[test]
-fn pages_that_nobody_reads_take_little_and_those_that_are_read_take_all() {
+fn unread_pages_have_separate_limit() {
     let mut cache = PageCache::new(100 * BLOCK_BYTES, 3 * BLOCK_BYTES);
     for block in 0..50 {
         cache.insert(id(block), page(block));
@@ -116,7 +116,7 @@ fn pages_that_nobody_reads_take_little_and_those_that_are_read_take_all() {
 }
 
 #[test]
-fn what_is_written_and_read_at_once_leaves_no_trail() {
+fn write_queue_stays_bounded() {
     let mut cache = PageCache::new(4 * BLOCK_BYTES, 4 * BLOCK_BYTES);
     // A page that is never read stays at the front of the write queue.
     for block in 0..10_000 {

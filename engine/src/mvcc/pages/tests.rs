@@ -86,7 +86,7 @@ fn expect(
 }
 
 #[test]
-fn sealed_records_are_read_from_memory_and_after_a_crash_from_the_disk() {
+fn sealed_records_are_cached_and_survive_crash() {
     let disk = disk();
     let pages = open(&disk);
     let records: Vec<_> = (2..900)
@@ -103,7 +103,7 @@ fn sealed_records_are_read_from_memory_and_after_a_crash_from_the_disk() {
 }
 
 #[test]
-fn a_value_stays_with_its_reader_when_its_page_is_evicted() {
+fn value_outlives_page_eviction() {
     let disk = disk();
     let small = PageOptions {
         cache_bytes: PAGE_BYTES,
@@ -126,7 +126,7 @@ fn a_value_stays_with_its_reader_when_its_page_is_evicted() {
 }
 
 #[test]
-fn pages_loaded_together_stay_until_their_reader_had_its_turn() {
+fn load_all_pins_pages_until_dropped() {
     let disk = disk();
     let none = PageOptions {
         cache_bytes: 0,
@@ -148,7 +148,7 @@ fn pages_loaded_together_stay_until_their_reader_had_its_turn() {
 }
 
 #[test]
-fn large_and_empty_values_come_back() {
+fn large_and_empty_values_round_trip() {
     let disk = disk();
     let pages = open(&disk);
     let lengths = [
@@ -173,7 +173,7 @@ fn large_and_empty_values_come_back() {
 }
 
 #[test]
-fn seals_at_once_do_not_mix() {
+fn concurrent_seals_do_not_interleave() {
     let disk = disk();
     let pages = open(&disk);
     disk.set_immediate(false);
@@ -191,7 +191,7 @@ fn seals_at_once_do_not_mix() {
 }
 
 #[test]
-fn records_of_several_pages_sealed_at_once_keep_their_order_inside_pages() {
+fn seal_accepts_non_monotonic_revisions() {
     let disk = disk();
     let pages = open(&disk);
     // As in a rewrite, revisions drop from one source page to the next.

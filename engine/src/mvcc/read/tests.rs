@@ -63,14 +63,14 @@ fn in_memory(_: &PageSlot) -> Option<&'static [u8]> {
 }
 
 #[test]
-fn a_run_can_be_sent_to_another_core() {
+fn run_and_ask_are_send() {
     fn is_send<T: Send>() {}
     is_send::<Run>();
     is_send::<Ask>();
 }
 
 #[test]
-fn entries_say_all_of_a_key() {
+fn entries_encode_all_fields() {
     let mut index = Index::new();
     let value = Value::Staged(Bytes::from_static(b"v"));
     index.stage(
@@ -101,7 +101,7 @@ fn entries_say_all_of_a_key() {
 }
 
 #[test]
-fn the_limit_cuts_and_says_that_there_is_more() {
+fn limit_truncates_and_sets_more() {
     let index = index(100);
     for (limit, more) in [
         (0, false),
@@ -124,7 +124,7 @@ fn the_limit_cuts_and_says_that_there_is_more() {
 }
 
 #[test]
-fn values_are_left_out_without_touching_pages() {
+fn keys_only_loads_no_pages() {
     let index = index(30);
     let ask = Ask {
         rev: 1000,
@@ -171,7 +171,7 @@ fn filters_are_inclusive_and_come_before_the_limit() {
 }
 
 #[test]
-fn missing_pages_are_named_and_the_reader_goes_on_where_it_stopped() {
+fn reader_resumes_after_missing_pages() {
     let index = index(100);
     let ask = Ask {
         rev: 1000,
@@ -215,7 +215,7 @@ fn missing_pages_are_named_and_the_reader_goes_on_where_it_stopped() {
 }
 
 #[test]
-fn versions_that_come_while_a_reader_waits_do_not_show() {
+fn reader_ignores_later_writes() {
     let mut index = index(20);
     let mut reader = Reader::new(
         all(),
@@ -239,7 +239,7 @@ fn versions_that_come_while_a_reader_waits_do_not_show() {
 }
 
 #[test]
-fn a_step_is_bounded_by_what_it_looks_at_and_by_bytes() {
+fn step_is_bounded_by_keys_and_bytes() {
     let index = index(100);
     let nobody = Ask {
         rev: 1000,
@@ -284,7 +284,7 @@ fn a_step_is_bounded_by_what_it_looks_at_and_by_bytes() {
 }
 
 #[test]
-fn a_compaction_above_the_revision_ends_the_read() {
+fn compaction_aborts_read() {
     let mut index = index(20);
     let mut reader = Reader::new(
         all(),
@@ -350,7 +350,7 @@ fn runs_of_shards_merge_by_key() {
 }
 
 #[test]
-fn two_runs_that_alternate_in_stretches_merge_by_key() {
+fn interleaved_runs_merge_by_key() {
     let stretches = [3usize, 1, 7, 2, 20, 5];
     let (mut runs, mut all) = ([Run::default(), Run::default()], Vec::new());
     for (turn, len) in stretches.iter().enumerate() {
@@ -428,7 +428,7 @@ fn long_keys_count_against_the_budget() {
 }
 
 #[test]
-fn the_search_for_pages_to_load_counts_keys_that_do_not_match() {
+fn prefetch_counts_filtered_keys() {
     let mut index = Index::new();
     for n in 0..KEYS_AHEAD as i64 {
         index.stage(

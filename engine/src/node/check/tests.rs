@@ -19,7 +19,7 @@ fn success(success: Vec<Op>) -> TxnRequest {
 }
 
 #[test]
-fn too_many_operations_are_seen_before_what_is_wrong_with_one() {
+fn op_count_is_checked_before_op_validity() {
     let bad = || Op::Refused(Error::EmptyKey);
     let many = success(vec![bad(), put("a"), put("b")]);
     assert_eq!(txn(&many, 2), Err(Error::TooManyOps));
@@ -32,7 +32,7 @@ fn too_many_operations_are_seen_before_what_is_wrong_with_one() {
 }
 
 #[test]
-fn the_form_of_an_operation_is_seen_before_keys_written_twice() {
+fn op_validity_is_checked_before_duplicate_keys() {
     let twice = success(vec![
         put("a"),
         put("a"),
@@ -46,7 +46,7 @@ fn the_form_of_an_operation_is_seen_before_keys_written_twice() {
 }
 
 #[test]
-fn a_transaction_costs_its_dearer_branch() {
+fn txn_cost_is_that_of_costlier_branch() {
     let txn = TxnRequest {
         success: vec![put("a"), put("b")],
         failure: vec![put("longer than the others together")],
@@ -69,7 +69,7 @@ fn delete(key: &'static str, end: &'static str) -> Op {
 }
 
 #[test]
-fn branches_of_one_child_do_not_meet_and_children_do() {
+fn duplicate_keys_across_nested_txns() {
     let child = |then: Vec<Op>, or: Vec<Op>| {
         Op::Txn(Box::new(TxnRequest {
             success: then,
@@ -87,7 +87,7 @@ fn branches_of_one_child_do_not_meet_and_children_do() {
 }
 
 #[test]
-fn a_delete_without_an_end_meets_its_key_and_one_up_to_an_end_what_lies_below_that() {
+fn put_conflicts_with_overlapping_delete() {
     let met = Err(Error::DuplicateKey);
     for (end, key) in [("", "b"), ("d", "b"), ("d", "c")] {
         assert_eq!(txn(&success(vec![delete("b", end), put(key)]), 9), met);
@@ -100,7 +100,7 @@ fn a_delete_without_an_end_meets_its_key_and_one_up_to_an_end_what_lies_below_th
 /// etcd compares range bounds bytewise, so a range with `end <= start` is empty. That includes an
 /// open-ended delete, whose end is a zero byte.
 #[test]
-fn a_delete_whose_end_is_not_above_its_start_meets_no_key() {
+fn empty_delete_range_conflicts_with_nothing() {
     let child = |ops| {
         Op::Txn(Box::new(TxnRequest {
             failure: ops,

@@ -31,7 +31,7 @@ fn put(len: usize) -> PutRequest {
 }
 
 #[test]
-fn requests_are_bounded_in_number_and_bytes_until_they_are_answered() {
+fn inflight_requests_are_bounded_by_count_and_bytes() {
     let load = Load::new(LoadMax {
         requests: 3,
         bytes: 4000,
@@ -53,7 +53,7 @@ fn requests_are_bounded_in_number_and_bytes_until_they_are_answered() {
 }
 
 #[test]
-fn all_branches_of_a_transaction_count() {
+fn txn_size_includes_all_branches() {
     let load = Load::new(LoadMax {
         requests: 9,
         bytes: 5000,
@@ -82,7 +82,7 @@ fn all_branches_of_a_transaction_count() {
 
 /// Regression test: deletes with megabyte keys that waited for pages were bounded only by count.
 #[test]
-fn keys_of_reads_and_deletes_count_and_short_ones_pass_puts_that_wait() {
+fn key_bytes_count_and_small_deletes_bypass_puts() {
     let load = Load::new(LoadMax {
         requests: 99,
         bytes: 10_000,
@@ -155,7 +155,7 @@ fn keys_of_reads_and_deletes_count_and_short_ones_pass_puts_that_wait() {
 }
 
 #[test]
-fn what_the_node_asks_of_itself_is_never_refused() {
+fn internal_requests_are_never_rejected() {
     let load = Load::new(LoadMax {
         requests: 0,
         bytes: 0,
@@ -176,14 +176,14 @@ fn what_the_node_asks_of_itself_is_never_refused() {
 }
 
 #[test]
-fn a_core_has_its_share_and_room_for_the_largest_request() {
+fn per_core_limit_is_a_share_with_a_floor() {
     assert_eq!(LoadMax::of_core(2).bytes, NODE_REQUEST_BYTES / 2);
     assert_eq!(LoadMax::of_core(64).bytes, CORE_REQUEST_BYTES_MIN);
 }
 
 /// The requests that fill the core may be waiting for exactly these, which are sent only once.
 #[test]
-fn a_full_core_can_still_ask_for_a_checkpoint_or_another_leader() {
+fn full_core_admits_checkpoint_and_leader_transfer() {
     let load = Load::new(LoadMax {
         requests: 1,
         bytes: 1,

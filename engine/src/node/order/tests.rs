@@ -9,7 +9,7 @@ fn begin(order: &Order, settled: i64) {
 }
 
 #[test]
-fn a_revision_settles_when_it_and_all_below_are_whole() {
+fn revision_settles_after_all_earlier_ones() {
     let order = Order::new(2);
     begin(&order, 1);
     let (a, b, c) = (order.take(1), order.take(2), order.take(1));
@@ -23,7 +23,7 @@ fn a_revision_settles_when_it_and_all_below_are_whole() {
 }
 
 #[test]
-fn the_ring_does_not_take_an_old_slot_for_a_new_revision() {
+fn ring_ignores_stale_slots() {
     let order = Order::new(1);
     begin(&order, 1);
     for _ in 0..UNSETTLED_MAX + 3 {
@@ -38,7 +38,7 @@ fn the_ring_does_not_take_an_old_slot_for_a_new_revision() {
 }
 
 #[test]
-fn what_was_whole_above_a_hole_does_not_settle_when_the_next_principalship_begins() {
+fn void_revision_does_not_settle_in_next_epoch() {
     let order = Order::new(1);
     begin(&order, 1);
     let (hole, whole) = (order.take(1), order.take(1));
@@ -52,7 +52,7 @@ fn what_was_whole_above_a_hole_does_not_settle_when_the_next_principalship_begin
 }
 
 #[test]
-fn a_full_ring_has_no_room() {
+fn full_ring_blocks_allocation() {
     let order = Order::new(1);
     begin(&order, 7);
     while order.has_room() {
@@ -64,7 +64,7 @@ fn a_full_ring_has_no_room() {
 }
 
 #[test]
-fn a_waiting_core_is_told_once() {
+fn waiting_core_is_notified_once() {
     let order = Order::new(2);
     begin(&order, 1);
     order.wait_for(1, Some(2));
@@ -76,7 +76,7 @@ fn a_waiting_core_is_told_once() {
 }
 
 #[test]
-fn threads_settle_everything_they_take() {
+fn concurrent_commits_all_settle() {
     let order = Order::new(4);
     begin(&order, 1);
     std::thread::scope(|scope| {
@@ -93,7 +93,7 @@ fn threads_settle_everything_they_take() {
 }
 
 #[test]
-fn what_another_node_gave_out_settles_as_what_this_one_did() {
+fn follower_settles_like_leader() {
     let order = Order::new(2);
     order.restart(1);
     assert!(!order.part_followed(3, 1));

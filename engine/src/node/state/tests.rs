@@ -21,7 +21,7 @@ fn node_state() -> NodeState {
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn state_round_trip() {
     let bytes = node_state().encode();
     let read = NodeState::decode(&bytes, 2).unwrap();
     assert_eq!(read.alarms, node_state().alarms);
@@ -33,7 +33,7 @@ fn what_is_written_is_read() {
 }
 
 #[test]
-fn an_alarm_of_no_known_kind_is_refused() {
+fn unknown_alarm_type_is_rejected() {
     // Sorted `(member, kind)` pairs follow the compaction revision and the alarm count.
     let good = node_state().encode();
     for kind in [0, 3, 257, u64::MAX] {
@@ -44,7 +44,7 @@ fn an_alarm_of_no_known_kind_is_refused() {
 }
 
 #[test]
-fn mutated_states_are_refused_or_taken_whole() {
+fn mutated_states_fail_or_round_trip() {
     let good = node_state().encode();
     mutate::feed(15, 10_000, &[&good], |bytes| {
         let Ok(read) = NodeState::decode(bytes, 2) else {

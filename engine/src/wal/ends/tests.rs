@@ -46,7 +46,7 @@ fn early(file: &str, offset: u64, found: u64, known: u64) -> Result<(), WalError
 }
 
 #[test]
-fn a_last_segment_that_is_gone_is_named() {
+fn missing_last_segment_is_reported() {
     test(async |disk| {
         let end = written(&disk).await;
         assert_eq!((end.lane, end.segment, end.lsn), (LANE.0, 3, 21));
@@ -59,7 +59,7 @@ fn a_last_segment_that_is_gone_is_named() {
 }
 
 #[test]
-fn a_tail_that_was_durable_is_not_cut_as_torn() {
+fn lost_durable_tail_is_not_a_torn_write() {
     test(async |disk| {
         let end = written(&disk).await;
         let last = images(&disk).await[0].frames[19].place;
@@ -77,7 +77,7 @@ fn a_tail_that_was_durable_is_not_cut_as_torn() {
 }
 
 #[test]
-fn a_first_segment_that_is_gone_and_was_not_released_is_named() {
+fn missing_unreleased_first_segment_is_reported() {
     test(async |disk| {
         let end = written(&disk).await;
         // Reopening adds a segment with only a header, which must not count as a loss.
@@ -108,7 +108,7 @@ fn a_first_segment_that_is_gone_and_was_not_released_is_named() {
 }
 
 #[test]
-fn a_lane_that_is_gone_is_named() {
+fn missing_lane_is_reported() {
     test(async |disk| {
         let end = written(&disk).await;
         assert_eq!(check_ends("wal", &[], &[end]), early(&path(3), 0, 0, 21));
@@ -120,7 +120,7 @@ fn a_lane_that_is_gone_is_named() {
 }
 
 #[test]
-fn a_lane_that_never_held_a_frame_is_not_missed() {
+fn empty_lane_may_be_missing() {
     test(async |disk| {
         let (lane, _) = open(&disk, small(8)).await.unwrap();
         let end = lane.end();
@@ -131,7 +131,7 @@ fn a_lane_that_never_held_a_frame_is_not_missed() {
 }
 
 #[test]
-fn the_end_holds_when_what_came_before_is_released() {
+fn end_check_passes_after_release() {
     test(async |disk| {
         written(&disk).await;
         // A new era that has only its first header.

@@ -133,7 +133,7 @@ fn frames_are_durable_in_order_and_read_back() {
 }
 
 #[test]
-fn frames_queued_together_go_out_in_one_write() {
+fn queued_frames_share_one_write() {
     test(1, async |disk| {
         let (lane, _) = open(&disk, small(64)).await.unwrap();
         let stages: Rc<RefCell<Vec<Stage>>> = Rc::default();
@@ -157,7 +157,7 @@ fn frames_queued_together_go_out_in_one_write() {
 }
 
 #[test]
-fn segments_follow_each_other_and_released_ones_are_used_again() {
+fn segments_rotate_and_are_recycled() {
     let disk = MemoryDisk::new(4);
     let (lane, _) = disk.run(open(&disk, small(8))).unwrap().unwrap();
     settle(&disk, &lane);
@@ -195,7 +195,7 @@ fn segments_follow_each_other_and_released_ones_are_used_again() {
 }
 
 #[test]
-fn no_sync_extends_a_file_once_a_segment_is_filled() {
+fn segments_are_fully_preallocated() {
     let disk = MemoryDisk::new(4);
     let (lane, _) = disk.run(open(&disk, small(8))).unwrap().unwrap();
     for index in 1..=20 {
@@ -209,7 +209,7 @@ fn no_sync_extends_a_file_once_a_segment_is_filled() {
 }
 
 #[test]
-fn a_failed_write_or_sync_stops_the_lane_for_good() {
+fn failed_write_or_sync_stops_lane() {
     for durable_writes in [true, false] {
         let kind = if durable_writes {
             OpKind::Write
@@ -249,7 +249,7 @@ fn a_failed_write_or_sync_stops_the_lane_for_good() {
 }
 
 #[test]
-fn what_does_not_fit_is_refused() {
+fn oversized_frame_and_full_queue_are_rejected() {
     test(1, async |disk| {
         let (lane, _) = open(&disk, small(4)).await.unwrap();
         let max = 3 * 8 * 504 - 64;
@@ -281,7 +281,7 @@ fn what_does_not_fit_is_refused() {
 }
 
 #[test]
-fn stop_lets_what_is_queued_become_durable_and_takes_no_more() {
+fn stop_flushes_queue_and_rejects_appends() {
     test(1, async |disk| {
         let (lane, _) = open(&disk, small(4)).await.unwrap();
         for index in 1..=4 {
@@ -304,7 +304,7 @@ fn stop_lets_what_is_queued_become_durable_and_takes_no_more() {
 }
 
 #[test]
-fn a_done_may_append() {
+fn completion_callback_may_append() {
     test(1, async |disk| {
         let (lane, _) = open(&disk, small(8)).await.unwrap();
         let again = lane.clone();
@@ -322,7 +322,7 @@ fn a_done_may_append() {
 }
 
 #[test]
-fn bytes_since_grows_with_what_is_appended() {
+fn bytes_since_tracks_appends() {
     let disk = MemoryDisk::new(1);
     let (lane, _) = disk.run(open(&disk, small(64))).unwrap().unwrap();
     assert_eq!(lane.bytes_since(Lsn(1)), 0);
@@ -347,7 +347,7 @@ fn bytes_since_grows_with_what_is_appended() {
 }
 
 #[test]
-fn reading_damage_says_where_and_reading_nothing_says_so() {
+fn read_errors_report_location() {
     test(1, async |disk| {
         let (lane, _) = open(&disk, small(8)).await.unwrap();
         let place = lane.append(head(1), &[b"hello"], None).unwrap().1;
@@ -368,7 +368,7 @@ fn reading_damage_says_where_and_reading_nothing_says_so() {
 }
 
 #[test]
-fn options_and_eras_that_cannot_be_are_refused() {
+fn invalid_options_and_eras_are_rejected() {
     test(1, async |disk| {
         let make = |era, tail, options| {
             Lane::create(disk.clone(), "wal".into(), LANE, era, ME, tail, options)

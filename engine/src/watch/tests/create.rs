@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn created_comes_first_and_then_each_revision_as_it_happens() {
+fn created_response_precedes_events() {
     let mut world = world();
     world.put("a", "1");
     let stream = world.hub.open(0, 0);
@@ -19,7 +19,7 @@ fn created_comes_first_and_then_each_revision_as_it_happens() {
 }
 
 #[test]
-fn ids_are_assigned_from_0_upward_and_never_twice() {
+fn watch_ids_ascend_and_are_not_reused() {
     let mut world = world();
     let stream = world.hub.open(0, 0);
     let chosen = CreateRequest {
@@ -40,7 +40,7 @@ fn ids_are_assigned_from_0_upward_and_never_twice() {
 }
 
 #[test]
-fn refusals_have_id_minus_1_and_leave_other_watchers_alone() {
+fn rejected_watch_has_id_minus_1() {
     let mut world = world();
     let stream = world.hub.open(0, 0);
     let chosen = CreateRequest {
@@ -66,7 +66,7 @@ fn refusals_have_id_minus_1_and_leave_other_watchers_alone() {
 }
 
 #[test]
-fn cancel_is_answered_once_and_an_unknown_id_with_silence() {
+fn cancel_responds_once_and_ignores_unknown_id() {
     let mut world = world();
     let stream = world.hub.open(0, 0);
     world.create(stream, &from(one("a"), 0));
@@ -79,7 +79,7 @@ fn cancel_is_answered_once_and_an_unknown_id_with_silence() {
 
 /// As in etcd, the id stays reserved until the client cancels it, which gets its own response.
 #[test]
-fn the_id_of_a_compacted_watcher_is_taken_until_it_is_cancelled() {
+fn compacted_watch_id_is_reserved_until_cancel() {
     let mut world = world();
     world.put("a", "1");
     world.put("a", "2");

@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn filters_leave_out_and_what_is_left_empty_is_not_sent() {
+fn filters_drop_events_and_empty_responses() {
     let mut world = world();
     let stream = world.hub.open(0, 0);
     let puts = Filters {
@@ -54,7 +54,7 @@ fn one_revision_is_one_response() {
 }
 
 #[test]
-fn the_former_state_comes_live_if_known_and_else_from_history() {
+fn prev_kv_falls_back_to_history() {
     let mut world = world();
     world.put("a", "1");
     let stream = world.hub.open(0, 0);
@@ -99,7 +99,7 @@ fn the_former_state_comes_live_if_known_and_else_from_history() {
 /// Other watchers affect which previous values are in memory, but must not affect how history is
 /// split into responses.
 #[test]
-fn a_past_is_told_in_one_piece_where_memory_lacks_a_former_state() {
+fn missing_prev_kv_does_not_split_history() {
     let mut world = world();
     let stream = world.hub.open(0, 0);
     world.create(stream, &from(one("a"), 0));
@@ -121,7 +121,7 @@ fn a_past_is_told_in_one_piece_where_memory_lacks_a_former_state() {
 }
 
 #[test]
-fn a_former_state_below_the_compact_revision_is_not_told_from_memory_either() {
+fn prev_kv_below_compaction_is_omitted() {
     let mut world = world();
     let stream = world.hub.open(0, 0);
     let previous = |start| CreateRequest {
@@ -166,7 +166,7 @@ fn watchers_of_the_same_events_share_one_encoding() {
 }
 
 #[test]
-fn large_responses_are_split_by_events_for_those_who_asked() {
+fn large_responses_are_fragmented_on_request() {
     let settings = Settings {
         fragment_bytes: 300,
         ..Settings::default()
@@ -212,7 +212,7 @@ fn large_responses_are_split_by_events_for_those_who_asked() {
 }
 
 #[test]
-fn a_revision_that_was_delivered_is_ignored_the_second_time() {
+fn duplicate_delivery_is_ignored() {
     let mut world = world();
     let stream = world.hub.open(0, 0);
     world.create(stream, &from(all(), 0));

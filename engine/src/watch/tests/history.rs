@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn history_comes_with_the_stores_revision_and_then_live() {
+fn history_replay_precedes_live_events() {
     let mut world = world();
     for text in ["a", "b", "a", "a"] {
         world.put(text, "x");
@@ -31,7 +31,7 @@ fn history_comes_with_the_stores_revision_and_then_live() {
 }
 
 #[test]
-fn a_start_among_the_recent_revisions_needs_no_history() {
+fn recent_start_revision_needs_no_history_read() {
     let mut world = world();
     for value in ["1", "2", "3"] {
         world.put("a", value);
@@ -44,7 +44,7 @@ fn a_start_among_the_recent_revisions_needs_no_history() {
 }
 
 #[test]
-fn watchers_that_wait_for_the_same_share_a_read() {
+fn lagging_watchers_share_a_history_read() {
     let mut world = world();
     for value in ["1", "2", "3"] {
         world.put("a", value);
@@ -116,7 +116,7 @@ fn skipped_revisions_are_read_from_history_by_later_watchers() {
 }
 
 #[test]
-fn one_response_has_all_the_history_there_is() {
+fn history_is_sent_in_one_response() {
     let mut world = world();
     let value = "v".repeat(1 << 20);
     for _ in 0..10 {

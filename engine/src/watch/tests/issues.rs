@@ -5,7 +5,7 @@ use super::*;
 
 /// etcd 18089: a delete at the compact revision was not delivered.
 #[test]
-fn issue_18089_the_delete_at_the_compact_revision_is_delivered() {
+fn issue_18089_delete_at_compact_revision_is_delivered() {
     let mut world = world();
     world.put("a", "1");
     world.delete("a");
@@ -20,7 +20,7 @@ fn issue_18089_the_delete_at_the_compact_revision_is_delivered() {
 
 /// etcd 19179: a watch opened at the revision of the compaction lost the delete there.
 #[test]
-fn issue_19179_a_watch_opened_at_the_compaction_gets_its_delete() {
+fn issue_19179_watch_at_compaction_gets_its_delete() {
     let mut world = world();
     world.put("a", "1");
     world.delete("a");
@@ -44,7 +44,7 @@ fn issue_19179_a_watch_opened_at_the_compaction_gets_its_delete() {
 
 /// etcd 20221: a watch that begins in the future got older events, and progress below its start.
 #[test]
-fn issue_20221_nothing_comes_below_a_future_start() {
+fn issue_20221_nothing_is_sent_below_future_start() {
     let settings = Settings {
         progress_interval_ns: 100,
         ..Settings::default()
@@ -103,7 +103,7 @@ fn issue_15220_progress_does_not_overtake_events() {
 
 /// etcd 17507: a progress request that had to wait for a watcher stopped the whole stream.
 #[test]
-fn issue_17507_progress_that_cannot_be_promised_is_neither_given_nor_put_off() {
+fn issue_17507_progress_is_dropped_while_unsynced() {
     let mut world = world();
     world.put("a", "1");
     world.hub = Hub::new(Settings::default(), 2, 0);
@@ -125,7 +125,7 @@ fn issue_17507_progress_that_cannot_be_promised_is_neither_given_nor_put_off() {
 
 /// etcd 15271: after a snapshot was installed, watches went back in time.
 #[test]
-fn issue_15271_a_jump_of_the_store_neither_repeats_nor_leaves_out() {
+fn issue_15271_snapshot_install_keeps_events_exact() {
     let mut world = world();
     let stream = world.hub.open(0, 0);
     world.create(stream, &from(one("a"), 0));
@@ -157,7 +157,7 @@ fn issue_15271_a_jump_of_the_store_neither_repeats_nor_leaves_out() {
 
 /// etcd 22264: one watcher far behind held up everything else.
 #[test]
-fn issue_22264_a_watcher_far_behind_holds_up_nobody() {
+fn issue_22264_lagging_watcher_blocks_no_others() {
     let mut world = world();
     for _ in 0..5000 {
         world.put("a", "x");
@@ -186,7 +186,7 @@ fn issue_22264_a_watcher_far_behind_holds_up_nobody() {
 
 /// etcd 22294: with 512 or more watchers behind, one whose revision was compacted got no notice.
 #[test]
-fn issue_22294_compacted_watchers_are_told_however_many_are_behind() {
+fn issue_22294_all_compacted_watchers_are_cancelled() {
     let mut world = world();
     for _ in 0..10 {
         world.put("a", "x");

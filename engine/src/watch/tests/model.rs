@@ -38,7 +38,7 @@ struct Model {
 }
 
 #[test]
-fn etcds_promises_hold_for_random_streams() {
+fn random_streams_keep_watch_guarantees() {
     let mut seen: BTreeMap<&'static str, usize> = BTreeMap::new();
     for seed in 0..150 {
         let mut model = Model::new(seed);
@@ -67,7 +67,7 @@ fn etcds_promises_hold_for_random_streams() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_answers() {
+fn model_is_deterministic_per_seed() {
     let trace = |seed| {
         let mut model = Model::new(seed);
         (0..1500).for_each(|_| model.step());

@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn now_is_what_is_settled_not_what_was_delivered() {
+fn watch_from_now_starts_after_settled_revision() {
     let mut world = world();
     let stream = world.hub.open(0, 0);
     world.write(&[("a", Some("1"))]);
@@ -18,7 +18,7 @@ fn now_is_what_is_settled_not_what_was_delivered() {
 }
 
 #[test]
-fn timed_progress_is_left_out_after_events() {
+fn periodic_progress_is_skipped_after_events() {
     let settings = Settings {
         progress_interval_ns: 100,
         ..Settings::default()
@@ -55,7 +55,7 @@ fn timed_progress_is_left_out_after_events() {
 }
 
 #[test]
-fn timed_progress_comes_at_most_a_tenth_late() {
+fn periodic_progress_jitter_is_under_a_tenth() {
     let settings = Settings {
         progress_interval_ns: 100,
         ..Settings::default()

@@ -17,7 +17,7 @@ fn word(random: &mut SmallRng) -> bytes::Bytes {
 }
 
 #[test]
-fn the_ranges_that_hold_a_key_are_those_a_plain_list_names() {
+fn range_index_matches_model() {
     for seed in 0..40 {
         let random = &mut SmallRng::seed_from_u64(seed);
         let mut ranges = Ranges::default();
@@ -54,7 +54,7 @@ fn the_ranges_that_hold_a_key_are_those_a_plain_list_names() {
 }
 
 #[test]
-fn an_event_touches_none_of_many_idle_watchers() {
+fn idle_watchers_do_not_match_other_keys() {
     let mut world = World::new(Settings::default());
     let stream = world.hub.open(0, 0);
     for at in 0..20_000 {

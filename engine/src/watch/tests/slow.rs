@@ -34,7 +34,7 @@ fn a_slow_stream_keeps_bounded_memory_and_misses_nothing() {
 }
 
 #[test]
-fn a_stream_is_announced_when_it_gets_something_to_send() {
+fn stream_becomes_ready_once_per_output() {
     let mut world = world();
     let stream = world.hub.open(0, 0);
     assert_eq!(world.hub.take_ready(), []);
@@ -85,7 +85,7 @@ fn closing_a_stream_frees_everything() {
 }
 
 #[test]
-fn watchers_have_a_bound_for_a_connection_and_for_the_node() {
+fn watcher_memory_is_bounded_per_connection_and_node() {
     let settings = Settings {
         connection_bytes: 10_000,
         watchers_bytes: 25_000,
@@ -130,7 +130,7 @@ fn watchers_have_a_bound_for_a_connection_and_for_the_node() {
 }
 
 #[test]
-fn what_all_streams_queue_has_a_bound_and_each_goes_on_when_it_is_read() {
+fn queued_events_are_bounded_across_streams() {
     let settings = Settings {
         stream_bytes: 10_000,
         queued_bytes: 40_000,

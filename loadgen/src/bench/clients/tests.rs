@@ -74,7 +74,7 @@ async fn follow(clients: &Rc<Clients<FakeSource>>, schedule: &Schedule, most: us
 }
 
 #[tokio::test]
-async fn all_that_is_due_is_made_and_failures_are_counted_by_their_code() {
+async fn runs_all_due_operations_and_counts_errors() {
     let test = async {
         let schedule = Schedule::Rate(1000.0);
         let clients = clients(true, 10).await;
@@ -90,7 +90,7 @@ async fn all_that_is_due_is_made_and_failures_are_counted_by_their_code() {
 }
 
 #[tokio::test]
-async fn a_rate_is_given_up_when_ever_more_have_no_answer() {
+async fn growing_backlog_aborts_the_rate() {
     let test = async {
         let schedule = Schedule::Rate(10_000.0);
         let clients = clients(false, u64::MAX).await;
@@ -108,7 +108,7 @@ async fn a_rate_is_given_up_when_ever_more_have_no_answer() {
 }
 
 #[tokio::test]
-async fn clients_that_have_their_answer_make_the_next_operation() {
+async fn idle_clients_are_reused() {
     let test = async {
         let schedule = Schedule::Rate(1000.0);
         let clients = clients(false, u64::MAX).await;

@@ -18,7 +18,7 @@ fn drawn(space: Space, count: u64, times: usize) -> BTreeMap<u64, usize> {
 }
 
 #[test]
-fn each_space_draws_as_its_name_says() {
+fn key_distributions_have_expected_shape() {
     let uniform = drawn(Space::Uniform, 100, 100_000);
     assert!(uniform.len() == 100 && uniform.values().all(|n| (700..1300).contains(n)));
     let sequential = drawn(Space::Sequential, 100, 250);
@@ -38,7 +38,7 @@ fn each_space_draws_as_its_name_says() {
 }
 
 #[test]
-fn ranks_are_scattered_over_all_places() {
+fn scatter_is_a_permutation() {
     for count in [1, 2, 3, 10, 618, 1000] {
         let mut places: Vec<u64> = (0..count).map(|rank| scatter(rank, count)).collect();
         places.sort_unstable();
@@ -47,7 +47,7 @@ fn ranks_are_scattered_over_all_places() {
 }
 
 #[test]
-fn keys_have_their_size_and_lie_in_their_range() {
+fn keys_have_configured_size_and_range() {
     for space in [Space::Uniform, Space::Kubernetes] {
         let keys = Keys::new(space, 1000, 32, 0);
         let (first, end) = keys.whole();
@@ -60,7 +60,7 @@ fn keys_have_their_size_and_lie_in_their_range() {
 }
 
 #[test]
-fn zeta_is_close_to_its_sum() {
+fn zeta_approximates_exact_sum() {
     for n in [1, 2, 100, 101, 100_000] {
         let sum: f64 = (1..=n).map(|i| (i as f64).powf(-THETA)).sum();
         assert!((zeta(n) - sum).abs() < 1e-5, "{n}");

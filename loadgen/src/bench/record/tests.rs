@@ -8,7 +8,7 @@ fn took(record: &Record, name: &'static str, due: Instant, now: Instant) {
 }
 
 #[test]
-fn what_was_due_in_the_measured_time_counts_and_nothing_else() {
+fn only_operations_due_in_window_count() {
     let record = Record::new();
     let now = Instant::now();
     took(&record, "put", now, now);
@@ -34,7 +34,7 @@ fn what_was_due_in_the_measured_time_counts_and_nothing_else() {
 }
 
 #[test]
-fn a_stretch_without_answers_is_a_stall() {
+fn gap_in_responses_is_a_stall() {
     let record = Record::new();
     let now = Instant::now();
     let from = now - Duration::from_millis(900);
@@ -53,7 +53,7 @@ fn a_stretch_without_answers_is_a_stall() {
 }
 
 #[test]
-fn a_stretch_without_answers_up_to_the_end_is_a_stall() {
+fn trailing_gap_is_a_stall() {
     let record = Record::new();
     let now = Instant::now();
     record.begin(now, Duration::from_secs(60), &Schedule::Closed);
@@ -65,7 +65,7 @@ fn a_stretch_without_answers_up_to_the_end_is_a_stall() {
 }
 
 #[test]
-fn what_was_due_at_a_rate_is_told_with_it_and_answers_where_they_came() {
+fn steps_count_by_due_time_and_by_completion() {
     let record = Record::new();
     let length = Duration::from_secs(1);
     let schedule = Schedule::Steps(vec![10.0, 20.0, 30.0]);

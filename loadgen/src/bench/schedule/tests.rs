@@ -21,7 +21,7 @@ fn due(schedule: &Schedule, at: Duration, length: Duration) -> u64 {
 }
 
 #[test]
-fn schedules_make_as_many_operations_as_their_rates_say() {
+fn operation_count_matches_rate() {
     let steps = Schedule::steps("100,300").expect("steps");
     let ramp = Schedule::ramp("100..300").expect("a ramp");
     for (schedule, half, all) in [
@@ -49,7 +49,7 @@ fn schedules_make_as_many_operations_as_their_rates_say() {
 }
 
 #[test]
-fn what_is_no_rate_is_refused() {
+fn invalid_rates_are_rejected() {
     for text in ["", "0", "-1", "x", "1e99", "nan"] {
         assert!(rate(text).is_err(), "{text}");
         assert!(Schedule::steps(&format!("1,{text}")).is_err(), "{text}");
@@ -59,7 +59,7 @@ fn what_is_no_rate_is_refused() {
 }
 
 #[test]
-fn the_parts_of_a_ramp_have_its_rates() {
+fn ramp_splits_into_ten_steps() {
     let parts = Schedule::Ramp(100.0, 300.0).parts();
     assert_eq!(parts.len(), 10);
     assert_eq!((parts[0], parts[9]), (110.0, 290.0));

@@ -22,7 +22,7 @@ async fn slot_of(listener: &TcpListener) -> Rc<Slot> {
 /// Operations that queue up while the server is down must not each make their own connection
 /// attempt in turn.
 #[tokio::test]
-async fn all_who_wait_for_an_attempt_to_connect_are_told_when_it_fails() {
+async fn waiters_share_one_failed_connect() {
     let test = async {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let slot = slot_of(&listener).await;
@@ -44,7 +44,7 @@ async fn all_who_wait_for_an_attempt_to_connect_are_told_when_it_fails() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_back_is_connected_to_again() {
+async fn reconnects_after_disconnect() {
     let test = async {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let slot = slot_of(&listener).await;

@@ -15,7 +15,7 @@ fn held(latencies: &[u64], failed: u64) -> Trial {
 }
 
 #[test]
-fn an_objective_is_met_when_all_its_limits_are() {
+fn objective_requires_all_limits() {
     let objective = Objective::parse("p99<10ms, errors=0").unwrap();
     assert!(objective.is_met(&held(&[1, 2, 9], 0)));
     assert!(!objective.is_met(&held(&[1, 2, 10], 0)), "below, not at");
@@ -30,7 +30,7 @@ fn an_objective_is_met_when_all_its_limits_are() {
 }
 
 #[test]
-fn what_is_no_objective_says_how_one_is_written() {
+fn invalid_objective_error_shows_example() {
     for bad in [
         "",
         "p99",

@@ -61,7 +61,7 @@ fn searched_late(short: f64, long: f64, late: std::ops::Range<usize>) -> (Search
 }
 
 #[test]
-fn the_highest_rate_is_found_to_within_what_was_asked() {
+fn finds_max_rate_within_tolerance() {
     for limit in [3.0, 99.0, 100.0, 1234.0, 54_321.0] {
         let (rate, tried) = searched(limit, limit);
         assert!(rate <= limit && rate * 1.05 >= limit, "{rate} of {limit}");
@@ -70,13 +70,13 @@ fn the_highest_rate_is_found_to_within_what_was_asked() {
 }
 
 #[test]
-fn what_holds_only_for_a_moment_is_not_the_answer() {
+fn unsustained_rate_is_rejected() {
     let (rate, _) = searched(1000.0, 800.0);
     assert!((700.0..=800.0).contains(&rate), "{rate}");
 }
 
 #[test]
-fn no_rate_is_tried_above_the_most_and_none_may_be_found() {
+fn search_respects_max_rate_and_may_find_none() {
     let (rate, tried) = searched(1e9, 1e9);
     assert_eq!(rate, PLAN.most);
     assert!(tried.iter().all(|rate| *rate <= PLAN.most));
@@ -84,7 +84,7 @@ fn no_rate_is_tried_above_the_most_and_none_may_be_found() {
 }
 
 #[test]
-fn what_was_cut_short_proves_nothing() {
+fn interrupted_trial_gives_no_result() {
     let objective = Objective::parse("p99<10ms").unwrap();
     for cut_in in 1..20 {
         let mut load = FakeServer {
@@ -112,7 +112,7 @@ fn what_was_cut_short_proves_nothing() {
 }
 
 #[test]
-fn a_rate_at_which_this_program_was_late_is_tried_again() {
+fn rate_is_retried_when_generator_lags() {
     let (found, tried) = searched_late(1000.0, 1000.0, 1..2);
     assert_eq!(tried[..4], [100.0, 200.0, 200.0, 400.0]);
     assert!(found.rate() > 900.0 && !found.is_client_bound());

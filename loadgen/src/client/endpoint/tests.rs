@@ -7,7 +7,7 @@ use super::*;
 use crate::client::{Options, Status};
 
 #[test]
-fn endpoints_are_read_as_etcdctl_reads_them() {
+fn endpoints_parse_as_in_etcdctl() {
     let endpoint = |tls, host: &str, port| Endpoint {
         tls,
         host: host.to_owned(),
@@ -33,7 +33,7 @@ fn endpoints_are_read_as_etcdctl_reads_them() {
 }
 
 #[test]
-fn tls_options_decide_only_where_the_scheme_does_not() {
+fn url_scheme_overrides_tls_options() {
     for (text, without, with) in [
         ("db:1", false, true),
         ("http://db:1", false, false),

@@ -13,7 +13,7 @@ use crate::disk::world;
 use crate::machine::device::Kind;
 
 #[test]
-fn what_is_written_reads_back_as_the_settings_advised() {
+fn advised_profile_round_trips() {
     let advice = advise(&world::disk(Kind::Nvme, 900, 9_000), None).unwrap();
     assert_eq!(advice.name, "nvme-consumer");
     assert_eq!(advice.profile.raft, None);
@@ -22,7 +22,7 @@ fn what_is_written_reads_back_as_the_settings_advised() {
 }
 
 #[test]
-fn the_timeouts_of_the_tail_are_those_of_the_profile() {
+fn profile_includes_derived_timeouts() {
     let disk = world::disk(Kind::Nvme, 900, 9_000);
     let timeouts = derive(Duration::from_millis(99), Duration::from_millis(700));
     let raft = advise(&disk, Some(timeouts)).unwrap().profile.raft.unwrap();
@@ -33,7 +33,7 @@ fn the_timeouts_of_the_tail_are_those_of_the_profile() {
 }
 
 #[test]
-fn a_throttled_disk_is_judged_by_what_gets_done() {
+fn throttled_disk_is_judged_by_throughput() {
     let mut results = world::disk(Kind::Virtio, 90, 200);
     // In a VM the host decides what this flag reports.
     results.device.rotational = Some(false);
@@ -47,7 +47,7 @@ fn a_throttled_disk_is_judged_by_what_gets_done() {
 }
 
 #[test]
-fn settings_follow_the_measurement() {
+fn advice_follows_measurements() {
     let mut results = world::disk(Kind::Nvme, 50, 200);
     let advice = advise(&results, None).unwrap();
     assert_eq!(advice.name, "nvme-plp");

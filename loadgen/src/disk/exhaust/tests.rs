@@ -9,13 +9,13 @@ fn rates(rates: &[f64]) -> Vec<(f64, f64)> {
 }
 
 #[test]
-fn used_up_credits_are_seen_and_dated() {
+fn burst_credit_exhaustion_is_detected() {
     let seen = rates(&[3000.0, 3000.0, 3010.0, 2990.0, 1000.0, 300.0, 300.0, 300.0]);
     assert_eq!(fell_at(&seen), Some(20.0));
 }
 
 #[test]
-fn a_dip_that_passes_and_an_even_rate_are_no_exhaustion() {
+fn dip_or_steady_rate_is_not_exhaustion() {
     assert_eq!(
         fell_at(&rates(&[3000.0, 3000.0, 500.0, 400.0, 3000.0, 2900.0])),
         None

@@ -8,7 +8,7 @@ use super::WorkDir;
 use crate::progress::Stop;
 
 #[test]
-fn a_file_is_written_in_full_and_goes_with_its_directory() {
+fn work_file_is_filled_and_cleaned_up() {
     let dir = tempfile::tempdir().unwrap();
     let work = WorkDir::below(dir.path()).unwrap();
     let (path, _) = work
@@ -26,7 +26,7 @@ fn a_file_is_written_in_full_and_goes_with_its_directory() {
 }
 
 #[test]
-fn a_run_that_is_told_to_end_does_not_write_its_files_first() {
+fn stop_interrupts_file_preparation() {
     let dir = tempfile::tempdir().unwrap();
     let work = WorkDir::below(dir.path()).unwrap();
     let stop = Stop::without_signals();

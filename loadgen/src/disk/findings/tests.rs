@@ -19,7 +19,7 @@ fn names(results: &Results) -> Vec<(&'static str, Severity)> {
 }
 
 #[test]
-fn an_honest_disk_raises_no_suspicion() {
+fn healthy_disk_has_no_findings() {
     let mut results = world::disk(Kind::Nvme, 60, 200);
     results.device.write_cache = Some("write back".into());
     results.device.fua = Some(true);
@@ -27,7 +27,7 @@ fn an_honest_disk_raises_no_suspicion() {
 }
 
 #[test]
-fn a_platter_that_syncs_within_a_fraction_of_a_turn_is_suspected() {
+fn implausibly_fast_hdd_sync_is_flagged() {
     let mut results = world::disk(Kind::Scsi, 150, 400);
     results.device.rotational = Some(true);
     assert_eq!(names(&results), [("too-fast", Severity::Warning)]);
@@ -38,7 +38,7 @@ fn a_platter_that_syncs_within_a_fraction_of_a_turn_is_suspected() {
 }
 
 #[test]
-fn a_sync_that_does_nothing_makes_the_disk_unfit_however_fast_it_is() {
+fn no_op_sync_is_unfit() {
     let mut results = world::disk(Kind::Nvme, 60, 200);
     world::replace(
         &mut results,
@@ -55,7 +55,7 @@ fn a_sync_that_does_nothing_makes_the_disk_unfit_however_fast_it_is() {
 }
 
 #[test]
-fn a_flush_that_costs_nothing_is_suspected_where_there_is_a_cache_to_flush() {
+fn free_flush_with_write_cache_is_flagged() {
     let mut results = world::disk(Kind::Nvme, 60, 200);
     world::replace(
         &mut results,
@@ -84,7 +84,7 @@ fn memory_and_mounts_without_barriers_are_unfit() {
 }
 
 #[test]
-fn quick_writes_of_which_few_get_done_are_a_throttle() {
+fn bursty_writes_are_flagged_as_throttling() {
     let mut results = world::disk(Kind::Virtio, 60, 200);
     // Bursts of 15 writes, each ending in a wait for the throttle's next time slice.
     let slice: Vec<u64> = (0..15).map(|n| if n == 14 { 98_000 } else { 90 }).collect();
@@ -97,7 +97,7 @@ fn quick_writes_of_which_few_get_done_are_a_throttle() {
 }
 
 #[test]
-fn a_busy_machine_is_said_to_be_one() {
+fn busy_cpus_are_flagged() {
     let mut results = world::disk(Kind::Nvme, 60, 200);
     let second = std::time::Duration::from_secs(1);
     for measured in &mut results.measurements {

@@ -7,7 +7,7 @@ use super::Plan;
 use crate::disk::case::{Case, Pattern};
 
 #[test]
-fn a_plan_keeps_to_its_time_and_never_measures_the_same_twice() {
+fn plan_fits_duration_without_duplicates() {
     for seconds in [5, 20, 60, 600] {
         let time = Duration::from_secs(seconds);
         let plan = Plan::new(time, 4);
@@ -24,7 +24,7 @@ fn a_plan_keeps_to_its_time_and_never_measures_the_same_twice() {
 }
 
 #[test]
-fn a_glance_has_what_the_verdict_rests_on_and_says_what_is_left_out() {
+fn short_plan_keeps_essentials_and_lists_omissions() {
     let plan = Plan::new(Duration::from_secs(5), 4);
     assert!(
         plan.cases
@@ -34,7 +34,7 @@ fn a_glance_has_what_the_verdict_rests_on_and_says_what_is_left_out() {
 }
 
 #[test]
-fn a_minute_has_every_size_and_depth_and_up_to_all_logs() {
+fn full_plan_covers_sizes_depths_and_logs() {
     let plan = Plan::new(Duration::from_secs(60), 4);
     assert!(plan.left_out.is_empty(), "{:?}", plan.left_out);
     let has = |case: Case| plan.cases.iter().any(|planned| planned.is_same(&case));
@@ -62,7 +62,7 @@ fn a_minute_has_every_size_and_depth_and_up_to_all_logs() {
 }
 
 #[test]
-fn a_minute_measures_everything_again_beside_a_checkpoint() {
+fn full_plan_repeats_cases_with_background_load() {
     let plan = Plan::new(Duration::from_secs(60), 4);
     let has = |case: Case| plan.cases.iter().any(|known| known.is_same(&case));
     for case in plan.cases.iter().filter(|case| !case.background) {

@@ -89,7 +89,7 @@ fn cut_after(records: u64, mut disk: SimulatedDisk) -> Lost {
 }
 
 #[test]
-fn an_honest_disk_keeps_every_promise_also_when_the_ring_went_round() {
+fn durable_disk_loses_no_record_across_wraparound() {
     for records in [1, 1000, SLOTS - 1, SLOTS + 77] {
         let lost = cut_after(records, SimulatedDisk::default());
         assert!(
@@ -106,7 +106,7 @@ fn an_honest_disk_keeps_every_promise_also_when_the_ring_went_round() {
 }
 
 #[test]
-fn a_disk_that_lies_about_syncs_is_found_out() {
+fn ignored_syncs_are_detected() {
     let lies_from = Some(501);
     let lost = cut_after(
         1000,
@@ -131,7 +131,7 @@ fn a_disk_that_lies_about_syncs_is_found_out() {
 }
 
 #[test]
-fn nothing_is_promised_before_its_sync_has_returned() {
+fn record_is_acknowledged_only_after_sync() {
     let fails_at = Some(10);
     let mut disk = SimulatedDisk {
         fails_at,
@@ -143,7 +143,7 @@ fn nothing_is_promised_before_its_sync_has_returned() {
 }
 
 #[test]
-fn a_record_of_an_earlier_run_or_slot_is_not_taken_for_the_promised_one() {
+fn stale_records_count_as_lost() {
     let mut disk = SimulatedDisk::default();
     promise_all(RunId(6), &mut disk, Some(10), &mut Heard::default(), || {
         false
@@ -160,7 +160,7 @@ fn a_record_of_an_earlier_run_or_slot_is_not_taken_for_the_promised_one() {
 }
 
 #[test]
-fn the_observer_knows_what_was_promised_over_the_wire() {
+fn observer_tracks_acknowledged_records() {
     let dir = tempfile::tempdir().unwrap();
     let keep = dir.path().join("promises");
     let address = "127.0.0.1:0".parse().unwrap();
@@ -191,7 +191,7 @@ fn the_observer_knows_what_was_promised_over_the_wire() {
 }
 
 #[test]
-fn on_a_real_file_each_way_of_syncing_keeps_its_promises() {
+fn both_sync_methods_work_on_real_file() {
     let dir = tempfile::tempdir().unwrap();
     for sync in [Sync::Fdatasync, Sync::Dsync] {
         let (run, mut disk) = create(dir.path(), sync).unwrap();

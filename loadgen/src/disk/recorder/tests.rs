@@ -15,14 +15,14 @@ fn recorded(zero: Instant, operations: &[(u64, u64)]) -> Recorder {
 }
 
 #[test]
-fn the_time_before_the_first_operation_and_after_the_last_does_not_count() {
+fn duration_spans_first_to_last_operation() {
     let recorder = recorded(Instant::now(), &[(500, 510), (510, 530), (505, 525)]);
     assert_eq!(recorder.began(), Duration::from_millis(500));
     assert_eq!(recorder.length(), Duration::from_millis(30));
 }
 
 #[test]
-fn what_threads_measured_together_is_counted_over_the_time_of_all() {
+fn merged_recorders_span_all_threads() {
     let zero = Instant::now();
     let mut all = Recorder::new(zero);
     assert_eq!(all.length(), Duration::ZERO);

@@ -6,7 +6,7 @@ use super::Failure;
 use crate::disk::case::{Case, Pattern};
 
 #[test]
-fn only_what_the_disk_or_its_file_system_says_speaks_against_the_disk() {
+fn only_io_errors_count_against_disk() {
     let system = io::Error::from_raw_os_error;
     let of_the_log = io::Error::new(system(libc::EIO).kind(), "1.seg: cannot write");
     let against = [

@@ -19,7 +19,7 @@ fn two() -> Vec<Judged> {
 }
 
 #[test]
-fn two_disks_stand_in_one_table_and_one_plot_and_the_worst_sets_the_tone() {
+fn report_compares_disks_and_uses_worst_verdict() {
     let report = report(&two(), false);
     let (tone, words) = report.verdict.unwrap();
     assert_eq!(tone, Tone::Bad);

@@ -38,7 +38,7 @@ fn stalls_are_counted_by_length_and_marked_in_order() {
 }
 
 #[test]
-fn writes_that_wait_for_the_same_thing_are_one_stall() {
+fn overlapping_slow_writes_are_one_stall() {
     let case = Case::new(Pattern::DirectDsync);
     let stalls = find(&[with(case, &[(1000, 300), (1050, 400)])]);
     assert_eq!(stalls.counts, counts(1, 1, 0));
@@ -50,7 +50,7 @@ fn writes_that_wait_for_the_same_thing_are_one_stall() {
 }
 
 #[test]
-fn a_rhythm_is_found_and_noise_is_none() {
+fn periodic_stalls_are_detected() {
     let case = Case::new(Pattern::Wal);
     let even: Vec<_> = (0..8).map(|n| (n * 5000 + n % 3 * 40, 60)).collect();
     let every = find(&[with(case, &even)]).every_seconds.unwrap();
@@ -62,7 +62,7 @@ fn a_rhythm_is_found_and_noise_is_none() {
 }
 
 #[test]
-fn what_waits_by_nature_is_no_stall() {
+fn queued_and_background_cases_are_not_stalls() {
     let beside = Case::new(Pattern::Etcd).with_background();
     let deep = Case::new(Pattern::DirectDsync).depth(8);
     let read = Case::new(Pattern::RandomRead);

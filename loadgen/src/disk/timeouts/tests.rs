@@ -15,7 +15,7 @@ fn a_fast_disk_keeps_the_defaults() {
 }
 
 #[test]
-fn a_slow_tail_raises_both() {
+fn slow_tail_raises_both_timeouts() {
     // The heartbeat is 2 x 101 ms rounded up, and the election timeout ten times that.
     let timeouts = from_ms(100, 300);
     assert_eq!((timeouts.heartbeat_ms, timeouts.election_ms), (250, 2500));
@@ -29,7 +29,7 @@ fn one_long_stall_raises_the_election_timeout_alone() {
 }
 
 #[test]
-fn a_stall_beyond_the_bound_is_said() {
+fn election_timeout_is_capped_and_flagged() {
     let timeouts = from_ms(10, 40_000);
     assert_eq!(timeouts.election_ms, 50_000);
     assert!(timeouts.is_beyond);

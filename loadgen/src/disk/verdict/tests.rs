@@ -10,13 +10,13 @@ use crate::disk::world;
 use crate::machine::device::Kind;
 
 #[test]
-fn a_fast_disk_is_fit_for_everything() {
+fn fast_disk_gets_top_class() {
     let judged = Judged::new(world::disk(Kind::Nvme, 60, 200));
     assert_eq!(judged.class(), Some(Class::Xlarge), "{}", judged.reason());
 }
 
 #[test]
-fn a_spinning_disk_is_refused_by_its_tail_and_the_number_is_named() {
+fn slow_tail_is_unfit_with_reason() {
     let judged = Judged::new(world::disk(Kind::Scsi, 8_300, 24_000));
     assert_eq!(judged.class(), Some(Class::Unfit));
     let reason = judged.reason();
@@ -26,7 +26,7 @@ fn a_spinning_disk_is_refused_by_its_tail_and_the_number_is_named() {
 }
 
 #[test]
-fn each_server_has_its_own_needs() {
+fn etcd_and_stoa_have_separate_thresholds() {
     // 400 writes/s with a flat tail is medium for etcd, which needs 500 for large, but large for
     // Stoa.
     let results = world::disk(Kind::Nvme, 2_500, 4_000);
@@ -35,7 +35,7 @@ fn each_server_has_its_own_needs() {
 }
 
 #[test]
-fn a_checkpoint_that_holds_up_the_log_lowers_the_class() {
+fn slow_sync_during_checkpoint_lowers_class() {
     let mut results = world::disk(Kind::Nvme, 60, 200);
     let beside = Case::new(Pattern::Etcd).with_background();
     world::replace(&mut results, beside, &[30_000; 200]);
@@ -50,7 +50,7 @@ fn a_checkpoint_that_holds_up_the_log_lowers_the_class() {
 }
 
 #[test]
-fn a_disk_is_judged_by_its_worst_time() {
+fn verdict_uses_worst_measurement() {
     let class = |change: &dyn Fn(&mut Results)| {
         let mut results = world::disk(Kind::Nvme, 60, 200);
         change(&mut results);
@@ -107,7 +107,7 @@ fn a_disk_is_judged_by_its_worst_time() {
 }
 
 #[test]
-fn without_the_log_s_pattern_there_is_no_verdict() {
+fn no_verdict_without_wal_measurement() {
     let mut results = world::disk(Kind::Nvme, 60, 200);
     results.measurements.retain(|m| !m.case.pattern.is_log());
     let judged = Judged::new(results);
@@ -120,7 +120,7 @@ fn without_the_log_s_pattern_there_is_no_verdict() {
 }
 
 #[test]
-fn a_run_ended_early_praises_no_disk_but_may_condemn_one() {
+fn partial_run_can_fail_but_not_pass_a_disk() {
     let early = |write_us, tail_us| {
         let mut results = world::disk(Kind::Nvme, write_us, tail_us);
         results
@@ -144,7 +144,7 @@ fn a_run_ended_early_praises_no_disk_but_may_condemn_one() {
 }
 
 #[test]
-fn what_cannot_be_measured_here_is_left_out_and_said() {
+fn unsupported_measurement_is_skipped_and_noted() {
     let mut results = world::disk(Kind::Nvme, 60, 200);
     results
         .measurements
@@ -160,7 +160,7 @@ fn what_cannot_be_measured_here_is_left_out_and_said() {
 }
 
 #[test]
-fn stoa_is_judged_by_the_way_of_writing_that_it_would_choose() {
+fn stoa_verdict_uses_its_chosen_sync_method() {
     let judged = |probe_us| {
         // `O_DSYNC` through io_uring commits 36 times a second, a write and a sync 223 times.
         let mut results = world::disk(Kind::Virtio, 4_480, 4_480);

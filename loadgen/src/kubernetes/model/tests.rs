@@ -2,7 +2,7 @@
 use super::*;
 
 #[test]
-fn the_largest_supported_cluster_is_as_its_thresholds_say() {
+fn model_of_5000_nodes_has_expected_rates() {
     let model = Model::of_nodes(5000);
     assert_eq!(model.pods, 150_000);
     assert_eq!(model.apps(), 10_000);
@@ -15,7 +15,7 @@ fn the_largest_supported_cluster_is_as_its_thresholds_say() {
 }
 
 #[test]
-fn a_cluster_without_pods_only_breathes() {
+fn cluster_without_pods_only_sends_heartbeats() {
     let model = Model {
         pods: 0,
         changes: 100.0,

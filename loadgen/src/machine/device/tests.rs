@@ -30,7 +30,7 @@ fn disk(root: &Path, place: &str, number: &str, queue: &[(&str, &str)]) {
 }
 
 #[test]
-fn a_partition_has_the_facts_of_its_disk_and_the_options_of_the_deepest_mount() {
+fn partition_uses_parent_disk_and_deepest_mount() {
     let root = tempfile::tempdir().unwrap();
     let root = root.path();
     let queue = [
@@ -65,7 +65,7 @@ fn a_partition_has_the_facts_of_its_disk_and_the_options_of_the_deepest_mount() 
 }
 
 #[test]
-fn a_mapped_device_is_attached_as_what_it_is_made_of() {
+fn mapped_device_inherits_backing_device_kind() {
     let root = tempfile::tempdir().unwrap();
     let root = root.path();
     let nvme = "sys/devices/pci0000:00/nvme/nvme0/nvme0n1";
@@ -96,7 +96,7 @@ fn a_mapped_device_is_attached_as_what_it_is_made_of() {
 }
 
 #[test]
-fn devices_are_followed_to_the_bottom_of_a_deep_stack() {
+fn stacked_devices_resolve_to_backing_devices() {
     for (bottoms, kind) in [
         (["nvme0n1", "nvme1n1"], Kind::Nvme),
         (["nvme0n1", "zram0"], Kind::Memory),
@@ -119,7 +119,7 @@ fn devices_are_followed_to_the_bottom_of_a_deep_stack() {
 }
 
 #[test]
-fn a_file_system_in_memory_is_called_so() {
+fn tmpfs_is_detected_as_memory() {
     let root = tempfile::tempdir().unwrap();
     put(
         root.path(),

@@ -3,7 +3,7 @@
 use super::{bytes, count, is_numeric, latency, plain, rate, short};
 
 #[test]
-fn latencies_have_three_digits_and_a_unit_that_suits() {
+fn latencies_use_three_digits_and_scaled_unit() {
     for (nanos, text) in [
         (0, "0 ns"),
         (812, "812 ns"),
@@ -20,7 +20,7 @@ fn latencies_have_three_digits_and_a_unit_that_suits() {
 }
 
 #[test]
-fn large_numbers_have_their_thousands_apart() {
+fn large_numbers_use_thousands_separators() {
     assert_eq!(count(999), "999");
     assert_eq!(count(45_600), "45,600");
     assert_eq!(count(1_000_000), "1,000,000");
@@ -30,7 +30,7 @@ fn large_numbers_have_their_thousands_apart() {
 }
 
 #[test]
-fn bytes_are_counted_in_powers_of_two() {
+fn bytes_use_binary_units() {
     assert_eq!(bytes(512), "512 B");
     assert_eq!(bytes(1023), "1,023 B");
     assert_eq!(bytes(4096), "4 KiB");
@@ -38,7 +38,7 @@ fn bytes_are_counted_in_powers_of_two() {
 }
 
 #[test]
-fn what_is_no_number_is_not_written_as_one() {
+fn plain_formats_non_finite_and_extreme_values() {
     assert_eq!(plain(f64::NAN), "–");
     assert_eq!(plain(f64::INFINITY), "–");
     assert_eq!(plain(-1234.5), "−1,234");
@@ -49,7 +49,7 @@ fn what_is_no_number_is_not_written_as_one() {
 }
 
 #[test]
-fn numbers_with_their_unit_are_told_from_text() {
+fn numeric_cells_are_recognized() {
     for cell in ["45,600/s", "1.23 ms", "> 3", "≤5%", "-", "", "1.2x", "−3"] {
         assert!(is_numeric(cell), "{cell}");
     }
@@ -59,7 +59,7 @@ fn numbers_with_their_unit_are_told_from_text() {
 }
 
 #[test]
-fn short_numbers_tell_millions_by_a_letter() {
+fn short_numbers_use_si_suffixes() {
     assert_eq!(short(999_999.0), "999,999");
     assert_eq!(short(2_500_000.0), "2.5 M");
     assert_eq!(short(-4e9), "−4 G");

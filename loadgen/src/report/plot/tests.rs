@@ -50,7 +50,7 @@ fn timeline(log: bool, points: Vec<(f64, f64)>, marks: Vec<(f64, f64, String)>) 
 }
 
 #[test]
-fn percentiles_reach_as_far_as_there_are_measurements() {
+fn percentile_axis_depends_on_sample_count() {
     let few = percentiles(vec![("a".to_owned(), latencies(1_000..1_900))]);
     let labels = texts(&few.wide);
     assert!(
@@ -68,7 +68,7 @@ fn percentiles_reach_as_far_as_there_are_measurements() {
 }
 
 #[test]
-fn nothing_measured_is_said_and_draws_no_line() {
+fn empty_plot_shows_placeholder() {
     let nothing = percentiles(vec![("a".to_owned(), latencies([]))]);
     assert_eq!(texts(&nothing.wide), ["nothing measured"]);
     let nothing = timeline(true, vec![(0.0, 0.0), (1.0, f64::NAN)], Vec::new());
@@ -82,7 +82,7 @@ fn nothing_measured_is_said_and_draws_no_line() {
 }
 
 #[test]
-fn no_value_makes_a_drawing_that_is_none() {
+fn non_finite_values_stay_out_of_svg() {
     let points = vec![
         (0.0, f64::INFINITY),
         (1.0, -3.0),
@@ -107,7 +107,7 @@ fn no_value_makes_a_drawing_that_is_none() {
 }
 
 #[test]
-fn a_peak_among_many_points_is_drawn() {
+fn downsampling_keeps_peaks() {
     let mut points: Vec<_> = (0..100_000)
         .map(|n| (f64::from(n) / 1000.0, 10.0))
         .collect();
@@ -130,7 +130,7 @@ fn a_peak_among_many_points_is_drawn() {
 }
 
 #[test]
-fn long_runs_are_told_in_minutes_and_hours() {
+fn time_axis_unit_scales_with_duration() {
     let name = |seconds: f64| {
         let drawn = timeline(false, vec![(0.0, 1.0), (seconds, 2.0)], Vec::new());
         let texts = texts(&drawn.wide);
@@ -145,7 +145,7 @@ fn long_runs_are_told_in_minutes_and_hours() {
 }
 
 #[test]
-fn marks_without_room_for_a_label_are_listed() {
+fn unlabelled_marks_are_listed() {
     let marks: Vec<_> = (0..40)
         .map(|n| (f64::from(n), f64::from(n) + 0.05, "sync stalled".to_owned()))
         .collect();
@@ -161,7 +161,7 @@ fn marks_without_room_for_a_label_are_listed() {
 }
 
 #[test]
-fn lines_differ_by_more_than_their_colour() {
+fn series_have_distinct_swatches() {
     let series = (0..24).map(|n| (n.to_string(), latencies([1000 + n])));
     let drawn = percentiles(series.collect());
     let mut swatches: Vec<_> = drawn.legend.iter().map(|key| key.swatch.clone()).collect();
@@ -171,7 +171,7 @@ fn lines_differ_by_more_than_their_colour() {
 }
 
 #[test]
-fn marks_on_one_place_are_one_and_many_are_counted() {
+fn dense_marks_are_merged_and_list_is_capped() {
     let marks = (0..3000).map(|n| (f64::from(n), f64::from(n) + 0.1, "stall".to_owned()));
     let drawn = timeline(false, vec![(0.0, 1.0), (3000.0, 2.0)], marks.collect());
     assert!(drawn.narrow.matches("class=\"mark\"").count() < 350);
@@ -180,7 +180,7 @@ fn marks_on_one_place_are_one_and_many_are_counted() {
 }
 
 #[test]
-fn the_end_of_a_run_has_a_line_where_a_round_time_is_near() {
+fn time_axis_extends_to_nearby_tick() {
     let drawn = timeline(false, vec![(0.0, 1.0), (59.9, 2.0)], Vec::new());
     assert!(texts(&drawn.wide).contains(&"60"));
     let drawn = timeline(false, vec![(0.0, 1.0), (57.0, 2.0)], Vec::new());
@@ -198,7 +198,7 @@ fn markers(svg: &str) -> Vec<f64> {
 }
 
 #[test]
-fn spreads_lie_on_a_log_axis_with_1_on_it() {
+fn spread_plot_uses_log_axis_including_1() {
     let spread = |name: &str, middle: f64| Spread {
         name: name.to_owned(),
         lowest: middle * 0.9,

@@ -150,7 +150,7 @@ fn answer(server: &mut Side, id: u32, body: Vec<u8>) {
 }
 
 #[test]
-fn calls_of_all_sizes_come_through_however_the_bytes_are_cut() {
+fn calls_survive_any_fragmentation() {
     for cut in [1, 5, 9, 100, 16_393, usize::MAX] {
         let (mut client, mut server) = pair();
         let sizes = [0usize, 1, 100, 16_384, 16_385, 70_000, 300_000];
@@ -185,7 +185,7 @@ fn calls_of_all_sizes_come_through_however_the_bytes_are_cut() {
 }
 
 #[test]
-fn nothing_is_sent_beyond_the_windows() {
+fn sending_respects_flow_control() {
     let (mut client, _) = pair();
     let config = Config {
         stream_window_bytes: 20_000,
@@ -224,7 +224,7 @@ fn nothing_is_sent_beyond_the_windows() {
 }
 
 #[test]
-fn streams_that_end_unread_give_back_the_connections_window() {
+fn unread_streams_release_connection_window() {
     let (mut client, mut server) = pair();
     server.notes.keep = true;
     // The total far exceeds the connection window, and the handler never releases any of it.
@@ -247,7 +247,7 @@ fn streams_that_end_unread_give_back_the_connections_window() {
 }
 
 #[test]
-fn a_changed_window_moves_the_streams_that_are_open() {
+fn initial_window_change_applies_to_open_streams() {
     let (mut client, mut server) = pair();
     let id = open(&mut client, "/call", true);
     settle(&mut client, &mut server, usize::MAX);
@@ -270,7 +270,7 @@ fn a_changed_window_moves_the_streams_that_are_open() {
 }
 
 #[test]
-fn a_reset_reaches_the_other_side_and_late_frames_are_harmless() {
+fn reset_is_delivered_and_late_frames_ignored() {
     let (mut client, mut server) = pair();
     let id = open(&mut client, "/call", false);
     settle(&mut client, &mut server, usize::MAX);
@@ -289,7 +289,7 @@ fn a_reset_reaches_the_other_side_and_late_frames_are_harmless() {
 }
 
 #[test]
-fn leave_is_taken_without_losing_calls_under_way() {
+fn goaway_keeps_inflight_calls() {
     let (mut client, mut server) = pair();
     let first = open(&mut client, "/first", true);
     settle(&mut client, &mut server, usize::MAX);
@@ -309,7 +309,7 @@ fn leave_is_taken_without_losing_calls_under_way() {
 }
 
 #[test]
-fn header_lists_longer_than_a_frame_go_in_several() {
+fn large_headers_use_continuation_frames() {
     let (mut client, mut server) = pair();
     let long = "x".repeat(40_000);
     let id = open(&mut client, &format!("/{long}"), true);

@@ -37,7 +37,7 @@ fn pairs(fields: &[(&str, &str)]) -> Vec<(String, String)> {
 
 /// Three requests on one connection: appendix C.3 without Huffman coding, C.4 with it.
 #[test]
-fn the_rfcs_requests_are_read_with_one_table() {
+fn rfc_7541_request_examples() {
     let first = [
         (":method", "GET"),
         (":scheme", "http"),
@@ -81,7 +81,7 @@ fn the_rfcs_requests_are_read_with_one_table() {
 }
 
 #[test]
-fn integers_of_every_prefix_come_back() {
+fn prefixed_integers_round_trip() {
     for bits in 4..=7 {
         for value in [
             0,
@@ -118,7 +118,7 @@ fn integers_of_every_prefix_come_back() {
 }
 
 #[test]
-fn every_byte_and_every_padding_comes_back_from_the_code() {
+fn huffman_round_trips_and_rejects_bad_padding() {
     let all: Vec<u8> = (0..=255).collect();
     for text in [&b""[..], b"a", b"no-cache", b"/etcdserverpb.KV/Range", &all] {
         for extra in 0..8 {
@@ -142,7 +142,7 @@ fn every_byte_and_every_padding_comes_back_from_the_code() {
 }
 
 #[test]
-fn a_full_table_drops_its_oldest_at_both_ends() {
+fn table_eviction_keeps_peers_in_sync() {
     let (mut encoder, mut decoder) = (Encoder::default(), Decoder::default());
     for max in [4096, 100, 0, 60, 4096] {
         encoder.set_table_max(max);
@@ -159,7 +159,7 @@ fn a_full_table_drops_its_oldest_at_both_ends() {
 }
 
 #[test]
-fn a_list_over_its_bound_is_marked_and_the_table_goes_on() {
+fn oversized_list_keeps_table_in_sync() {
     let (mut encoder, mut decoder) = (Encoder::default(), Decoder::default());
     let mut out = Vec::new();
     for n in 0..10 {
@@ -179,7 +179,7 @@ fn a_list_over_its_bound_is_marked_and_the_table_goes_on() {
 }
 
 #[test]
-fn broken_blocks_are_refused() {
+fn malformed_blocks_are_rejected() {
     for block in [
         "80",         // index 0
         "be",         // an index beyond the tables
@@ -195,7 +195,7 @@ fn broken_blocks_are_refused() {
 }
 
 #[test]
-fn only_well_formed_lists_pass() {
+fn malformed_header_lists_are_detected() {
     let well_formed = |fields: &[(&str, &str)]| {
         let (mut encoder, mut out) = (Encoder::default(), Vec::new());
         for (name, value) in fields {
@@ -259,7 +259,7 @@ fn in_pieces(decoder: &mut Decoder, block: &[u8], cut: usize, max: usize) -> (Li
 }
 
 #[test]
-fn a_block_in_pieces_means_what_it_means_as_a_whole() {
+fn fragmented_block_decodes_identically() {
     let (mut encoder, mut out) = (Encoder::default(), Vec::new());
     for n in 0..20 {
         let name = format!("x-{n}");
@@ -280,7 +280,7 @@ fn a_block_in_pieces_means_what_it_means_as_a_whole() {
 }
 
 #[test]
-fn a_field_that_no_list_takes_is_passed_over_and_the_table_goes_on() {
+fn oversized_field_is_skipped_and_table_stays_in_sync() {
     let long = vec![b'('; 300_000];
     // No Huffman coding: it would make these strings longer.
     for (name, value) in [(&b"x"[..], &long[..]), (&long, b"1"), (&long, &long)] {
@@ -311,7 +311,7 @@ fn a_field_that_no_list_takes_is_passed_over_and_the_table_goes_on() {
 }
 
 #[test]
-fn a_list_that_is_too_large_costs_what_arrives_of_it() {
+fn oversized_list_work_is_linear_in_input() {
     let mut decoder = Decoder::default();
     let (mut encoder, mut out) = (Encoder::default(), Vec::new());
     let name = vec![b'x'; 3900];

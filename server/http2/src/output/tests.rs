@@ -18,7 +18,7 @@ fn drain(out: &mut Output, step: usize) -> Vec<u8> {
 }
 
 #[test]
-fn small_and_large_pieces_leave_in_order_in_steps_of_any_size() {
+fn output_keeps_order_at_any_write_size() {
     for step in [1, 7, 2048, 5000, usize::MAX] {
         let mut out = Output::default();
         let mut want = Vec::new();
@@ -36,7 +36,7 @@ fn small_and_large_pieces_leave_in_order_in_steps_of_any_size() {
 }
 
 #[test]
-fn what_was_sent_long_ago_takes_no_space() {
+fn sent_bytes_are_reclaimed() {
     let mut out = Output::default();
     for _ in 0..1000 {
         out.tail().extend_from_slice(&[1; 1000]);
@@ -51,7 +51,7 @@ fn what_was_sent_long_ago_takes_no_space() {
 }
 
 #[test]
-fn a_body_is_cut_anywhere() {
+fn body_splits_at_any_offset() {
     let mut body = Pieces::new(
         Bytes::from_static(b"ab"),
         [

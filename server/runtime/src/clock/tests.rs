@@ -2,7 +2,7 @@
 use super::*;
 
 #[test]
-fn time_does_not_go_back_and_copies_agree() {
+fn clock_is_monotonic_across_clones() {
     let clock = MonotonicClock::new();
     let copy = clock;
     let mut last = 0;
@@ -15,7 +15,7 @@ fn time_does_not_go_back_and_copies_agree() {
 }
 
 #[test]
-fn numbers_are_not_the_same_twice() {
+fn entropy_does_not_repeat() {
     let entropy = ThreadEntropy;
     assert_ne!(
         [entropy.next_u64(), entropy.next_u64()],

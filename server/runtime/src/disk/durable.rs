@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_host_and_a_limited_disk_keep_dsync() {
+    fn idle_host_and_throttled_disk_keep_dsync() {
         let limited = |way, _| match way {
             SyncMethod::Dsync => 6_600,
             SyncMethod::WriteSync => 19_800,
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_host_gets_syncs_soon_and_loses_them_when_it_rests() {
+    fn busy_host_switches_to_write_sync_and_back() {
         let mut chooser = Chooser::default();
         write(&mut chooser, 10_000, SyncMethod::Dsync, idle);
         assert!(write(&mut chooser, 10_000, SyncMethod::WriteSync, busy) > 9_500);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_trial_that_is_lost_ends_at_once() {
+    fn losing_trial_ends_early() {
         let mut chooser = Chooser::default();
         write(&mut chooser, 10_000, SyncMethod::Dsync, idle);
         write(&mut chooser, 10_000, SyncMethod::Dsync, busy);
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_long_write_changes_nothing() {
+    fn single_slow_write_does_not_switch_method() {
         let mut chooser = Chooser::default();
         let hiccup = |way, number: u64| match number % 40 {
             7 => 20_000,
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_from_before_a_change_of_ways_does_not_count() {
+    fn samples_from_previous_method_are_ignored() {
         let mut chooser = Chooser::default();
         write(&mut chooser, WINDOW as u64, SyncMethod::Dsync, idle);
         assert_eq!(chooser.way(), SyncMethod::WriteSync, "the first trial");

@@ -61,7 +61,7 @@ fn pattern(at: u64) -> u8 {
 }
 
 #[test]
-fn what_was_written_is_read_at_any_alignment_up_to_the_end() {
+fn unaligned_reads_return_written_data() {
     on_every_disk(|disk| async move {
         let file = disk.open("data", OpenMode::CREATE).await.unwrap();
         file.write(0, filled(&file, 16384, 0)).await.unwrap();
@@ -89,7 +89,7 @@ fn what_was_written_is_read_at_any_alignment_up_to_the_end() {
 }
 
 #[test]
-fn a_file_cut_at_an_odd_length_is_read_to_that_length() {
+fn unaligned_file_length_is_read_exactly() {
     on_every_disk(|disk| async move {
         let bytes: Vec<u8> = (0..5001).map(pattern).collect();
         fs::write(disk.root.join("odd"), &bytes).unwrap();
@@ -102,7 +102,7 @@ fn a_file_cut_at_an_odd_length_is_read_to_that_length() {
 }
 
 #[test]
-fn durable_writes_land_in_a_file_opened_for_them() {
+fn durable_writes_are_readable() {
     on_every_disk(|disk| async move {
         let mode = OpenMode {
             durable_writes: true,
@@ -123,7 +123,7 @@ fn durable_writes_land_in_a_file_opened_for_them() {
 }
 
 #[test]
-fn names_can_be_made_listed_renamed_and_removed() {
+fn create_list_rename_and_remove() {
     on_every_disk(|disk| async move {
         disk.make_dir("a/b").await.unwrap();
         disk.make_dir("a/b").await.unwrap();
@@ -145,7 +145,7 @@ fn names_can_be_made_listed_renamed_and_removed() {
 
 /// tmpfs reports half of the host's memory as free, regardless of this process's limit.
 #[test]
-fn files_in_memory_have_no_more_room_than_the_process_may_use() {
+fn tmpfs_free_space_respects_memory_limit() {
     let Ok(root) = tempfile::tempdir_in("/dev/shm") else {
         return;
     };
@@ -158,7 +158,7 @@ fn files_in_memory_have_no_more_room_than_the_process_may_use() {
 }
 
 #[test]
-fn what_is_missing_or_outside_is_refused_by_kind_and_name() {
+fn missing_and_escaping_paths_are_rejected() {
     on_every_disk(|disk| async move {
         let missing = disk.open("gone/file", OpenMode::READ).await.unwrap_err();
         assert_eq!(missing.kind(), ErrorKind::NotFound);
@@ -179,7 +179,7 @@ fn what_is_missing_or_outside_is_refused_by_kind_and_name() {
 }
 
 #[test]
-fn writing_what_was_opened_for_reading_fails_and_names_file_and_offset() {
+fn write_to_read_only_file_reports_path_and_offset() {
     on_every_disk(|disk| async move {
         disk.open("r", OpenMode::CREATE).await.unwrap();
         let file = disk.open("r", OpenMode::READ).await.unwrap();
@@ -197,7 +197,7 @@ fn writing_what_was_opened_for_reading_fails_and_names_file_and_offset() {
 }
 
 #[test]
-fn many_writes_at_once_all_land() {
+fn concurrent_writes_all_complete() {
     // Exceeds both the submission queue size and the epoll backend's worker count.
     on_every_disk(|disk| async move {
         let file = disk.open("many", OpenMode::CREATE).await.unwrap();
@@ -212,7 +212,7 @@ fn many_writes_at_once_all_land() {
 }
 
 #[test]
-fn a_write_that_is_done_in_pieces_lands_whole() {
+fn chunked_write_is_complete() {
     on_every_disk(|disk| async move {
         let file = disk.open("large", OpenMode::CREATE).await.unwrap();
         let len = 3 * super::BACKGROUND_WRITE_BYTES + 4096;
@@ -224,7 +224,7 @@ fn a_write_that_is_done_in_pieces_lands_whole() {
 }
 
 #[test]
-fn a_closed_file_gives_its_descriptor_back() {
+fn closing_file_releases_descriptor() {
     on_every_disk(|disk| async move {
         disk.open("f", OpenMode::CREATE).await.unwrap();
         // Would exceed the open file limit if descriptors leaked.
@@ -236,12 +236,12 @@ fn a_closed_file_gives_its_descriptor_back() {
 }
 
 #[test]
-fn passes_the_suite_of_the_engine() {
+fn passes_engine_disk_suite() {
     on_every_disk(engine::env::suite::run);
 }
 
 #[test]
-fn a_file_is_opened_once_there_are_descriptors_again() {
+fn open_retries_on_descriptor_exhaustion() {
     use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
     run(async {
         let tries = Arc::new(AtomicU32::new(0));

@@ -8,7 +8,7 @@ fn error(errno: i32) -> io::Error {
 }
 
 #[test]
-fn want_of_descriptors_and_memory_passes_and_what_a_device_says_does_not() {
+fn resource_errors_are_transient_and_device_errors_final() {
     let passing = [
         libc::EMFILE,
         libc::ENFILE,
@@ -43,7 +43,7 @@ fn want_of_descriptors_and_memory_passes_and_what_a_device_says_does_not() {
 }
 
 #[test]
-fn an_error_that_is_final_keeps_its_kind() {
+fn final_error_keeps_its_kind() {
     let kind = final_error(&error(libc::ENOSPC)).kind();
     assert_eq!(kind, io::ErrorKind::StorageFull);
 }

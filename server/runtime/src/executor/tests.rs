@@ -27,7 +27,7 @@ fn each_core_runs_its_body_on_a_named_thread() {
 }
 
 #[test]
-fn a_panic_in_a_spawned_task_names_its_core_while_the_others_run() {
+fn task_panic_reports_its_core() {
     let executors = start(
         &ExecutorConfig::new(2),
         vec![false, true],
@@ -52,7 +52,7 @@ fn a_panic_in_a_spawned_task_names_its_core_while_the_others_run() {
 }
 
 #[test]
-fn more_cores_than_cpus_run_unbound() {
+fn more_cores_than_cpus_run_unpinned() {
     let cores = 2 * thread::available_parallelism().unwrap().get() as u16 + 1;
     let ran = Arc::new(AtomicUsize::new(0));
     let count = ran.clone();
@@ -69,7 +69,7 @@ fn more_cores_than_cpus_run_unbound() {
 }
 
 #[test]
-fn a_cpu_list_that_does_not_fit_is_refused_with_the_numbers() {
+fn invalid_cpu_list_is_rejected() {
     let mut config = ExecutorConfig::new(1);
     config.pinning = Pinning::Cpus(vec![0, 1]);
     let text = cpus(&config).unwrap_err().to_string();
@@ -94,7 +94,7 @@ fn a_pinned_core_runs_on_its_cpu_only() {
 }
 
 #[test]
-fn what_forbids_io_uring_is_named() {
+fn io_uring_failure_cause_is_explained() {
     let why = |errno, switch, locked| {
         explain_io_uring_error(&io::Error::from_raw_os_error(errno), switch, locked)
     };
@@ -107,7 +107,7 @@ fn what_forbids_io_uring_is_named() {
 }
 
 #[test]
-fn work_that_yields_to_io_lets_sockets_through() {
+fn yielding_task_does_not_starve_sockets() {
     use std::io::Write;
     use std::net::{TcpListener, TcpStream};
     use tokio::io::AsyncReadExt;

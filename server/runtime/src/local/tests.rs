@@ -47,7 +47,7 @@ impl Drop for DropCounter {
 }
 
 #[test]
-fn a_sleeping_executor_is_woken_by_another_thread_every_time() {
+fn cross_thread_wakeups_are_not_lost() {
     on_each(async || {
         let (ask, asked) = mpsc::channel::<oneshot::Sender<u32>>();
         let other = thread::spawn(move || {
@@ -66,7 +66,7 @@ fn a_sleeping_executor_is_woken_by_another_thread_every_time() {
 }
 
 #[test]
-fn a_task_that_always_wakes_itself_holds_up_neither_tasks_nor_timers_nor_the_ring() {
+fn busy_task_does_not_starve_tasks_timers_or_io() {
     on_each(async || {
         let stop = Rc::new(Cell::new(false));
         let stopped = stop.clone();
@@ -84,7 +84,7 @@ fn a_task_that_always_wakes_itself_holds_up_neither_tasks_nor_timers_nor_the_rin
 }
 
 #[test]
-fn timers_fire_in_order_and_a_dropped_one_does_not() {
+fn timers_fire_in_order_unless_dropped() {
     on_each(async || {
         let fired = Rc::new(RefCell::new(Vec::new()));
         let tasks: Vec<_> = [3u64, 1, 2, 0]
@@ -109,7 +109,7 @@ fn timers_fire_in_order_and_a_dropped_one_does_not() {
 }
 
 #[test]
-fn what_did_not_end_is_dropped_with_its_executor() {
+fn pending_tasks_are_dropped_with_executor() {
     for executor in executors() {
         let fallen = Rc::new(Cell::new(0));
         executor.block_on(async {
@@ -151,7 +151,7 @@ fn a_waker_may_outlive_its_executor() {
 }
 
 #[test]
-fn a_dropped_stream_closes_its_socket_though_it_was_waited_for() {
+fn dropping_polled_stream_closes_socket() {
     on_each(async || {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap();
@@ -177,7 +177,7 @@ async fn yield_to_ring() {
 }
 
 #[test]
-fn more_operations_than_the_ring_holds_all_complete() {
+fn operations_beyond_ring_capacity_complete() {
     on_each(async || {
         let (mut readers, mut writers) = (Vec::new(), Vec::new());
         for _ in 0..700 {

@@ -37,7 +37,7 @@ where
 }
 
 #[test]
-fn everything_arrives_once_and_in_order_from_every_core_to_every_core() {
+fn all_to_all_delivery_is_ordered_and_exactly_once() {
     const EACH: u64 = 5000;
     const CORES: u16 = 3;
     on_cores(CORES, |core, outbox, mut inbox| async move {
@@ -64,7 +64,7 @@ fn everything_arrives_once_and_in_order_from_every_core_to_every_core() {
 }
 
 #[test]
-fn what_is_sent_in_one_turn_arrives_as_one_batch() {
+fn sends_in_one_turn_arrive_as_one_batch() {
     on_cores(2, |core, outbox, mut inbox| async move {
         let mut batch = Vec::new();
         if core == CoreId(0) {
@@ -81,7 +81,7 @@ fn what_is_sent_in_one_turn_arrives_as_one_batch() {
 }
 
 #[test]
-fn what_was_sent_before_the_last_handle_went_still_arrives() {
+fn messages_arrive_after_sender_is_dropped() {
     on_cores(2, |core, outbox, mut inbox| async move {
         if core == CoreId(0) {
             outbox.send(CoreId(1), (core, 42));
@@ -115,7 +115,7 @@ fn sending_never_runs_the_receiver() {
 /// Runs round trips between two cores while timers fire on both, to catch an executor parking with
 /// work pending. `STOA_ROUND_TRIPS` overrides the count; millions take minutes.
 #[test]
-fn round_trips_go_on_while_timers_fire() {
+fn round_trips_progress_while_timers_fire() {
     let trips = std::env::var("STOA_ROUND_TRIPS")
         .ok()
         .and_then(|n| n.parse().ok());
@@ -150,7 +150,7 @@ fn round_trips_go_on_while_timers_fire() {
 }
 
 #[test]
-fn a_lingering_receiver_lets_other_tasks_run_and_still_waits_afterwards() {
+fn lingering_receiver_yields_and_then_parks() {
     on_cores(2, |core, outbox, mut inbox| async move {
         inbox.linger(Duration::from_micros(20));
         let mut batch = Vec::new();

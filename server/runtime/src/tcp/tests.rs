@@ -24,7 +24,7 @@ fn with_pair(body: impl AsyncFn(CoalescedStream, Blocking)) {
 }
 
 #[test]
-fn small_writes_leave_with_the_flush_and_not_before() {
+fn small_writes_are_buffered_until_flush() {
     with_pair(async |mut ours, mut peer| {
         for i in 0..100u8 {
             ours.write_all(&[i; 10]).await.unwrap();
@@ -45,7 +45,7 @@ fn small_writes_leave_with_the_flush_and_not_before() {
 }
 
 #[test]
-fn everything_arrives_in_order_whatever_the_sizes_and_a_slow_reader() {
+fn writes_of_any_size_arrive_in_order() {
     let sizes = [1usize, 9, 255, 4096, 16_383, 16_384, 70_000, 300_000, 3];
     let total: usize = sizes.iter().sum::<usize>() * 20;
     with_pair(async |mut ours, mut peer| {
@@ -77,7 +77,7 @@ fn everything_arrives_in_order_whatever_the_sizes_and_a_slow_reader() {
 }
 
 #[test]
-fn a_small_read_buffer_loses_nothing_of_a_burst() {
+fn small_read_buffer_loses_no_data() {
     with_pair(async |mut ours, mut peer| {
         let sent: Vec<u8> = (0..200_000u32).map(|i| (i % 249) as u8).collect();
         let copy = sent.clone();
@@ -96,7 +96,7 @@ fn a_small_read_buffer_loses_nothing_of_a_burst() {
 }
 
 #[test]
-fn bytes_put_back_are_read_first() {
+fn unread_bytes_are_returned_first() {
     with_pair(async |mut ours, mut peer| {
         peer.write_all(b"PRI * HTTP/2").unwrap();
         let mut start = [0; 3];
@@ -109,7 +109,7 @@ fn bytes_put_back_are_read_first() {
 }
 
 #[test]
-fn a_peer_that_left_gives_errors_and_a_clean_shutdown() {
+fn closed_peer_gives_eof_and_write_errors() {
     with_pair(async |mut ours, peer| {
         drop(peer);
         let mut got = [0; 8];

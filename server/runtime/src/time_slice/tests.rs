@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn the_calling_thread_alone_gets_short_turns_and_keeps_its_place() {
+fn time_slice_applies_only_to_calling_thread() {
     let before = current().unwrap();
     let asked = std::thread::spawn(|| {
         ask().unwrap();

@@ -16,7 +16,7 @@ fn quick() -> WatchdogConfig {
 }
 
 #[test]
-fn a_core_that_blocks_is_counted_and_handed_over_and_its_neighbour_is_not() {
+fn only_blocked_core_is_reported() {
     let (gave_up, seen) = mpsc::channel();
     let (watchdog, pulses, counts) = watch(quick(), 2, move |core, checks| {
         gave_up.send((core, checks)).unwrap()
@@ -51,7 +51,7 @@ fn a_core_that_blocks_is_counted_and_handed_over_and_its_neighbour_is_not() {
 }
 
 #[test]
-fn a_core_that_was_never_started_is_not_called_stalled() {
+fn unstarted_core_is_not_stalled() {
     let hearts: Arc<[CachePadded<Heart>]> = (0..1).map(|_| CachePadded::default()).collect();
     let mut round = Round::new(quick(), hearts.clone(), |_, _| panic!("nothing to give up"));
     for _ in 0..20 {
@@ -61,7 +61,7 @@ fn a_core_that_was_never_started_is_not_called_stalled() {
 }
 
 #[test]
-fn a_core_that_turns_again_is_counted_once_per_stall() {
+fn each_stall_is_counted_once() {
     let hearts: Arc<[CachePadded<Heart>]> = (0..1).map(|_| CachePadded::default()).collect();
     let mut round = Round::new(quick(), hearts.clone(), |_, _| {
         panic!("it came back in time")

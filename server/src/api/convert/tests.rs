@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn the_key_is_looked_at_before_the_order() {
+fn key_is_validated_before_sort_order() {
     let request = |key: &'static str, order, target| pb::RangeRequest {
         key: key.into(),
         sort_order: order,
@@ -28,7 +28,7 @@ fn the_key_is_looked_at_before_the_order() {
 }
 
 #[test]
-fn a_compare_with_the_wrong_kind_of_value_compares_with_zero() {
+fn mismatched_compare_value_defaults_to_zero() {
     use pb::compare::TargetUnion;
     let of = |target, union| {
         let compare = pb::Compare {
@@ -51,7 +51,7 @@ fn a_compare_with_the_wrong_kind_of_value_compares_with_zero() {
 }
 
 #[test]
-fn an_empty_operation_and_a_raw_range_end_are_kept() {
+fn empty_op_and_raw_range_end_are_preserved() {
     use pb::request_op::Request;
     let delete = pb::DeleteRangeRequest {
         key: "a".into(),
@@ -77,7 +77,7 @@ fn an_empty_operation_and_a_raw_range_end_are_kept() {
 }
 
 #[test]
-fn a_watch_without_a_key_begins_at_the_lowest() {
+fn empty_watch_key_becomes_zero_byte() {
     let request = pb::WatchCreateRequest {
         filters: vec![1, 7],
         ..Default::default()
@@ -145,7 +145,7 @@ fn transaction() -> pb::TxnRequest {
 }
 
 #[test]
-fn mutated_messages_are_refused_or_become_requests() {
+fn mutated_messages_fail_or_convert() {
     use prost::Message;
     let messages = [transaction().encode_to_vec(), {
         let create = pb::WatchCreateRequest {
@@ -195,7 +195,7 @@ fn mutated_messages_are_refused_or_become_requests() {
 }
 
 #[test]
-fn a_transaction_nested_without_end_is_refused_and_overflows_no_stack() {
+fn deeply_nested_txn_is_rejected() {
     use prost::Message;
     let mut message = Vec::new();
     for _ in 0..50_000 {

@@ -21,7 +21,7 @@ fn cost_of_range(request: &pb::RangeRequest) -> Cost {
 }
 
 #[test]
-fn a_range_of_keys_may_be_large_and_a_count_is_not() {
+fn range_cost_depends_on_span_and_count_only() {
     assert_eq!(cost_of_range(&range("a", "")), Cost::Value);
     assert_eq!(cost_of_range(&range("a", "b")), Cost::Large);
     assert_eq!(cost_of_range(&range("a", "\0")), Cost::Large);
@@ -37,7 +37,7 @@ fn a_range_of_keys_may_be_large_and_a_count_is_not() {
 }
 
 #[test]
-fn a_change_costs_what_it_tells_of_before() {
+fn write_cost_depends_on_prev_kv() {
     let mut put = pb::PutRequest {
         key: "a".into(),
         value: vec![1; 300].into(),
@@ -80,7 +80,7 @@ fn cost_of_txn(request: &pb::TxnRequest) -> Cost {
 }
 
 #[test]
-fn a_transaction_costs_what_its_dearest_operation_does() {
+fn txn_cost_is_that_of_costliest_op() {
     let one = Request::RequestRange(range("a", ""));
     let all = Request::RequestRange(range("a", "b"));
     assert_eq!(cost_of_txn(&txn([])), Cost::Small);
@@ -99,7 +99,7 @@ fn a_transaction_costs_what_its_dearest_operation_does() {
 }
 
 #[test]
-fn what_cannot_be_read_costs_nothing() {
+fn undecodable_request_is_not_large() {
     for junk in [&[0xff_u8; 20][..], &[0x12, 0x7f, 1], &[0x0f], &[]] {
         assert_ne!(of(Method::KvRange, junk), Cost::Large);
         assert_eq!(of(Method::KvTxn, junk), Cost::Small);
@@ -133,7 +133,7 @@ fn nesting_does_not_hide_many_values() {
 }
 
 #[test]
-fn only_a_transaction_of_ranges_may_be_run_again() {
+fn only_txn_of_ranges_is_read_only() {
     let read = Request::RequestRange(range("a", ""));
     let reads = txn([read.clone(), read.clone()]).encode_to_vec();
     assert!(is_read_only(Method::KvTxn, &reads));

@@ -60,7 +60,7 @@ fn span() -> RangeRequest {
 }
 
 #[test]
-fn all_parts_merged_are_the_whole_answer() {
+fn streamed_parts_equal_unary_response() {
     for limit in [0, 1, 9, 10, 11, 30, 299, 300, 301] {
         for n in [0, 1, 10, 11, 300] {
             let request = RangeRequest { limit, ..span() };
@@ -84,7 +84,7 @@ fn all_parts_merged_are_the_whole_answer() {
 }
 
 #[test]
-fn parts_come_out_near_the_size_wanted() {
+fn parts_approach_target_size() {
     let sent = run(span(), 3000, 100);
     let bytes = |part: &RangeReply| part.kvs.iter().map(Bytes::len).sum::<usize>();
     assert_eq!(sent[0].0.len, 10);
@@ -98,7 +98,7 @@ fn parts_come_out_near_the_size_wanted() {
 }
 
 #[test]
-fn sorts_and_filters_are_unimplemented_and_counts_are_one_message() {
+fn sort_and_filter_are_rejected_and_count_is_one_message() {
     let never = async |_: RangeRequest| -> Result<RangeReply, Error> { unreachable!() };
     let none = async |_, _| Ok(());
     let sorted = |order, target| RangeRequest {

@@ -10,7 +10,7 @@ fn patience() -> StallTimeout<tokio::time::Sleep, impl Fn() -> tokio::time::Slee
 }
 
 #[test]
-fn a_snapshot_whose_reader_stops_is_given_up() {
+fn stalled_snapshot_reader_is_aborted() {
     crate::testing::run(async {
         let mut patience = patience();
         let begun = tokio::time::Instant::now();
@@ -23,7 +23,7 @@ fn a_snapshot_whose_reader_stops_is_given_up() {
 }
 
 #[test]
-fn a_snapshot_whose_reader_hardly_reads_is_given_up_and_one_that_reads_is_not() {
+fn snapshot_reader_needs_minimum_rate() {
     crate::testing::run(async {
         let minute = || tokio::time::sleep(Duration::from_secs(60));
         let mut steady = patience();

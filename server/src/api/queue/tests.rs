@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn keys_are_those_of_etcds_client_library() {
+fn keys_match_etcd_client_format() {
     assert_eq!(key(b"vote", 0x32_69ab), "vote/3269ab");
     assert_eq!(key(b"", 10), "/a");
     // Go: fmt.Sprintf("%x", int64(-255)).
@@ -12,7 +12,7 @@ fn keys_are_those_of_etcds_client_library() {
 }
 
 #[test]
-fn a_queue_is_all_keys_below_its_name_and_no_others() {
+fn queue_range_covers_only_its_prefix() {
     let range = all(b"vote");
     assert!(range.contains(b"vote/1") && range.contains(b"vote/"));
     assert!(!range.contains(b"vote") && !range.contains(b"vote1") && !range.contains(b"vote0"));

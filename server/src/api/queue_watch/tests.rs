@@ -52,7 +52,7 @@ fn begun(through: i64, keys: &[(&'static str, i64)]) -> QueueWatch {
 }
 
 #[test]
-fn the_oldest_has_its_turn_and_each_that_goes_lets_one_in() {
+fn waiters_acquire_in_fifo_order() {
     let mut queue = begun(5, &[("a", 3), ("b", 5)]);
     let mut second = join(&mut queue, 5);
     let mut first = join(&mut queue, 3);
@@ -74,7 +74,7 @@ fn the_oldest_has_its_turn_and_each_that_goes_lets_one_in() {
 }
 
 #[test]
-fn who_was_first_when_it_came_did_not_wait() {
+fn first_waiter_acquires_immediately() {
     let mut queue = begun(5, &[("a", 5)]);
     let mut first = join(&mut queue, 5);
     assert_eq!(turn(&mut first), Some(Turn::AtOnce));
@@ -85,7 +85,7 @@ fn who_was_first_when_it_came_did_not_wait() {
 }
 
 #[test]
-fn a_key_that_is_made_anew_goes_to_the_end() {
+fn recreated_key_moves_to_back() {
     let mut queue = begun(5, &[("a", 3), ("b", 4)]);
     let mut second = join(&mut queue, 4);
     queue.take(&[put("a", 6)]);
@@ -97,7 +97,7 @@ fn a_key_that_is_made_anew_goes_to_the_end() {
 }
 
 #[test]
-fn who_gave_up_is_forgotten_with_his_key() {
+fn cancelled_waiter_is_removed_with_its_key() {
     let mut queue = begun(5, &[("a", 3), ("b", 4)]);
     drop(join(&mut queue, 4));
     assert_eq!(queue.waiting.len(), 1);
@@ -107,7 +107,7 @@ fn who_gave_up_is_forgotten_with_his_key() {
 }
 
 #[test]
-fn who_lost_his_key_is_told_when_those_before_it_have_gone() {
+fn waiter_with_deleted_key_wakes_after_predecessors() {
     let mut queue = begun(5, &[("a", 3), ("b", 4)]);
     let mut second = join(&mut queue, 4);
     queue.take(&[gone("b", 6)]);

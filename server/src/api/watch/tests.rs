@@ -145,7 +145,7 @@ fn create(watch_id: i64) -> Bytes {
 }
 
 #[test]
-fn requests_go_in_and_responses_come_out_in_order() {
+fn requests_and_responses_keep_order() {
     testing::run(async {
         let script = Rc::new(Script::default());
         let server = Server::of(Watches(script.clone()), Limits::default());
@@ -195,7 +195,7 @@ fn requests_go_in_and_responses_come_out_in_order() {
 }
 
 #[test]
-fn nothing_is_taken_for_a_client_that_does_not_read_nor_asked_by_it() {
+fn non_reading_client_gets_backpressure() {
     testing::run(async {
         let script = Rc::new(Script::default());
         script.flood.set(true);
@@ -229,7 +229,7 @@ fn nothing_is_taken_for_a_client_that_does_not_read_nor_asked_by_it() {
 }
 
 #[test]
-fn a_request_that_does_not_decode_ends_the_stream() {
+fn undecodable_request_ends_stream() {
     testing::run(async {
         let server = Server::of(Watches(Rc::default()), Limits::default());
         let client = server.client().await;

@@ -36,7 +36,7 @@ fn jwt(config: JwtConfig) -> Jwt {
 }
 
 #[test]
-fn an_empty_file_is_no_secret() {
+fn empty_secret_file_is_rejected() {
     let dir = tempfile::tempdir().expect("a directory");
     for text in ["", "\n"] {
         std::fs::write(dir.path().join("secret"), text).expect("a file");
@@ -47,7 +47,7 @@ fn an_empty_file_is_no_secret() {
 
 #[test]
 #[ignore = "tests/run compat"]
-fn every_method_takes_the_keys_that_openssl_makes() {
+fn all_methods_accept_openssl_keys() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();
     openssl(dir, "genrsa -out rsa.pem 2048");
@@ -121,7 +121,7 @@ fn every_method_takes_the_keys_that_openssl_makes() {
 }
 
 #[test]
-fn what_was_signed_otherwise_is_no_token() {
+fn wrongly_signed_tokens_are_rejected() {
     let dir = tempfile::tempdir().expect("a directory");
     std::fs::write(dir.path().join("secret"), "secret").expect("a file");
     std::fs::write(dir.path().join("other"), "other").expect("a file");

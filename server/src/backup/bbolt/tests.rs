@@ -65,7 +65,7 @@ fn pairs(count: u32, value_len: impl Fn(u32) -> usize) -> Pairs {
 }
 
 #[test]
-fn what_is_written_is_read_back() {
+fn buckets_round_trip() {
     let fan_out = writer::fan_out(KEY_MAX) as u32;
     // One value per page, so few pairs are needed to reach the branch page boundaries.
     let borders = [
@@ -104,7 +104,7 @@ fn values_larger_than_a_page_are_read_back() {
 }
 
 #[test]
-fn no_branch_has_one_child() {
+fn branch_pages_have_at_least_two_children() {
     let fan_out = writer::fan_out(KEY_MAX) as u32;
     for count in 2..3 * fan_out {
         let file = write([&Vec::new(), &pairs(count, |_| 3000), &Vec::new()]);
@@ -116,7 +116,7 @@ fn no_branch_has_one_child() {
 }
 
 #[test]
-fn the_meta_page_that_is_sound_counts() {
+fn falls_back_to_valid_meta_page() {
     let key = pairs(100, |n| n as usize);
     let mut file = write([&Vec::new(), &key, &Vec::new()]);
     file[20] ^= 1;
@@ -127,7 +127,7 @@ fn the_meta_page_that_is_sound_counts() {
 }
 
 #[test]
-fn a_file_that_was_cut_is_refused() {
+fn truncated_file_is_rejected() {
     let file = write([&Vec::new(), &pairs(500, |n| n as usize), &Vec::new()]);
     for len in (0..file.len()).step_by(511) {
         assert!(read(&file[..len]).is_err(), "cut at {len}");
@@ -139,7 +139,7 @@ fn a_file_that_was_cut_is_refused() {
 /// Detecting corrupt values is left to the file hash. The reader must not panic, hang or allocate
 /// without bound, and must return keys in ascending order.
 #[test]
-fn a_file_that_was_changed_is_refused_or_read_in_order() {
+fn mutated_file_fails_or_reads_in_order() {
     let key = pairs(1200, |n| if n == 600 { 9000 } else { n as usize % 50 });
     let file = write([&pairs(2, |_| 1), &key, &pairs(3, |_| 2)]);
     let mut refused = 0;
@@ -171,7 +171,7 @@ fn a_file_that_was_changed_is_refused_or_read_in_order() {
 
 /// A cycle in the tree fails the iteration.
 #[test]
-fn a_page_below_itself_is_refused() {
+fn page_cycle_is_rejected() {
     let mut file = write([&Vec::new(), &pairs(400, |_| 3000), &Vec::new()]);
     let branches: Vec<usize> = (0..file.len() / PAGE_BYTES)
         .filter(|page| u16_at(&file, page * PAGE_BYTES + 8) == Some(BRANCH))

@@ -61,7 +61,7 @@ const OLD: [u8; 10] = [0x12, 1, b'P', 0x1a, 1, b'/', 0x22, 0, 0x28, 0];
 const ALARM_LIST: [u8; 2] = [0x52, 0];
 
 #[test]
-fn what_changes_the_store_behind_the_database_counts() {
+fn counts_unapplied_store_changes() {
     let about = Metadata {
         member: 7,
         cluster: 9,
@@ -100,7 +100,7 @@ fn snapshot(index: u64, voting: Option<Voting>) -> (i64, Vec<u8>) {
 }
 
 #[test]
-fn the_members_are_those_of_the_last_snapshot_and_of_what_came_behind() {
+fn membership_replays_from_last_snapshot() {
     let voting = |voters: &[u64], learners: &[u64]| Voting {
         voters: voters.to_vec(),
         learners: learners.to_vec(),
@@ -129,7 +129,7 @@ fn the_members_are_those_of_the_last_snapshot_and_of_what_came_behind() {
 }
 
 #[test]
-fn a_log_that_lacks_something_is_refused() {
+fn incomplete_log_is_rejected() {
     let gap = [entry(4, &PUT), entry(6, &PUT)];
     assert!(read_bytes(&log(&gap), 3).is_err());
     assert!(read_bytes(&log(&gap), 2).is_err());
@@ -146,7 +146,7 @@ fn a_log_that_lacks_something_is_refused() {
 }
 
 #[test]
-fn a_flipped_or_missing_byte_is_found() {
+fn flipped_or_missing_byte_is_detected() {
     let whole = log(&[entry(1, &PUT), entry(2, &PUT)]);
     let end = whole.len() - 64;
     for at in 0..end {

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn sizes_are_written_as_etcd_does() {
+fn sizes_format_as_in_etcd() {
     for (bytes, text) in [
         (0, "0 B"),
         (9, "9 B"),
@@ -20,7 +20,7 @@ fn sizes_are_written_as_etcd_does() {
 }
 
 #[test]
-fn each_form_says_all() {
+fn output_formats_include_all_fields() {
     let status = Status {
         hash: 0x1c3f_0a2b,
         revision: 3,

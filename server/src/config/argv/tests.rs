@@ -27,7 +27,7 @@ fn error(args: &str) -> String {
 }
 
 #[test]
-fn one_dash_or_two_equals_or_blank_are_the_same() {
+fn flag_syntaxes_are_equivalent() {
     for args in [
         "--name n1",
         "-name n1",
@@ -43,7 +43,7 @@ fn one_dash_or_two_equals_or_blank_are_the_same() {
 }
 
 #[test]
-fn a_flag_beside_its_variable_is_refused_and_an_empty_variable_is_none() {
+fn flag_and_variable_conflict_unless_variable_is_empty() {
     let env = [
         ("ETCD_NAME", "fromenv"),
         ("ETCD_DATA_DIR", ""),
@@ -66,20 +66,20 @@ fn a_flag_beside_its_variable_is_refused_and_an_empty_variable_is_none() {
 
 /// Scripts produce these when a shell variable is unset.
 #[test]
-fn urls_with_nothing_in_them_are_the_default() {
+fn empty_url_flags_use_default() {
     let given = settings("--listen-peer-urls= --listen-metrics-urls= --name=n", &[]);
     assert_eq!(given.values.keys().collect::<Vec<_>>(), ["name"]);
 }
 
 #[test]
-fn a_variable_of_no_flag_is_a_warning_only() {
+fn unknown_variable_only_warns() {
     let settings = settings("", &[("ETCD_PORT_2379_TCP", "tcp://10.0.0.1:2379")]);
     assert!(settings.values.is_empty());
     assert!(settings.notes[0].contains("ETCD_PORT_2379_TCP"));
 }
 
 #[test]
-fn unknown_flags_and_stray_words_are_errors_that_name_them() {
+fn unknown_flags_and_positionals_are_reported() {
     for (args, why) in [
         ("--nmae x", "unknown flag --nmae"),
         ("name", "\"name\" is not a flag"),
@@ -100,7 +100,7 @@ fn unknown_flags_and_stray_words_are_errors_that_name_them() {
 }
 
 #[test]
-fn flags_of_etcd_that_are_missing_here_are_told_apart_from_unknown_ones() {
+fn unsupported_flags_differ_from_unknown_flags() {
     for args in ["--enable-distributed-tracing", "--logger capnslog"] {
         let error = error(args);
         assert!(error.contains("is not supported"), "{args}: {error}");
@@ -109,7 +109,7 @@ fn flags_of_etcd_that_are_missing_here_are_told_apart_from_unknown_ones() {
 }
 
 #[test]
-fn defaults_of_etcd_pass_silently_and_the_rest_with_a_warning() {
+fn ignored_flags_warn_unless_default() {
     let quiet = settings(
         "--discovery-fallback=exit --enable-distributed-tracing=false --pre-vote --max-wals 5",
         &[],
@@ -124,7 +124,7 @@ fn defaults_of_etcd_pass_silently_and_the_rest_with_a_warning() {
 }
 
 #[test]
-fn feature_gates_are_known_by_name() {
+fn feature_gates_are_validated() {
     assert_eq!(
         settings("--feature-gates InitialCorruptCheck=true", &[])
             .notes
@@ -141,7 +141,7 @@ fn feature_gates_are_known_by_name() {
 }
 
 #[test]
-fn help_and_version_come_before_everything_else() {
+fn help_and_version_take_precedence() {
     for args in ["-h", "--help", "-help", "--name x --help"] {
         assert_eq!(read(&words(args), vars(&[])).unwrap(), Request::Help);
     }

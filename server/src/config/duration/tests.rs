@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::parse;
 
 #[test]
-fn reads_what_go_reads() {
+fn parses_go_durations() {
     let cases = [
         ("0", 0),
         ("0s", 0),
@@ -26,7 +26,7 @@ fn reads_what_go_reads() {
 }
 
 #[test]
-fn refuses_what_go_refuses_in_one_line() {
+fn rejects_invalid_durations() {
     for text in [
         "",
         "5",

@@ -19,7 +19,7 @@ fn config(text: &str) -> Result<Config, String> {
 }
 
 #[test]
-fn a_file_says_what_flags_say() {
+fn file_keys_map_to_flags() {
     let config = config(
         "# as packages have it\n\
          name: 'n1'\n\
@@ -62,7 +62,7 @@ fn a_file_says_what_flags_say() {
 }
 
 #[test]
-fn json_is_taken_too_and_an_empty_file_asks_for_nothing() {
+fn json_and_empty_files_are_accepted() {
     assert_eq!(config("{\"name\": \"n1\"}").unwrap().flags.name, "n1");
     for empty in ["", "# nothing\n", "---\n"] {
         assert_eq!(config(empty).unwrap().flags.name, "default");
@@ -70,7 +70,7 @@ fn json_is_taken_too_and_an_empty_file_asks_for_nothing() {
 }
 
 #[test]
-fn what_is_wrong_with_a_file_is_said_with_its_name() {
+fn errors_name_the_file() {
     for (text, why) in [
         ("name: [", "etcd.yml"),
         ("just words", "etcd.yml: write lines like"),
@@ -127,7 +127,7 @@ fn what_is_wrong_with_a_file_is_said_with_its_name() {
 }
 
 #[test]
-fn other_flags_do_not_count_and_names_of_none_are_warned_of() {
+fn file_overrides_flags_and_warns_on_unknown_keys() {
     let settings = read("f", b"owner: me\nname: n1\n").unwrap();
     assert_eq!(settings.notes, ["ignoring unrecognized key owner in f"]);
     let dir = tempfile::tempdir().unwrap();
@@ -157,7 +157,7 @@ fn other_flags_do_not_count_and_names_of_none_are_warned_of() {
 }
 
 #[test]
-fn a_discovery_service_has_sections_of_its_own() {
+fn discovery_sections_map_to_flags() {
     let config = config(
         "discovery-config:\n\
          \x20 token: t\n\
@@ -177,7 +177,7 @@ fn a_discovery_service_has_sections_of_its_own() {
 }
 
 #[test]
-fn what_is_passed_over_is_warned_of() {
+fn ignored_settings_warn() {
     for (text, note) in [
         ("name: a\nname: b", "repeated in line 2"),
         ("Name: a\nname: b", "name in f replaces Name"),
@@ -192,13 +192,13 @@ fn what_is_passed_over_is_warned_of() {
 }
 
 #[test]
-fn a_block_at_the_end_of_a_file_gains_no_line_end() {
+fn block_scalar_at_eof_gains_no_newline() {
     assert_eq!(config("name: |\n  a").unwrap().flags.name, "a");
     assert_eq!(config("name: |\n  a\n").unwrap().flags.name, "a\n");
 }
 
 #[test]
-fn deep_nesting_and_multiplying_aliases_are_refused() {
+fn deep_nesting_and_alias_bombs_are_rejected() {
     let deep = format!("a: {}", "[".repeat(1000));
     assert!(config(&deep).unwrap_err().contains("too deeply"));
     let double = |at| format!("a{}: &a{0} [*a{at}, *a{at}]\n", at + 1);
@@ -220,7 +220,7 @@ fn mutated_files_are_read_or_refused_in_one_line() {
 }
 
 #[test]
-fn listed_names_of_certificates_stay_whole() {
+fn allowed_cn_list_items_are_not_split() {
     for (list, names) in [("['a, b', c]", &["a, b", "c"][..]), ("['']", &[""])] {
         let text = format!("peer-transport-security: {{allowed-cn: {list}}}");
         let flags = config(&text).unwrap().flags;

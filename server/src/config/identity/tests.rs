@@ -6,7 +6,7 @@ use crate::config::urls::{Url, parse_list};
 use engine::ids::{ClusterId, MemberId};
 
 #[test]
-fn ids_are_those_of_etcd_3_5() {
+fn ids_match_etcd_3_5() {
     let default = InitialCluster::parse("default=http://localhost:2380").unwrap();
     let urls = default.urls_of("default").unwrap();
     assert_eq!(
@@ -27,7 +27,7 @@ fn ids_are_those_of_etcd_3_5() {
 }
 
 #[test]
-fn the_id_of_an_added_member_is_that_of_etcd_3_7() {
+fn added_member_id_matches_etcd_3_7() {
     let urls = ["http://10.0.0.2:2380", "http://10.0.0.1:2380"].map(str::to_owned);
     assert_eq!(added_id(&urls, 1_798_223_128), 0x3a47_50fc_0c40_8509);
 }
@@ -40,7 +40,7 @@ fn ids_do_not_depend_on_the_order_of_urls() {
 }
 
 #[test]
-fn a_cluster_reads_and_prints_back() {
+fn initial_cluster_round_trip() {
     let text = "a=http://h:1,a=http://h:2,b=http://h:3";
     let cluster = InitialCluster::parse("b=http://h:3,a=http://h:2,a=http://h:1").unwrap();
     assert_eq!(cluster.to_string(), text);
@@ -54,7 +54,7 @@ fn a_cluster_reads_and_prints_back() {
 }
 
 #[test]
-fn a_member_that_is_not_listed_is_told_what_to_change() {
+fn unlisted_member_error_suggests_fix() {
     let cluster = InitialCluster::parse("a=http://h:1").unwrap();
     let urls = parse_list("http://h:1").unwrap();
     assert_eq!(check_self(&cluster, "a", &urls), Ok(()));

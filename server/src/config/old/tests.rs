@@ -69,7 +69,7 @@ fn the_warning_about_an_ignored_gate_names_the_new_flag() {
 }
 
 #[test]
-fn a_successor_that_is_given_too_wins() {
+fn new_flag_overrides_old_name() {
     let both = config("--max-learners=2 --experimental-max-learners=3");
     assert_eq!(both.flags.max_learners, 2);
     assert!(both.notes[0].contains("is ignored"), "{:?}", both.notes);

@@ -5,7 +5,7 @@ use super::{Url, join, parse_list};
 use crate::config::Destination;
 
 #[test]
-fn takes_http_urls_and_keeps_their_text() {
+fn parses_http_urls_and_keeps_text() {
     for (text, host, port) in [
         ("http://127.0.0.1:2379", "127.0.0.1", 2379),
         ("http://localhost:2380", "localhost", 2380),
@@ -21,7 +21,7 @@ fn takes_http_urls_and_keeps_their_text() {
 }
 
 #[test]
-fn takes_paths_of_unix_sockets() {
+fn parses_unix_socket_urls() {
     for (text, path, is_tls) in [
         ("unix:///run/stoa.sock", "/run/stoa.sock", false),
         ("unixs://stoa.sock", "stoa.sock", true),
@@ -38,7 +38,7 @@ fn takes_paths_of_unix_sockets() {
 }
 
 #[test]
-fn refuses_with_one_line_that_says_why() {
+fn invalid_urls_give_one_line_error() {
     for (text, why) in [
         ("127.0.0.1:2379", "not a URL"),
         ("", "not a URL"),
@@ -83,7 +83,7 @@ fn binds_to_addresses_and_localhost_only() {
 }
 
 #[test]
-fn a_list_is_sorted_and_without_doubles() {
+fn url_list_is_sorted_and_deduplicated() {
     let urls = parse_list("http://b:2,http://a:1,http://b:2").unwrap();
     assert_eq!(join(&urls), "http://a:1,http://b:2");
     assert!(parse_list("").is_err());

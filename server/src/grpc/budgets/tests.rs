@@ -44,7 +44,7 @@ async fn a_while() {
 }
 
 #[test]
-fn a_burst_of_large_calls_is_begun_only_as_far_as_answers_may_wait() {
+fn large_calls_are_admitted_within_unread_budget() {
     run(async {
         let server = server(64 << 20);
         let client = server.client().await;
@@ -73,7 +73,7 @@ fn a_burst_of_large_calls_is_begun_only_as_far_as_answers_may_wait() {
 }
 
 #[test]
-fn a_large_answer_waits_for_the_window_of_its_client() {
+fn large_response_waits_for_client_window() {
     run(async {
         let server = server(64 << 20);
         let (io, _ended) = server.connect();
@@ -110,7 +110,7 @@ fn a_large_answer_waits_for_the_window_of_its_client() {
 }
 
 #[test]
-fn clients_that_take_nothing_lose_their_answers_where_others_wait() {
+fn stalled_clients_are_evicted_under_pressure() {
     run(async {
         const MAX: usize = 20 << 20;
         let server = server(MAX);
@@ -155,7 +155,7 @@ fn clients_that_take_nothing_lose_their_answers_where_others_wait() {
 }
 
 #[test]
-fn a_client_that_takes_its_time_keeps_its_answer_where_nobody_waits() {
+fn slow_client_is_kept_without_pressure() {
     run(async {
         let server = server(2 << 20);
         let client = server.client().await;
@@ -169,7 +169,7 @@ fn a_client_that_takes_its_time_keeps_its_answer_where_nobody_waits() {
 }
 
 #[test]
-fn who_holds_most_unfinished_messages_loses_them_first() {
+fn largest_partial_holder_is_evicted_first() {
     run(async {
         const MAX: usize = 8 << 20;
         let server = Server::new(Limits {
@@ -208,7 +208,7 @@ fn who_holds_most_unfinished_messages_loses_them_first() {
 }
 
 #[test]
-fn many_who_hold_little_each_do_not_keep_others_from_being_heard() {
+fn many_small_partial_holders_do_not_block_others() {
     run(async {
         const MAX: usize = 1 << 20;
         let server = Server::new(Limits {
@@ -244,7 +244,7 @@ fn many_who_hold_little_each_do_not_keep_others_from_being_heard() {
 }
 
 #[test]
-fn who_holds_most_is_found_without_a_look_at_all_others() {
+fn largest_holder_is_found_without_scan() {
     run(async {
         let server = Server::new(Limits {
             core_partial_bytes_max: 8 << 20,
@@ -272,7 +272,7 @@ fn who_holds_most_is_found_without_a_look_at_all_others() {
 }
 
 #[test]
-fn calls_that_wait_for_room_are_sent_away_where_others_need_it() {
+fn waiting_calls_are_evicted_under_pressure() {
     run(async {
         const MAX: usize = 8 << 20;
         let server = Server::new(Limits {
@@ -313,7 +313,7 @@ fn calls_that_wait_for_room_are_sent_away_where_others_need_it() {
 }
 
 #[test]
-fn a_call_that_is_cancelled_as_it_waits_does_not_keep_others_waiting() {
+fn cancelled_waiter_does_not_block_others() {
     run(async {
         let server = server(64 << 20);
         let client = server.client().await;

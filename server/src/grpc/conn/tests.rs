@@ -36,7 +36,7 @@ fn a_unary_call_is_answered_with_data_and_trailers() {
 }
 
 #[test]
-fn many_calls_of_many_sizes_at_once_get_their_own_answers() {
+fn concurrent_calls_get_their_own_responses() {
     run(async {
         let server = server();
         let client = server.client().await;
@@ -63,7 +63,7 @@ fn many_calls_of_many_sizes_at_once_get_their_own_answers() {
 }
 
 #[test]
-fn refusals_are_trailers_alone_with_grpc_gos_words() {
+fn rejections_are_trailers_only_as_in_grpc_go() {
     run(async {
         let server = server();
         let client = server.client().await;
@@ -101,7 +101,7 @@ fn refusals_are_trailers_alone_with_grpc_gos_words() {
 }
 
 #[test]
-fn an_oversized_message_is_refused_and_the_connection_lives() {
+fn oversized_message_fails_only_its_call() {
     run(async {
         let server = server();
         let client = server.client().await;
@@ -116,7 +116,7 @@ fn an_oversized_message_is_refused_and_the_connection_lives() {
 }
 
 #[test]
-fn a_time_limit_ends_a_call_and_drops_its_work() {
+fn deadline_cancels_call() {
     run(async {
         let server = server();
         let client = server.client().await;
@@ -160,7 +160,7 @@ fn cancelling_a_call_drops_its_work() {
 }
 
 #[test]
-fn a_connection_that_ends_drops_all_its_work() {
+fn closing_connection_cancels_its_calls() {
     run(async {
         let server = server();
         let (io, ended) = server.connect();

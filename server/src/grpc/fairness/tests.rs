@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn connections_read_little_while_a_core_keeps_much() {
+fn reads_shrink_when_core_buffers_are_full() {
     let all = BufferedInput::default();
     let mut many: Vec<_> = (0..300).map(|_| Pace::new(&all)).collect();
     for pace in &mut many {
@@ -18,7 +18,7 @@ fn connections_read_little_while_a_core_keeps_much() {
 }
 
 #[test]
-fn large_header_lists_give_way_when_there_are_many() {
+fn large_header_blocks_are_limited_under_pressure() {
     let all = BufferedInput::default();
     let mut many: Vec<_> = (0..32).map(|_| Pace::new(&all)).collect();
     for pace in &mut many {

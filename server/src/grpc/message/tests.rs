@@ -25,7 +25,7 @@ fn decode_all(decoder: &mut Decoder, wire: &Bytes, cut: usize) -> Vec<Bytes> {
 }
 
 #[test]
-fn messages_are_found_however_the_bytes_are_cut() {
+fn decoding_survives_any_fragmentation() {
     let long = vec![9u8; 70_000];
     let messages: [&[u8]; 5] = [b"", b"a", b"hello", &long, b""];
     let wire = framed(&messages);
@@ -37,7 +37,7 @@ fn messages_are_found_however_the_bytes_are_cut() {
 }
 
 #[test]
-fn an_oversized_message_is_refused_before_its_bytes_are_taken() {
+fn oversized_message_is_rejected_at_prefix() {
     let mut head: &[u8] = &[0, 0, 0x20, 0, 1];
     let status = Decoder::new(2 << 20).push(&mut head).unwrap_err();
     assert_eq!(status.code, Code::ResourceExhausted);
@@ -48,7 +48,7 @@ fn an_oversized_message_is_refused_before_its_bytes_are_taken() {
 }
 
 #[test]
-fn a_claimed_length_takes_no_memory_by_itself() {
+fn length_prefix_does_not_allocate() {
     let mut decoder = Decoder::new(2 << 20);
     let mut chunk: &[u8] = &[0, 0, 0x20, 0, 0, 7];
     assert_eq!(decoder.push(&mut chunk).unwrap(), None);
@@ -66,7 +66,7 @@ fn a_compressed_message_is_refused() {
 }
 
 #[test]
-fn pieces_are_kept_in_order_behind_one_prefix() {
+fn reply_pieces_share_one_prefix() {
     let pieces = [
         Bytes::from_static(b"ab"),
         Bytes::new(),
@@ -89,7 +89,7 @@ fn an_encoded_reply_is_prefix_and_message() {
 }
 
 #[test]
-fn mutated_frames_never_panic_and_hold_no_more_than_they_sent() {
+fn mutated_frames_never_panic_or_overallocate() {
     let wire = framed(&[b"", b"a", &[7; 300], b"hello"]);
     let mut random = testkit::random::Random(3);
     for _ in 0..20_000 {
@@ -111,7 +111,7 @@ fn mutated_frames_never_panic_and_hold_no_more_than_they_sent() {
 
 /// The length prefix is untrusted, so allocation must follow the bytes received.
 #[test]
-fn a_message_begun_takes_memory_as_it_arrives() {
+fn allocation_follows_received_bytes() {
     let mut decoder = Decoder::new(2 << 20);
     let mut begun = vec![0];
     begun.extend((2u32 << 20).to_be_bytes());
@@ -140,7 +140,7 @@ fn compressed(bytes: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn messages_come_back() {
+fn gzip_round_trip() {
     for len in [1, 100, 70_000, DEFLATE_BYTES_MAX] {
         let message = vec![b'm'; len];
         let (first, rest) = message.split_at(len / 2);
@@ -164,7 +164,7 @@ fn messages_come_back() {
 }
 
 #[test]
-fn a_message_is_not_made_larger_than_messages_may_be() {
+fn decompression_is_size_limited() {
     let bomb = compressed(&vec![0; 100 << 20]);
     assert!(bomb.len() < 200_000);
     let status = inflate(&bomb, 1000).unwrap_err();
@@ -177,7 +177,7 @@ fn a_message_is_not_made_larger_than_messages_may_be() {
 }
 
 #[test]
-fn what_is_not_gzip_is_said_to_be_so() {
+fn invalid_gzip_is_reported() {
     let good = compressed(b"a message");
     let mut sum = good.clone();
     sum[good.len() - 5] ^= 1;

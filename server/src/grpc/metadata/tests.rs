@@ -26,7 +26,7 @@ fn token_comes_from_either_header() {
 }
 
 #[test]
-fn a_time_limit_becomes_a_deadline() {
+fn grpc_timeout_sets_deadline() {
     let at = |v| parse(&[("grpc-timeout", v)]).map(|m| m.deadline_ns);
     assert_eq!(at(b"5m").unwrap(), Some(5_001_000));
     assert_eq!(at(b"2S").unwrap(), Some(2_000_001_000));
@@ -76,7 +76,7 @@ fn encodings_other_than_gzip_are_refused() {
 }
 
 #[test]
-fn etcds_own_headers_are_read() {
+fn etcd_metadata_headers_are_parsed() {
     let meta = parse(&[("hasleader", b"true"), ("client-api-version", b"3.6")]).unwrap();
     assert!(meta.require_leader);
     assert_eq!(meta.client_api_version.as_deref(), Some("3.6"));

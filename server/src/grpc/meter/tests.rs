@@ -32,7 +32,7 @@ fn count(woken: &Arc<Woken>) -> usize {
 }
 
 #[test]
-fn each_who_finds_room_has_the_next_one_woken() {
+fn wakeup_cascades_to_next_waiter() {
     let meter = Meter::new(100, None);
     meter.add(101);
     let all = waiters::<3>();
@@ -54,7 +54,7 @@ fn each_who_finds_room_has_the_next_one_woken() {
 
 /// A waiter that is no longer waiting must not consume another's wake-up.
 #[test]
-fn who_found_room_unasked_does_not_wait_any_more() {
+fn stale_waiter_does_not_consume_wakeup() {
     let meter = Meter::new(100, None);
     meter.add(101);
     let all = waiters::<2>();
@@ -68,7 +68,7 @@ fn who_found_room_unasked_does_not_wait_any_more() {
 
 /// A stream blocked by its own limit passes the connection's wake-up on.
 #[test]
-fn a_stream_with_too_much_of_its_own_passes_room_on() {
+fn stream_at_own_limit_forwards_wakeup() {
     let all = Meter::new(100, None);
     let full = Meter::new(10, Some(all.clone()));
     let free = Meter::new(10, Some(all.clone()));
@@ -85,7 +85,7 @@ fn a_stream_with_too_much_of_its_own_passes_room_on() {
 }
 
 #[test]
-fn what_was_set_aside_is_not_taken_by_the_client() {
+fn released_reservation_is_not_counted_as_read() {
     let meter = Meter::new(100, None);
     meter.add(70);
     meter.add(50);

@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn the_table_is_exactly_what_the_proto_files_say() {
+fn method_table_matches_proto_files() {
     assert_eq!(Method::ALL.len(), proto::METHODS.len());
     for &(path, client_streams, server_streams) in proto::METHODS {
         let method = Method::from_path(path).unwrap_or_else(|| panic!("{path} is missing"));
@@ -27,7 +27,7 @@ fn discriminants_index_the_list() {
 }
 
 #[test]
-fn unknown_paths_get_grpc_gos_words() {
+fn unknown_path_errors_match_grpc_go() {
     assert_eq!(Method::unknown("/a.B/C"), "unknown service a.B");
     assert_eq!(
         Method::unknown("/etcdserverpb.KV/Nope"),

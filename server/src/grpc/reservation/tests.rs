@@ -32,7 +32,7 @@ impl Service for Large {
 }
 
 #[test]
-fn a_read_that_waits_for_its_client_is_not_called_slow() {
+fn waiting_for_client_is_not_counted_as_slow() {
     run(async {
         let limits = Limits {
             queued_bytes_max: 100_000,

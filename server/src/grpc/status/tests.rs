@@ -59,7 +59,7 @@ fn messages_are_percent_encoded() {
 }
 
 #[test]
-fn code_numbers_are_their_digits() {
+fn code_digits_match_discriminants() {
     for (i, code) in Code::ALL.into_iter().enumerate() {
         assert_eq!(code as usize, i);
         assert_eq!(code.digits(), i.to_string());

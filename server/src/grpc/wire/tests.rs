@@ -161,7 +161,7 @@ fn txn_reply(random: &mut Random, depth: usize) -> (TxnReply, pb::TxnResponse) {
 }
 
 #[test]
-fn kv_answers_are_what_prost_writes() {
+fn kv_responses_match_prost() {
     let base = base();
     let mut random = Random(11);
     for _ in 0..500 {
@@ -207,7 +207,7 @@ fn kv_answers_are_what_prost_writes() {
 }
 
 #[test]
-fn large_pairs_are_passed_on_without_a_copy() {
+fn large_pairs_are_zero_copy() {
     let piece = Bytes::from(vec![1; 100_000]);
     let reply = RangeReply {
         kvs: vec![piece.clone()],
@@ -219,7 +219,7 @@ fn large_pairs_are_passed_on_without_a_copy() {
 }
 
 #[test]
-fn watch_answers_are_what_prost_writes() {
+fn watch_responses_match_prost() {
     let base = base();
     let mut random = Random(5);
     let check = |response: WatchResponse, want: pb::WatchResponse| {

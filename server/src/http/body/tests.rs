@@ -17,7 +17,7 @@ fn taken(framing: Framing, wire: &[u8], step: usize) -> Result<(String, bool, us
 }
 
 #[test]
-fn a_body_is_the_same_however_it_comes() {
+fn body_survives_any_fragmentation() {
     let chunked: &[u8] = b"3\r\nabc\r\n0A ;x=\"y\"\r\n0123456789\r\n0\r\nA: b\r\n\r\nREST";
     for step in 1..=chunked.len() {
         let found = taken(Framing::Chunked, chunked, step).unwrap();
@@ -30,7 +30,7 @@ fn a_body_is_the_same_however_it_comes() {
 }
 
 #[test]
-fn what_is_no_chunk_is_refused() {
+fn malformed_chunks_are_rejected() {
     let long = format!("1;{}\r\n", "x".repeat(SIZE_LINE_MAX));
     let trailers = format!("0\r\nA: {}\r\n\r\n", "x".repeat(TRAILERS_MAX));
     for wire in [
@@ -55,7 +55,7 @@ fn what_is_no_chunk_is_refused() {
 }
 
 #[test]
-fn no_more_is_taken_than_there_is_room_for() {
+fn body_read_respects_output_limit() {
     let mut body = Body::new(Framing::Chunked);
     let (mut buf, mut out) = (
         BytesMut::from(&b"4\r\nabcd\r\n0\r\n\r\n"[..]),

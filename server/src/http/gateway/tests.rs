@@ -40,7 +40,7 @@ impl Service for Parrot {
 }
 
 #[test]
-fn the_token_and_what_else_the_head_says_reach_the_call() {
+fn headers_become_call_metadata() {
     run(async {
         for (path, headers, told) in [
             ("kv/range", "", "none, false, false"),
@@ -94,7 +94,7 @@ fn the_token_and_what_else_the_head_says_reach_the_call() {
 }
 
 #[test]
-fn a_client_of_http_1_0_gets_lines_and_no_chunks() {
+fn http_1_0_stream_is_not_chunked() {
     run(async {
         let server = Server::new(Limits::default());
         let (mut io, ended) = server.connect();
@@ -131,7 +131,7 @@ impl Service for Mute {
 }
 
 #[test]
-fn who_has_gone_behind_much_that_was_sent_ahead_takes_the_call_along() {
+fn disconnect_after_pipelined_data_cancels_call() {
     run(async {
         for path in ["lock/lock", "watch"] {
             let server = Server::of(Mute, Limits::default());
@@ -163,7 +163,7 @@ impl Service for Silent {
 
 /// An incomplete message ties up the core's shared budget.
 #[test]
-fn a_large_message_that_is_begun_and_never_ends_does_not_stay() {
+fn incomplete_large_message_times_out() {
     run(async {
         let server = Server::of(Silent, Limits::default());
         let (mut io, ended) = server.connect();

@@ -14,7 +14,7 @@ fn status(text: &str) -> u16 {
 }
 
 #[test]
-fn a_head_is_taken_when_complete_and_leaves_what_follows() {
+fn complete_head_is_consumed_and_body_left() {
     let text = "POST /a/b?x=1&y HTTP/1.1\r\nHost: h\r\nContent-Length: 3\r\n\r\nabcREST";
     for cut in 0..text.find("abc").unwrap() {
         assert!(head(&text[..cut]).unwrap().is_none(), "{cut}");
@@ -27,7 +27,7 @@ fn a_head_is_taken_when_complete_and_leaves_what_follows() {
 }
 
 #[test]
-fn what_could_smuggle_or_flood_is_refused() {
+fn smuggling_and_malformed_heads_are_rejected() {
     let post = |headers: &str| format!("POST / HTTP/1.1\r\nHost: h\r\n{headers}\r\n");
     assert_eq!(
         status(&post("Content-Length: 1\r\nContent-Length: 2\r\n")),
@@ -67,7 +67,7 @@ fn what_could_smuggle_or_flood_is_refused() {
 }
 
 #[test]
-fn large_heads_are_taken_as_go_takes_them() {
+fn head_size_limit_matches_go() {
     let long = format!("A: {}\r\n", "b".repeat(1 << 20));
     for headers in [&long, &"A: b\r\n".repeat(5000)] {
         let text = format!("GET / HTTP/1.1\r\nHost: h\r\n{headers}\r\n");
@@ -81,7 +81,7 @@ fn large_heads_are_taken_as_go_takes_them() {
 }
 
 #[test]
-fn connections_live_on_as_each_version_says() {
+fn keep_alive_depends_on_http_version() {
     let keep = |version: &str, header: &str| {
         head(&format!("GET / HTTP/{version}\r\nHost: h\r\n{header}\r\n"))
             .unwrap()

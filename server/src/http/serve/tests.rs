@@ -54,7 +54,7 @@ fn pipelined_requests_are_answered_in_order() {
 }
 
 #[test]
-fn refusals_close_the_connection() {
+fn bad_requests_close_connection() {
     run(async {
         let server = Server::new(Limits::default());
         let wires: [&[u8]; 2] = [
@@ -71,7 +71,7 @@ fn refusals_close_the_connection() {
 }
 
 #[test]
-fn who_does_not_begin_with_http_1_is_not_answered_in_it() {
+fn non_http_1_input_gets_no_response() {
     run(async {
         let server = Server::new(Limits::default());
         let begins: [&[u8]; 4] = [
@@ -87,7 +87,7 @@ fn who_does_not_begin_with_http_1_is_not_answered_in_it() {
 }
 
 #[test]
-fn a_client_is_told_to_go_on_with_its_body() {
+fn expect_header_gets_100_continue() {
     run(async {
         let server = Server::new(Limits::default());
         let (mut io, _) = server.connect();
@@ -105,7 +105,7 @@ fn a_client_is_told_to_go_on_with_its_body() {
 }
 
 #[test]
-fn a_request_that_trickles_in_is_given_up() {
+fn trickled_request_times_out() {
     run(async {
         let server = Server::new(Limits::default());
         let (mut io, ended) = server.connect();
@@ -121,7 +121,7 @@ fn a_request_that_trickles_in_is_given_up() {
 }
 
 #[test]
-fn draining_closes_idle_connections_and_answers_those_begun() {
+fn drain_closes_idle_and_finishes_active_connections() {
     run(async {
         let server = Server::new(Limits::default());
         let (mut idle, idle_ended) = server.connect();
@@ -149,7 +149,7 @@ fn draining_closes_idle_connections_and_answers_those_begun() {
 
 /// The response must confirm HTTP/1.0 keep-alive; `ab -k` depends on it.
 #[test]
-fn a_client_of_http_1_0_is_told_that_its_connection_lives_on() {
+fn http_1_0_keep_alive_is_confirmed() {
     run(async {
         let server = Server::new(Limits::default());
         let get = b"GET /health HTTP/1.0\r\nConnection: keep-alive\r\n\r\n";
@@ -163,7 +163,7 @@ fn a_client_of_http_1_0_is_told_that_its_connection_lives_on() {
 }
 
 #[test]
-fn a_path_not_in_its_shortest_form_is_sent_there() {
+fn unclean_path_is_redirected() {
     run(async {
         let server = Server::new(Limits::default());
         for (path, to) in [
@@ -180,7 +180,7 @@ fn a_path_not_in_its_shortest_form_is_sent_there() {
 }
 
 #[test]
-fn no_host_is_refused_and_the_client_told_why() {
+fn missing_host_header_is_rejected() {
     run(async {
         let server = Server::new(Limits::default());
         let got = exchange(&server, b"GET /health HTTP/1.1\r\n\r\n").await;
@@ -191,7 +191,7 @@ fn no_host_is_refused_and_the_client_told_why() {
 
 /// An oversized body is read and discarded, the error is JSON, and the connection stays usable.
 #[test]
-fn a_body_that_is_too_large_is_refused_when_it_has_arrived() {
+fn oversized_body_is_drained_and_rejected() {
     run(async {
         let server = Server::new(Limits::default());
         let len = 9 << 20;
@@ -233,7 +233,7 @@ fn a_body_that_is_too_large_is_refused_when_it_has_arrived() {
 /// A client may finish sending an oversized request before it reads the response. Shutdown must not
 /// wait for that.
 #[test]
-fn a_refused_client_that_goes_on_does_not_hold_up_a_stop() {
+fn draining_oversized_body_does_not_delay_shutdown() {
     // The first size is rejected after the whole body, the second immediately.
     for len in [100_000_000, 1_000_000_000] {
         run(async {
@@ -263,7 +263,7 @@ fn a_refused_client_that_goes_on_does_not_hold_up_a_stop() {
 }
 
 #[test]
-fn large_heads_have_a_bound_for_all_connections_of_a_core() {
+fn large_heads_share_per_core_limit() {
     run(async {
         let server = Server::new(Limits::default());
         let begin = format!(
@@ -299,7 +299,7 @@ fn large_heads_have_a_bound_for_all_connections_of_a_core() {
 }
 
 #[test]
-fn large_bodies_have_a_bound_for_all_connections_of_a_core() {
+fn large_bodies_share_per_core_limit() {
     run(async {
         let server = Server::new(Limits::default());
         let head = "POST /echo HTTP/1.1\r\nHost: h\r\nContent-Length: 1000001\r\n\r\n";
@@ -344,7 +344,7 @@ fn large_bodies_have_a_bound_for_all_connections_of_a_core() {
 /// Clients that poll occasionally reuse their connections, and would lose a request that raced with
 /// an idle timeout.
 #[test]
-fn a_connection_waits_for_its_next_request_for_as_long_as_the_client_likes() {
+fn idle_keep_alive_connection_has_no_timeout() {
     run(async {
         let server = Server::new(Limits::default());
         let (mut io, _ended) = server.connect();

@@ -24,7 +24,7 @@ fn fields(message: &str, others: Vec<(&'static str, Value)>) -> Fields {
 }
 
 #[test]
-fn json_has_the_fields_of_etcd_in_its_order() {
+fn json_fields_match_etcd_order() {
     let others = vec![
         ("local_member_id", Value::Text("8e9e".to_owned())),
         ("took_ms", Value::Bare("3".to_owned())),
@@ -38,7 +38,7 @@ fn json_has_the_fields_of_etcd_in_its_order() {
 }
 
 #[test]
-fn console_lines_are_columns() {
+fn console_format_is_tab_separated() {
     let others = vec![
         ("a_b", Value::Text("x".to_owned())),
         ("n", Value::Bare("1".to_owned())),
@@ -51,7 +51,7 @@ fn console_lines_are_columns() {
 }
 
 #[test]
-fn a_long_line_is_cut_and_still_json() {
+fn long_line_is_truncated_to_valid_json() {
     let long = || Value::Text("x".repeat(LINE_BYTES_MAX / 2));
     let fields = fields(
         "m",
@@ -64,7 +64,7 @@ fn a_long_line_is_cut_and_still_json() {
 }
 
 #[test]
-fn dates_are_right_around_leap_days_and_new_years() {
+fn timestamps_handle_leap_days_and_year_ends() {
     for (seconds, text) in [
         (0, "1970-01-01T00:00:00.000Z"),
         (951_782_399, "2000-02-28T23:59:59.000Z"),
@@ -80,7 +80,7 @@ fn dates_are_right_around_leap_days_and_new_years() {
 }
 
 #[test]
-fn only_the_exit_of_a_removed_member_is_fatal() {
+fn only_member_removed_exit_logs_fatal() {
     for (code, is_fatal) in [("10", false), ("13", false), ("21", false), ("24", true)] {
         let others = vec![("exit_code", Value::Bare(code.to_owned()))];
         let line = String::from_utf8(json(&head(), &fields("over", others))).unwrap();

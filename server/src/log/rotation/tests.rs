@@ -15,7 +15,7 @@ fn names(dir: &Path) -> Vec<String> {
 }
 
 #[test]
-fn a_full_file_gets_a_name_with_its_time_and_the_next_one_begins() {
+fn full_file_rotates_to_timestamped_name() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("etcd.log");
     fs::write(&path, "before\n").unwrap();
@@ -42,7 +42,7 @@ fn a_full_file_gets_a_name_with_its_time_and_the_next_one_begins() {
 }
 
 #[test]
-fn former_files_are_compressed_and_the_oldest_go() {
+fn backups_are_compressed_and_pruned() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("etcd.log");
     for minute in 0..5 {
@@ -75,7 +75,7 @@ fn former_files_are_compressed_and_the_oldest_go() {
 }
 
 #[test]
-fn files_that_are_full_at_the_same_time_are_all_kept() {
+fn rapid_rotations_keep_all_files() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("etcd.log");
     let rotation = Rotation {

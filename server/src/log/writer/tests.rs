@@ -10,7 +10,7 @@ use std::time::Duration;
 const LONG: Duration = Duration::from_secs(60);
 
 #[test]
-fn a_stuck_output_drops_and_counts_and_says_so_later() {
+fn blocked_output_drops_lines_and_reports_count() {
     let (release, gate) = channel::<()>();
     let written = Arc::new(Mutex::new(Vec::new()));
     let copy = written.clone();
@@ -43,7 +43,7 @@ fn a_stuck_output_drops_and_counts_and_says_so_later() {
 }
 
 #[test]
-fn files_are_appended_to_and_a_bad_path_is_named() {
+fn files_are_appended_and_bad_path_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log");
     for text in ["one\n", "two\n"] {
@@ -60,7 +60,7 @@ fn files_are_appended_to_and_a_bad_path_is_named() {
 }
 
 #[test]
-fn a_flush_of_a_stuck_output_gives_up() {
+fn flush_of_blocked_output_times_out() {
     let (_release, gate) = channel::<()>();
     let writer = Writer::start_with(1, move |_| gate.recv().unwrap_or(())).unwrap();
     for _ in 0..3 {

@@ -5,7 +5,7 @@ use super::{Stat, render, start_time_s};
 use crate::metrics::page::Page;
 
 #[test]
-fn a_name_with_brackets_does_not_shift_the_fields() {
+fn stat_parses_name_with_parentheses() {
     let line = "1 (a) b) ( c) S 0 1 1 0 -1 4194560 1 2 3 4 70 30 5 6 20 0 9 0 123 4096 55 1844";
     let stat = Stat::parse(line).unwrap();
     let expected = Stat {
@@ -21,7 +21,7 @@ fn a_name_with_brackets_does_not_shift_the_fields() {
 }
 
 #[test]
-fn this_process_has_memory_files_and_a_past() {
+fn process_metrics_are_plausible() {
     let mut page = Page::default();
     render(start_time_s(), &mut page);
     let text = page.finish();

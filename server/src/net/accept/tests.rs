@@ -35,7 +35,7 @@ impl Spawn for Local {
 }
 
 #[test]
-fn connections_are_bounded_failures_are_survived_and_draining_ends_it() {
+fn accept_loop_limits_survives_errors_and_drains() {
     testing::run(async {
         let (sender, receiver) = mpsc::channel(8);
         let node = Node::new(MockService::default(), TestTime::new(), Limits::default());
@@ -70,7 +70,7 @@ fn connections_are_bounded_failures_are_survived_and_draining_ends_it() {
 }
 
 #[test]
-fn where_no_place_is_left_a_silent_connection_gives_its_own() {
+fn silent_connection_is_evicted_when_full() {
     testing::run(async {
         let (sender, receiver) = mpsc::channel(8);
         let node = Node::new(MockService::default(), TestTime::new(), Limits::default());

@@ -10,7 +10,7 @@ use crate::grpc::Limits;
 use crate::testing::*;
 
 #[test]
-fn both_protocols_are_known_however_the_bytes_arrive() {
+fn protocol_is_detected_at_any_fragmentation() {
     run(async {
         let server = Server::new(Limits::default());
         for cut in 1..5 {
@@ -34,7 +34,7 @@ fn both_protocols_are_known_however_the_bytes_arrive() {
 }
 
 #[test]
-fn silent_connections_end_in_time_and_the_oldest_give_way() {
+fn silent_connections_time_out_and_oldest_are_evicted() {
     run(async {
         let server = Server::new(Limits::default());
         let begun = tokio::time::Instant::now();
@@ -88,7 +88,7 @@ async fn recorded() -> Vec<u8> {
 }
 
 #[test]
-fn broken_http2_ends_its_connection_and_nothing_else() {
+fn malformed_http2_ends_only_its_connection() {
     run(async {
         let server = Server::new(Limits::default());
         let wire = recorded().await;

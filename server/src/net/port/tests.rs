@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn a_listening_port_is_in_use_and_a_free_one_is_named() {
+fn check_detects_used_port_and_resolves_free_one() {
     let any: SocketAddr = "127.0.0.1:0".parse().unwrap();
     let free = check(any).unwrap();
     assert_ne!(free.port(), 0);
@@ -16,7 +16,7 @@ fn a_listening_port_is_in_use_and_a_free_one_is_named() {
 }
 
 #[test]
-fn a_foreign_address_is_another_error() {
+fn non_local_address_is_not_addr_in_use() {
     let error = check("192.0.2.1:0".parse().unwrap()).unwrap_err();
     assert_ne!(error.kind(), io::ErrorKind::AddrInUse);
 }

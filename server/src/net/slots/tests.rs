@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn a_place_is_there_again_when_its_connection_has_gone() {
+fn slot_is_released_on_drop() {
     let room = ConnectionSlots::new(2);
     let (first, second) = (room.enter().unwrap(), room.enter().unwrap());
     assert!(room.enter().is_none());
@@ -20,7 +20,7 @@ fn a_place_is_there_again_when_its_connection_has_gone() {
 }
 
 #[test]
-fn little_room_is_told_once_until_there_is_more() {
+fn low_capacity_warning_has_hysteresis() {
     let room = ConnectionSlots::new(10);
     let mut places: Vec<_> = (0..7).map(|_| room.enter().unwrap()).collect();
     assert!(!room.told.load(Relaxed));

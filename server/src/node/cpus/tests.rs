@@ -31,7 +31,7 @@ fn is_pinned(files: &[(&str, &str)], groups: &str) -> bool {
 }
 
 #[test]
-fn a_host_that_is_shared_is_left_to_the_scheduler() {
+fn shared_cpus_are_not_pinned() {
     assert!(!is_pinned(&[], ""));
     assert!(!is_pinned(&[(ISOLATED, "\n")], "0::/\n"));
     assert!(!is_pinned(&[(ISOLATED, "3\n")], "0::/system.slice/a\n"));
@@ -48,7 +48,7 @@ fn a_host_that_is_shared_is_left_to_the_scheduler() {
 }
 
 #[test]
-fn cpus_of_its_own_are_pinned_to() {
+fn exclusive_cpus_are_pinned() {
     assert!(is_pinned(&[(ISOLATED, "1-3,7\n")], ""));
     for kind in ["root\n", "isolated\n"] {
         let partition = ("fs/cgroup/a.slice/b/cpuset.cpus.partition", kind);
@@ -59,7 +59,7 @@ fn cpus_of_its_own_are_pinned_to() {
 }
 
 #[test]
-fn what_is_asked_for_is_done() {
+fn explicit_pin_setting_is_honoured() {
     let host = host(&[(ISOLATED, "0-7\n")]);
     let of = |asked, cores| decide(asked, cores, &[2, 3], "", host.path()).pinning;
     assert_eq!(of(PinCores::Never, 2), Pinning::Unbound);
@@ -69,7 +69,7 @@ fn what_is_asked_for_is_done() {
 }
 
 #[test]
-fn executors_are_spread_over_isolated_cpus_whatever_their_number() {
+fn executors_are_spread_over_isolated_cpus() {
     let partition = ("fs/cgroup/a/cpuset.cpus.partition", "isolated\n");
     for file in [(ISOLATED, "2-4\n"), partition] {
         let host = host(&[file]);
@@ -82,7 +82,7 @@ fn executors_are_spread_over_isolated_cpus_whatever_their_number() {
 }
 
 #[test]
-fn a_cpu_of_a_whole_host_is_left_to_others() {
+fn whole_host_leaves_one_cpu_free() {
     let online = ("devices/system/cpu/online", "0-3\n");
     let of = |asked, allowed: &[usize], files: &[(&str, &str)]| {
         let host = host(files);

@@ -13,7 +13,7 @@ const USUAL: Needs = Needs {
 };
 
 #[test]
-fn clients_get_what_files_leave() {
+fn connection_limit_excludes_own_files() {
     let room = |needs: Needs, limit| needs.connections_max(limit).unwrap();
     assert_eq!(room(USUAL, 1024), 1024 - 150);
     let watched = Needs {
@@ -40,7 +40,7 @@ fn clients_get_what_files_leave() {
 }
 
 #[test]
-fn where_there_is_nothing_for_clients_the_start_is_refused() {
+fn too_few_descriptors_fails_startup() {
     for limit in [0, 64, 150] {
         let refused = USUAL.connections_max(limit).unwrap_err();
         let Exit::TooFewDescriptors { have, .. } = refused else {

@@ -16,7 +16,7 @@ fn data_dir() -> (tempfile::TempDir, PathBuf) {
 }
 
 #[test]
-fn the_first_start_probes_and_later_ones_keep_to_it() {
+fn first_start_probes_and_saves_profile() {
     let (dir, kept) = data_dir();
     let first = find(dir.path(), None, None).unwrap();
     assert!(first.why.contains(" us"), "{}", first.why);
@@ -45,7 +45,7 @@ fn the_first_start_probes_and_later_ones_keep_to_it() {
 }
 
 #[test]
-fn a_profile_that_was_asked_for_beats_the_kept_one_and_is_not_kept() {
+fn explicit_profile_overrides_and_is_not_saved() {
     let (dir, kept) = data_dir();
     let given = Profile::built_in("spinning").unwrap();
     assert_eq!(find(dir.path(), None, Some(&given)).unwrap().profile, given);
@@ -53,7 +53,7 @@ fn a_profile_that_was_asked_for_beats_the_kept_one_and_is_not_kept() {
 }
 
 #[test]
-fn a_damaged_file_is_named_with_its_line() {
+fn invalid_profile_error_has_line() {
     let (dir, path) = data_dir();
     std::fs::write(&path, "name = \"x\"\n???\n").unwrap();
     match find(dir.path(), None, None) {
@@ -77,13 +77,13 @@ fn durable(p50_us: u64, mean_us: u64, p99_us: u64) -> Durable {
 }
 
 #[test]
-fn the_middle_and_the_tail_are_taken_from_the_sorted_times() {
+fn summary_computes_median_mean_and_p99() {
     assert_eq!(summary(vec![7]), durable(7, 7, 7));
     assert_eq!(summary((1..=101).rev().collect()), durable(51, 51, 100));
 }
 
 #[test]
-fn a_moment_in_which_others_were_busy_does_not_decide() {
+fn one_noisy_probe_round_is_ignored() {
     let quiet = durable(150, 180, 400);
     let busy = durable(2_600, 3_000, 9_000);
     for looks in [

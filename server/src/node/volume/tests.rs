@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn a_store_is_made_anew_only_for_a_new_cluster() {
+fn existing_cluster_state_requires_data() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path().join("data");
     let existing = || check(&dir, None, ClusterState::Existing);
@@ -31,7 +31,7 @@ fn a_store_is_made_anew_only_for_a_new_cluster() {
 }
 
 #[test]
-fn a_log_directory_in_it_is_no_sign_of_data() {
+fn wal_dir_inside_data_dir_is_not_data() {
     let home = tempfile::tempdir().unwrap();
     let dir = home.path();
     let wal = dir.join("wal");

@@ -10,7 +10,7 @@ use super::{Acknowledged, INSTALLED, SHARDS, caught_up, write_much};
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_checkpoint_that_does_not_fit_is_copied_once_there_is_space() {
+fn transfer_resumes_after_full_disk() {
     let volume = Volume::mount(64).unwrap();
     let mut targets = Target::prepare_cluster(&Kind::Stoa(SHARDS), 3).unwrap();
     let data = volume.path().join("data");

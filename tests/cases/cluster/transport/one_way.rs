@@ -17,7 +17,7 @@ use crate::cluster::unstarted::{assert_has, write};
 /// It has fewer cores than the others, some of which thus get no call from their like.
 #[test]
 #[ignore = "tests/run system"]
-fn a_member_that_nobody_can_call_serves_votes_and_leads() {
+fn outbound_only_member_serves_votes_and_leads() {
     let spread = ["--cores=3", "--tuning-profile=nvme-plp"];
     let (mut targets, _relays) = relayed(&spread, |relay, targets| {
         relay.set(Mode::Close);
@@ -41,7 +41,7 @@ fn a_member_that_nobody_can_call_serves_votes_and_leads() {
 /// As a new pod behind a service that publishes only ready ones.
 #[test]
 #[ignore = "tests/run system"]
-fn a_new_member_serves_before_it_can_be_called() {
+fn new_member_serves_before_it_is_reachable() {
     let mut targets = of_one(&Kind::Stoa(2), 1);
     write(&targets[0], "first");
     let relay = Relay::before(&mut targets[1]);
@@ -55,7 +55,7 @@ fn a_new_member_serves_before_it_can_be_called() {
 /// The others have no certificates yet, so they cannot call the first that has moved.
 #[test]
 #[ignore = "tests/run system"]
-fn members_change_to_tls_with_one_restart_each() {
+fn switch_to_peer_tls_with_one_restart_each() {
     let authority = TestCa::new();
     authority.make("member", 1, &["127.0.0.1"]);
     let flags = flags(&authority, "member", "");
@@ -79,7 +79,7 @@ fn members_change_to_tls_with_one_restart_each() {
 /// The proxy also keeps the connections to the killed process open.
 #[test]
 #[ignore = "tests/run system"]
-fn a_restarted_member_does_not_wait_for_a_proxy_that_stays_silent() {
+fn silent_proxy_does_not_block_restart() {
     let (mut targets, relays) = relayed(&[], |_, _| {});
     write(&targets[2], "first");
     relays[2].set(Mode::Silent);
@@ -91,7 +91,7 @@ fn a_restarted_member_does_not_wait_for_a_proxy_that_stays_silent() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_copy_of_a_member_that_nobody_can_call_has_no_vote() {
+fn copy_of_outbound_only_member_cannot_vote() {
     let (mut targets, _relays) = relayed(&[], |relay, _| relay.set(Mode::Close));
     let copy = copy_data(&mut targets[2]);
     has_to_end(&targets, 2, |dir| std::fs::rename(&copy, dir).unwrap());
@@ -100,7 +100,7 @@ fn a_copy_of_a_member_that_nobody_can_call_has_no_vote() {
 /// The original may be running beyond a partition, in a quorum with the third member.
 #[test]
 #[ignore = "tests/run system"]
-fn neither_a_copy_nor_a_namesake_stands_in_for_a_member_that_is_out_of_reach() {
+fn duplicate_cannot_replace_unreachable_member() {
     let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap();
     write(&targets[2], "first");
     let copy = copy_data(&mut targets[2]);

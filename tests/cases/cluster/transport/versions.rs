@@ -108,7 +108,7 @@ fn wait_for_log(target: &Target, parts: &[&str]) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_caller_of_protocol_5_is_named_and_told_why_it_is_refused() {
+fn inbound_protocol_5_is_rejected_with_reason() {
     let authority = TestCa::new();
     authority.make("member", 1, &["127.0.0.1"]);
     let flags = flags(&authority, "member", "");
@@ -135,7 +135,7 @@ fn a_caller_of_protocol_5_is_named_and_told_why_it_is_refused() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_later_release_is_accepted_if_it_still_speaks_this_protocol() {
+fn newer_release_with_common_protocol_is_accepted() {
     let targets = two_of_three(&[], &Launch::default());
     run(async {
         let (_, both) = hello(&targets, 6, 1000).await;
@@ -164,7 +164,7 @@ fn play_protocol_5(target: &Target) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_called_member_of_protocol_5_is_named_and_not_joined() {
+fn protocol_5_peer_is_logged_and_not_joined() {
     let targets = two_of_three(&[], &Launch::default());
     play_protocol_5(&targets[2]);
     let cause = "it speaks peer protocol 5";

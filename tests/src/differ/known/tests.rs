@@ -33,7 +33,7 @@ fn is_explained(version: &str, success: Vec<pb::RequestOp>, ours: &str, theirs: 
 }
 
 #[test]
-fn only_a_reason_that_comes_later_in_the_transaction_is_explained() {
+fn known_difference_covers_only_txn_check_order() {
     let read = range_op(pb::RangeRequest {
         revision: 9,
         ..Default::default()
@@ -70,7 +70,7 @@ fn told(events: &[(i32, i64)]) -> Vec<pb::WatchResponse> {
 }
 
 #[test]
-fn only_deletes_at_the_compact_revision_may_lack() {
+fn known_difference_covers_only_compacted_deletes() {
     let lacks = |start_revision, ours: &[_], theirs: &[_]| {
         let create = pb::WatchCreateRequest {
             start_revision,
@@ -96,7 +96,7 @@ fn only_deletes_at_the_compact_revision_may_lack() {
 }
 
 #[test]
-fn what_cannot_be_asked_has_a_golden_script() {
+fn referenced_golden_scripts_exist() {
     for row in TABLE {
         if let Handling::Golden(name) = row.met {
             let path = crate::differ::golden::dir().join(format!("{name}.txt"));

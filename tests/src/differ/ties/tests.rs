@@ -27,7 +27,7 @@ fn settled(target: SortTarget, more: bool, kvs: &[pb::KeyValue]) -> Vec<pb::KeyV
 }
 
 #[test]
-fn only_equals_change_places() {
+fn only_ties_are_reordered() {
     let (a, b, c) = (kv("a", 2, "x"), kv("b", 2, "y"), kv("c", 1, "z"));
     let version = SortTarget::Version;
     let one = settled(version, false, &[b.clone(), a.clone(), c.clone()]);
@@ -40,7 +40,7 @@ fn only_equals_change_places() {
 }
 
 #[test]
-fn where_a_limit_cuts_any_equal_will_do() {
+fn any_tie_may_fill_the_limit() {
     let (a, b, c) = (kv("a", 1, "x"), kv("b", 2, "y"), kv("c", 2, "z"));
     let version = SortTarget::Version;
     let one = settled(version, true, &[a.clone(), b.clone()]);

@@ -208,7 +208,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_wiped_member_regains_what_it_helped_commit_beyond_the_settled_revision() {
+fn wiped_member_needs_unsettled_entries_before_voting() {
     // The shard of a message that carries a put.
     let put_in = |message: &PeerMessage| match message {
         PeerMessage::Log(shard, LogMessage::Append { entries, .. }) => {
@@ -231,7 +231,7 @@ fn a_wiped_member_regains_what_it_helped_commit_beyond_the_settled_revision() {
 }
 
 #[test]
-fn a_removal_does_not_leave_the_quorum_to_a_member_that_has_not_caught_up() {
+fn removal_is_rejected_if_quorum_needs_lagging_member() {
     scenario(3, |cluster| {
         let [_, wiped, other] = cluster.started();
         // The leader has heard from both within its timeout.
@@ -243,7 +243,7 @@ fn a_removal_does_not_leave_the_quorum_to_a_member_that_has_not_caught_up() {
 }
 
 #[test]
-fn a_leader_that_is_cut_off_does_not_say_how_long_a_lease_lives() {
+fn isolated_leader_rejects_lease_time_to_live() {
     scenario(3, |cluster| {
         let [leader] = cluster.started();
         let cores = cluster.net.serving(leader.id).unwrap();
@@ -255,7 +255,7 @@ fn a_leader_that_is_cut_off_does_not_say_how_long_a_lease_lives() {
 }
 
 #[test]
-fn a_single_member_writes_until_its_second_has_caught_up_and_then_needs_it() {
+fn second_member_joins_quorum_after_catching_up() {
     scenario(1, |cluster| {
         let [first] = cluster.started();
         let (second, members) = cluster.add();
@@ -271,7 +271,7 @@ fn a_single_member_writes_until_its_second_has_caught_up_and_then_needs_it() {
 }
 
 #[test]
-fn two_empty_members_do_not_bootstrap_while_the_one_with_the_data_is_down() {
+fn empty_majority_does_not_bootstrap_again() {
     scenario(3, |cluster| {
         cluster.members().take(2).for_each(|it| cluster.start(it));
         let [leader, wiped, late] = cluster.elected();
@@ -317,7 +317,7 @@ fn a_member_whose_disk_fails_while_it_joins_exits() {
 }
 
 #[test]
-fn a_checkpoint_is_copied_from_another_member_when_the_first_has_left() {
+fn checkpoint_copy_switches_source_after_crash() {
     scenario(5, |cluster| {
         let [source, wiped] = cluster.started();
         cluster.purge_logs();
@@ -333,7 +333,7 @@ fn a_checkpoint_is_copied_from_another_member_when_the_first_has_left() {
 }
 
 #[test]
-fn a_log_that_began_at_a_sole_members_checkpoint_is_readable_after_the_next_one() {
+fn log_started_from_checkpoint_survives_next_checkpoint() {
     scenario(1, |cluster| {
         let [founder] = cluster.started();
         assert!(cluster.put(0).is_some());

@@ -21,7 +21,7 @@ mod tests {
     use crate::sim::invariants::examples::{acknowledged, assert_violation};
 
     #[test]
-    fn an_acknowledged_revision_that_is_not_settled_is_lost() {
+    fn lost_acknowledged_revision_is_detected() {
         let mut model = Model::new();
         acknowledged(&mut model, "a", "1", 2);
         assert_violation(model.close(1), "revision 2 was told or shown; 1 is settled");

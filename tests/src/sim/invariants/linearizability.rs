@@ -203,7 +203,7 @@ mod tests {
     use crate::sim::invariants::examples::{acknowledged, assert_violation, created, put};
 
     #[test]
-    fn what_was_acknowledged_and_shown_is_explained() {
+    fn valid_history_passes() {
         let mut model = Model::new();
         acknowledged(&mut model, "a", "1", 2);
         model.show(&[created("a", "1", 2, 0)]).unwrap();
@@ -213,14 +213,14 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_that_nobody_asked_for_is_invented() {
+    fn unrequested_revision_is_detected() {
         let mut model = Model::new();
         model.show(&[created("a", "1", 2, 0)]).unwrap();
         assert_violation(model.close(2), "nobody asked");
     }
 
     #[test]
-    fn another_value_than_the_acknowledged_is_detected() {
+    fn wrong_value_is_detected() {
         let mut model = Model::new();
         acknowledged(&mut model, "a", "1", 2);
         model.show(&[created("a", "2", 2, 0)]).unwrap();
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unanswered_request_happens_once_or_not_at_all_and_not_later() {
+    fn unacknowledged_request_applies_at_most_once() {
         let mut model = Model::new();
         model.begin(&Request::Put(put("a", "1")));
         model.show(&[created("a", "1", 2, 0)]).unwrap();
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_transaction_is_detected() {
+    fn partial_txn_is_detected() {
         let mut model = Model::new();
         model.begin(&Request::Txn(TxnRequest {
             success: vec![Op::Put(put("a", "1")), Op::Put(put("b", "1"))],

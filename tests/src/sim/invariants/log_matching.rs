@@ -50,7 +50,7 @@ mod tests {
     use crate::sim::invariants::examples::assert_violation;
 
     #[test]
-    fn another_payload_or_term_at_an_index_is_detected() {
+    fn log_mismatch_is_detected() {
         let entry = |term, batch: &'static str| Entry {
             id: LogId { term, index: 5 },
             payload: Payload::Batch(batch.into()),

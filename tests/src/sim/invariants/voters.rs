@@ -46,7 +46,7 @@ mod tests {
     use crate::sim::invariants::examples::assert_violation;
 
     #[test]
-    fn a_log_with_voters_that_log_0_does_not_have_is_detected() {
+    fn voters_not_in_group_0_are_detected() {
         let (old, new) = (BTreeSet::from([11, 12, 13]), BTreeSet::from([11, 12]));
         let joint = vec![old.clone(), new.clone()];
         is_covered(&joint, &vec![old.clone()]).unwrap();

@@ -62,7 +62,7 @@ mod tests {
     use crate::sim::invariants::examples::assert_violation;
 
     #[test]
-    fn a_second_vote_and_an_earlier_term_are_detected() {
+    fn double_vote_and_term_regression_are_detected() {
         let vote = |shard| {
             let voted = LogMessage::Voted {
                 token: 0,

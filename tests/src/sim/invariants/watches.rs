@@ -92,7 +92,7 @@ mod tests {
     use crate::sim::invariants::examples::{acknowledged, assert_violation, created};
 
     #[test]
-    fn gaps_and_repetitions_of_what_is_shown_are_detected() {
+    fn event_gaps_and_duplicates_are_detected() {
         let mut model = Model::new();
         assert_violation(model.show(&[created("a", "1", 3, 0)]), "was shown after");
         let mut model = Model::new();

@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn a_crash_drops_the_tasks_of_its_life_and_no_others() {
+fn crash_drops_only_its_own_tasks() {
     let executor = Executor::new(1);
     let (dying, living) = (Rc::new(()), Rc::new(()));
     for (life, held) in [(1, dying.clone()), (2, living.clone())] {
@@ -29,7 +29,7 @@ fn a_crash_drops_the_tasks_of_its_life_and_no_others() {
 }
 
 #[test]
-fn sleepers_wake_in_the_order_of_their_deadlines() {
+fn timers_fire_in_deadline_order() {
     run(async {
         let woken = Rc::new(RefCell::new(Vec::new()));
         let sleepers = [30, 10, 20].map(|ms| {
@@ -47,6 +47,6 @@ fn sleepers_wake_in_the_order_of_their_deadlines() {
 }
 
 #[test]
-fn the_simulator_passes_openrafts_suite_for_runtimes() {
+fn simulator_passes_openraft_runtime_suite() {
     engine::env::raft_runtime::check::<crate::sim::clock::SimEnv>(|future| run(future));
 }

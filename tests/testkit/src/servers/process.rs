@@ -72,7 +72,7 @@ pub fn free_port() -> io::Result<u16> {
 }
 
 #[test]
-fn no_port_is_given_out_twice() {
+fn free_ports_are_unique() {
     let ports: Vec<u16> = (0..2000).map(|_| free_port().unwrap_or(0)).collect();
     let different: BTreeSet<u16> = ports.iter().copied().collect();
     assert_eq!(ports.len(), different.len());

@@ -44,7 +44,7 @@ fn read(mut bytes: &[u8]) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn mutated_entries_are_refused_or_say_what_was_taken() {
+fn mutated_entries_fail_or_round_trip() {
     let mut good = Vec::new();
     encode(&mut good, b"key", &versions(), false).unwrap();
     encode(&mut good, b"key/with more", &versions()[..1], true).unwrap();

@@ -321,7 +321,7 @@ fn operations() -> u64 {
 }
 
 #[test]
-fn a_crash_at_any_operation_leaves_a_whole_checkpoint() {
+fn checkpoint_is_crash_atomic() {
     let operations = operations();
     assert!(operations > 60, "{operations} operations");
     for seed in 0..3 {
@@ -334,7 +334,7 @@ fn a_crash_at_any_operation_leaves_a_whole_checkpoint() {
 }
 
 #[test]
-fn no_sync_can_be_left_out() {
+fn checkpoint_needs_every_sync() {
     let disk = MemoryDisk::new(0);
     let count = leave_out(&disk, None);
     let all = disk.run(async {
@@ -391,7 +391,7 @@ fn killed(seed: u64, sync: Option<usize>) -> Result<(), Failure> {
 }
 
 #[test]
-fn a_start_after_a_kill_makes_what_it_found_durable_first() {
+fn startup_after_kill_syncs_existing_files() {
     for seed in 0..100 {
         killed(seed, None).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }

@@ -28,7 +28,7 @@ fn key(name: &str) -> Key {
 }
 
 #[test]
-fn damaged_input_is_refused_by_name() {
+fn builder_rejects_invalid_input() {
     let mut builder = Builder::new(0);
     builder.push(key("b"), vec![version(3)]).unwrap();
     let error = builder.push(key("a"), vec![version(4)]).unwrap_err();
@@ -49,7 +49,7 @@ fn damaged_input_is_refused_by_name() {
 }
 
 #[test]
-fn what_an_unfinished_sweep_left_is_dropped_on_the_way_in() {
+fn builder_drops_compacted_versions() {
     let mut builder = Builder::new(5);
     builder
         .push(key("a"), vec![version(2), version(3), version(7)])
@@ -72,7 +72,7 @@ fn what_an_unfinished_sweep_left_is_dropped_on_the_way_in() {
 }
 
 #[test]
-fn trees_of_every_size_are_sound() {
+fn built_trees_are_valid_at_every_size() {
     for count in (0..600).chain([3135, 3136, 3137, 10_000]) {
         let mut builder = Builder::new(0);
         for n in 0..count {

@@ -9,7 +9,7 @@ use crate::error::Class;
 use crate::format::fault::Fault;
 
 #[test]
-fn a_missing_or_cut_file_is_found_at_the_start() {
+fn missing_or_truncated_file_fails_open() {
     let disk = disk();
     let pages = open(&disk);
     seal(&disk, &pages, &[record(2, 10)]);
@@ -33,7 +33,7 @@ fn a_missing_or_cut_file_is_found_at_the_start() {
 }
 
 #[test]
-fn a_flipped_bit_in_a_file_is_found_at_load() {
+fn bit_flip_is_detected_on_load() {
     let disk = disk();
     let pages = open(&disk);
     let records: Vec<_> = (2..50).map(|main| record(main, 3000)).collect();
@@ -67,7 +67,7 @@ fn a_flipped_bit_in_a_file_is_found_at_load() {
 }
 
 #[test]
-fn a_full_disk_loses_nothing_and_sealing_goes_on_when_there_is_room() {
+fn sealing_resumes_after_full_disk() {
     let disk = disk();
     let pages = open(&disk);
     let first: Vec<_> = (2..20).map(|main| record(main, 500)).collect();
@@ -93,7 +93,7 @@ fn a_full_disk_loses_nothing_and_sealing_goes_on_when_there_is_room() {
 }
 
 #[test]
-fn a_write_or_sync_that_fails_is_final() {
+fn failed_write_or_sync_is_fatal() {
     for kind in [OpKind::Write, OpKind::Sync, OpKind::SyncDir, OpKind::Open] {
         let disk = disk();
         let pages = open(&disk);
@@ -113,7 +113,7 @@ fn a_write_or_sync_that_fails_is_final() {
 }
 
 #[test]
-fn a_seal_given_up_half_way_is_never_written_over() {
+fn cancelled_seal_blocks_are_not_reused() {
     let disk = disk();
     let pages = open(&disk);
     let first = seal(&disk, &pages, &[record(2, 10)]);
@@ -143,7 +143,7 @@ fn a_seal_given_up_half_way_is_never_written_over() {
 }
 
 #[test]
-fn what_is_sound_around_a_damaged_page_is_found_and_the_damage_stays_known() {
+fn rewrite_salvages_pages_around_damage() {
     let disk = disk();
     let pages = open(&disk);
     let records: Vec<_> = (2..5).map(|main| record(main, PAGE_BYTES)).collect();

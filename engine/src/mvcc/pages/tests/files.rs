@@ -4,7 +4,7 @@ use super::*;
 use crate::limits::PAGE_FILE_BYTES;
 
 #[test]
-fn files_end_at_their_bound_and_the_next_begins() {
+fn files_rotate_at_size_limit() {
     let disk = disk();
     let pages = open(&disk);
     let per_seal = 7;
@@ -26,7 +26,7 @@ fn files_end_at_their_bound_and_the_next_begins() {
 }
 
 #[test]
-fn a_restart_goes_on_behind_what_the_checkpoint_names() {
+fn restart_appends_after_checkpointed_blocks() {
     let disk = disk();
     let pages = open(&disk);
     let first: Vec<_> = (2..50).map(|main| record(main, 500)).collect();
@@ -50,7 +50,7 @@ fn a_restart_goes_on_behind_what_the_checkpoint_names() {
 }
 
 #[test]
-fn files_that_no_checkpoint_names_are_removed_and_no_number_is_used_twice() {
+fn orphan_files_are_removed_and_numbers_not_reused() {
     let disk = disk();
     let pages = open(&disk);
     seal(&disk, &pages, &[record(2, 10)]);
@@ -64,7 +64,7 @@ fn files_that_no_checkpoint_names_are_removed_and_no_number_is_used_twice() {
 }
 
 #[test]
-fn few_files_are_held_open() {
+fn open_file_handles_are_bounded() {
     let disk = disk();
     let mut options = options();
     options.handles_max = 2;

@@ -27,7 +27,7 @@ fn rewrite(
 }
 
 #[test]
-fn garbage_is_rewritten_and_its_file_removed_only_behind_a_later_checkpoint() {
+fn rewritten_file_is_removed_after_next_checkpoint() {
     let disk = disk();
     let pages = open(&disk);
     let records: Vec<_> = (2..2000).map(|main| record(main, 1000)).collect();
@@ -96,7 +96,7 @@ fn rewrite_all(
 }
 
 #[test]
-fn small_files_are_put_together() {
+fn small_files_are_merged() {
     let disk = disk();
     let pages = open(&disk);
     let mut index = BTreeMap::new();

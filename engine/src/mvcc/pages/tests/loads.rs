@@ -21,7 +21,7 @@ fn reads_of(load: impl Fn(&Pages<MemoryDisk>, PageId, &MemoryDisk)) -> u64 {
 }
 
 #[test]
-fn loads_of_one_page_at_once_share_one_read() {
+fn concurrent_loads_share_one_read() {
     let steps = |count: usize| {
         reads_of(|pages, page, disk| {
             let mut context = Context::from_waker(Waker::noop());
@@ -41,7 +41,7 @@ fn loads_of_one_page_at_once_share_one_read() {
 }
 
 #[test]
-fn a_load_given_up_does_not_hold_up_the_others() {
+fn cancelled_load_does_not_block_others() {
     let disk = disk();
     let pages = open(&disk);
     let slot = seal(&disk, &pages, &[record(2, 10)])[0];
@@ -65,7 +65,7 @@ fn a_load_given_up_does_not_hold_up_the_others() {
 }
 
 #[test]
-fn a_place_that_no_page_has_is_an_error_and_no_endless_loop() {
+fn invalid_page_slot_is_an_error() {
     let disk = disk();
     let pages = open(&disk);
     let slot = seal(&disk, &pages, &[record(2, 10)])[0];

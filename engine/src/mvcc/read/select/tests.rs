@@ -59,7 +59,7 @@ fn told(run: &Run) -> Vec<Told> {
 }
 
 #[test]
-fn the_chosen_are_the_first_of_all_sorted() {
+fn selection_matches_full_sort() {
     let index = index();
     let ask = Ask {
         rev: 1000,
@@ -105,7 +105,7 @@ fn the_chosen_are_the_first_of_all_sorted() {
 }
 
 #[test]
-fn only_values_that_are_wanted_are_read() {
+fn only_selected_values_are_loaded() {
     let index = index();
     let filter = Filter {
         max_mod: 200,
@@ -146,7 +146,7 @@ fn only_values_that_are_wanted_are_read() {
 }
 
 #[test]
-fn a_compaction_above_the_revision_ends_it() {
+fn compaction_aborts_selection() {
     let mut index = index();
     let ask = Ask {
         rev: 10,

@@ -32,7 +32,7 @@ fn pairs(of: &[(&str, &str)]) -> Vec<(String, String)> {
 }
 
 #[test]
-fn unsorted_runs_are_joined_by_value_with_ties_by_key() {
+fn runs_merge_by_value_with_ties_by_key() {
     let runs = [
         run(&[("a", 1, "m"), ("c", 1, "z"), ("e", 1, "b")]),
         run(&[("b", 1, "m"), ("d", 1, "")]),
@@ -78,7 +78,7 @@ fn unsorted_runs_are_joined_by_value_with_ties_by_key() {
 }
 
 #[test]
-fn a_step_moves_no_more_than_it_may() {
+fn merge_step_respects_budget() {
     let whole = run(&[("a", 1, "1"), ("b", 2, "2"), ("c", 3, "3")]);
     let parts = vec![Ordered {
         run: &whole,

@@ -27,31 +27,31 @@ fn run(mode: AutoCompaction, per_minute: i64, minutes: u64) -> Vec<(u64, i64)> {
 }
 
 #[test]
-fn nothing_is_compacted_when_it_is_off() {
+fn disabled_mode_never_compacts() {
     assert_eq!(run(AutoCompaction::Off, 100, 1000), []);
 }
 
 #[test]
-fn a_short_retention_compacts_once_a_retention_at_what_was_new_one_before() {
+fn short_retention_compacts_once_per_period() {
     let mode = AutoCompaction::Periodic(Duration::from_secs(600));
     assert_eq!(run(mode, 100, 35), [(10, 1), (20, 901), (30, 1901)]);
 }
 
 #[test]
-fn a_long_retention_compacts_hourly_after_the_first() {
+fn long_retention_compacts_hourly() {
     let mode = AutoCompaction::Periodic(5 * HOUR);
     let expected = [(300, 1), (360, 55), (420, 115), (480, 175)];
     assert_eq!(run(mode, 1, 500), expected);
 }
 
 #[test]
-fn a_quiet_store_is_compacted_once() {
+fn idle_store_is_compacted_once() {
     let mode = AutoCompaction::Periodic(Duration::from_secs(600));
     assert_eq!(run(mode, 0, 100), [(10, 1)]);
 }
 
 #[test]
-fn so_many_revisions_are_kept() {
+fn revision_mode_keeps_last_n_revisions() {
     let mode = AutoCompaction::Revision(1000);
     assert_eq!(run(mode, 100, 20), [(10, 1), (15, 501), (20, 1001)]);
     assert_eq!(run(mode, 10, 60), []);

@@ -28,7 +28,7 @@ fn next(queue: &mut Queue, now_ns: u64, is_behind: bool) -> Option<i64> {
 }
 
 #[test]
-fn what_only_deletes_passes_transactions_that_wait_for_pages() {
+fn revokes_bypass_throttled_txns() {
     let mut queue = Queue::default();
     push(&mut queue, MultiShardOp::Txn(Box::default()), 0);
     push(&mut queue, revoke(1), 0);
@@ -44,7 +44,7 @@ fn what_only_deletes_passes_transactions_that_wait_for_pages() {
 }
 
 #[test]
-fn transactions_take_their_chance_one_after_the_other() {
+fn throttled_txns_are_released_one_at_a_time() {
     let mut queue = Queue::default();
     push(&mut queue, MultiShardOp::Txn(Box::default()), 0);
     push(&mut queue, MultiShardOp::Txn(Box::default()), 0);

@@ -32,7 +32,7 @@ fn add(member: u64, is_learner: bool) -> ChangeMembers {
 }
 
 #[test]
-fn an_added_member_votes_once_it_has_caught_up_unless_it_is_a_learner() {
+fn added_voter_is_pending_until_caught_up() {
     let after = changed(&members(3, false), &add(4, false), 1).expect("it can be added");
     assert_eq!(after.last_voters(), set(&[1, 2, 3]));
     assert!(!after.is_learner(4));
@@ -53,7 +53,7 @@ fn an_added_member_votes_once_it_has_caught_up_unless_it_is_a_learner() {
 }
 
 #[test]
-fn what_etcd_refuses_is_refused() {
+fn invalid_changes_fail_as_in_etcd() {
     let three = members(3, true);
     let refused = |change: &ChangeMembers| changed(&three, change, 1).expect_err("refused");
     assert_eq!(refused(&add(3, false)), Error::MemberExists);
@@ -69,7 +69,7 @@ fn what_etcd_refuses_is_refused() {
 }
 
 #[test]
-fn a_removed_member_does_not_come_back() {
+fn removed_member_id_cannot_be_reused() {
     let after = changed(&members(3, false), &ChangeMembers::Remove(2), 1).expect("it goes");
     assert_eq!(after.last_voters(), set(&[1, 3]));
     let again = changed(&after, &add(2, false), 1);
@@ -77,7 +77,7 @@ fn a_removed_member_does_not_come_back() {
 }
 
 #[test]
-fn a_cluster_that_would_lose_its_majority_is_not_changed() {
+fn change_that_loses_quorum_is_rejected() {
     let check = |members: &Members, heard: &[u64], change: &ChangeMembers| {
         check_health(members, 1, heard, 1 + heard.len(), change)
     };
@@ -106,7 +106,7 @@ fn a_cluster_that_would_lose_its_majority_is_not_changed() {
 }
 
 #[test]
-fn the_level_rises_with_the_last_member_and_sinks_when_asked() {
+fn cluster_level_follows_upgrade_and_downgrade() {
     let describe = |before: &Members, member: u64, level: u16| {
         let peer = Peer {
             level,

@@ -40,7 +40,7 @@ fn writes_only_intact_records<R: Rewriter>(good: &[u8], rewriter: impl Fn() -> R
 }
 
 #[test]
-fn nothing_of_a_mutated_index_is_written_but_its_intact_records() {
+fn index_copy_writes_only_intact_records() {
     let head = IndexHead {
         identity: sender(),
         shard: ShardId(3),
@@ -69,7 +69,7 @@ fn nothing_of_a_mutated_index_is_written_but_its_intact_records() {
 }
 
 #[test]
-fn nothing_of_a_mutated_page_file_is_written_but_its_intact_pages() {
+fn page_copy_writes_only_intact_pages() {
     let place = |block| PageLocation {
         identity: sender(),
         shard: ShardId(3),

@@ -122,14 +122,14 @@ fn joined(message: &PeerMessage) -> Bytes {
 }
 
 #[test]
-fn every_message_comes_back_as_it_was() {
+fn messages_round_trip() {
     for message in samples() {
         assert_eq!(decode(joined(&message)), Some(message));
     }
 }
 
 #[test]
-fn a_cut_or_changed_message_is_refused_or_read_and_does_no_harm() {
+fn mutated_messages_never_panic() {
     let mut random = Random(5);
     for message in samples() {
         let whole = joined(&message);
@@ -146,7 +146,7 @@ fn a_cut_or_changed_message_is_refused_or_read_and_does_no_harm() {
 }
 
 #[test]
-fn entries_that_no_leader_could_have_are_rejected() {
+fn inconsistent_append_entries_are_rejected() {
     let beyond = Some(LogId {
         index: u64::MAX,
         ..AT

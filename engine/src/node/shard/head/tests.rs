@@ -25,7 +25,7 @@ fn cut(values: &[usize]) -> Vec<usize> {
 }
 
 #[test]
-fn what_fits_a_batch_is_one_part_and_nothing_is_none() {
+fn parts_are_split_by_op_count() {
     assert_eq!(cut(&[]), [0usize; 0]);
     assert_eq!(cut(&[10]), [1]);
     assert_eq!(cut(&[10; BATCH_OPS_MAX]), [BATCH_OPS_MAX]);
@@ -33,7 +33,7 @@ fn what_fits_a_batch_is_one_part_and_nothing_is_none() {
 }
 
 #[test]
-fn parts_are_cut_where_the_bytes_of_a_batch_end() {
+fn parts_are_split_by_batch_bytes() {
     let own = change_bytes(&change(0));
     let half = BATCH_BYTES_MAX / 2 - own;
     assert_eq!(cut(&[half, half, half]), [2, 1]);
@@ -44,7 +44,7 @@ fn parts_are_cut_where_the_bytes_of_a_batch_end() {
 }
 
 #[test]
-fn a_value_larger_than_a_batch_comes_in_pieces_that_each_fit_one() {
+fn oversized_value_is_split_into_pieces() {
     for extra in [0, 1, VALUE_PIECE_BYTES, 60 << 20] {
         let value: Vec<u8> = (0..BATCH_BYTES_MAX + extra).map(|at| at as u8).collect();
         let mut large = change(0);

@@ -44,7 +44,7 @@ fn fitted(bytes: u64, lanes: u16) -> NodeOptions {
 }
 
 #[test]
-fn a_large_disk_changes_nothing() {
+fn large_disk_uses_default_limits() {
     let options = fitted(1 << 40, 2);
     assert_eq!(options.lane, LaneOptions::default());
     let (limits, usual) = (options.limits, Limits::default());

@@ -59,7 +59,7 @@ async fn fill(disk: &MemoryDisk, records: &[RestoreRecord]) -> Restore<MemoryDis
 }
 
 #[test]
-fn every_record_is_in_the_index_of_its_shard() {
+fn records_are_indexed_in_their_shard() {
     let mut records: Vec<RestoreRecord> = (2..500)
         .map(|main| put(main, 0, &format!("k{}", main % 97)))
         .collect();
@@ -148,7 +148,7 @@ fn options() -> NodeOptions {
 }
 
 #[test]
-fn a_restore_that_is_cut_short_anywhere_is_refused_and_never_taken_for_a_new_store() {
+fn interrupted_restore_is_rejected() {
     let end = RestoreEnd {
         revision: 9,
         compacted: -1,
@@ -209,7 +209,7 @@ fn a_restore_that_is_cut_short_anywhere_is_refused_and_never_taken_for_a_new_sto
 }
 
 #[test]
-fn half_a_restore_has_no_superblock() {
+fn unfinished_restore_has_no_superblock() {
     let disk = MemoryDisk::new(1);
     disk.run(async {
         let records: Vec<RestoreRecord> = (2..40_000).map(|main| put(main, 0, "key")).collect();
@@ -227,7 +227,7 @@ fn half_a_restore_has_no_superblock() {
 }
 
 #[test]
-fn records_that_no_store_has_are_refused() {
+fn invalid_records_are_rejected() {
     let bad = [
         put(3, 0, "again"),
         put(2, 0, "below"),
@@ -252,7 +252,7 @@ fn records_that_no_store_has_are_refused() {
 }
 
 #[test]
-fn an_end_before_the_last_record_or_near_overflow_is_refused() {
+fn invalid_end_revision_is_rejected() {
     for (revision, compacted) in [(2, -1), (3, 4), (0, -1), (i64::MAX - 3, -1)] {
         let disk = MemoryDisk::new(1);
         let end = RestoreEnd {

@@ -12,7 +12,7 @@ fn hits(deletes: &[(Bytes, Bytes)], key: &Bytes) -> bool {
 }
 
 #[test]
-fn a_key_is_found_where_a_list_of_the_intervals_has_it() {
+fn interval_set_matches_model() {
     let mut random = 1u64;
     let mut key = |most: u64| {
         random = random.wrapping_mul(6_364_136_223_846_793_005) + 1;

@@ -131,7 +131,7 @@ const PAGES: usize = 600;
 
 /// Regression test: the compare used to load the whole range's values at once.
 #[test]
-fn a_compare_of_values_that_fails_at_the_first_key_loads_few_pages() {
+fn failing_value_compare_stops_loading_early() {
     let (disk, store) = cold(PAGES as i64, PAGE_BYTES / 2 + 1);
     let is_x = value_is(CompareResult::Equal, b"x");
     let (verdicts, loads) = compare(&disk, &store, &[is_x], ReadCost::TURN);
@@ -140,7 +140,7 @@ fn a_compare_of_values_that_fails_at_the_first_key_loads_few_pages() {
 }
 
 #[test]
-fn a_compare_of_values_that_holds_is_tried_few_times_and_holds_few_pages_at_once() {
+fn passing_value_compare_loads_in_bounded_batches() {
     let (disk, store) = cold(PAGES as i64, PAGE_BYTES / 2 + 1);
     let compares = [
         value_is(CompareResult::NotEqual, b"x"),
@@ -158,7 +158,7 @@ fn a_compare_of_values_that_holds_is_tried_few_times_and_holds_few_pages_at_once
 
 /// Each compare fails on a different page, and no two of those pages are in memory at once.
 #[test]
-fn compares_that_fail_are_decided_once() {
+fn failed_compares_are_not_reevaluated() {
     let (disk, store) = cold(24, 1 << 20);
     let one = |n: i64| Compare {
         range: KeyRange::One(format!("k{n:06}").into()),
@@ -172,7 +172,7 @@ fn compares_that_fail_are_decided_once() {
 
 /// A cached result does not apply to a newer version of the key.
 #[test]
-fn a_value_that_changes_between_two_attempts_is_compared_again() {
+fn changed_value_is_compared_again() {
     for (value, verdict) in [("x", Verdict::Fails), ("y", Verdict::Holds)] {
         let (disk, mut store) = cold(40, PAGE_BYTES);
         let mut attempts = Attempts::default();
@@ -206,7 +206,7 @@ fn missing(stop: Stop) -> Vec<PageId> {
 
 /// Regression test: previous values used to be bounded only by count.
 #[test]
-fn former_values_that_are_loaded_for_watchers_are_bounded_in_bytes() {
+fn prev_kv_preload_is_bounded_by_bytes() {
     const VALUE_BYTES: usize = 1 << 20;
     let (_, mut store) = cold(40, VALUE_BYTES);
     for n in 0..40 {
@@ -235,7 +235,7 @@ fn put_and_read(range: RangeRequest) -> [FlatOp; 2] {
 
 /// Regression test: keys used to be charged twice, for the count and for the read.
 #[test]
-fn one_range_at_a_former_revision_may_look_at_all_keys() {
+fn historical_range_charges_keys_once() {
     const KEYS: u64 = CHANGE_KEYS_MAX + 1000;
     let store = of_keys(KEYS);
     let ops = put_and_read(RangeRequest {
@@ -253,7 +253,7 @@ fn one_range_at_a_former_revision_may_look_at_all_keys() {
 
 /// A historical count scans only the changes since that revision, however many keys exist.
 #[test]
-fn a_page_of_many_keys_at_a_former_revision_needs_no_permit() {
+fn limited_historical_range_needs_no_permit() {
     const KEYS: u64 = 2 * CHANGE_TURN_KEYS;
     let mut store = of_keys(KEYS);
     let last = KEYS as i64 + 1;
@@ -272,7 +272,7 @@ fn a_page_of_many_keys_at_a_former_revision_needs_no_permit() {
 }
 
 #[test]
-fn a_sort_by_value_is_charged_for_the_values_that_it_does_not_return() {
+fn sort_by_value_is_charged_for_all_values() {
     let mut store = of_keys(0);
     for n in 2..102 {
         let (revision, value) = (Revision::new(n, 0), Value::Staged(vec![0; 10_000].into()));

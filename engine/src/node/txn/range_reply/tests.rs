@@ -40,7 +40,7 @@ fn ordered<T: Ord>(by: impl Fn(&KeyValue) -> T, descending: bool) -> Vec<KeyValu
 }
 
 #[test]
-fn answers_are_sorted_by_what_was_asked_and_ties_by_key() {
+fn sorts_by_target_with_ties_by_key() {
     for (order, descending) in [(Order::Ascend, false), (Order::Descend, true)] {
         let found = |target| sorted(Some(order), target);
         assert_eq!(
@@ -67,7 +67,7 @@ fn answers_are_sorted_by_what_was_asked_and_ties_by_key() {
 }
 
 #[test]
-fn a_target_without_an_order_ascends_and_a_key_without_one_stays() {
+fn default_sort_order_depends_on_target() {
     assert_eq!(
         sorted(None, SortTarget::Version),
         ordered(|kv| kv.version, false)

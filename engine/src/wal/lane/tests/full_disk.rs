@@ -46,7 +46,7 @@ fn beside_others(free_blocks: u64) -> (MemoryDisk, Lane<MemoryDisk>) {
 }
 
 #[test]
-fn files_for_later_leave_free_what_others_need() {
+fn spare_segments_leave_reserved_space() {
     let (disk, lane) = beside_others(10);
     settle(&disk, &lane);
     assert_eq!((lane.stats().ready, lane.stats().starved), (0, true));
@@ -58,7 +58,7 @@ fn files_for_later_leave_free_what_others_need() {
 
 /// Otherwise a checkpoint that needs these frames written would deadlock.
 #[test]
-fn a_segment_that_frames_wait_for_takes_what_is_free() {
+fn needed_segment_may_use_reserved_space() {
     let (disk, lane) = beside_others(10);
     for index in 1..=4 {
         lane.append(head(index), &[&payload(index, 3900)], None)
@@ -72,7 +72,7 @@ fn a_segment_that_frames_wait_for_takes_what_is_free() {
 }
 
 #[test]
-fn a_checkpoint_gets_a_segment_of_what_is_kept_for_others() {
+fn checkpoint_segment_may_use_reserved_space() {
     let (disk, lane) = beside_others(6);
     settle(&disk, &lane);
     assert_eq!((lane.stats().ready, lane.stats().starved), (0, true));
@@ -90,7 +90,7 @@ fn a_checkpoint_gets_a_segment_of_what_is_kept_for_others() {
 
 /// A file system that is out of inodes still reports free blocks.
 #[test]
-fn a_segment_that_cannot_be_created_is_a_full_disk_and_no_failure() {
+fn enospc_on_segment_create_is_not_fatal() {
     let disk = MemoryDisk::new(6);
     let (lane, _) = disk.run(open(&disk, small(4))).unwrap().unwrap();
     let next = crate::wal::names::filling("wal/lane-00003", 2);
@@ -103,7 +103,7 @@ fn a_segment_that_cannot_be_created_is_a_full_disk_and_no_failure() {
 /// Whichever operation finds no space, the lane goes on once it is retried, and a power failure
 /// takes no frame that it called durable.
 #[test]
-fn lack_of_space_in_any_operation_only_delays_the_log() {
+fn enospc_in_any_operation_only_delays_log() {
     use OpKind::{Open, Remove, Rename, Sync, SyncDir, Write};
     for seed in 0..240 {
         let kind = [Write, Sync, Rename, Remove, SyncDir, Open][seed as usize % 6];

@@ -32,7 +32,7 @@ fn flipped(disk: &MemoryDisk, file: &str, from: u64, step: usize, whole: &LaneIm
 }
 
 #[test]
-fn a_flipped_bit_in_any_frame_is_damage_and_named() {
+fn bit_flip_in_any_frame_is_reported() {
     for closed in [true, false] {
         let disk = MemoryDisk::new(1);
         match closed {
@@ -62,7 +62,7 @@ fn a_flipped_bit_in_any_frame_is_damage_and_named() {
 /// No later frame records that the last frames were durable. The sector stamps prove that they were
 /// fully written, whether zeros or recycled data follow them.
 #[test]
-fn a_flipped_bit_anywhere_near_the_end_is_named_or_does_no_harm() {
+fn bit_flip_near_tail_is_reported_or_harmless() {
     for recycled in [false, true] {
         let disk = MemoryDisk::new(3);
         let (lane, _) = disk.run(open(&disk, small(8))).unwrap().unwrap();
@@ -90,7 +90,7 @@ fn a_flipped_bit_anywhere_near_the_end_is_named_or_does_no_harm() {
 }
 
 #[test]
-fn a_damaged_header_is_survived_once_and_named_twice() {
+fn header_survives_one_damaged_copy() {
     test(1, async |disk| {
         era(&disk, 1, 12).await;
         let image = found(&disk).await.unwrap();
@@ -108,7 +108,7 @@ fn a_damaged_header_is_survived_once_and_named_twice() {
 }
 
 #[test]
-fn a_lost_segment_is_named_and_released_ones_are_not_missed() {
+fn missing_unreleased_segment_is_reported() {
     test(1, async |disk| {
         era(&disk, 1, 30).await;
         let image = found(&disk).await.unwrap();
@@ -136,7 +136,7 @@ fn a_lost_segment_is_named_and_released_ones_are_not_missed() {
 }
 
 #[test]
-fn eras_follow_each_other_and_a_hole_between_them_is_damage() {
+fn gap_between_eras_is_corruption() {
     test(1, async |disk| {
         era(&disk, 1, 3).await;
         era(&disk, 4, 5).await;
@@ -159,7 +159,7 @@ fn eras_follow_each_other_and_a_hole_between_them_is_damage() {
 }
 
 #[test]
-fn another_identity_and_a_newer_format_are_refused_by_name() {
+fn foreign_identity_and_newer_format_are_rejected() {
     test(1, async |disk| {
         era(&disk, 1, 3).await;
         let file = Arc::<str>::from(path(1));
@@ -205,7 +205,7 @@ fn another_identity_and_a_newer_format_are_refused_by_name() {
 }
 
 #[test]
-fn a_segment_cut_short_is_named() {
+fn truncated_segment_is_reported() {
     test(1, async |disk| {
         era(&disk, 1, 3).await;
         let bytes = disk.open(&path(1), OpenMode::READ).await.unwrap();
@@ -225,7 +225,7 @@ fn a_segment_cut_short_is_named() {
 }
 
 #[test]
-fn a_lost_end_is_named_by_the_files_that_are_prepared_behind_it() {
+fn spare_segments_reveal_lost_tail() {
     let disk = MemoryDisk::new(1);
     killed(&disk, 1, 12);
     let rest = async {
@@ -242,7 +242,7 @@ fn a_lost_end_is_named_by_the_files_that_are_prepared_behind_it() {
 }
 
 #[test]
-fn a_crash_while_prepared_files_are_removed_is_no_lost_end() {
+fn crash_during_spare_removal_is_recoverable() {
     let mut cut_short = 0;
     for seed in 0..200 {
         let disk = MemoryDisk::new(seed);

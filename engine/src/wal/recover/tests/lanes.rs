@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn many_lanes_are_found_and_one_can_be_removed() {
+fn lanes_are_recovered_and_removable() {
     test(1, async |disk| {
         for lane in [0, 1, 7, 40] {
             let lane = LaneId(lane);
@@ -26,7 +26,7 @@ fn many_lanes_are_found_and_one_can_be_removed() {
 }
 
 #[test]
-fn a_removal_cut_short_leaves_a_lane_that_can_be_recovered() {
+fn interrupted_lane_removal_is_recoverable() {
     for step in 1..20 {
         let disk = MemoryDisk::new(step);
         let lane = disk.run(era(&disk, 1, 25)).unwrap();
@@ -50,7 +50,7 @@ fn a_removal_cut_short_leaves_a_lane_that_can_be_recovered() {
 }
 
 #[test]
-fn files_half_filled_are_removed_and_ready_ones_used() {
+fn partial_spares_are_removed_and_complete_ones_reused() {
     let disk = MemoryDisk::new(1);
     let (lane, _) = disk.run(open(&disk, small(8))).unwrap().unwrap();
     assert!(
@@ -79,7 +79,7 @@ fn files_half_filled_are_removed_and_ready_ones_used() {
 }
 
 #[test]
-fn release_and_reopen_keep_the_rest_and_the_numbers() {
+fn lsns_survive_release_and_reopen() {
     test(1, async |disk| {
         let (lane, _) = open(&disk, small(8)).await.unwrap();
         during(&lane, async {
@@ -105,7 +105,7 @@ fn release_and_reopen_keep_the_rest_and_the_numbers() {
 }
 
 #[test]
-fn the_last_segment_is_kept_until_the_next_is_begun() {
+fn last_segment_is_kept_until_next_starts() {
     for seed in 0..100 {
         let disk = MemoryDisk::new(seed);
         let (lane, _) = disk.run(open(&disk, small(3))).unwrap().unwrap();

@@ -137,7 +137,7 @@ fn many_lives(seed: u64, break_sync: Option<fn(&str, SyncKind) -> bool>) -> u64 
 }
 
 #[test]
-fn nothing_promised_is_lost_and_nothing_invented_over_many_crashes() {
+fn durable_frames_survive_repeated_crashes() {
     let seeds = std::env::var("WAL_SEEDS")
         .ok()
         .and_then(|seeds| seeds.parse().ok())
@@ -149,13 +149,13 @@ fn nothing_promised_is_lost_and_nothing_invented_over_many_crashes() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_lives() {
+fn crash_runs_are_deterministic_per_seed() {
     assert_eq!(many_lives(7, None), many_lives(7, None));
     assert_ne!(many_lives(7, None), many_lives(9, None));
 }
 
 #[test]
-fn without_any_one_of_its_syncs_something_is_lost() {
+fn wal_needs_every_sync() {
     let breaks: [fn(&str, SyncKind) -> bool; 3] = [
         |_, kind| kind == SyncKind::File,
         |_, kind| kind == SyncKind::Dir,

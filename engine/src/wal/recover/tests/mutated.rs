@@ -37,7 +37,7 @@ async fn scribbled(
 }
 
 #[test]
-fn a_scribbled_lane_is_refused_or_read_up_to_there() {
+fn corrupted_lane_fails_or_yields_a_prefix() {
     test(1, async |disk| {
         era(&disk, 1, 12).await;
         killed(&disk, 13, 20);

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::*;
 
 #[test]
-fn nothing_there_is_nothing_found() {
+fn empty_directory_recovers_nothing() {
     test(1, async |disk| {
         assert_eq!(recover(&disk, "wal", ME).await, Ok(vec![]));
         disk.make_dir("wal/lane-00003").await.unwrap();
@@ -24,7 +24,7 @@ fn nothing_there_is_nothing_found() {
 }
 
 #[test]
-fn what_was_appended_is_found_with_its_place() {
+fn appended_frames_are_recovered_with_locations() {
     test(1, async |disk| {
         let lane = era(&disk, 1, 40).await;
         let image = found(&disk).await.unwrap();
@@ -53,7 +53,7 @@ fn old(sector: &mut [u8], offset: u64, recycled: bool) {
 }
 
 #[test]
-fn a_torn_last_write_is_cut_in_every_way_it_can_tear() {
+fn every_torn_last_write_is_truncated() {
     // Three frames in one block of eight sectors. Try every subset that could survive a crash.
     let mut kept = BTreeSet::new();
     for (subset, recycled) in (0..256u32).flat_map(|subset| [(subset, false), (subset, true)]) {
@@ -100,7 +100,7 @@ fn a_torn_last_write_is_cut_in_every_way_it_can_tear() {
 }
 
 #[test]
-fn a_torn_write_of_many_blocks_is_cut_whichever_sector_is_missing() {
+fn torn_multi_block_write_is_truncated() {
     for missing in 0..4 * 8 {
         let disk = MemoryDisk::new(1);
         let lane = killed(&disk, 1, 2);
@@ -129,7 +129,7 @@ fn a_torn_write_of_many_blocks_is_cut_whichever_sector_is_missing() {
 }
 
 #[test]
-fn stale_frames_in_a_recycled_segment_are_not_seen() {
+fn stale_frames_in_recycled_segment_are_ignored() {
     test(3, async |disk| {
         let (lane, _) = open(&disk, small(8)).await.unwrap();
         during(&lane, async {
@@ -159,7 +159,7 @@ fn stale_frames_in_a_recycled_segment_are_not_seen() {
 }
 
 #[test]
-fn what_a_former_era_had_behind_its_cut_is_not_seen_later() {
+fn truncated_frames_do_not_reappear_in_later_era() {
     let disk = MemoryDisk::new(1);
     killed(&disk, 1, 4);
     let rest = async {
@@ -187,7 +187,7 @@ fn what_a_former_era_had_behind_its_cut_is_not_seen_later() {
 }
 
 #[test]
-fn what_was_read_after_a_kill_is_durable_before_the_lane_goes_on() {
+fn recovery_syncs_frames_left_by_kill() {
     for seed in 0..30 {
         let disk = MemoryDisk::new(seed);
         let options = LaneOptions {

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn what_breaks_the_protocol_is_named_by_its_code() {
+fn protocol_violations_have_correct_codes() {
     use kind::{
         CONTINUATION, DATA, PING, PRIORITY, PUSH_PROMISE, RST_STREAM, SETTINGS, WINDOW_UPDATE,
     };
@@ -184,7 +184,7 @@ fn floods_end_the_connection() {
 }
 
 #[test]
-fn streams_above_the_bound_are_refused_and_may_be_tried_again() {
+fn excess_streams_get_refused_stream() {
     let mut server = Side::new(
         Role::Server,
         Config {

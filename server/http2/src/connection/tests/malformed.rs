@@ -27,7 +27,7 @@ const OPEN: u8 = flag::END_HEADERS;
 const WHOLE: u8 = flag::END_HEADERS | flag::END_STREAM;
 
 #[test]
-fn malformed_header_lists_reset_their_stream_unseen() {
+fn malformed_headers_reset_stream() {
     let cases = [
         ("good", request("", &[]), true),
         ("no authority", request(":authority", &[]), true),
@@ -68,7 +68,7 @@ fn malformed_header_lists_reset_their_stream_unseen() {
 }
 
 #[test]
-fn a_body_of_another_length_than_was_said_resets_its_stream() {
+fn content_length_mismatch_resets_stream() {
     let length = |n: &str| {
         frame(
             kind::HEADERS,
@@ -115,7 +115,7 @@ fn a_body_of_another_length_than_was_said_resets_its_stream() {
 }
 
 #[test]
-fn trailers_have_no_pseudo_headers_and_no_stream_depends_on_itself() {
+fn trailer_pseudo_headers_and_self_dependency_fail() {
     let open = || frame(kind::HEADERS, OPEN, 1, &request("", &[]));
     let trailers = |fields: &[(&str, &str)]| frame(kind::HEADERS, WHOLE, 1, &block(fields));
     let priority = |on: u32, id| [&u32::to_be_bytes(on)[..], &[id]].concat();
@@ -169,7 +169,7 @@ fn trailers_have_no_pseudo_headers_and_no_stream_depends_on_itself() {
 }
 
 #[test]
-fn headers_of_streams_that_were_reset_here_are_let_pass() {
+fn late_headers_on_reset_stream_are_ignored() {
     let bad = frame(kind::HEADERS, OPEN, 1, &request(":path", &[]));
     let late = frame(kind::HEADERS, WHOLE, 1, &block(&[("x", "1")]));
     assert_eq!(hear(&[bad, late]), Ok(vec![Code::PROTOCOL_ERROR.0]));

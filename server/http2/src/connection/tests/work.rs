@@ -33,7 +33,7 @@ fn window_update(id: u32, more: u32) -> Vec<u8> {
 }
 
 #[test]
-fn settings_cost_the_same_however_many_streams_are_open() {
+fn settings_do_not_scan_streams() {
     for waiting in [false, true] {
         let mut server = with_streams(5000, waiting);
         for n in 0..1000 {
@@ -45,7 +45,7 @@ fn settings_cost_the_same_however_many_streams_are_open() {
 }
 
 #[test]
-fn only_streams_that_send_are_looked_at() {
+fn only_sendable_streams_are_visited() {
     let mut server = with_streams(5000, true);
     for _ in 0..10 {
         // Open the stream windows and close them again before anything is sent.
@@ -62,7 +62,7 @@ fn only_streams_that_send_are_looked_at() {
 }
 
 #[test]
-fn streams_that_wait_for_the_connections_window_are_not_gone_through() {
+fn streams_blocked_on_connection_window_are_not_scanned() {
     let mut server = with_streams(5000, true);
     // The 45,000 queued bytes fit the 65,535-byte connection window. The next responses exhaust it.
     server.hear(&window_setting(100), usize::MAX).unwrap();
@@ -84,7 +84,7 @@ fn streams_that_wait_for_the_connections_window_are_not_gone_through() {
 }
 
 #[test]
-fn a_stream_that_is_given_window_goes_on_before_the_settings_allow_it() {
+fn window_update_unblocks_stream() {
     let mut server = with_streams(3, true);
     server.hear(&window_update(3, 4), usize::MAX).unwrap();
     assert_eq!(server.take().len(), HEAD_BYTES + 4);
@@ -104,7 +104,7 @@ fn a_stream_that_is_given_window_goes_on_before_the_settings_allow_it() {
 }
 
 #[test]
-fn settings_must_not_raise_any_streams_window_too_far() {
+fn settings_window_overflow_is_an_error() {
     let max = WINDOW_MAX as u32;
     let mut server = with_streams(3, false);
     server
@@ -127,7 +127,7 @@ fn settings_must_not_raise_any_streams_window_too_far() {
 }
 
 #[test]
-fn streams_that_went_leave_nothing_in_the_order_of_sending() {
+fn closed_streams_leave_send_queue() {
     let mut server = with_streams(0, false);
     server.hear(&window_setting(100_000), usize::MAX).unwrap();
     for n in 0..10_000u32 {
@@ -149,7 +149,7 @@ fn streams_that_went_leave_nothing_in_the_order_of_sending() {
 }
 
 #[test]
-fn leave_that_is_taken_often_looks_at_no_stream_twice() {
+fn repeated_goaway_does_not_rescan_streams() {
     let mut client = Side::new(Role::Client, Config::default());
     client.hear(&frame(kind::SETTINGS, 0, 0, &[]), 9).unwrap();
     for _ in 0..5000 {
@@ -182,7 +182,7 @@ fn hear_in_turns(server: &mut Side, bytes: &[u8], work_max: usize) -> usize {
 }
 
 #[test]
-fn a_turn_ends_when_its_work_is_done_and_nothing_is_lost() {
+fn work_budget_splits_input_across_turns() {
     let mut bytes = PREFACE.to_vec();
     bytes.extend(frame(kind::SETTINGS, 0, 0, &[]));
     for n in 0..1000u32 {
@@ -206,7 +206,7 @@ fn a_turn_ends_when_its_work_is_done_and_nothing_is_lost() {
 }
 
 #[test]
-fn header_lists_count_with_what_they_become() {
+fn headers_are_charged_at_decoded_size() {
     // Index a field of almost 4 KB, then send blocks that reference it 15 times each.
     let mut bytes = PREFACE.to_vec();
     bytes.extend(frame(kind::SETTINGS, 0, 0, &[]));
@@ -227,7 +227,7 @@ fn header_lists_count_with_what_they_become() {
 }
 
 #[test]
-fn a_flood_of_cancelled_streams_is_one_burst_over_many_turns() {
+fn rapid_reset_is_detected_across_turns() {
     let mut bytes = Vec::new();
     for n in 0..5000u32 {
         let id = n * 2 + 1;
@@ -255,7 +255,7 @@ fn a_flood_of_cancelled_streams_is_one_burst_over_many_turns() {
 }
 
 #[test]
-fn what_is_unfinished_has_a_name() {
+fn unfinished_frames_have_stable_ids() {
     let mut server = with_streams(0, false);
     assert_eq!(server.h2.unfinished(), None);
     let ping = frame(kind::PING, 0, 0, &[0; 8]);
@@ -282,7 +282,7 @@ fn what_is_unfinished_has_a_name() {
 }
 
 #[test]
-fn an_open_header_block_holds_what_a_list_may_have_and_can_be_dropped() {
+fn open_header_block_is_bounded_and_droppable() {
     let config = Config {
         header_bytes_max: 1 << 20,
         ..Config::default()
@@ -317,7 +317,7 @@ fn an_open_header_block_holds_what_a_list_may_have_and_can_be_dropped() {
 }
 
 #[test]
-fn frames_that_say_nothing_come_to_an_end() {
+fn empty_frame_flood_ends_connection() {
     let padding = [&[3][..], &[0; 3]].concat();
     let idle = [
         frame(kind::DATA, 0, 1, b""),

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use super::*;
 
 #[test]
-fn a_client_that_does_not_read_costs_bounded_memory_and_holds_up_nobody() {
+fn non_reading_client_is_bounded_and_isolated() {
     run(async {
         let server = server();
         let mut lazy = server.client().await;
@@ -44,7 +44,7 @@ fn a_client_that_does_not_read_costs_bounded_memory_and_holds_up_nobody() {
 }
 
 #[test]
-fn unread_answers_hold_back_further_calls_of_that_connection_only() {
+fn unread_responses_throttle_only_their_connection() {
     run(async {
         let server = server();
         let lazy = server.client().await;
@@ -69,7 +69,7 @@ fn unread_answers_hold_back_further_calls_of_that_connection_only() {
 }
 
 #[test]
-fn half_sent_messages_have_a_common_bound() {
+fn partial_messages_share_one_limit() {
     run(async {
         let limits = Limits {
             partial_bytes_max: 1 << 20,
@@ -103,7 +103,7 @@ fn half_sent_messages_have_a_common_bound() {
 }
 
 #[test]
-fn header_lists_that_expand_wait_for_the_next_turn_and_lose_nothing() {
+fn expanding_headers_are_spread_over_turns() {
     run(async {
         let server = server();
         let (mut io, _ended) = server.connect();
@@ -144,7 +144,7 @@ fn header_lists_that_expand_wait_for_the_next_turn_and_lose_nothing() {
 }
 
 #[test]
-fn metadata_of_any_size_concerns_its_call_alone() {
+fn oversized_metadata_fails_only_its_call() {
     run(async {
         let server = server();
         let client = server.client().await;
@@ -221,7 +221,7 @@ impl AsyncWrite for Gated {
 /// The server stops reading while its output is full. It must resume even if the socket then
 /// accepts the whole output at once.
 #[test]
-fn a_socket_that_empties_at_once_is_read_again() {
+fn reading_resumes_after_output_drains() {
     run(async {
         let server = server();
         let (mut near, io) = tokio::io::duplex(64 << 20);

@@ -24,7 +24,7 @@ const GZIP: (&str, &str) = ("grpc-encoding", "gzip");
 
 /// Covers long-lived streams, and handlers that never read their messages.
 #[test]
-fn messages_that_streams_keep_do_not_have_everybody_else_refused() {
+fn messages_held_by_streams_do_not_block_others() {
     const MAX: usize = 1 << 20;
     let message = vec![b'1'; 60_000];
     for (path, message) in [(WATCH, gzipped(&message)), (KEEP_ALIVE, framed(&message))] {
@@ -52,7 +52,7 @@ fn messages_that_streams_keep_do_not_have_everybody_else_refused() {
 }
 
 #[test]
-fn compressed_messages_are_taken_and_answered_compressed() {
+fn gzip_requests_get_gzip_responses() {
     run(async {
         let server = server();
         let client = server.client().await;
@@ -86,7 +86,7 @@ fn compressed_messages_are_taken_and_answered_compressed() {
 }
 
 #[test]
-fn compressed_messages_that_are_too_large_fail_their_call_and_hold_nothing() {
+fn gzip_bombs_fail_and_release_memory() {
     run(async {
         let server = server();
         let client = server.client().await;

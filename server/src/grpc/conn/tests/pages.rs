@@ -13,7 +13,7 @@ use crate::net::drain::Drain;
 use super::*;
 
 #[test]
-fn the_heads_of_pages_are_bounded_one_by_one_and_together() {
+fn http_headers_are_bounded_per_request_and_in_total() {
     run(async {
         let limits = Limits {
             partial_bytes_max: 1 << 20,
@@ -60,7 +60,7 @@ fn the_heads_of_pages_are_bounded_one_by_one_and_together() {
 
 /// Bytes that stayed charged to the connection would block all its later responses.
 #[test]
-fn an_aborted_response_gives_its_queued_bytes_back() {
+fn aborted_response_releases_queued_bytes() {
     run(async {
         let node = Node::new(MockService::default(), TestTime::new(), Limits::default());
         let (near, io) = tokio::io::duplex(1 << 20);

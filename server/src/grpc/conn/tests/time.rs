@@ -40,7 +40,7 @@ fn draining_finishes_calls_ends_streams_and_closes() {
 
 /// A client gets its last responses even if it writes again before reading them.
 #[test]
-fn a_connection_that_took_leave_stays_until_the_client_closes() {
+fn connection_lingers_after_goaway() {
     run(async {
         let server = server();
         let (mut io, ended) = server.connect();
@@ -69,7 +69,7 @@ fn a_connection_that_took_leave_stays_until_the_client_closes() {
 }
 
 #[test]
-fn a_peer_that_shows_no_life_is_asked_and_then_given_up() {
+fn keepalive_closes_unresponsive_peer() {
     run(async {
         let server = server();
         let (io, ended) = server.connect();
@@ -93,7 +93,7 @@ fn a_peer_that_shows_no_life_is_asked_and_then_given_up() {
 }
 
 #[test]
-fn what_is_begun_is_ended_in_time_or_the_connection_is_closed() {
+fn incomplete_handshake_or_frame_times_out() {
     run(async {
         let server = server();
         let limits = &server.node.limits;
@@ -125,7 +125,7 @@ fn what_is_begun_is_ended_in_time_or_the_connection_is_closed() {
 }
 
 #[test]
-fn a_frame_that_comes_slowly_but_in_time_is_taken() {
+fn slow_frame_within_timeout_is_accepted() {
     run(async {
         let server = server();
         let (mut io, ended) = server.connect();
@@ -180,7 +180,7 @@ impl Service for Work {
 
 /// A call's size does not predict its CPU cost.
 #[test]
-fn calls_that_cost_much_leave_the_core_to_others_in_between() {
+fn expensive_calls_yield_to_other_connections() {
     for path in [RANGE, TXN] {
         run(async {
             let clock = Rc::new(Cell::new(0));
@@ -230,7 +230,7 @@ fn calls_that_cost_much_leave_the_core_to_others_in_between() {
 
 /// As with grpc-go, a client that pings too often gets a GOAWAY with `too_many_pings`.
 #[test]
-fn a_client_that_pings_too_often_is_sent_away() {
+fn excessive_pings_get_goaway() {
     run(async {
         let server = server();
         let (mut io, ended) = server.connect();
@@ -256,7 +256,7 @@ fn a_client_that_pings_too_often_is_sent_away() {
 /// Clients ping during a long response to estimate the bandwidth-delay product, so every frame of
 /// the response must clear the ping strikes.
 #[test]
-fn a_client_that_pings_as_a_long_answer_comes_stays() {
+fn pings_during_long_response_are_allowed() {
     run(async {
         let server = server();
         let (mut io, ended) = server.connect();

@@ -33,7 +33,7 @@ fn all(text: &str, step: usize) -> Vec<String> {
 }
 
 #[test]
-fn each_value_is_found_with_its_last_byte() {
+fn json_values_are_split_at_any_fragmentation() {
     let text = r#" {"a":"}{\"\\"} [1,[2]]{} "#;
     for step in 1..=text.len() {
         let found = all(text, step);
@@ -46,7 +46,7 @@ fn each_value_is_found_with_its_last_byte() {
 }
 
 #[test]
-fn what_is_no_value_ends_the_input() {
+fn malformed_json_ends_input() {
     for text in [r#"{"a":1}x"#, r#"{"a":1}{"b"#, r#"{"a":1}{]"#] {
         assert_eq!(all(text, 1), [r#"{"a":1}"#, "malformed"], "{text}");
     }

@@ -16,14 +16,14 @@ fn read_text<M: prost::Message + Default>(method: Method, json: &str) -> Result<
 }
 
 #[test]
-fn every_method_has_a_shape() {
+fn every_method_has_a_json_schema() {
     for method in Method::ALL {
         assert!(Shape::of(*method).is_some() || method.service().starts_with("grpc."));
     }
 }
 
 #[test]
-fn numbers_bytes_names_and_enumerations_are_read_in_every_form() {
+fn all_protobuf_json_forms_are_accepted() {
     let forms = [
         json!({"key": "-_8=", "range_end": "+/8", "limit": 4, "sort_order": "DESCEND"}),
         json!({"key": "+/8=", "rangeEnd": "-_8", "limit": "4", "sortOrder": 2}),
@@ -45,7 +45,7 @@ fn numbers_bytes_names_and_enumerations_are_read_in_every_form() {
 }
 
 #[test]
-fn what_does_not_fit_is_refused_with_its_place() {
+fn invalid_field_error_has_path() {
     let cases = [
         (json!([]), "RangeRequest"),
         (
@@ -100,7 +100,7 @@ fn what_does_not_fit_is_refused_with_its_place() {
 
 /// Unknown fields and nulls are ignored.
 #[test]
-fn unknown_fields_are_passed_over_whatever_is_in_them() {
+fn unknown_fields_are_ignored() {
     let text = r#"{"foo":1e400,"foo":2,"revision":null,"key":"YQ==","bar":[{"a":1e999}],
         "sort_order":"UP"}"#;
     let read: pb::RangeRequest = read_text(Method::KvRange, text).unwrap();
@@ -108,7 +108,7 @@ fn unknown_fields_are_passed_over_whatever_is_in_them() {
 }
 
 #[test]
-fn an_answer_is_written_as_etcds_gateway_writes_it() {
+fn response_json_matches_etcd_gateway() {
     let kv = proto::mvccpb::KeyValue {
         key: "foo".into(),
         mod_revision: 3,
@@ -136,7 +136,7 @@ fn an_answer_is_written_as_etcds_gateway_writes_it() {
 }
 
 #[test]
-fn values_are_taken_one_after_the_other_up_to_what_is_none() {
+fn concatenated_values_parse_until_error() {
     let mut values = Values::new(Bytes::from_static(b" {\"a\":1e999}\n2 {x} 3"));
     let mut next = || {
         let value = values.read_next()?;
@@ -150,7 +150,7 @@ fn values_are_taken_one_after_the_other_up_to_what_is_none() {
 }
 
 #[test]
-fn a_large_answer_is_written_in_steps_of_about_their_bound() {
+fn large_response_is_written_in_bounded_steps() {
     let kv = |n: i64| proto::mvccpb::KeyValue {
         key: format!("key{n}").into(),
         value: vec![b'v'; 100].into(),
@@ -199,7 +199,7 @@ fn a_large_answer_is_written_in_steps_of_about_their_bound() {
 }
 
 #[test]
-fn an_answer_of_another_shape_is_an_error() {
+fn malformed_response_is_an_error() {
     let shape = Shape::of(Method::KvRange).unwrap();
     for broken in [&b"\x0a\x05ab"[..], b"\x0a\xff", b"\x18"] {
         assert!(shape.write(Bytes::copy_from_slice(broken)).is_err());

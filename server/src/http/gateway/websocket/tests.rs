@@ -30,7 +30,7 @@ fn read(max: usize, wire: &[u8]) -> (Vec<Received>, Option<End>) {
 }
 
 #[test]
-fn the_key_of_the_standard_is_answered_as_the_standard_says() {
+fn handshake_matches_rfc_6455_example() {
     let mut headers = HeaderMap::new();
     assert_eq!(accept(&headers), None);
     headers.insert("sec-websocket-version", "13".try_into().unwrap());
@@ -54,7 +54,7 @@ fn the_key_of_the_standard_is_answered_as_the_standard_says() {
 }
 
 #[test]
-fn messages_come_whole_with_pings_between_their_frames() {
+fn fragmented_messages_allow_interleaved_pings() {
     let long = vec![b'x'; 70_000];
     let wire = [
         masked(0x01, b"he"),
@@ -75,7 +75,7 @@ fn messages_come_whole_with_pings_between_their_frames() {
 }
 
 #[test]
-fn what_breaks_the_protocol_ends_the_websocket() {
+fn protocol_violations_close_websocket() {
     let cases = [
         (text(b"unmasked"), End::Protocol),
         (masked(0xc1, b"extension"), End::Protocol),

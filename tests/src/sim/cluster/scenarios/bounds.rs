@@ -5,7 +5,7 @@ use super::*;
 /// Each start opens a new segment, and a quiet cluster never logs enough to purge the old ones.
 #[test]
 #[ignore = "tests/run system"]
-fn a_member_that_restarts_again_and_again_does_not_fill_its_disk() {
+fn crash_loop_does_not_fill_disk() {
     scenario(3, |cluster| {
         cluster.kept_log_bytes.set(256 << 10);
         let [_, follower] = cluster.started();
@@ -23,7 +23,7 @@ fn a_member_that_restarts_again_and_again_does_not_fill_its_disk() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_member_that_hangs_while_it_copies_a_checkpoint_does_not_block_the_purge() {
+fn hung_checkpoint_receiver_does_not_block_purge() {
     const PUTS: u64 = 200;
     scenario(3, |cluster| {
         let [leader, wiped, other] = cluster.started();
@@ -47,7 +47,7 @@ fn a_member_that_hangs_while_it_copies_a_checkpoint_does_not_block_the_purge() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_follower_whose_disk_hangs_is_sent_a_bounded_number_of_entries() {
+fn entries_sent_to_hung_follower_are_bounded() {
     scenario(3, |cluster| {
         // Or the leader would soon have nothing left to send.
         cluster.kept_log_bytes.set(1 << 30);

@@ -31,7 +31,7 @@ impl Cluster {
 /// A restarted member writes no checkpoint before a quorum serves, so it cannot offer a newer one.
 #[test]
 #[ignore = "tests/run system"]
-fn a_member_completes_its_log_from_a_checkpoint_at_an_earlier_revision() {
+fn catches_up_from_checkpoint_at_earlier_revision() {
     scenario(3, |cluster| {
         let [leader, behind, third] = cluster.started();
         cluster.withhold(&[(behind, 0)]);
@@ -47,7 +47,7 @@ fn a_member_completes_its_log_from_a_checkpoint_at_an_earlier_revision() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_member_copies_a_checkpoint_that_covers_less_of_one_log_than_its_own() {
+fn installs_checkpoint_that_lags_in_one_log() {
     scenario(3, |cluster| {
         let [leader, behind, third] = cluster.started();
         cluster.withhold(&[(behind, 1)]);
@@ -65,7 +65,7 @@ fn a_member_copies_a_checkpoint_that_covers_less_of_one_log_than_its_own() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn two_members_that_need_each_others_checkpoints_do_not_wait_for_each_other() {
+fn mutual_checkpoint_copies_do_not_deadlock() {
     scenario(3, |cluster| {
         let [leader, one, other] = cluster.started();
         cluster.withhold(&[(one, 0), (other, 1)]);
@@ -78,7 +78,7 @@ fn two_members_that_need_each_others_checkpoints_do_not_wait_for_each_other() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_member_installs_a_checkpoint_although_its_disk_has_filled_since_the_copy() {
+fn checkpoint_install_survives_full_disk() {
     scenario(3, |cluster| {
         let [leader, behind, _] = cluster.started();
         cluster.withhold(&[(behind, 0)]);
@@ -101,7 +101,7 @@ fn a_member_installs_a_checkpoint_although_its_disk_has_filled_since_the_copy() 
 /// Otherwise it would copy one checkpoint after another for as long as the load lasts.
 #[test]
 #[ignore = "tests/run system"]
-fn the_log_after_a_copied_checkpoint_is_kept_while_its_receiver_works_through_it() {
+fn log_is_retained_while_receiver_catches_up() {
     let roomy =
         |shape: &mut Shape| (shape.segment_bytes, shape.checkpoint_bytes) = (4 << 20, 1 << 20);
     // Large enough for a message of its own.

@@ -23,7 +23,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_lease_is_gone_if_its_leader_dies_as_soon_as_its_keys_are() {
+fn revoke_is_atomic_across_leader_crash() {
     for nodes in [1, 3] {
         scenario(nodes, |cluster| {
             let [leader] = cluster.started();
@@ -43,7 +43,7 @@ fn a_lease_is_gone_if_its_leader_dies_as_soon_as_its_keys_are() {
 }
 
 #[test]
-fn a_lease_stays_if_the_deletion_of_its_keys_is_void() {
+fn lease_survives_void_revoke() {
     scenario(3, |cluster| {
         let [leader, one, other] = cluster.started();
         cluster.lease_a_key();
@@ -67,7 +67,7 @@ fn a_lease_stays_if_the_deletion_of_its_keys_is_void() {
 }
 
 #[test]
-fn a_lease_that_is_being_revoked_is_not_renewed_or_shown_without_its_keys() {
+fn lease_being_revoked_is_not_renewed_or_reported() {
     scenario(3, |cluster| {
         let [leader, one, other] = cluster.started();
         cluster.lease_a_key();

@@ -52,7 +52,7 @@ fn large_values_on_slow_links_do_not_depose_the_leader() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_winner_that_lags_gives_way_to_the_member_with_the_entries() {
+fn lagging_winner_yields_to_up_to_date_member() {
     for seed in 0..12 {
         run_script(
             3,
@@ -76,7 +76,7 @@ fn a_winner_that_lags_gives_way_to_the_member_with_the_entries() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_leader_that_is_cut_off_in_one_log_gives_way() {
+fn leader_isolated_in_one_log_steps_down() {
     scenario(3, |cluster| {
         let [leader] = cluster.started();
         cluster
@@ -91,7 +91,7 @@ fn a_leader_that_is_cut_off_in_one_log_gives_way() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_removal_is_acknowledged_only_once_the_remaining_voters_suffice() {
+fn removal_is_acknowledged_only_after_activation() {
     // The leader's entries stop arriving after each of the four that a removal takes.
     for arriving in 0..=4 {
         scenario(4, |cluster| {
@@ -119,7 +119,7 @@ fn a_removal_is_acknowledged_only_once_the_remaining_voters_suffice() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_lost_vote_or_request_to_take_over_costs_no_election_timeout() {
+fn lost_vote_or_takeover_message_is_resent() {
     scenario(3, |cluster| {
         let [leader, next, _] = cluster.started();
         let lost = RefCell::new(Vec::new());
@@ -147,7 +147,7 @@ fn a_lost_vote_or_request_to_take_over_costs_no_election_timeout() {
 /// The candidate may count that vote at any later time, so no wait would make the member safe.
 #[test]
 #[ignore = "tests/run system"]
-fn a_vote_from_before_a_disk_was_lost_elects_nobody_after_the_member_has_returned() {
+fn vote_from_before_disk_loss_elects_no_leader() {
     scenario(5, |cluster| {
         let [leader, candidate, wiped, late, _] = cluster.started();
         let cores = cluster.net.serving(leader.id).unwrap();
@@ -191,7 +191,7 @@ fn a_vote_from_before_a_disk_was_lost_elects_nobody_after_the_member_has_returne
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_copy_waits_for_a_checkpoint_that_takes_the_sender_a_minute() {
+fn checkpoint_copy_waits_for_slow_sender() {
     scenario(3, |cluster| {
         let [leader, wiped, _] = cluster.started();
         cluster.purge_logs();
@@ -213,7 +213,7 @@ fn a_copy_waits_for_a_checkpoint_that_takes_the_sender_a_minute() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_checkpoint_is_copied_over_a_link_on_which_a_part_takes_long() {
+fn checkpoint_copy_survives_slow_link() {
     scenario(3, |cluster| {
         let [_, wiped, _] = cluster.started();
         (0..40).for_each(|_| assert!(cluster.put(0).is_some()));
@@ -227,7 +227,7 @@ fn a_checkpoint_is_copied_over_a_link_on_which_a_part_takes_long() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_lagging_member_gets_old_entries_many_at_a_time() {
+fn old_entries_are_sent_in_batches() {
     run_script(
         3,
         0,

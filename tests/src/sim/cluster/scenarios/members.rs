@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_member_that_was_removed_from_two_exits_when_it_starts_again() {
+fn member_removed_from_pair_exits_on_restart() {
     scenario(2, |cluster| {
         let [_, removed] = cluster.started();
         cluster.change_members(removed.id, false);
@@ -16,7 +16,7 @@ fn a_member_that_was_removed_from_two_exits_when_it_starts_again() {
 }
 
 #[test]
-fn a_removal_that_was_truncated_sends_nobody_away() {
+fn truncated_removal_evicts_no_member() {
     scenario(3, |cluster| {
         let [leader] = cluster.started();
         let (added, members) = cluster.add();
@@ -34,7 +34,7 @@ fn a_removal_that_was_truncated_sends_nobody_away() {
 }
 
 #[test]
-fn a_restarted_leader_does_not_take_a_removal_in_its_log_for_committed() {
+fn restarted_leader_ignores_uncommitted_removal() {
     scenario(3, |cluster| {
         let [leader] = cluster.started();
         let learner = cluster.add_learner();
@@ -54,7 +54,7 @@ fn a_restarted_leader_does_not_take_a_removal_in_its_log_for_committed() {
 }
 
 #[test]
-fn a_leader_that_was_elected_without_a_new_members_entry_replicates_to_it() {
+fn new_leader_replicates_to_member_added_before_it() {
     scenario(3, |cluster| {
         let [leader, behind, _] = cluster.started();
         cluster.withhold(&[(behind, 1)]);
@@ -68,7 +68,7 @@ fn a_leader_that_was_elected_without_a_new_members_entry_replicates_to_it() {
 }
 
 #[test]
-fn a_leader_that_finds_an_addition_and_a_removal_in_its_log_can_change_voters_again() {
+fn new_leader_completes_inherited_voter_changes() {
     scenario(3, |cluster| {
         let [leader, next, other] = cluster.started();
         let cores = cluster.net.serving(leader.id).unwrap();
@@ -90,7 +90,7 @@ fn a_leader_that_finds_an_addition_and_a_removal_in_its_log_can_change_voters_ag
 }
 
 #[test]
-fn a_member_that_joins_after_the_founders_have_left_keeps_its_peers_through_a_restart() {
+fn late_joiner_keeps_peers_across_restart() {
     // It restarts with no entries, or with only the founders' membership.
     for entries in [0, 1] {
         scenario(1, |cluster| {
@@ -117,7 +117,7 @@ fn a_member_that_joins_after_the_founders_have_left_keeps_its_peers_through_a_re
 }
 
 #[test]
-fn a_wiped_learner_is_not_promoted_into_a_quorum_that_needs_it() {
+fn wiped_learner_cannot_be_promoted() {
     scenario(1, |cluster| {
         cluster.started::<1>();
         let learner = cluster.add_learner();

@@ -27,7 +27,7 @@ async fn copy_tree(from: &MemoryDisk, to: &MemoryDisk, dir: &str) {
 }
 
 #[test]
-fn a_follower_that_is_put_back_to_an_older_copy_catches_up() {
+fn rolled_back_follower_catches_up() {
     scenario(3, |cluster| {
         let [leader, follower, other] = cluster.started();
         assert!(cluster.put(0).is_some());
@@ -53,7 +53,7 @@ fn a_follower_that_is_put_back_to_an_older_copy_catches_up() {
 }
 
 #[test]
-fn a_wiped_member_whose_flags_still_say_new_is_refused() {
+fn wiped_member_with_state_new_is_rejected() {
     scenario(3, |cluster| {
         let [_, wiped] = cluster.started();
         assert!(cluster.put(0).is_some());
@@ -71,7 +71,7 @@ fn a_wiped_member_whose_flags_still_say_new_is_refused() {
 /// Founders that were wiped and begun anew have the IDs of their former cluster, whose later
 /// members may still call.
 #[test]
-fn a_member_without_a_leader_believes_only_strangers_of_its_own_lineage() {
+fn introduction_from_other_lineage_is_ignored() {
     scenario(3, |cluster| {
         let [first, second, lost] = cluster.started();
         cluster.crash(first, true);
@@ -95,7 +95,7 @@ fn a_member_without_a_leader_believes_only_strangers_of_its_own_lineage() {
 }
 
 #[test]
-fn a_forced_survivor_leads_alone_and_sends_the_former_members_away() {
+fn force_new_cluster_evicts_former_members() {
     scenario(3, |cluster| {
         let [leader, survivor, other] = cluster.started();
         assert!(cluster.put(0).is_some() && cluster.put(1).is_some());

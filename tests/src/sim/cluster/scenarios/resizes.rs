@@ -40,19 +40,19 @@ fn restart_after_a_move(busy: u16) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_busy_lane_does_not_release_the_log_of_a_quiet_shard_that_has_left_it() {
+fn busy_lane_keeps_log_of_moved_idle_shard() {
     restart_after_a_move(0);
 }
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_quiet_lane_that_keeps_the_old_log_of_a_busy_shard_does_not_stop_a_start() {
+fn stale_log_of_moved_busy_shard_allows_restart() {
     restart_after_a_move(1);
 }
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_write_that_a_kill_left_unsynced_in_a_lane_that_is_given_up_survives_a_power_cut() {
+fn unsynced_write_in_retired_lane_survives_power_cut() {
     let script = |cluster: &Cluster| {
         cluster.members().for_each(|it| it.executors.set((2, 2)));
         let [member] = cluster.started();

@@ -81,7 +81,7 @@ fn a_removal_that_commits_after_a_failed_transfer_is_activated() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_lease_whose_grant_commits_after_a_failed_transfer_takes_keys() {
+fn lease_granted_across_failed_transfer_is_usable() {
     scenario(5, |cluster| {
         cluster.started::<5>();
         let (id, ttl_s) = (1, 100_000);
@@ -94,7 +94,7 @@ fn a_lease_whose_grant_commits_after_a_failed_transfer_takes_keys() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn a_compaction_that_commits_after_a_failed_transfer_applies_to_the_leader_too() {
+fn compaction_across_failed_transfer_applies_everywhere() {
     scenario(5, |cluster| {
         cluster.started::<5>();
         let revision = [0, 1, 0].map(|shard| cluster.put(shard).unwrap())[2];

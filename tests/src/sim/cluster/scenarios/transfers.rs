@@ -25,7 +25,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_transfer_to_a_dead_member_holds_up_no_write() {
+fn transfer_to_dead_member_blocks_no_writes() {
     scenario(3, |cluster| {
         let [leader, dead, _] = cluster.started();
         cluster.crash(dead, true);
@@ -46,7 +46,7 @@ fn a_member_that_lags_is_not_made_leader() {
 
 /// Renewals wait while the leader waits for its successor.
 #[test]
-fn a_transfer_that_fails_late_does_not_count_against_leases() {
+fn failed_transfer_does_not_expire_leases() {
     scenario(3, |cluster| {
         let [leader, deaf, _] = cluster.started();
         cluster.drop_if(|_, it| matches!(it, PeerMessage::Log(_, LogMessage::TakeOver { .. })));
@@ -64,7 +64,7 @@ fn a_transfer_that_fails_late_does_not_count_against_leases() {
 }
 
 #[test]
-fn of_two_transfers_at_once_only_one_succeeds() {
+fn only_one_concurrent_transfer_succeeds() {
     scenario(3, |cluster| {
         let [leader, one, other] = cluster.started();
         let transfers = [one, other].map(|to| cluster.transfer(leader, to));
@@ -78,7 +78,7 @@ fn of_two_transfers_at_once_only_one_succeeds() {
 
 /// It cannot apply the addition before its other log has reached the fence in front of it.
 #[test]
-fn a_member_follows_a_leader_whose_addition_it_has_logged_but_not_applied() {
+fn follows_leader_whose_addition_is_unapplied() {
     scenario(3, |cluster| {
         let [first, behind, second] = cluster.started();
         cluster.withhold(&[(behind, 1)]);
