@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use engine::node::cost::ReadCost;
 use engine::keys::KeyRange;
+use engine::node::cost::ReadCost;
 use engine::node::message::{DeleteInShard, Request, Responder, ShardRequest, TxnInShard};
 use engine::node::request::{
     Compare, CompareResult, CompareTarget, DeleteRequest, Op, PutRequest, TxnRequest,

@@ -113,7 +113,7 @@ impl Exit {
             Self::Corruption(_) => (21, "Corruption"),
             Self::DiskFailed(_) => (22, "DiskFailed"),
             Self::BadSnapshot(_) => (23, "BadSnapshot"),
-            Self::MemberRemoved => (24, "MemberRemoved"),
+            Self::MemberRemoved => (crate::log::MEMBER_REMOVED_CODE, "MemberRemoved"),
             Self::OutdatedRelease(_) => (25, "OutdatedRelease"),
             Self::CoreStalled { .. } => (30, "CoreStalled"),
             Self::CorePanicked { .. } => (31, "CorePanicked"),
@@ -151,11 +151,7 @@ impl Exit {
         format!("stoa: {} (exit code {}): {text}", self.name(), self.code())
     }
 
-    pub fn of_listener(
-        addr: impl fmt::Display,
-        error: &io::Error,
-        flag: &'static str,
-    ) -> Self {
+    pub fn of_listener(addr: impl fmt::Display, error: &io::Error, flag: &'static str) -> Self {
         let (address, why) = (addr.to_string(), error.to_string());
         match error.kind() {
             ErrorKind::AddrInUse => Self::PortInUse { address, flag },

@@ -18,11 +18,11 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use crate::grpc::context::Node;
 use crate::grpc::{Cost, Inbound, Limits, Metadata, Method, Outbound, Reply, Service, Status};
 use crate::http::access::Access;
+use crate::http::front::{Front, Traffic};
 use crate::http::{Handler, Request as HttpRequest, Response};
 use crate::net::drain::Drain;
 use crate::net::silent::Silent;
 use crate::net::slots::ConnectionSlots;
-use crate::net::{Front, Traffic};
 
 pub use testkit::call::{answer, call, framed};
 
@@ -207,7 +207,7 @@ impl<S: Service> Server<S> {
         let front = Rc::new(front(&self.node, &self.drain, ConnectionSlots::new(1000)));
         let silent = self.silent.clone();
         tokio::task::spawn_local(async move {
-            crate::net::conn::serve(&front, &silent, io, None.into()).await
+            crate::listen::conn::serve(&front, &silent, io, None.into()).await
         })
     }
 

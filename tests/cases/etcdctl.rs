@@ -17,7 +17,9 @@ use testkit::target::{Kind, Target};
 use self::keys::{
     compaction, deletes, get_options, leases, put_and_get, sorts_and_filters, transactions, watches,
 };
-use self::node::{elections, endpoints, locks, maintenance, members, mirror, snapshot_save_and_status};
+use self::node::{
+    elections, endpoints, locks, maintenance, members, mirror, snapshot_save_and_status,
+};
 
 /// One etcdctl aimed at one server.
 struct Ctl<'a> {

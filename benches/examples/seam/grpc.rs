@@ -10,11 +10,12 @@ use runtime::listen::{Listener, LocalSpawn, LocalTime};
 use server::grpc::context::Node;
 use server::grpc::{Inbound, Limits, Metadata, Method, Outbound, Reply, Service, Status};
 use server::http::access::Access;
+use server::http::front::{Front, Traffic};
 use server::http::{Handler, Request, Response};
+use server::listen::accept;
 use server::net::drain::Drain;
 use server::net::silent::Silent;
 use server::net::slots::ConnectionSlots;
-use server::net::{Front, Traffic, accept};
 
 use super::Row;
 use super::paths::{Load, measure};

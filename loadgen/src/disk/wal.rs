@@ -129,7 +129,7 @@ async fn create(core: u16, job: &Job) -> io::Result<Lane<DirectDisk>> {
 /// faults.
 fn of_log(error: WalError) -> io::Error {
     let kind = match &error {
-        WalError::Io { kind, .. } => *kind,
+        WalError::Io(failure) => failure.source.kind(),
         WalError::Corrupt { .. } => io::ErrorKind::InvalidData,
         WalError::NoSpace => io::ErrorKind::StorageFull,
         _ => io::ErrorKind::Other,

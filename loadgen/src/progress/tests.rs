@@ -24,7 +24,11 @@ fn child(role: &str) -> (Child, impl Iterator<Item = String>) {
 /// Like `child`, with stderr redirected to `screen`.
 fn child_on(role: &str, screen: Stdio) -> (Child, impl Iterator<Item = String>) {
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "progress::tests::child_process_entry", "--nocapture"])
+        .args([
+            "--exact",
+            "progress::tests::child_process_entry",
+            "--nocapture",
+        ])
         .env(ROLE, role)
         .stdout(Stdio::piped())
         .stderr(screen)

@@ -2,6 +2,7 @@
 //! and roles, but not keys or leases. The member that receives a call logs it, even if it forwards
 //! the call, because only that member knows the client's address.
 
+use crate::auth::permission;
 use bytes::Bytes;
 use engine::auth::{Change, User};
 use prost::Message;
@@ -9,7 +10,7 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 
-use super::{Api, convert};
+use super::Api;
 use crate::grpc::{Metadata, Method, Status};
 use crate::net::rejected;
 
@@ -212,7 +213,7 @@ fn of_users(method: Method, message: &Bytes) -> Option<String> {
         Method::RoleDelete => Change::DeleteRole(read::<pb::AuthRoleDeleteRequest>(message)?.role),
         Method::RoleGrantPermission => {
             let request: pb::AuthRoleGrantPermissionRequest = read(message)?;
-            let permission = convert::read_permission(request.perm.unwrap_or_default());
+            let permission = permission::from_message(request.perm.unwrap_or_default());
             Change::GrantPermission(request.name, permission)
         }
         Method::RoleRevokePermission => {

@@ -1,16 +1,17 @@
 //! The Auth service: logins, users and roles. Error messages, order of checks and required
 //! permissions match etcd (`etcdserver/v3_server.go`, `apply/auth.go`).
 
+use crate::auth::permission;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use engine::node::message::LogInUser;
 use engine::auth::{Change, Permission, ROOT, User};
 use engine::error::{AuthError, Error};
+use engine::node::message::LogInUser;
 use prost::Message;
 use proto::etcdserverpb as pb;
 
-use super::{Api, convert, decode};
+use super::{Api, decode};
 use crate::grpc::{Code, Metadata, Reply, Status};
 
 /// The error message of Go's bcrypt.
@@ -148,8 +149,8 @@ impl Api {
                 return token.ok_or_else(|| Status::new(Code::Unknown, VERIFY_ONLY));
             }
             let user = request.name.clone();
-let login = LogInUser { user, revision };
-match self.core.context().ask_node(login).await {
+            let login = LogInUser { user, revision };
+            match self.core.context().ask_node(login).await {
                 Err(Error::Auth(AuthError::StalePermit)) => {}
                 done => return Ok(done?),
             }
@@ -287,7 +288,7 @@ match self.core.context().ask_node(login).await {
         let store = self.store(meta).await?;
         store.check_admin()?;
         let permission = request.perm.ok_or(AuthError::NoPermissionGiven)?;
-        let permission = convert::read_permission(permission);
+        let permission = permission::from_message(permission);
         let change = Change::GrantPermission(request.name, permission);
         store.change_accounts(change).await?;
         let header = self.accounts_header();
@@ -331,7 +332,7 @@ match self.core.context().ask_node(login).await {
         };
         Ok(Reply::encode(&pb::AuthRoleGetResponse {
             header: self.accounts_header(),
-            perm: permissions.iter().map(convert::permission).collect(),
+            perm: permissions.iter().map(permission::to_message).collect(),
         }))
     }
 

@@ -2,7 +2,6 @@
 //! Checks that depend on the wire format are here; the engine does the rest.
 
 use bytes::Bytes;
-use engine::auth::Permission;
 use engine::error::Error;
 use engine::keys::KeyRange;
 use engine::node::request::{
@@ -10,7 +9,6 @@ use engine::node::request::{
     SortTarget, TxnRequest,
 };
 use engine::watch::{CreateRequest, Filters};
-use proto::authpb;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::range_request::{SortOrder as PbOrder, SortTarget as PbTarget};
 use proto::etcdserverpb::watch_create_request::FilterType;
@@ -145,23 +143,6 @@ pub fn watch_create(request: pb::WatchCreateRequest) -> CreateRequest {
         progress_notify: request.progress_notify,
         fragment: request.fragment,
         watch_id: request.watch_id,
-    }
-}
-
-/// Converts a permission to the message that etcd uses on the wire and in its database.
-pub fn permission(it: &Permission) -> authpb::Permission {
-    authpb::Permission {
-        perm_type: it.kind,
-        key: it.key.clone().into(),
-        range_end: it.range_end.clone().into(),
-    }
-}
-
-pub fn read_permission(it: authpb::Permission) -> Permission {
-    Permission {
-        kind: it.perm_type,
-        key: it.key.into(),
-        range_end: it.range_end.into(),
     }
 }
 

@@ -212,7 +212,10 @@ impl Api {
             Method::KvCompact | Method::LeaseGrant | Method::LeaseRevoke | Method::Alarm
         ) || is_auth_method(method) && method != Method::Authenticate;
         let revision = header_of(reply).unwrap_or_default().revision;
-        self.core.leader.wait_write_visible(revision, has_more).await;
+        self.core
+            .leader
+            .wait_write_visible(revision, has_more)
+            .await;
     }
 
     /// Returns etcd's error for a leader that was not found or not reached in time. Counts an

@@ -62,7 +62,8 @@ impl Api {
         self.store(meta).await?.check_admin()?;
         let revision = self
             .core
-            .maintenance.compact(request.revision, request.physical)
+            .maintenance
+            .compact(request.revision, request.physical)
             .await?;
         Ok(Reply::encode(&pb::CompactionResponse {
             header: self.pb_header(revision),

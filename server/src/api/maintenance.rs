@@ -68,12 +68,20 @@ impl Api {
                 alarms.retain(|(_, is)| kind == 0 || *is == kind);
                 alarms
             }
-            Ok(AlarmAction::Activate) => self.core.maintenance.set_alarm(kind, request.member_id, true).await?,
+            Ok(AlarmAction::Activate) => {
+                self.core
+                    .maintenance
+                    .set_alarm(kind, request.member_id, true)
+                    .await?
+            }
             // As in etcd, clear only an exact match. etcdctl lists the alarms and clears each.
             Ok(AlarmAction::Deactivate) => {
                 let up = self.core.maintenance.alarms().await?;
                 if up.contains(&(request.member_id, kind)) {
-                    self.core.maintenance.set_alarm(kind, request.member_id, false).await?
+                    self.core
+                        .maintenance
+                        .set_alarm(kind, request.member_id, false)
+                        .await?
                 } else {
                     Vec::new()
                 }

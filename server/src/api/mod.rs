@@ -3,6 +3,7 @@
 //! them, calls the engine and encodes the response.
 
 pub mod convert;
+pub mod forwarded;
 
 mod audit;
 mod auth;

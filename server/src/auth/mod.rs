@@ -2,6 +2,7 @@
 
 pub mod jwt;
 mod passwords;
+pub mod permission;
 
 use std::sync::Arc;
 

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::auth::permission;
 use engine::auth::{Accounts, NAME_BYTES_MAX, Role, User};
 use prost::Message;
 use proto::authpb;
-
-use crate::api::convert;
 
 /// A key and its value.
 type Pair = (Vec<u8>, Vec<u8>);
@@ -34,7 +33,7 @@ pub fn roles(accounts: &Accounts) -> Vec<Pair> {
         let permissions = role.permissions.iter();
         let value = authpb::Role {
             name: name.clone().into(),
-            key_permission: permissions.map(convert::permission).collect(),
+            key_permission: permissions.map(permission::to_message).collect(),
         };
         (name.clone().into_bytes(), value.encode_to_vec())
     };
@@ -81,7 +80,7 @@ pub fn add_role(
     let found = authpb::Role::decode(value).ok()?;
     let permissions = found.key_permission.into_iter();
     let role = Role {
-        permissions: permissions.map(convert::read_permission).collect(),
+        permissions: permissions.map(permission::from_message).collect(),
     };
     roles.insert(name(key)?, Arc::new(role));
     Some(())

@@ -29,9 +29,6 @@ use engine::ids::Revision;
 use prost::Message;
 use proto::etcdserverpb::AlarmMember;
 
-/// The database in etcd's data directory.
-pub const DATABASE: &str = "member/snap/db";
-
 /// A guard file that etcd takes for one of its WAL files but cannot read. Without it, etcd would
 /// silently start an empty store in a Stoa data directory.
 pub const WAL_GUARD: &str = "0000000000000000-0000000000000000.wal";
@@ -81,12 +78,6 @@ pub fn has_log(dir: &Path) -> bool {
         let is_log = path.extension().is_some_and(|end| end == "wal");
         is_log && !is_wal_guard(&path).unwrap_or(false)
     })
-}
-
-/// Whether `dir` contains an etcd database. Returns true if the check fails, since mistaking a used
-/// directory for a new one would be worse.
-pub fn has_data(dir: &Path) -> bool {
-    dir.join(DATABASE).try_exists().unwrap_or(true)
 }
 
 pub const BUCKETS: [&[u8]; 10] = [

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 
 use engine::format::superblock;
 use engine::mvcc::{checkpoint, pages};
-use engine::node::options::WAL_DIR;
 use engine::node::markers::{JOINING, RESTORING};
+use engine::node::options::WAL_DIR;
 
 use super::etcd;
 use crate::fatal::{Exit, lock};
@@ -63,7 +63,11 @@ impl EtcdDir<'_> {
     /// The error for data that cannot be imported. `what` gives the reason and the remedy.
     pub fn refused(&self, what: &str) -> Exit {
         Exit::NewerFormat {
-            file: self.dir.join(etcd::DATABASE).display().to_string(),
+            file: self
+                .dir
+                .join(store_dir::ETCD_DATABASE)
+                .display()
+                .to_string(),
             what: format!("cannot import etcd's data: {what}"),
         }
     }
@@ -74,7 +78,7 @@ impl EtcdDir<'_> {
 
     /// Opens and locks etcd's database. No other process changes it while the file is open.
     pub fn hold(&self) -> Result<File, Exit> {
-        let path = self.dir.join(etcd::DATABASE);
+        let path = self.dir.join(store_dir::ETCD_DATABASE);
         let failed = |error: io::Error| Exit::of_io(&path.display().to_string(), &error);
         let database = File::open(&path).map_err(failed)?;
         match lock::hold(&database, lock::PATIENCE).unwrap_or(true) {
@@ -92,7 +96,7 @@ impl EtcdDir<'_> {
         let is_ours = store_dir::has_store(self.dir)?;
         Ok(is_ours
             && self.aside()?.is_none()
-            && etcd::has_data(self.dir)
+            && store_dir::has_etcd_data(self.dir)
             && etcd::is_wal_guard(&self.log().join(etcd::WAL_GUARD))?)
     }
 

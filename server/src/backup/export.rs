@@ -11,8 +11,8 @@ use engine::auth::Accounts;
 use engine::error::Error;
 use engine::group::types::Peer;
 use engine::level::LEVEL;
-use engine::node::options::About;
 use engine::node::core::dump::{Dump, NodeSnapshot};
+use engine::node::options::About;
 use runtime::NodeEnv;
 use sha2::{Digest, Sha256};
 

@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io;
 use std::time::Instant;
 
+use crate::store_dir;
 use bytes::Buf;
 use engine::group::types::{Members, Peer};
 use engine::node::startup::restore::RestoreEnd;
@@ -54,7 +55,7 @@ pub fn run(config: &Config, tls: Option<&Tls>, signals: &Signals) -> Result<Opti
     if found.has_stray().map_err(failed)? {
         tracing::warn!("etcd was started on Stoa's data directory; moving its database aside");
         found.remove_stray()?;
-    } else if etcd::has_data(found.dir) {
+    } else if store_dir::has_etcd_data(found.dir) {
         found.begin()?;
         match signals.exit_on_signal_during(|| import_database(config, tls, &found)) {
             Ok(database) => held = Some(database),
@@ -77,7 +78,7 @@ pub fn run(config: &Config, tls: Option<&Tls>, signals: &Signals) -> Result<Opti
 fn import_database(config: &Config, tls: Option<&Tls>, found: &EtcdDir<'_>) -> Result<File, Exit> {
     let begun = Instant::now();
     let database = found.hold()?;
-    let path = found.dir.join(etcd::DATABASE);
+    let path = found.dir.join(store_dir::ETCD_DATABASE);
     let bytes = database.metadata().map_or(0, |about| about.len());
     tracing::info!(file = %path.display(), bytes, "importing etcd data");
     let file = SnapshotFile::open(&path, true, false)?;

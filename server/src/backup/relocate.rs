@@ -8,8 +8,8 @@ use std::path::Path;
 
 use engine::format::superblock;
 use engine::mvcc::{checkpoint, pages};
-use engine::node::options::WAL_DIR;
 use engine::node::markers::{INITIALIZING, JOINING, RESTORING};
+use engine::node::options::WAL_DIR;
 use engine::node::space::reserve;
 
 use crate::fatal::Exit;

@@ -19,7 +19,6 @@ use super::settings::Settings;
 use super::tls::TlsConfig;
 use super::urls::{self, Url};
 use super::{AutoCompaction, Config, LogConfig, LogOutput, Rotation, duration};
-use crate::backup::etcd;
 use crate::store_dir;
 
 /// A larger quota logs a warning, as in etcd.
@@ -309,7 +308,7 @@ fn first_cluster(
         flags.initial_advertise_peer_urls = urls;
     }
     let found = cluster(flags, settings).or_else(|why| {
-        if !store_dir::has_store(data_dir).unwrap_or(true) && !etcd::has_data(data_dir) {
+        if !store_dir::has_store(data_dir).unwrap_or(true) && !store_dir::has_etcd_data(data_dir) {
             return Err(why);
         }
         notes.push(format!(

@@ -27,9 +27,8 @@ use std::time::Duration;
 use clap::{CommandFactory, FromArgMatches, ValueEnum};
 use engine::group::types::Peer;
 use engine::ids::{ClusterId, MemberId};
-use serde::Deserialize;
-use tracing::Level;
 
+pub use crate::log::settings::{LogConfig, LogFormat, LogOutput, Rotation};
 pub use flags::Flags;
 pub use identity::InitialCluster;
 pub use known::GATES;
@@ -107,51 +106,12 @@ pub enum ClusterState {
     Existing,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum LogFormat {
-    // One JSON object per line, with etcd's field names.
-    Json,
-    // Columns separated by tabs.
-    Console,
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoCompaction {
     Off,
     Periodic(Duration),
     /// Keep this many revisions; positive.
     Revision(i64),
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LogConfig {
-    pub level: Level,
-    pub format: LogFormat,
-    /// Not empty.
-    pub outputs: Vec<LogOutput>,
-    /// `None` disables log rotation.
-    pub rotation: Option<Rotation>,
-}
-
-/// `--log-rotation-config-json`. 0 means no limit, except for `maxsize`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default)]
-pub struct Rotation {
-    /// Maximum file size in megabytes; 0 means 100.
-    pub maxsize: u32,
-    /// Days to keep rotated files.
-    pub maxage: u32,
-    /// Number of rotated files to keep.
-    pub maxbackups: u32,
-    /// Whether to compress rotated files.
-    pub compress: bool,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LogOutput {
-    Stderr,
-    Stdout,
-    File(PathBuf),
 }
 
 /// Parses the command line (without the program name) and the environment. An error is one line

@@ -1,4 +1,4 @@
-//! One HTTP/2 connection, in one task: `net::conn` calls [`serve`] once the preface was seen.
+//! One HTTP/2 connection, in one task: `listen::conn` calls [`serve`] once the preface was seen.
 
 use std::cell::Cell;
 use std::future::{Future, poll_fn};

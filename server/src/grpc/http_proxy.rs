@@ -16,7 +16,7 @@ use super::limits::STREAM_QUEUED_BYTES;
 use super::metadata::Metadata;
 use super::status::{Code, Status};
 use super::stream::{Inbound, Outbound};
-use crate::http::body::{Body, Framing};
+use crate::net::http_body::{Body, Framing};
 
 const PIPE_BYTES: usize = 64 << 10;
 

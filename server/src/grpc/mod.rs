@@ -17,9 +17,7 @@ pub mod limits;
 pub mod message;
 pub mod metadata;
 pub mod meter;
-pub mod method;
 pub mod service;
-pub mod status;
 pub mod stream;
 pub mod wire;
 
@@ -32,14 +30,13 @@ mod reservation;
 mod transport;
 mod usage;
 
+pub use crate::rpc::{Code, Kind, Method, Status, method, status};
 #[cfg(test)]
 pub use call::call_bytes;
 pub use limits::Limits;
 pub use message::Reply;
 pub use metadata::{Credentials, Metadata};
-pub use method::{Kind, Method};
 pub use reservation::Cost;
 pub use reservation::Large;
 pub use service::Service;
-pub use status::{Code, Status};
 pub use stream::{Inbound, Outbound};

@@ -7,10 +7,10 @@ use bytes::{Bytes, BytesMut};
 use http::{Method, StatusCode};
 
 use super::access::Access;
-use super::body::{Body, Framing};
 use super::gateway;
 use super::parse::Head;
 use crate::net::drain::Drain;
+use crate::net::http_body::{Body, Framing};
 
 /// Maximum bytes of an oversized body to discard before responding anyway.
 const DISCARD_BYTES_MAX: usize = 256 << 20;

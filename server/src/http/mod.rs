@@ -1,15 +1,13 @@
-//! HTTP/1.1 on the gRPC port: health, version, metrics and the JSON gateway. `net::conn` passes
+//! HTTP/1.1 on the gRPC port: health, version, metrics and the JSON gateway. `listen::conn` passes
 //! connections to [`serve`], which routes `/v3/` to the gateway and everything else to a
 //! [`Handler`] supplied by `node`.
 
 pub mod access;
-pub mod body;
 mod body_reader;
+pub mod front;
 pub mod gateway;
-pub mod pages;
 pub mod parse;
 mod path;
-mod publish;
 pub mod serve;
 mod wire;
 

@@ -4,8 +4,8 @@ use bytes::BytesMut;
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 
-use super::body::Framing;
 use super::path;
+use crate::net::http_body::Framing;
 
 /// Maximum size of the request line and headers, as in Go's server.
 pub const HEAD_BYTES_MAX: usize = (1 << 20) + (4 << 10);

@@ -1,4 +1,4 @@
-//! Serves the requests of one HTTP/1 connection until either side closes it. Called by `net::conn`.
+//! Serves the requests of one HTTP/1 connection until either side closes it. Called by `listen::conn`.
 
 use std::future::{Future, pending, poll_fn};
 use std::io;
@@ -22,7 +22,7 @@ use super::wire::{
 use super::{Handler, Request, Response, path};
 use crate::grpc::context::Client;
 use crate::grpc::service::Service;
-use crate::net::Front;
+use crate::http::front::Front;
 use crate::net::linger::{Rest, linger};
 use crate::net::share::Share;
 

@@ -7,7 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level};
 
-use crate::fatal::Exit;
+use super::MEMBER_REMOVED_CODE;
 
 /// Lines are truncated to about this size, since a logged key or value can be arbitrarily large.
 pub const LINE_BYTES_MAX: usize = 8 << 10;
@@ -55,7 +55,7 @@ impl Fields {
     /// data directory when it sees that level.
     fn level(&self, head: &Head<'_>) -> String {
         let is_removal = |(name, value): &(&str, Value)| {
-            let removed = || Exit::MemberRemoved.code().to_string();
+            let removed = || MEMBER_REMOVED_CODE.to_string();
             *name == EXIT_CODE && matches!(value, Value::Bare(code) if *code == removed())
         };
         match self.others.iter().any(is_removal) {

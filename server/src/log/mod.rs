@@ -6,6 +6,7 @@
 
 mod line;
 mod rotation;
+pub mod settings;
 mod writer;
 
 use std::fmt::Debug;
@@ -17,8 +18,11 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::Interest;
 use tracing::{Event, Level, Metadata, Subscriber};
 
-use crate::config::{LogConfig, LogFormat};
+use crate::log::settings::{LogConfig, LogFormat};
 use writer::Writer;
+
+/// The exit code of a removed member, which is the only exit that is logged as `fatal`.
+pub const MEMBER_REMOVED_CODE: u8 = 24;
 
 /// The message logged once the server is up. etcd's tests and many scripts wait for this text.
 pub const READY: &str = "ready to serve client requests";

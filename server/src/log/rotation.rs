@@ -12,7 +12,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 
 use super::line;
-use crate::config::Rotation;
+use crate::log::settings::Rotation;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const COMPRESSED: &str = "gz";

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tracing::Level;
 
 use super::{Log, READY, writer::Writer};
-use crate::config::LogFormat;
+use crate::log::settings::LogFormat;
 
 fn logged(level: Level, events: impl FnOnce()) -> Vec<serde_json::Value> {
     let written = Arc::new(Mutex::new(Vec::new()));

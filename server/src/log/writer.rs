@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use super::line;
 use super::rotation::{self, RotatedFile};
-use crate::config::{LogOutput, Rotation};
+use crate::log::settings::{LogOutput, Rotation};
 
 /// Queue capacity: 16 MiB at 8 KiB per line.
 const QUEUE_LINES: usize = 2048;

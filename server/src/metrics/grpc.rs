@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use super::cell::{CALL_BOUNDS, Counter, Gauge, HANDLING_BOUNDS, Histogram, Snapshot};
 use super::page::Page;
-use crate::grpc::{Code, Kind, Method};
+use crate::rpc::{Code, Kind, Method};
 
 /// Number of client versions counted separately. The rest share one extra, final slot.
 const VERSIONS_MAX: usize = 16;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Counters, Metrics};
-use crate::grpc::{Code, Kind, Method};
+use crate::rpc::{Code, Kind, Method};
 
 fn metrics() -> Metrics {
     Metrics::new(2, 0x8e9e_05c5_2164_694d)

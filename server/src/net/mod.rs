@@ -1,9 +1,8 @@
-//! Listeners and the lifecycle of client connections. `node` starts one [`accept::serve`] per core.
+//! What connections of every protocol share: ports, slots, budgets and ways to close.
 
-pub mod accept;
-pub mod conn;
 pub mod drain;
 pub mod endpoint;
+pub mod http_body;
 pub mod linger;
 pub mod peeked;
 pub mod port;
@@ -11,29 +10,6 @@ pub mod rejected;
 pub mod share;
 pub mod silent;
 pub mod slots;
-
-use std::rc::Rc;
-use std::sync::Arc;
-
-use crate::grpc::context::Node;
-use crate::http::access::Access;
-use crate::tls::Tls;
-
-use drain::Drain;
-use silent::Silent;
-use slots::ConnectionSlots;
-
-/// The protocols that a listener serves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Traffic {
-    All,
-    /// gRPC only.
-    Calls,
-    /// HTTP/1 only.
-    Pages,
-    /// Like `Pages`. As in etcd, a client must connect from an address in its certificate.
-    Metrics,
-}
 
 /// Whether a listener accepts plaintext, TLS or both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,22 +19,5 @@ pub enum TlsMode {
     Both,
 }
 
-/// The configuration and state shared by a listener's connections.
-#[derive(Debug)]
-pub struct Front<S, T, H> {
-    pub node: Rc<Node<S, T>>,
-    pub handler: Rc<H>,
-    pub access: Access,
-    /// Clients that use another protocol are disconnected, as in etcd.
-    pub traffic: Traffic,
-    pub drain: Drain,
-    /// Connection slots, shared with other listeners. When none is free, a new connection evicts
-    /// the oldest silent or idle one on its core, or is closed if there is none.
-    pub slots: Arc<ConnectionSlots>,
-    /// This core's idle keep-alive connections. The oldest is evicted when a new one finds no slot.
-    pub idle: Rc<Silent>,
-    /// `None` on a plaintext listener.
-    pub tls: Option<Arc<Tls>>,
-    /// Whether a TLS listener also accepts plaintext.
-    pub takes_plain: bool,
-}
+/// The first byte of a TLS connection: the handshake record type.
+pub const HANDSHAKE: u8 = 0x16;

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::api::forwarded;
 use engine::error::{Class, Error};
 use engine::format::fault::Fault;
 use engine::ids::CoreId;
@@ -42,7 +43,7 @@ use crate::peer::backup_heartbeat::{self, Others};
 use crate::peer::dial::Links;
 use crate::peer::home::Home;
 use crate::peer::link::Local;
-use crate::peer::{calls, split};
+use crate::peer::split;
 use crate::store_dir;
 use crate::tls::Tls;
 
@@ -164,7 +165,9 @@ fn link_up(id: CoreId, options: &NodeOptions, common: &Common) -> Rc<Links> {
     let links = Rc::new(Links::new(others.clone()));
     if let Some(others) = others {
         let interval = Duration::from_millis(options.timing.heartbeat_ms);
-        if let Err(error) = backup_heartbeat::watch(common.shared.status.clone(), others, tls, interval) {
+        if let Err(error) =
+            backup_heartbeat::watch(common.shared.status.clone(), others, tls, interval)
+        {
             tracing::warn!(%error, "nobody sends heartbeats while core 0 is busy");
         }
     }
@@ -189,7 +192,7 @@ fn connect(
         home: common.home.get_or_init(home).clone(),
         tls: common.peer_tls.clone(),
         metrics: metrics.cloned().unwrap_or_default(),
-        calls: calls::server(core.clone(), request_bytes_max, common.auth.clone()),
+        calls: forwarded::server(core.clone(), request_bytes_max, common.auth.clone()),
         mismatched: Default::default(),
     });
     drop(spawn_scheduled(links.clone().keep(local.clone())));

@@ -5,7 +5,7 @@ use engine::limits::PAGE_FILE_BYTES;
 use runtime::descriptors::RESERVED_FDS;
 
 use crate::fatal::Exit;
-use crate::net::accept::CORE_CONNECTIONS_MAX;
+use crate::listen::accept::CORE_CONNECTIONS_MAX;
 use crate::net::slots::PAGES_MAX;
 
 /// Descriptors per core: ring, waker, listeners and those of its helper thread.

@@ -9,6 +9,8 @@ mod descriptors;
 mod endpoints;
 pub mod memory;
 mod options;
+mod pages;
+mod publish;
 mod serving;
 mod startup_barrier;
 mod tuned;

@@ -10,17 +10,19 @@ use runtime::listen::{LocalSpawn, LocalTime};
 use super::common::Common;
 use super::endpoints::Kind;
 use super::options;
+use super::pages::Pages;
 use crate::Core;
 use crate::api::Api;
 use crate::fatal::{self, Exit};
 use crate::grpc::context::Node;
 use crate::http::access::Access;
-use crate::http::pages::Pages;
+use crate::http::front::{Front, Traffic};
+use crate::listen::accept;
+use crate::net::TlsMode;
 use crate::net::drain::Drain;
 use crate::net::endpoint::Endpoint;
 use crate::net::silent::Silent;
 use crate::net::slots::ConnectionSlots;
-use crate::net::{Front, TlsMode, Traffic, accept};
 use crate::peer::dial::Links;
 
 pub(super) struct Serving {

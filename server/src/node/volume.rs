@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use engine::mvcc::{checkpoint, pages};
-use engine::node::options::WAL_DIR;
 use engine::node::markers::{INITIALIZING, RESTORING};
+use engine::node::options::WAL_DIR;
 
 use crate::backup::etcd;
 use crate::config::ClusterState;
@@ -41,7 +41,7 @@ pub(super) fn check(dir: &Path, wal: Option<&Path>, state: ClusterState) -> Resu
 
 /// Whether a node would create a new store in `dir`. `wal` is the separate WAL directory, if any.
 pub(super) fn is_new(dir: &Path, wal: Option<&Path>) -> bool {
-    if store_dir::has_store(dir).unwrap_or(true) || etcd::has_data(dir) {
+    if store_dir::has_store(dir).unwrap_or(true) || store_dir::has_etcd_data(dir) {
         return false;
     }
     let places = [dir, &store_dir::of(dir)];

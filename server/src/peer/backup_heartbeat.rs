@@ -96,7 +96,12 @@ fn named() -> thread::Builder {
 }
 
 /// Sends heartbeats until core 0 resumes or `SENT_MAX` is reached.
-fn send_to(other: &Other, tls: Option<&Tls>, status: &MemberStatus, interval: Duration) -> io::Result<()> {
+fn send_to(
+    other: &Other,
+    tls: Option<&Tls>,
+    status: &MemberStatus,
+    interval: Duration,
+) -> io::Result<()> {
     let pulse = status.pulse();
     let mut io = connect(other, tls)?;
     let (lane, hello) = (Lane::Backup, other.hello);
@@ -157,7 +162,7 @@ mod tests {
             hello: OWN,
             urls: vec![Url::parse(&url).expect("well formed")],
         }]);
-        let order = Arc::new(MemberStatus::default());
+        let status = Arc::new(MemberStatus::default());
         status.beat(9);
         watch(status.clone(), others, None, Duration::from_millis(5)).expect("a thread");
         let (mut io, _) = member.accept().expect("it connects");

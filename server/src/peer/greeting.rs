@@ -13,7 +13,7 @@ use super::hello::{HELLO_BYTES, Hello, MAGIC};
 use super::refusal::refuse;
 use super::upgrade::{self, Request};
 use crate::grpc::{Code, Status};
-use crate::net::conn::HANDSHAKE;
+use crate::net::HANDSHAKE;
 use crate::net::rejected;
 use crate::tls::Tls;
 

@@ -361,7 +361,9 @@ impl Link {
         match (caller.home.get(), self.home.get()) {
             (home, known @ Some(_)) => home == known,
             (Some(_), None) => true,
-            (None, None) => self.local.core.context().status.is_ready() && !self.peer().has_served(),
+            (None, None) => {
+                self.local.core.context().status.is_ready() && !self.peer().has_served()
+            }
         }
     }
 

@@ -3,11 +3,10 @@
 //! They carry engine messages (elections, logs) and client calls forwarded to the leader.
 
 pub mod accept;
-mod admission;
+pub(crate) mod admission;
 pub mod backup_heartbeat;
 pub mod call_head;
 mod callers;
-pub mod calls;
 mod connection;
 pub mod dial;
 pub mod frame;
@@ -17,7 +16,7 @@ pub mod home;
 mod introduction;
 pub mod join;
 pub mod link;
-mod outbox;
+pub(crate) mod outbox;
 pub(crate) mod pages;
 mod redial;
 pub mod refusal;

@@ -38,7 +38,12 @@ pub async fn answer(io: &mut dyn Duplex, path: &str, core: &Core) -> io::Result<
     let found = match path {
         "/members" => {
             // A newly added member may query any peer, so the list has to include its addition.
-            let newest = async { core.cluster.linearizable_members().await.map_err(io::Error::other) };
+            let newest = async {
+                core.cluster
+                    .linearizable_members()
+                    .await
+                    .map_err(io::Error::other)
+            };
             let newest = within(NEWEST_MAX, newest).await;
             is_stale = newest.is_err();
             Some(listed(newest.as_ref().unwrap_or(&core.context().members())))

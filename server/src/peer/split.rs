@@ -100,7 +100,8 @@ pub struct SplitGuard {
 impl SplitGuard {
     /// Whether a refused caller could stop this member, so that its membership is needed.
     pub fn is_interested(core: &Core) -> bool {
-        core.context().core.0 == 0 && (core.cluster.has_never_had_peers() || core.cluster.is_founding())
+        core.context().core.0 == 0
+            && (core.cluster.has_never_had_peers() || core.cluster.is_founding())
     }
 
     /// Stops the node if `caller` shows that it belongs to another cluster.

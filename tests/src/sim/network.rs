@@ -269,7 +269,8 @@ impl Network {
     /// Passes on the membership that a stranger sends when it is refused.
     fn introduce(&self, id: u64, to: &SimCore) {
         if let Some(cores) = self.running(id) {
-            to.cluster.receive_introduction((*cores[0].context().members()).clone());
+            to.cluster
+                .receive_introduction((*cores[0].context().members()).clone());
         }
     }
 

@@ -4,10 +4,10 @@
 use bytes::Bytes;
 
 use super::{Load, LoadMax};
-use crate::node::cost::ReadCost;
 use crate::error::Error;
 use crate::keys::KeyRange;
 use crate::limits::{CORE_REQUEST_BYTES_MIN, NODE_REQUEST_BYTES};
+use crate::node::cost::ReadCost;
 use crate::node::message::{
     Ask, BeginHeavy, DeleteAcrossShards, DeleteInShard, InterestBarrier, LeaseKeys, MakeCheckpoint,
     NoteCompaction, PauseShard, RangeInShard, Request, ResumeShard, ShardRequest,
@@ -114,7 +114,10 @@ fn key_bytes_count_and_small_deletes_bypass_puts() {
             ..TxnRequest::default()
         };
         let request = Box::new(txn);
-        of(TxnInShard { request, budget: ReadCost::TURN })
+        of(TxnInShard {
+            request,
+            budget: ReadCost::TURN,
+        })
     };
     let deletes = |len| Op::Delete {
         request: delete(len),

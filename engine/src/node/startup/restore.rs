@@ -11,7 +11,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::join;
 
-use crate::node::state::NodeState;
 use crate::auth::Accounts;
 use crate::env::Disk;
 use crate::format::checkpoint::{GroupImage, IndexHead, LogEnd, LogPosition, Manifest, ShardImage};
@@ -32,6 +31,7 @@ use crate::node::route::shard_of;
 use crate::node::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE};
 use crate::node::startup::cluster::Cluster;
 use crate::node::startup::{self, BootError};
+use crate::node::state::NodeState;
 use crate::wal::{self, Lane, LaneOptions};
 
 /// Maximum value bytes buffered before sealing, across all shards.

@@ -5,7 +5,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::MALFORMED;
 use super::json::Values;
-use crate::http::body::{Body, Framing};
+use crate::net::http_body::{Body, Framing};
 
 #[derive(Debug)]
 pub enum Next {

@@ -25,11 +25,11 @@ use json::Shape;
 use runtime::seam::Time;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::body::Body;
 use super::wire::REQUEST_TIMEOUT;
 use super::{Request, Response, parse};
 use crate::grpc::service::Service;
 use crate::grpc::{Code, Kind, Status};
+use crate::net::http_body::Body;
 
 pub use exchange::Exchange;
 pub use routes::{below, is_bidi_path};

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use super::Writer;
-use crate::config::LogOutput;
+use crate::log::settings::LogOutput;
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -57,7 +57,9 @@ impl Cluster {
         let to = self.fate.borrow_mut().pick(&voters);
         let to = if to == cores[0].about().member { 0 } else { to };
         self.summary.borrow_mut().transfers += 1;
-        drop(spawn_in(life, async move { cores[0].cluster.hand_over(to).await }));
+        drop(spawn_in(life, async move {
+            cores[0].cluster.hand_over(to).await
+        }));
     }
 
     pub(super) fn begin_change(
@@ -67,7 +69,10 @@ impl Cluster {
     ) {
         let asked = change.clone();
         // If the node crashes meanwhile, the outcome is unknown.
-        let told = spawn_in(life, async move { cores[0].cluster.change_members(asked).await });
+        let told = spawn_in(
+            life,
+            async move { cores[0].cluster.change_members(asked).await },
+        );
         let told = async move { (change, told.await.unwrap_or(Err(Error::Stopped))) };
         *self.changing.borrow_mut() = Some(spawn_in(OUTSIDE, told));
     }
@@ -109,7 +114,9 @@ impl Cluster {
             let Some((life, cores)) = self.net.choose(true) else {
                 continue;
             };
-            let found = spawn_in(life, async move { cores[0].cluster.linearizable_members().await });
+            let found = spawn_in(life, async move {
+                cores[0].cluster.linearizable_members().await
+            });
             let found = spawn_in(OUTSIDE, async move { found.await.ok()?.ok() });
             let Some(members) = self.drive("the members", found)? else {
                 continue;

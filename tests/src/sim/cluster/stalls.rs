@@ -56,10 +56,9 @@ impl Cluster {
         begin();
         self.pass(TRANSFER_AFTER)?;
         if leader.life.get() == life {
-            drop(spawn_in(
-                life,
-                async move { cores[0].cluster.hand_over(target).await },
-            ));
+            drop(spawn_in(life, async move {
+                cores[0].cluster.hand_over(target).await
+            }));
         }
         self.pass(TRANSFER_TAKES)?;
         leader.disk_hangs.set(hung);

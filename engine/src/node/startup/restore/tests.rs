@@ -88,7 +88,12 @@ fn records_are_indexed_in_their_shard() {
                 .granted_s
         });
         assert_eq!((leases, node_state.compacted), ([100, 5], 3));
-        assert!(node_state.alarms.iter().any(|(_, kind)| *kind == ALARM_NO_SPACE));
+        assert!(
+            node_state
+                .alarms
+                .iter()
+                .any(|(_, kind)| *kind == ALARM_NO_SPACE)
+        );
         let mut found = Vec::new();
         for (shard, image) in (0..).map(ShardId).zip(&manifest.shards) {
             let head = IndexHead {

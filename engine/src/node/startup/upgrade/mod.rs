@@ -17,7 +17,6 @@ use rkyv::rancor;
 
 use self::replay::Replayed;
 use super::restore::{Part, RestorePut, RestoreRecord, begin_log};
-use crate::node::space::check_room_for_upgrade;
 use super::{BootError, check_checkpoint, check_wal_is_there, stored_index};
 use crate::auth::Accounts;
 use crate::env::{Disk, DiskFile, OpenMode};
@@ -34,6 +33,7 @@ use crate::limits::SEAL_BYTES;
 use crate::mvcc::checkpoint;
 use crate::mvcc::pages::PageOptions;
 use crate::node::options::WAL_DIR;
+use crate::node::space::check_room_for_upgrade;
 use crate::node::state::NodeState;
 
 /// The payload is the new manifest, still without the end of the log.

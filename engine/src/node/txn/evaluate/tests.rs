@@ -295,6 +295,9 @@ fn sort_by_value_is_charged_for_all_values() {
             order: Some(Order::Descend),
             ..RangeRequest::all(all())
         };
-        assert!(ReadCost::of_range(&store, &request).bytes() >= 100 * 10_000, "{request:?}");
+        assert!(
+            ReadCost::of_range(&store, &request).bytes() >= 100 * 10_000,
+            "{request:?}"
+        );
     }
 }

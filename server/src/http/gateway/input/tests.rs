@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use super::*;
-use crate::http::body::Framing;
+use crate::net::http_body::Framing;
 
 /// Feeds `text` in `step`-byte pieces and returns everything found.
 fn all(text: &str, step: usize) -> Vec<String> {

@@ -8,22 +8,20 @@ use std::rc::Rc;
 use runtime::seam::{Duplex, Time};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 
-use super::peeked::Begun;
-use super::rejected;
-use super::silent::Silent;
-use super::{Front, Traffic};
 use crate::grpc;
 use crate::grpc::context::Client;
 use crate::grpc::http_request::Pages;
 use crate::grpc::service::Service;
 use crate::http;
+use crate::http::front::{Front, Traffic};
+use crate::net::HANDSHAKE;
+use crate::net::peeked::Begun;
+use crate::net::rejected;
+use crate::net::silent::Silent;
 use crate::tls::Tls;
 
 /// Enough of the HTTP/2 preface to detect it, since HTTP/1 has no `PRI` method.
 const PREFACE: &[u8] = b"PRI ";
-
-/// The first byte of a TLS connection: the handshake record type.
-pub const HANDSHAKE: u8 = 0x16;
 
 /// Serves a connection until it closes. Fails with `TimedOut` if the peer never sends anything.
 pub async fn serve<S, T, H, IO>(

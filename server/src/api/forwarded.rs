@@ -9,17 +9,17 @@ use futures::channel::oneshot;
 use futures::future::{Either, select};
 use runtime::executor::spawn_scheduled;
 
-use super::admission::Admission;
-use super::call_head::take_call_head;
-use super::frame::{self, Frame, Kind};
-use super::link::CallServer;
-use super::outbox::Outbox;
-use super::refusal::refuse;
 use crate::Core;
 use crate::api::Api;
 use crate::auth::Authenticator;
 use crate::grpc::service::Service;
 use crate::grpc::{Code, Metadata, Status};
+use crate::peer::admission::Admission;
+use crate::peer::call_head::take_call_head;
+use crate::peer::frame::{self, Frame, Kind};
+use crate::peer::link::CallServer;
+use crate::peer::outbox::Outbox;
+use crate::peer::refusal::refuse;
 
 /// Serves calls on `core`. The links get it as a function, because the API in turn uses them.
 pub fn server(core: Rc<Core>, request_bytes_max: usize, auth: Arc<Authenticator>) -> CallServer {

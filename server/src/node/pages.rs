@@ -14,11 +14,11 @@ use runtime::watchdog::StallCounts;
 use serde::Serialize;
 
 use super::publish;
-use super::{Handler, Request, Response};
 use crate::Core;
 use crate::api::Api;
 use crate::config::version;
 use crate::grpc::context::Node;
+use crate::http::{Handler, Request, Response};
 use crate::metrics::Metrics;
 use crate::metrics::node::alarm_name;
 

@@ -165,10 +165,12 @@ pub async fn publish_node(core: &Core, metrics: &Metrics) {
     };
     let order = &core.context().order;
     node.has_leader.set(i64::from(status.leader != 0));
-    node.leader_changes.set(core.context().status.leader_changes());
+    node.leader_changes
+        .set(core.context().status.leader_changes());
     let accounts = core.context().guard.accounts();
     node.epoch.set(order.epoch() as i64);
-    node.fail_over_ms.set(core.context().status.fail_over_ms() as i64);
+    node.fail_over_ms
+        .set(core.context().status.fail_over_ms() as i64);
     node.auth_revision.set(accounts.revision as i64);
     node.is_leader
         .set(i64::from(status.leader == core.about().member));
@@ -181,7 +183,8 @@ pub async fn publish_node(core: &Core, metrics: &Metrics) {
     node.data_in_use_bytes.set(status.db_size_in_use);
     node.current_revision.set(status.revision);
     node.compact_revision.set(order.compacted());
-    node.disk_full.set(i64::from(core.context().space.is_full()));
+    node.disk_full
+        .set(i64::from(core.context().space.is_full()));
     node.unsettled_revisions.set(order.last() - order.settled());
     if let Ok(alarms) = core.maintenance.alarms().await {
         node.set_alarms(alarms);

@@ -10,8 +10,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::*;
 use crate::grpc::Limits;
 use crate::grpc::context::Node;
+use crate::listen::accept;
+use crate::net::port;
 use crate::net::slots::ConnectionSlots;
-use crate::net::{accept, port};
 use crate::testing::{MockService, PUT, RANGE, call, framed, front};
 
 #[test]

@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use runtime::seam::{Listen, Spawn, Time};
 
-use super::Front;
 use super::conn;
-use super::drain::Drain;
-use super::silent::Silent;
-use super::slots::ConnectionSlot;
 use crate::grpc::service::Service;
 use crate::http;
+use crate::http::front::Front;
 use crate::metrics::Counters;
+use crate::net::drain::Drain;
+use crate::net::silent::Silent;
+use crate::net::slots::ConnectionSlot;
 
 /// Connections to accept before yielding to the core's other tasks.
 const ACCEPTS_PER_TURN: usize = 32;

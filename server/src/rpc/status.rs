@@ -116,7 +116,9 @@ pub fn code(error: &Error) -> Code {
         | Error::Unhealthy
         | Error::Timeout => Code::Unavailable,
         Error::Auth(error) => auth_code(*error),
-        Error::Io(_) | Error::Internal(_) | Error::Identity(_) | Error::Outdated(_) => Code::Internal,
+        Error::Io(_) | Error::Internal(_) | Error::Identity(_) | Error::Outdated(_) => {
+            Code::Internal
+        }
     }
 }
 
