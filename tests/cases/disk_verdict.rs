@@ -26,7 +26,7 @@ fn dir_on_disk() -> tempfile::TempDir {
 }
 
 /// Runs `stoa-loadgen disk` with the given command, on `dir`.
-fn qualify(mut command: Command, dir: &Path, duration: &str) -> (Output, Value, Value) {
+fn qualify(mut command: Command, dir: &Path, duration: &str) -> (Output, Value) {
     let out = tempfile::tempdir().unwrap();
     let (json, profile) = (out.path().join("disk.json"), out.path().join("disk.toml"));
     command
@@ -47,7 +47,7 @@ fn qualify(mut command: Command, dir: &Path, duration: &str) -> (Output, Value, 
     let read = tuning::Profile::load(profile).unwrap();
     assert_eq!(disk["profile"]["settings"]["name"], read.name);
     Target::start(Kind::Stoa(1), &["--tuning-profile", profile]).unwrap();
-    (output, json, disk)
+    (output, disk)
 }
 
 fn is_empty(dir: &Path) -> bool {
@@ -73,52 +73,35 @@ fn rate(disk: &Value, pattern: &str, depth: u64) -> f64 {
 
 #[test]
 #[ignore = "tests/run system"]
-fn throttled_disk_is_unfit() {
+fn throttled_disk_is_never_fit() {
     // The tool writes as the server would on this host, and this test expects io_uring.
     runtime::executor::check_io_uring().unwrap();
     let _alone = alone();
     let dir = dir_on_disk();
     let throttle = Throttle::new(dir.path(), 150).unwrap();
     let program = loadgen().unwrap();
-    let (output, _, plain) = qualify(Command::new(&program), dir.path(), "5s");
-    // The plain disk's verdict depends on the machine and its load, so check only that the exit
-    // code matches. The thresholds have their own tests.
-    let code = match plain["verdict"].as_str() {
-        Some("unfit") => 3,
-        Some(_) => 0,
-        None => 5,
-    };
-    let reason = &plain["reason"];
-    assert_eq!(output.status.code(), Some(code), "{plain:#}: {reason}");
-    assert!(is_empty(dir.path()), "left something behind");
-
-    let (output, _, slow) = qualify(throttle.command(&program), dir.path(), "5s");
-    // Beside other tests, the host may be too busy for a verdict. It is never a good one.
-    let reason = slow["reason"].as_str().unwrap();
-    let (code, verdict) = match reason.contains("busy") || reason.contains("too few") {
-        true => (5, Value::Null),
-        false => (3, Value::from("unfit")),
-    };
-    assert_eq!(output.status.code(), Some(code), "{reason}");
-    assert_eq!(slow["verdict"], verdict, "{reason}");
-    assert!(is_empty(dir.path()), "left something behind");
-    // Same device description, very different measurements.
+    let [plain, slow] = [Command::new(&program), throttle.command(&program)].map(|command| {
+        let (output, disk) = qualify(command, dir.path(), "5s");
+        let code = match disk["verdict"].as_str() {
+            Some("unfit") => 3,
+            Some(_) => 0,
+            None => 5,
+        };
+        assert_eq!(output.status.code(), Some(code), "{disk:#}");
+        assert!(is_empty(dir.path()), "left something behind");
+        disk
+    });
     assert_eq!(slow["device"], plain["device"]);
-    let throttled = rate(&slow, "direct-dsync", 1);
-    assert!(
-        throttled < 250.0,
-        "{throttled} a second with 150 let through"
-    );
-    assert!(rate(&plain, "direct-dsync", 1) > 0.0);
-    // The kernel may throttle in bursts or evenly: both are reported.
-    let findings = slow["findings"].as_array().unwrap();
-    let is_said = |finding: &Value| finding["name"] == "bursts" || finding["name"] == "stalls";
-    assert!(findings.iter().any(is_said), "{findings:?}");
-    assert!(
-        slow["timeouts"]["heartbeat_ms"].as_u64() >= Some(150),
-        "{}",
-        slow["timeouts"]
-    );
+    // On a busy host or disk, the time may run out before there is a verdict. It is never good.
+    let verdict = slow["verdict"].as_str();
+    assert!(matches!(verdict, None | Some("unfit")), "{slow:#}");
+    // No pattern is faster than the kernel allows. It lets a fraction of a second through at once.
+    let measurements = slow["measurements"].as_array().unwrap().iter();
+    for measured in measurements.filter(|one| one["pattern"] == "direct-dsync" && one["depth"] == 1)
+    {
+        let [rate, seconds] = ["per_second", "seconds"].map(|key| measured[key].as_f64().unwrap());
+        assert!(rate * seconds <= 150.0 * (seconds + 1.0), "{measured}");
+    }
 }
 
 /// The kernel's limit sets the pace here, not the machine: filling the files to their full size

@@ -1,4 +1,5 @@
 //! Runs the commands of the README and of the operator's manual: see `tests/manual/run.py`.
+#![allow(clippy::unwrap_used)]
 
 use std::process::Command;
 

@@ -113,10 +113,10 @@ fn two_cores() -> Shape {
 #[ignore = "tests/run system"]
 fn restarted_leader_uses_new_term() {
     let mut world = World::new(1);
-    let mut last = world.boot(two_cores()).unwrap()[0].term();
+    let mut last = world.boot(two_cores()).unwrap()[0].context().status.term();
     for _ in 0..3 {
         world.kill();
-        let term = world.boot(two_cores()).unwrap()[0].term();
+        let term = world.boot(two_cores()).unwrap()[0].context().status.term();
         assert!(term > last, "term {term} after {last}");
         last = term;
     }
@@ -236,7 +236,7 @@ fn defragment_always_completes() {
         let (core, done) = (cores[client % 2].clone(), done.clone());
         drop(spawn(async move {
             for n in 0..200 {
-                core.defragment().await.unwrap();
+                core.maintenance.defragment().await.unwrap();
                 // Vary the delay after the previous defragmentation.
                 for _ in 0..n % 7 {
                     tasks::sleep(std::time::Duration::ZERO).await;

@@ -44,7 +44,7 @@ fn full_for_a_while(seed: u64) -> usize {
         drop(spawn(async move {
             for n in 0..80 {
                 let key = format!("{client}/{n}");
-                match core.put(&sized_put(&key, 4096)).await {
+                match core.writes.put(&sized_put(&key, 4096)).await {
                     Ok(_) => drop(told.borrow_mut().0.insert(key)),
                     Err(error) => {
                         assert_eq!(error, Error::NoSpace);
@@ -53,9 +53,9 @@ fn full_for_a_while(seed: u64) -> usize {
                 }
                 if n % 20 == 7 {
                     // These may fail for lack of space, but must not hang.
-                    let _ = core.defragment().await;
+                    let _ = core.maintenance.defragment().await;
                     let at = core.revision();
-                    let _ = core.compact(at, true).await;
+                    let _ = core.maintenance.compact(at, true).await;
                 }
             }
             told.borrow_mut().2 += 1;
@@ -84,16 +84,19 @@ fn full_for_a_while(seed: u64) -> usize {
             // Another shard may still be about to report the full disk.
             let mut put = Err(Error::NoSpace);
             while put == Err(Error::NoSpace) {
-                for (member, kind) in core.alarms().await.unwrap() {
-                    core.alarm_set(kind, member, false).await.unwrap();
+                for (member, kind) in core.maintenance.alarms().await.unwrap() {
+                    core.maintenance
+                        .set_alarm(kind, member, false)
+                        .await
+                        .unwrap();
                 }
-                put = core.put(&sized_put("after", 10)).await.map(drop);
+                put = core.writes.put(&sized_put("after", 10)).await.map(drop);
                 tasks::sleep(std::time::Duration::from_millis(100)).await;
             }
             put.unwrap();
-            core.defragment().await.unwrap();
+            core.maintenance.defragment().await.unwrap();
             let count = async |range| {
-                let found = core.range(&RangeRequest::all(range)).await;
+                let found = core.reads.range(&RangeRequest::all(range)).await;
                 found.unwrap().count as usize
             };
             assert_eq!(count(KeyRange::From("0".into())).await, keys.len() + 1);
@@ -142,6 +145,7 @@ fn start_full(seed: u64) {
         async move {
             let mut taken = 0;
             while core
+                .writes
                 .put(&sized_put(&format!("{taken}"), 4096))
                 .await
                 .is_ok()

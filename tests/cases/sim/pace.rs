@@ -83,10 +83,10 @@ fn put_many(world: &mut World, shape: Shape, value_bytes: usize) -> Vec<Error> {
                     value: vec![b'v'; value_bytes].into(),
                     ..PutRequest::default()
                 };
-                let answer = core.put(&put).await;
+                let answer = core.writes.put(&put).await;
                 answers.borrow_mut().push(answer.map(|_| ()));
             }
-            let answer = core.lease_grant(0, 100).await;
+            let answer = core.leases.grant(0, 100).await;
             answers.borrow_mut().push(answer.map(|_| ()));
         }));
     }
@@ -126,7 +126,7 @@ fn overload_rejects_whole_requests_only() {
                     success: (0..n % 3 + 1).map(put).collect(),
                     ..TxnRequest::default()
                 };
-                let answer = core.txn(txn).await.map(|_| ());
+                let answer = core.writes.txn(txn).await.map(|_| ());
                 answers.borrow_mut().push(answer);
             }
         }));
@@ -164,20 +164,20 @@ fn deletes_bypass_throttled_txns() {
             success: (0..32).map(put).collect(),
             ..TxnRequest::default()
         };
-        waits.txn(txn).await.unwrap();
+        waits.writes.txn(txn).await.unwrap();
         tells.borrow_mut().push("put");
     }));
     let (passes, tells) = (core, done.clone());
     drop(spawn(async move {
-        let lease = passes.lease_grant(7, 100).await.unwrap();
+        let lease = passes.leases.grant(7, 100).await.unwrap();
         let delete = DeleteRequest {
             range: KeyRange::From("a".into()),
             prev_kv: false,
             stamp: 0,
         };
-        passes.delete(delete).await.unwrap();
+        passes.writes.delete(delete).await.unwrap();
         let revoke = RevokeLease::by_node(lease.id);
-        passes.lease_revoke(revoke).await.unwrap();
+        passes.leases.revoke(revoke).await.unwrap();
         tells.borrow_mut().push("deleted");
     }));
     step_until(&mut world, || !done.borrow().is_empty());

@@ -175,7 +175,7 @@ impl Cluster {
 
     fn checkpoint(&self, member: &Member) {
         let cores = self.net.serving(member.id).unwrap();
-        let written = async move { cores[0].checkpoint_now().await };
+        let written = async move { cores[0].maintenance.checkpoint_now().await };
         let written = self.drive("a checkpoint", spawn_in(member.life.get(), written));
         written.unwrap().unwrap();
     }
@@ -248,7 +248,7 @@ fn isolated_leader_rejects_lease_time_to_live() {
         let [leader] = cluster.started();
         let cores = cluster.net.serving(leader.id).unwrap();
         cluster.isolate(leader);
-        let asked = async move { cores[0].lease_time_to_live(7, false).await };
+        let asked = async move { cores[0].leases.time_to_live(7, false).await };
         let told = cluster.drive("the call", spawn_in(leader.life.get(), asked));
         assert!(told.unwrap().is_err());
     });
@@ -355,7 +355,7 @@ fn log_started_from_checkpoint_survives_next_checkpoint() {
         learner.disk.borrow().fail_next("wal/", OpKind::Write);
         let cores = cluster.net.serving(learner.id).unwrap();
         drop(spawn_in(learner.life.get(), async move {
-            cores[0].checkpoint_now().await
+            cores[0].maintenance.checkpoint_now().await
         }));
         cluster.wait(1);
         assert_eq!(learner.life.get(), 0);

@@ -15,7 +15,7 @@ impl Cluster {
     /// The lease's keys as the leader reports them, or `None` if it does not exist.
     fn leased_keys(&self) -> Option<usize> {
         let (life, cores) = self.net.choose(true).unwrap();
-        let asked = async move { cores[0].lease_time_to_live(LEASE, true).await };
+        let asked = async move { cores[0].leases.time_to_live(LEASE, true).await };
         let told = self.drive("the call", spawn_in(life, asked));
         let told = told.unwrap().unwrap();
         (told.ttl_s >= 0).then_some(told.keys.len())
@@ -75,8 +75,8 @@ fn lease_being_revoked_is_not_renewed_or_reported() {
         assert_eq!(cluster.request(Request::Revoke(LEASE)), None);
         let cores = cluster.net.serving(leader.id).unwrap();
         let asked = spawn_in(leader.life.get(), async move {
-            let renewed = cores[0].lease_keep_alive(LEASE);
-            let left = cores[0].lease_time_to_live(LEASE, true);
+            let renewed = cores[0].leases.keep_alive(LEASE);
+            let left = cores[0].leases.time_to_live(LEASE, true);
             let (renewed, left) = futures::join!(renewed, left);
             (renewed.unwrap().ttl_s, left.unwrap().ttl_s)
         });

@@ -85,8 +85,8 @@ fn introduction_from_other_lineage_is_ignored() {
                 lineage: own.lineage ^ 2,
                 ..Members::clone(&own)
             };
-            assert!(cores[0].wants_introductions() && own.lineage != 0);
-            cores[0].receive_introduction(theirs);
+            assert!(cores[0].cluster.wants_introductions() && own.lineage != 0);
+            cores[0].cluster.receive_introduction(theirs);
             tasks::sleep(Duration::from_secs(1)).await;
             *cores[0].context().members() == *own
         });

@@ -6,10 +6,9 @@ impl Cluster {
     /// Starts a transfer from `leader` to `to`.
     pub(super) fn transfer(&self, leader: &Member, to: &Member) -> JoinHandle<Result<(), Error>> {
         let (cores, to) = (self.net.serving(leader.id).unwrap(), to.id);
-        spawn_in(
-            leader.life.get(),
-            async move { cores[0].hand_over(to).await },
-        )
+        spawn_in(leader.life.get(), async move {
+            cores[0].cluster.hand_over(to).await
+        })
     }
 
     /// Checks that `leader` keeps the order open throughout a transfer to `to`, which times out.
@@ -56,7 +55,7 @@ fn failed_transfer_does_not_expire_leases() {
         cluster.pass(Duration::from_millis(100)).unwrap();
         let cores = cluster.net.serving(leader.id).unwrap();
         assert!(!cores[0].context().order.is_open());
-        let renewal = async move { cores[0].lease_keep_alive(1).await };
+        let renewal = async move { cores[0].leases.keep_alive(1).await };
         let renewed = cluster.drive("a renewal", spawn_in(leader.life.get(), renewal));
         assert_eq!(renewed.unwrap().unwrap().ttl_s, 2);
         assert_eq!(transfer.take(), Some(Err(Error::Timeout)));
