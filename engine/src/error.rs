@@ -152,8 +152,9 @@ impl Error {
     /// The error for a release of level `has` ([`crate::level`]) that reads data of level `needed`.
     pub fn outdated(needed: u16, has: u16) -> Self {
         Self::Outdated(format!(
-            "the cluster is of version 3.{needed}, and this release goes up to 3.{has}: start the \
-             later one, and to go back have it do `etcdctl downgrade enable 3.{has}` first"
+            "cluster version 3.{needed} is newer than this release supports (3.{has}): \
+             start the newer release; to downgrade, run `etcdctl downgrade enable \
+             3.{has}` on it first"
         ))
     }
 

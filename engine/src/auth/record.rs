@@ -50,7 +50,7 @@ fn aligned(bytes: &[u8]) -> AlignedVec {
 impl Record {
     /// Serializes the record for the log.
     pub fn encode(&self) -> Bytes {
-        let bytes = rkyv::to_bytes::<rancor::Error>(self).expect("memory is written");
+        let bytes = rkyv::to_bytes::<rancor::Error>(self).expect("writing to memory does not fail");
         Bytes::copy_from_slice(&bytes)
     }
 
@@ -71,7 +71,8 @@ impl Accounts {
             roles: listed(&self.roles),
             logins,
         };
-        let bytes = rkyv::to_bytes::<rancor::Error>(&saved).expect("memory is written");
+        let bytes =
+            rkyv::to_bytes::<rancor::Error>(&saved).expect("writing to memory does not fail");
         bytes.to_vec()
     }
 

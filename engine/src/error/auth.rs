@@ -46,6 +46,6 @@ pub enum AuthError {
     #[error("etcdserver: revision of auth store is old")]
     OldRevision,
     /// Users or roles changed after the request was authorized. It must be authorized again.
-    #[error("users or roles have changed meanwhile")]
+    #[error("users or roles changed during the request")]
     StalePermit,
 }

@@ -125,7 +125,8 @@ pub struct LogPosition {
 
 impl Manifest {
     pub fn encode(&self) -> Vec<u8> {
-        let payload = rkyv::to_bytes::<rancor::Error>(self).expect("memory is written");
+        let payload =
+            rkyv::to_bytes::<rancor::Error>(self).expect("writing to memory does not fail");
         MANIFEST.encode(&payload)
     }
 
@@ -163,13 +164,13 @@ impl IndexHead {
     pub fn check(&self, path: &str, bytes: &[u8]) -> Result<(), Fault> {
         let bad = |what: &str| Fault::corrupt(path, 0, what);
         let Some(head) = bytes.get(..INDEX_HEAD_BYTES) else {
-            return Err(bad("the file ends inside its header"));
+            return Err(bad("truncated header"));
         };
         if head[..8] != INDEX_MAGIC {
-            return Err(bad("magic of the file"));
+            return Err(bad("bad magic number"));
         }
         if crc32c::crc32c(&head[..60]) != u32_at(head, 60) {
-            return Err(bad("checksum of the header"));
+            return Err(bad("header checksum mismatch"));
         }
         let found = u16_at(head, 8);
         if found > INDEX_VERSION {
@@ -177,7 +178,7 @@ impl IndexHead {
         }
         Identity::new(u64_at(head, 32), u64_at(head, 40)).check(&self.identity, path)?;
         if head != self.encode() {
-            return Err(bad("the index of another shard or checkpoint"));
+            return Err(bad("index belongs to another shard or checkpoint"));
         }
         Ok(())
     }
@@ -217,7 +218,7 @@ impl ChunkHead {
         assert_eq!(
             self.payload_len as usize,
             payload.len(),
-            "length of the payload"
+            "invalid payload length"
         );
         let mut head = [0; CHUNK_HEAD_BYTES];
         put(&mut head, 0, CHUNK_MAGIC.to_le_bytes());
@@ -236,16 +237,16 @@ impl ChunkHead {
     /// The fields are untrusted until [`ChunkHead::check`] succeeds.
     pub fn read(bytes: &[u8]) -> Result<Self, &'static str> {
         if u32_at(bytes, 0) != CHUNK_MAGIC {
-            return Err("no chunk begins here");
+            return Err("bad chunk magic number");
         }
         let kind = match bytes[4] {
             1 => ChunkKind::Entries,
             2 => ChunkKind::Footer,
-            _ => return Err("kind of the chunk"),
+            _ => return Err("unknown chunk type"),
         };
         let payload_len = u32_at(bytes, 16);
         if payload_len as usize > INDEX_CHUNK_BYTES_MAX {
-            return Err("length of the chunk");
+            return Err("invalid chunk length");
         }
         Ok(Self {
             kind,
@@ -263,10 +264,10 @@ impl ChunkHead {
         assert_eq!(
             self.payload_len as usize,
             payload.len(),
-            "length of the payload"
+            "invalid payload length"
         );
         if crc32c::crc32c_append(crc32c::crc32c(&bytes[..24]), payload) != crc {
-            return Err("checksum of the chunk");
+            return Err("chunk checksum mismatch");
         }
         Ok(crc)
     }

@@ -52,13 +52,13 @@ impl Kind {
     pub fn decode(&self, path: &str, image: &[u8]) -> Result<AlignedVec, Fault> {
         let bad = |offset: usize, what: &str| Fault::corrupt(path, offset as u64, what);
         if image.len() < HEAD_BYTES {
-            return Err(bad(image.len(), "the file ends inside its header"));
+            return Err(bad(image.len(), "truncated header"));
         }
         if image[..8] != self.magic {
-            return Err(bad(0, "magic of the file"));
+            return Err(bad(0, "bad magic number"));
         }
         if crc32c::crc32c(&image[..28]) != u32_at(image, 28) {
-            return Err(bad(0, "checksum of the header"));
+            return Err(bad(0, "header checksum mismatch"));
         }
         let found = u16_at(image, 8);
         if found > self.version {
@@ -74,10 +74,10 @@ impl Kind {
         }
         let payload_len = u32_at(image, 12) as usize;
         if image.len() != (HEAD_BYTES + payload_len).next_multiple_of(BLOCK_BYTES) {
-            return Err(bad(image.len(), "length of the file"));
+            return Err(bad(image.len(), "file size mismatch"));
         }
         if crc32c::crc32c(&image[HEAD_BYTES..]) != u32_at(image, 16) {
-            return Err(bad(HEAD_BYTES, "checksum of the content"));
+            return Err(bad(HEAD_BYTES, "content checksum mismatch"));
         }
         let mut payload = AlignedVec::with_capacity(payload_len);
         payload.extend_from_slice(&image[HEAD_BYTES..HEAD_BYTES + payload_len]);
@@ -135,9 +135,9 @@ pub async fn read<D: Disk>(disk: &D, path: &str) -> Result<Option<bytes::Bytes>,
     let Some(file) = opened.io_context("open", path)? else {
         return Ok(None);
     };
-    let len = file.len().await.io_context("find the length", path)?;
+    let len = file.len().await.io_context("get the file size", path)?;
     if len > DOCUMENT_BYTES_MAX as u64 {
-        return Err(Fault::corrupt(path, len, "length of the file"));
+        return Err(Fault::corrupt(path, len, "file size mismatch"));
     }
     let image = file.read(0, len as usize).await.io_context("read", path)?;
     Ok(Some(image))

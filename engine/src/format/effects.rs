@@ -52,7 +52,7 @@ const _: () = assert!(HEADER_BYTES == 2 + 2 + 4 + 8);
 
 /// A batch failed to decode: the log is corrupt or was written by a newer version.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-#[error("batch of effects is broken at byte {at}: {what}")]
+#[error("malformed effects batch at byte {at}: expected {what}")]
 pub struct Broken {
     pub at: usize,
     pub what: &'static str,

@@ -124,7 +124,7 @@ impl PageDraft {
             .sum();
         assert!(
             records.len() == 1 || bytes <= PAGE_CAPACITY_BYTES,
-            "records beyond the room of a page"
+            "records exceed the page capacity"
         );
         let room = (HEAD_BYTES + bytes + TAIL_BYTES).next_multiple_of(BLOCK_BYTES);
         let mut image = AlignedVec::with_capacity(room);
@@ -135,7 +135,7 @@ impl PageDraft {
         image.resize(image.len().next_multiple_of(BLOCK_BYTES), 0);
         assert!(
             image.len() <= PAGE_BYTES || records.len() == 1,
-            "a page over its size"
+            "page exceeds its size limit"
         );
         let payload_len = u32::try_from(payload_len).expect("a request is far below 4 GiB");
         Self {
@@ -196,10 +196,10 @@ impl PageHead {
             return Err(bad("the file ends before the page"));
         };
         if head[..8] != MAGIC {
-            return Err(bad("no page begins here"));
+            return Err(bad("bad page magic number"));
         }
         if crc32c::crc32c(&head[..60]) != u32_at(head, 60) {
-            return Err(bad("checksum of the page header"));
+            return Err(bad("page header checksum mismatch"));
         }
         let version = u16_at(head, 8);
         if version > VERSION {
@@ -210,7 +210,8 @@ impl PageHead {
         let at = (u16_at(head, 12), u32_at(head, 16), u32_at(head, 20));
         if at != (place.shard.0, place.file, place.block) {
             let (shard, file, block) = at;
-            let what = format!("the page of shard {shard}, file {file}, block {block} lies here");
+            let what =
+                format!("misplaced page: belongs to shard {shard}, file {file}, block {block}");
             return Err(bad(&what));
         }
         let head = Self {
@@ -222,11 +223,11 @@ impl PageHead {
         };
         let room = head.bytes.checked_sub(HEAD_BYTES);
         if room.is_none_or(|room| head.payload_len > room) || head.records == 0 {
-            return Err(bad("lengths in the page header"));
+            return Err(bad("invalid lengths in the page header"));
         }
         let large = head.bytes > PAGE_BYTES;
         if head.kind != if large { KIND_LARGE } else { KIND_RECORDS } {
-            return Err(bad("kind of the page"));
+            return Err(bad("unknown page type"));
         }
         Ok(head)
     }
@@ -241,7 +242,11 @@ impl PageHead {
         owner: Identity,
     ) -> Result<(), Fault> {
         if crc32c::crc32c(&image[HEAD_BYTES..]) != self.crc {
-            return Err(Fault::corrupt(path, place.offset(), "checksum of the page"));
+            return Err(Fault::corrupt(
+                path,
+                place.offset(),
+                "page checksum mismatch",
+            ));
         }
         put(image, 40, owner.cluster.0.to_le_bytes());
         put(image, 48, owner.member.0.to_le_bytes());
@@ -270,18 +275,18 @@ impl Page {
             return Err(bad("the file ends inside the page"));
         }
         if crc32c::crc32c(&image[HEAD_BYTES..]) != head.crc {
-            return Err(bad("checksum of the page"));
+            return Err(bad("page checksum mismatch"));
         }
         let image = aligned(image);
         let payload = &image[HEAD_BYTES..HEAD_BYTES + head.payload_len];
         let body = rkyv::access::<ArchivedBody<'static>, rancor::Error>(payload)
-            .map_err(|error| bad(&format!("records of the page: {error}")))?;
+            .map_err(|error| bad(&format!("invalid page records: {error}")))?;
         if body.records.len() != head.records as usize {
-            return Err(bad("number of records in the page"));
+            return Err(bad("page record count mismatch"));
         }
         let revision = |r: &ArchivedRecord<'_>| (r.main.to_native(), r.sub.to_native());
         if !body.records.is_sorted_by(|a, b| revision(a) < revision(b)) {
-            return Err(bad("order of the records in the page"));
+            return Err(bad("page records out of order"));
         }
         Ok(Self {
             payload_len: head.payload_len,

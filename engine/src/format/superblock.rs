@@ -49,7 +49,8 @@ impl Superblock {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        let payload = rkyv::to_bytes::<rancor::Error>(self).expect("memory is written");
+        let payload =
+            rkyv::to_bytes::<rancor::Error>(self).expect("writing to memory does not fail");
         KIND.encode(&payload)
     }
 

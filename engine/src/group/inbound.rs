@@ -121,8 +121,8 @@ impl Group {
         let own = committed.and_then(|at| state.log.entries().id_at(at.index));
         if let Some(own) = own.filter(|own| Some(*own) != committed) {
             state.owner.fail(Error::Damaged(format!(
-                "group {}: entry {} of member {from:x} is not the one that is committed here; \
-                 one of the two logs is damaged",
+                "group {}: entry {} from member {from:x} conflicts with a committed \
+                 entry; one of the two logs is damaged",
                 state.id, own.index
             )));
             return false;

@@ -56,7 +56,7 @@ const APPLY_STEP_BYTES: usize = 256 << 10;
 /// The error of a group operation.
 #[derive(Clone, Debug, ThisError, PartialEq, Eq)]
 pub enum GroupError {
-    #[error("group {0}: this member does not lead")]
+    #[error("group {0}: not the leader")]
     NotLeading(GroupId),
     /// This member needs entries from the other one, and they have not come in time.
     #[error("group {0}: this member lacks entries that member {1:x} has")]

@@ -18,7 +18,7 @@ use crate::wal::{Done, FrameHead, FrameLocation, Lane, Lsn, WalError};
 /// A [`Lane`] without its disk's type, which would otherwise spread to all of openraft.
 pub trait AnyLane {
     fn has_room(&self, len: usize) -> Result<(), WalError>;
-    fn room(&self, len: usize) -> LocalBoxFuture<'_, Result<(), WalError>>;
+    fn wait_for_space(&self, len: usize) -> LocalBoxFuture<'_, Result<(), WalError>>;
     fn append(&self, head: FrameHead, payload: &[u8], done: Option<Done>) -> Appended;
     fn read(&self, place: FrameLocation) -> LocalBoxFuture<'_, Result<Bytes, WalError>>;
 }
@@ -30,8 +30,8 @@ impl<D: Disk> AnyLane for Lane<D> {
         Lane::has_room(self, len)
     }
 
-    fn room(&self, len: usize) -> LocalBoxFuture<'_, Result<(), WalError>> {
-        Box::pin(Lane::room(self, len))
+    fn wait_for_space(&self, len: usize) -> LocalBoxFuture<'_, Result<(), WalError>> {
+        Box::pin(Lane::wait_for_space(self, len))
     }
 
     fn append(&self, head: FrameHead, payload: &[u8], done: Option<Done>) -> Appended {
@@ -129,7 +129,7 @@ impl Outgoing {
                 return None;
             }
         };
-        let room = self.lane.room(len).await;
+        let room = self.lane.wait_for_space(len).await;
         let frame = self.waiting.borrow_mut().pop_front()?;
         let placed = match room {
             Ok(()) => self.lane.append(frame.head, &frame.payload, frame.done),

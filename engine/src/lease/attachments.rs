@@ -17,7 +17,7 @@ pub struct Attachments {
 impl Attachments {
     /// Attaches a key to a lease, and detaches it from its former one. Costs O(log n).
     pub fn attach(&mut self, key: Bytes, lease: LeaseId) {
-        debug_assert_ne!(lease, LeaseId(0), "no lease is 0");
+        debug_assert_ne!(lease, LeaseId(0), "lease ID must not be 0");
         if let Some(former) = self.lease_of.insert(key.clone(), lease) {
             if former == lease {
                 return;

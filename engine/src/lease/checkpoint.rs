@@ -45,7 +45,7 @@ impl Table {
             )))
         };
         let Some((header, leases)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
-            return broken("header cut short", bytes.len());
+            return broken("truncated header", bytes.len());
         };
         let version = u16::from_le_bytes([header[0], header[1]]);
         if version != VERSION {
@@ -53,7 +53,7 @@ impl Table {
         }
         let (entries, rest) = leases.as_chunks::<LEASE_BYTES>();
         if number(&header[8..]) != entries.len() as i64 || !rest.is_empty() {
-            return broken("count does not fit the length", 8);
+            return broken("lease count does not match the length", 8);
         }
         let mut grants: Vec<(LeaseId, i64)> = Vec::with_capacity(entries.len());
         for (at, entry) in entries.iter().enumerate() {
@@ -63,7 +63,7 @@ impl Table {
                 return broken("lease id out of order", offset);
             }
             if !(1..=LEASE_TTL_MAX_S).contains(&ttl_s) {
-                return broken("impossible time to live", offset + 8);
+                return broken("invalid TTL", offset + 8);
             }
             grants.push((id, ttl_s));
         }

@@ -57,6 +57,7 @@ impl Expiry {
     }
 
     /// The end of the current window, if its allowance is used up.
+    #[cfg(test)]
     pub(super) fn pause_ends_ns(&self) -> Option<u64> {
         (self.offered >= WINDOW_REVOKES).then_some(self.window_ns + WINDOW_NS)
     }

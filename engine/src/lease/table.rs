@@ -237,8 +237,7 @@ impl Table {
 
     /// Returns the leases to revoke now, oldest deadline first: at most `limit`, and at most 500
     /// per half second (etcd's rate). A lease that still exists three seconds later is returned
-    /// again. Each call does bounded work; [`Table::next_deadline`] shows whether more is already
-    /// due.
+    /// again. Each call does bounded work, so more may already be due.
     pub fn expired(&mut self, now_ns: u64, limit: usize) -> Vec<LeaseId> {
         let limit = limit.min(self.expiry.allowance(now_ns));
         let mut expired = Vec::new();
@@ -263,7 +262,8 @@ impl Table {
 
     /// When to call [`Table::expired`] next. This is a lower bound, since the first lease may have
     /// been renewed. `None` if no lease can expire.
-    pub fn next_deadline(&self) -> Option<u64> {
+    #[cfg(test)]
+    pub(super) fn next_deadline(&self) -> Option<u64> {
         let (entry_ns, _) = self.expiry.first()?;
         Some(entry_ns.max(self.expiry.pause_ends_ns().unwrap_or(0)))
     }

@@ -396,16 +396,13 @@ fn corrupt_table_error_has_offset() {
     );
     assert_eq!(
         changed(8, 3),
-        "lease table: count does not fit the length at offset 8"
+        "lease table: lease count does not match the length at offset 8"
     );
     assert_eq!(
         changed(32, 1),
         "lease table: lease id out of order at offset 32"
     );
-    assert_eq!(
-        changed(40, 0),
-        "lease table: impossible time to live at offset 40"
-    );
+    assert_eq!(changed(40, 0), "lease table: invalid TTL at offset 40");
 }
 
 #[test]

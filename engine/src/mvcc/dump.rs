@@ -56,7 +56,7 @@ pub struct DumpWalk {
 impl DumpWalk {
     /// Creates a cursor for revision `at` and compaction revision `compacted`.
     pub fn new(at: i64, compacted: i64) -> Self {
-        assert!(compacted <= at, "compactions are of what has settled");
+        assert!(compacted <= at, "only settled revisions are compacted");
         Self {
             at,
             compacted,

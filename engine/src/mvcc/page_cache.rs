@@ -72,7 +72,7 @@ impl PageCache {
     /// Looks up a page and marks it as used.
     pub(crate) fn get(&self, id: PageId) -> Option<&Page> {
         let entry = self.entries[*self.places.get(&id)?].as_ref();
-        let entry = entry.expect("a place leads to an entry");
+        let entry = entry.expect("an indexed slot holds an entry");
         entry.used.set(true);
         self.note_read(entry);
         self.hits.set(self.hits.get().wrapping_add(1));
@@ -93,9 +93,13 @@ impl PageCache {
     /// Caches a page and prevents its eviction until a matching [`PageCache::unpin`].
     pub(crate) fn pin(&mut self, id: PageId, page: Page) {
         let place = self.enter(id, page, true);
-        let entry = self.entries[place].as_mut().expect("just entered");
+        let entry = self.entries[place]
+            .as_mut()
+            .expect("the entry was just inserted");
         entry.pins += 1;
-        let entry = self.entries[place].as_ref().expect("just entered");
+        let entry = self.entries[place]
+            .as_ref()
+            .expect("the entry was just inserted");
         self.note_read(entry);
         self.shrink();
     }
@@ -107,7 +111,7 @@ impl PageCache {
         };
         let entry = self.entries[place]
             .as_mut()
-            .expect("a place leads to an entry");
+            .expect("an indexed slot holds an entry");
         entry.pins = entry.pins.saturating_sub(1);
         self.shrink();
     }

@@ -27,10 +27,11 @@ const JOINED: document::Kind = document::Kind {
 pub const SPLIT: &str = "SPLIT";
 
 /// What the operator is told about [`SPLIT`].
-pub const SPLIT_ADVICE: &str = "this member began a cluster of its own, but other members expect \
-    it in theirs: it has lost its data or was restored alone; to rejoin them, delete the data \
-    directory and start with --initial-cluster-state existing; to keep this data and give up \
-    theirs, stop them for good and start this one with --force-new-cluster";
+pub const SPLIT_ADVICE: &str = "\
+    this member bootstrapped a new cluster, but other members expect it in theirs: it \
+    has lost its data or was restored alone; to rejoin them, delete the data directory \
+    and start with --initial-cluster-state existing; to keep this data and discard \
+    theirs, stop them permanently and start this one with --force-new-cluster";
 
 /// How a member with the wrong data gets that of its cluster.
 pub const REJOIN_ADVICE: &str = "to rejoin them, delete the data directory and start with \
@@ -80,7 +81,7 @@ pub(crate) async fn joined<D: Disk>(disk: &D) -> Result<Option<Members>, Fault> 
     let members = codec::read_members(JOINED.decode(JOINING, &image)?.to_vec().into());
     members
         .map(Some)
-        .ok_or_else(|| Fault::corrupt(JOINING, 0, "the members"))
+        .ok_or_else(|| Fault::corrupt(JOINING, 0, "invalid membership"))
 }
 
 /// Durably removes a marker. Call only once the work it guards is durable.

@@ -55,13 +55,13 @@ impl NodeState {
             Meta::Grant { id, ttl_s } => {
                 self.granting.remove(&id);
                 if let Err(error) = self.leases.grant(LeaseId(id), ttl_s, now_ns) {
-                    tracing::debug!(lease = id, %error, "a grant was replayed");
+                    tracing::debug!(lease = id, %error, "ignoring replayed lease grant");
                 }
             }
             Meta::Revoke { id } => {
                 self.revoking.remove(&id);
                 if let Err(error) = self.leases.revoke(LeaseId(id)) {
-                    tracing::debug!(lease = id, %error, "a revoke was replayed");
+                    tracing::debug!(lease = id, %error, "ignoring replayed lease revoke");
                 }
             }
             Meta::Compact { revision } => self.compacted = self.compacted.max(revision),
@@ -111,7 +111,7 @@ impl NodeState {
         let mut next = || {
             let word = bytes.get(at..at + 8).and_then(|word| word.try_into().ok());
             at += 8;
-            let cut = || broken(format!("cut at byte {at}"));
+            let cut = || broken(format!("truncated at byte {at}"));
             word.map(u64::from_le_bytes).ok_or_else(cut)
         };
         let compacted = next()? as i64;
@@ -120,10 +120,12 @@ impl NodeState {
             let (member, kind) = (next()?, next()?);
             let kind = match u8::try_from(kind) {
                 Ok(kind @ (ALARM_NO_SPACE | ALARM_CORRUPT)) => kind,
-                _ => return Err(broken(format!("unknown kind {kind} of an alarm"))),
+                _ => return Err(broken(format!("unknown alarm type {kind}"))),
             };
             if !alarms.insert((member, kind)) {
-                return Err(broken(format!("two alarms {kind} of member {member:x}")));
+                return Err(broken(format!(
+                    "duplicate alarm {kind} of member {member:x}"
+                )));
             }
         }
         let accounts_end = usize::try_from(next()?)
@@ -132,7 +134,7 @@ impl NodeState {
         let saved = accounts_end.and_then(|end| bytes.get(at..end));
         let (accounts, logins) = saved
             .and_then(Accounts::decode)
-            .ok_or_else(|| broken("users and roles".to_owned()))?;
+            .ok_or_else(|| broken("invalid users and roles".to_owned()))?;
         let rest = accounts_end.and_then(|end| bytes.get(end..));
         let leases = Table::decode(rest.unwrap_or_default(), ttl_min_s)?;
         Ok(Self {

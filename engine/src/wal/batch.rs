@@ -271,7 +271,7 @@ impl<F: DiskFile> State<F> {
         let (Some(Work::Frames(chunk)), Some(segment)) =
             (self.queue.back_mut(), self.segments.back())
         else {
-            return Err(WalError::Misuse("the log made no room for a frame"));
+            return Err(WalError::Misuse("no space was reserved for the frame"));
         };
         let lsn = self.next_lsn;
         let link = FramePosition {

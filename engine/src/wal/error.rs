@@ -29,8 +29,8 @@ pub enum WalError {
     },
     /// A lane ends before a frame that was durable when a checkpoint was made.
     #[error(
-        "{file}: lost or cut at offset {offset}: the log ends with frame {found}, \
-         and the checkpoint knows that frame {known} was durable"
+        "{file}: missing or truncated at offset {offset}: the log ends with frame \
+         {found}, but the checkpoint records frame {known} as durable"
     )]
     EndsEarly {
         /// The segment that the frame was in.
@@ -72,9 +72,9 @@ pub enum WalError {
     #[error("no space is left for the log")]
     NoSpace,
     /// The queue is full and the frame was not added. Retry once some writes have completed.
-    #[error("too much is queued for the log")]
+    #[error("the WAL write queue is full")]
     Busy,
-    #[error("a log entry of {len} bytes is larger than {max}, the most a segment takes")]
+    #[error("a log entry of {len} bytes exceeds the segment limit of {max}")]
     TooLarge { len: u64, max: u64 },
     /// The frame was released, and its segment may have been recycled.
     #[error("log segment {0} was released")]
@@ -85,7 +85,7 @@ pub enum WalError {
     #[error("the log is stopped")]
     Stopped,
     /// The lane has segments already, but `create` was given no tail.
-    #[error("{0}: segments are there already")]
+    #[error("{0}: segments already exist")]
     Exists(Arc<str>),
     /// Invalid lane parameters, or a violated internal precondition.
     #[error("{0}")]

@@ -198,7 +198,7 @@ impl<D: Disk> Lane<D> {
     ///
     /// # Errors
     /// As for [`Lane::append`], except `Busy` and `NoSpace`.
-    pub async fn room(&self, len: usize) -> Result<(), WalError> {
+    pub async fn wait_for_space(&self, len: usize) -> Result<(), WalError> {
         let look = || match self.0.state.borrow().has_room(len) {
             Err(WalError::Busy | WalError::NoSpace) => None,
             other => Some(other),
@@ -306,7 +306,7 @@ impl<D: Disk> Lane<D> {
     }
 
     /// Waits until all released segments are removed or recycled, or the lane cannot go on.
-    pub async fn let_go(&self) {
+    pub async fn wait_released(&self) {
         let look = || {
             let state = self.0.state.borrow();
             let is_done = !state.retiring && state.releasable().is_none() || self.is_stuck();
@@ -455,7 +455,7 @@ fn check(
         ),
         (
             era <= after.map_or(0, |tail| tail.era),
-            "an opening of the log must have a later era",
+            "a reopened log must have a later era",
         ),
         (
             after.is_some_and(|tail| tail.lane != lane),

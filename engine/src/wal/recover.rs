@@ -243,7 +243,7 @@ async fn open<D: Disk>(
             }
             // A segment is renamed into place only after it is fully written.
             if start.len() < HEADER_BYTES + HEAD_BYTES {
-                return corrupt(&path, start.len() as u64, "the file is cut short");
+                return corrupt(&path, start.len() as u64, "the file is truncated");
             }
             return Ok(None);
         }
@@ -258,11 +258,15 @@ async fn open<D: Disk>(
     if header.number < number {
         let first = start.get(HEADER_BYTES..).unwrap_or_default();
         if frame::segment_named(first) == number {
-            return corrupt(&path, 0, "the header is of an earlier use; frames follow");
+            return corrupt(
+                &path,
+                0,
+                "stale header of a recycled segment; frames follow",
+            );
         }
         return Ok(None);
     }
-    let len = file.len().await.io_context("find the length", &path)?;
+    let len = file.len().await.io_context("get the file size", &path)?;
     if len < header.bytes {
         return corrupt(&path, len, "the file is shorter than its header says");
     }
@@ -309,7 +313,7 @@ async fn read_segment<F: DiskFile>(
         file,
     } = begun;
     if header.era < tail.era {
-        return corrupt(path, 0, "the era is earlier than the segment's before");
+        return corrupt(path, 0, "the era is older than the previous segment's");
     }
     let segment = read_all(file, header, *seed)
         .await
@@ -373,7 +377,7 @@ fn check_end(
             corrupt(path, offset, what)
         }
         None if missing == Missing::Damaged => {
-            let what = "the frame is damaged; all of it was written";
+            let what = "the frame is damaged; it is complete, so this is not a torn write";
             corrupt(path, offset, what)
         }
         None => {
@@ -383,9 +387,9 @@ fn check_end(
                     file = path,
                     offset,
                     bytes,
-                    "the end of the log was being written when the server or the machine \
-                     stopped; it is cut off. None of it was acknowledged, if the disk has kept \
-                     what it said was durable: a sector that it lost at the very end looks the same"
+                    cause = "the server or machine stopped during a write",
+                    effect = "no acknowledged write is lost, unless the disk lost synced data",
+                    "truncating torn write at the end of the WAL"
                 );
             }
             Ok(())

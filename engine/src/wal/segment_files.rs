@@ -30,7 +30,7 @@ pub(super) async fn fill<D: Disk>(
     let new = names::filling(dir, number);
     none_if_missing(disk.remove(&new).await).io_context("remove", &new)?;
     let free = disk.free_bytes(dir).await;
-    let free = free.io_context("find the free space", dir)?;
+    let free = free.io_context("get the free space", dir)?;
     if free < options.segment_bytes.saturating_add(left_free) {
         return Err(WalError::NoSpace);
     }
@@ -92,7 +92,7 @@ pub(super) async fn take_over<D: Disk>(
             .open(&path, mode(options))
             .await
             .io_context("open", &path)?;
-        let bytes = file.len().await.io_context("find the length", &path)?;
+        let bytes = file.len().await.io_context("get the file size", &path)?;
         all_whole &= bytes == options.segment_bytes;
         ready.push((number, file));
     }

@@ -52,7 +52,8 @@ impl Hub {
     }
 
     /// When the next [`Hub::progress_tick`] is due, if any timer is set.
-    pub fn next_progress_ns(&self) -> Option<u64> {
+    #[cfg(test)]
+    pub(super) fn next_progress_ns(&self) -> Option<u64> {
         self.timers.first().map(|(due_ns, _)| *due_ns)
     }
 

@@ -98,9 +98,9 @@ impl BatchReader {
                 }))
             }
             TAG_AUTH => {
-                let after = self.i64("the revision before")?;
+                let after = self.i64("the preceding revision")?;
                 let len = self.u32("the length of an entry")?;
-                let meta = Meta::Auth(self.slice(len, "an entry about users and roles")?);
+                let meta = Meta::Auth(self.slice(len, "an auth record")?);
                 Ok(Some(Record::Meta { after, meta }))
             }
             TAG_FENCE => {
@@ -204,7 +204,7 @@ impl BatchReader {
     }
 
     fn read_meta(&mut self) -> Result<Record, Broken> {
-        let after = self.i64("the revision before")?;
+        let after = self.i64("the preceding revision")?;
         let [kind] = self.array("a kind")?;
         let a = self.i64("an operand")?;
         let b = self.i64("an operand")?;

@@ -43,7 +43,7 @@ pub enum CheckpointError {
     #[error("keys of a checkpoint are not in order")]
     Order,
     /// The index references a page file that does not exist.
-    #[error("page file {0} is named and not there")]
+    #[error("referenced page file {0} is missing")]
     NoFile(u32),
 }
 

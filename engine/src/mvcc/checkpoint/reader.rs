@@ -39,7 +39,7 @@ impl<D: Disk> IndexReader<D> {
         let path = index_path(head.generation, head.shard);
         let opened = disk.open(&path, OpenMode::READ).await;
         let file = opened.io_context("open", &path)?;
-        let len = file.len().await.io_context("find the length", &path)?;
+        let len = file.len().await.io_context("get the file size", &path)?;
         let mut reader = Self {
             file,
             path,
@@ -57,7 +57,7 @@ impl<D: Disk> IndexReader<D> {
         };
         if len != image.index_bytes {
             let wanted = image.index_bytes;
-            let what = format!("length of the file, the manifest says {wanted}");
+            let what = format!("file size mismatch: the manifest says {wanted}");
             return Err(Fault::corrupt(&reader.path, len, what).into());
         }
         reader.fill(INDEX_HEAD_BYTES).await?;
@@ -83,7 +83,7 @@ impl<D: Disk> IndexReader<D> {
         let chunk = &self.bytes[self.taken..self.taken + len];
         let checksum = head.check(chunk).map_err(|what| self.bad(what))?;
         if (head.number, head.previous) != (self.chunks, self.checksum) {
-            return Err(self.bad("a chunk is missing, doubled or of another file"));
+            return Err(self.bad("missing, duplicate or foreign chunk"));
         }
         self.checksum = checksum;
         self.chunks += 1;
@@ -116,15 +116,15 @@ impl<D: Disk> IndexReader<D> {
         count: u32,
         take: &mut impl FnMut(Key, Vec<Version>),
     ) -> Result<(), &'static str> {
-        const CUT: &str = "an entry of the chunk";
+        const CUT: &str = "invalid chunk entry";
         for _ in 0..count {
             let entry = take_entry(&mut bytes).ok_or(CUT)?;
             let (key, mut versions) = match self.open.take() {
                 Some((key, versions)) if *key == *entry.key => (key, versions),
-                Some(_) => return Err("a key that breaks off"),
+                Some(_) => return Err("incomplete key"),
                 None => {
                     if self.last.as_ref().is_some_and(|last| *entry.key <= **last) {
-                        return Err("order of the keys");
+                        return Err("keys out of order");
                     }
                     // The count is untrusted, so cap the allocation.
                     let room = entry.versions.min(bytes.len() as u64) as usize;
@@ -145,28 +145,28 @@ impl<D: Disk> IndexReader<D> {
         }
         match bytes {
             [] => Ok(()),
-            _ => Err("bytes behind the entries of the chunk"),
+            _ => Err("trailing bytes in chunk"),
         }
     }
 
     async fn end(&mut self, len: usize) -> Result<(), CheckpointError> {
         let payload = &self.bytes[self.taken + CHUNK_HEAD_BYTES..self.taken + len];
-        let footer = Footer::decode(payload).ok_or_else(|| self.bad("the footer"))?;
+        let footer = Footer::decode(payload).ok_or_else(|| self.bad("invalid footer"))?;
         if self.open.is_some() || (footer.keys, footer.versions) != (self.keys, self.versions) {
-            return Err(self.bad("counts of the footer"));
+            return Err(self.bad("footer count mismatch"));
         }
         if self.checksum != self.image.index_checksum {
-            return Err(self.bad("checksum of the file, the manifest says another"));
+            return Err(self.bad("file checksum does not match the manifest"));
         }
         self.taken += len;
         let at = self.offset + self.taken as u64;
         let padding = self.image.index_bytes.saturating_sub(at);
         if padding >= crate::limits::BLOCK_BYTES as u64 {
-            return Err(self.bad("bytes behind the footer"));
+            return Err(self.bad("trailing bytes after the footer"));
         }
         self.fill(padding as usize).await?;
         if self.bytes[self.taken..].iter().any(|&byte| byte != 0) {
-            return Err(self.bad("bytes behind the footer"));
+            return Err(self.bad("trailing bytes after the footer"));
         }
         self.footer = Some(footer);
         Ok(())

@@ -336,7 +336,7 @@ fn missing_duplicate_or_reordered_chunk_is_detected() {
             Err(error) => {
                 let named = error
                     .to_string()
-                    .contains("missing, doubled or of another file");
+                    .contains("missing, duplicate or foreign chunk");
                 assert!(name != "nothing changed" && named, "{name}: {error}");
             }
         }
@@ -387,7 +387,7 @@ fn bad_manifest_is_reported_and_deletes_nothing() {
         .run(load_manifest(&disk, identity()))
         .unwrap()
         .unwrap_err();
-    let expected = "checkpoint/MANIFEST: damaged at offset 32: checksum of the content";
+    let expected = "checkpoint/MANIFEST: damaged at offset 32: content checksum mismatch";
     assert_eq!(found.to_string(), expected);
     assert_eq!(found.class(), Class::Fatal);
     assert!(disk.flip_bit("checkpoint/MANIFEST", 60, 1));

@@ -116,7 +116,7 @@ impl<D: Disk> IndexWriter<D> {
     fn close_chunk(&mut self, kind: ChunkKind) {
         assert!(
             self.chunk.len() <= INDEX_CHUNK_BYTES_MAX,
-            "a chunk over its bound"
+            "chunk exceeds its size limit"
         );
         let head = ChunkHead {
             kind,

@@ -43,10 +43,10 @@ impl Builder {
     pub fn push(&mut self, key: Key, versions: Vec<Version>) -> Result<(), Error> {
         let last = self.ids.last().map(|&id| self.index.slab.key(id));
         if last.is_some_and(|last| last >= &*key) {
-            return Err(damaged("keys do not rise", &key));
+            return Err(damaged("keys out of order", &key));
         }
         if versions.is_empty() || !versions.is_sorted_by(|a, b| a.revision < b.revision) {
-            return Err(damaged("revisions of a key do not rise", &key));
+            return Err(damaged("revisions of a key out of order", &key));
         }
         if versions
             .iter()
@@ -84,7 +84,7 @@ impl Builder {
         for change in self.changes {
             if change.revision() <= last {
                 let key = self.index.slab.key(change.id);
-                return Err(damaged("two changes have one revision", key));
+                return Err(damaged("duplicate revision", key));
             }
             last = change.revision();
             history.push(change);

@@ -41,7 +41,10 @@ impl Index {
             key_bytes += key.len() as u64;
             versions += all.len() as u64;
             if all.is_empty() || !all.is_sorted_by(|a, b| a.revision < b.revision) {
-                wrong = Some(format!("versions of {} do not rise", key.escape_ascii()));
+                wrong = Some(format!(
+                    "versions of {} are out of order",
+                    key.escape_ascii()
+                ));
             }
             for version in all {
                 if let Value::Staged(bytes) = &version.value {
@@ -96,15 +99,12 @@ impl Index {
         let mut last = Revision::default();
         for change in self.history.iter_from(0) {
             if change.revision() <= last {
-                return Err(format!("the history falls at {:?}", change.revision()));
+                return Err(format!("history out of order at {:?}", change.revision()));
             }
             last = change.revision();
             let found = self.slab[change.id].version_of(change.revision());
             if found.is_none() && change.main > self.compacted {
-                return Err(format!(
-                    "the history names {:?}, which is gone",
-                    change.revision()
-                ));
+                return Err(format!("history refers to missing {:?}", change.revision()));
             }
             if self.is_swept() && change.main < self.compacted {
                 return Err(format!("{:?} was not swept", change.revision()));

@@ -103,7 +103,7 @@ impl Index {
     /// # Panics
     /// If `version.revision` is not greater than every revision in the index.
     pub fn stage(&mut self, key: &[u8], version: Version) {
-        assert!(self.newest < version.revision, "revisions must rise");
+        assert!(self.newest < version.revision, "revisions must increase");
         self.newest = version.revision;
         self.versions += 1;
         self.record_bytes += record_bytes(key.len(), &version);
@@ -199,7 +199,10 @@ impl Index {
     /// Drops every version above `rev`, to roll back to the settled prefix when an epoch ends.
     /// `rev` must not be below the compaction revision. Returns the affected keys.
     pub fn drop_above(&mut self, rev: i64) -> Vec<Key> {
-        debug_assert!(rev >= self.compacted, "what is compacted was settled");
+        debug_assert!(
+            rev >= self.compacted,
+            "only settled revisions are compacted"
+        );
         let mut keys = Vec::new();
         self.staging.drop_above(rev);
         while self.history.back().is_some_and(|change| change.main > rev) {

@@ -48,7 +48,9 @@ fn log_once(fault: &Fault) {
         if logged.len() < LOGGED_MAX && logged.insert(what.clone()) {
             tracing::error!(
                 what,
-                "data is damaged: what it held is refused; restore it from a snapshot"
+                remedy = "replace this member; without a healthy majority, restore from \
+                          a snapshot",
+                "corrupt data page; reads of it fail"
             );
         }
     });

@@ -192,7 +192,7 @@ async fn check_file<D: Disk>(disk: &D, dir: &str, image: &FileImage) -> Result<(
     let Some(file) = opened.io_context("open", &path)? else {
         return Err(Fault::corrupt(&path, 0, "the file is missing"));
     };
-    let len = file.len().await.io_context("find the length", &path)?;
+    let len = file.len().await.io_context("get the file size", &path)?;
     let sealed = u64::from(image.blocks) * BLOCK_BYTES as u64;
     if len < sealed {
         let what = format!("the file ends before its {sealed} sealed bytes");

@@ -125,7 +125,7 @@ impl<D: Disk> Inner<D> {
             let known = files.get(&file).ok_or(PageError::Gone { file })?;
             if page.block >= known.image.blocks {
                 let offset = self.place(page).offset();
-                let what = "a page behind the sealed part of its file";
+                let what = "page is beyond the sealed part of its file";
                 return Err(PageError::corrupt(&self.path(file), offset, what));
             }
             if let Some(handle) = &known.handle {

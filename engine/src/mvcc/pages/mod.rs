@@ -180,8 +180,9 @@ impl<D: Disk> Pages<D> {
         }
     }
 
-    /// The whole record at `slot` if its page is in memory, for checks and for rewriting.
-    pub fn peek_record(&self, slot: &PageSlot) -> Option<SealRecord> {
+    /// The whole record at `slot` if its page is in memory.
+    #[cfg(test)]
+    pub(crate) fn peek_record(&self, slot: &PageSlot) -> Option<SealRecord> {
         let cache = self.inner.cache.borrow();
         let record = rewrite::record_of(cache.get(slot.page)?, slot.slot);
         if record.is_none() {

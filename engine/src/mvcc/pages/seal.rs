@@ -224,7 +224,7 @@ impl<D: Disk> Inner<D> {
         if writer.open.is_none() {
             self.begin_file(writer).await?;
         }
-        let open = writer.open.as_mut().expect("begun above");
+        let open = writer.open.as_mut().expect("initialized above");
         let page = PageId {
             file: open.number,
             block: open.next_block(),

@@ -19,7 +19,7 @@ impl CoreContext {
             Verdict::Unchanged | Verdict::Recovered { is_last: false } => {}
             Verdict::NeedsCheckpoint => self.ask_checkpoint(),
             Verdict::Recovered { is_last: true } => {
-                tracing::info!("there is room on the disk again");
+                tracing::info!("disk space is available again");
             }
             Verdict::Full { is_first } => {
                 self.raise_no_space();
@@ -35,12 +35,16 @@ impl CoreContext {
         match self.is_alone() {
             false => tracing::error!(
                 %what,
-                "the disk is full: another member should lead, and this one falls behind; make room"
+                effect = "this member gives up leadership and falls behind",
+                remedy = "free disk space",
+                "the disk is full"
             ),
             true => tracing::error!(
                 %what,
-                "the disk is full: puts are refused; make room, or delete keys, compact and \
-                 defragment, then disarm the NOSPACE alarm"
+                effect = "puts are refused",
+                remedy = "free disk space, or delete keys, compact and defragment; then \
+                          disarm the NOSPACE alarm",
+                "the disk is full"
             ),
         }
     }

@@ -122,7 +122,7 @@ impl CoreContext {
                 let accounts = Arc::make_mut(&mut state.accounts);
                 accounts.number = number;
                 if let Err(error) = accounts.apply(&change) {
-                    tracing::error!(%error, "a change of users or roles was logged that cannot be");
+                    tracing::error!(%error, "failed to apply auth change");
                 }
                 // Invalidate tokens first: peers trust this node's authentication at the new
                 // revision.
@@ -141,7 +141,7 @@ impl CoreContext {
                 }
                 published.set_logins(login.number);
             }
-            None => tracing::error!("an entry about users and roles makes no sense"),
+            None => tracing::error!("failed to decode auth record"),
         }
     }
 

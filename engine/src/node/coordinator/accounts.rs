@@ -1,5 +1,5 @@
 //! User changes, role changes and logins, handled by the leader's core 0. They are replicated
-//! through group 0's log and take effect on every node once committed (`core/metas.rs`).
+//! through group 0's log and take effect on every node once committed (`context/metas.rs`).
 
 use crate::auth::{Accounts, Change, LogIn, NAME_BYTES_MAX, Record};
 use crate::env::Env;

@@ -31,7 +31,7 @@ impl<E: Env> Coordinator<E> {
             return false;
         }
         space.is_yielding.set(true);
-        tracing::warn!("the disk is full: another member may lead");
+        tracing::warn!("the disk is full; transferring leadership");
         let yielded = self.do_transfer(0).await.is_ok();
         space.is_yielding.set(false);
         if yielded {

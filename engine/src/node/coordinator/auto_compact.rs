@@ -129,7 +129,7 @@ impl<E: Env> Coordinator<E> {
             {
                 match self.auto_compact(at).await {
                     Ok(_) | Err(Error::Compacted) => {
-                        tracing::info!(revision = at, "compacted by --auto-compaction-retention");
+                        tracing::info!(revision = at, "auto compaction completed");
                         compactor.done(at, now());
                     }
                     Err(error) => tracing::warn!(revision = at, %error, "auto compaction failed"),

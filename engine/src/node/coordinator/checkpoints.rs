@@ -86,7 +86,7 @@ impl<E: Env> Coordinator<E> {
             let made = self.checkpoint_now().await;
             self.note_tried(began_ns, &made);
             if let Err(error) = made {
-                tracing::warn!(%error, "a checkpoint was not made; the former one stays");
+                tracing::warn!(%error, "checkpoint failed; keeping the previous one");
             }
         }
     }
@@ -141,8 +141,8 @@ impl<E: Env> Coordinator<E> {
         made
     }
 
-    /// Makes one attempt for [`Coordinator::checkpoint_now`] in the currently free space. Removes the
-    /// partial files if it runs out.
+    /// Makes one attempt for [`Coordinator::checkpoint_now`] in the currently free space. Removes
+    /// the partial files if it runs out.
     async fn try_checkpoint(&self, state: &mut Checkpoints) -> Result<(), Error> {
         let made = self.make_checkpoint(state).await;
         if made == Err(Error::NoSpace) {

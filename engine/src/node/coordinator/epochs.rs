@@ -93,8 +93,8 @@ impl<E: Env> Coordinator<E> {
                 Ok(()) => return,
                 Err(error) => return self.context.stop(&error),
             },
-            Ok(Ok(Some(better))) => (Some(better), "it could not complete its logs in time"),
-            Ok(Err(_)) => (None, "it could not win the election for every log"),
+            Ok(Ok(Some(better))) => (Some(better), "timed out catching up on shard logs"),
+            Ok(Err(_)) => (None, "failed to win the election in every shard"),
         };
         self.epochs.failed_takeovers.update(|count| count + 1);
         self.give_up(term, to, why.to_owned()).await;
@@ -151,7 +151,12 @@ impl<E: Env> Coordinator<E> {
             self.context
                 .status
                 .set_fail_over_ms(silence_ms.unwrap_or(0));
-            tracing::info!(revision, epoch, silence_ms, "this node leads every group");
+            tracing::info!(
+                revision,
+                epoch,
+                silence_ms,
+                "leader is ready to accept writes"
+            );
             self.notify_leader_change();
             E::spawn(self.clone().complete_changes(term));
         }
@@ -175,7 +180,11 @@ impl<E: Env> Coordinator<E> {
                 tracing::warn!(
                     %error,
                     peer_urls = ?self.about.peer.peer_urls,
-                    "this node waits for a quorum of the members; they have to reach it, too"
+                    remedy = "start a majority of the voters and check that they reach \
+                              each other's peer URLs; members that lost their data \
+                              cannot vote, so if a majority did, use \
+                              --force-new-cluster or restore from a snapshot",
+                    "waiting for a quorum"
                 );
             }
         }
@@ -191,12 +200,12 @@ impl<E: Env> Coordinator<E> {
             self.propagate_compaction(compacted, false).await?;
             spread = compacted;
         }
+        self.log_membership();
         context.status.set_ready();
         context.log_active_alarms();
         if context.space.is_reserve_released() {
             if let Err(error) = self.checkpoint_now().await {
-                let what = "the disk was full at the start, and a checkpoint was not made";
-                tracing::warn!(%error, "{what}");
+                tracing::warn!(%error, "checkpoint failed after starting on a full disk");
             }
         } else {
             // Allocate the reserve before clients can fill the disk.

@@ -126,27 +126,30 @@ impl<E: Env> Coordinator<E> {
 
     /// Fetches a member's checkpoint, removing the partial files on failure.
     async fn copy_or_clear(&self, from: u64) -> Result<(), FetchError> {
-        let from_name = format!("{from:x}");
+        let (from_id, from_name) = (format!("{from:x}"), self.member_name(from));
         tracing::warn!(
-            from = from_name,
-            "this member lacks what no log has any more: it copies a checkpoint"
+            from = from_id,
+            from_name,
+            "required log entries were purged; fetching checkpoint"
         );
         self.context.counts.is_installing.set(true);
         let copied = self.copy_and_count(from).await;
         self.context.counts.is_installing.set(copied.is_ok());
         match copied {
             Ok(settled) => {
-                tracing::warn!(
-                    settled,
-                    "the checkpoint is copied: the node starts again with it"
-                );
+                tracing::warn!(settled, "checkpoint fetched; restarting to install it");
                 Ok(())
             }
             Err(error) => {
-                tracing::warn!(from = from_name, %error, "no checkpoint was copied");
+                tracing::warn!(
+                    from = from_id,
+                    from_name,
+                    %error,
+                    "failed to fetch checkpoint"
+                );
                 // Free the disk space.
                 if let Err(fault) = adopt::clear(&self.disk, self.context.shards).await {
-                    tracing::warn!(%fault, "what was copied of it stays");
+                    tracing::warn!(error = %fault, "failed to remove partial checkpoint");
                 }
                 Err(error)
             }
@@ -324,7 +327,7 @@ impl<E: Env> Coordinator<E> {
         let signer = index.finish().await?;
         let (came, checksum) = signer.checksums();
         let footer = signer.footer.filter(|_| came == image.index_checksum);
-        let footer = footer.ok_or_else(|| Fault::corrupt(&path, 0, "checksum of the file"))?;
+        let footer = footer.ok_or_else(|| Fault::corrupt(&path, 0, "file checksum mismatch"))?;
         named.insert(path);
         let paths = footer
             .files
@@ -378,7 +381,7 @@ impl<E: Env> Coordinator<E> {
         fetched?;
         match have == bytes {
             true => Ok(()),
-            false => Err(Fault::corrupt(&path, have, "the file breaks off").into()),
+            false => Err(Fault::corrupt(&path, have, "unexpected end of file").into()),
         }
     }
 

@@ -62,13 +62,13 @@ impl<E: Env> Coordinator<E> {
         if told.values().any(|told| told.has_begun) {
             if told.values().any(|told| told.has_served) && !self.about.joins_existing {
                 return Err(Error::Identity(format!(
-                    "the data directory is new, and member {:x} has served in cluster {:x} before: \
-                     the others count on what it had; put its data back, or start it with \
-                     --initial-cluster-state existing to have it copy the data of the others",
+                    "the data directory is empty, but member {:x} has served in cluster \
+                     {:x} before; put its data back, or start it with \
+                     --initial-cluster-state existing to copy the data from its peers",
                     self.about.member, self.about.cluster
                 )));
             }
-            tracing::info!("the cluster has begun: this member votes when it has caught up");
+            tracing::info!("joining existing cluster; not voting until caught up");
             let barriers = self.ask_for_admission().await?;
             let logs = self.shards.all().zip(barriers);
             try_join_all(logs.map(|(shard, at)| self.shards.ask(shard, Rejoin(at)))).await?;
@@ -106,8 +106,9 @@ impl<E: Env> Coordinator<E> {
             }
             if waits && is_late && !std::mem::replace(&mut is_warned, true) {
                 tracing::warn!(
-                    "no member that can be reached says that the cluster has begun: this one waits \
-                     until one does, as --initial-cluster-state existing asks for"
+                    cause = "--initial-cluster-state is existing, and no reachable peer has data",
+                    remedy = "start a member that has data, or restore from a snapshot",
+                    "waiting for a member of the existing cluster"
                 );
             }
         }

@@ -107,7 +107,10 @@ impl<E: Env> Coordinator<E> {
             }
             let confirmed = self.group.confirmed_at().unwrap_or_default();
             if confirmed.max(patient_since).elapsed() > timing.election() {
-                self.step_down(term, "no majority of the members answered in time");
+                self.step_down(
+                    term,
+                    "no response from a quorum within the election timeout",
+                );
                 self.resign(term);
             }
         }
@@ -157,8 +160,8 @@ impl<E: Env> Coordinator<E> {
         let (ballot, won) = (self.group.ballot(), self.group.led_term());
         if let Some(term) = self.own_term().filter(|term| won != Some(*term)) {
             let why = match leadership.asked.get() {
-                Some(member) => format!("it asked the member {member:x} to"),
-                None => "another member stands for a later term".to_owned(),
+                Some(member) => format!("leadership transfer to member {member:x}"),
+                None => "another member has a higher term".to_owned(),
             };
             self.step_down(term, &why);
         }
@@ -179,19 +182,33 @@ impl<E: Env> Coordinator<E> {
         if (term, leader) == (status.term(), status.leader()) {
             return;
         }
+        let previous = status.leader();
         status.set_leader(term, leader);
         if let Some(term) = begins {
             leadership.last_reign.set(term);
             leadership.asked.set(None);
             status.set_reign(Some(term));
-            let (leader, why) = (format!("{leader:x}"), self.election_reason());
-            tracing::info!(term, leader, why, "this node won the election");
+            tracing::info!(
+                term,
+                leader = format!("{leader:x}"),
+                leader_name = self.member_name(leader),
+                cause = self.election_reason(),
+                "elected leader"
+            );
             E::spawn(self.clone().lead(term));
         } else if leader != 0 {
             tracing::info!(
                 term,
                 leader = format!("{leader:x}"),
-                "this node follows a leader"
+                leader_name = self.member_name(leader),
+                "following new leader"
+            );
+        } else if previous != 0 {
+            tracing::info!(
+                term,
+                leader = format!("{previous:x}"),
+                leader_name = self.member_name(previous),
+                "lost leader"
             );
         }
         if leader != 0 && !leadership.is_format_raised.replace(true) {
@@ -217,9 +234,9 @@ impl<E: Env> Coordinator<E> {
 
     fn election_reason(&self) -> String {
         match (self.group.asked_by(), self.silence_ms()) {
-            (Some(leader), _) => format!("the leader {leader:x} asked it to"),
-            (None, Some(ms)) => format!("no leader was heard for {ms} ms"),
-            (None, None) => "it has heard of no leader since it was started".to_owned(),
+            (Some(leader), _) => format!("leadership transfer from member {leader:x}"),
+            (None, Some(ms)) => format!("no leader heartbeat for {ms} ms"),
+            (None, None) => "no leader since startup".to_owned(),
         }
     }
 
@@ -252,7 +269,7 @@ impl<E: Env> Coordinator<E> {
         state.leases.demote();
         state.granting.clear();
         state.revoking.clear();
-        tracing::warn!(why, "this node leads no more");
+        tracing::warn!(term, cause = why, "stepped down as leader");
         for core in self.context.all_cores() {
             self.context.notify_core(core, EndLeadership);
         }

@@ -44,6 +44,8 @@ pub(super) struct Roster {
     last_reported: RefCell<BTreeMap<u64, Peer>>,
     /// This member's attributes are in the replicated log.
     is_published: Cell<bool>,
+    /// The committed membership when changes were last logged.
+    last_logged: RefCell<Option<Arc<Members>>>,
 }
 
 impl Roster {
@@ -94,10 +96,55 @@ impl<E: Env> Coordinator<E> {
         }
     }
 
-    /// Task that passes each change of the view on to all cores.
+    /// The name of `member`, or an empty string if it is not known.
+    pub(super) fn member_name(&self, member: u64) -> String {
+        if member == self.about.member {
+            return self.about.peer.name.clone();
+        }
+        let members = self.context.members();
+        let name = members.peers.get(&member).map(|peer| peer.name.clone());
+        name.unwrap_or_default()
+    }
+
+    /// Logs the changes committed since the last call. Those before this member is ready are
+    /// replayed history and are skipped.
+    fn log_committed_changes(&self) {
+        let after = self.membership().committed;
+        if let Some(before) = self.roster.last_logged.replace(Some(after.clone()))
+            && before.version != after.version
+            && self.context.status.is_ready()
+        {
+            let completed = |members: &Members| members.clone().completed();
+            log_changes(&completed(&before), &completed(&after));
+        }
+    }
+
+    /// Logs the members that later changes start from. Call just before this member is ready.
+    pub(super) fn log_membership(&self) {
+        self.log_committed_changes();
+        if self.context.is_alone() {
+            return;
+        }
+        let members = self.known_members();
+        for (id, peer) in &members.peers {
+            tracing::info!(
+                member = format!("{id:x}"),
+                member_name = peer.name,
+                peer_urls = peer.peer_urls.join(","),
+                is_learner = members.is_learner(*id),
+                "cluster member at startup"
+            );
+        }
+    }
+
+    /// Task that logs each change of the members, and passes each change of the view to all cores.
     pub(super) async fn update_cores(self: Rc<Self>) {
         let (context, roster) = (&self.context, &self.roster);
-        let is_due = || Some(self.view()).filter(|view| *view != *context.members());
+        let is_due = || {
+            // A commit leaves the view unchanged if a peer has already sent that membership.
+            self.log_committed_changes();
+            Some(self.view()).filter(|view| *view != *context.members())
+        };
         loop {
             let view = Arc::new(self.group.log().changed().until(is_due).await);
             if let Err(error) = view.check_level(context.level) {
@@ -111,7 +158,6 @@ impl<E: Env> Coordinator<E> {
             if view.removed.contains(&self.about.member) {
                 return context.stop(&Error::Removed);
             }
-            log_change(&before, &view);
             if !gone.is_empty() {
                 // Let the notice go out before the cores close the connections.
                 E::sleep(context.timing.heartbeat()).await;
@@ -259,7 +305,7 @@ impl<E: Env> Coordinator<E> {
         self.context.peers.send(member, message);
     }
 
-    /// See [`Core::receive_introduction`](crate::node::core::Core::receive_introduction).
+    /// See `Cluster::receive_introduction`.
     pub(crate) fn on_introduction(&self, members: Members) {
         let is_kin = match self
             .context
@@ -287,20 +333,38 @@ impl<E: Env> Coordinator<E> {
     }
 }
 
-fn log_change(before: &Members, after: &Members) {
-    if before.voters == after.voters && before.peers.keys().eq(after.peers.keys()) {
-        return;
+/// Logs what differs between two committed memberships, one line for each change of a member.
+fn log_changes(before: &Members, after: &Members) {
+    macro_rules! log_member {
+        ($members:expr, $id:expr, $peer:expr, $message:literal) => {
+            tracing::info!(
+                member = format!("{:x}", $id),
+                member_name = $peer.name,
+                peer_urls = $peer.peer_urls.join(","),
+                client_urls = $peer.client_urls.join(","),
+                is_learner = $members.is_learner(*$id),
+                $message
+            )
+        };
     }
-    let voters = after.last_voters();
-    let learners = after.peers.keys().filter(|id| !voters.contains(id));
-    let learners: Vec<String> = learners.map(|id| format!("{id:x}")).collect();
-    let voters: Vec<String> = voters.iter().map(|id| format!("{id:x}")).collect();
-    let (version, joint) = (after.version, after.is_joint());
-    tracing::info!(
-        version,
-        ?voters,
-        ?learners,
-        joint,
-        "the members have changed"
-    );
+    for (id, peer) in &before.peers {
+        if !after.peers.contains_key(id) {
+            log_member!(before, id, peer, "member removed");
+        }
+    }
+    for (id, peer) in &after.peers {
+        let Some(old) = before.peers.get(id) else {
+            log_member!(after, id, peer, "member added");
+            continue;
+        };
+        if before.is_learner(*id) && !after.is_learner(*id) {
+            log_member!(after, id, peer, "member promoted");
+        }
+        if old.peer_urls != peer.peer_urls {
+            log_member!(after, id, peer, "member peer URLs updated");
+        }
+        if old.name != peer.name || old.client_urls != peer.client_urls {
+            log_member!(after, id, peer, "member name or client URLs updated");
+        }
+    }
 }

@@ -385,7 +385,7 @@ impl<E: Env> Coordinator<E> {
     async fn follow_one_compaction(&self, revision: i64) {
         self.keep_hash(hashes::before_compaction(&self.shards, revision).await);
         if let Err(error) = self.propagate_compaction(revision, false).await {
-            tracing::debug!(%error, revision, "a compaction was not carried out");
+            tracing::debug!(%error, revision, "compaction failed");
         }
     }
 }

@@ -131,7 +131,7 @@ impl<E: Env> Coordinator<E> {
         }
     }
 
-    /// One attempt of [`Core::find_leader_revision`]. Also waits until group 0 reaches the leader's
+    /// One attempt of [`Self::find_leader_revision`]. Also waits until group 0 reaches the leader's
     /// commit index, so that changes without a revision are visible.
     async fn try_leader_revision(self: &Rc<Self>) -> Option<i64> {
         let leadership = &self.leadership;

@@ -93,7 +93,7 @@ impl<E: Env> Coordinator<E> {
             until > now
         };
         if !is_held && let Err(error) = self.checkpoint_now().await {
-            tracing::warn!(%error, "the former checkpoint is sent to another member");
+            tracing::warn!(%error, "checkpoint failed; sending the previous one to the peer");
         }
     }
 
@@ -122,7 +122,7 @@ impl<E: Env> Coordinator<E> {
         match read.await {
             Ok(bytes) => (in_force, bytes),
             Err(error) => {
-                tracing::warn!(path, %error, "a part of the checkpoint cannot be sent");
+                tracing::warn!(path, %error, "failed to send checkpoint chunk");
                 (0, Bytes::new())
             }
         }

@@ -25,10 +25,10 @@ type Found = (i64, i64, u64, u64);
 pub(super) struct Space<D: Disk> {
     pub(super) reserve: Reserve<D>,
     /// Shortage of space for the reserve.
-    pub(super) reserve_lack: SpaceShortage,
+    pub(super) reserve_shortage: SpaceShortage,
     /// The state after the last checkpoint on a full disk.
     tried: Cell<Option<Found>>,
-    pub(super) rests_until_ns: Cell<u64>,
+    pub(super) backoff_until_ns: Cell<u64>,
     /// A leadership transfer caused by a full disk is in progress.
     pub(super) is_yielding: Cell<bool>,
     /// No further such transfer starts before this time.
@@ -39,9 +39,9 @@ impl<D: Disk> Space<D> {
     pub fn new(reserve: Reserve<D>) -> Self {
         Self {
             reserve,
-            reserve_lack: SpaceShortage::default(),
+            reserve_shortage: SpaceShortage::default(),
             tried: Cell::new(None),
-            rests_until_ns: Cell::new(0),
+            backoff_until_ns: Cell::new(0),
             is_yielding: Cell::new(false),
             keeps_lead_until_ns: Cell::new(0),
         }
@@ -62,7 +62,7 @@ impl<E: Env> Coordinator<E> {
             let is_free = state.is_some_and(|state| state.held_until_ns <= now);
             is_free && obsolete > space.slack_bytes()
         };
-        is_due && now >= self.space.rests_until_ns.get()
+        is_due && now >= self.space.backoff_until_ns.get()
     }
 
     fn found(&self) -> Found {
@@ -74,11 +74,11 @@ impl<E: Env> Coordinator<E> {
     /// Records a checkpoint's outcome and sets the delay before the next attempt.
     pub(crate) fn note_tried(&self, began_ns: u64, made: &Result<(), Error>) {
         let now = self.context.clock.now_ns();
-        let rest = match made {
+        let backoff_ns = match made {
             Ok(()) => BACKOFF_FACTOR * now.saturating_sub(began_ns),
             Err(_) => FAILURE_BACKOFF_NS,
         };
-        self.space.rests_until_ns.set(now + rest);
+        self.space.backoff_until_ns.set(now + backoff_ns);
         self.space.tried.set(made.is_ok().then(|| self.found()));
     }
 
@@ -90,9 +90,9 @@ impl<E: Env> Coordinator<E> {
     /// Refills the disk reserve as far as space allows. The caller must hold the checkpoint lock.
     pub(crate) async fn refill_reserve(&self) {
         if let Some(is_complete) = self.space.reserve.refill(&self.limits).await {
-            let what = "the space kept back for checkpoints";
-            let lack = &self.space.reserve_lack;
-            self.context.record_space_check(lack, is_complete, what);
+            let what = "the checkpoint reserve";
+            let shortage = &self.space.reserve_shortage;
+            self.context.record_space_check(shortage, is_complete, what);
         }
     }
 

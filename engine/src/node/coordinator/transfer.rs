@@ -21,7 +21,11 @@ impl<E: Env> Coordinator<E> {
     /// requests get no response.
     pub(crate) fn abdicate(&self) {
         if let Some(to) = self.successor(&self.group.progress()) {
-            tracing::warn!(to = format!("{to:x}"), "another member is asked to lead");
+            tracing::warn!(
+                to = format!("{to:x}"),
+                to_name = self.member_name(to),
+                "transferring leadership before stopping"
+            );
             self.leadership.asked.set(Some(to));
             self.group.hand_over(to, true);
         }
@@ -29,7 +33,7 @@ impl<E: Env> Coordinator<E> {
 
     /// Handles a shard's report that this node cannot commit in its group.
     pub(crate) fn on_group_lost(self: &Rc<Self>, shard: ShardId, reign: u64) {
-        let why = format!("it cannot commit in the log of shard {shard}");
+        let why = format!("cannot commit to the log of shard {shard}");
         E::spawn(self.clone().give_up(reign, None, why));
     }
 

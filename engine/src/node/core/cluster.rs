@@ -43,7 +43,8 @@ impl<E: Env> Cluster<E> {
             .map(|members| *members)
     }
 
-    /// Linearizable form of [`Cluster::members`]: includes every change acknowledged before the call.
+    /// Linearizable form of [`Cluster::members`]: includes every change acknowledged before the
+    /// call.
     ///
     /// # Errors
     /// The node is stopping, there is no leader, or the leader did not respond.

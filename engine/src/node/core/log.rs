@@ -80,7 +80,7 @@ impl<E: Env> Log<E> {
         let all_known = self.release_known();
         let (lane, context) = (self.lane.clone(), self.context.clone());
         E::spawn(async move {
-            lane.let_go().await;
+            lane.wait_released().await;
             context.respond(responder, Ok(all_known.erase()));
         });
     }
@@ -164,7 +164,7 @@ impl<E: Env> Log<E> {
             // Also wake a shard under backpressure: its staged data may have settled, and nothing
             // else signals that.
             let upkeep = &shard.upkeep;
-            if upkeep.lack.is_noticed() || upkeep.has_backpressure() {
+            if upkeep.shortage.is_noticed() || upkeep.has_backpressure() {
                 upkeep.wake();
             }
             if upkeep.has_backpressure() || self.context.space.is_full() {

@@ -108,12 +108,12 @@ impl<E: Env> Watches<E> {
                     .with(|hub| hub.complete_job(id, events, through));
             }
             Err(error @ (Error::Damaged(_) | Error::Io(_) | Error::Internal(_))) => {
-                tracing::error!(%error, "the history of a watcher cannot be read");
+                tracing::error!(%error, "failed to read watch history");
                 let reason = error.to_string();
                 self.context.watching.with(|hub| hub.broken(id, &reason));
             }
             Err(error) => {
-                tracing::debug!(%error, "history for a watcher could not be read");
+                tracing::debug!(%error, "failed to read watch history");
                 self.context.watching.with(|hub| hub.failed(id));
                 if self.context.stopped().is_some() {
                     // Retrying cannot succeed once the node has stopped.

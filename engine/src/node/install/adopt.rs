@@ -109,10 +109,7 @@ async fn install<D: Disk>(disk: &D, superblock: &Superblock) -> Result<(), Check
     checkpoint::commit(disk, &manifest).await?;
     document::remove_leftover(disk, checkpoint::DIR, MANIFEST).await?;
     sync(disk, checkpoint::DIR).await?;
-    tracing::info!(
-        settled = manifest.settled,
-        "the checkpoint of another member is in force"
-    );
+    tracing::info!(settled = manifest.settled, "installed checkpoint from peer");
     Ok(())
 }
 

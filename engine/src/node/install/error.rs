@@ -8,15 +8,15 @@ use crate::mvcc::checkpoint::CheckpointError;
 /// Why a fetch failed. The peer's next `NeedsCheckpoint` triggers a retry.
 #[derive(Clone, Debug, ThisError, PartialEq, Eq)]
 pub(crate) enum FetchError {
-    #[error("the other member answers no more")]
+    #[error("peer stopped responding")]
     Silence,
-    #[error("it has made another one meanwhile")]
+    #[error("peer replaced its checkpoint")]
     Gone,
-    #[error("it cannot read its own")]
+    #[error("peer cannot read its checkpoint")]
     Unreadable,
-    #[error("it is of another cluster, or of another number of shards")]
+    #[error("checkpoint has a different cluster ID or shard count")]
     Foreign,
-    #[error("this member has all that is in it")]
+    #[error("checkpoint is not newer than the local data")]
     Known,
     #[error(transparent)]
     Fault(#[from] Fault),

@@ -66,7 +66,11 @@ impl<D: Disk, S: Rewriter> IncomingFile<D, S> {
     /// Fsyncs the file, which must be complete.
     pub async fn finish(self) -> Result<S, Fault> {
         if !self.received.is_empty() || !self.file.out.len().is_multiple_of(BLOCK_BYTES) {
-            return Err(Fault::corrupt(self.file.path(), 0, "the file breaks off"));
+            return Err(Fault::corrupt(
+                self.file.path(),
+                0,
+                "unexpected end of file",
+            ));
         }
         self.file.finish().await?;
         Ok(self.signer)
@@ -123,7 +127,7 @@ impl IndexRewriter {
         };
         if self.footer.is_some() {
             if from.iter().any(|byte| *byte != 0) {
-                return Err(bad("bytes behind the footer"));
+                return Err(bad("trailing bytes after the footer"));
             }
             to.extend_from_slice(from);
             return Ok(from.len());
@@ -134,7 +138,7 @@ impl IndexRewriter {
         let head = ChunkHead::read(from).map_err(bad)?;
         let len = CHUNK_HEAD_BYTES + head.payload_len as usize;
         if head.previous != came {
-            return Err(bad("a chunk is missing, doubled or of another file"));
+            return Err(bad("missing, duplicate or foreign chunk"));
         }
         let Some(chunk) = from.get(..len) else {
             return Ok(0);
@@ -142,7 +146,7 @@ impl IndexRewriter {
         let checksum = head.check(chunk).map_err(bad)?;
         let payload = &chunk[CHUNK_HEAD_BYTES..];
         if head.kind == ChunkKind::Footer {
-            let footer = Footer::decode(payload).ok_or_else(|| bad("the footer"))?;
+            let footer = Footer::decode(payload).ok_or_else(|| bad("invalid footer"))?;
             self.footer = Some(footer);
         }
         let own = ChunkHead {

@@ -252,7 +252,7 @@ impl<E: Env> Shard<E> {
                     shard.submit_again(before, request, responder);
                 }
                 Err(error) => {
-                    tracing::error!(%error, "a page cannot be read");
+                    tracing::error!(%error, "failed to read page");
                     shard.context.respond(responder, Err(error));
                 }
             }

@@ -53,9 +53,7 @@ impl<E: Env> Owner for GroupOwner<E> {
         if let Some(shard) = self.0.upgrade()
             && shard.context.order.is_open()
         {
-            tracing::warn!(
-                "the disk holds up what other members have written: one of them may lead"
-            );
+            tracing::warn!("leader disk is slow; transferring leadership");
             shard.context.hand_over();
         }
     }
@@ -84,7 +82,7 @@ impl<E: Env> Owner for GroupOwner<E> {
             return;
         };
         if shard.context.stopped().is_none() {
-            tracing::error!(group = shard.id.0, %error, "the group cannot go on");
+            tracing::error!(group = shard.id.0, %error, "raft group failed");
             let error = shard.upkeep.failed().unwrap_or(error);
             shard.context.stop(&error);
         }

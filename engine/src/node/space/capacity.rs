@@ -59,7 +59,7 @@ impl DiskCapacity {
         let log_taken = taken(disk, WAL_DIR).await?;
         let data_taken = taken(disk, pages::DIR).await?;
         let shared = disk.same_filesystem(WAL_DIR, pages::DIR).await;
-        let shared = shared.map_err(|e| Fault::io(WAL_DIR, "find the file system", &e))?;
+        let shared = shared.map_err(|e| Fault::io(WAL_DIR, "identify the file system", &e))?;
         let kept = reserve::len(disk).await?;
         let (log_taken, data_taken) = match shared {
             true => {
@@ -193,7 +193,7 @@ async fn taken<D: Disk>(disk: &D, dir: &str) -> Result<u64, Fault> {
                 Ok(file) => file.len().await,
                 Err(error) => Err(error),
             };
-            bytes += len.map_err(|e| Fault::io(&path, "find the length", &e))?;
+            bytes += len.map_err(|e| Fault::io(&path, "get the file size", &e))?;
         }
     }
     Ok(bytes)

@@ -193,5 +193,5 @@ pub(crate) async fn check_room_for_upgrade<D: Disk>(disk: &D, needed: u64) -> Re
 /// Bytes that are free for files in `dir`.
 async fn free_bytes<D: Disk>(disk: &D, dir: &str) -> Result<u64, Fault> {
     let free = disk.free_bytes(dir).await;
-    free.io_context("find the free space", dir)
+    free.io_context("get the free space", dir)
 }

@@ -74,7 +74,7 @@ impl<D: Disk> Reserve<D> {
         }
         let held = self.hold(wanted).await;
         if let (false, Err(fault)) = (self.is_faulty.replace(held.is_err()), &held) {
-            tracing::warn!(%fault, "no space can be kept back for a full disk");
+            tracing::warn!(error = %fault, "cannot allocate the disk reserve");
         }
         let missing = wanted.saturating_sub(*held.as_ref().unwrap_or(&0));
         space.reserve_shortfall.store(missing, SeqCst);
@@ -134,7 +134,7 @@ pub(super) async fn len<D: Disk>(disk: &D) -> Result<u64, Fault> {
         Err(error) => Err(error),
         Ok(file) => file.len().await,
     };
-    len.map_err(|e| Fault::io(NAME, "find the length", &e))
+    len.map_err(|e| Fault::io(NAME, "get the file size", &e))
 }
 
 /// Deletes the reserve file, if there is one.
@@ -161,7 +161,7 @@ pub(crate) async fn give_to_log<D: Disk>(
         space.log_stalls.fetch_add(1, SeqCst);
         space.reserve_shortfall.store(total, SeqCst);
         if let Err(fault) = spend(&disk).await {
-            tracing::warn!(%fault, "cannot release the disk reserve");
+            tracing::warn!(error = %fault, "cannot release the disk reserve");
         }
         // Asking for the free space makes the file system release the file's blocks.
         let _ = disk.free_bytes("").await;

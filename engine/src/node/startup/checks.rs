@@ -19,8 +19,8 @@ pub(crate) async fn check_no_restore<D: Disk>(disk: &D) -> Result<(), BootError>
         return Ok(());
     }
     let what = format!(
-        "{RESTORING}: a snapshot was being restored into this data directory, and that did not \
-         end; remove all that is in it, and restore again"
+        "{RESTORING}: a snapshot restore into this data directory did not finish; empty \
+         the directory and restore again"
     );
     Err(BootError::Broken(what))
 }
@@ -54,8 +54,8 @@ pub(crate) async fn check_is_new<D: Disk>(disk: &D) -> Result<(), BootError> {
         return Ok(());
     };
     let what = format!(
-        "{}: the file is missing, and there is data of a server in {found}; \
-         if --data-dir and --wal-dir are the ones that are meant, put the file back",
+        "{}: the file is missing, but {found} holds server data; check --data-dir and \
+         --wal-dir, or put the file back",
         superblock::NAME
     );
     Err(BootError::Broken(what))

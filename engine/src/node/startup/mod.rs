@@ -67,7 +67,7 @@ pub enum BootError {
     #[error("{0}")]
     Broken(String),
     /// Keys are sharded by a hash that this build does not support.
-    #[error("the data directory's keys are laid out by '{found}'; this build knows '{known}'")]
+    #[error("the data directory uses shard hash '{found}'; this build supports '{known}'")]
     UnknownHash {
         /// The hash named in the superblock.
         found: String,
@@ -162,8 +162,8 @@ pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeI
     if let (Some(manifest), true) = (&manifest, images.is_empty()) {
         // Every start creates a segment before it can write a checkpoint.
         let what = format!(
-            "{WAL_DIR}: the log is empty, and there is checkpoint {} of it; \
-             is --wal-dir the one that was given before?",
+            "{WAL_DIR}: the log is empty, but checkpoint {} exists; check that \
+             --wal-dir has not changed",
             manifest.generation
         );
         return Err(BootError::Broken(what));
@@ -226,8 +226,7 @@ async fn check_wal_is_there<D: Disk>(disk: &D) -> Result<(), BootError> {
     match disk.list(WAL_DIR).await {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             Err(BootError::Broken(format!(
-                "{WAL_DIR}: the log's directory is missing; \
-                 is --wal-dir the one that was given before?"
+                "{WAL_DIR}: the log's directory is missing; check that --wal-dir has not changed"
             )))
         }
         // Recovery reports any other error.
@@ -310,7 +309,7 @@ fn gather(images: Vec<LaneImage>, logs: &mut [GroupLog]) -> Result<(), BootError
         let group = frame.head.group;
         let Some(log) = logs.get_mut(group.0 as usize) else {
             let what = format!(
-                "{place}: frame {} of group {group}, which is not",
+                "{place}: frame {} belongs to unknown group {group}",
                 frame.lsn.0
             );
             return Err(BootError::Broken(what));
@@ -369,8 +368,7 @@ async fn check_checkpoint<D: Disk>(
     };
     let Some(found) = found else { return Ok(()) };
     let what = format!(
-        "{}: the file is missing or not the last one: {found} goes with a later checkpoint; \
-         put it back",
+        "{}: the file is missing or outdated: {found} belongs to a later checkpoint; put it back",
         checkpoint::manifest_path()
     );
     Err(BootError::Broken(what))
@@ -379,7 +377,7 @@ async fn check_checkpoint<D: Disk>(
 impl NodeImage {
     /// Splits the image among `cores` cores, of which the first `lanes` own shards.
     pub fn split(self, cores: u16, lanes: u16) -> Vec<CoreImage> {
-        assert!((1..=cores).contains(&lanes), "a log for some of the cores");
+        assert!((1..=cores).contains(&lanes), "lanes must be in 1..=cores");
         let mut images: Vec<CoreImage> = (0..cores)
             .map(|core| CoreImage {
                 core: CoreId(core),

@@ -78,7 +78,7 @@ pub async fn prepare<E: Env>(
         let disk = outside.disk.clone();
         let store = load::<E>(&disk, &superblock, manifest, id, &leases, options).await?;
         let floor = (base.settled, base.epoch);
-        let lane = lane.clone().expect("shards are dealt to cores with a log");
+        let lane = lane.clone().expect("a core with shards has a WAL lane");
         let shard = Shard::new(id, context.clone(), (disk, lane), identity, store, floor);
         let shard = Rc::new(shard);
         open_group(&shard, log, &cluster, base, options).await?;

@@ -172,13 +172,16 @@ impl<D: Disk> Restore<D> {
     pub async fn finish(mut self, end: &RestoreEnd) -> Result<(), BootError> {
         if end.revision < self.last.main || end.revision < 1 || end.compacted > end.revision {
             let what = format!(
-                "revision {} of a store whose last record is {} and whose compaction is {}",
+                "revision {} is inconsistent with last record {} and compacted revision {}",
                 end.revision, self.last.main, end.compacted
             );
             return Err(BootError::Broken(what));
         }
         if end.revision > i64::MAX - REVISIONS_LEFT_MIN {
-            let what = format!("revision {} is about to overflow; bump less", end.revision);
+            let what = format!(
+                "revision {} is about to overflow; use a smaller revision bump",
+                end.revision
+            );
             return Err(BootError::Broken(what));
         }
         let meta = node_state(end)?.encode();
@@ -396,7 +399,7 @@ fn check(record: &RestoreRecord, last: Revision) -> Result<(), BootError> {
     let Revision { main, sub } = record.revision;
     let bad = |what: &str| Err(BootError::Broken(format!("revision {main}.{sub}: {what}")));
     if record.revision <= last || main < 1 || sub < 0 {
-        return bad("revisions do not rise");
+        return bad("revisions out of order");
     }
     if main == i64::MAX || u32::try_from(sub).is_err() {
         return bad("out of bounds");
@@ -409,7 +412,7 @@ fn check(record: &RestoreRecord, last: Revision) -> Result<(), BootError> {
     }
     match &record.put {
         Some(put) if put.create_revision < 1 || put.create_revision > main || put.version < 1 => {
-            bad("create revision and version do not fit")
+            bad("inconsistent create revision and version")
         }
         _ => Ok(()),
     }
@@ -423,9 +426,7 @@ fn node_state(end: &RestoreEnd) -> Result<NodeState, BootError> {
     }
     for (member, kind) in &end.alarms {
         if !matches!(*kind, ALARM_NO_SPACE | ALARM_CORRUPT) {
-            return Err(BootError::Broken(format!(
-                "unknown kind {kind} of an alarm"
-            )));
+            return Err(BootError::Broken(format!("unknown alarm type {kind}")));
         }
         let (member, kind, on) = (*member, *kind, true);
         node_state.commit(Meta::Alarm { member, kind, on }, 0);

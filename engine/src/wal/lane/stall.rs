@@ -42,7 +42,7 @@ impl<D: Disk> Lane<D> {
             match attempt().await {
                 Err(error) if error.is_no_space() && stalls.may_wait.get() => {
                     if failures.replace(failures.get().saturating_add(1)) == 0 {
-                        tracing::warn!(%error, "the log waits for disk space");
+                        tracing::warn!(%error, "WAL writes are waiting for disk space");
                     }
                 }
                 done => {

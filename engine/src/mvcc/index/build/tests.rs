@@ -33,7 +33,7 @@ fn builder_rejects_invalid_input() {
     builder.push(key("b"), vec![version(3)]).unwrap();
     let error = builder.push(key("a"), vec![version(4)]).unwrap_err();
     assert!(
-        error.to_string().contains("keys do not rise at key a"),
+        error.to_string().contains("keys out of order at key a"),
         "{error}"
     );
     builder.push(key("c"), vec![]).unwrap_err();
@@ -42,10 +42,7 @@ fn builder_rejects_invalid_input() {
         .unwrap_err();
     builder.push(key("c"), vec![version(3)]).unwrap();
     let error = builder.finish().unwrap_err();
-    assert!(
-        error.to_string().contains("two changes have one revision"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("duplicate revision"), "{error}");
 }
 
 #[test]

@@ -109,7 +109,7 @@ impl<E: Env> Shard<E> {
                 }
                 Err(PageError::Fault(error @ Fault::Corrupt { .. })) => {
                     is_damaged = true;
-                    tracing::error!(%error, "a page is damaged and is not rewritten");
+                    tracing::error!(%error, "skipping rewrite of corrupt page");
                     pages.next_valid_page(file, from).await?
                 }
                 Err(error) => return Err(error),

@@ -127,14 +127,14 @@ impl<E: Env> Shard<E> {
         if !has_room && context.space.is_reserve_released() && context.status.is_ready() {
             return;
         }
-        if context.record_space_check(&self.upkeep.lack, has_room, "pages") {
+        if context.record_space_check(&self.upkeep.shortage, has_room, "pages") {
             self.account();
         }
     }
 
     /// Rechecks the free space for pages after the disk was full.
     pub(crate) async fn recheck_free_space(&self) -> Result<(), PageError> {
-        if !self.upkeep.lack.is_full() || self.context.space.is_reserve_released() {
+        if !self.upkeep.shortage.is_full() || self.context.space.is_reserve_released() {
             return Ok(());
         }
         let usual = self.upkeep.seal_bytes.get().min(SEAL_STEP_BYTES as u64);

@@ -53,7 +53,7 @@ pub struct Upkeep {
     /// Apply the next batch regardless of the staged size.
     pub(crate) takes_one: Cell<bool>,
     /// Shortage of space for pages.
-    pub(crate) lack: SpaceShortage,
+    pub(crate) shortage: SpaceShortage,
     pub(crate) failed: RefCell<Option<Error>>,
 }
 

@@ -119,7 +119,7 @@ async fn begun_segments<D: Disk>(
         }
         let start = read_start(disk, path).await?;
         if start.len() < HEADER_BYTES + HEAD_BYTES {
-            return bad(path, "the file is cut short");
+            return bad(path, "the file is truncated");
         }
         match Header::parse_version(&start, v1::VERSION) {
             Found::Header(header, seed) if header.number >= *number => {
@@ -194,7 +194,7 @@ impl Lane {
                 tracing::warn!(
                     file = path,
                     offset,
-                    "dropping an unfinished write in the log"
+                    "truncating torn write at the end of the WAL"
                 );
                 Ok(())
             }
@@ -210,8 +210,8 @@ pub(super) fn check_ends(lanes: &[Lane], ends: &[LogEnd]) -> Result<(), BootErro
         let found = lane.map_or(0, |lane| lane.last_lsn);
         if found < end.lsn {
             return Err(BootError::Broken(format!(
-                "{WAL_DIR}/lane-{:05}/{:020}.seg: lost or cut: the log ends with frame {found}, \
-                 and the checkpoint knows that frame {} was durable",
+                "{WAL_DIR}/lane-{:05}/{:020}.seg: missing or truncated: the log ends \
+                 with frame {found}, but the checkpoint records frame {} as durable",
                 end.lane, end.segment, end.lsn
             )));
         }

@@ -62,7 +62,8 @@ pub async fn upgrade<D: Disk>(
         None => {
             tracing::info!(from = v1::VERSION, "upgrading the data directory's format");
             let manifest = write_checkpoint(disk, superblock, own).await?;
-            let payload = rkyv::to_bytes::<rancor::Error>(&manifest).expect("memory is written");
+            let payload = rkyv::to_bytes::<rancor::Error>(&manifest)
+                .expect("writing to memory does not fail");
             let (dir, image) = (checkpoint::DIR, PENDING.encode(&payload));
             sync_checkpoint_dir(disk).await?;
             document::replace(disk, dir, "MANIFEST", PENDING_TEMP, &image).await?;
