@@ -30,15 +30,15 @@ pub enum Exit {
         /// `process 123`, or `another process`.
         holder: String,
     },
-    #[error("data directory {}: {why}; give a --data-dir that this user may write", dir.display())]
+    #[error("data directory {}: {why}; use a --data-dir writable by this user", dir.display())]
     DataDirUnusable { dir: PathBuf, why: String },
     /// The data has an unsupported format version or was written by another program.
     #[error("{file}: {what}")]
     NewerFormat { file: String, what: String },
     /// The data belongs to a different member or cluster than the flags specify.
-    #[error("the data directory is not this member's: {0}")]
+    #[error("member identity mismatch: {0}")]
     IdentityMismatch(String),
-    #[error("{address} is already in use; stop who listens there or change {flag}")]
+    #[error("{address} is already in use; stop the process using it or change {flag}")]
     PortInUse { address: String, flag: &'static str },
     #[error("cannot listen on {address}: {why}; change {flag}")]
     ListenFailed {
@@ -49,45 +49,45 @@ pub enum Exit {
     #[error("{0}; change --cores or the CPUs this process may use")]
     ExecutorsFailed(String),
     #[error(
-        "only {have} files may be open and {kept} are kept for the log and the data: raise the \
-         limit with `ulimit -n`, LimitNOFILE= in the systemd unit, or the container's nofile ulimit"
+        "the open file limit of {have} is too low ({kept} are reserved for storage): raise it \
+         with `ulimit -n`, LimitNOFILE= in the systemd unit, or the container's nofile ulimit"
     )]
     TooFewDescriptors { have: u64, kept: u64 },
     /// The disk has no space for the log or the pages to grow.
-    #[error("no space left for {0}; make room and start again, nothing is lost")]
+    #[error("no space left for {0}; free disk space and restart; no data was lost")]
     NoSpace(String),
     /// Data read from disk differs from what was written.
     #[error(
-        "corruption: {0}; restore a snapshot, or, where other members have the data, remove this \
-         one's and start it with --initial-cluster-state existing"
+        "corruption: {0}; restore a snapshot or, if other members are healthy, delete this \
+         member's data and restart it with --initial-cluster-state existing"
     )]
     Corruption(String),
     /// A read, write or sync failed. A failed sync is never retried.
-    #[error("the disk failed: {0}; check the device, then start again")]
+    #[error("disk I/O failed: {0}; check the device, then restart")]
     DiskFailed(String),
     /// This member was removed from the cluster.
     #[error(
-        "the member has been permanently removed from the cluster; remove its data, and add it \
-         anew with `etcdctl member add`"
+        "the member has been permanently removed from the cluster; delete its data and add it \
+         again with `etcdctl member add`"
     )]
     MemberRemoved,
     /// The cluster or this member's data requires a newer release.
     #[error("{0}")]
     OutdatedRelease(String),
     /// A snapshot file is invalid, corrupt or otherwise unusable.
-    #[error("the snapshot is refused: {0}")]
+    #[error("cannot use the snapshot: {0}")]
     BadSnapshot(String),
     /// The process's file size limit is too low for log segments or page files.
     #[error(
-        "{0}: raise the limit on the size of files with `ulimit -f`, LimitFSIZE= in the systemd \
-         unit, or --ulimit fsize="
+        "{0}: raise the file size limit with `ulimit -f`, LimitFSIZE= in the systemd unit, \
+         or --ulimit fsize="
     )]
     FileSizeLimited(String),
-    #[error("core {core} has not turned for {stalled_ms} ms; start again and report this")]
+    #[error("core {core} made no progress for {stalled_ms} ms; restart and report a bug")]
     CoreStalled { core: u16, stalled_ms: u64 },
-    #[error("core {core} panicked: {message}; start again and report this")]
+    #[error("core {core} panicked: {message}; restart and report a bug")]
     CorePanicked { core: u16, message: String },
-    #[error("closing down took more than {0:?}; left without waiting")]
+    #[error("shutdown timed out after {0:?}")]
     StopTimedOut(Duration),
     /// DNS or the other members did not answer for [`UNAVAILABLE_AFTER`]. A restart may help.
     #[error("{0}")]

@@ -47,7 +47,7 @@ fn main() {
     let args = match args.collect::<Result<Vec<String>, OsString>>() {
         Ok(args) => args,
         Err(arg) => {
-            let why = format!("{} is no UTF-8 text", arg.display());
+            let why = format!("{} is not valid UTF-8", arg.display());
             fatal::exit(&Exit::BadConfig(why));
         }
     };

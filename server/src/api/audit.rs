@@ -27,7 +27,7 @@ pub(super) struct AuditRecord {
 /// Whether calls of `method` are audited.
 pub(super) fn is_audited(method: Method) -> bool {
     use Method::*;
-    let is_of_nodes = matches!(
+    let is_cluster_action = matches!(
         method,
         KvCompact
             | MemberAdd
@@ -41,12 +41,12 @@ pub(super) fn is_audited(method: Method) -> bool {
             | Downgrade
     );
     let only_reads = matches!(method, AuthStatus | UserGet | UserList | RoleGet | RoleList);
-    is_of_nodes || method.service() == "etcdserverpb.Auth" && !only_reads
+    is_cluster_action || method.service() == "etcdserverpb.Auth" && !only_reads
 }
 
 impl Api {
     /// Builds the audit record of a call. Returns `None` for a read-only or undecodable request.
-    pub(super) fn noted(
+    pub(super) fn audit_begin(
         &self,
         method: Method,
         message: &Bytes,
@@ -54,7 +54,8 @@ impl Api {
     ) -> Option<AuditRecord> {
         Some(AuditRecord {
             method,
-            what: of_nodes(method, message).or_else(|| of_users(method, message))?,
+            what: describe_cluster_action(method, message)
+                .or_else(|| describe_auth_action(method, message))?,
             by: self.name_of(meta),
             from: meta.from.map(|from| from.to_string()).unwrap_or_default(),
             is_answered: false,
@@ -63,45 +64,34 @@ impl Api {
 
     /// Logs a call's outcome. Failures are rate-limited so that anonymous clients cannot fill the
     /// disk.
-    pub(super) fn note<T>(
+    pub(super) fn audit_end<T>(
         &self,
-        noted: Option<AuditRecord>,
+        record: Option<AuditRecord>,
         answer: &Result<T, Status>,
         meta: &Metadata,
     ) {
-        let Some(mut noted) = noted else { return };
-        noted.is_answered = true;
-        if noted.by.is_empty() {
+        let Some(mut record) = record else { return };
+        record.is_answered = true;
+        if record.by.is_empty() {
             // The token may have replicated to this member while the call waited for the leader.
-            noted.by = self.name_of(meta);
+            record.by = self.name_of(meta);
         }
-        let AuditRecord { by, from, what, .. } = &noted;
-        let is_login = noted.method == Method::Authenticate;
+        let AuditRecord { by, from, what, .. } = &record;
+        let is_login = record.method == Method::Authenticate;
         match answer.as_ref().err().map(|status| &*status.message) {
             None if is_login => {}
-            None => tracing::info!(
-                by,
-                "remote-addr" = from,
-                what,
-                "a call for administrators was answered"
-            ),
+            None => tracing::info!(by, "remote-addr" = from, what, "admin request completed"),
             Some(_) if !rejected::has_room() => {}
             Some(why) if is_login => {
                 tracing::warn!(
                     user = what,
                     "remote-addr" = from,
                     why,
-                    "a log-in was refused"
+                    "authentication failed"
                 );
             }
             Some(why) => {
-                tracing::warn!(
-                    by,
-                    "remote-addr" = from,
-                    what,
-                    why,
-                    "a call for administrators was refused"
-                );
+                tracing::warn!(by, "remote-addr" = from, what, why, "admin request failed");
             }
         }
     }
@@ -120,7 +110,7 @@ impl Drop for AuditRecord {
                 by,
                 "remote-addr" = from,
                 what,
-                "a call for administrators was given up"
+                "admin request canceled; it may still take effect"
             );
         }
     }
@@ -130,7 +120,7 @@ fn read<M: Message + Default>(message: &Bytes) -> Option<M> {
     M::decode(message.clone()).ok()
 }
 
-fn of_nodes(method: Method, message: &Bytes) -> Option<String> {
+fn describe_cluster_action(method: Method, message: &Bytes) -> Option<String> {
     Some(match method {
         Method::KvCompact => {
             let request: pb::CompactionRequest = read(message)?;
@@ -152,7 +142,7 @@ fn of_nodes(method: Method, message: &Bytes) -> Option<String> {
         Method::MemberUpdate => {
             let request: pb::MemberUpdateRequest = read(message)?;
             let urls = request.peer_urls.join(",");
-            format!("have member {:x} at {urls}", request.id)
+            format!("update peer URLs of member {:x} to {urls}", request.id)
         }
         Method::MemberPromote => {
             let request: pb::MemberPromoteRequest = read(message)?;
@@ -160,7 +150,7 @@ fn of_nodes(method: Method, message: &Bytes) -> Option<String> {
         }
         Method::MoveLeader => {
             let request: pb::MoveLeaderRequest = read(message)?;
-            format!("have member {:x} lead", request.target_id)
+            format!("transfer leadership to member {:x}", request.target_id)
         }
         Method::Alarm => {
             let request: pb::AlarmRequest = read(message)?;
@@ -187,7 +177,7 @@ fn of_nodes(method: Method, message: &Bytes) -> Option<String> {
 }
 
 /// Describes a change to users or roles, omitting passwords. For a login, returns the user name.
-fn of_users(method: Method, message: &Bytes) -> Option<String> {
+fn describe_auth_action(method: Method, message: &Bytes) -> Option<String> {
     let change = match method {
         Method::Authenticate => return Some(read::<pb::AuthenticateRequest>(message)?.name),
         Method::AuthEnable => return Some("enable authentication".to_owned()),

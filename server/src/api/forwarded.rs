@@ -58,7 +58,7 @@ impl Calls {
         } = frame;
         let (bytes, unread) = (payload.len(), self.outbox.bytes());
         let Some((method, credentials)) = take_call_head(&mut payload) else {
-            return self.reject(token, &Status::new(Code::Unimplemented, "an unknown call"));
+            return self.reject(token, &Status::new(Code::Unimplemented, "unknown method"));
         };
         let reservation = match self.admission.admit(bytes, is_member, unread) {
             Ok(reservation) => reservation,

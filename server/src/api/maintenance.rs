@@ -270,8 +270,8 @@ impl<S: Future<Output = ()>, N: Fn() -> S> StallTimeout<S, N> {
     async fn wait(&mut self, room: impl Future<Output = ()>, bytes: usize) -> Result<(), Status> {
         if let Either::Right(_) = select(pin!(room), self.left.as_mut()).await {
             let text = format!(
-                "etcdserver: snapshot given up: less than {STALL_BYTES} bytes of it were read in \
-                 {} s, and compaction waits for it; read faster, to a file",
+                "etcdserver: snapshot aborted: the client read less than {STALL_BYTES} bytes in \
+                 {} s, which blocks compaction; read faster, for example into a file",
                 STALL.as_secs()
             );
             return Err(Status::new(Code::Aborted, text));

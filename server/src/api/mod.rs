@@ -252,9 +252,9 @@ impl Api {
         message: Bytes,
         meta: &Metadata,
     ) -> Result<Reply, Status> {
-        let noted = self.noted(method, &message, meta);
+        let record = self.audit_begin(method, &message, meta);
         let answer = self.ask(method, message, meta).await;
-        self.note(noted, &answer, meta);
+        self.audit_end(record, &answer, meta);
         answer
     }
 
@@ -293,9 +293,9 @@ impl Api {
             Method::LeaseKeepAlive => self.keep_alive(inbound, outbound, meta).await,
             Method::ElectionObserve => self.observe(inbound, outbound, meta).await,
             Method::Snapshot => {
-                let noted = self.noted(method, &Bytes::new(), meta);
+                let record = self.audit_begin(method, &Bytes::new(), meta);
                 let sent = Box::pin(self.snapshot(inbound, outbound, meta)).await;
-                self.note(noted, &sent, meta);
+                self.audit_end(record, &sent, meta);
                 sent
             }
             Method::HealthWatch => health::watch(inbound, outbound).await,

@@ -37,7 +37,7 @@ pub fn check(mut flags: Flags, settings: Settings) -> Result<Config, String> {
     let mut notes = settings.notes.clone();
     let explain = |name: &str, why: String| format!("{}: {why}", settings.origin(name));
     if flags.name.is_empty() {
-        return Err(explain("name", "a member needs a name".to_owned()));
+        return Err(explain("name", "must not be empty".to_owned()));
     }
     let (data_dir, wal_dir) = directories(&flags, &mut notes)?;
     let (listen_client_urls, advertise_client_urls) = client_urls(&flags)?;

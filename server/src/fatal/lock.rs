@@ -189,7 +189,8 @@ fn warn_of_others(dir: &Path) {
         tracing::warn!(
             dir = %dir.display(),
             mode = format!("{mode:o}"),
-            "others than this user may enter the data directory; chmod 700 keeps them out"
+            remedy = "run chmod 700 on it",
+            "data directory is accessible to other users"
         );
     }
 }

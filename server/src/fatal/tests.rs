@@ -185,8 +185,8 @@ fn exit_prints_one_line_and_sets_code() {
     assert_eq!(output.status.code(), Some(21));
     let stderr = String::from_utf8(output.stderr).unwrap();
     let expected = "stoa: Corruption (exit code 21): corruption: wal/3 at offset 4096; restore \
-                    a snapshot, or, where other members have the data, remove this one's and start \
-                    it with --initial-cluster-state existing";
+                    a snapshot or, if other members are healthy, delete this member's data and \
+                    restart it with --initial-cluster-state existing";
     assert_eq!(
         stderr.lines().filter(|line| *line == expected).count(),
         1,

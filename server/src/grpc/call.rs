@@ -205,7 +205,8 @@ async fn answer<S: Service, T: Time>(
     }
     if room.overflows(reply.len(), context.node.limits.queued_bytes_max) {
         room.learn(reply.len());
-        let text = "grpc: request was executed, but too many responses are unread to send its own";
+        let text =
+            "grpc: request was executed, but its response was dropped: too many unread responses";
         return Err(Status::new(Code::ResourceExhausted, text));
     }
     Ok((reply, room))
@@ -234,8 +235,8 @@ async fn streaming<S: Service, T: Time>(
     counters.received.add(received.messages.get());
     counters.sent.add(outbound.messages());
     // The service decodes requests here, but in etcd that is part of receiving them.
-    let is_garbled = matches!(&result, Err(status) if status.message.starts_with(UNDECODABLE));
-    if received.has_failed.get() || is_garbled {
+    let is_undecodable = matches!(&result, Err(status) if status.message.starts_with(UNDECODABLE));
+    if received.has_failed.get() || is_undecodable {
         counters.receive_failures.inc();
     }
     if outbound.has_failed() {
@@ -315,7 +316,7 @@ fn content(method: Method, request: &Bytes) -> String {
             request.revision
         )
     };
-    let told = match method {
+    let summary = match method {
         Method::KvRange => pb::RangeRequest::decode(&request[..]).map(|r| range(&r)),
         Method::KvPut => pb::PutRequest::decode(&request[..]).map(|put| {
             let (key, size) = (key(&put.key), put.value.len());
@@ -333,9 +334,15 @@ fn content(method: Method, request: &Bytes) -> String {
                 txn.failure.len()
             )
         }),
-        _ => return String::new(),
+        Method::KvCompact => pb::CompactionRequest::decode(&request[..])
+            .map(|r| format!("compaction revision:{}", r.revision)),
+        Method::LeaseGrant => pb::LeaseGrantRequest::decode(&request[..])
+            .map(|r| format!("lease_grant ttl:{} id:{:x}", r.ttl, r.id)),
+        Method::LeaseRevoke => pb::LeaseRevokeRequest::decode(&request[..])
+            .map(|r| format!("lease_revoke id:{:x}", r.id)),
+        _ => return method.name().to_owned(),
     };
-    told.unwrap_or_default()
+    summary.unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -349,8 +356,8 @@ mod tests {
             value: "secret".into(),
             ..Default::default()
         };
-        let told = content(Method::KvPut, &put.encode_to_vec().into());
-        assert_eq!(told, r#"key:"a\"b" value_size:6 lease:0"#);
+        let summary = content(Method::KvPut, &put.encode_to_vec().into());
+        assert_eq!(summary, r#"key:"a\"b" value_size:6 lease:0"#);
         let txn = pb::TxnRequest {
             compare: vec![pb::Compare {
                 key: "k".into(),
@@ -358,9 +365,13 @@ mod tests {
             }],
             ..Default::default()
         };
-        let told = content(Method::KvTxn, &txn.encode_to_vec().into());
-        assert_eq!(told, "compares:1 first_key:\"k\" success:0 failure:0");
+        let summary = content(Method::KvTxn, &txn.encode_to_vec().into());
+        assert_eq!(summary, "compares:1 first_key:\"k\" success:0 failure:0");
         assert_eq!(content(Method::KvPut, &Bytes::from_static(b"\xff")), "");
+        let grant = pb::LeaseGrantRequest { ttl: 5, id: 0xab };
+        let summary = content(Method::LeaseGrant, &grant.encode_to_vec().into());
+        assert_eq!(summary, "lease_grant ttl:5 id:ab");
+        assert_eq!(content(Method::Alarm, &Bytes::new()), "Alarm");
     }
 
     #[test]

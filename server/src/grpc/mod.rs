@@ -1,7 +1,7 @@
 //! gRPC on the `http2` crate: the layer between a byte stream and the API services.
 //!
-//! `net` passes each connection that starts with the HTTP/2 preface to [`conn::serve`], which runs
-//! all of its calls in the connection's task and dispatches them to the [`Service`].
+//! `listen` passes each connection that starts with the HTTP/2 preface to [`conn::serve`], which
+//! runs all of its calls in the connection's task and dispatches them to the [`Service`].
 //!
 //! A connection works in *turns*. Each turn reads the available frames, starts their calls, polls
 //! each call as far as it can go, encodes the responses and writes them together. There is no task

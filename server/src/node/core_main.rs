@@ -159,7 +159,7 @@ struct Outside {
 }
 
 /// Creates a core's peer links. Core 0 also starts a thread that sends heartbeats while it is busy.
-fn link_up(id: CoreId, options: &NodeOptions, common: &Common) -> Rc<Links> {
+fn create_links(id: CoreId, options: &NodeOptions, common: &Common) -> Rc<Links> {
     let others = (id == CoreId(0)).then(Others::default);
     let tls = common.peer_tls.clone();
     let links = Rc::new(Links::new(others.clone()));
@@ -168,7 +168,7 @@ fn link_up(id: CoreId, options: &NodeOptions, common: &Common) -> Rc<Links> {
         if let Err(error) =
             backup_heartbeat::watch(common.shared.status.clone(), others, tls, interval)
         {
-            tracing::warn!(%error, "nobody sends heartbeats while core 0 is busy");
+            tracing::warn!(%error, "failed to start the backup heartbeat thread");
         }
     }
     links
@@ -215,9 +215,9 @@ async fn start(
         distribute_shares(coordinator, &disk, options).await?;
     }
     let StartupMessage::Share(share) = handle.next().await else {
-        unreachable!("core 0 deals before it sends anything else");
+        unreachable!("the first startup message is always a share");
     };
-    let links = link_up(id, options, common);
+    let links = create_links(id, options, common);
     let place = startup::CoreEnv {
         disk,
         shared: common.shared.clone(),
@@ -259,7 +259,7 @@ async fn start(
         coordinator.send(|| StartupMessage::Serve);
     }
     handle.next().await;
-    tracing::debug!(core = id.0, "core serves");
+    tracing::debug!(core = id.0, "core started");
     Ok((core, serving))
 }
 
@@ -297,7 +297,7 @@ async fn listen_to_members(
     let listen = |listener, addr: Destination, tls| {
         let listening = members::listen(listener, to_cores.clone(), core.clone(), tls);
         drop(spawn_scheduled(listening));
-        tracing::info!(address = %addr, "serving the other members");
+        tracing::info!(address = %addr, "serving peer traffic");
     };
     let bind = |addr: &Destination| match addr {
         Destination::Address(addr) => Listener::bind_exclusive(*addr),
@@ -309,7 +309,11 @@ async fn listen_to_members(
             Ok(listener) => listen(listener, addr, tls),
             // Another process has the default port, and this node may never need it.
             Err(error) if was_alone => {
-                tracing::info!(address = %addr, %error, "other members cannot connect yet");
+                tracing::info!(
+                    address = %addr,
+                    %error,
+                    "cannot listen for peers; will retry when a member is added"
+                );
                 taken.push((addr, tls));
             }
             Err(error) => fatal::exit(&Exit::of_listener(addr, &error, "--listen-peer-urls")),
@@ -322,7 +326,7 @@ async fn listen_to_members(
                 Ok(listener) => break listener,
                 // Retry instead of exiting, since the node is already serving clients.
                 Err(error) => {
-                    tracing::error!(address = %addr, %error, "other members cannot connect");
+                    tracing::error!(address = %addr, %error, "cannot listen for peers; retrying");
                     core.sleep(LISTEN_AGAIN).await;
                 }
             }
@@ -342,7 +346,7 @@ async fn distribute_shares(
         shards = image.superblock.shards,
         cluster_id = format!("{:x}", image.superblock.cluster),
         member_id = format!("{:x}", image.superblock.member),
-        "data directory read"
+        "loaded data directory"
     );
     let shares = image.split(options.cores, options.lanes);
     for (messages, share) in coordinator.messages.iter().zip(shares) {

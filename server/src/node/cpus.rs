@@ -72,8 +72,8 @@ fn decide(asked: PinCores, cores: u16, allowed: &[usize], groups: &str, sys: &Pa
     };
     let is_isolated = are_isolated(allowed, sys) || is_isolated_partition(groups, sys);
     match asked {
-        PinCores::Never => leave("not pinned: asked for by --pin-cores"),
-        PinCores::Always => pin("pinned: asked for by --pin-cores or the tuning profile"),
+        PinCores::Never => leave("not pinned: set by --pin-cores"),
+        PinCores::Always => pin("pinned: set by --pin-cores or the tuning profile"),
         // The scheduler moves no thread between isolated CPUs, so unpinned executors would all stay
         // on one of them.
         PinCores::Auto if is_isolated && (count > 1 || allowed.len() == 1) => Chosen {
@@ -81,12 +81,12 @@ fn decide(asked: PinCores, cores: u16, allowed: &[usize], groups: &str, sys: &Pa
             why: "pinned: these CPUs are isolated".to_owned(),
         },
         PinCores::Auto if allowed.len() != count => {
-            leave("not pinned: there is not one CPU for each core")
+            leave("not pinned: the number of CPUs differs from --cores")
         }
         PinCores::Auto if is_exclusive(groups, sys) => {
-            pin("pinned: the cpuset of these CPUs is exclusive")
+            pin("pinned: these CPUs are in an exclusive cpuset")
         }
-        PinCores::Auto => leave("not pinned: others of this host may use these CPUs"),
+        PinCores::Auto => leave("not pinned: these CPUs are shared with other processes"),
     }
 }
 

@@ -76,8 +76,9 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     config.flags.cores = Some(cores);
     let (executors, slots) = fit_to_host(&config, cores, &tuning, &tuned.why)?;
     let mut barrier = StartupBarrier::new(cores);
-    let (watchdog, pulses, stalls) = watchdog::watch(WatchdogConfig::default(), cores, give_up)
-        .map_err(|error| Exit::ExecutorsFailed(error.to_string()))?;
+    let (watchdog, pulses, stalls) =
+        watchdog::watch(WatchdogConfig::default(), cores, exit_on_stall)
+            .map_err(|error| Exit::ExecutorsFailed(error.to_string()))?;
     let (to_cores, accepted) = accept::handoff_channels(cores);
     let metrics = Metrics::new(cores, config.member_id.0);
     credentials::reload_on_change([&tls, &peer_tls], &metrics);
@@ -237,7 +238,7 @@ fn check_nobody_calls(
 }
 
 /// Watchdog callback: exits the process because a core has stalled.
-fn give_up(core: CoreId, checks: u32) {
+fn exit_on_stall(core: CoreId, checks: u32) {
     let checked_ms = WatchdogConfig::default().check.as_millis() as u64;
     fatal::exit(&Exit::CoreStalled {
         core: core.0,
@@ -250,7 +251,7 @@ fn fit_to_host(
     config: &Config,
     cores: u16,
     tuning: &Profile,
-    why_profile: &str,
+    profile_reason: &str,
 ) -> Result<(ExecutorConfig, NodeSlots), Exit> {
     let connections_max = connections_max(config, cores, tuning)?;
     let cpus = cpus::choose(pin_cores(config, tuning), cores);
@@ -260,7 +261,7 @@ fn fit_to_host(
         shards = config.flags.shards.map_or_else(|| "as stored".to_owned(), |n| n.to_string()),
         data_dir = %config.data_dir.display(),
         profile = tuning.name,
-        why = why_profile,
+        profile_reason,
         cpus = cpus.why,
         durable_writes = tuned::durable(tuning),
         segment_bytes = tuning.wal.segment_bytes,
@@ -275,8 +276,8 @@ fn fit_to_host(
         etcd_version = crate::config::version::ETCD,
         "starting"
     );
-    if let Err(why) = executor::check_io_uring() {
-        tracing::warn!(why, "works without io_uring, which takes more CPU");
+    if let Err(error) = executor::check_io_uring() {
+        tracing::warn!(error, "running without io_uring; CPU usage will be higher");
     }
     let mut executors = ExecutorConfig::new(cores);
     executors.pinning = cpus.pinning;

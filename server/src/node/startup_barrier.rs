@@ -62,7 +62,7 @@ impl CoreHandle {
             return message;
         }
         LocalTime::default().sleep(REASON_MAX).await;
-        let message = "while the node started".to_owned();
+        let message = "during startup".to_owned();
         fatal::exit(&Exit::CorePanicked { core: 0, message })
     }
 }

@@ -40,7 +40,7 @@ pub fn find(dir: &Path, log_dir: Option<&Path>, given: Option<&Profile>) -> Resu
     if let Some(profile) = given {
         return Ok(Tuned {
             profile: profile.clone(),
-            why: "asked for by --tuning-profile".to_owned(),
+            why: "set by --tuning-profile".to_owned(),
         });
     }
     let kept = dir.join(PLACE).join(KEPT_FILE);
@@ -50,11 +50,9 @@ pub fn find(dir: &Path, log_dir: Option<&Path>, given: Option<&Profile>) -> Resu
         Ok(text) => {
             let source = kept.display().to_string();
             let profile = Profile::parse(&source, &text).map_err(|error| {
-                Exit::BadConfig(format!(
-                    "{error}; remove the file to have the disk probed anew"
-                ))
+                Exit::BadConfig(format!("{error}; remove the file to probe the disk again"))
             })?;
-            let why = format!("kept in {KEPT_FILE} since an earlier start");
+            let why = format!("saved in {KEPT_FILE} by an earlier start");
             Ok(Tuned { profile, why })
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -66,7 +64,7 @@ pub fn find(dir: &Path, log_dir: Option<&Path>, given: Option<&Profile>) -> Resu
             Err(Exit::of_io(&kept.display().to_string(), &error))
         }
         Err(error) => Err(Exit::BadConfig(format!(
-            "{}: {error}; remove it to have the disk probed anew",
+            "{}: {error}; remove the file to probe the disk again",
             kept.display()
         ))),
     }

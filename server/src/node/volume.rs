@@ -32,9 +32,9 @@ pub(super) fn check(dir: &Path, wal: Option<&Path>, state: ClusterState) -> Resu
         return Ok(());
     }
     Err(Exit::BadConfig(format!(
-        "--initial-cluster-state existing: there is no data of this member in {}; is its volume \
-         mounted, and is --data-dir the one that was given before? No other member has called; if \
-         this one belongs to a cluster, start the others or name one in --initial-cluster",
+        "--initial-cluster-state existing: no member data in {}, and no peer has connected; check \
+         --data-dir and that its volume is mounted; to join a cluster, start the other members or \
+         list one in --initial-cluster",
         dir.display()
     )))
 }

@@ -27,7 +27,7 @@ use super::hello::{self, Hello, Lane, Welcome};
 use super::link::{Link, Local};
 use super::split::SplitGuard;
 use super::stream::{self, GREETING_MAX, Stream};
-use super::{introduction, pages};
+use super::{introduction, pages, refusal};
 use crate::Core;
 use crate::grpc::{Code, Status};
 use crate::net::silent::Silent;
@@ -84,7 +84,7 @@ pub async fn listen(
                     // If the core's queue is full, drop the connection; the peer will redial.
                     let _ = cores[core].try_send(accepted);
                 }
-                Err(error) => tracing::debug!(?peer, %error, "no member connected"),
+                Err(error) => tracing::debug!(?peer, %error, "peer handshake failed"),
             }
         }));
     }
@@ -134,12 +134,22 @@ pub async fn serve(local: Rc<Local>, links: Rc<Links>, accepted: Receiver<Accept
             let own = hello::to(core, hello.from, local.run);
             if let Err(why) = hello.check(&own, &core.context().members()) {
                 let error = reject_peer(core, &guard, io, hello, why).await;
-                return tracing::info!(member, %error, "refused a peer connection");
+                if refusal::should_log(hello.from, &error) {
+                    tracing::info!(member, %error, "refused a peer connection");
+                }
+                return;
             }
             // A member that was just added may have no link yet, and dials again.
             if let Some(link) = links.get(hello.from) {
                 let error = crate::tls::go_errors::of(&serve_one(&link, io, &hello, version).await);
-                tracing::info!(member, %error, "the connection of a member ended");
+                let peer = link.peer();
+                tracing::info!(
+                    member,
+                    name = peer.name,
+                    peer_urls = peer.peer_urls.join(","),
+                    %error,
+                    "incoming peer connection closed"
+                );
             }
         }));
     }
@@ -190,15 +200,17 @@ async fn reject_peer(
 
 async fn serve_one(link: &Link, mut io: Stream, hello: &Hello, version: u16) -> io::Error {
     if link.is_duplicate(hello.run).await {
-        return reject_connection(&mut io, &twice(hello.from, &link.peer())).await;
+        return reject_connection(&mut io, &duplicate_member(hello.from, &link.peer())).await;
     }
     if hello.lane == Lane::Bulk && !hello.has_timers_of(&link.hello) {
         tracing::warn!(
             member = format!("{:x}", hello.from),
+            name = link.peer().name,
+            peer_urls = link.peer().peer_urls.join(","),
             heartbeat_ms = hello.heartbeat_ms,
             election_ms = hello.election_ms,
-            "a member has other timers; give all the same --heartbeat-interval and \
-             --election-timeout"
+            remedy = "use the same --heartbeat-interval and --election-timeout on all members",
+            "peer uses different Raft timing"
         );
     }
     let welcome = Welcome {
@@ -213,10 +225,11 @@ async fn serve_one(link: &Link, mut io: Stream, hello: &Hello, version: u16) -> 
 }
 
 /// The error for a duplicate member: two hosts with the same data or flags.
-fn twice(member: u64, peer: &Peer) -> Status {
+fn duplicate_member(member: u64, peer: &Peer) -> Status {
     let why = format!(
-        "another process is member {member:x}, at {}: its data was copied, or its name and URLs \
-         were given twice; remove the data of this one and add it as a new member",
+        "another process is already running as member {member:x} at {}: its data directory was \
+         copied, or its name and URLs were reused; delete the duplicate's data and add it as a new \
+         member",
         peer.peer_urls.join(",")
     );
     Status::new(hello::DUPLICATE_MEMBER, why)

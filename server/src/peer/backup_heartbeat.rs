@@ -73,7 +73,7 @@ pub fn watch(
             if term != 0 && missed == MISSED && !is_alone {
                 tracing::info!(
                     term,
-                    "core 0 is busy: its heartbeats are sent by another thread"
+                    "core 0 is busy; sending heartbeats from the backup thread"
                 );
                 for other in others.get().clone() {
                     let (status, tls) = (status.clone(), tls.clone());

@@ -70,7 +70,7 @@ impl Callers {
         let seen = is_over.clone();
         let serving = move || {
             if let Err(error) = serve(&ports, &sender, &seen) {
-                tracing::warn!(%error, "cannot listen for calls from other members");
+                tracing::warn!(%error, "cannot listen for peer connections");
             }
         };
         Self {

@@ -100,14 +100,14 @@ pub fn take(received: &mut BytesMut, awaits_answers: bool) -> io::Result<Option<
         .into_iter()
         .find(|kind| *kind as u8 == number as u8)
     else {
-        return bad("a frame of an unknown kind");
+        return bad("unknown peer frame type");
     };
     let most = match kind {
         Kind::Answer if awaits_answers => RESPONSE_BYTES_MAX as usize,
         _ => PAYLOAD_BYTES_MAX,
     };
     if len > most {
-        return bad("a frame that is too long");
+        return bad("peer frame too large");
     }
     if received.len() < HEAD_BYTES + len {
         return Ok(None);
@@ -123,7 +123,7 @@ pub fn take(received: &mut BytesMut, awaits_answers: bool) -> io::Result<Option<
         false => received.split_to(len).freeze(),
     };
     if crc32c::crc32c_append(sum, &payload) != crc {
-        return bad("a frame that was damaged on its way");
+        return bad("peer frame checksum mismatch");
     }
     Ok(Some(Frame {
         kind,

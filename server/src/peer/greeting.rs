@@ -10,7 +10,7 @@ use tokio_rustls::server::TlsStream;
 
 use super::frame::{self, Kind};
 use super::hello::{HELLO_BYTES, Hello, MAGIC};
-use super::refusal::refuse;
+use super::refusal::{refuse, should_log};
 use super::upgrade::{self, Request};
 use crate::grpc::{Code, Status};
 use crate::net::HANDSHAKE;
@@ -67,7 +67,7 @@ pub(super) async fn greet(io: CoalescedStream, tls: Option<&Tls>) -> io::Result<
             have = head.len();
             bytes[..have].copy_from_slice(&head);
         }
-        None => return Err(reject_request(io, "this port is for members of Stoa").await),
+        None => return Err(reject_request(io, "this is a Stoa peer port").await),
     }
     io.read_exact(&mut bytes[have..]).await?;
     let refusal = |why| Status::new(Code::FailedPrecondition, why);
@@ -79,7 +79,7 @@ pub(super) async fn greet(io: CoalescedStream, tls: Option<&Tls>) -> io::Result<
         Ok(version) => Greeting::Member(hello, version),
         Err(why) => {
             let error = reject_connection(io, &refusal(why)).await;
-            if rejected::has_room() {
+            if should_log(hello.from, &error) {
                 let member = format!("{:x}", hello.from);
                 tracing::warn!(member, %error, "refused a peer connection");
             }
@@ -95,7 +95,7 @@ async fn secure(mut io: CoalescedStream, tls: &Tls) -> io::Result<Wire> {
     if first[0] == HANDSHAKE {
         io.unread(&first);
     } else if !first.starts_with(OLD_PREFACE) {
-        let why = "members talk by TLS here: give the URL of this one as https://";
+        let why = "this peer port requires TLS; use an https:// peer URL";
         return Err(reject_request(&mut io, why).await);
     }
     let peer = io.peer_addr().ok();

@@ -109,16 +109,16 @@ impl Welcome {
             })
         };
         let welcome = read().filter(|it| (OLDEST..=NEWEST).contains(&it.version));
-        welcome.ok_or("its answer to the hello is malformed")
+        welcome.ok_or("malformed peer handshake response")
     }
 }
 
 /// Why this member has no connection to one whose newest protocol version is `version`.
 pub fn too_old(version: u16) -> String {
-    format!("it speaks peer protocol {version}, and this member at least {OLDEST}; {UPDATE}")
+    format!("it speaks peer protocol {version}, but this member needs at least {OLDEST}; {UPDATE}")
 }
 
-const UPDATE: &str = "update the older one";
+const UPDATE: &str = "upgrade the older member";
 
 /// The hello that `core` of process `run` sends to member `to`.
 pub fn to(core: &Core, to: u64, run: u64) -> Hello {
@@ -164,10 +164,10 @@ impl Hello {
     pub fn decode(bytes: &[u8; HELLO_BYTES]) -> Result<Self, String> {
         let (mut fields, mut crc) = bytes.split_at(HELLO_BYTES - 4);
         if !fields.starts_with(MAGIC) {
-            return Err("this port is for members of a cluster of Stoa".to_owned());
+            return Err("this is a Stoa peer port".to_owned());
         }
         if crc32c::crc32c(fields) != crc.get_u32_le() {
-            return Err("the first bytes were damaged on their way".to_owned());
+            return Err("peer handshake checksum mismatch".to_owned());
         }
         fields.advance(MAGIC.len());
         Ok(Self {
@@ -184,7 +184,7 @@ impl Hello {
             oldest: fields.get_u16_le(),
             lane: *[Lane::Bulk, Lane::Urgent, Lane::Backup]
                 .get(usize::from(fields.get_u16_le()))
-                .ok_or("the connection is of an unknown kind")?,
+                .ok_or("unknown peer connection type")?,
         })
     }
 
@@ -225,16 +225,16 @@ impl Hello {
             // Member IDs depend only on flags, so they can match even when the data differs.
             if members.peers.contains_key(&self.from) {
                 let why = format!(
-                    "{ids}; to join the others, the odd one has to begin with a snapshot that they \
-                     are restored from, or with its data directory deleted and \
-                     --initial-cluster-state existing; if they belong to a former cluster, stop \
-                     them first"
+                    "{ids}; check that --initial-cluster is the same on all members; then restore \
+                     the mismatched member from the same snapshot as the others, or delete its \
+                     data directory and start it with --initial-cluster-state existing; if the \
+                     others belong to a former cluster, stop them first"
                 );
                 return Err(Status::new(DATA_MISMATCH, why));
             }
             return refused(format!(
-                "{ids}; --initial-cluster and --initial-cluster-token have to be the same on all \
-                 members, and a snapshot that they are restored from, too"
+                "{ids}; --initial-cluster and --initial-cluster-token must be the same on all \
+                 members; when restoring, use the same snapshot for all"
             ));
         }
         if self.to != own.from {
@@ -248,7 +248,10 @@ impl Hello {
             return Err(Status::new(REMOVED, why));
         }
         if !members.peers.contains_key(&self.from) {
-            let why = format!("{:x} is no member of cluster {:x}", self.from, own.cluster);
+            let why = format!(
+                "{:x} is not a member of cluster {:x}",
+                self.from, own.cluster
+            );
             return Err(Status::new(STRANGER, why));
         }
         if let Err(why) = members.check_level(self.level) {
@@ -256,8 +259,8 @@ impl Hello {
         }
         if self.shards != own.shards {
             return refused(format!(
-                "member {:x} has {} shards, and member {:x} has {}; delete the data of the new one \
-                 and start it with the --shards of the others",
+                "member {:x} has {} shards, and member {:x} has {}; delete the new member's data \
+                 and start it with the cluster's --shards",
                 self.from, self.shards, own.from, own.shards
             ));
         }
@@ -367,7 +370,7 @@ pub(super) mod tests {
             &members,
             "member 7 has 9 shards, and member 6 has 4",
         );
-        refused(theirs, &Members::default(), "7 is no member");
+        refused(theirs, &Members::default(), "7 is not a member");
         members.level = 8;
         refused(
             theirs,

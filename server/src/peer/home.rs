@@ -52,7 +52,11 @@ impl Home {
         // Without the mark, the next process has to be called before it serves.
         let _ = runtime::background::start(move || {
             if let Err(error) = whole_file::write(&dir, NAME, &text_of(id)) {
-                tracing::warn!(file = %dir.join(NAME).display(), %error, "cannot write a file");
+                tracing::warn!(
+                    file = %dir.join(NAME).display(),
+                    %error,
+                    "failed to write the data directory identity file"
+                );
             }
         });
     }

@@ -35,7 +35,7 @@ const LIST_BYTES_MAX: u64 = 16 << 20;
 const HEADERS_MAX: usize = 32;
 
 /// The error for a response without Stoa's headers, such as etcd's.
-const NOT_OURS: &str = "it is no member of a cluster of Stoa";
+const NOT_OURS: &str = "not a Stoa member";
 
 /// A member as `/members` lists it.
 #[derive(Clone, Debug, Deserialize)]
@@ -66,7 +66,7 @@ pub struct Cluster {
 /// For a member whose flags name no peer: waits for a caller that expects it, and takes that
 /// caller's peers for [`join`] to ask. Returns whether one called.
 pub fn learn_peers(config: &mut Config, tls: Option<&Arc<Tls>>) -> bool {
-    tracing::info!("there is no data and no peer is named: waiting for a member to call");
+    tracing::info!("no data and no peers configured; waiting for a peer to connect");
     let callers = Callers::listen(config, tls);
     let Some(caller) = callers.find(CALL_MAX, |it| expects(it, config)) else {
         return false;
@@ -90,7 +90,7 @@ pub fn join(config: &mut Config, tls: Option<&Arc<Tls>>) -> Result<(), Exit> {
     let (own, cluster) = find_cluster(config, tls)?;
     if config.initial_cluster.members() != cluster.members.len() {
         tracing::info!(
-            named = config.initial_cluster.members(),
+            configured = config.initial_cluster.members(),
             members = cluster.members.len(),
             "--initial-cluster differs from the cluster's member list, which is used instead"
         );
@@ -132,7 +132,7 @@ pub fn join(config: &mut Config, tls: Option<&Arc<Tls>>) -> Result<(), Exit> {
 /// ones that lag or are gone, so it also asks those that they list and those that call.
 fn find_cluster(config: &Config, tls: Option<&Arc<Tls>>) -> Result<(u64, Cluster), Exit> {
     let begun = Instant::now();
-    let named = config.others.values().flat_map(|peer| &peer.peer_urls);
+    let configured = config.others.values().flat_map(|peer| &peer.peer_urls);
     let mut urls: BTreeSet<String> = named.cloned().collect();
     let (mut callers, mut logged, mut refused_at) = (None, String::new(), None);
     loop {
@@ -154,7 +154,7 @@ fn find_cluster(config: &Config, tls: Option<&Arc<Tls>>) -> Result<(u64, Cluster
                 return Ok((own.id, cluster));
             }
             let doubt = match cluster.is_stale {
-                true => Some("the members that answer have no leader".to_owned()),
+                true => Some("the reachable members have no leader".to_owned()),
                 false => unresolved(config, &cluster).map(|it| format!("{it} does not resolve")),
             };
             is_refused &= doubt.is_none();
@@ -167,12 +167,12 @@ fn find_cluster(config: &Config, tls: Option<&Arc<Tls>>) -> Result<(u64, Cluster
         if begun.elapsed() > UNAVAILABLE_AFTER {
             return Err(Exit::Unavailable(format!(
                 "--initial-cluster-state existing: cannot find this member in the cluster ({why}); \
-                 check that it was added, that a majority of the members runs, and the URLs in \
-                 --initial-cluster"
+                 check that it was added, that a majority of the members is running, and the URLs \
+                 in --initial-cluster"
             )));
         }
         if !is_refused && why != logged {
-            tracing::warn!(why, "waiting to join the cluster");
+            tracing::warn!(error = why, "waiting to join the cluster");
             logged = why;
         }
         let callers = callers.get_or_insert_with(|| Callers::listen(config, tls));
@@ -202,7 +202,7 @@ fn ask(urls: &BTreeSet<String>, tls: Option<&Tls>) -> (Vec<Cluster>, String) {
         for (url, thread) in asked {
             match thread.and_then(|it| it.join().unwrap_or_else(|it| resume_unwind(it))) {
                 Ok(cluster) if !cluster.members.is_empty() => found.push(cluster),
-                Ok(_) => failures.push(format!("{url}: it has no data either")),
+                Ok(_) => failures.push(format!("{url}: member has no data yet")),
                 Err(error) => failures.push(format!("{url}: {error}")),
             }
         }
@@ -212,7 +212,7 @@ fn ask(urls: &BTreeSet<String>, tls: Option<&Tls>) -> (Vec<Cluster>, String) {
 
 fn ask_one(url: &str, tls: Option<&Tls>) -> io::Result<Cluster> {
     let parsed = Url::parse(url).map_err(io::Error::other)?;
-    let mut last = io::Error::other("its host name does not resolve");
+    let mut last = io::Error::other("host name does not resolve");
     for to in parsed.destinations() {
         match ask_at(&parsed, &to, tls) {
             Ok(cluster) => return Ok(cluster),
@@ -242,7 +242,7 @@ pub fn read_answer(answer: &[u8]) -> Result<Cluster, String> {
     let mut head = httparse::Response::new(&mut slots);
     let parsed = head.parse(answer).map_err(|error| error.to_string())?;
     let (httparse::Status::Complete(len), Some(200)) = (parsed, head.code) else {
-        return Err("the answer is no list of members".to_owned());
+        return Err("response is not a member list".to_owned());
     };
     let field = |name: &str| {
         let mut headers = head.headers.iter();
@@ -330,13 +330,10 @@ mod tests {
         assert_eq!(cluster.members[0].id, u64::MAX);
         assert!(cluster.members[0].is_learner);
         for (answer, why) in [
-            ("", "no list"),
+            ("", "not a member list"),
             (&head.replace("X-Stoa-Protocol", "Other"), "protocol 5"),
-            ("HTTP/1.1 404 Not Found\r\n\r\n", "no list"),
-            (
-                "HTTP/1.1 200 OK\r\n\r\n[]",
-                "no member of a cluster of Stoa",
-            ),
+            ("HTTP/1.1 404 Not Found\r\n\r\n", "not a member list"),
+            ("HTTP/1.1 200 OK\r\n\r\n[]", "not a Stoa member"),
         ] {
             let error = read_answer(answer.as_bytes()).expect_err("refused");
             assert!(error.contains(why), "{error}");

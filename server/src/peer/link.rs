@@ -160,7 +160,10 @@ impl Link {
         if self.process.replace(Some(run)) != Some(run) {
             self.home.set(None);
         }
-        self.close(|it| it.run != run, "another process is that member");
+        self.close(
+            |it| it.run != run,
+            "superseded by another process of the member",
+        );
     }
 
     /// Whether the caller `run` is a duplicate: another process counts as the member and responds.
@@ -180,7 +183,10 @@ impl Link {
         let decided = pin!(self.changed.until(is_decided));
         select(decided, pin!(Sleep::new(CHALLENGE_MAX))).await;
         if !is_alive() {
-            self.close(|it| it.run == known, "it is silent, and another one calls");
+            self.close(
+                |it| it.run == known,
+                "unresponsive; another process connected",
+            );
         }
         is_alive()
     }
@@ -199,7 +205,7 @@ impl Link {
         let is_answered = || self.find(Connection::has_calls).is_empty().then_some(());
         let answered = pin!(self.changed.until(is_answered));
         select(answered, pin!(Sleep::new(LAST_ANSWER_MAX))).await;
-        self.close(|_| true, "it is no member any more");
+        self.close(|_| true, "member was removed");
     }
 
     /// Serves a connection until it ends. `received` is what followed the handshake.
@@ -216,7 +222,7 @@ impl Link {
         if connection.lane == Lane::Urgent {
             Sleep::new(LAST_WORDS_MAX).await;
             let is_pair = |it: &Connection| bulk.iter().any(|one| std::ptr::eq(&**one, it));
-            self.close(is_pair, "its urgent connection ended");
+            self.close(is_pair, "heartbeat connection closed");
         }
         error
     }
@@ -228,7 +234,7 @@ impl Link {
         received: BytesMut,
     ) -> io::Error {
         if self.is_over.get() {
-            return io::Error::other("it is no member any more");
+            return io::Error::other("member was removed");
         }
         self.connections.borrow_mut().push(connection.clone());
         let _listed = Listed(self, connection);
@@ -257,7 +263,11 @@ impl Link {
                 }
                 None => {
                     self.counters.received_failures.inc();
-                    tracing::warn!(member = self.name(), "a message cannot be decoded");
+                    tracing::warn!(
+                        member = self.hex_id(),
+                        name = self.peer().name,
+                        "failed to decode a peer message"
+                    );
                 }
             },
             Kind::Call | Kind::Cancel => {
@@ -294,22 +304,23 @@ impl Link {
         Sleep::new(SETTLE).await;
         connection.is_settled.set(true);
         self.choose();
-        let (mut silent, mut is_said) = (0, connection.lane != Lane::Bulk);
+        let (mut silent, mut is_logged) = (0, connection.lane != Lane::Bulk);
         while silent < SILENT_PINGS_MAX {
             Sleep::new(PING_EVERY).await;
             let is_heard = connection.outbox.is_heard.take();
             silent = if is_heard { 0 } else { silent + 1 };
             self.ping(connection);
-            if !self.counts(connection) && !std::mem::replace(&mut is_said, true) {
+            if !self.counts(connection) && !std::mem::replace(&mut is_logged, true) {
                 tracing::warn!(
-                    member = self.name(),
+                    member = self.hex_id(),
+                    name = self.peer().name,
                     peer_urls = self.peer().peer_urls.join(","),
-                    "a member reaches this one and is not reached at its own URLs: its data may be \
-                     a copy, so until it is, what it says does not count"
+                    remedy = "make its peer URLs reachable; check that its data is not a copy",
+                    "ignoring messages from an unverified peer that is unreachable at its URLs"
                 );
             }
         }
-        "it has gone silent"
+        "peer stopped responding to pings"
     }
 
     fn ping(&self, connection: &Connection) {
@@ -327,8 +338,12 @@ impl Link {
         if let Some(caller) = credible.iter().find(|it| it.is_settled.get())
             && credible.iter().all(|it| it.run == caller.run)
         {
-            let text = "a member is not reached at its URLs: using the connection that it opened";
-            tracing::info!(member = self.name(), "{text}");
+            tracing::info!(
+                member = self.hex_id(),
+                name = self.peer().name,
+                peer_urls = self.peer().peer_urls.join(","),
+                "peer is unreachable at its URLs; using its incoming connection"
+            );
             return self.accept_process(caller.run);
         }
         let home = counted.iter().find_map(|it| it.home.get());
@@ -349,7 +364,7 @@ impl Link {
             if is_connected {
                 // Scripts wait for this etcd log message.
                 let text = "established TCP streaming connection with remote peer";
-                tracing::info!("remote-peer-id" = self.name(), "{text}");
+                tracing::info!("remote-peer-id" = self.hex_id(), "{text}");
             }
         }
     }
@@ -390,7 +405,7 @@ impl Link {
         self.begun.elapsed().as_micros() as u64
     }
 
-    fn name(&self) -> String {
+    fn hex_id(&self) -> String {
         format!("{:x}", self.hello.to)
     }
 }
@@ -400,7 +415,8 @@ struct Listed<'a>(&'a Link, &'a Connection);
 
 impl Drop for Listed<'_> {
     fn drop(&mut self) {
-        self.0.close(|it| std::ptr::eq(it, self.1), "it has ended");
+        self.0
+            .close(|it| std::ptr::eq(it, self.1), "connection closed");
         self.1.drop_all();
     }
 }

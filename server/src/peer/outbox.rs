@@ -149,7 +149,7 @@ async fn read(
             }
         }
         if outbox.is_overrun.get() {
-            return io::Error::other("it keeps calling and does not read the responses");
+            return io::Error::other("peer sends requests but does not read the responses");
         }
         received.reserve(READ_BYTES);
         match io.read_buf(&mut received).await {

@@ -113,7 +113,7 @@ impl Dialer<'_> {
             };
             let _: Result<(), Vec<Place>> = sender.send(urls.into_iter().flat_map(of).collect());
         })?;
-        let mut error = io::Error::other("its host name does not resolve");
+        let mut error = io::Error::other("host name does not resolve");
         for place in places.await.unwrap_or_default() {
             match self.connect_at(&place).await {
                 Ok(opened) => return Ok(opened),
@@ -135,7 +135,7 @@ impl Dialer<'_> {
         let mut rest = try_join_all(bulk.map(|core| self.open(place, core, Lane::Bulk))).await?;
         rest.extend(try_join_all(cores.map(|core| self.open(place, core, Lane::Urgent))).await?);
         if rest.iter().any(|(_, other)| other.run != welcome.run) {
-            let why = format!("several processes answer at {}", place.0);
+            let why = format!("more than one process is serving {}", place.0);
             return Err(io::Error::other(why));
         }
         // A caller may have been accepted in the meantime.

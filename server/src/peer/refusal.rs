@@ -1,12 +1,40 @@
 //! Errors sent between peers: a gRPC code and a message.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io;
+use std::time::{Duration, Instant};
+
 use bytes::{BufMut, Bytes, BytesMut};
 use engine::group::types::Peer;
 
 use crate::grpc::{Code, Status};
+use crate::net::rejected;
 
 /// etcd's wording, which container images match to detect a recreated cluster.
 pub const MISMATCH: &str = "cluster ID mismatch";
+
+/// How often a refusal that keeps recurring is logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+thread_local! {
+    /// The recently logged refusals, by member and cause. The rate limit bounds their number.
+    static LOGGED: RefCell<BTreeMap<(u64, String), Instant>> =
+        const { RefCell::new(BTreeMap::new()) };
+}
+
+/// Whether to log that `member` was refused with `error`. It redials many times a second.
+pub fn should_log(member: u64, error: &io::Error) -> bool {
+    LOGGED.with_borrow_mut(|logged| {
+        logged.retain(|_, at| at.elapsed() < LOG_INTERVAL);
+        let key = (member, error.to_string());
+        let is_due = !logged.contains_key(&key) && rejected::has_room();
+        if is_due {
+            logged.insert(key, Instant::now());
+        }
+        is_due
+    })
+}
 
 /// Logs why the connection to a member failed.
 pub fn warn(member: u64, peer: &Peer, cause: &str) {
@@ -20,7 +48,7 @@ pub fn warn(member: u64, peer: &Peer, cause: &str) {
         name = peer.name,
         peer_urls = peer.peer_urls.join(","),
         error,
-        why = detail,
+        detail,
         "no connection to a member"
     );
 }
@@ -42,4 +70,18 @@ pub fn refusal(payload: &mut Bytes) -> Status {
     let code = Code::ALL.into_iter().find(|known| *known as u8 == code);
     let text = String::from_utf8_lossy(payload).into_owned();
     Status::new(code.unwrap_or(Code::Unknown), text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_refusal_is_logged_once() {
+        let logs = |member, cause: &str| should_log(member, &io::Error::other(cause));
+        assert!(logs(1, "old protocol"));
+        assert!(!logs(1, "old protocol"));
+        assert!(logs(2, "old protocol"));
+        assert!(logs(1, "removed"));
+    }
 }

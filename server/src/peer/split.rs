@@ -56,8 +56,8 @@ pub fn check_nobody_calls(
     match callers.find(call_interval(timing, is_remote), is_for_us) {
         None => Ok(()),
         Some(caller) => Err(Exit::IdentityMismatch(format!(
-            "{}, but {} has no data and the flags would begin a second cluster; is its volume \
-             mounted? To copy the data of the others, start with --initial-cluster-state existing",
+            "{}, but {} has no data and the flags would bootstrap a second cluster; check that its \
+             volume is mounted, or rejoin with --initial-cluster-state existing",
             describe(&caller),
             config.data_dir.display()
         ))),
@@ -81,7 +81,7 @@ fn describe(caller: &Caller) -> String {
     let (hello, from) = (&caller.hello, caller.members.peers.get(&caller.hello.from));
     let from = from.cloned().unwrap_or_default();
     format!(
-        "member {:x} ({} at {}) has called and expects this one as member {:x} of cluster {:x}",
+        "member {:x} ({} at {}) connected and expects this node to be member {:x} of cluster {:x}",
         hello.from,
         from.name,
         from.peer_urls.join(","),
@@ -127,9 +127,9 @@ impl SplitGuard {
         } else if core.cluster.is_newly_restored() {
             if has_own_id && self.is_quorum_calling(caller) {
                 stop(&format!(
-                    "this member was restored alone, and the cluster that it was part of still \
-                     runs; to keep the restored data, stop the other members for good and start \
-                     again; {REJOIN_ADVICE}"
+                    "this member was restored alone, but its former cluster is still running; to \
+                     keep the restored data, stop the other members permanently and restart; \
+                     {REJOIN_ADVICE}"
                 ));
             }
         } else if hello.from != about.member {
@@ -158,7 +158,8 @@ impl SplitGuard {
                 member = format!("{from:x}"),
                 name = peer.name,
                 peer_urls = peer.peer_urls.join(","),
-                "a member of the cluster from before the restore still runs; stop it"
+                remedy = "stop that member",
+                "a member of the pre-restore cluster is still running"
             );
         }
         let voters = caller.members.last_voters();

@@ -109,7 +109,7 @@ fn connect_file(path: &Path) -> io::Result<OwnedFd> {
 }
 
 fn tls_for<'a>(url: &Url, tls: Option<&'a Tls>) -> io::Result<Option<&'a Tls>> {
-    let why = "it is reached by TLS: give --peer-cert-file and --peer-key-file";
+    let why = "peer URL requires TLS; set --peer-cert-file and --peer-key-file";
     let needed = || tls.ok_or_else(|| io::Error::other(why));
     url.is_tls().then(needed).transpose()
 }

@@ -82,7 +82,7 @@ pub fn check_response(head: &[u8]) -> io::Result<()> {
         Some(101) => return Ok(()),
         Some(404) if response.headers.iter().any(is_ours) => hello::too_old(UNVERSIONED),
         Some(code) => format!("HTTP {code} {}", response.reason.unwrap_or_default()),
-        None => "the answer is not HTTP".to_owned(),
+        None => "the response is not HTTP".to_owned(),
     }))
 }
 

@@ -1,5 +1,5 @@
-//! Every RPC that can be called, resolved once from the request's path. `call` resolves, the API
-//! services match on [`Method`], the counters are indexed by it.
+//! Every RPC that can be called, resolved once from the request's path. The API services match on
+//! [`Method`], and the counters are indexed by it.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {

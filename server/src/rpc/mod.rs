@@ -1,4 +1,4 @@
-//! The vocabulary of calls, whatever carries them: the methods and the status codes.
+//! RPC methods and status codes, shared by gRPC, the JSON gateway and peer connections.
 
 pub mod method;
 pub mod status;

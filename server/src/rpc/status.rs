@@ -1,5 +1,5 @@
 //! gRPC status codes and the mapping from engine errors. The API services create a [`Status`] and
-//! `call` writes it to the trailers. Messages and codes match etcd (`api/v3rpc/rpctypes`).
+//! `grpc` writes it to the trailers. Messages and codes match etcd (`api/v3rpc/rpctypes`).
 
 use std::borrow::Cow;
 

@@ -17,7 +17,7 @@ fn stalled_snapshot_reader_is_aborted() {
         patience.wait(ready(()), 1000).await.unwrap();
         let status = patience.wait(pending(), 1000).await.unwrap_err();
         assert_eq!(status.code, Code::Aborted);
-        assert!(status.message.contains("snapshot given up"));
+        assert!(status.message.contains("snapshot aborted"));
         assert!(begun.elapsed() >= STALL);
     });
 }
