@@ -206,7 +206,7 @@ fn torn_tail_is_truncated_with_warning() {
     target.restart().unwrap();
     let text = std::fs::read_to_string(target.log_path()).unwrap();
     let name = relative(&target, &file);
-    let warned = text.lines().find(|line| line.contains("is cut off"));
+    let warned = text.lines().find(|line| line.contains("torn write"));
     let warned = warned.unwrap_or_else(|| panic!("no word of it in {text}"));
     for part in [&name, &end.to_string(), "4096"] {
         assert!(warned.contains(part), "{part} in {warned}");
@@ -412,6 +412,6 @@ fn a_damaged_page_is_never_served() {
         assert_eq!(error.code, 15, "{error}");
         // The corruption is logged, so operators see it before a backup fails.
         let log = target.process().log_text();
-        assert!(log.contains("data is damaged"), "{log}");
+        assert!(log.contains("corrupt data page"), "{log}");
     });
 }

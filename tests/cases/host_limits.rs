@@ -132,7 +132,7 @@ fn low_descriptor_limit_fails_startup() {
     let (status, told) = target.refused().unwrap();
     assert_eq!(status.code(), Some(50));
     assert!(told.contains("TooFewDescriptors (exit code 50)"), "{told}");
-    assert!(told.contains("only 150 files may be open"), "{told}");
+    assert!(told.contains("open file limit of 150"), "{told}");
 }
 
 #[test]

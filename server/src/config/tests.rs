@@ -237,7 +237,7 @@ fn invalid_flags_give_one_line_error() {
             "--data-dir d --wal-dir ./d",
             "--wal-dir is the data directory",
         ),
-        ("--name=", "needs a name"),
+        ("--name=", "must not be empty"),
         (
             "--quota-backend-bytes 1e9",
             "--quota-backend-bytes: \"1e9\"",

@@ -1,4 +1,4 @@
-//! Serves the requests of one HTTP/1 connection until either side closes it. Called by `listen::conn`.
+//! Serves one HTTP/1 connection until either side closes it. Called by `listen::conn`.
 
 use std::future::{Future, pending, poll_fn};
 use std::io;

@@ -1,5 +1,5 @@
 //! Incremental decoder for HTTP/1 request bodies, either fixed-length or chunked (RFC 9112, 7.1).
-//! Chunk extensions and trailers are discarded. Used by `serve` and the gateway.
+//! Chunk extensions and trailers are discarded. Used by `http` and `grpc`.
 
 use bytes::{Buf, BytesMut};
 use http::StatusCode;

@@ -375,7 +375,7 @@ pub(super) mod tests {
         refused(
             theirs,
             &members,
-            "of version 3.8, and this release goes up to 3.7",
+            "version 3.8 is newer than this release supports (3.7)",
         );
         members.removed.insert(OWN.to);
         refused(theirs, &members, "7 was removed");

@@ -28,9 +28,9 @@ const MANY: usize = 80;
 const SHARDS: u16 = 3;
 
 /// Logged, with the sender's id, when a copy begins.
-const COPYING: &str = "it copies a checkpoint";
+const COPYING: &str = "fetching checkpoint";
 /// Logged when a copy has been installed.
-pub(super) const INSTALLED: &str = "the checkpoint of another member is in force";
+pub(super) const INSTALLED: &str = "installed checkpoint from peer";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -205,7 +205,7 @@ fn transfer_finishes_despite_repeated_checkpoints() {
             !targets[lost]
                 .process()
                 .log_text()
-                .contains("no checkpoint was copied")
+                .contains("failed to fetch checkpoint")
         );
     });
 }

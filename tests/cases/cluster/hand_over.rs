@@ -77,7 +77,7 @@ fn leader_transfer_fails_no_request() {
         let ended = futures::future::try_join(asking, moving).await;
         assert_eq!(ended.err(), None);
     });
-    let says_why = |target: &Target| target.process().log_text().contains("asked it to");
+    let says_why = |target: &Target| target.process().log_text().contains("transfer from");
     assert!(targets.iter().any(says_why));
 }
 

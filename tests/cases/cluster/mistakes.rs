@@ -32,7 +32,7 @@ pub(super) fn has_to_end(targets: &[Target], of: usize, prepare: impl FnOnce(&Pa
     let (status, output) = double.refused().unwrap();
     if double.is_stoa() {
         assert_eq!(status.code(), Some(IDENTITY), "{output}");
-        assert!(output.contains("another process is member"), "{output}");
+        assert!(output.contains("already running as member"), "{output}");
     } else {
         // If the others answer too slowly, etcd starts anyway and then panics on its empty log.
         let reasons = ["has already been bootstrapped", "is out of range"];
@@ -90,8 +90,8 @@ fn wiped_sole_founder_is_rejected_unless_forced() {
     // The next start is refused before any member calls.
     let (status, output) = targets[0].refused().unwrap();
     assert_eq!(status.code(), Some(IDENTITY), "{output}");
-    assert!(output.contains("began a cluster of its own"), "{output}");
-    assert!(!output.contains("has called"), "{output}");
+    assert!(output.contains("bootstrapped a new cluster"), "{output}");
+    assert!(!output.contains("connected and expects"), "{output}");
     // The operator may choose this data, and then it stays chosen whoever calls.
     for flags in [&["--force-new-cluster"][..], &[]] {
         targets[0].set_extra(flags);
@@ -99,7 +99,7 @@ fn wiped_sole_founder_is_rejected_unless_forced() {
         targets[1].kill();
         let log = targets[1].home().join(format!("{}.log", flags.len()));
         let mut former = Process::spawn(&mut targets[1].command(), &log).unwrap();
-        let rejected = former.wait_for_line("is no member of cluster", 0, WAIT_TIMEOUT);
+        let rejected = former.wait_for_line("is not a member of cluster", 0, WAIT_TIMEOUT);
         rejected.unwrap();
         write(&targets[0], "forced");
     }
@@ -167,7 +167,7 @@ fn empty_members_do_not_bootstrap_again() {
     };
     let mut empty = [2, 1].map(|at| begin(&targets[at]));
     empty[1]
-        .wait_for_line("says that the cluster has begun", 0, WAIT_TIMEOUT)
+        .wait_for_line("member of the existing cluster", 0, WAIT_TIMEOUT)
         .unwrap();
     empty.iter_mut().for_each(Process::kill);
     Target::restart_all(&mut targets).unwrap();
@@ -228,7 +228,7 @@ fn second_restore_of_member_is_rejected() {
     let log = targets[2].home().join("stranger.log");
     let mut stranger = Process::spawn(&mut targets[2].command(), &log).unwrap();
     stranger
-        .wait_for_line("a snapshot that they are restored from", 0, WAIT_TIMEOUT)
+        .wait_for_line("the same snapshot", 0, WAIT_TIMEOUT)
         .unwrap();
     stranger.kill();
     run(told.check(&targets[..2])).unwrap();
@@ -272,7 +272,7 @@ fn mismatched_join_flags_are_explained() {
             2,
             &[0, 1, 2],
             &["--initial-cluster-token=other"],
-            "--initial-cluster-token have to be the same",
+            "--initial-cluster-token must be the same",
         ),
     ];
     let mut targets = Target::prepare_cluster(&Kind::Stoa(1), 3).unwrap();

@@ -278,7 +278,7 @@ fn members_with_different_timers_warn_and_fail_over() {
                 target
                     .process()
                     .log_text()
-                    .contains("a member has other timers")
+                    .contains("peer uses different Raft timing")
             );
             let client = connect(target).await;
             let request = pb::LeaseTimeToLiveRequest {

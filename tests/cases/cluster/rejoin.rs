@@ -179,7 +179,7 @@ fn lone_restored_member_yields_only_to_majority() {
     targets[0].set_extra(&[]);
     for _ in 0..2 {
         let mut first = spawn(&targets[0]);
-        for line in [READY, "from before the restore still runs"] {
+        for line in [READY, "pre-restore cluster is still running"] {
             first.wait_for_line(line, 0, WAIT_TIMEOUT).unwrap();
         }
         write(&targets[0], "later");
@@ -201,7 +201,7 @@ fn stale_member_does_not_stop_restored_majority() {
         restore(target, &file, "etcd-cluster");
     }
     let mut first = spawn(&targets[0]);
-    let refused = first.wait_for_line("a snapshot that they are restored from", 0, WAIT_TIMEOUT);
+    let refused = first.wait_for_line("the same snapshot", 0, WAIT_TIMEOUT);
     refused.unwrap();
     let mut second = spawn(&targets[1]);
     for member in [&mut first, &mut second] {

@@ -82,7 +82,7 @@ fn peer_tls_rejects_untrusted_members() {
             let log = BufReader::new(process.stderr.take().unwrap());
             let mut lines = log.lines().map(Result::unwrap);
             assert!(lines.any(|line| line.contains("no connection to a member")));
-            assert!(lines.any(|line| line.contains("waits for a quorum")));
+            assert!(lines.any(|line| line.contains("waiting for a quorum")));
             process.kill().unwrap();
             process.wait().unwrap();
             targets[away].set_extra(&words(&named));

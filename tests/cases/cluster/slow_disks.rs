@@ -92,7 +92,7 @@ fn leader_with_failed_disk_transfers_leadership() {
         .unwrap();
     assert!(!ended.unwrap().success());
     let log = targets[failing].process().log_text();
-    assert!(log.contains("another member is asked to lead"), "{log}");
+    assert!(log.contains("leadership before stopping"), "{log}");
     clients.more(200).unwrap();
     targets[failing].restart().unwrap();
     clients.more(50).unwrap();

@@ -243,7 +243,7 @@ fn imported_members_with_different_data_are_rejected() {
     run(check_it_lives(&members[0], revision));
     let (status, text) = alone.refused().unwrap();
     assert!(
-        !status.success() && text.contains("begin with a snapshot"),
+        !status.success() && text.contains("from the same snapshot"),
         "{text}"
     );
     let mut reduced = heir(&alone, Kind::Stoa(2), &["--force-new-cluster"]);

@@ -59,7 +59,7 @@ fn calls() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         (
             "Maintenance/MoveLeader",
             pb::MoveLeaderRequest { target_id: 0xabc }.encode_to_vec(),
-            "have member abc lead",
+            "transfer leadership to member abc",
         ),
         (
             "KV/Compact",
@@ -127,10 +127,7 @@ fn audit_log_has_user_action_and_address() {
         follows
     });
     let target = &targets[follows];
-    let (done, refused) = (
-        "a call for administrators was answered",
-        "a call for administrators was refused",
-    );
+    let (done, refused) = ("admin request completed", "admin request failed");
     for (method, _, what) in calls() {
         let why = "etcdserver: permission denied";
         let of_ann = [
@@ -146,7 +143,7 @@ fn audit_log_has_user_action_and_address() {
         };
         wait_for(target, &[("msg", came), ("by", "root"), ("what", what)]);
     }
-    let log_in = [("msg", "a log-in was refused"), ("user", "ann")];
+    let log_in = [("msg", "authentication failed"), ("user", "ann")];
     wait_for(target, &log_in);
     for target in &targets {
         assert!(!target.process().log_text().contains("unsaid"));

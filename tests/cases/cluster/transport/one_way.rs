@@ -117,7 +117,7 @@ fn duplicate_cannot_replace_unreachable_member() {
         }
         let from = alone.log_len();
         let process = Process::spawn(&mut double.command(), &double.log_path()).unwrap();
-        let ignored = alone.wait_for_line("does not count", from, WAIT_TIMEOUT);
+        let ignored = alone.wait_for_line("unverified peer", from, WAIT_TIMEOUT);
         ignored.unwrap();
         assert!(!process.log_text().contains(READY));
         assert!(!alone.log_text().contains(READY));
