@@ -29,6 +29,7 @@ mod leaderless;
 mod learners;
 mod leases;
 mod locks;
+mod logged;
 mod members;
 mod mistakes;
 mod operators;

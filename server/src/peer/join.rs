@@ -133,7 +133,7 @@ pub fn join(config: &mut Config, tls: Option<&Arc<Tls>>) -> Result<(), Exit> {
 fn find_cluster(config: &Config, tls: Option<&Arc<Tls>>) -> Result<(u64, Cluster), Exit> {
     let begun = Instant::now();
     let configured = config.others.values().flat_map(|peer| &peer.peer_urls);
-    let mut urls: BTreeSet<String> = named.cloned().collect();
+    let mut urls: BTreeSet<String> = configured.cloned().collect();
     let (mut callers, mut logged, mut refused_at) = (None, String::new(), None);
     loop {
         let (mut clusters, mut why) = ask(&urls, tls.map(Arc::as_ref));

@@ -1,0 +1,58 @@
+//! Every member logs each change of leader, membership and alarms.
+#![allow(clippy::unwrap_used)]
+
+use std::time::Duration;
+
+use testkit::client::{pb, run};
+use testkit::limit::Deadline;
+use testkit::target::{Kind, Target};
+
+use super::connect;
+use super::members::{add, change};
+
+/// Waits until each of `targets` has logged one line with all of `parts`.
+fn all_log(targets: &[Target], parts: &[&str]) {
+    let deadline = Deadline::start();
+    let has_all = |line: &str| parts.iter().all(|part| line.contains(part));
+    for target in targets {
+        while !target.process().log_text().lines().any(has_all) {
+            deadline.check();
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn every_member_logs_leader_membership_and_alarm_changes() {
+    let targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap();
+    all_log(&targets, &[" leader\"", "\"leader_name\":\"m"]);
+
+    let newcomer = Target::newcomer(&targets[0]).unwrap();
+    let id = run(async { add(&connect(&targets[0]).await, &newcomer, true).await }).unwrap();
+    let hex = format!("{id:x}");
+    all_log(&targets, &["member added", &hex, &newcomer.peer_url()]);
+
+    run(async {
+        let client = connect(&targets[0]).await;
+        let remove = pb::MemberRemoveRequest { id };
+        let removed = change::<pb::MemberRemoveResponse>(&client, "MemberRemove", &remove);
+        removed.await.unwrap();
+        let raise = pb::AlarmRequest {
+            action: pb::alarm_request::AlarmAction::Activate.into(),
+            member_id: 7,
+            alarm: pb::AlarmType::Nospace.into(),
+        };
+        let path = "/etcdserverpb.Maintenance/Alarm";
+        let deadline = Deadline::start();
+        while client
+            .unary::<_, pb::AlarmResponse>(path, &raise)
+            .await
+            .is_err()
+        {
+            deadline.check();
+        }
+    });
+    all_log(&targets, &["member removed", &hex]);
+    all_log(&targets, &["alarm raised", "NOSPACE"]);
+}
