@@ -1,5 +1,5 @@
 //! Forwards leader-only calls from a follower to the leader and relays the response. The engine
-//! decides when and to whom (`engine/src/node/core/forward.rs`).
+//! decides when and to whom (`engine/src/node/core/leader.rs`).
 
 use std::pin::pin;
 

@@ -52,8 +52,7 @@ const STOP_GRACE: Duration = Duration::from_secs(15);
 
 /// Runs the node until a signal stops it, which ends the process.
 pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
-    let notes = config.notes.iter();
-    notes.for_each(|note| tracing::warn!("{note}"));
+    config.notes.iter().for_each(|it| tracing::warn!("{it}"));
     check_volume(&mut config, &signals)?;
     let mut locks = Locks::take(&config.data_dir, config.wal_dir.as_deref())?;
     discover(&mut config, &signals)?;
