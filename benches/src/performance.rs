@@ -12,7 +12,7 @@ pub struct Args {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "one-node,three-nodes,fail-over,idle,slow-disks"
+        default_value = "one-node,three-nodes,runtimes,fail-over,idle,slow-disks"
     )]
     parts: Vec<Part>,
     /// Rounds of each comparison [default: 6, and 10 fail-overs]
@@ -27,6 +27,7 @@ pub struct Args {
 enum Part {
     OneNode,
     ThreeNodes,
+    Runtimes,
     FailOver,
     Idle,
     SlowDisks,
@@ -46,6 +47,7 @@ impl Args {
         match part {
             Part::OneNode => ("One node", compare(format!("{loads},range-1000,watch-64"))),
             Part::ThreeNodes => ("Three nodes", compare(format!("{loads} --nodes 3"))),
+            Part::Runtimes => ("Runtimes", compare(format!("{loads} --runtimes"))),
             Part::FailOver => ("Failover", format!("fail_over --rounds {}", rounds(10))),
             Part::Idle => ("Idle", format!("idle --duration {}ms", millis(20_000))),
             Part::SlowDisks => ("Slow disks", compare("--disk throttled,busy".to_owned())),
@@ -79,7 +81,7 @@ mod tests {
             let Ok(Command::Performance(args)) = parse(line) else {
                 panic!("{line} does not parse");
             };
-            assert_eq!(args.parts.len(), 5);
+            assert_eq!(args.parts.len(), 6);
             for &part in &args.parts {
                 let (title, line) = args.plan(part);
                 assert_eq!(parse(&line).err().map(|e| e.to_string()), None, "{title}");

@@ -153,6 +153,7 @@ fn our_turn(work: &WorkDir, case: &Case, seconds: u64, stop: Stop) -> io::Result
             setup,
             stop,
         },
+        runtime::executor::Runtime::Auto,
     )?;
     let us = |quantile| measured.quantile(quantile).as_secs_f64() * 1e6;
     Ok(Turn {

@@ -384,3 +384,16 @@ fn epoll_backend_keeps_acknowledged_writes() {
     target.restart().unwrap();
     crash_of(target, true);
 }
+
+#[test]
+#[ignore = "tests/run system"]
+fn glommio_backend_keeps_acknowledged_writes() {
+    let extra = [
+        "--runtime=glommio",
+        "--cores",
+        "2",
+        "--tuning-profile",
+        "nvme-plp",
+    ];
+    crash_with(Kind::Stoa(3), &extra, true);
+}

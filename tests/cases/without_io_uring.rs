@@ -60,3 +60,15 @@ fn fallback_cluster_survives_kills() {
     let told = clients.end().unwrap();
     run(told.check(&targets)).unwrap();
 }
+
+#[test]
+#[ignore = "tests/run system"]
+fn runtime_that_needs_io_uring_is_refused_with_the_cause() {
+    for flag in ["--runtime=glommio", "--runtime=uring"] {
+        let mut target = Target::prepare_as(Kind::Stoa(1), &[flag], launch(libc::EPERM)).unwrap();
+        let (status, said) = target.refused().unwrap();
+        assert_eq!(status.code(), Some(10), "{said}");
+        assert!(said.contains("seccomp profile"), "{said}");
+        assert!(!target.store_dir().exists(), "it created a store");
+    }
+}

@@ -45,6 +45,9 @@ pub struct Args {
     /// own ratio
     #[arg(long, value_name = "PATH", conflicts_with = "etcd_twice")]
     pub before: Option<PathBuf>,
+    /// Measures Stoa on io_uring, and on glommio and epoll as further servers with their own ratios
+    #[arg(long, conflicts_with = "etcd_twice")]
+    pub runtimes: bool,
     /// Number of busy loops to run alongside each server, to simulate a shared host
     #[arg(long, value_name = "N", default_value_t = 0,
           value_parser = clap::value_parser!(u16).range(..=1024))]
@@ -125,6 +128,16 @@ impl Args {
         };
         let mut sides = vec![first, side("etcd")];
         sides.extend(before);
+        if self.runtimes {
+            let on = |runtime: &str| Side {
+                name: runtime.to_owned(),
+                extra: vec![format!("--runtime={runtime}")],
+                ..sides[0].clone()
+            };
+            let [uring, glommio, epoll] = ["uring", "glommio", "epoll"].map(on);
+            sides[0] = uring;
+            sides.extend([glommio, epoll]);
+        }
         let mut disks = Vec::new();
         for disk in &self.disk {
             if disks.iter().all(|(known, _)| known != disk) {
@@ -177,6 +190,7 @@ impl Args {
             text(self.etcd.is_some(), " --etcd PATH"),
             text(self.stoa.is_some(), " --stoa PATH"),
             text(self.before.is_some(), " --before PATH"),
+            text(self.runtimes, " --runtimes"),
             (self.busy_cores != 0).then(|| format!(" --busy-cores {}", self.busy_cores)),
             text(self.dir.is_some(), " --dir DIR"),
             text(self.etcd_twice, " --etcd-twice"),

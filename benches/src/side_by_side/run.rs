@@ -37,7 +37,7 @@ pub struct Side {
 
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Stoa, etcd and optionally a baseline Stoa. Ratios divide the first by each of the others.
+    /// Stoa, etcd and optionally other Stoas. Ratios divide the first by each of the others.
     pub sides: Vec<Side>,
     /// Kinds of disk in their order, and what is measured on each.
     pub disks: Vec<(Disk, Vec<&'static Workload>)>,

@@ -356,10 +356,9 @@ fn load_json(plan: &Plan, measured: Measured<'_>) -> Value {
             told[name] = json!(measured.side(side, figure));
         }
         for to in others(plan) {
-            let key = if to == ETCD {
-                "ratio"
-            } else {
-                "ratio_to_before"
+            let key = match to {
+                ETCD => "ratio".to_owned(),
+                _ => format!("ratio_to_{}", plan.sides[to].name),
             };
             told[key] = json!(measured.ratio(figure, to));
         }

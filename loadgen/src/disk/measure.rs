@@ -8,6 +8,7 @@ use std::{io, thread};
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
+use runtime::executor::Runtime;
 use tuning::Durable;
 
 use super::background::Checkpoint;
@@ -79,12 +80,17 @@ impl Measurement {
     }
 }
 
-/// Measures `case` in `work` for the length of `stretch`.
+/// Measures `case` in `work` for the length of `stretch`. The WAL patterns run on `runtime`.
 ///
 /// # Errors
 /// `InvalidInput` if the disk does not support the pattern (no direct I/O, or the block is too
 /// small), or any I/O error.
-pub fn run(work: &WorkDir, case: &Case, stretch: &Interval) -> io::Result<Measurement> {
+pub fn run(
+    work: &WorkDir,
+    case: &Case,
+    stretch: &Interval,
+    runtime: Runtime,
+) -> io::Result<Measurement> {
     let beside = case
         .background
         .then(|| Checkpoint::start(work, stretch))
@@ -95,7 +101,7 @@ pub fn run(work: &WorkDir, case: &Case, stretch: &Interval) -> io::Result<Measur
             // A lane fills two segments, which should take as long as filling one file.
             let name = file_name(case.pattern, 0);
             let (_, bytes) = work.written(&name, FILE_BYTES, stretch.setup, stretch.stop)?;
-            wal::run(root.path(), case, bytes / 2, stretch)?
+            wal::run(root.path(), case, bytes / 2, stretch, runtime)?
         }
         _ => run_threads(work, case, stretch)?,
     };

@@ -39,6 +39,7 @@ use std::time::{Duration, Instant};
 
 use judged::Judged;
 use run::Settings;
+use runtime::executor::Runtime;
 use verdict::Class;
 
 use crate::progress::Stop;
@@ -76,6 +77,9 @@ pub struct Args {
     /// contention is not counted as disk latency
     #[arg(long)]
     realtime: bool,
+    /// What runs the WAL patterns, as in the server: auto, glommio, uring or epoll
+    #[arg(long, value_name = "NAME", default_value = "auto")]
+    runtime: Runtime,
     /// Keeps writing after the benchmark until burst credits and fast caches are exhausted
     #[arg(long)]
     exhaust: bool,
@@ -142,12 +146,14 @@ fn qualify(args: &Args) -> io::Result<ExitCode> {
         let text = "--realtime needs root or CAP_SYS_NICE";
         return Err(usage(text));
     }
+    args.runtime.check().map_err(|why| usage(&why))?;
     let settings = Settings {
         time: args.duration,
         logs: args.logs.map_or(cpus.clamp(4, 16), usize::from),
         exhaust: args.exhaust.then_some(args.exhaust_limit),
         stop: Stop::listen()?,
         is_realtime: args.realtime,
+        runtime: args.runtime,
     };
     for dir in &args.dirs {
         run::check(dir, &settings)?;

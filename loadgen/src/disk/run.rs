@@ -4,6 +4,8 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use runtime::executor::Runtime;
+
 use super::case::{Case, Pattern};
 use super::doubt::Doubt;
 use super::files::{self, WorkDir};
@@ -28,6 +30,7 @@ pub struct Settings {
     /// Time limit of the sustained write test. `None` disables it.
     pub exhaust: Option<Duration>,
     pub is_realtime: bool,
+    pub runtime: Runtime,
     pub stop: Stop,
 }
 
@@ -228,7 +231,7 @@ impl Run<'_> {
             setup,
             stop,
         };
-        let measured = measure::run(self.work, case, &stretch);
+        let measured = measure::run(self.work, case, &stretch, self.settings.runtime);
         self.progress.set(self.began.elapsed().as_millis() as u64);
         match measured {
             Ok(measured) => return Some(measured),

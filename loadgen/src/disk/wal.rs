@@ -16,7 +16,7 @@ use engine::wal::{FrameHead, Lane, LaneOptions, WalError};
 use futures::channel::oneshot;
 use futures::future::{Either, join_all, select};
 use runtime::disk::DirectDisk;
-use runtime::executor::{ExecutorConfig, start};
+use runtime::executor::{ExecutorConfig, Runtime, start};
 use runtime::timer::Sleep;
 
 use super::case::{Case, Pattern};
@@ -46,6 +46,7 @@ pub fn run(
     case: &Case,
     segment_bytes: u64,
     stretch: &Interval,
+    runtime: Runtime,
 ) -> io::Result<Recorder> {
     let (result, results) = channel();
     let job = Job {
@@ -58,7 +59,10 @@ pub fn run(
     };
     let cores = u16::try_from(case.logs).map_err(io::Error::other)?;
     let executors = start(
-        &ExecutorConfig::new(cores),
+        &ExecutorConfig {
+            runtime,
+            ..ExecutorConfig::new(cores)
+        },
         vec![job; case.logs],
         |core, job| core_loop(core.0, job),
     );

@@ -2,10 +2,11 @@
 //! chooses between that and write-then-sync at run time. `node::core_main` creates one disk per
 //! core.
 //!
-//! Reads, writes and syncs go through the core's driver. Metadata operations (open, list, rename,
-//! remove, mkdir, directory sync) are rare and run on the executor's helper thread. So does close,
-//! which may have to free an unlinked file's blocks. File systems without direct I/O, such as tmpfs
-//! on old kernels, or with sectors above 4 KiB, fall back to buffered I/O with the same semantics.
+//! Reads, writes and syncs go through the core's backend. Metadata operations (open, list,
+//! rename, remove, mkdir, directory sync) are rare and run on the executor's helper thread. So does
+//! close, which may have to free an unlinked file's blocks. File systems without direct I/O, such
+//! as tmpfs on old kernels, or with sectors above 4 KiB, fall back to buffered I/O with the same
+//! semantics.
 //!
 //! Operations that fail for lack of descriptors or memory are retried indefinitely (`errno`), since
 //! that is not a disk fault. A failed sync is never retried.
@@ -22,16 +23,20 @@ use std::sync::Arc;
 use engine::env::{Disk, OpenMode};
 use rustix::fs::{Mode, OFlags};
 
+use self::descriptor::Descriptor;
 use self::durable::Chooser;
+use super::errno;
 use super::errno::RetryDelay;
-use super::{errno, local};
+use super::task::run_blocking;
 
 use self::file::OPERATION_BYTES;
 
 pub use self::alignment::fit_alignment;
+pub(crate) use self::alignment::use_page_cache;
 pub use self::file::DirectFile;
 
 mod alignment;
+mod descriptor;
 mod durable;
 mod file;
 mod free_space;
@@ -143,7 +148,7 @@ async fn blocking<T: Send + 'static>(
     let mut patience = RetryDelay::default();
     loop {
         let call = call.clone();
-        match local::current().helper().run(move || call()).await {
+        match run_blocking(move || call()).await {
             Err(e) if errno::is_transient(&e) => patience.wait(&path, &e).await,
             done => return done.map_err(|e| named(&path, &e)),
         }
@@ -212,7 +217,8 @@ impl Disk for DirectDisk {
         mode.durable_writes &= chooser.is_none();
         async move {
             let opened = blocking(path.to_string(), move || open(found(&place)?, mode)).await?;
-            Ok(DirectFile::new(opened, path, chooser, write_bytes))
+            let fd = Descriptor::new(opened, &path, chooser.is_some()).await?;
+            Ok(DirectFile::new(fd, path, chooser, write_bytes))
         }
     }
 

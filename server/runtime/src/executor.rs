@@ -8,6 +8,8 @@ use std::any::Any;
 use std::fmt;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
@@ -18,13 +20,106 @@ use rustix::process::{Resource, getrlimit};
 use rustix::thread::CpuSet;
 
 use super::driver::Driver;
-use super::local::Executor;
-use super::time_slice;
+use super::{local, on_glommio, time_slice};
 
-pub use super::local::spawn as spawn_scheduled;
+pub use super::task::spawn as spawn_scheduled;
 
 /// Locked memory sufficient for a ring, on kernels that charge rings to `RLIMIT_MEMLOCK`.
 const LOCKED_MEMORY_BYTES: u64 = 512 << 10;
+
+/// What runs the tasks and does the I/O.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Runtime {
+    /// [`Runtime::Uring`], or [`Runtime::Epoll`] where io_uring is unavailable.
+    #[default]
+    Auto,
+    Glommio,
+    /// Stoa's own executor on io_uring.
+    Uring,
+    /// Stoa's own executor on epoll, with threads for file I/O.
+    Epoll,
+}
+
+impl Runtime {
+    pub const ALL: [Self; 4] = [Self::Auto, Self::Glommio, Self::Uring, Self::Epoll];
+
+    /// The value of `--runtime`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Auto => "auto",
+            Self::Glommio => "glommio",
+            Self::Uring => "uring",
+            Self::Epoll => "epoll",
+        }
+    }
+
+    /// Checks that this host can run it.
+    ///
+    /// # Errors
+    /// A message with the cause and how to fix it.
+    pub fn check(self) -> Result<(), String> {
+        if self == Self::Glommio && !Path::new("/proc/self/fd").is_dir() {
+            return Err("--runtime glommio needs /proc; mount it or use --runtime auto".to_owned());
+        }
+        match self {
+            Self::Auto | Self::Epoll => Ok(()),
+            Self::Glommio | Self::Uring => check_io_uring()
+                .map_err(|why| format!("--runtime {} needs io_uring: {why}", self.name())),
+        }
+    }
+}
+
+impl FromStr for Runtime {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let found = Self::ALL.into_iter().find(|it| it.name() == text);
+        found.ok_or("use auto, glommio, uring or epoll")
+    }
+}
+
+/// One thread's executor.
+pub(crate) enum Executor {
+    Local(local::Executor),
+    Glommio(on_glommio::Executor),
+}
+
+impl Executor {
+    /// Pins this thread to `cpu`, if given, and creates its executor.
+    pub(crate) fn new(runtime: Runtime, cpu: Option<usize>, spin: Duration) -> io::Result<Self> {
+        if let Some(cpu) = cpu {
+            let mut only = CpuSet::new();
+            only.set(cpu);
+            rustix::thread::sched_setaffinity(None, &only)?;
+        }
+        if let Err(error) = time_slice::ask() {
+            tracing::debug!(%error, "failed to set a short scheduler time slice");
+        }
+        let driver = match runtime {
+            Runtime::Glommio => return on_glommio::Executor::new(cpu, spin).map(Self::Glommio),
+            Runtime::Auto => Driver::new(),
+            Runtime::Uring => Driver::on_uring(),
+            Runtime::Epoll => Driver::on_epoll(),
+        };
+        local::Executor::on(driver?, spin).map(Self::Local)
+    }
+
+    /// Runs `future` and all spawned tasks until `future` completes.
+    pub(crate) fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
+        match self {
+            Self::Local(executor) => executor.block_on(future),
+            Self::Glommio(executor) => executor.block_on(future),
+        }
+    }
+
+    /// One executor of each backend that this host can run.
+    #[cfg(test)]
+    pub(crate) fn of_each_backend() -> impl Iterator<Item = Self> {
+        let runtimes = [Runtime::Uring, Runtime::Glommio, Runtime::Epoll].into_iter();
+        let runtimes = runtimes.filter(|runtime| runtime.check().is_ok());
+        runtimes.map(|runtime| Self::new(runtime, None, Duration::ZERO).expect("an executor"))
+    }
+}
 
 /// Which CPUs the executors run on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,6 +135,7 @@ pub enum Pinning {
 pub struct ExecutorConfig {
     /// Number of cores, at least 1.
     pub cores: u16,
+    pub runtime: Runtime,
     pub pinning: Pinning,
     /// How long an idle executor polls for work before parking. 0 saves CPU. 100 us cuts the round
     /// trip between busy cores from about 80 us to 15 us, but keeps the CPU fully busy.
@@ -51,6 +147,7 @@ impl ExecutorConfig {
     pub fn new(cores: u16) -> Self {
         Self {
             cores,
+            runtime: Runtime::Auto,
             pinning: Pinning::Unbound,
             spin_before_park: Duration::ZERO,
         }
@@ -63,6 +160,9 @@ pub enum RuntimeError {
     /// The core count or CPU list is invalid.
     #[error("{0}")]
     Cpus(String),
+    /// This host cannot run the chosen backend.
+    #[error("{0}")]
+    Unavailable(String),
     #[error("the executor of core {core} did not start: {why}")]
     Start { core: CoreId, why: String },
 }
@@ -113,7 +213,7 @@ pub fn check_io_uring() -> Result<(), String> {
 /// that completes.
 ///
 /// # Errors
-/// The CPU list is invalid or an executor fails to start.
+/// The backend is unavailable, the CPU list is invalid or an executor fails to start.
 ///
 /// # Panics
 /// If the number of inputs differs from the number of cores.
@@ -132,6 +232,7 @@ where
         usize::from(config.cores),
         "one input per core"
     );
+    config.runtime.check().map_err(RuntimeError::Unavailable)?;
     let cpus = cpus(config)?;
     let body = Arc::new(body);
     let (exit, exits) = channel();
@@ -140,11 +241,11 @@ where
     for ((i, input), cpu) in inputs.into_iter().enumerate().zip(cpus) {
         let core = CoreId(i as u16);
         let (body, exit, started) = (body.clone(), exit.clone(), started.clone());
-        let spin = config.spin_before_park;
+        let (runtime, spin) = (config.runtime, config.spin_before_park);
         let thread = thread::Builder::new()
             .name(format!("stoa-core-{i}"))
             .spawn(move || {
-                let made = || executor_on(cpu, spin);
+                let made = || Executor::new(runtime, cpu, spin);
                 run_core(core, made, &started, &exit, move || body(core, input));
             })
             .map_err(|e| RuntimeError::Start {
@@ -177,19 +278,6 @@ impl Executors {
         }
         exits
     }
-}
-
-/// Pins this thread to `cpu`, if given, and creates its executor.
-fn executor_on(cpu: Option<usize>, spin: Duration) -> io::Result<Executor> {
-    if let Some(cpu) = cpu {
-        let mut only = CpuSet::new();
-        only.set(cpu);
-        rustix::thread::sched_setaffinity(None, &only)?;
-    }
-    if let Err(error) = time_slice::ask() {
-        tracing::debug!(%error, "failed to set a short scheduler time slice");
-    }
-    Executor::new(spin)
 }
 
 fn run_core<Fut: Future<Output = ()> + 'static>(

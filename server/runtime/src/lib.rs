@@ -1,11 +1,10 @@
-//! Stoa's thread-per-core runtime for Linux: executors on io_uring (or epoll as a fallback), direct
+//! Stoa's thread-per-core runtime for Linux: executors on glommio, io_uring or epoll, direct
 //! I/O, cross-core mailboxes, sockets and timers. The server and the load generator's WAL benchmark
 //! run on it.
 //!
 //! The engine accesses it through `Env` (clock, tasks, disk, mail), which [`NodeEnv`] implements.
 //! Network code accesses it through [`seam`] (listeners, time, tasks). Tests substitute both, and
 //! the simulator substitutes `Env`. Only node startup uses executors and mailboxes directly.
-//! `benches/examples/seam/main.rs` measures the overhead of this abstraction.
 
 pub mod affinity;
 pub mod background;
@@ -21,7 +20,9 @@ mod helper;
 pub mod listen;
 pub mod local;
 pub mod mailbox;
+mod on_glommio;
 pub mod seam;
+mod task;
 pub mod tcp;
 mod time_slice;
 pub mod timer;
@@ -41,7 +42,7 @@ impl Env for NodeEnv {
     type Disk = disk::DirectDisk;
 
     fn spawn(task: impl Future<Output = ()> + 'static) {
-        drop(local::spawn(task));
+        drop(task::spawn(task));
     }
 
     fn sleep(duration: Duration) -> impl Future<Output = ()> + 'static {
@@ -59,6 +60,16 @@ impl Env for NodeEnv {
 fn executor_passes_openraft_runtime_suite() {
     engine::env::raft_runtime::check::<NodeEnv>(|future| {
         let executor = local::Executor::new(Duration::ZERO).expect("an executor");
+        executor.block_on(future);
+    });
+}
+
+#[cfg(test)]
+#[test]
+#[ignore = "tests/run system"]
+fn glommio_passes_openraft_runtime_suite() {
+    engine::env::raft_runtime::check::<NodeEnv>(|future| {
+        let executor = on_glommio::Executor::new(None, Duration::ZERO).expect("an executor");
         executor.block_on(future);
     });
 }

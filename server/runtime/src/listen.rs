@@ -12,6 +12,7 @@ use rustix::net::{SocketFlags, SocketType, sockopt};
 
 use super::executor::spawn_scheduled;
 use super::local;
+use super::on_glommio::socket::wait_for_connection;
 use super::seam::{self, Listen, Spawn, Time};
 use super::tcp::{CoalescedStream, address, family};
 use super::timer::Sleep;
@@ -112,10 +113,12 @@ impl Listen for Listener {
                     let peer = stream.peer_addr().ok();
                     return Ok((stream, peer));
                 }
-                Err(Errno::AGAIN) => {
-                    let driver = local::current().driver.clone();
-                    driver.ready(self.0.as_raw_fd(), libc::POLLIN).await.0?;
-                }
+                Err(Errno::AGAIN) => match local::try_current().map(|it| it.driver.clone()) {
+                    Some(driver) => {
+                        driver.ready(self.0.as_raw_fd(), libc::POLLIN).await.0?;
+                    }
+                    None => wait_for_connection(&self.0).await?,
+                },
                 Err(e) if is_connection_error(e) => {}
                 Err(e) => return Err(e.into()),
             }

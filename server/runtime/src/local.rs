@@ -1,4 +1,4 @@
-//! The single-threaded executor that `executor` runs on each core. It enters the kernel when idle,
+//! The single-threaded executor of the io_uring and epoll backends. It enters the kernel when idle,
 //! and periodically while busy.
 //!
 //! A turn runs the tasks that were ready at its start. Tasks woken during a turn run in the next,
@@ -146,7 +146,10 @@ impl Local {
         &self.helper
     }
 
-    fn spawn<T: 'static>(self: &Rc<Self>, future: impl Future<Output = T> + 'static) -> Handle<T> {
+    pub(super) fn spawn<T: 'static>(
+        self: &Rc<Self>,
+        future: impl Future<Output = T> + 'static,
+    ) -> FallibleTask<T> {
         let mut tasks = self.tasks.borrow_mut();
         let entry = tasks.vacant_entry();
         let listed = TaskEntry {
@@ -164,7 +167,7 @@ impl Local {
         entry.insert(runnable.waker());
         drop(tasks);
         runnable.schedule();
-        Handle(Some(task.fallible()))
+        task.fallible()
     }
 
     /// Runs tasks until `main` completes.
@@ -290,41 +293,6 @@ impl Drop for TaskEntry {
     }
 }
 
-/// A join handle. Resolves to `None` if the task was dropped with its executor. Dropping the handle
-/// detaches the task.
-pub struct Handle<T>(Option<FallibleTask<T>>);
-
-impl<T> Future for Handle<T> {
-    type Output = Option<T>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
-        match &mut self.0 {
-            Some(task) => Pin::new(task).poll(cx),
-            None => Poll::Ready(None),
-        }
-    }
-}
-
-impl<T> Drop for Handle<T> {
-    fn drop(&mut self) {
-        if let Some(task) = self.0.take() {
-            task.detach();
-        }
-    }
-}
-
-impl<T> std::fmt::Debug for Handle<T> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Handle")
-    }
-}
-
-/// Spawns a task on the calling thread's executor. The task is only scheduled, never polled inside
-/// this call, and keeps running if the handle is dropped.
-pub fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Handle<T> {
-    current().spawn(future)
-}
-
 /// A single-threaded executor, owned by the thread that runs it.
 pub struct Executor(Rc<Local>);
 
@@ -337,7 +305,7 @@ impl Executor {
         Self::on(Driver::new()?, spin)
     }
 
-    fn on(driver: Driver, spin: Duration) -> io::Result<Self> {
+    pub(super) fn on(driver: Driver, spin: Duration) -> io::Result<Self> {
         let driver = Rc::new(driver);
         let gate = Remote {
             woken: SegQueue::new(),
@@ -430,4 +398,4 @@ impl std::fmt::Debug for Executor {
 }
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

@@ -15,7 +15,6 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
-use std::time::{Duration, Instant};
 
 use crossbeam::queue::SegQueue;
 use crossbeam::utils::CachePadded;
@@ -24,7 +23,6 @@ use engine::ids::CoreId;
 use futures::task::AtomicWaker;
 
 use super::executor::spawn_scheduled;
-use super::seam::yield_now;
 
 /// One core's incoming queue. It has no bound of its own because the senders limit outstanding
 /// requests (`limits::CORE_REQUESTS_MAX`).
@@ -54,7 +52,6 @@ pub struct MailboxSender<M>(Rc<Outboxes<M>>);
 /// Receives the messages sent to one core.
 pub struct MailboxReceiver<M> {
     outboxes: Rc<Outboxes<M>>,
-    linger: Duration,
 }
 
 struct Outboxes<M> {
@@ -123,10 +120,7 @@ impl<M: Send + 'static> Mailbox<M> {
         }));
         (
             MailboxSender(outboxes.clone()),
-            MailboxReceiver {
-                outboxes,
-                linger: Duration::ZERO,
-            },
+            MailboxReceiver { outboxes },
         )
     }
 }
@@ -220,34 +214,10 @@ impl<M> Clone for MailboxSender<M> {
 }
 
 impl<M> MailboxReceiver<M> {
-    /// Sets how long [`MailboxReceiver::receive`] busy-polls before letting the executor park. The
-    /// default is zero. Other tasks still run but I/O polling is delayed, so keep it under 50 us.
-    /// It helps if replies arrive that fast and the core has a dedicated CPU.
-    pub fn linger(&mut self, at_most: Duration) {
-        self.linger = at_most;
-    }
-
-    async fn busy_poll(&mut self, into: &mut Vec<M>) {
-        let begin = Instant::now();
-        loop {
-            self.outboxes.take(into);
-            if !into.is_empty() || begin.elapsed() >= self.linger {
-                return;
-            }
-            for _ in 0..16 {
-                std::hint::spin_loop();
-            }
-            yield_now().await;
-        }
-    }
-
     /// Waits for messages and appends all of them to `into`. Returns immediately if `into` is not
     /// empty. Call it from a task that lives as long as its core: other threads briefly hold its
     /// waker, and a task is freed on the thread that drops the last one.
     pub async fn receive(&mut self, into: &mut Vec<M>) {
-        if !self.linger.is_zero() {
-            self.busy_poll(into).await;
-        }
         poll_fn(|cx| self.outboxes.poll_take(cx, into)).await;
     }
 }

@@ -15,7 +15,7 @@
 use std::cell::RefCell;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -28,7 +28,7 @@ use rustix::net::{
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::driver::Op;
-use super::local;
+use super::{local, on_glommio};
 
 /// Size of the scratch buffer for one receive.
 pub const READ_BYTES: usize = 64 << 10;
@@ -46,6 +46,22 @@ thread_local! {
     static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
 }
 
+#[derive(Debug)]
+enum Socket {
+    /// Its readiness is polled through the local executor's driver.
+    Local(OwnedFd),
+    Glommio(Box<on_glommio::socket::Socket>),
+}
+
+impl AsFd for Socket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        match self {
+            Self::Local(socket) => socket.as_fd(),
+            Self::Glommio(socket) => socket.as_fd(),
+        }
+    }
+}
+
 /// A connected socket with write coalescing, local to the core that created it.
 #[derive(Debug)]
 pub struct CoalescedStream {
@@ -53,7 +69,7 @@ pub struct CoalescedStream {
     /// closes.
     readable: Option<Op<()>>,
     writable: Option<Op<()>>,
-    socket: OwnedFd,
+    socket: Socket,
     /// The last receive drained the socket, so wait for readiness before the next.
     dry: bool,
     /// Read buffer. Bytes from `taken` on are unread.
@@ -79,7 +95,10 @@ impl CoalescedStream {
         Ok(Self {
             readable: None,
             writable: None,
-            socket,
+            socket: match on_glommio::try_current() {
+                Some(_) => Socket::Glommio(Box::new(on_glommio::socket::Socket::new(socket))),
+                None => Socket::Local(socket),
+            },
             dry: false,
             received: Vec::new(),
             taken: 0,
@@ -96,17 +115,17 @@ impl CoalescedStream {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let socket = rustix::net::socket_with(family(addr), SocketType::STREAM, flags, None)?;
         match rustix::net::connect(&socket, &addr) {
-            Ok(()) => {}
-            Err(Errno::INPROGRESS) => {
-                let connected = local::current()
-                    .driver
-                    .ready(socket.as_raw_fd(), libc::POLLOUT);
-                connected.await.0?;
-                sockopt::socket_error(&socket)??;
-            }
+            Ok(()) | Err(Errno::INPROGRESS) => {}
             Err(e) => return Err(e.into()),
         }
-        Self::new(socket)
+        let mut stream = Self::new(socket)?;
+        let connected = |cx: &mut Context<'_>| match &mut stream.socket {
+            Socket::Glommio(socket) => socket.poll_write(cx, &[]).map_ok(drop),
+            local => poll_ready(&mut stream.writable, local, libc::POLLOUT, cx),
+        };
+        std::future::poll_fn(connected).await?;
+        sockopt::socket_error(&stream.socket)??;
+        Ok(stream)
     }
 
     /// Pushes `bytes` back to be read next, e.g. after protocol sniffing.
@@ -132,9 +151,16 @@ impl CoalescedStream {
 
     /// Returns the socket and any unread bytes, for handing the connection to another core.
     /// Unflushed writes are discarded.
-    pub fn into_socket(mut self) -> (OwnedFd, Vec<u8>) {
+    ///
+    /// # Errors
+    /// The process is out of file descriptors.
+    pub fn into_socket(mut self) -> io::Result<(OwnedFd, Vec<u8>)> {
         (self.readable, self.writable) = (None, None);
-        (self.socket, self.received.split_off(self.taken))
+        let socket = match self.socket {
+            Socket::Local(socket) => socket,
+            Socket::Glommio(socket) => socket.as_fd().try_clone_to_owned()?,
+        };
+        Ok((socket, self.received.split_off(self.taken)))
     }
 
     /// Address of the peer.
@@ -179,6 +205,13 @@ impl CoalescedStream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if let Socket::Glommio(socket) = &mut self.socket {
+            return SCRATCH.with_borrow_mut(|scratch| {
+                let n = ready!(socket.poll_read(cx, scratch))?;
+                deliver(&scratch[..n], buf, &mut self.received);
+                Poll::Ready(Ok(()))
+            });
+        }
         loop {
             if !self.dry {
                 match self.receive(buf) {
@@ -215,11 +248,7 @@ impl CoalescedStream {
             let (n, _) = rustix::net::recv(&self.socket, &mut **scratch, RecvFlags::DONTWAIT)?;
             // At EOF leave `dry` unset, so that the next read reports EOF again.
             self.dry = n > 0 && n < scratch.len();
-            let now = n.min(buf.remaining());
-            buf.put_slice(&scratch[..now]);
-            if now < n {
-                self.received.extend_from_slice(&scratch[now..n]);
-            }
+            deliver(&scratch[..n], buf, &mut self.received);
             Ok(())
         })
     }
@@ -232,7 +261,7 @@ impl CoalescedStream {
                 self.forget_sent();
                 return Poll::Ready(Ok(0));
             }
-            let n = ready!(self.poll_send_once(cx, |this| this.send(more)))?;
+            let n = ready!(self.poll_send_once(cx, more, |this| this.send(more)))?;
             if n == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
@@ -246,10 +275,12 @@ impl CoalescedStream {
         }
     }
 
-    /// Calls `send`, waiting for writability and retrying while it would block.
+    /// Calls `send`, waiting for writability and retrying while it would block. What it sends
+    /// begins with the write buffer and then `more`.
     fn poll_send_once(
         &mut self,
         cx: &mut Context<'_>,
+        more: &[u8],
         send: impl Fn(&Self) -> io::Result<usize>,
     ) -> Poll<io::Result<usize>> {
         loop {
@@ -258,6 +289,11 @@ impl CoalescedStream {
                     Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
                     sent => return Poll::Ready(sent),
                 }
+            }
+            if let Socket::Glommio(socket) = &mut self.socket {
+                // It has no vectored write, and waits only as part of a write.
+                let unsent = &self.gathered[self.sent..];
+                return socket.poll_write(cx, if unsent.is_empty() { more } else { unsent });
             }
             ready!(poll_ready(
                 &mut self.writable,
@@ -295,14 +331,22 @@ impl CoalescedStream {
     }
 }
 
+/// Copies `bytes` to `buf`, and those that do not fit to `rest`.
+fn deliver(bytes: &[u8], buf: &mut ReadBuf<'_>, rest: &mut Vec<u8>) {
+    let (now, later) = bytes.split_at(bytes.len().min(buf.remaining()));
+    buf.put_slice(now);
+    rest.extend_from_slice(later);
+}
+
 /// Polls the socket for `events`, keeping the pending operation in `slot`.
 fn poll_ready(
     slot: &mut Option<Op<()>>,
-    socket: &OwnedFd,
+    socket: &Socket,
     events: i16,
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<()>> {
-    let op = slot.get_or_insert_with(|| local::current().driver.ready(socket.as_raw_fd(), events));
+    let fd = socket.as_fd().as_raw_fd();
+    let op = slot.get_or_insert_with(|| local::current().driver.ready(fd, events));
     let (result, ()) = ready!(Pin::new(op).poll(cx));
     *slot = None;
     Poll::Ready(result.map(|_| ()))
@@ -363,7 +407,9 @@ impl AsyncWrite for CoalescedStream {
         // Send large writes without copying if nothing is buffered.
         let len: usize = bufs.iter().map(|b| b.len()).sum();
         if self.unsent() == 0 && len >= DIRECT_BYTES {
-            return self.poll_send_once(cx, |this| this.send_pieces(bufs));
+            let first = bufs.iter().find(|buf| !buf.is_empty());
+            let first = first.map_or(&[][..], |buf| buf);
+            return self.poll_send_once(cx, first, |this| this.send_pieces(bufs));
         }
         let mut taken = 0;
         for buf in bufs {

@@ -10,6 +10,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use super::local::{self, Local};
+use super::on_glommio::Sleeping;
 
 /// Sleeps of at least this length are rounded up to the grid.
 const LONG: Duration = Duration::from_millis(200);
@@ -34,7 +35,13 @@ pub struct Sleep {
     deadline: Instant,
     /// A zero-length sleep, which fires right after the current turn.
     pause: bool,
-    entered: Option<(Rc<Local>, usize)>,
+    entered: Option<Entered>,
+}
+
+enum Entered {
+    /// The executor and the timer's key in its queue.
+    Local(Rc<Local>, usize),
+    Glommio(Sleeping),
 }
 
 impl Sleep {
@@ -64,15 +71,19 @@ impl Future for Sleep {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = &mut *self;
-        match &this.entered {
-            Some((local, key)) => local.timers.poll(*key, cx),
+        match &mut this.entered {
+            Some(Entered::Local(local, key)) => local.timers.poll(*key, cx),
+            Some(Entered::Glommio(sleeping)) => sleeping.poll(cx),
             None => {
-                let local = local::current();
+                let Some(local) = local::try_current() else {
+                    this.entered = Some(Entered::Glommio(Sleeping::start(this.deadline, cx)));
+                    return Poll::Pending;
+                };
                 let key = local.timers.enter(this.deadline, cx.waker());
                 if this.pause {
                     local.request_driver_poll();
                 }
-                this.entered = Some((local, key));
+                this.entered = Some(Entered::Local(local, key));
                 Poll::Pending
             }
         }
@@ -81,7 +92,7 @@ impl Future for Sleep {
 
 impl Drop for Sleep {
     fn drop(&mut self) {
-        if let Some((local, key)) = self.entered.take() {
+        if let Some(Entered::Local(local, key)) = self.entered.take() {
             local.timers.leave(self.deadline, key);
         }
     }

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use clap::{ArgAction, Parser};
+use runtime::executor::Runtime;
 use tracing::Level;
 
 use super::number::{go_bool, go_int, go_uint};
@@ -228,6 +229,10 @@ pub struct Flags {
     /// or never.
     #[arg(long, value_enum, value_name = "WHEN", default_value = "auto")]
     pub pin_cores: PinCores,
+    /// What runs the tasks and does the I/O: glommio, uring, epoll, or auto (uring where the host
+    /// allows io_uring, else epoll).
+    #[arg(long, value_name = "NAME", default_value = "auto")]
+    pub runtime: Runtime,
     /// Read cache size in bytes [default: a quarter of the memory available to this process, at
     /// most the quota]
     #[arg(long, value_name = "BYTES", value_parser = go_uint::<u64>)]

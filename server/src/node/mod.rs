@@ -29,7 +29,7 @@ use engine::ids::CoreId;
 use engine::node::message::Message;
 use engine::node::shared::Shared;
 use runtime::clock::ThreadEntropy;
-use runtime::executor::{self, Ending, ExecutorConfig, Executors, RuntimeError};
+use runtime::executor::{self, Ending, ExecutorConfig, Executors, Runtime, RuntimeError};
 use runtime::mailbox::Mailboxes;
 use runtime::watchdog::{self, WatchdogConfig};
 use startup_barrier::StartupBarrier;
@@ -53,6 +53,7 @@ const STOP_GRACE: Duration = Duration::from_secs(15);
 /// Runs the node until a signal stops it, which ends the process.
 pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     config.notes.iter().for_each(|it| tracing::warn!("{it}"));
+    config.flags.runtime.check().map_err(Exit::BadConfig)?;
     check_volume(&mut config, &signals)?;
     let mut locks = Locks::take(&config.data_dir, config.wal_dir.as_deref())?;
     discover(&mut config, &signals)?;
@@ -66,13 +67,12 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     join_cluster(&mut config, peer_tls.as_ref(), &signals)?;
     place_store(&config, &signals)?;
     locks.keep()?;
-    volume::guard_if_filled(&config.data_dir, config.wal_dir.as_deref());
     let log_dir = config.wal_dir.as_deref();
+    volume::guard_if_filled(&config.data_dir, log_dir);
     let tuned = tuned::find(&config.data_dir, log_dir, config.tuning.as_ref())?;
     let tuning = tuned.profile;
     let pin = pin_cores(&config, &tuning);
-    let cores = config.flags.cores.unwrap_or_else(|| cpus::count(pin));
-    config.flags.cores = Some(cores);
+    let cores = *config.flags.cores.get_or_insert_with(|| cpus::count(pin));
     let (executors, slots) = fit_to_host(&config, cores, &tuning, &tuned.why)?;
     let mut barrier = StartupBarrier::new(cores);
     let (watchdog, pulses, stalls) =
@@ -259,6 +259,7 @@ fn fit_to_host(
         cores,
         shards = config.flags.shards.map_or_else(|| "as stored".to_owned(), |n| n.to_string()),
         data_dir = %config.data_dir.display(),
+        runtime = config.flags.runtime.name(),
         profile = tuning.name,
         profile_reason,
         cpus = cpus.why,
@@ -275,10 +276,14 @@ fn fit_to_host(
         etcd_version = crate::config::version::ETCD,
         "starting"
     );
-    if let Err(error) = executor::check_io_uring() {
+    let runtime = config.flags.runtime;
+    if runtime == Runtime::Auto
+        && let Err(error) = executor::check_io_uring()
+    {
         tracing::warn!(error, "running without io_uring; CPU usage will be higher");
     }
     let mut executors = ExecutorConfig::new(cores);
+    executors.runtime = runtime;
     executors.pinning = cpus.pinning;
     executors.spin_before_park =
         Duration::from_micros(u64::from(tuning.runtime.spin_before_park_us));

@@ -109,7 +109,7 @@ async fn receive(
             (io, Some(Box::new(tls)))
         }
     };
-    let (socket, received) = io.into_socket();
+    let (socket, received) = io.into_socket()?;
     Ok(Some(Accepted {
         socket,
         received,

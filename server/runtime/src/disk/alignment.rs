@@ -24,7 +24,7 @@ pub fn fit_alignment(file: impl AsFd) -> io::Result<()> {
     }
 }
 
-pub(super) fn use_page_cache(file: impl AsFd) -> io::Result<()> {
+pub(crate) fn use_page_cache(file: impl AsFd) -> io::Result<()> {
     let flags = rustix::fs::fcntl_getfl(&file)?;
     Ok(rustix::fs::fcntl_setfl(&file, flags - OFlags::DIRECT)?)
 }

@@ -1,30 +1,24 @@
 //! A direct I/O file opened by [`super::DirectDisk`]. Reads, writes and syncs go through the core's
-//! driver.
+//! backend.
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, ErrorKind};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::os::fd::AsFd;
 use std::rc::Rc;
-use std::sync::{Arc, Once};
 use std::time::Instant;
 
 use bytes::Bytes;
 use engine::env::{DiskFile, write_zeros};
 
-use super::alignment::use_page_cache;
+use super::descriptor::Descriptor;
 use super::durable::{Chooser, SyncMethod};
 use super::named;
 use crate::buffer::{ALIGN_BYTES, DirectBuf};
-use crate::driver::{BlockingCall, Operation};
+use crate::driver::Operation;
 use crate::errno::{self, RetryDelay};
-use crate::local;
 
 /// Maximum size of one read or write. The kernel's limit is 2 GiB minus one page.
 pub(super) const OPERATION_BYTES: usize = 1 << 30;
-
-/// A descriptor that is closed on the helper thread.
-#[derive(Debug)]
-struct Descriptor(Option<Arc<OwnedFd>>);
 
 /// An open file. The descriptor is closed when the last clone is dropped.
 #[derive(Clone, Debug)]
@@ -45,13 +39,13 @@ impl DirectFile {
     /// Wraps an open descriptor. `path` is for error messages. With a `chooser`, every write is
     /// durable on return. Writes are issued sequentially in chunks of up to `write_bytes`.
     pub(super) fn new(
-        opened: OwnedFd,
+        fd: Descriptor,
         path: Rc<str>,
         chooser: Option<Rc<RefCell<Chooser>>>,
         write_bytes: usize,
     ) -> Self {
         Self {
-            fd: Rc::new(Descriptor(Some(Arc::new(opened)))),
+            fd: Rc::new(fd),
             path,
             chooser,
             write_bytes,
@@ -80,37 +74,6 @@ impl DirectFile {
         }
     }
 
-    /// Runs `operation` on this file and returns `hold` afterwards. Gets around two errors that
-    /// mean that it never reached the disk.
-    ///
-    /// # Safety
-    /// `hold` must own the memory that `operation` points to, at an address that does not change
-    /// when it is moved.
-    async unsafe fn run<T>(&self, operation: Operation, hold: T) -> (io::Result<u32>, T)
-    where
-        T: Send + Unpin + 'static,
-    {
-        let hold = (hold, self.fd.clone());
-        // SAFETY: `hold` owns the memory and the descriptor.
-        let op = unsafe { local::current().driver.start(operation, hold) };
-        let (result, (hold, _)) = op.await;
-        let is_transfer = matches!(operation, Operation::Read { .. } | Operation::Write { .. });
-        match result.as_ref().err().and_then(io::Error::raw_os_error) {
-            // No thread could be started for it.
-            Some(libc::ECANCELED) => warn_of_thread_limit(),
-            // The file system needs a larger alignment for direct I/O, and did not say so.
-            Some(libc::EINVAL) if is_transfer && use_page_cache(self.fd.as_fd()).is_ok() => {}
-            _ => return (result, hold),
-        }
-        // SAFETY: the closure below owns the memory and the descriptor until the call has run.
-        let (call, fd) = (unsafe { BlockingCall::new(operation) }, self.fd.0.clone());
-        let done = local::current().helper().run(move || {
-            let _open = fd;
-            (call.run(), hold)
-        });
-        done.await
-    }
-
     /// Reads an aligned range. The result is short at end of file.
     async fn read_aligned(&self, offset: u64, len: usize) -> io::Result<DirectBuf> {
         let mut buf = DirectBuf::empty(len);
@@ -127,7 +90,7 @@ impl DirectFile {
                 offset: at,
             };
             // SAFETY: moving the buffer does not move its allocation.
-            let (read, returned) = unsafe { self.run(operation, buf) }.await;
+            let (read, returned) = unsafe { self.fd.run(operation, buf) }.await;
             buf = returned;
             let read = match read {
                 Err(e) if errno::is_transient(&e) => {
@@ -192,7 +155,7 @@ impl DirectFile {
                 flags,
             };
             // SAFETY: moving the buffer does not move its allocation.
-            let (written, returned) = unsafe { self.run(operation, buf) }.await;
+            let (written, returned) = unsafe { self.fd.run(operation, buf) }.await;
             buf = returned;
             let written = match written {
                 Err(e) if errno::is_transient(&e) => {
@@ -227,7 +190,7 @@ impl DirectFile {
                 len: to - from,
             };
             // SAFETY: the operation references no memory.
-            let Err(error) = unsafe { self.run(operation, ()) }.await.0 else {
+            let Err(error) = unsafe { self.fd.run(operation, ()) }.await.0 else {
                 return Ok(true);
             };
             match error.raw_os_error() {
@@ -241,18 +204,8 @@ impl DirectFile {
     async fn sync_data(&self) -> io::Result<()> {
         let operation = Operation::SyncData { fd: self.fd.raw() };
         // SAFETY: the operation references no memory.
-        unsafe { self.run(operation, ()) }.await.0.map(drop)
+        unsafe { self.fd.run(operation, ()) }.await.0.map(drop)
     }
-}
-
-fn warn_of_thread_limit() {
-    static ONCE: Once = Once::new();
-    ONCE.call_once(|| {
-        tracing::warn!(
-            "cannot start a thread for disk I/O, which is slow as a result; raise ulimit -u, \
-             TasksMax= or the container's limit on processes"
-        );
-    });
 }
 
 impl DiskFile for DirectFile {
@@ -342,29 +295,5 @@ impl DiskFile for DirectFile {
         let size = rustix::fs::fstat(self.fd.as_fd()).map(|stat| stat.st_size as u64);
         let size = size.map_err(|e| named(&self.path, &e.into()));
         async move { size }
-    }
-}
-
-impl AsFd for Descriptor {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0
-            .as_ref()
-            .expect("the descriptor is open until drop")
-            .as_fd()
-    }
-}
-
-impl Descriptor {
-    fn raw(&self) -> RawFd {
-        self.as_fd().as_raw_fd()
-    }
-}
-
-impl Drop for Descriptor {
-    fn drop(&mut self) {
-        let (Some(fd), Some(local)) = (self.0.take(), local::try_current()) else {
-            return;
-        };
-        local.helper().queue(move || drop(fd));
     }
 }

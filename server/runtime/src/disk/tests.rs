@@ -8,7 +8,6 @@ use engine::env::DiskFile;
 use super::*;
 use crate::buffer::DirectBuf;
 use crate::local::Executor;
-use crate::local::tests::executors;
 
 fn run<T>(future: impl Future<Output = T>) -> T {
     Executor::new(Duration::ZERO).unwrap().block_on(future)
@@ -30,7 +29,7 @@ fn roots() -> Vec<tempfile::TempDir> {
 
 fn on_every_disk<F: Future<Output = ()>>(body: impl Fn(DirectDisk) -> F) {
     assert!(!roots().is_empty());
-    for executor in executors() {
+    for executor in crate::executor::Executor::of_each_backend() {
         for root in roots() {
             executor.block_on(async { body(DirectDisk::open(root.path()).await.unwrap()).await });
         }

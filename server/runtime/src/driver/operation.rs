@@ -29,3 +29,17 @@ pub(crate) enum Operation {
     /// Waits until an eventfd is signalled, then reads and resets its counter.
     ReadEvent { fd: RawFd, into: *mut u64 },
 }
+
+impl Operation {
+    /// The same operation on another descriptor.
+    pub(crate) fn on(mut self, other: RawFd) -> Self {
+        let (Self::Read { fd, .. }
+        | Self::Write { fd, .. }
+        | Self::Allocate { fd, .. }
+        | Self::SyncData { fd }
+        | Self::Poll { fd, .. }
+        | Self::ReadEvent { fd, .. }) = &mut self;
+        *fd = other;
+        self
+    }
+}

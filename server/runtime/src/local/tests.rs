@@ -11,11 +11,12 @@ use futures::channel::oneshot;
 
 use super::*;
 use crate::seam::yield_now;
+use crate::task::{run_blocking, spawn};
 use crate::tcp::CoalescedStream;
 use crate::timer::Sleep;
 
 /// One executor on io_uring, if available, and one on epoll.
-pub(crate) fn executors() -> Vec<Executor> {
+fn executors() -> Vec<Executor> {
     let epoll = Driver::on_epoll().unwrap();
     let drivers = Driver::on_uring().into_iter().chain([epoll]);
     drivers
@@ -32,7 +33,7 @@ fn io_uring_is_available() {
 }
 
 fn on_each(test: impl AsyncFn()) {
-    for executor in executors() {
+    for executor in crate::executor::Executor::of_each_backend() {
         executor.block_on(test());
     }
 }
@@ -77,7 +78,7 @@ fn busy_task_does_not_starve_tasks_timers_or_io() {
         });
         spawn(async {}).await.unwrap();
         Sleep::new(Duration::from_millis(1)).await;
-        current().helper().run(|| ()).await;
+        run_blocking(|| ()).await;
         stop.set(true);
         busy.await.unwrap();
     });
@@ -104,7 +105,7 @@ fn timers_fire_in_order_unless_dropped() {
             task.await.unwrap();
         }
         assert_eq!(*fired.borrow(), [0, 1, 2, 3]);
-        assert_eq!(current().timers.next(), None);
+        assert_eq!(try_current().and_then(|local| local.timers.next()), None);
     });
 }
 
@@ -178,24 +179,26 @@ async fn yield_to_ring() {
 
 #[test]
 fn operations_beyond_ring_capacity_complete() {
-    on_each(async || {
-        let (mut readers, mut writers) = (Vec::new(), Vec::new());
-        for _ in 0..700 {
-            let (reader, writer) = rustix::pipe::pipe().unwrap();
-            readers.push(reader);
-            writers.push(writer);
-        }
-        let driver = current().driver.clone();
-        let waits: Vec<_> = readers
-            .iter()
-            .map(|fd| driver.ready(fd.as_raw_fd(), libc::POLLIN))
-            .collect();
-        yield_to_ring().await;
-        for writer in &writers {
-            rustix::io::write(writer, b"x").unwrap();
-        }
-        for (result, ()) in futures::future::join_all(waits).await {
-            assert!(result.unwrap() & libc::POLLIN as u32 != 0);
-        }
-    });
+    for executor in executors() {
+        executor.block_on(async {
+            let (mut readers, mut writers) = (Vec::new(), Vec::new());
+            for _ in 0..700 {
+                let (reader, writer) = rustix::pipe::pipe().unwrap();
+                readers.push(reader);
+                writers.push(writer);
+            }
+            let driver = current().driver.clone();
+            let waits: Vec<_> = readers
+                .iter()
+                .map(|fd| driver.ready(fd.as_raw_fd(), libc::POLLIN))
+                .collect();
+            yield_to_ring().await;
+            for writer in &writers {
+                rustix::io::write(writer, b"x").unwrap();
+            }
+            for (result, ()) in futures::future::join_all(waits).await {
+                assert!(result.unwrap() & libc::POLLIN as u32 != 0);
+            }
+        });
+    }
 }

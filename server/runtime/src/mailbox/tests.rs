@@ -150,12 +150,11 @@ fn round_trips_progress_while_timers_fire() {
 }
 
 #[test]
-fn lingering_receiver_yields_and_then_parks() {
+fn parked_receiver_is_woken() {
     on_cores(2, |core, outbox, mut inbox| async move {
-        inbox.linger(Duration::from_micros(20));
         let mut batch = Vec::new();
         if core == CoreId(0) {
-            // Send long after the receiver has stopped lingering.
+            // Send long after the receiver has parked.
             Sleep::new(Duration::from_millis(30)).await;
             outbox.send(CoreId(1), (core, 1));
             inbox.receive(&mut batch).await;

@@ -8,11 +8,11 @@ use std::thread;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
-use crate::local::tests::executors;
+use crate::executor::Executor;
 
 /// Runs `body` on each driver backend with a stream and its blocking peer socket.
 fn with_pair(body: impl AsyncFn(CoalescedStream, Blocking)) {
-    for executor in executors() {
+    for executor in Executor::of_each_backend() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap();
         executor.block_on(async {

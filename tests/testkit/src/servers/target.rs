@@ -115,6 +115,8 @@ pub struct Target {
     played: Option<u16>,
     /// Runs on three executors with a log each, unless the test's flags say otherwise.
     is_spread: bool,
+    /// Runs on glommio, unless the test chooses the runtime or the program.
+    is_on_glommio: bool,
     ran: bool,
 }
 
@@ -164,7 +166,9 @@ impl Target {
         let (client_port, peer_port) = (process::free_port()?, process::free_port()?);
         let near = (Ipv4Addr::LOCALHOST, peer_port).into();
         let proxy = launch.peer_delay.map(|delay| Proxy::start(near, delay));
+        let is_free = launch.no_io_uring.is_none() && launch.program.is_none();
         Ok(Target {
+            is_on_glommio: is_free && cluster::is_on_glommio(),
             kind,
             program,
             home,
@@ -239,6 +243,10 @@ impl Target {
         if let Kind::Stoa(shards) = self.kind {
             command.args(["--shards", &shards.to_string()]);
             command.args(self.layout());
+        }
+        let has_runtime = self.extra.iter().any(|flag| flag.starts_with("--runtime"));
+        if self.is_on_glommio && self.is_stoa() && !has_runtime {
+            command.args(["--runtime", "glommio"]);
         }
         command.args(&self.extra);
         // The user's environment must not affect the test.

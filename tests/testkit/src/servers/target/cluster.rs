@@ -19,14 +19,20 @@ const SPREAD: [&str; 4] = ["--cores", "3", "--tuning-profile", "nvme-plp"];
 /// Whether the current test's clusters get [`SPREAD`]. One test in `STOA_SPREAD_ONE_IN` does,
 /// chosen by its name; 0 means none.
 fn is_spread() -> bool {
+    test_number().checked_rem(number("STOA_SPREAD_ONE_IN", 4)) == Some(0)
+}
+
+/// Whether the current test's servers run on glommio. One test in `STOA_GLOMMIO_ONE_IN` does, which
+/// `tests/run` sets; 0 means none.
+pub(super) fn is_on_glommio() -> bool {
+    test_number().checked_rem(number("STOA_GLOMMIO_ONE_IN", 0)) == Some(0)
+}
+
+/// A number made from the current test's name.
+fn test_number() -> u64 {
     let thread = std::thread::current();
-    let sum: u64 = thread
-        .name()
-        .unwrap_or_default()
-        .bytes()
-        .map(u64::from)
-        .sum();
-    sum.checked_rem(number("STOA_SPREAD_ONE_IN", 4)) == Some(0)
+    let name = thread.name().unwrap_or_default();
+    name.bytes().map(u64::from).sum()
 }
 
 impl Target {
