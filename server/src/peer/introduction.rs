@@ -22,7 +22,20 @@ const BYTES_MAX: u64 = 1 << 20;
 /// # Errors
 /// The connection has failed.
 pub async fn send(core: &Core, io: &mut Stream) -> io::Result<()> {
-    let members = Box::new(Members::clone(&core.context().members()));
+    let mut members = Box::new(Members::clone(&core.context().members()));
+    // After a restart the last change is not known to be committed. If it is a member's first
+    // publication, it still shows that the member had data.
+    for (id, logged) in core
+        .cluster
+        .membership()
+        .iter()
+        .flat_map(|it| &it.logged.peers)
+    {
+        if let Some(peer) = members.peers.get_mut(id).filter(|it| !it.has_served()) {
+            peer.name.clone_from(&logged.name);
+            peer.client_urls.clone_from(&logged.client_urls);
+        }
+    }
     let payload = peer_wire::encode(&PeerMessage::Members(members));
     for piece in frame::encode(Kind::Engine, 0, payload) {
         io.write_all(&piece).await?;
