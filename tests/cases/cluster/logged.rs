@@ -26,7 +26,7 @@ fn all_log(targets: &[Target], parts: &[&str]) {
 #[ignore = "tests/run system"]
 fn every_member_logs_leader_membership_and_alarm_changes() {
     let targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap();
-    all_log(&targets, &[" leader\"", "\"leader_name\":\"m"]);
+    all_log(&targets, &[" leader\"", "\"leader-name\":\"m"]);
 
     let newcomer = Target::newcomer(&targets[0]).unwrap();
     let id = run(async { add(&connect(&targets[0]).await, &newcomer, true).await }).unwrap();
