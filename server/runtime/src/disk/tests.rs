@@ -226,10 +226,20 @@ fn chunked_write_is_complete() {
 fn closing_file_releases_descriptor() {
     on_every_disk(|disk| async move {
         disk.open("f", OpenMode::CREATE).await.unwrap();
-        // Would exceed the open file limit if descriptors leaked.
-        for _ in 0..3000 {
-            let file = disk.open("f", OpenMode::READ).await.unwrap();
-            drop(file.clone());
+        let path = disk.place("f").unwrap();
+        let is_open = || {
+            let mut all = fs::read_dir("/proc/self/fd").unwrap().flatten();
+            all.any(|fd| fs::read_link(fd.path()).is_ok_and(|target| target == path))
+        };
+        let file = disk.open("f", OpenMode::READ).await.unwrap();
+        drop(file.clone());
+        assert!(is_open());
+        drop(file);
+        // It is closed in the background.
+        let begun = std::time::Instant::now();
+        while is_open() {
+            assert!(begun.elapsed() < Duration::from_secs(180), "still open");
+            crate::timer::Sleep::new(Duration::from_millis(1)).await;
         }
     });
 }
