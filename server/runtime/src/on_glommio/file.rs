@@ -4,7 +4,7 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
 use glommio::io::{DmaFile, OpenOptions};
-use rustix::fs::OFlags;
+use rustix::fs::{FileType, OFlags};
 
 use super::{current, os_error};
 use crate::driver::Operation;
@@ -33,7 +33,12 @@ impl File {
             options.read(read).write(write).custom_flags(flags);
             options.dma_open(&path).await.map_err(os_error)
         };
-        let (state, device) = (current(), rustix::fs::fstat(opened)?.st_dev);
+        let stat = rustix::fs::fstat(opened)?;
+        if FileType::from_raw_mode(stat.st_mode).is_dir() {
+            // glommio would report that it lacks direct I/O.
+            return Err(rustix::io::Errno::ISDIR.into());
+        }
+        let (state, device) = (current(), stat.st_dev);
         if !state.devices.borrow().contains(&device) {
             // glommio tests a device for IOPOLL by reading its first file. An unwritten one always
             // passes, and the executor then spins. A file that cannot be read turns IOPOLL off.
