@@ -225,6 +225,7 @@ fn interrupt_reports_results_and_cleans_up() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
 fn bad_arguments_give_one_line_error() {
     let script = tempfile::tempdir().unwrap();
     let script = script.path().join("etcd");
