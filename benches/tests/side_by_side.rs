@@ -180,6 +180,18 @@ fn baseline_build_and_busy_host_options() {
 
 #[test]
 #[ignore = "tests/run compat"]
+fn measures_every_runtime_beside_a_baseline() {
+    let before = testkit::node::stoa().unwrap();
+    let (json, shown) = one_round(&["--runtimes", "--before", before.to_str().unwrap()]);
+    let round = &load(&json, "plain")["rounds"][0];
+    for side in ["uring", "etcd", "before", "glommio", "epoll"] {
+        assert!(round[side]["operations"].as_u64().unwrap() > 0, "{round:#}");
+    }
+    assert!(shown.contains("uring / glommio"), "{shown}");
+}
+
+#[test]
+#[ignore = "tests/run compat"]
 fn measures_three_node_clusters() {
     let (json, _) = one_round(&["--nodes", "3"]);
     assert_eq!(json["nodes"], 3);

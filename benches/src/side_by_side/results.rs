@@ -40,7 +40,8 @@ impl Spread {
 /// Index of the Stoa under test among the sides.
 pub const STOA: usize = 0;
 pub const ETCD: usize = 1;
-pub const SIDES_MAX: usize = 3;
+/// Stoa, etcd, a baseline build and two further runtimes.
+pub const SIDES_MAX: usize = 5;
 
 /// One sample per side; `None` if the side was not measured in this round.
 pub type Round = [Option<Sample>; SIDES_MAX];
