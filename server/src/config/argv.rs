@@ -206,6 +206,7 @@ fn not_a_flag(word: &str) -> String {
         "grpc-proxy" => {
             "grpc-proxy is not included; run etcd's grpc-proxy in front of Stoa".to_owned()
         }
+        "true" | "false" => format!("{word:?} is not a flag; write --name={word}"),
         _ => format!("{word:?} is not a flag; flags begin with a dash"),
     }
 }

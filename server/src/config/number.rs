@@ -19,7 +19,7 @@ pub fn go_uint<N: TryFrom<i128>>(text: &str) -> Result<N, String> {
 }
 
 fn in_range<N: TryFrom<i128>>(number: Option<i128>) -> Result<N, String> {
-    let number = number.ok_or("expected an integer, such as 100, 0x10 or 1_000")?;
+    let number = number.ok_or("expected an integer, such as 100, 0x10 or 1_000, without a unit")?;
     N::try_from(number).map_err(|_| "the number is out of range".to_owned())
 }
 

@@ -234,7 +234,8 @@ impl Hello {
             }
             return refused(format!(
                 "{ids}; --initial-cluster and --initial-cluster-token must be the same on all \
-                 members; when restoring, use the same snapshot for all"
+                 members; when restoring, use the same snapshot for all; to rejoin a restored \
+                 cluster, start with --initial-cluster-state existing and no data directory"
             ));
         }
         if self.to != own.from {

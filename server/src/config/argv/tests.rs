@@ -85,7 +85,7 @@ fn unknown_flags_and_positionals_are_reported() {
         ("name", "\"name\" is not a flag"),
         ("--name x y", "\"y\" is not a flag"),
         ("--name", "--name needs a value"),
-        ("--pre-vote false", "\"false\" is not a flag"),
+        ("--pre-vote false", "is not a flag; write --name=false"),
         ("-- x", "\"x\" is not a flag"),
         ("---name x", "bad flag syntax"),
         ("--=x", "bad flag syntax"),
