@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use super::{DiskSpace, free_bytes, reserve};
 use crate::env::{Disk, DiskFile, OpenMode};
-use crate::format::fault::{Fault, join};
+use crate::format::fault::{Fault, IoContext, join};
 use crate::limits::{BLOCK_BYTES, PAGE_FILE_BYTES, PAGE_FILE_BYTES_MIN, WAL_SEGMENT_BYTES_MIN};
 use crate::mvcc::pages;
 use crate::node::options::{NodeOptions, WAL_DIR};
@@ -59,7 +59,7 @@ impl DiskCapacity {
         let log_taken = taken(disk, WAL_DIR).await?;
         let data_taken = taken(disk, pages::DIR).await?;
         let shared = disk.same_filesystem(WAL_DIR, pages::DIR).await;
-        let shared = shared.map_err(|e| Fault::io(WAL_DIR, "identify the file system", &e))?;
+        let shared = shared.io_context("identify the file system", WAL_DIR)?;
         let kept = reserve::len(disk).await?;
         let (log_taken, data_taken) = match shared {
             true => {
@@ -178,7 +178,7 @@ impl DiskCapacity {
 async fn taken<D: Disk>(disk: &D, dir: &str) -> Result<u64, Fault> {
     let list = async |dir: &str| match disk.list(dir).await {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-        names => names.map_err(|e| Fault::io(dir, "list", &e)),
+        names => names.io_context("list", dir),
     };
     let mut bytes = 0;
     for name in list(dir).await? {
@@ -193,7 +193,7 @@ async fn taken<D: Disk>(disk: &D, dir: &str) -> Result<u64, Fault> {
                 Ok(file) => file.len().await,
                 Err(error) => Err(error),
             };
-            bytes += len.map_err(|e| Fault::io(&path, "get the file size", &e))?;
+            bytes += len.io_context("get the file size", &path)?;
         }
     }
     Ok(bytes)

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use super::DiskSpace;
 use crate::env::{Disk, DiskFile, OpenMode};
-use crate::format::fault::Fault;
+use crate::format::fault::{Fault, IoContext};
 use crate::limits::BLOCK_BYTES;
 use crate::node::options::{Limits, WAL_DIR};
 use crate::wal::Lane;
@@ -134,7 +134,7 @@ pub(super) async fn len<D: Disk>(disk: &D) -> Result<u64, Fault> {
         Err(error) => Err(error),
         Ok(file) => file.len().await,
     };
-    len.map_err(|e| Fault::io(NAME, "get the file size", &e))
+    len.io_context("get the file size", NAME)
 }
 
 /// Deletes the reserve file, if there is one.
