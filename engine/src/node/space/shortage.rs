@@ -61,7 +61,7 @@ pub(crate) enum Verdict {
     Full {
         is_first: bool,
     },
-    /// It no longer does. `is_last` if the disk is not full any more.
+    /// The shortage has ended. `is_last` if no other counts as a full disk.
     Recovered {
         is_last: bool,
     },

@@ -26,7 +26,7 @@ const SEGMENTS_SPARED: u64 = 3;
 pub(crate) fn excess_log_bytes<D: Disk>(context: &CoreContext, lane: &Lane<D>) -> u64 {
     let kept = match context.is_alone() {
         true => 0,
-        // Doubled to allow for as much again from an earlier run.
+        // Doubled, since as much again may be left from before a restart.
         false => 2 * context.kept_log_bytes,
     };
     let spared = SEGMENTS_SPARED * lane.segment_bytes() + kept;
