@@ -62,11 +62,6 @@ impl ShardId {
     pub fn group(self) -> GroupId {
         GroupId(self.0)
     }
-
-    /// The core that owns this shard on a node whose first `lanes` cores own shards.
-    pub fn core(self, lanes: u16) -> CoreId {
-        CoreId(self.0 % lanes.max(1))
-    }
 }
 
 /// A change's position in the global order: the transaction's revision and the position within the

@@ -93,8 +93,7 @@ pub enum Lanes {
 }
 
 impl Lanes {
-    /// Maximum cores that share a lane under `Auto`. Sharing puts the log work of all shards on one
-    /// core, and has not been measured with more.
+    /// Maximum cores that share a lane under `Auto`. Sharing has not been measured with more.
     pub const SHARE_MAX: u16 = 2;
 
     /// The number of lanes for `cores` cores.

@@ -37,7 +37,7 @@ struct Slot {
     /// Location in the lane. `None` for queued and recovered entries, which stay in memory.
     place: Option<(FrameHead, FrameLocation)>,
     lsn: Option<Lsn>,
-    /// Queued until the lane has space.
+    /// Its place is not known yet: it waits for space, or the lane is on another core.
     waits: bool,
     /// Its share of `cached_bytes`.
     bytes: usize,

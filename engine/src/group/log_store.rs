@@ -13,15 +13,13 @@ use futures::future::join_all;
 
 use super::codec;
 use super::entries::{Entries, Found};
-use super::outgoing::{AnyLane, Outgoing, Put};
+use super::lane_access::{Frame, LaneAccess, OnPlaced, Place};
 use super::raft::Ballot;
 use super::recovered::GroupLog;
 use super::types::{Entry, LogId, Members, Vote};
-use crate::env::Disk;
-use crate::env::raft_runtime::spawn;
 use crate::env::signal::Signal;
 use crate::ids::GroupId;
-use crate::wal::{Done, FrameHead, FrameLocation, Lane, Lsn, WalError};
+use crate::wal::{Done, FrameHead, Lsn, WalError};
 
 /// The log store of one group. Clones share it.
 #[derive(Clone)]
@@ -29,8 +27,9 @@ pub struct LogStore(Rc<Shared>);
 
 struct Shared {
     group: GroupId,
-    outgoing: Outgoing,
-    entries: RefCell<Entries>,
+    lane: Rc<dyn LaneAccess>,
+    entries: Rc<RefCell<Entries>>,
+    on_placed: OnPlaced,
     vote: RefCell<StoredVote>,
     has_moved: bool,
     changed: Signal,
@@ -47,9 +46,9 @@ struct StoredVote {
 impl LogStore {
     /// Continues the recovered log `found` in `lane`. The checkpoint covers the entries up to
     /// `covered`, and has `members`. `fail` is called if the lane cannot be written or read.
-    pub fn new<D: Disk>(
+    pub fn new(
         group: GroupId,
-        lane: Lane<D>,
+        lane: Rc<dyn LaneAccess>,
         found: GroupLog,
         (covered, members): (Option<LogId>, Option<Arc<Members>>),
         fail: impl Fn(WalError) + 'static,
@@ -59,11 +58,14 @@ impl LogStore {
         let vote = found.vote.filter(|vote| vote.term == term);
         let vote = vote.or((term > 0).then_some(Vote { term, member: 0 }));
         let unlogged = found.purged.filter(|at| Some(*at) > found.purge_logged);
+        let entries = Entries::new(found.purged, found.entries, covered, members);
+        let entries = Rc::new(RefCell::new(entries));
         let store = Self(Rc::new(Shared {
             group,
-            has_moved: found.lanes.iter().any(|id| id.0 != lane.end().lane),
-            outgoing: Outgoing::new(Box::new(lane)),
-            entries: RefCell::new(Entries::new(found.purged, found.entries, covered, members)),
+            has_moved: found.lanes.iter().any(|id| *id != lane.id()),
+            lane,
+            entries: entries.clone(),
+            on_placed: Rc::new(move |head, (lsn, at)| entries.borrow_mut().placed(head, lsn, at)),
             vote: RefCell::new(StoredVote {
                 ballot: vote.map(|vote| Ballot::new(vote.term, vote.member)),
                 is_being_written: false,
@@ -138,7 +140,7 @@ impl LogStore {
 
     /// Whether no frame is queued for space in the lane.
     pub(super) fn has_room(&self) -> bool {
-        self.0.outgoing.is_empty()
+        self.0.lane.has_room()
     }
 
     /// The latest vote, which may not be durable yet.
@@ -152,8 +154,7 @@ impl LogStore {
 
     /// Records the vote, and resolves when it and all earlier frames are durable.
     pub(super) async fn vote(&self, ballot: Ballot) {
-        // Record it before it is durable, so that a concurrent `rewrite_hard_state` cannot write
-        // the previous vote after this one.
+        // Record it before it is durable, so that `hard_state` never lags behind the frames.
         let before = self.0.vote.borrow_mut().ballot.replace(ballot);
         self.0.changed.notify();
         // Who won a term need not survive a restart: the vote in it rules out a second one.
@@ -189,25 +190,19 @@ impl LogStore {
         self.0.changed.notify();
     }
 
-    /// Rewrites the vote and the purge point so that older frames can be released, and waits until
-    /// they are durable. They may safely overtake queued frames: on replay, the later vote wins and
-    /// the purge point only advances.
-    ///
-    /// # Errors
-    /// The lane has failed or is out of space; the caller must then release nothing. Waiting for
-    /// space would not help, because freeing it depends on this call.
-    pub async fn rewrite_hard_state<D: Disk>(&self, lane: &Lane<D>) -> Result<(), WalError> {
-        lane.while_busy(codec::VOTE_BYTES).await?;
-        let (ballot, purged) = (self.ballot(), self.purged());
-        if let Some(ballot) = ballot {
-            let (head, payload) = codec::vote_frame(self.0.group, ballot.leader_id);
-            lane.append(head, &[&payload], None)?;
-        }
-        if let Some(at) = purged {
-            lane.while_busy(0).await?;
-            lane.append(codec::head(self.0.group, codec::PURGED, at), &[], None)?;
-        }
-        lane.flush().await
+    /// Frames that restate the vote and the purge point, so that older ones can be released. They
+    /// may be written out of turn: on replay, the later vote and purge point win.
+    pub fn hard_state(&self) -> Vec<(FrameHead, Bytes)> {
+        let group = self.0.group;
+        let vote = self.ballot().map(|ballot| {
+            let (head, payload) = codec::vote_frame(group, ballot.leader_id);
+            (head, Bytes::copy_from_slice(&payload))
+        });
+        let purged = self
+            .purged()
+            .map(|at| codec::head(group, codec::PURGED, at));
+        let purged = purged.map(|head| (head, Bytes::new()));
+        vote.into_iter().chain(purged).collect()
     }
 
     fn when_durable(&self, then: impl FnOnce(&Shared) + 'static) -> Done {
@@ -220,28 +215,16 @@ impl LogStore {
         })
     }
 
-    /// Appends a frame after all earlier ones of the group. Returns its place, unless it had to be
-    /// queued or the lane has failed.
-    fn put(
-        &self,
-        head: FrameHead,
-        payload: Bytes,
-        done: Option<Done>,
-    ) -> Option<(Lsn, FrameLocation)> {
-        match self.0.outgoing.put(head, payload, done) {
-            Ok(Put::Placed(lsn, place)) => return Some((lsn, place)),
-            Ok(Put::Waits) => {}
-            Ok(Put::Drain) => {
-                let shared = self.0.clone();
-                spawn(async move {
-                    while let Some((head, lsn, place)) = shared.outgoing.next().await {
-                        shared.entries.borrow_mut().placed(head, lsn, place);
-                    }
-                });
-            }
-            Err(error) => (self.0.fail)(error),
-        }
-        None
+    /// Appends a frame after all earlier ones of the group. Returns its place, unless that is not
+    /// known yet or the lane has failed.
+    fn put(&self, head: FrameHead, payload: Bytes, done: Option<Done>) -> Option<Place> {
+        let frame = Frame {
+            head,
+            payload,
+            done,
+        };
+        let placed = self.0.lane.put(frame, &self.0.on_placed);
+        placed.map_err(&self.0.fail).ok().flatten()
     }
 
     /// Appends entries that follow the last one. `then` is called when they are durable.
@@ -289,7 +272,7 @@ impl LogStore {
     /// is contiguous, but may lack a prefix that was purged before or during the call.
     pub(super) async fn read(&self, range: Range<u64>, bytes: usize) -> Vec<Entry> {
         let found = self.entries().look_up(&range, bytes);
-        let lane: &dyn AnyLane = self.0.outgoing.lane();
+        let lane = &self.0.lane;
         let places = found.iter().filter_map(|found| match found {
             Found::Cached(_) => None,
             Found::InLane(_, place) => Some(lane.read(*place)),

@@ -5,11 +5,12 @@ mod calls;
 pub mod codec;
 mod entries;
 mod inbound;
+pub mod lane_access;
 pub mod log_store;
 pub mod machine;
 pub mod message;
 mod network;
-mod outgoing;
+pub mod outgoing;
 mod owner;
 mod pipeline;
 mod propose;
@@ -33,6 +34,7 @@ use thiserror::Error as ThisError;
 
 use self::calls::Calls;
 use self::inbound::Inbound;
+use self::lane_access::LaneAccess;
 use self::log_store::LogStore;
 use self::machine::Machine;
 use self::network::{Clients, Network};
@@ -44,7 +46,7 @@ use crate::env::Env;
 use crate::env::raft_runtime::{self, Instant, sleep, spawn};
 use crate::error::Error;
 use crate::ids::GroupId;
-use crate::wal::{Lane, WalError};
+use crate::wal::WalError;
 
 pub use owner::Owner;
 pub use types::Timing;
@@ -90,12 +92,12 @@ struct State {
 }
 
 /// Parameters for opening a group.
-pub struct Start<E: Env> {
+pub struct Start {
     pub id: GroupId,
     /// This node's member id.
     pub member: u64,
     pub timing: Timing,
-    pub lane: Lane<E::Disk>,
+    pub lane: Rc<dyn LaneAccess>,
     /// The recovered log.
     pub log: GroupLog,
     /// The last entry that the checkpoint covers.
@@ -116,7 +118,7 @@ impl Group {
     ///
     /// # Errors
     /// The log contradicts itself or the checkpoint.
-    pub async fn open<E: Env>(start: Start<E>) -> Result<Self, GroupError> {
+    pub async fn open<E: Env>(start: Start) -> Result<Self, GroupError> {
         raft_runtime::bind::<E>();
         let (id, covered, owner) = (start.id, start.covered, start.owner);
         let reports = owner.clone();

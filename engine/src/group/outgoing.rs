@@ -1,159 +1,87 @@
-//! An ordered queue of one group's frames in front of its lane. It holds frames while the lane's
-//! own queue is full or its next segment is not ready, so that neither fails the log. The log store
-//! drains it by calling [`Outgoing::next`] from a separate task.
+//! An ordered queue of one group's frames in front of a lane, on the lane's core. It holds frames
+//! while the lane's own queue is full or its next segment is not ready, so that neither fails the
+//! log.
 //!
 //! A leader queues one batch at a time, plus a few votes and markers. A follower queues at most the
 //! entries that its leader sends ahead of an acknowledgement.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 
+use super::lane_access::{Frame, LaneAccess, OnPlaced, Place};
 use crate::env::Disk;
+use crate::env::raft_runtime::spawn;
 use crate::error::Class;
-use crate::wal::{Done, FrameHead, FrameLocation, Lane, Lsn, WalError};
+use crate::ids::LaneId;
+use crate::wal::{FrameLocation, Lane, WalError};
 
-/// A [`Lane`] without its disk's type, which would otherwise spread to all of openraft.
-pub trait AnyLane {
-    fn has_room(&self, len: usize) -> Result<(), WalError>;
-    fn wait_for_space(&self, len: usize) -> LocalBoxFuture<'_, Result<(), WalError>>;
-    fn append(&self, head: FrameHead, payload: &[u8], done: Option<Done>) -> Appended;
-    fn read(&self, place: FrameLocation) -> LocalBoxFuture<'_, Result<Bytes, WalError>>;
+/// Frames that wait for space in the lane. A task appends them for as long as there are any.
+type Waiting = Rc<RefCell<VecDeque<Frame>>>;
+
+pub struct Outgoing<D: Disk> {
+    lane: Lane<D>,
+    waiting: Waiting,
 }
 
-type Appended = Result<(Lsn, FrameLocation), WalError>;
-
-impl<D: Disk> AnyLane for Lane<D> {
-    fn has_room(&self, len: usize) -> Result<(), WalError> {
-        Lane::has_room(self, len)
-    }
-
-    fn wait_for_space(&self, len: usize) -> LocalBoxFuture<'_, Result<(), WalError>> {
-        Box::pin(Lane::wait_for_space(self, len))
-    }
-
-    fn append(&self, head: FrameHead, payload: &[u8], done: Option<Done>) -> Appended {
-        Lane::append(self, head, &[payload], done)
-    }
-
-    fn read(&self, place: FrameLocation) -> LocalBoxFuture<'_, Result<Bytes, WalError>> {
-        Box::pin(Lane::read(self, place))
+impl<D: Disk> Outgoing<D> {
+    pub fn new(lane: Lane<D>) -> Self {
+        let waiting = Rc::default();
+        Self { lane, waiting }
     }
 }
 
-/// Frames waiting for space in the lane.
-pub struct Outgoing {
-    lane: Box<dyn AnyLane>,
-    waiting: RefCell<VecDeque<Frame>>,
-    /// Whether a task is draining the queue.
-    draining: Cell<bool>,
-}
+impl<D: Disk> LaneAccess for Outgoing<D> {
+    fn id(&self) -> LaneId {
+        LaneId(self.lane.end().lane)
+    }
 
-struct Frame {
-    head: FrameHead,
-    payload: Bytes,
-    done: Option<Done>,
-}
-
-/// The outcome of submitting a frame.
-pub enum Put {
-    /// Appended to the lane.
-    Placed(Lsn, FrameLocation),
-    /// Queued. The caller must start a task to drain the queue.
-    Drain,
-    /// Queued. A task is already draining the queue.
-    Waits,
-}
-
-impl Outgoing {
-    pub fn new(lane: Box<dyn AnyLane>) -> Self {
-        Self {
-            lane,
-            waiting: RefCell::default(),
-            draining: Cell::new(false),
+    fn put(&self, frame: Frame, on_placed: &OnPlaced) -> Result<Option<Place>, WalError> {
+        if self.has_room() {
+            match self.lane.has_room(frame.payload.len()) {
+                Ok(()) => return append(&self.lane, frame).map(Some),
+                Err(error) if error.class() != Class::Retry => return Err(error),
+                Err(_) => spawn(drain(
+                    self.lane.clone(),
+                    self.waiting.clone(),
+                    on_placed.clone(),
+                )),
+            }
         }
+        self.waiting.borrow_mut().push_back(frame);
+        Ok(None)
     }
 
-    pub fn lane(&self) -> &dyn AnyLane {
-        &*self.lane
-    }
-
-    pub fn is_empty(&self) -> bool {
+    fn has_room(&self) -> bool {
         self.waiting.borrow().is_empty()
     }
 
-    /// Appends a frame to the lane, or queues it until there is space. `done` is called as for
-    /// [`Lane::append`].
-    ///
-    /// # Errors
-    /// The lane has failed or stopped, or the frame is too large.
-    pub fn put(
-        &self,
-        head: FrameHead,
-        payload: Bytes,
-        done: Option<Done>,
-    ) -> Result<Put, WalError> {
-        let room = match self.is_empty() {
-            true => self.lane.has_room(payload.len()),
-            false => Err(WalError::Busy),
-        };
-        match room {
-            Ok(()) => {
-                let (lsn, place) = self.lane.append(head, &payload, done)?;
-                Ok(Put::Placed(lsn, place))
-            }
-            Err(error) if error.class() == Class::Retry => {
-                self.waiting.borrow_mut().push_back(Frame {
-                    head,
-                    payload,
-                    done,
-                });
-                Ok(match self.draining.replace(true) {
-                    true => Put::Waits,
-                    false => Put::Drain,
-                })
-            }
-            Err(error) => Err(error),
-        }
+    fn read(&self, place: FrameLocation) -> LocalBoxFuture<'_, Result<Bytes, WalError>> {
+        Box::pin(self.lane.read(place))
     }
+}
 
-    /// Waits for space and appends the first queued frame to the lane. Returns `None` if the queue
-    /// is empty or the lane has failed. On failure, every queued callback gets the error.
-    pub async fn next(&self) -> Option<(FrameHead, Lsn, FrameLocation)> {
-        let len = match self.waiting.borrow().front() {
-            Some(frame) => frame.payload.len(),
-            None => {
-                self.draining.set(false);
-                return None;
-            }
-        };
-        let room = self.lane.wait_for_space(len).await;
-        let frame = self.waiting.borrow_mut().pop_front()?;
-        let placed = match room {
-            Ok(()) => self.lane.append(frame.head, &frame.payload, frame.done),
-            Err(error) => {
-                if let Some(done) = frame.done {
-                    done(Err(error.clone()));
-                }
-                Err(error)
-            }
-        };
+fn append<D: Disk>(lane: &Lane<D>, frame: Frame) -> Result<Place, WalError> {
+    lane.append(frame.head, &[&frame.payload], frame.done)
+}
+
+/// Appends the waiting frames as space allows. If the lane fails, their callbacks get the error.
+async fn drain<D: Disk>(lane: Lane<D>, waiting: Waiting, on_placed: OnPlaced) {
+    let first_len = || waiting.borrow().front().map(|frame| frame.payload.len());
+    while let Some(len) = first_len() {
+        let placed = lane.wait_for_space(len).await.and_then(|()| {
+            let frame = waiting.borrow_mut().pop_front().ok_or(WalError::Stopped)?;
+            Ok((frame.head, append(&lane, frame)?))
+        });
         match placed {
-            Ok((lsn, place)) => Some((frame.head, lsn, place)),
+            Ok((head, place)) => on_placed(head, place),
             Err(error) => {
-                self.fail(&error);
-                None
+                let dones = waiting.take().into_iter().filter_map(|frame| frame.done);
+                return dones.for_each(|done| done(Err(error.clone())));
             }
-        }
-    }
-
-    fn fail(&self, error: &WalError) {
-        let waiting = std::mem::take(&mut *self.waiting.borrow_mut());
-        self.draining.set(false);
-        for done in waiting.into_iter().filter_map(|frame| frame.done) {
-            done(Err(error.clone()));
         }
     }
 }

@@ -54,7 +54,7 @@ pub struct Counts {
     pub read_indexes_slow: Cell<u64>,
     /// Requests for the leader's revision that failed, excluding [`Counts::read_indexes_slow`].
     pub read_indexes_failed: Cell<u64>,
-    /// Messages sent to cores.
+    /// Messages sent to other cores.
     pub mail: Cell<u64>,
     /// Checkpoints made; on core 0.
     pub checkpoints: Cell<u64>,

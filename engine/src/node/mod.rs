@@ -23,6 +23,7 @@ pub mod cost;
 pub mod counts;
 pub(crate) mod hashes;
 pub(crate) mod install;
+pub mod layout;
 pub mod load;
 pub mod markers;
 pub mod message;

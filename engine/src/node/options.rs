@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::format::identity::Identity;
 use crate::group::Timing;
 use crate::group::types::{Members, Peer};
+use crate::node::layout::Layout;
 pub use crate::node::load::LoadMax;
 use crate::wal::LaneOptions;
 use crate::{level, limits};
@@ -38,8 +39,8 @@ pub struct NodeOptions {
     pub new_shards: u16,
     /// Number of cores on this node.
     pub cores: u16,
-    /// Number of cores that own shards and a log, in `1..=cores`. On devices where concurrent
-    /// fsyncs block each other, one shared log is faster than several.
+    /// Most WAL lanes to use. On devices where concurrent syncs block each other, one lane that all
+    /// cores share is faster than several.
     pub lanes: u16,
     /// Recorded in a new superblock.
     pub created_by: String,
@@ -62,6 +63,19 @@ impl NodeOptions {
     /// The level of this release.
     pub fn level(&self) -> u16 {
         self.peer.level.max(level::FIRST)
+    }
+
+    /// These options for a data directory that has `shards` shards.
+    pub(crate) fn with_shards(&self, shards: u16) -> Self {
+        Self {
+            shards: Some(shards),
+            lanes: self.layout(shards).lanes(),
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn layout(&self, shards: u16) -> Layout {
+        Layout::new(self.cores, shards, self.lanes)
     }
 
     pub(crate) fn first_members(&self) -> Members {

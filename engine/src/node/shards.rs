@@ -47,7 +47,7 @@ impl<E: Env> Shards<E> {
     }
 
     pub(crate) fn owner(&self, shard: ShardId) -> CoreId {
-        shard.core(self.context.lanes)
+        self.context.layout.owner(shard)
     }
 
     /// The shard, if this core owns it.

@@ -3,23 +3,23 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use self::stall::Stalls;
-use super::batch::{FrameSource, Segment, State, head_offset};
-use super::error::{IoContext, corrupt};
+use super::batch::{Segment, State};
+use super::error::IoContext;
 use super::{
-    Done, FrameHead, FrameLocation, Identity, LaneOptions, LaneTail, Lsn, WalError, names,
+    Done, FrameHead, FrameLocation, Identity, LaneOptions, LaneTail, Lsn, Room, WalError, names,
     segment_files,
 };
 use crate::env::signal::Signal;
 use crate::env::{Disk, DiskFile, OpenMode};
-use crate::format::frame::{self, HEAD_BYTES};
-use crate::format::sector::{self, SECTOR_BYTES};
 use crate::ids::LaneId;
 use crate::limits::BLOCK_BYTES;
 
+mod read;
 pub(super) mod stall;
 
 /// A lane's counters and gauges.
@@ -83,6 +83,7 @@ pub(super) struct Inner<D: Disk> {
     /// Returns the disk space, in bytes, that creating a spare segment must leave free.
     pub(super) left_free: RefCell<Rc<dyn Fn() -> u64>>,
     pub(super) stalls: Stalls,
+    pub(super) room: RefCell<Arc<Room>>,
 }
 
 impl<D: Disk> Lane<D> {
@@ -146,6 +147,7 @@ impl<D: Disk> Lane<D> {
             counts: Cell::new(counts),
             left_free: RefCell::new(Rc::new(|| 0)),
             stalls: Stalls::default(),
+            room: RefCell::default(),
         }));
         lane.write_queued_header().await?;
         Ok(lane)
@@ -170,6 +172,7 @@ impl<D: Disk> Lane<D> {
         drop(state);
         match &result {
             Ok(_) => {
+                self.publish_room();
                 self.0.work.notify();
                 if switched {
                     self.0.upkeep.notify();
@@ -238,63 +241,16 @@ impl<D: Disk> Lane<D> {
             .await
     }
 
-    /// Reads the payload at `place`, which need not be durable yet. Disk reads verify the checksum.
+    /// Appends `frames` and waits until they and all earlier ones are durable.
     ///
     /// # Errors
-    /// `Released`, `NoSuchFrame`, `Corrupt`, `Io`, or the error that stopped the lane before the
-    /// frame was durable.
-    pub async fn read(&self, place: FrameLocation) -> Result<Bytes, WalError> {
-        let look = || match self.0.state.borrow().locate(place) {
-            Ok(FrameSource::InFlight) => self.0.state.borrow().failed.clone().map(Err),
-            found => Some(found),
-        };
-        let (seed, file) = match self.0.progress.until(look).await? {
-            FrameSource::Memory(payload) => return Ok(payload),
-            FrameSource::Disk { seed, file } => (seed, file),
-            FrameSource::InFlight => return Err(WalError::Misuse("read before it was written")),
-        };
-        let path = names::segment(&self.0.dir, place.segment);
-        let result = self.read_from(&path, file, place, seed).await;
-        // If the segment was released during the read, it may have been renamed or overwritten.
-        match self.0.state.borrow().locate(place) {
-            Err(error @ WalError::Released(_)) => Err(error),
-            _ => result,
+    /// The lane has failed or is out of space. This does not wait for space.
+    pub async fn append_durably(&self, frames: &[(FrameHead, Bytes)]) -> Result<(), WalError> {
+        for (head, payload) in frames {
+            self.while_busy(payload.len()).await?;
+            self.append(*head, &[payload], None)?;
         }
-    }
-
-    async fn read_from(
-        &self,
-        path: &str,
-        file: Option<D::File>,
-        place: FrameLocation,
-        seed: u32,
-    ) -> Result<Bytes, WalError> {
-        let file = match file {
-            Some(file) => file,
-            None => {
-                let opened = self.0.disk.open(path, OpenMode::READ).await;
-                let file = opened.io_context("open", path)?;
-                let mut state = self.0.state.borrow_mut();
-                let mut segments = state.segments.iter_mut();
-                if let Some(segment) = segments.find(|known| known.number == place.segment) {
-                    segment.file = Some(file.clone());
-                }
-                file
-            }
-        };
-        let Some(start) = head_offset(place) else {
-            return Err(place.missing());
-        };
-        let len = place.len as usize;
-        let in_sector = start as usize % SECTOR_BYTES;
-        let span = sector::offset_of(in_sector + HEAD_BYTES + len);
-        let read = file.read(start - in_sector as u64, span).await;
-        let bytes = read.io_context("read", path)?;
-        let bytes = Bytes::from(sector::copy_out(&bytes, in_sector, HEAD_BYTES + len));
-        match frame::parse(&bytes, place.segment, seed) {
-            Some(frame) if frame.len == len => Ok(bytes.slice(HEAD_BYTES..HEAD_BYTES + len)),
-            _ => corrupt(path, start, "the frame is damaged"),
-        }
+        self.flush().await
     }
 
     /// Releases the frames below `below`. [`Lane::run`] recycles fully released segments.
@@ -351,6 +307,19 @@ impl<D: Disk> Lane<D> {
     /// Bytes in the lane from `lsn` to the end, to within 64 KiB.
     pub fn bytes_since(&self, lsn: Lsn) -> u64 {
         self.0.state.borrow().bytes_since(lsn.0)
+    }
+
+    /// The lowest LSN that fewer than `bytes` follow.
+    pub fn start_of_last(&self, bytes: u64) -> Lsn {
+        let (mut low, mut high) = (0, self.next().0 + 1);
+        while low < high {
+            let middle = low.midpoint(high);
+            match self.bytes_since(Lsn(middle)) < bytes {
+                true => high = middle,
+                false => low = middle + 1,
+            }
+        }
+        Lsn(low)
     }
 
     /// Disk space taken by unreleased segments, counting each at its full size.

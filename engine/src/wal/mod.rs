@@ -22,6 +22,7 @@ mod lane;
 mod names;
 mod reader;
 mod recover;
+mod room;
 mod segment_files;
 mod segments;
 mod writer;
@@ -38,6 +39,7 @@ pub use recover::{
     LaneImage, LaneTail, Recovered, TailSegment, any_lane, era_after, recover, remove_lane,
     sync_lane,
 };
+pub use room::Room;
 
 /// A frame's sequence number in its lane. Consecutive from 1; 0 means before the first frame.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

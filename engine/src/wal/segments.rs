@@ -1,11 +1,13 @@
 //! Maintains a running lane's spare segments: zero-fills new files, recycles released ones and
 //! removes the surplus. [`Lane::run`] runs this alongside the writer.
 
+use std::sync::Arc;
+
 use super::batch::{Segment, State};
 use super::error::IoContext;
 use super::lane::stall::Task;
 use super::segment_files::{fill, mode};
-use super::{Lane, WalError, names};
+use super::{Lane, Room, WalError, names};
 use crate::env::{Disk, DiskFile};
 
 enum Job<F> {
@@ -51,6 +53,7 @@ impl<D: Disk> Lane<D> {
                 Ok(()) => {}
                 Err(error) if error.is_no_space() => {
                     self.0.state.borrow_mut().starved = true;
+                    self.publish_room();
                     self.0.work.notify();
                     self.0.progress.notify();
                 }
@@ -125,6 +128,7 @@ impl<D: Disk> Lane<D> {
 
     fn prepared(&self, number: u64, file: D::File) {
         self.0.state.borrow_mut().prepared(number, file);
+        self.publish_room();
         self.0.work.notify();
         self.0.progress.notify();
     }
@@ -133,6 +137,17 @@ impl<D: Disk> Lane<D> {
     /// lack of it.
     pub fn is_starved(&self) -> bool {
         self.0.state.borrow().starved || self.is_stuck()
+    }
+
+    /// Keeps `room` up to date from now on.
+    pub fn report_to(&self, room: Arc<Room>) {
+        self.0.room.replace(room);
+        self.publish_room();
+    }
+
+    pub(super) fn publish_room(&self) {
+        let left = self.is_starved().then(|| self.left_bytes());
+        self.0.room.borrow().set(left, self.is_stalled());
     }
 
     /// Remaining capacity of the existing segments. Each write may lose up to a block to padding.

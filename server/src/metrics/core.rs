@@ -139,6 +139,8 @@ core_metrics! {
     heavy_reads_most: Gauge => sum "stoa_heavy_reads_most";
     /// Bytes held by watchers, excluding their outgoing events.
     watcher_bytes: Gauge => sum "stoa_watcher_bytes";
+    /// Shards that this core owns.
+    shards: Gauge => each "stoa_core_shards";
     /// Client connections open on this core.
     connections: Gauge => each "stoa_core_connections";
     /// Response bytes that this core's clients have not read yet.

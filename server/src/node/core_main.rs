@@ -348,7 +348,7 @@ async fn distribute_shares(
         member_id = format!("{:x}", image.superblock.member),
         "loaded data directory"
     );
-    let shares = image.split(options.cores, options.lanes);
+    let shares = image.split(options);
     for (messages, share) in coordinator.messages.iter().zip(shares) {
         let _ = messages.send(StartupMessage::Share(Box::new(share)));
     }

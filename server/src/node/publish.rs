@@ -97,6 +97,7 @@ pub fn publish_state(core: &Core, block: &CoreMetrics, calls: &Counters, shared:
     let logged = core.lane().map_or(0, |lane| lane.stats().bytes);
     for (gauge, value) in [
         (&block.keys, keys),
+        (&block.shards, core.owned().count() as i64),
         (&block.page_cache_bytes, cached),
         (&block.put_bytes, context.counts.put_bytes.get() as i64),
         (&block.wal_bytes, logged as i64),

@@ -2,12 +2,14 @@
 //! single-voter runs do not reach.
 
 use std::pin::pin;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use engine::env::{MemoryDisk, raft_runtime};
 use engine::group::codec;
 use engine::group::log_store::LogStore;
 use engine::group::machine::Machine;
+use engine::group::outgoing::Outgoing;
 use engine::group::raft::{Ballot, Types};
 use engine::group::recovered::GroupLog;
 use engine::group::types::{Entry, LogId, Payload, Vote};
@@ -28,7 +30,13 @@ const ME: Identity = Identity {
 fn open(lane: &Lane<MemoryDisk>, found: GroupLog) -> LogStore {
     raft_runtime::bind::<SimEnv>();
     let fail = |error| panic!("{error}");
-    LogStore::new(GroupId(1), lane.clone(), found, (None, None), fail)
+    LogStore::new(
+        GroupId(1),
+        Rc::new(Outgoing::new(lane.clone())),
+        found,
+        (None, None),
+        fail,
+    )
 }
 
 /// A disk whose operations complete at once, and a new lane on it that does not run yet.
@@ -98,7 +106,8 @@ fn checkpoint_restates_inflight_vote() {
         let vote = Ballot::new(5, 8);
         let mut saving = pin!(store.save_vote(&vote));
         assert!(poll!(&mut saving).is_pending(), "nobody writes the log yet");
-        let mut restating = pin!(checkpoint.rewrite_hard_state(&lane));
+        let hard_state = checkpoint.hard_state();
+        let mut restating = pin!(lane.append_durably(&hard_state));
         assert!(poll!(&mut restating).is_pending(), "it is to be durable");
         start(&lane);
         saving.await.unwrap();

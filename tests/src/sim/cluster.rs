@@ -130,7 +130,8 @@ impl Cluster {
             level: Cell::new(level::FIRST),
             is_outdated: Cell::new(false),
             id,
-            executors: Cell::new((2, 2)),
+            // Every other member has one lane, which its cores share.
+            executors: Cell::new((2, 1 + ((plan.seed + id) % 2) as u16)),
             inboxes: Default::default(),
             disk: RefCell::new(MemoryDisk::new(disks.bits())),
             clock: SimClock::default(),

@@ -35,7 +35,7 @@ pub struct Shape {
     /// Shard count at creation; `None` for one per core.
     pub shards: Option<u16>,
     pub cores: u16,
-    /// Number of cores that own shards and write a log.
+    /// Most WAL lanes, which the cores share if they are more.
     pub lanes: u16,
     /// Size of a log segment.
     pub segment_bytes: u64,
@@ -186,7 +186,7 @@ pub async fn start(
     let row = || (0..cores).map(|_| Queue::default()).collect();
     let bags: Queues = Rc::new((0..cores).map(|_| row()).collect());
     let preparing: Vec<_> = image
-        .split(cores, options.lanes)
+        .split(&options)
         .into_iter()
         .map(|image| {
             let place: CoreEnv<SimEnv> = CoreEnv {

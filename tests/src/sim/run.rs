@@ -153,8 +153,8 @@ pub fn run(plan: &Plan) -> Result<Summary, Failure> {
         let is_last = life > plan.lives;
         let at = Arming { life, is_last };
         let failed = |what| Failure { life, what };
-        // Some seeds alternate between one shared log and one log per core.
-        let one_log = plan.seed % 8 == 6 && life % 2 == 0;
+        // Some seeds have one shared log, and some alternate between that and one log per core.
+        let one_log = plan.seed % 5 < 2 || plan.seed % 8 == 6 && life % 2 == 0;
         shape.lanes = if one_log { 1 } else { u16::MAX };
         let ended = live(&mut world, shape, plan, at, &mut summary);
         match ended {

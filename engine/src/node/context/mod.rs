@@ -22,12 +22,13 @@ use crate::error::Error;
 use crate::event::Event;
 use crate::group::Timing;
 use crate::group::types::Members;
-use crate::ids::{CoreId, ShardId};
+use crate::ids::{CoreId, LaneId, ShardId};
 use crate::node::counts::{self, Counts};
+use crate::node::layout::Layout;
 use crate::node::load::{Load, LoadMax, LoadReservation};
 use crate::node::message::{
-    Answer, Ask, CoreRequest, MakeCheckpoint, Message, NodeRequest, PeerMessage, Reply, Request,
-    Responder, ShardRequest, TransferLeadership,
+    Answer, Ask, CoreRequest, LaneRequest, MakeCheckpoint, Message, NodeRequest, PeerMessage,
+    Reply, Request, Responder, ShardRequest, TransferLeadership,
 };
 use crate::node::order::Order;
 use crate::node::shared::Shared;
@@ -48,8 +49,7 @@ pub struct CoreContext {
     pub core: CoreId,
     /// Number of cores on this node.
     pub cores: u16,
-    /// Cores `0..lanes` own shards.
-    pub lanes: u16,
+    pub layout: Layout,
     /// Total number of shards.
     pub shards: u16,
     /// The node-wide state, as in [`Shared`].
@@ -116,8 +116,7 @@ pub struct ContextParts {
     pub core: CoreId,
     /// Number of cores on this node.
     pub cores: u16,
-    /// Cores `0..lanes` own shards.
-    pub lanes: u16,
+    pub layout: Layout,
     /// Total number of shards.
     pub shards: u16,
     pub shared: Shared,
@@ -151,7 +150,7 @@ impl CoreContext {
         Self {
             core: parts.core,
             cores: parts.cores,
-            lanes: parts.lanes,
+            layout: parts.layout,
             shards: parts.shards,
             watching: Watching::new(parts.watch, parts.cores),
             guard: Guard::new(parts.shared.auth.clone()),
@@ -212,7 +211,7 @@ impl CoreContext {
 
     /// Sends a message to a core, which may be this one.
     pub fn send(&self, to: CoreId, message: Message) {
-        counts::add(&self.counts.mail, 1);
+        counts::add(&self.counts.mail, u64::from(to != self.core));
         self.mail.send(to, message);
     }
 
@@ -248,6 +247,19 @@ impl CoreContext {
         request: R,
     ) -> Result<R::Reply, Error> {
         let receiver = self.ask(CoreId(0), Ask::Node(request.erase()))?;
+        R::Reply::restore(receiver.await.map_err(|_| Error::Stopped)??)
+    }
+
+    /// Sends a request to the core that writes `lane` and waits for the reply.
+    ///
+    /// # Errors
+    /// The node is stopping.
+    pub(crate) async fn ask_lane<R: Request<Erased = LaneRequest>>(
+        &self,
+        lane: LaneId,
+        request: R,
+    ) -> Result<R::Reply, Error> {
+        let receiver = self.ask(self.layout.writer(lane), Ask::Lane(request.erase()))?;
         R::Reply::restore(receiver.await.map_err(|_| Error::Stopped)??)
     }
 

@@ -57,7 +57,7 @@ impl<E: Env> Coordinator<E> {
         if is_own && self.context.space.is_full() && self.transfer_lead_on_full_disk().await {
             return Ok(Vec::new());
         }
-        if is_own && self.lane.is_stalled() {
+        if is_own && self.shard.lane.room.is_stalled() {
             // Each refused write asks again, and the entries would pile up.
             return Err(Error::NoSpace);
         }

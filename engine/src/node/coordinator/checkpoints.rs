@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures::future::join_all;
+
 use crate::env::Env;
 use crate::error::{Class, Error};
 use crate::format::checkpoint::{LogEnd, Manifest};
@@ -15,7 +17,7 @@ use crate::node::coordinator::transfer::sum_over_logs;
 use crate::node::counts;
 use crate::node::message::{ReadProgress, ReleaseCheckpoint, ReleaseLog, WriteCheckpoint};
 use crate::node::options::WAL_DIR;
-use crate::wal;
+use crate::wal::{self, Lsn};
 
 /// How often to check whether a checkpoint is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -203,7 +205,7 @@ impl<E: Env> Coordinator<E> {
 
     /// Releases the files and log covered by a checkpoint that is now durable.
     async fn release(&self, generation: u64, foreign: &mut Vec<LaneId>) -> Result<(), Error> {
-        let needs_other_lanes = self
+        let needs = self
             .shards
             .ask_all(|| ReleaseCheckpoint(generation))
             .await?;
@@ -213,11 +215,24 @@ impl<E: Env> Coordinator<E> {
             self.refill_reserve().await;
         }
         // A lane knows only what its present shards need.
-        if needs_other_lanes.contains(&true) {
+        if needs.iter().any(|need| need.needs_other_lanes) {
             return Ok(());
         }
-        let released = self.shards.ask_cores(|| ReleaseLog).await?;
-        if released.into_iter().all(|all| all) {
+        // `None` is the least: entries from an earlier era are needed until the next checkpoint.
+        let mut oldest: BTreeMap<LaneId, Option<Lsn>> = BTreeMap::new();
+        for (shard, need) in self.shards.all().zip(&needs) {
+            let least = oldest.entry(self.context.layout.lane(shard));
+            let least = least.or_insert(need.oldest);
+            *least = need.oldest.min(*least);
+        }
+        let released = oldest
+            .iter()
+            .filter_map(|(lane, lsn)| Some(self.context.ask_lane(*lane, ReleaseLog((*lsn)?))));
+        join_all(released)
+            .await
+            .into_iter()
+            .collect::<Result<(), _>>()?;
+        if oldest.values().all(Option::is_some) {
             for lane in foreign.drain(..) {
                 wal::remove_lane(&self.disk, WAL_DIR, lane).await?;
             }

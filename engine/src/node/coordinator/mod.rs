@@ -60,7 +60,6 @@ use crate::node::shards::Shards;
 use crate::node::space::reserve::Reserve;
 use crate::node::state::NodeState;
 use crate::node::transfers::Transfers;
-use crate::wal::Lane;
 
 /// The owner of the node-wide state. It exists only on core 0.
 pub(crate) struct Coordinator<E: Env> {
@@ -69,9 +68,8 @@ pub(crate) struct Coordinator<E: Env> {
     pub(crate) about: About,
     pub(crate) disk: E::Disk,
     limits: Limits,
-    /// Shard 0, its lane, and its group, which elects the node's leader and logs the membership.
+    /// Shard 0 and its group, which elects the node's leader and logs the membership.
     shard: Rc<Shard<E>>,
-    lane: Lane<E::Disk>,
     pub(crate) group: Group,
     /// Shared with the context, which applies shard 0's committed changes to it.
     state: Rc<RefCell<NodeState>>,
@@ -118,7 +116,6 @@ impl<E: Env> Coordinator<E> {
         Some(Self {
             state: context.node_state.clone()?,
             group: shard.group()?,
-            lane: shard.lane.clone(),
             disk: shard.disk.clone(),
             space: Space::new(Reserve::new(shard.disk.clone(), context.space.clone())),
             epochs: Epochs::new(context.shards, context.order.epoch()),

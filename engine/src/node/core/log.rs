@@ -1,4 +1,5 @@
-//! A core's lane of the log: running it, releasing what checkpoints cover, and keeping it writable.
+//! The WAL lane that a core writes: running it, answering its shards, releasing what checkpoints
+//! cover, and keeping it writable.
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -10,24 +11,24 @@ use futures::future::select;
 use crate::env::Env;
 use crate::limits::BLOCK_BYTES;
 use crate::node::context::CoreContext;
-use crate::node::message::{Reply, Responder};
-use crate::node::shard::upkeep::checkpoint::excess_log_bytes;
-use crate::node::shards::Shards;
+use crate::node::core::guests::Guests;
+use crate::node::message::{
+    Answer, LaneRequest, LaneSurvey, ReadFrame, ReleaseLog, Reply, Responder, Restate,
+};
 use crate::node::space::reserve;
 use crate::node::space::shortage::SpaceShortage;
 use crate::wal::{Lane, Lsn, WalError};
 
-/// How often a core publishes the size of its log and checks the disk space.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// This many segments never count toward the checkpoint threshold by their size on disk.
+const SEGMENTS_SPARED: u64 = 3;
 
 /// Timeout for closing the log at shutdown.
 const CLOSE_MAX: Duration = Duration::from_secs(2);
 
-/// The log of a core that owns shards.
 pub(super) struct Log<E: Env> {
     context: Rc<CoreContext>,
-    shards: Rc<Shards<E>>,
     pub lane: Lane<E::Disk>,
+    pub guests: Guests<E::Disk>,
     disk: E::Disk,
     reserve_total_bytes: u64,
     /// What is logged from here on counts toward the next checkpoint.
@@ -38,14 +39,14 @@ pub(super) struct Log<E: Env> {
 
 impl<E: Env> Log<E> {
     pub fn new(
-        shards: &Rc<Shards<E>>,
+        context: &Rc<CoreContext>,
         lane: Lane<E::Disk>,
         disk: E::Disk,
         reserve_total_bytes: u64,
     ) -> Self {
         Self {
-            context: shards.context.clone(),
-            shards: shards.clone(),
+            context: context.clone(),
+            guests: Guests::new(context.clone(), lane.clone()),
             released: Cell::new(lane.next()),
             lane,
             disk,
@@ -73,26 +74,37 @@ impl<E: Env> Log<E> {
         select(pin!(self.lane.ended()), pin!(E::sleep(CLOSE_MAX))).await;
     }
 
-    /// Releases the log below the oldest position that the shards need, and responds once the files
-    /// are gone. The response is false if a shard's position is unknown: entries from an earlier
-    /// era are needed until the next checkpoint.
-    pub fn release(&self, responder: Responder) {
-        let all_known = self.release_known();
-        let (lane, context) = (self.lane.clone(), self.context.clone());
+    /// Handles a request and replies to `responder`.
+    pub fn serve(self: &Rc<Self>, request: LaneRequest, responder: Responder) {
+        let this = self.clone();
         E::spawn(async move {
-            lane.wait_released().await;
-            context.respond(responder, Ok(all_known.erase()));
+            let answer = this.answer(request).await;
+            this.context.respond(responder, Ok(answer));
         });
     }
 
-    fn release_known(&self) -> bool {
-        let mut needed = self.lane.next();
-        for shard in self.shards.owned() {
-            match shard.needed.get() {
-                Some(lsn) => needed = needed.min(lsn),
-                None => return false,
-            }
+    async fn answer(&self, request: LaneRequest) -> Answer {
+        let lane = &self.lane;
+        match request {
+            LaneRequest::Read(ReadFrame(place)) => lane.read(place).await.erase(),
+            LaneRequest::Survey(_) => Reply::erase(LaneSurvey {
+                end: lane.end(),
+                next: lane.next(),
+                kept_from: lane.start_of_last(self.context.kept_log_bytes),
+                has_excess: self.excess_bytes() > 0,
+            }),
+            LaneRequest::Restate(Restate(frames)) => match lane.append_durably(&frames).await {
+                Err(WalError::NoSpace) => {
+                    lane.make_room().await;
+                    lane.append_durably(&frames).await.erase()
+                }
+                restated => restated.erase(),
+            },
+            LaneRequest::Release(ReleaseLog(needed)) => self.release(needed).await.erase(),
         }
+    }
+
+    async fn release(&self, needed: Lsn) {
         self.lane.release(needed);
         // Log retained for other members does not count toward the next checkpoint.
         self.released.set(match self.context.is_alone() {
@@ -100,37 +112,32 @@ impl<E: Env> Log<E> {
             false => self.lane.next(),
         });
         self.publish_size();
-        true
+        self.lane.wait_released().await;
+    }
+
+    /// Disk space that the lane takes beyond a few segments and the log retained for other members.
+    fn excess_bytes(&self) -> u64 {
+        let kept = match self.context.is_alone() {
+            true => 0,
+            // Doubled, since as much again may be left from before a restart.
+            false => 2 * self.context.kept_log_bytes,
+        };
+        let spared = SEGMENTS_SPARED * self.lane.segment_bytes() + kept;
+        self.lane.held_bytes().saturating_sub(spared)
     }
 
     /// Publishes the bytes logged since the last checkpoint, or the log's disk usage if that is
     /// much larger. Each start opens a new segment, so a restart loop would otherwise fill the disk
     /// with nearly empty segments.
     fn publish_size(&self) {
-        let excess = excess_log_bytes(&self.context, &self.lane);
+        let excess = self.excess_bytes();
         let bytes = self.lane.bytes_since(self.released.get()).max(excess);
         self.context.space.set_log_bytes(self.context.core, bytes);
     }
 
-    /// Task that periodically publishes the log's size and retries work that ran out of space.
-    pub async fn poll(self: Rc<Self>) {
-        let context = &self.context;
-        loop {
-            E::sleep(POLL_INTERVAL).await;
-            if context.stopped().is_some() {
-                return;
-            }
-            self.publish_size();
-            self.retry_lane();
-            self.retry_shards();
-            // Raise the alarm again if it was disarmed too early.
-            if context.space.is_full() && !context.alarms.no_space() {
-                context.raise_no_space();
-            }
-        }
-    }
-
-    fn retry_lane(&self) {
+    /// Publishes the log's size and retries what ran out of space. To be called periodically.
+    pub fn poll(&self) {
+        self.publish_size();
         let (context, lane) = (&self.context, &self.lane);
         if lane.is_stalled() {
             let (disk, space) = (self.disk.clone(), context.space.clone());
@@ -156,20 +163,6 @@ impl<E: Env> Log<E> {
         if !is_ready && is_alone && lane.left_bytes() < BLOCK_BYTES as u64 {
             let lane = lane.clone();
             E::spawn(async move { lane.make_room().await });
-        }
-    }
-
-    fn retry_shards(&self) {
-        for shard in self.shards.owned() {
-            // Also wake a shard under backpressure: its staged data may have settled, and nothing
-            // else signals that.
-            let upkeep = &shard.upkeep;
-            if upkeep.shortage.is_noticed() || upkeep.has_backpressure() {
-                upkeep.wake();
-            }
-            if upkeep.has_backpressure() || self.context.space.is_full() {
-                shard.account();
-            }
         }
     }
 }

@@ -3,6 +3,7 @@
 
 pub mod cluster;
 pub mod dump;
+mod guests;
 mod heavy;
 pub mod leader;
 pub mod leases;
@@ -32,14 +33,17 @@ use crate::node::context::CoreContext;
 use crate::node::coordinator::Coordinator;
 use crate::node::message::{
     Ask, CoreRequest, DropVoid, EndLeadership, EnterEpoch, InterestBarrier, Message, NodeEvent,
-    NoteCompaction, NoteLeader, PeerMessage, PublishCounts, PublishLeases, ReleaseLog, Reply,
-    Responder, UpdateMembers,
+    NoteCompaction, NoteLeader, PeerMessage, PublishCounts, PublishLeases, Reply, Responder,
+    UpdateMembers,
 };
 use crate::node::options::{About, Limits};
 use crate::node::shard::Shard;
 use crate::node::shards::Shards;
 use crate::node::store::KnownLeases;
 use crate::wal::Lane;
+
+/// How often a core publishes the size of its log and checks the disk space.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) struct CoreParts<E: Env> {
     pub limits: Limits,
@@ -63,7 +67,7 @@ pub struct Core<E: Env> {
     context: Rc<CoreContext>,
     about: About,
     shards: Rc<Shards<E>>,
-    /// `None` if the core owns no shards.
+    /// `None` if the core writes no lane.
     log: Option<Rc<Log<E>>>,
     /// On core 0 only.
     coordinator: Option<Rc<Coordinator<E>>>,
@@ -76,7 +80,7 @@ impl<E: Env> Core<E> {
         let (shards, limits, disk) = (parts.shards, parts.limits, parts.disk);
         let (context, coordinator) = (shards.context.clone(), parts.coordinator.map(Rc::new));
         let reads = Rc::new(Reads::new(&shards));
-        let log = |lane| Log::new(&shards, lane, disk.clone(), limits.reserve_total_bytes());
+        let log = |lane| Log::new(&context, lane, disk.clone(), limits.reserve_total_bytes());
         Self {
             writes: Writes::new(&shards, reads.clone(), limits.txn_ops_max),
             reads,
@@ -105,7 +109,9 @@ impl<E: Env> Core<E> {
         }
         E::spawn(self.watches.clone().catch_up());
         E::spawn(self.watches.clone().notify_progress());
-        self.log.iter().for_each(|log| E::spawn(log.clone().poll()));
+        if self.owned().next().is_some() {
+            E::spawn(self.clone().watch_space());
+        }
         E::spawn(self.clone().run_ticks());
         self.coordinator.iter().for_each(Coordinator::run);
     }
@@ -149,7 +155,7 @@ impl<E: Env> Core<E> {
         self.shards.owned()
     }
 
-    /// This core's log, for metrics. `None` if the core owns no shards.
+    /// The lane that this core writes, if any. For metrics.
     pub fn lane(&self) -> Option<&Lane<E::Disk>> {
         self.log.as_ref().map(|log| &log.lane)
     }
@@ -188,6 +194,10 @@ impl<E: Env> Core<E> {
                         None => self.context.respond(responder, Err(Error::Stopped)),
                     },
                     Ask::Core(request) => self.serve(request, responder),
+                    Ask::Lane(request) => match &self.log {
+                        Some(log) => log.serve(request, responder),
+                        None => self.context.respond(responder, Err(Error::Stopped)),
+                    },
                     Ask::Node(request) => match &self.coordinator {
                         Some(coordinator) => coordinator.serve(request, responder),
                         None => self.context.respond(responder, Err(Error::Stopped)),
@@ -206,6 +216,17 @@ impl<E: Env> Core<E> {
                 epoch,
                 events,
             } => self.context.take_event_batch(from, epoch, events),
+            Message::Append(append) => {
+                if let Some(log) = &self.log {
+                    log.guests.append(append);
+                }
+            }
+            Message::Appended(answer) => {
+                let shard = self.shards.get(answer.shard);
+                if let Some(lane) = shard.and_then(|shard| shard.lane.remote.as_ref()) {
+                    lane.receive(answer);
+                }
+            }
             Message::Settled => self.context.settle(),
             Message::Peer { from, message } => self.receive_peer(from, message),
             Message::Node(event) => self.tell_coordinator(event),
@@ -221,6 +242,23 @@ impl<E: Env> Core<E> {
             NodeEvent::GroupLost { shard, reign } => coordinator.on_group_lost(shard, reign),
             NodeEvent::Compacted(revision) => coordinator.follow_compaction(revision),
             NodeEvent::Abdicate => coordinator.abdicate(),
+        }
+    }
+
+    /// Task that retries the work that ran out of disk space.
+    async fn watch_space(self: Rc<Self>) {
+        let context = &self.context;
+        loop {
+            E::sleep(POLL_INTERVAL).await;
+            if context.stopped().is_some() {
+                return;
+            }
+            self.log.iter().for_each(|log| log.poll());
+            self.owned().for_each(|shard| shard.retry_upkeep());
+            // Raise the alarm again if it was disarmed too early.
+            if context.space.is_full() && !context.alarms.no_space() {
+                context.raise_no_space();
+            }
         }
     }
 
@@ -288,12 +326,6 @@ impl<E: Env> Core<E> {
             CoreRequest::PublishCounts(PublishCounts) => {
                 let report = self.report.borrow().clone();
                 report.inspect(|report| report());
-            }
-            CoreRequest::ReleaseLog(ReleaseLog) => {
-                return match &self.log {
-                    Some(log) => log.release(responder),
-                    None => self.context.respond(responder, Ok(true.erase())),
-                };
             }
         }
         self.context.respond(responder, Ok(().erase()));

@@ -4,6 +4,7 @@
 
 pub mod peer_wire;
 pub(crate) mod size;
+mod to_lane;
 mod to_node;
 mod to_peer;
 mod to_shard;
@@ -24,7 +25,9 @@ use crate::node::load::LoadReservation;
 use crate::node::request::{
     DeleteReply, DeleteRequest, PutReply, PutRequest, TxnReply, TxnRequest,
 };
+use crate::wal::WalError;
 
+pub use to_lane::*;
 pub use to_node::*;
 pub use to_peer::{CheckpointFile, JoinReply, PeerMessage};
 pub use to_shard::*;
@@ -119,7 +122,7 @@ requests! {
     Compact(CompactShard) -> (),
     Defragment(DefragmentShard) -> (),
     WriteCheckpoint(WriteCheckpoint) -> Box<ShardPart>,
-    ReleaseCheckpoint(ReleaseCheckpoint) -> bool,
+    ReleaseCheckpoint(ReleaseCheckpoint) -> LogNeed,
 }
 
 requests! {
@@ -134,7 +137,15 @@ requests! {
     UpdateMembers(UpdateMembers) -> (),
     NoteCompaction(NoteCompaction) -> (),
     PublishCounts(PublishCounts) -> (),
-    ReleaseLog(ReleaseLog) -> bool,
+}
+
+requests! {
+    /// A request to the core that writes a WAL lane.
+    LaneRequest:
+    Read(ReadFrame) -> Result<Bytes, WalError>,
+    Survey(SurveyLane) -> LaneSurvey,
+    Restate(Restate) -> Result<(), WalError>,
+    Release(ReleaseLog) -> (),
 }
 
 requests! {
@@ -184,6 +195,10 @@ replies! {
     Dump(Box<DumpBatch>),
     Keys(Vec<Bytes>),
     Checkpoint(Box<ShardPart>),
+    LogNeed(LogNeed),
+    Frame(Result<Bytes, WalError>),
+    Survey(LaneSurvey),
+    Restated(Result<(), WalError>),
     Lease(Lease),
     Leases(Vec<i64>),
     Token(String),
@@ -233,6 +248,8 @@ pub enum Ask {
     Shard(ShardId, ShardRequest),
     /// For the receiving core.
     Core(CoreRequest),
+    /// For the lane that the receiving core writes.
+    Lane(LaneRequest),
     /// For core 0, on behalf of the node.
     Node(NodeRequest),
 }
@@ -267,6 +284,10 @@ pub enum Message {
         epoch: u64,
         events: Vec<Event>,
     },
+    /// To the core that writes a shard's lane.
+    Append(Append),
+    /// From that core.
+    Appended(Appended),
     /// A message from another member.
     Peer {
         /// The sender's member id.

@@ -22,7 +22,7 @@ impl Ask {
         match self {
             Self::Shard(_, request) => request.reserved_bytes(),
             Self::Core(CoreRequest::PublishCounts(_)) => Some(0),
-            Self::Core(_) => None,
+            Self::Core(_) | Self::Lane(_) => None,
             Self::Node(request) => request.reserved_bytes(),
         }
     }

@@ -56,11 +56,6 @@ pub struct NoteCompaction(pub i64);
 #[derive(Clone, Debug)]
 pub struct PublishCounts;
 
-/// Releases the log that the core's shards no longer need. Replies false if a shard's oldest needed
-/// position is unknown.
-#[derive(Clone, Debug)]
-pub struct ReleaseLog;
-
 /// Acquires a permit for heavy work. The reply grants it.
 #[derive(Clone, Debug)]
 pub struct BeginHeavy {

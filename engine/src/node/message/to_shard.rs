@@ -15,6 +15,7 @@ use crate::node::cost::ReadCost;
 use crate::node::request::{Compare, DeleteRequest, RangeRequest, TxnRequest};
 use crate::node::txn::evaluate::Verdict;
 use crate::node::txn::program::{FlatOp, Plan};
+use crate::wal::Lsn;
 
 /// A delete whose keys are all in the shard.
 #[derive(Clone, Debug)]
@@ -250,13 +251,21 @@ pub struct ShardPart {
     pub shard: ShardImage,
     /// The group's log position.
     pub group: GroupImage,
-    /// The end of the lane, which the shards of a core share.
+    /// The end of the lane, which shards share.
     pub end: LogEnd,
     /// Level required to read the log after the checkpoint, or 0 for any.
     pub level: u16,
 }
 
-/// Releases the data covered by this checkpoint generation, which is now durable. Replies true if
-/// the shard still needs frames from a lane that it has left.
+/// Releases the data covered by this checkpoint generation, which is now durable.
 #[derive(Clone, Debug)]
 pub struct ReleaseCheckpoint(pub u64);
+
+/// What a shard still needs of the WAL.
+#[derive(Clone, Debug)]
+pub struct LogNeed {
+    /// The oldest frame in its lane. `None` retains all.
+    pub oldest: Option<Lsn>,
+    /// Whether it needs frames, its vote perhaps, from a lane that it has left.
+    pub needs_other_lanes: bool,
+}

@@ -92,8 +92,8 @@ impl<E: Env> Shard<E> {
     /// Rejects a plan that is too large for a log that cannot grow, where it would wait forever.
     pub(crate) fn admit_length(&self, plan: &Plan) -> Result<(), Error> {
         let logged = |planned: &Planned| change_bytes(&planned.change) as u64;
-        let is_starved = self.lane.is_starved();
-        if is_starved && plan.changes.iter().map(logged).sum::<u64>() > self.log_left() / 2 {
+        let is_short = |left| plan.changes.iter().map(logged).sum::<u64>() > left / 2;
+        if self.lane.room.left_bytes().is_some_and(is_short) {
             return Err(no_room(&self.context));
         }
         Ok(())
@@ -106,12 +106,8 @@ impl<E: Env> Shard<E> {
 
     /// Whether the log can grow or has more than `1 / part` of a segment left.
     fn log_has_left(&self, part: u64) -> bool {
-        let lane = &self.lane;
-        !lane.is_starved() || lane.left_bytes() > lane.segment_bytes() / part
-    }
-
-    fn log_left(&self) -> u64 {
-        self.lane.left_bytes()
+        let left = self.lane.room.left_bytes();
+        left.is_none_or(|left| left > self.lane.segment_bytes / part)
     }
 }
 

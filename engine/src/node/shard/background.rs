@@ -59,7 +59,7 @@ impl<E: Env> Shard<E> {
             }
             ShardRequest::ReleaseCheckpoint(ReleaseCheckpoint(generation)) => {
                 self.release(generation).await?;
-                self.needs_other_lanes().erase()
+                self.log_need().erase()
             }
             ShardRequest::TakeLead(lead) => self.take_lead(lead).await?.erase(),
             ShardRequest::SetGroupMembers(set) => self.set_group_members(set).await?.erase(),

@@ -5,6 +5,7 @@ pub(crate) mod admission;
 pub(crate) mod background;
 pub(crate) mod backpressure;
 pub(crate) mod head;
+pub(crate) mod lane;
 pub(crate) mod large;
 mod lead;
 mod outcome;
@@ -36,6 +37,7 @@ use crate::node::message::{
 use crate::node::request::{DeleteRequest, PutReply, PutRequest, TxnRequest};
 use crate::node::shard::admission::planned_bytes;
 use crate::node::shard::head::Head;
+use crate::node::shard::lane::ShardLane;
 use crate::node::shard::large::LargePut;
 use crate::node::shard::lead::Lead;
 use crate::node::shard::outcome::{needs_permit, refusal};
@@ -46,7 +48,7 @@ use crate::node::txn::effort::{Attempts, Stop};
 use crate::node::txn::evaluate::Evaluation;
 use crate::node::txn::program::{self, FlatOp};
 use crate::node::txn::range_reply::Part;
-use crate::wal::{Lane, Lsn};
+use crate::wal::Lsn;
 
 pub(crate) use crate::node::shard::outcome::Outcome;
 
@@ -59,7 +61,7 @@ pub struct Shard<E: Env> {
     /// Background maintenance state.
     pub upkeep: Upkeep,
     pub(crate) disk: E::Disk,
-    pub(crate) lane: Lane<E::Disk>,
+    pub(crate) lane: ShardLane,
     /// Cluster and member ids written into the shard's files.
     pub(crate) identity: Identity,
     /// The oldest lane frame that this shard's group needs. `None` retains all frames.
@@ -83,10 +85,10 @@ pub struct Shard<E: Env> {
 
 impl<E: Env> Shard<E> {
     /// Creates a shard from a checkpoint. `floor` is the checkpoint's revision and epoch.
-    pub fn new(
+    pub(crate) fn new(
         id: ShardId,
         context: Rc<CoreContext>,
-        (disk, lane): (E::Disk, Lane<E::Disk>),
+        (disk, lane): (E::Disk, ShardLane),
         identity: Identity,
         store: Store<E::Disk>,
         floor: (i64, u64),

@@ -9,13 +9,15 @@ pub(crate) mod capacity;
 pub mod reserve;
 pub(crate) mod shortage;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 use crate::env::Disk;
 use crate::format::fault::{Fault, IoContext};
-use crate::ids::CoreId;
+use crate::ids::{CoreId, LaneId};
 use crate::limits::{PAGE_BYTES, QUOTA_BYTES_DEFAULT};
 use crate::mvcc::pages;
+use crate::wal::Room;
 
 /// Garbage of up to 1/N of the quota is not worth collecting early.
 const SLACK_PARTS: u64 = 8;
@@ -50,6 +52,8 @@ struct CoreSizes {
 pub struct DiskSpace {
     quota_bytes: u64,
     cores: Box<[CoreSizes]>,
+    /// By lane.
+    rooms: Box<[Arc<Room>]>,
     /// Shortages that count as a full disk.
     shortages: AtomicU64,
     /// Counts checkpoint starts and ends, successful or not. Odd while one is in progress.
@@ -65,8 +69,13 @@ impl DiskSpace {
         Self {
             quota_bytes,
             cores: (0..cores).map(|_| CoreSizes::default()).collect(),
+            rooms: (0..cores).map(|_| Arc::default()).collect(),
             ..Self::default()
         }
+    }
+
+    pub(crate) fn room_in(&self, lane: LaneId) -> &Arc<Room> {
+        &self.rooms[usize::from(lane.0)]
     }
 
     /// Publishes the total of `shards`, which are those of `core`.

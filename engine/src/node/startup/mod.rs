@@ -194,6 +194,7 @@ pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeI
         cluster.is_joining = false;
     }
     let mut capacity = DiskCapacity::find(disk).await?;
+    let options = &options.with_shards(superblock.shards);
     capacity.begin_logs(disk, options).await?;
     Ok(NodeImage {
         superblock,
@@ -375,9 +376,9 @@ async fn check_checkpoint<D: Disk>(
 }
 
 impl NodeImage {
-    /// Splits the image among `cores` cores, of which the first `lanes` own shards.
-    pub fn split(self, cores: u16, lanes: u16) -> Vec<CoreImage> {
-        assert!((1..=cores).contains(&lanes), "lanes must be in 1..=cores");
+    /// Splits the image among the cores.
+    pub fn split(self, options: &NodeOptions) -> Vec<CoreImage> {
+        let (cores, layout) = (options.cores, options.layout(self.superblock.shards));
         let mut images: Vec<CoreImage> = (0..cores)
             .map(|core| CoreImage {
                 core: CoreId(core),
@@ -393,12 +394,14 @@ impl NodeImage {
             .collect();
         for (shard, log) in self.logs.into_iter().enumerate() {
             let shard = ShardId(shard as u16);
-            images[shard.core(lanes).0 as usize].logs.push((shard, log));
+            images[layout.owner(shard).0 as usize]
+                .logs
+                .push((shard, log));
         }
         for tail in self.tails {
-            match images[..lanes as usize].get_mut(tail.lane.0 as usize) {
-                Some(image) => image.tail = Some(tail),
-                None => images[0].foreign.push(tail.lane),
+            match tail.lane.0 < layout.lanes() {
+                true => images[usize::from(layout.writer(tail.lane).0)].tail = Some(tail.clone()),
+                false => images[0].foreign.push(tail.lane),
             }
         }
         images

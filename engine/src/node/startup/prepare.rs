@@ -23,6 +23,7 @@ use crate::node::core::{Core, CoreParts};
 use crate::node::load::LoadMax;
 use crate::node::options::{About, WAL_DIR};
 use crate::node::shard::Shard;
+use crate::node::shard::lane::ShardLane;
 use crate::node::shard::replicate::GroupOwner;
 use crate::node::shards::Shards;
 use crate::node::space::capacity::DiskCapacity;
@@ -53,18 +54,16 @@ pub async fn prepare<E: Env>(
         foreign,
         capacity,
     } = image;
-    let mut options = options.clone();
-    options.shards = Some(superblock.shards);
+    let mut options = options.with_shards(superblock.shards);
     capacity.fit(&mut options);
     let options = &options;
     let identity = superblock.identity();
     for unused in &foreign {
         sync_lane(&outside.disk, WAL_DIR, *unused).await?;
     }
-    let lane = if core.0 < options.lanes {
-        Some(lane(&outside, core, era, identity, tail, capacity, options).await?)
-    } else {
-        None
+    let lane = match options.layout(superblock.shards).written_by(core) {
+        Some(id) => Some(lane(&outside, id, era, identity, tail, capacity, options).await?),
+        None => None,
     };
     let manifest = manifest.as_deref();
     let context = context(core, &superblock, manifest, &cluster, &outside, options)?;
@@ -78,7 +77,7 @@ pub async fn prepare<E: Env>(
         let disk = outside.disk.clone();
         let store = load::<E>(&disk, &superblock, manifest, id, &leases, options).await?;
         let floor = (base.settled, base.epoch);
-        let lane = lane.clone().expect("a core with shards has a WAL lane");
+        let lane = ShardLane::new(&context, id, lane.as_ref(), options.lane);
         let shard = Shard::new(id, context.clone(), (disk, lane), identity, store, floor);
         let shard = Rc::new(shard);
         open_group(&shard, log, &cluster, base, options).await?;
@@ -115,7 +114,7 @@ fn about(superblock: &Superblock, options: &NodeOptions) -> About {
 /// Opens the log, in the space of the reserve if necessary.
 async fn lane<E: Env>(
     outside: &CoreEnv<E>,
-    core: CoreId,
+    id: LaneId,
     era: u64,
     identity: Identity,
     tail: Option<LaneTail>,
@@ -124,7 +123,7 @@ async fn lane<E: Env>(
 ) -> Result<Lane<E::Disk>, BootError> {
     let create = || {
         let (disk, dir, tail) = (outside.disk.clone(), WAL_DIR.to_owned(), tail.clone());
-        Lane::create(disk, dir, LaneId(core.0), era, identity, tail, options.lane)
+        Lane::create(disk, dir, id, era, identity, tail, options.lane)
     };
     let lane = match create().await {
         // A disk quota does not show in the free space that `capacity` went by.
@@ -135,6 +134,7 @@ async fn lane<E: Env>(
         created => created?,
     };
     let space = &outside.shared.space;
+    lane.report_to(space.room_in(id).clone());
     capacity
         .publish(space, (&outside.disk, &lane), options)
         .await?;
@@ -210,7 +210,7 @@ fn context<E: Env>(
     Ok(CoreContext::new(ContextParts {
         core,
         cores: options.cores,
-        lanes: options.lanes,
+        layout: options.layout(superblock.shards),
         shards: superblock.shards,
         shared: outside.shared.clone(),
         mail: outside.mail.clone(),
@@ -277,11 +277,11 @@ async fn open_group<E: Env>(
         ShardId(0) => (Some(cluster.first.clone()), cluster.decreed.clone()),
         _ => (base.members.map(Arc::new), None),
     };
-    let start = Start::<E> {
+    let start = Start {
         id: shard.id.group(),
         member: shard.identity.member.0,
         timing: options.timing,
-        lane: shard.lane.clone(),
+        lane: shard.lane.access.clone(),
         log,
         covered: base.applied,
         members,
@@ -290,7 +290,7 @@ async fn open_group<E: Env>(
         seed: shard.context.entropy.next_u64(),
         owner: Rc::new(GroupOwner(Rc::downgrade(shard))),
     };
-    let group = Group::open(start).await?;
+    let group = Group::open::<E>(start).await?;
     shard.group.replace(Some(group));
     Ok(())
 }

@@ -46,10 +46,13 @@ impl<D: Disk> Lane<D> {
                     }
                 }
                 done => {
-                    failures.set(0);
+                    if failures.replace(0) > 0 {
+                        self.publish_room();
+                    }
                     return done;
                 }
             }
+            self.publish_room();
             self.0.progress.notify();
             let retries = stalls.retries.get();
             let look = || match self.0.state.borrow().stopping {

@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use crate::env::{Disk, Env};
+use crate::env::Env;
 use crate::error::{Class, Error};
 use crate::format::checkpoint::{GroupImage, IndexHead, LogPosition, ShardImage};
 use crate::group::types::{LogId, Members};
@@ -12,26 +12,9 @@ use crate::limits::STEP_KEYS;
 use crate::mvcc::Key;
 use crate::mvcc::checkpoint::{CheckpointError, IndexWriter};
 use crate::mvcc::pages::PageError;
-use crate::node::context::CoreContext;
-use crate::node::message::ShardPart;
+use crate::node::message::{LaneSurvey, LogNeed, Restate, ShardPart, SurveyLane};
 use crate::node::shard::Shard;
 use crate::node::task::yield_now;
-use crate::wal::{Lane, WalError};
-
-/// Segments per lane whose disk usage does not count toward the checkpoint threshold, however empty
-/// they are.
-const SEGMENTS_SPARED: u64 = 3;
-
-/// Disk space that `lane` takes beyond a few segments and the log retained for other members.
-pub(crate) fn excess_log_bytes<D: Disk>(context: &CoreContext, lane: &Lane<D>) -> u64 {
-    let kept = match context.is_alone() {
-        true => 0,
-        // Doubled, since as much again may be left from before a restart.
-        false => 2 * context.kept_log_bytes,
-    };
-    let spared = SEGMENTS_SPARED * lane.segment_bytes() + kept;
-    lane.held_bytes().saturating_sub(spared)
-}
 
 impl<E: Env> Shard<E> {
     /// Writes this shard's index as of `settled`.
@@ -71,7 +54,7 @@ impl<E: Env> Shard<E> {
         Ok(ShardPart {
             shard,
             group,
-            end: self.lane.end(),
+            end: self.context.ask_lane(self.lane.id, SurveyLane).await?.end,
             level: self.upkeep.level_needed().max(level),
         })
     }
@@ -124,24 +107,21 @@ impl<E: Env> Shard<E> {
     /// The group or the disk failed.
     pub(crate) async fn release(self: &Rc<Self>, generation: u64) -> Result<(), Error> {
         let group = self.group().ok_or(Error::Stopped)?;
-        let (lane, purge) = (&self.lane, self.purge_point(&group));
+        // Before the hard state is taken, which then has all that earlier frames say.
+        let lane = self.context.ask_lane(self.lane.id, SurveyLane).await?;
+        let purge = self.purge_point(&group, &lane);
         if let Some(covered) = self.upkeep.covered.get() {
             group.checkpointed(covered, purge);
         }
-        let before = lane.next();
-        let mut restated = group.log().rewrite_hard_state(lane).await;
-        if restated == Err(WalError::NoSpace) {
-            lane.make_room().await;
-            restated = group.log().rewrite_hard_state(lane).await;
-        }
-        match restated {
+        let restate = Restate(group.log().hard_state());
+        match self.context.ask_lane(self.lane.id, restate).await? {
             Ok(()) => {}
             // A full log: nothing is released this time.
             Err(error) if error.class() == Class::Retry => return Ok(()),
             Err(error) => return Err(error.into()),
         }
-        let needed = group.log().oldest_needed(lane.next());
-        self.needed.set(needed.map(|lsn| lsn.min(before)));
+        let needed = group.log().oldest_needed(lane.next);
+        self.needed.set(needed.map(|lsn| lsn.min(lane.next)));
         let pages = self.store.borrow().pages.clone();
         if let Err(error) = pages.remove_retired(generation).await {
             return Err(self.page_error(&error));
@@ -152,24 +132,25 @@ impl<E: Env> Shard<E> {
 
     /// Returns the entry to purge through, now that a checkpoint is durable. A cluster retains
     /// covered entries for lagging members.
-    fn purge_point(&self, group: &Group) -> Option<LogId> {
-        let (context, lane) = (&self.context, &self.lane);
-        let is_far = |lsn| context.is_alone() || lane.bytes_since(lsn) >= context.kept_log_bytes;
-        let retained_enough = self.upkeep.to_purge(lane.next(), is_far);
+    fn purge_point(&self, group: &Group, lane: &LaneSurvey) -> Option<LogId> {
+        let is_far = |lsn| self.context.is_alone() || lsn < lane.kept_from;
+        let retained_enough = self.upkeep.to_purge(lane.next, is_far);
         // A recovered entry holds all segments of earlier runs, however empty, and each start adds
         // one. A quiet member would never log enough to release them. If the shard has moved, the
         // entry holds up every lane.
-        let recovered = match excess_log_bytes(context, lane) > 0 || group.log().has_moved() {
+        let recovered = match lane.has_excess || group.log().has_moved() {
             true => group.log().last_recovered().min(self.upkeep.covered.get()),
             false => None,
         };
         retained_enough.max(recovered)
     }
 
-    /// Whether this shard still needs frames, its vote perhaps, from a lane that it has left.
-    pub(crate) fn needs_other_lanes(&self) -> bool {
+    pub(crate) fn log_need(&self) -> LogNeed {
         let has_moved = self.group().is_some_and(|group| group.log().has_moved());
-        has_moved && self.needed.get().is_none()
+        LogNeed {
+            oldest: self.needed.get(),
+            needs_other_lanes: has_moved && self.needed.get().is_none(),
+        }
     }
 
     /// A full disk is recoverable. Any other error stops the node.

@@ -37,6 +37,18 @@ impl<E: Env> Shard<E> {
         self.account();
     }
 
+    /// Retries what ran out of space. Also wakes a shard under backpressure: its staged data may
+    /// have settled, and nothing else signals that.
+    pub(crate) fn retry_upkeep(&self) {
+        let upkeep = &self.upkeep;
+        if upkeep.shortage.is_noticed() || upkeep.has_backpressure() {
+            upkeep.wake();
+        }
+        if upkeep.has_backpressure() || self.context.space.is_full() {
+            self.account();
+        }
+    }
+
     /// Publishes this shard's used and live bytes.
     pub(crate) fn account(&self) {
         let store = self.store.borrow();

@@ -12,8 +12,7 @@ use crate::hosts::Hosts;
 use crate::limit::Deadline;
 use crate::process::{Process, free_port};
 
-/// Two executors usually share one log, which keeps all shards on the first. These flags spread
-/// them.
+/// Two executors usually share one log. With these flags there are three, with a log each.
 const SPREAD: [&str; 4] = ["--cores", "3", "--tuning-profile", "nvme-plp"];
 
 /// Whether the current test's clusters get [`SPREAD`]. One test in `STOA_SPREAD_ONE_IN` does,

@@ -1,0 +1,103 @@
+//! Appends the frames of other cores' shards to this core's lane, and tells them when each is
+//! durable.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+
+use crate::env::Disk;
+use crate::group::lane_access::{Frame, LaneAccess, OnPlaced, Place};
+use crate::group::outgoing::Outgoing;
+use crate::ids::ShardId;
+use crate::node::context::CoreContext;
+use crate::node::message::{Append, Appended, Message};
+use crate::wal::{Lane, WalError};
+
+/// The other cores' shards that use a lane.
+pub(super) struct Guests<D: Disk> {
+    context: Rc<CoreContext>,
+    lane: Lane<D>,
+    guests: RefCell<BTreeMap<ShardId, Guest<D>>>,
+}
+
+struct Guest<D: Disk> {
+    outgoing: Outgoing<D>,
+    answers: Rc<Answers>,
+    on_placed: OnPlaced,
+}
+
+/// Answers one shard.
+struct Answers {
+    context: Rc<CoreContext>,
+    shard: ShardId,
+    /// Of the frames that are in the lane and not yet durable, in order.
+    places: RefCell<VecDeque<Place>>,
+    /// Why a frame failed. No later one may be written, or the log would have a gap.
+    failed: RefCell<Option<WalError>>,
+}
+
+impl<D: Disk> Guests<D> {
+    pub fn new(context: Rc<CoreContext>, lane: Lane<D>) -> Self {
+        let guests = RefCell::default();
+        Self {
+            context,
+            lane,
+            guests,
+        }
+    }
+
+    pub fn append(&self, append: Append) {
+        let Append {
+            shard,
+            token,
+            head,
+            payload,
+        } = append;
+        let mut guests = self.guests.borrow_mut();
+        let guest = guests.entry(shard).or_insert_with(|| self.guest(shard));
+        let answers = guest.answers.clone();
+        let failed = answers.failed.borrow().clone();
+        let frame = Frame {
+            head,
+            payload,
+            done: Some(Box::new(move |written| answers.send(token, written))),
+        };
+        match failed.map_or_else(|| guest.outgoing.put(frame, &guest.on_placed), Err) {
+            Ok(place) => guest.answers.places.borrow_mut().extend(place),
+            Err(error) => guest.answers.send(token, Err(error)),
+        }
+    }
+
+    fn guest(&self, shard: ShardId) -> Guest<D> {
+        let answers = Rc::new(Answers {
+            context: self.context.clone(),
+            shard,
+            places: RefCell::default(),
+            failed: RefCell::default(),
+        });
+        Guest {
+            outgoing: Outgoing::new(self.lane.clone()),
+            answers: answers.clone(),
+            on_placed: Rc::new(move |_, place| answers.places.borrow_mut().push_back(place)),
+        }
+    }
+}
+
+impl Answers {
+    fn send(&self, token: usize, written: Result<(), WalError>) {
+        let place = written.and_then(|()| {
+            let place = self.places.borrow_mut().pop_front();
+            place.ok_or(WalError::Misuse("a frame is durable before it has a place"))
+        });
+        if let Err(error) = &place {
+            self.failed.replace(Some(error.clone()));
+        }
+        let (shard, owner) = (self.shard, self.context.layout.owner(self.shard));
+        let appended = Appended {
+            shard,
+            token,
+            place,
+        };
+        self.context.send(owner, Message::Appended(appended));
+    }
+}

@@ -1,0 +1,131 @@
+//! A shard's side of its WAL lane. If another core writes the lane, the shard mails it each frame,
+//! and learns the frame's place when it is durable. All shards of a lane so share its syncs.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::LocalBoxFuture;
+use slab::Slab;
+
+use crate::env::Disk;
+use crate::group::lane_access::{Frame, LaneAccess, OnPlaced, Place};
+use crate::group::outgoing::Outgoing;
+use crate::ids::{LaneId, ShardId};
+use crate::node::context::CoreContext;
+use crate::node::message::{Append, Appended, Message, ReadFrame};
+use crate::wal::{Done, FrameHead, FrameLocation, Lane, LaneOptions, Room, WalError};
+
+pub(crate) struct ShardLane {
+    pub id: LaneId,
+    pub room: Arc<Room>,
+    pub segment_bytes: u64,
+    pub access: Rc<dyn LaneAccess>,
+    /// The same as `access`, if another core writes the lane.
+    pub remote: Option<Rc<RemoteLane>>,
+}
+
+impl ShardLane {
+    /// `own` is the lane that this core writes, if any.
+    pub fn new<D: Disk>(
+        context: &Rc<CoreContext>,
+        shard: ShardId,
+        own: Option<&Lane<D>>,
+        options: LaneOptions,
+    ) -> Self {
+        let id = context.layout.lane(shard);
+        let (access, remote): (Rc<dyn LaneAccess>, _) = match own {
+            Some(lane) => (Rc::new(Outgoing::new(lane.clone())), None),
+            None => {
+                let remote = Rc::new(RemoteLane {
+                    context: context.clone(),
+                    shard,
+                    sent: RefCell::default(),
+                    sent_bytes: Cell::new(0),
+                    sent_bytes_max: options.queue_bytes / usize::from(context.shards),
+                });
+                (remote.clone(), Some(remote))
+            }
+        };
+        Self {
+            id,
+            room: context.space.room_in(id).clone(),
+            segment_bytes: options.segment_bytes,
+            access,
+            remote,
+        }
+    }
+}
+
+/// A lane that another core writes.
+pub(crate) struct RemoteLane {
+    context: Rc<CoreContext>,
+    shard: ShardId,
+    /// The unanswered frames, by token.
+    sent: RefCell<Slab<Sent>>,
+    sent_bytes: Cell<usize>,
+    /// The shard's share of the lane's queue.
+    sent_bytes_max: usize,
+}
+
+struct Sent {
+    head: FrameHead,
+    bytes: usize,
+    on_placed: OnPlaced,
+    done: Option<Done>,
+}
+
+impl RemoteLane {
+    pub fn receive(&self, answer: Appended) {
+        let sent = self.sent.borrow_mut().remove(answer.token);
+        self.sent_bytes.update(|bytes| bytes - sent.bytes);
+        let written = answer.place.map(|place| (sent.on_placed)(sent.head, place));
+        if let Some(done) = sent.done {
+            done(written);
+        }
+    }
+}
+
+impl LaneAccess for RemoteLane {
+    fn id(&self) -> LaneId {
+        self.context.layout.lane(self.shard)
+    }
+
+    fn put(&self, frame: Frame, on_placed: &OnPlaced) -> Result<Option<Place>, WalError> {
+        let Frame {
+            head,
+            payload,
+            done,
+        } = frame;
+        let bytes = payload.len();
+        self.sent_bytes.update(|sent| sent + bytes);
+        let token = self.sent.borrow_mut().insert(Sent {
+            head,
+            bytes,
+            on_placed: on_placed.clone(),
+            done,
+        });
+        let append = Append {
+            shard: self.shard,
+            token,
+            head,
+            payload,
+        };
+        let writer = self.context.layout.writer(self.id());
+        self.context.send(writer, Message::Append(append));
+        Ok(None)
+    }
+
+    fn has_room(&self) -> bool {
+        let (sent, room) = (self.sent_bytes.get(), self.context.space.room_in(self.id()));
+        sent <= self.sent_bytes_max && room.left_bytes().is_none_or(|left| sent as u64 <= left)
+    }
+
+    fn read(&self, place: FrameLocation) -> LocalBoxFuture<'_, Result<Bytes, WalError>> {
+        Box::pin(async move {
+            let read = self.context.ask_lane(self.id(), ReadFrame(place)).await;
+            read.unwrap_or(Err(WalError::Stopped))
+        })
+    }
+}
