@@ -29,6 +29,7 @@ pub mod markers;
 pub mod message;
 pub mod options;
 pub mod order;
+pub mod replies;
 pub mod request;
 pub mod route;
 pub mod shard;

@@ -76,7 +76,7 @@ impl<E: Env> Shards<E> {
                 self.context.ask(self.owner(shard), ask)?
             }
         };
-        R::Reply::restore(receiver.await.map_err(|_| Error::Stopped)??)
+        R::Reply::restore(receiver.await?)
     }
 
     /// Sends a request to all shards concurrently. Returns the replies in shard order.
@@ -110,7 +110,7 @@ impl<E: Env> Shards<E> {
     ) -> Result<Vec<R::Reply>, Error> {
         let asked = self.context.all_cores().map(|core| {
             let receiver = self.context.ask(core, Ask::Core(request().erase()));
-            async { R::Reply::restore(receiver?.await.map_err(|_| Error::Stopped)??) }
+            async { R::Reply::restore(receiver?.await?) }
         });
         join_all(asked).await.into_iter().collect()
     }

@@ -24,6 +24,9 @@ use futures::task::AtomicWaker;
 
 use super::executor::spawn_scheduled;
 
+/// A vector that has grown beyond this many messages is not kept.
+const SPARE_MESSAGES_MAX: usize = 1024;
+
 /// One core's incoming queue. It has no bound of its own because the senders limit outstanding
 /// requests (`limits::CORE_REQUESTS_MAX`).
 struct Inbox<M> {
@@ -59,6 +62,9 @@ struct Outboxes<M> {
     inboxes: Arc<[CachePadded<Inbox<M>>]>,
     /// Unflushed messages per destination.
     waiting: RefCell<Vec<Vec<M>>>,
+    /// Emptied vectors of received batches. Requests and answers balance, so sending needs no new
+    /// ones.
+    spares: RefCell<Vec<Vec<M>>>,
     /// Destinations with unflushed messages, ordered by their first message.
     dirty: RefCell<Vec<u16>>,
     flusher: Cell<Option<Waker>>,
@@ -103,6 +109,7 @@ impl<M: Send + 'static> Mailbox<M> {
             core: self.core,
             inboxes: self.inboxes,
             waiting: RefCell::new((0..destinations).map(|_| Vec::new()).collect()),
+            spares: RefCell::default(),
             dirty: RefCell::new(Vec::new()),
             flusher: Cell::new(None),
             own: RefCell::new(VecDeque::new()),
@@ -130,18 +137,14 @@ impl<M> Outboxes<M> {
     fn flush(&self) {
         let mut dirty = self.dirty.borrow_mut();
         for to in dirty.drain(..) {
-            let mut messages = std::mem::take(&mut self.waiting.borrow_mut()[usize::from(to)]);
-            let batch = match (messages.len(), messages.pop()) {
-                (1, Some(message)) => {
-                    // Send a single message inline and keep the vector for reuse.
-                    self.waiting.borrow_mut()[usize::from(to)] = messages;
-                    Batch::One(message)
+            let messages = &mut self.waiting.borrow_mut()[usize::from(to)];
+            let is_alone = messages.len() == 1;
+            let batch = match messages.pop_if(|_| is_alone) {
+                Some(message) => Batch::One(message),
+                None => {
+                    let spare = self.spares.borrow_mut().pop().unwrap_or_default();
+                    Batch::Many(std::mem::replace(messages, spare))
                 }
-                (_, Some(last)) => {
-                    messages.push(last);
-                    Batch::Many(messages)
-                }
-                (_, None) => continue,
             };
             let inbox = &self.inboxes[usize::from(to)];
             inbox.batches.push(batch);
@@ -160,7 +163,14 @@ impl<M> Outboxes<M> {
         while let Some(batch) = inbox.batches.pop() {
             match batch {
                 Batch::One(message) => into.push(message),
-                Batch::Many(messages) => into.extend(messages),
+                Batch::Many(mut messages) => {
+                    into.append(&mut messages);
+                    let mut spares = self.spares.borrow_mut();
+                    let has_room = spares.len() < 2 * self.inboxes.len();
+                    if has_room && messages.capacity() <= SPARE_MESSAGES_MAX {
+                        spares.push(messages);
+                    }
+                }
             }
         }
     }

@@ -7,14 +7,14 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures::channel::oneshot;
 use futures::future::{Either, select};
 
 use crate::env::Env;
 use crate::error::Error;
 use crate::node::context::CoreContext;
 use crate::node::counts;
-use crate::node::message::{Answer, ReadLeaderRevision, Responder};
+use crate::node::message::{Answer, ReadLeaderRevision, Reply, Responder};
+use crate::node::replies::Sender;
 
 /// Timeout for a proposal's outcome after losing leadership. Two election timeouts are added.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(5);
@@ -23,7 +23,7 @@ const OUTCOME_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(super) struct LeaderRevision {
     is_asked: Cell<bool>,
-    waiting: RefCell<Vec<oneshot::Sender<Result<i64, Error>>>>,
+    waiting: RefCell<Vec<Sender<Answer>>>,
 }
 
 impl CoreContext {
@@ -63,12 +63,12 @@ impl CoreContext {
                 false => Err(Error::NoLeader),
             };
         }
-        let (sender, receiver) = oneshot::channel();
+        let (sender, receiver) = self.replies.open(None);
         self.leader_revision.waiting.borrow_mut().push(sender);
         if !self.leader_revision.is_asked.replace(true) {
             E::spawn(self.clone().ask_leader_revisions());
         }
-        receiver.await.map_err(|_| Error::Stopped)?
+        i64::restore(receiver.await?)
     }
 
     async fn ask_leader_revisions(self: Rc<Self>) {
@@ -84,7 +84,7 @@ impl CoreContext {
                 Err(_) => counts::add(&self.counts.read_indexes_failed, 1),
             }
             for sender in waiting {
-                let _ = sender.send(found.clone());
+                sender.send(found.clone().map(Reply::erase));
             }
         }
     }

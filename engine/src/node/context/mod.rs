@@ -11,7 +11,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::channel::oneshot;
 use slab::Slab;
 
 use self::leader_revision::LeaderRevision;
@@ -25,12 +24,13 @@ use crate::group::types::Members;
 use crate::ids::{CoreId, LaneId, ShardId};
 use crate::node::counts::{self, Counts};
 use crate::node::layout::Layout;
-use crate::node::load::{Load, LoadMax, LoadReservation};
+use crate::node::load::{Load, LoadMax};
 use crate::node::message::{
     Answer, Ask, CoreRequest, LaneRequest, MakeCheckpoint, Message, NodeRequest, PeerMessage,
     Reply, Request, Responder, ShardRequest, TransferLeadership,
 };
 use crate::node::order::Order;
+use crate::node::replies::{self, Replies, Sender};
 use crate::node::shared::Shared;
 use crate::node::shared::alarms::ActiveAlarms;
 use crate::node::shared::data_level::DataLevel;
@@ -42,7 +42,7 @@ use crate::node::steps::Steps;
 use crate::node::watching::Watching;
 
 /// Receives the response to a request.
-pub type Receiver = oneshot::Receiver<Result<Answer, Error>>;
+pub type Receiver = replies::Receiver<Answer>;
 
 /// State shared by the shards of a core.
 pub struct CoreContext {
@@ -92,17 +92,13 @@ pub struct CoreContext {
     pub steps: Steps,
     mail: Rc<dyn Mail<Message>>,
     waiters: RefCell<VecDeque<Waiter>>,
-    asked: RefCell<Slab<PendingRequest>>,
+    replies: Rc<Replies<Answer>>,
+    /// The requests that went by mail, by token.
+    asked: RefCell<Slab<Sender<Answer>>>,
     load: Rc<Load>,
     stopped: RefCell<Option<Error>>,
     on_stop: Signal,
     sizes: RefCell<BTreeMap<ShardId, Sizes>>,
-}
-
-/// A pending cross-core request and its load reservation.
-struct PendingRequest {
-    sender: oneshot::Sender<Result<Answer, Error>>,
-    held: Option<LoadReservation>,
 }
 
 struct Waiter {
@@ -179,6 +175,7 @@ impl CoreContext {
             steps: Steps::default(),
             mail: parts.mail,
             waiters: RefCell::default(),
+            replies: Replies::new(),
             asked: RefCell::default(),
             load: Load::new(parts.load_max),
             stopped: RefCell::default(),
@@ -222,19 +219,9 @@ impl CoreContext {
     pub fn ask(&self, core: CoreId, ask: Ask) -> Result<Receiver, Error> {
         self.check_running()?;
         let held = self.load.hold(ask.reserved_bytes())?;
-        let (sender, receiver) = oneshot::channel();
-        let token = self
-            .asked
-            .borrow_mut()
-            .insert(PendingRequest { sender, held });
-        self.send(
-            core,
-            Message::Ask {
-                from: self.core,
-                token,
-                ask,
-            },
-        );
+        let (sender, receiver) = self.replies.open(held);
+        let (from, token) = (self.core, self.asked.borrow_mut().insert(sender));
+        self.send(core, Message::Ask { from, token, ask });
         Ok(receiver)
     }
 
@@ -247,7 +234,7 @@ impl CoreContext {
         request: R,
     ) -> Result<R::Reply, Error> {
         let receiver = self.ask(CoreId(0), Ask::Node(request.erase()))?;
-        R::Reply::restore(receiver.await.map_err(|_| Error::Stopped)??)
+        R::Reply::restore(receiver.await?)
     }
 
     /// Sends a request to the core that writes `lane` and waits for the reply.
@@ -260,7 +247,7 @@ impl CoreContext {
         request: R,
     ) -> Result<R::Reply, Error> {
         let receiver = self.ask(self.layout.writer(lane), Ask::Lane(request.erase()))?;
-        R::Reply::restore(receiver.await.map_err(|_| Error::Stopped)??)
+        R::Reply::restore(receiver.await?)
     }
 
     /// Sends a one-way request to a shard on another core. Never rejected: it belongs to work that
@@ -282,27 +269,22 @@ impl CoreContext {
     pub fn local(&self, request: &ShardRequest) -> Result<(Responder, Receiver), Error> {
         self.check_running()?;
         let held = self.load.hold(request.reserved_bytes())?;
-        let (sender, receiver) = oneshot::channel();
-        Ok((Responder::Local(sender, held), receiver))
+        let (sender, receiver) = self.replies.open(held);
+        Ok((Responder::Local(sender), receiver))
     }
 
     /// Delivers a response from another core.
     pub fn answered(&self, token: usize, answer: Result<Answer, Error>) {
         let asked = self.asked.borrow_mut().try_remove(token);
-        if let Some(PendingRequest { sender, held }) = asked {
-            drop(held);
-            // The receiver is gone if the client disconnected.
-            let _ = sender.send(answer);
+        if let Some(sender) = asked {
+            sender.send(answer);
         }
     }
 
     /// Sends a response to the requester immediately.
     pub fn respond(&self, responder: Responder, answer: Result<Answer, Error>) {
         match responder {
-            Responder::Local(sender, held) => {
-                drop(held);
-                let _ = sender.send(answer);
-            }
+            Responder::Local(sender) => sender.send(answer),
             Responder::Remote { core, token } => {
                 self.send(core, Message::Answer { token, answer });
             }
@@ -348,9 +330,9 @@ impl CoreContext {
     /// # Errors
     /// This node lost leadership or stopped first.
     pub async fn settled(&self, revision: i64) -> Result<(), Error> {
-        let (sender, receiver) = oneshot::channel();
-        self.respond_at(revision, Responder::Local(sender, None), ().erase());
-        receiver.await.map_err(|_| Error::Stopped)?.map(|_| ())
+        let (sender, receiver) = self.replies.open(None);
+        self.respond_at(revision, Responder::Local(sender), ().erase());
+        receiver.await.map(drop)
     }
 
     /// Waits until `revision` is settled or the node stops, across leader changes.
@@ -488,8 +470,8 @@ impl CoreContext {
         for waiter in std::mem::take(&mut *self.waiters.borrow_mut()) {
             self.respond(waiter.responder, Err(error.clone()));
         }
-        for asked in std::mem::take(&mut *self.asked.borrow_mut()) {
-            let _ = asked.1.sender.send(Err(error.clone()));
+        for (_, sender) in self.asked.take() {
+            sender.send(Err(error.clone()));
         }
     }
 

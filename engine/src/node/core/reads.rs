@@ -16,7 +16,7 @@ use crate::node::context::CoreContext;
 use crate::node::core::heavy::with_permit;
 use crate::node::cost::{ReadCost, large_reads_of_txn};
 use crate::node::counts;
-use crate::node::message::{Permitted, RangeInShard, size};
+use crate::node::message::{Permitted, RangeInShard, ShardRun, size};
 use crate::node::request::{
     Compare, CompareTarget, Op, OpReply, RangeReply, RangeRequest, ReadStrategy, TxnReply,
     TxnRequest,
@@ -54,6 +54,13 @@ impl<E: Env> Reads<E> {
         if let Some(reply) = self.range_fast_path(request) {
             return Ok(reply);
         }
+        if let (KeyRange::One(key), ReadStrategy::ByKey) = (&request.range, request.way())
+            && let Some(reply) = self
+                .get(shard_of(key, self.context.shards), request)
+                .await?
+        {
+            return Ok(reply);
+        }
         let bytes = |request: &RangeRequest| size::alone(&request.range);
         let read = async |reads: &Self, request: &_, permit: Option<ReadCost>| {
             reads.try_range(request, permit.is_some()).await
@@ -80,12 +87,28 @@ impl<E: Env> Reads<E> {
         let (shard, current) = (self.shards.get(shard)?, context.order.settled());
         let at = self.read_revision(request, current).ok()?;
         match read::range(shard, request, at) {
-            Ok(Some(Permitted::Done(found))) => {
-                check_response_size(found.run.bytes.len() as u64).ok()?;
-                let run = merge(vec![found.run], request.limit());
-                Some(reply(current, run, found.count))
-            }
+            Ok(Some(Permitted::Done(found))) => reply_of_one(current, found).ok(),
             _ => None,
+        }
+    }
+
+    /// Reads one key from any core's shard, and allocates nothing but the reply. Returns `None` if
+    /// the read has to be repeated on the slow path.
+    async fn get(
+        &self,
+        shard: ShardId,
+        request: &RangeRequest,
+    ) -> Result<Option<RangeReply>, Error> {
+        let current = self.newest(request.serializable).await?;
+        let read = RangeInShard {
+            at: self.read_revision(request, current)?,
+            request: request.clone(),
+            is_heavy: false,
+        };
+        match self.shards.ask(shard, read).await {
+            Ok(Permitted::Done(found)) => reply_of_one(current, found).map(Some),
+            Ok(Permitted::Heavy(_)) | Err(Error::Compacted) => Ok(None),
+            Err(error) => Err(error),
         }
     }
 
@@ -209,7 +232,7 @@ impl<E: Env> Reads<E> {
         is_heavy: bool,
     ) -> Result<Found<(Vec<Run>, i64)>, Error> {
         let read = || RangeInShard {
-            request: Box::new(request.clone()),
+            request: request.clone(),
             at,
             is_heavy,
         };
@@ -335,6 +358,12 @@ fn read_of(compare: &Compare) -> RangeRequest {
         keys_only: !matches!(target, CompareTarget::Value(_) | CompareTarget::Lease(_)),
         ..RangeRequest::all(compare.range.clone())
     }
+}
+
+/// The reply to a read in key order of one shard, which has applied the limit.
+fn reply_of_one(revision: i64, found: ShardRun) -> Result<RangeReply, Error> {
+    check_response_size(found.run.bytes.len() as u64)?;
+    Ok(reply(revision, found.run, found.count))
 }
 
 fn reply(revision: i64, run: Run, count: i64) -> RangeReply {

@@ -132,7 +132,7 @@ fn key_bytes_count_and_small_deletes_bypass_puts() {
             txn(vec![Op::Range(*reads(len))], vec![]),
             txn(vec![], vec![compare(len)]),
             of(RangeInShard {
-                request: reads(len),
+                request: *reads(len),
                 at: 1,
                 is_heavy: false,
             }),

@@ -21,7 +21,7 @@ use crate::group::types::{LogId, Members};
 use crate::ids::{CoreId, Revision, ShardId};
 use crate::mvcc::dump::DumpBatch;
 use crate::node::cost::ReadCost;
-use crate::node::load::LoadReservation;
+use crate::node::replies::Sender;
 use crate::node::request::{
     DeleteReply, DeleteRequest, PutReply, PutRequest, TxnReply, TxnRequest,
 };
@@ -317,10 +317,7 @@ pub enum NodeEvent {
 #[derive(Debug)]
 pub enum Responder {
     /// A task on this core. Responding releases the request's load reservation.
-    Local(
-        oneshot::Sender<Result<Answer, Error>>,
-        Option<LoadReservation>,
-    ),
+    Local(Sender<Answer>),
     /// Another core.
     Remote {
         core: CoreId,

@@ -36,7 +36,7 @@ pub struct TxnInShard {
 /// A read at a settled revision.
 #[derive(Clone, Debug)]
 pub struct RangeInShard {
-    pub request: Box<RangeRequest>,
+    pub request: RangeRequest,
     /// The revision to read at.
     pub at: i64,
     /// Whether the caller holds a permit for heavy work.
