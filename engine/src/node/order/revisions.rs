@@ -22,7 +22,7 @@ const TAG_MASK: u64 = !(PARTS_MAX as u64);
 const NOTHING: i64 = i64::MAX;
 
 /// Cache-line padding that prevents false sharing.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[repr(align(128))]
 pub struct Padded<T>(pub T);
 

@@ -21,6 +21,8 @@ pub enum Interest {
 #[derive(Debug)]
 pub struct Watchers {
     interest: Box<[Padded<AtomicU8>]>,
+    /// How many cores need at least events, and how many previous values too. Every put reads them.
+    interested: Padded<[AtomicUsize; 2]>,
     held_bytes: Box<[Padded<AtomicUsize>]>,
     /// Indexed by `sender * cores + receiver`.
     event_batches: Box<[Padded<AtomicU64>]>,
@@ -34,6 +36,7 @@ impl Watchers {
         let cores = usize::from(cores);
         Self {
             interest: zeros(cores),
+            interested: Padded(Default::default()),
             held_bytes: zeros(cores),
             event_batches: zeros(cores * cores),
         }
@@ -50,12 +53,24 @@ impl Watchers {
 
     /// The highest interest of any core.
     pub fn interest_of_any(&self) -> Interest {
-        let cores = 0..self.interest.len() as u16;
-        let all = cores.map(|core| self.interest(CoreId(core)));
-        all.max().unwrap_or(Interest::None)
+        match self.interested.0.each_ref().map(|count| count.load(SeqCst)) {
+            [0, 0] => Interest::None,
+            [_, 0] => Interest::Events,
+            _ => Interest::Previous,
+        }
     }
 
+    /// Must be called on `core`.
     pub(crate) fn set_interest(&self, core: CoreId, interest: Interest) {
+        let before = self.interest(core);
+        let levels = [Interest::Events, Interest::Previous];
+        for (level, count) in levels.into_iter().zip(&self.interested.0) {
+            match (before >= level, interest >= level) {
+                (false, true) => _ = count.fetch_add(1, SeqCst),
+                (true, false) => _ = count.fetch_sub(1, SeqCst),
+                _ => {}
+            }
+        }
         let number = interest as u8;
         self.interest[core.0 as usize].0.store(number, SeqCst);
     }

@@ -17,6 +17,7 @@ use crate::format::fault::{Fault, IoContext};
 use crate::ids::{CoreId, LaneId};
 use crate::limits::{PAGE_BYTES, QUOTA_BYTES_DEFAULT};
 use crate::mvcc::pages;
+use crate::node::order::Padded;
 use crate::wal::Room;
 
 /// Garbage of up to 1/N of the quota is not worth collecting early.
@@ -52,6 +53,8 @@ struct CoreSizes {
 pub struct DiskSpace {
     quota_bytes: u64,
     cores: Box<[CoreSizes]>,
+    /// The sum of the cores' live bytes, which every put checks.
+    live: Padded<AtomicU64>,
     /// By lane.
     rooms: Box<[Arc<Room>]>,
     /// Shortages that count as a full disk.
@@ -89,7 +92,8 @@ impl DiskSpace {
         }
         let core = &self.cores[core.0 as usize];
         core.used.store(all.used, SeqCst);
-        core.live.store(all.live, SeqCst);
+        let growth = all.live.wrapping_sub(core.live.swap(all.live, SeqCst));
+        self.live.0.fetch_add(growth, SeqCst);
         core.unwritten.store(all.unwritten, SeqCst);
         core.obsolete.store(all.obsolete, SeqCst);
     }
@@ -110,7 +114,7 @@ impl DiskSpace {
 
     /// The part of [`DiskSpace::used_bytes`] that is live data.
     pub fn live_bytes(&self) -> u64 {
-        self.sum(|core| &core.live)
+        self.live.0.load(SeqCst)
     }
 
     /// Bytes that a checkpoint would write.
