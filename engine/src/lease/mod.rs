@@ -6,6 +6,7 @@
 
 mod attachments;
 mod checkpoint;
+mod deadlines;
 mod expiry;
 mod table;
 
@@ -13,4 +14,5 @@ mod table;
 mod tests;
 
 pub use attachments::Attachments;
+pub use deadlines::Deadlines;
 pub use table::{Remaining, Renewal, Table};

@@ -3,14 +3,15 @@
 //! the leader's clock decides expiry.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::env::Entropy;
 use crate::error::Error;
 use crate::ids::LeaseId;
+use crate::lease::deadlines::{Deadlines, SECOND_NS, after};
 use crate::lease::expiry::{Expiry, RETRY_NS, REVOKES_PER_S};
 use crate::limits::LEASE_TTL_MAX_S;
 
-pub(super) const SECOND_NS: u64 = 1_000_000_000;
 /// A promotion spreads deadlines to at most this many per second. As in etcd, it is 3/4 of the
 /// revoke rate, which leaves capacity for other leases.
 const PROMOTED_PER_S: usize = REVOKES_PER_S * 3 / 4;
@@ -22,6 +23,7 @@ const EXPIRY_STEPS_MAX: usize = 8192;
 pub struct Table {
     pub(super) leases: BTreeMap<LeaseId, Lease>,
     expiry: Expiry,
+    lent: Arc<Deadlines>,
     leader: bool,
     ttl_min_s: i64,
 }
@@ -29,7 +31,7 @@ pub struct Table {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lease {
     pub(super) ttl_s: i64,
-    /// Meaningful only on the leader.
+    /// Meaningful only on the leader, and outdated while it is lent.
     deadline_ns: u64,
     /// The time of the lease's entry in `expiry`; meaningful only on the leader.
     entry_ns: u64,
@@ -64,9 +66,27 @@ impl Table {
         Self {
             leases: BTreeMap::new(),
             expiry: Expiry::default(),
+            lent: Arc::default(),
             leader: false,
             ttl_min_s,
         }
+    }
+
+    /// Lends deadlines to `lent` from now on. Must be called before [`Table::promote`].
+    pub fn lend_to(&mut self, lent: Arc<Deadlines>) {
+        self.lent = lent;
+    }
+
+    /// Stops other cores from renewing the lease. Returns whether they could.
+    pub fn recall(&mut self, id: LeaseId) -> bool {
+        let found = self.lent.recall(id).zip(self.leases.get_mut(&id));
+        found
+            .map(|(deadline_ns, lease)| lease.deadline_ns = deadline_ns)
+            .is_some()
+    }
+
+    fn deadline_ns(&self, id: LeaseId, lease: &Lease) -> u64 {
+        self.lent.get(id).unwrap_or(lease.deadline_ns)
     }
 
     pub fn len(&self) -> usize {
@@ -128,6 +148,7 @@ impl Table {
         );
         if self.leader {
             self.expiry.add(deadline_ns, id);
+            self.lent.lend(id, ttl_s, deadline_ns);
         }
         Ok(())
     }
@@ -140,6 +161,7 @@ impl Table {
         let lease = self.leases.remove(&id).ok_or(Error::LeaseNotFound)?;
         if self.leader {
             self.expiry.remove(lease.entry_ns, id);
+            self.lent.recall(id);
         }
         Ok(())
     }
@@ -149,6 +171,7 @@ impl Table {
         if !self.leader {
             return Renewal::NotLeader;
         }
+        self.recall(id);
         let Some(lease) = self.leases.get_mut(&id) else {
             return Renewal::NotFound;
         };
@@ -164,13 +187,14 @@ impl Table {
         if deadline_ns < entry_ns {
             self.move_entry(id, entry_ns, deadline_ns);
         }
+        self.lent.lend(id, ttl_s, deadline_ns);
         Renewal::Renewed(ttl_s)
     }
 
     /// The granted and remaining TTL; `None` if there is no such lease.
     pub fn remaining(&self, id: LeaseId, now_ns: u64) -> Option<Remaining> {
         let lease = self.leases.get(&id)?;
-        let left_ns = lease.deadline_ns.saturating_sub(now_ns);
+        let left_ns = self.deadline_ns(id, lease).saturating_sub(now_ns);
         let left_s = self.leader.then_some((left_ns / SECOND_NS) as i64);
         Some(Remaining {
             granted_s: lease.ttl_s,
@@ -182,7 +206,8 @@ impl Table {
     pub fn list(&self) -> Vec<LeaseId> {
         let mut ids: Vec<LeaseId> = self.leases.keys().copied().collect();
         if self.leader {
-            ids.sort_by_key(|id| (self.leases[id].deadline_ns, *id));
+            // Cached, since a renewal may change a deadline during the sort.
+            ids.sort_by_cached_key(|id| (self.deadline_ns(*id, &self.leases[id]), *id));
         }
         ids
     }
@@ -207,6 +232,7 @@ impl Table {
             if let Some(lease) = self.leases.get_mut(id) {
                 lease.deadline_ns = *deadline_ns;
                 lease.entry_ns = *deadline_ns;
+                self.lent.lend(*id, lease.ttl_s, *deadline_ns);
             }
         }
         self.expiry = Expiry::default();
@@ -219,10 +245,13 @@ impl Table {
             return;
         }
         let entries = self.leases.iter_mut().map(|(id, lease)| {
+            let lent = self.lent.recall(*id);
+            lease.deadline_ns = lent.unwrap_or(lease.deadline_ns);
             // An expired lease may already have a revoke in flight.
             if lease.deadline_ns > since_ns {
                 lease.deadline_ns = lease.deadline_ns.saturating_add(by_ns);
                 lease.entry_ns = lease.deadline_ns;
+                lent.inspect(|_| self.lent.lend(*id, lease.ttl_s, lease.deadline_ns));
             }
             (lease.entry_ns, *id)
         });
@@ -232,6 +261,7 @@ impl Table {
     /// Switches to follower mode, in which leases do not expire.
     pub fn demote(&mut self) {
         self.leader = false;
+        self.lent.clear();
         self.expiry = Expiry::default();
     }
 
@@ -246,11 +276,15 @@ impl Table {
             && steps < EXPIRY_STEPS_MAX
             && let Some((entry_ns, id)) = self.expiry.first()
             && entry_ns <= now_ns
-            && let Some(lease) = self.leases.get(&id)
+            && let was_lent = self.recall(id)
+            && let Some(lease) = self.leases.get(&id).copied()
         {
             steps += 1;
             if lease.deadline_ns > entry_ns {
                 self.move_entry(id, entry_ns, lease.deadline_ns);
+                if was_lent {
+                    self.lent.lend(id, lease.ttl_s, lease.deadline_ns);
+                }
                 continue;
             }
             self.move_entry(id, entry_ns, now_ns + RETRY_NS);
@@ -290,9 +324,4 @@ impl Table {
         table.leases = grants.map(|(id, ttl_s)| (id, lease(ttl_s))).collect();
         table
     }
-}
-
-/// `ttl_s` seconds after `from_ns`, saturating.
-fn after(from_ns: u64, ttl_s: i64) -> u64 {
-    from_ns.saturating_add((ttl_s.max(0) as u64).saturating_mul(SECOND_NS))
 }

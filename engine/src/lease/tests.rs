@@ -8,7 +8,7 @@ use bytes::Bytes;
 use testkit::mutate;
 use testkit::random::Random;
 
-use super::table::SECOND_NS;
+use super::deadlines::SECOND_NS;
 use super::*;
 use crate::env::Entropy;
 use crate::error::Error;

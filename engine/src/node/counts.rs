@@ -28,7 +28,8 @@ pub struct Counts {
     pub events: Cell<u64>,
     /// Versions removed by compactions.
     pub compacted: Cell<u64>,
-    /// Leases granted, renewed, revoked (expired ones included) and expired; on core 0.
+    /// Leases granted, renewed, revoked (expired ones included) and expired; all but the renewals
+    /// on core 0.
     pub leases_granted: Cell<u64>,
     /// See [`Counts::leases_granted`].
     pub leases_renewed: Cell<u64>,

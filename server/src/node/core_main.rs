@@ -16,7 +16,7 @@ use engine::node::startup::prepare;
 use engine::node::startup::{self, BootError, NodeOptions};
 use futures::future::select;
 use runtime::NodeEnv;
-use runtime::clock::{MonotonicClock, ThreadEntropy};
+use runtime::clock::ThreadEntropy;
 use runtime::disk::DirectDisk;
 use runtime::executor::spawn_scheduled;
 use runtime::listen::{Listener, LocalTime};
@@ -223,7 +223,7 @@ async fn start(
         shared: common.shared.clone(),
         mail: Rc::new(outside.outbox),
         peers: links.clone(),
-        clock: Rc::new(MonotonicClock::new()),
+        clock: Rc::new(common.clock),
         entropy: Rc::new(ThreadEntropy),
     };
     let core = prepare::prepare::<NodeEnv>(*share, place, options).await?;

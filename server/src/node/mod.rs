@@ -74,7 +74,6 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     let pin = pin_cores(&config, &tuning);
     let cores = *config.flags.cores.get_or_insert_with(|| cpus::count(pin));
     let (executors, slots) = fit_to_host(&config, cores, &tuning, &tuned.why)?;
-    let mut barrier = StartupBarrier::new(cores);
     let (watchdog, pulses, stalls) =
         watchdog::watch(WatchdogConfig::default(), cores, exit_on_stall)
             .map_err(|error| Exit::ExecutorsFailed(error.to_string()))?;
@@ -86,6 +85,7 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
         peer_addresses,
         to_cores,
         shared: Shared::new(cores, config.quota_bytes.unwrap_or(0)),
+        clock: Default::default(),
         run: ThreadEntropy.next_u64(),
         home: Default::default(),
         metrics,
@@ -98,6 +98,7 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
         stalls,
         slots,
     });
+    let (mut barrier, serves) = (StartupBarrier::new(cores), Arc::<AtomicBool>::default());
     let mailboxes = Mailboxes::new::<Message>(cores).into_iter();
     let inputs = mailboxes.zip(pulses).zip(barrier.handles()).zip(accepted);
     let input = |(((mailbox, pulse), handle), accepted)| Input {
@@ -108,7 +109,6 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
         common: common.clone(),
     };
     let inputs = inputs.map(input).collect();
-    let serves = Arc::new(AtomicBool::new(false));
     stop_on_signal(signals, barrier.stopper(), common.clone(), serves.clone())?;
     // Last, because disk I/O takes as many threads as the process may have.
     let running = executor::start(&executors, inputs, core_main::run).map_err(failed)?;

@@ -22,6 +22,7 @@ use crate::event::Event;
 use crate::group::Timing;
 use crate::group::types::Members;
 use crate::ids::{CoreId, LaneId, ShardId};
+use crate::lease::Deadlines;
 use crate::node::counts::{self, Counts};
 use crate::node::layout::Layout;
 use crate::node::load::{Load, LoadMax};
@@ -60,6 +61,7 @@ pub struct CoreContext {
     pub data_level: Arc<DataLevel>,
     pub watchers: Arc<Watchers>,
     pub auth: Arc<SharedAuth>,
+    pub deadlines: Arc<Deadlines>,
     pub clock: Rc<dyn Clock>,
     pub entropy: Rc<dyn Entropy>,
     /// How long a batch waits for more operations before it is proposed.
@@ -157,6 +159,7 @@ impl CoreContext {
             data_level: parts.shared.data_level,
             watchers: parts.shared.watchers,
             auth: parts.shared.auth,
+            deadlines: parts.shared.deadlines,
             clock: parts.clock,
             entropy: parts.entropy,
             batch_delay: parts.batch_delay,

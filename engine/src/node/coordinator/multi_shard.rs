@@ -14,7 +14,7 @@ use futures::future::join_all;
 use crate::env::Env;
 use crate::error::{AuthError, Error, check_response_size};
 use crate::format::effects::Meta;
-use crate::ids::ShardId;
+use crate::ids::{LeaseId, ShardId};
 use crate::node::coordinator::Coordinator;
 use crate::node::coordinator::queue::{MultiShardOp, Waiting};
 use crate::node::cost::ReadCost;
@@ -211,6 +211,8 @@ impl<E: Env> Coordinator<E> {
                 let plans = Permitted::all(plans).map_err(|_| Error::TooManyRequests)?;
                 let plans: Result<Vec<Plan>, _> = plans.into_iter().collect();
                 let plans = plans.map_err(|(_, error)| error)?;
+                // From here on a renewal has to wait for the outcome.
+                self.state.borrow_mut().leases.recall(LeaseId(lease));
                 let (done, removed) = oneshot::channel();
                 let (revision, ..) = self.commit_parts(work, plans, Some((lease, done)))?;
                 self.state.borrow_mut().revoking.insert(lease);

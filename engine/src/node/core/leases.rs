@@ -1,4 +1,5 @@
-//! Clients' lease requests. Core 0 keeps the leases, and the shards know their keys.
+//! Clients' lease requests. Core 0 keeps the leases, the shards know their keys, and any core
+//! renews them.
 
 use std::rc::Rc;
 
@@ -6,9 +7,11 @@ use bytes::Bytes;
 
 use crate::env::Env;
 use crate::error::Error;
+use crate::ids::LeaseId;
 use crate::node::check;
 use crate::node::context::CoreContext;
 use crate::node::core::quota;
+use crate::node::counts;
 use crate::node::message::{GrantLease, Lease, LeaseTimeLeft, ListLeases, RenewLease, RevokeLease};
 use crate::node::shards::Shards;
 
@@ -50,7 +53,21 @@ impl<E: Env> Leases<E> {
     /// # Errors
     /// This node is not the leader.
     pub async fn keep_alive(&self, id: i64) -> Result<Lease, Error> {
-        self.context.ask_node(RenewLease(id)).await
+        let context = &self.context;
+        if context.deadlines.get(LeaseId(id)).is_some() {
+            let revision = context.leader_revision::<E>().await?;
+            if let Some(ttl_s) = context.deadlines.renew(LeaseId(id), context.clock.now_ns()) {
+                counts::add(&context.counts.leases_renewed, 1);
+                return Ok(Lease {
+                    revision,
+                    id,
+                    ttl_s,
+                    granted_s: ttl_s,
+                    keys: Vec::new(),
+                });
+            }
+        }
+        context.ask_node(RenewLease(id)).await
     }
 
     /// Returns a lease's remaining TTL, or -1 if it does not exist. Includes its keys if `keys` is

@@ -1,5 +1,5 @@
 //! What all cores of a node read without sending a message. Each part has one subject and lies on
-//! cache lines of its own; only `auth` takes locks.
+//! cache lines of its own; only `auth` and `deadlines` take locks.
 
 pub mod alarms;
 pub mod data_level;
@@ -13,6 +13,7 @@ use self::data_level::DataLevel;
 use self::status::MemberStatus;
 use self::watchers::Watchers;
 use crate::auth::SharedAuth;
+use crate::lease::Deadlines;
 use crate::node::order::Order;
 use crate::node::space::DiskSpace;
 
@@ -26,6 +27,7 @@ pub struct Shared {
     pub data_level: Arc<DataLevel>,
     pub watchers: Arc<Watchers>,
     pub auth: Arc<SharedAuth>,
+    pub deadlines: Arc<Deadlines>,
 }
 
 impl Shared {
@@ -39,6 +41,7 @@ impl Shared {
             data_level: Arc::default(),
             watchers: Arc::new(Watchers::new(cores)),
             auth: Arc::default(),
+            deadlines: Arc::default(),
         }
     }
 }

@@ -196,12 +196,13 @@ fn context<E: Env>(
             outside.shared.status.set_recovered();
         }
     }
-    let node_state = match (core, manifest) {
+    let mut node_state = match (core, manifest) {
         (CoreId(0), Some(manifest)) => Some(NodeState::decode(&manifest.meta, options.ttl_min_s)?),
         (CoreId(0), None) => Some(NodeState::new(options.ttl_min_s)),
         _ => None,
     };
-    if let Some(node_state) = &node_state {
+    if let Some(node_state) = &mut node_state {
+        node_state.leases.lend_to(outside.shared.deadlines.clone());
         let auth = &outside.shared.auth;
         auth.set_ttl_ns(options.limits.token_ttl.as_nanos() as u64);
         auth.set_logins(node_state.logins);
