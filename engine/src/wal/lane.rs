@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use self::pace::Timer;
 use self::stall::Stalls;
 use super::batch::{Segment, State};
 use super::error::IoContext;
@@ -19,6 +20,7 @@ use crate::env::{Disk, DiskFile, OpenMode};
 use crate::ids::LaneId;
 use crate::limits::BLOCK_BYTES;
 
+pub(super) mod pace;
 mod read;
 pub(super) mod stall;
 
@@ -83,6 +85,8 @@ pub(super) struct Inner<D: Disk> {
     /// Returns the disk space, in bytes, that creating a spare segment must leave free.
     pub(super) left_free: RefCell<Rc<dyn Fn() -> u64>>,
     pub(super) stalls: Stalls,
+    /// Without one, spare segments are filled at full speed.
+    pub(super) timer: Cell<Option<Timer>>,
     pub(super) room: RefCell<Arc<Room>>,
 }
 
@@ -126,7 +130,7 @@ impl<D: Disk> Lane<D> {
         let mut ready =
             segment_files::take_over(&disk, &dir, next, after.is_some(), options).await?;
         if ready.is_empty() {
-            let file = segment_files::fill(&disk, &dir, next, options, 0).await?;
+            let file = segment_files::fill(&disk, &dir, next, options, 0, async || ()).await?;
             ready.push_back((next, file));
             counts.filled += 1;
         }
@@ -147,6 +151,7 @@ impl<D: Disk> Lane<D> {
             counts: Cell::new(counts),
             left_free: RefCell::new(Rc::new(|| 0)),
             stalls: Stalls::default(),
+            timer: Cell::new(None),
             room: RefCell::default(),
         }));
         lane.write_queued_header().await?;

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use super::error::IoContext;
 use super::{LaneOptions, WalError, names};
 use crate::env::{self, Disk, DiskFile, OpenMode, none_if_missing};
+use crate::limits::WAL_FILL_BYTES;
 
 pub(super) fn mode(options: LaneOptions) -> OpenMode {
     OpenMode {
@@ -16,7 +17,7 @@ pub(super) fn mode(options: LaneOptions) -> OpenMode {
 }
 
 /// Creates segment `number` and writes zeros to every block, provided that `left_free` bytes of
-/// disk space would remain.
+/// disk space would remain. `pause` is awaited between writes.
 ///
 /// # Errors
 /// `NoSpace` or `Io`. After lack of space, another call replaces whatever was left behind.
@@ -26,6 +27,7 @@ pub(super) async fn fill<D: Disk>(
     number: u64,
     options: LaneOptions,
     left_free: u64,
+    pause: impl AsyncFnMut(),
 ) -> Result<D::File, WalError> {
     let new = names::filling(dir, number);
     none_if_missing(disk.remove(&new).await).io_context("remove", &new)?;
@@ -34,7 +36,7 @@ pub(super) async fn fill<D: Disk>(
     if free < options.segment_bytes.saturating_add(left_free) {
         return Err(WalError::NoSpace);
     }
-    match write_new(disk, &new, options.segment_bytes).await {
+    match write_new(disk, &new, options.segment_bytes, pause).await {
         Err(error) if error.is_no_space() => {
             none_if_missing(disk.remove(&new).await).io_context("remove", &new)?;
             return Err(WalError::NoSpace);
@@ -51,12 +53,21 @@ pub(super) async fn fill<D: Disk>(
         .io_context("open", &path)
 }
 
-async fn write_new<D: Disk>(disk: &D, path: &str, bytes: u64) -> Result<(), WalError> {
+async fn write_new<D: Disk>(
+    disk: &D,
+    path: &str,
+    bytes: u64,
+    mut pause: impl AsyncFnMut(),
+) -> Result<(), WalError> {
     let opened = disk.open(path, OpenMode::CREATE).await;
     let file = opened.io_context("create", path)?;
-    env::write_zeros(&file, 0, bytes)
-        .await
-        .io_context("fill with zeros", path)?;
+    for from in (0..bytes).step_by(WAL_FILL_BYTES) {
+        if from > 0 {
+            pause().await;
+        }
+        let written = env::write_zeros(&file, from, bytes.min(from + WAL_FILL_BYTES as u64));
+        written.await.io_context("fill with zeros", path)?;
+    }
     file.sync().await.io_context("sync", path)
 }
 

@@ -116,7 +116,8 @@ impl<D: Disk> Lane<D> {
             true => 0,
             false => (self.0.left_free.borrow())(),
         };
-        let filled = fill(&self.0.disk, &self.0.dir, number, options, left_free).await;
+        let pause = self.fill_pause();
+        let filled = fill(&self.0.disk, &self.0.dir, number, options, left_free, pause).await;
         if is_urgent {
             self.0.state.borrow_mut().is_urgent = false;
         }

@@ -59,6 +59,7 @@ impl<E: Env> Log<E> {
     pub fn run(&self) {
         let (lane, context) = (self.lane.clone(), self.context.clone());
         let space = context.space.clone();
+        lane.pace_fills::<E>();
         lane.leave_free(move || space.reserve_shortfall());
         E::spawn(async move {
             match lane.run().await {
