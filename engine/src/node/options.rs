@@ -138,7 +138,7 @@ pub struct Limits {
     pub token_ttl: Duration,
     /// Space reserved for recovering from a full disk, in addition to the checkpoint reserve.
     pub reserve_bytes: u64,
-    /// Minimum space reserved for the next checkpoint.
+    /// Minimum space reserved for the next checkpoint, unless the store is much smaller.
     pub reserve_checkpoint_bytes: u64,
 }
 

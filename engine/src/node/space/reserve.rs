@@ -19,6 +19,9 @@ pub const NAME: &str = "RESERVE";
 /// Space left free for other small writes when the full reserve does not fit.
 pub(super) const LEFT_BYTES: u64 = 64 << 10;
 
+/// Reserved for the checkpoint of a store that is still small.
+const FIRST_CHECKPOINT_BYTES: u64 = 32 << 20;
+
 /// The reserve file.
 pub(crate) struct Reserve<D: Disk> {
     disk: D,
@@ -62,8 +65,10 @@ impl<D: Disk> Reserve<D> {
     pub async fn refill(&self, limits: &Limits) -> Option<bool> {
         let space = &self.space;
         let unwritten = space.unwritten_bytes();
-        // Keep a minimum, because staged data may be written between two checks.
-        let checkpoint = (unwritten + unwritten / 4).max(limits.reserve_checkpoint_bytes);
+        // Keep a minimum, because data may be staged between two checks. It grows with the store.
+        let least = (2 * space.used_bytes()).max(FIRST_CHECKPOINT_BYTES);
+        let least = least.min(limits.reserve_checkpoint_bytes);
+        let checkpoint = (unwritten + unwritten / 4).max(least);
         let wanted = checkpoint + limits.reserve_bytes;
         let stalls = space.log_stalls.load(SeqCst);
         if self.stalls.replace(stalls) != stalls {
