@@ -8,6 +8,7 @@ mod burst;
 mod clients;
 mod cluster;
 mod config_file;
+mod cores;
 mod crash;
 mod damage;
 mod disk_verdict;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use testkit::client::{Client, Status, pb, run};
 use testkit::env::number;
 use testkit::limit::{Deadline, WAIT_TIMEOUT};
-use testkit::page::samples;
+use testkit::page::{of_each_core, samples};
 use testkit::target::{Kind, Launch, Target};
 use tests::clients::{ClientLog, Clients};
 
@@ -376,4 +376,18 @@ fn a_member_answers_the_call_that_removes_it() {
             assert_eq!(ended.code(), Some(24));
         }
     }
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn cluster_grown_from_one_member_has_a_shard_for_each_of_its_cores() {
+    let flags = ["--cores", "3", "--tuning-profile", "cloud-volume"];
+    let first = Target::start(Kind::StoaByDefault, &flags).unwrap();
+    let mut second = Target::newcomer(&first).unwrap();
+    second.set_extra(&["--cores", "2", "--initial-cluster-state", "existing"]);
+    let mut targets = [first, second];
+    admit(&mut targets, 1);
+    run(async { put(&connect(&targets[1]).await, "k", "v").await });
+    let shards = targets.map(|it| of_each_core(it.addr(), "stoa_core_shards").unwrap());
+    assert_eq!(shards, [vec![1, 1, 1], vec![2, 1]]);
 }

@@ -29,6 +29,17 @@ pub fn samples(addr: SocketAddr) -> BTreeMap<String, f64> {
     samples
 }
 
+/// Scrapes the values of a metric that has only the label `core`, in the order of the cores.
+pub fn of_each_core(addr: SocketAddr, metric: &str) -> io::Result<Vec<u64>> {
+    let (_, text) = page(addr, "/metrics")?;
+    let start = format!("{metric}{{core=");
+    let lines = text.lines().filter(|line| line.starts_with(&start));
+    let values = lines.filter_map(|line| line.rsplit(' ').next());
+    values
+        .map(|it| it.parse().map_err(io::Error::other))
+        .collect()
+}
+
 /// Returns the response head and body of `GET path`.
 pub fn whole(addr: SocketAddr, path: &str) -> io::Result<(String, String)> {
     let mut stream = TcpStream::connect(addr)?;

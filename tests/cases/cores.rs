@@ -1,0 +1,65 @@
+//! Every core works: shards are spread under every disk profile, and keep-alives stay where they
+//! arrive.
+#![allow(clippy::unwrap_used)]
+
+use testkit::client::{Client, pb, run};
+use testkit::page::{of_each_core, samples};
+use testkit::target::{Kind, Target};
+use tuning::Profile;
+
+#[test]
+#[ignore = "tests/run system"]
+fn every_executor_owns_a_shard_under_every_profile() {
+    for name in Profile::built_in_names() {
+        let flags = ["--cores", "3", "--tuning-profile", name];
+        let mut target = Target::start(Kind::StoaByDefault, &flags).unwrap();
+        run(async {
+            let client = Client::connect(target.addr()).await.unwrap();
+            for n in 0..30 {
+                client.put_pair(format!("k{n}"), "v").await.unwrap();
+            }
+        });
+        let of = |metric| of_each_core(target.addr(), metric).unwrap();
+        assert_eq!(of("stoa_core_shards"), [1; 3], "{name}");
+        let written = of("stoa_core_batched_operations_total");
+        assert!(written.iter().all(|puts| *puts > 0), "{name}: {written:?}");
+        let lanes = std::fs::read_dir(target.store_dir().join("wal")).unwrap();
+        let wanted = Profile::built_in(name).unwrap().wal.lanes.count(3);
+        assert_eq!(lanes.count(), usize::from(wanted), "{name}");
+        target.kill();
+        target.restart().unwrap();
+        let keys = run(async {
+            let client = Client::connect(target.addr()).await.unwrap();
+            client.get("k", "l").await.unwrap().count
+        });
+        assert_eq!(keys, 30, "{name}");
+    }
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn keep_alives_do_not_cross_cores() {
+    const CONNECTIONS: u32 = 16;
+    const RENEWALS: u32 = 100;
+    let flags = ["--cores", "3", "--tuning-profile", "sata-ssd"];
+    let target = Target::start(Kind::StoaByDefault, &flags).unwrap();
+    let grant = pb::LeaseGrantRequest { id: 7, ttl: 3600 };
+    run(async {
+        let client = Client::connect(target.addr()).await.unwrap();
+        client.lease_grant(&grant).await.unwrap();
+        for _ in 0..CONNECTIONS {
+            let client = Client::connect(target.addr()).await.unwrap();
+            let (mut requests, mut answers) = client.keep_alive().await.unwrap();
+            for _ in 0..RENEWALS {
+                requests.send(&pb::LeaseKeepAliveRequest { id: 7 }).unwrap();
+                assert_eq!(answers.next().await.unwrap().unwrap().ttl, 3600);
+            }
+        }
+    });
+    let samples = samples(target.addr());
+    let renewed = samples["etcd_debugging_lease_renewed_total"];
+    assert_eq!(renewed, f64::from(CONNECTIONS * RENEWALS));
+    // The start, the grant and the scrape send a few. A hop would add two for most renewals.
+    let mail = samples["stoa_core_mail_sent_total"];
+    assert!(mail < renewed / 4.0, "{mail} messages");
+}
