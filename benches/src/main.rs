@@ -8,10 +8,12 @@ mod fail_over;
 mod hand_offs;
 mod idle;
 mod listing;
+mod markdown;
 mod new_member;
 mod partitions;
 mod performance;
 mod profiles;
+mod scaling;
 mod shards;
 mod side_by_side;
 mod storm;
@@ -39,6 +41,7 @@ enum Command {
     Partitions(partitions::Args),
     Performance(performance::Args),
     Profiles(profiles::Args),
+    Scaling(scaling::Args),
     Shards(shards::Args),
     SideBySide(Box<side_by_side::args::Args>),
     Storm(storm::Args),
@@ -60,6 +63,7 @@ fn dispatch(command: Command) -> (&'static str, Result<(), Failure>) {
             let tables = profiles::run(&args).map(|text| print!("{text}"));
             ("profiles", tables.map_err(Failure::from))
         }
+        Command::Scaling(args) => ("scaling", scaling::run(&args)),
         Command::Shards(args) => ("shards", shards::run(&args)),
         Command::SideBySide(args) => {
             let ended = side_by_side::run(&args);

@@ -5,9 +5,7 @@ use loadgen::report::{Part, Run, Table, number};
 
 use super::run::{Ended, Plan};
 use super::show;
-
-/// Line width of paragraphs, matching the docs.
-const COLUMNS: usize = 100;
+use crate::markdown::{self, escaped, paragraph};
 
 /// Renders the whole section. `command` is the command that produced the results.
 pub fn page(plan: &Plan, ended: &Ended, command: &str, run: &Run) -> String {
@@ -31,16 +29,18 @@ pub fn page(plan: &Plan, ended: &Ended, command: &str, run: &Run) -> String {
         others.join(" and "),
         plan.settings.rounds
     );
-    paragraph(&mut out, &intro);
+    out += &paragraph(&intro);
     for warning in show::warnings(ended) {
-        paragraph(&mut out, &format!("**{}**", escaped(&warning)));
+        out += &paragraph(&format!("**{}**", escaped(&warning)));
     }
     for part in show::tables(plan, ended) {
         match part {
             Part::Heading(text) => out += &format!("### {text}\n\n"),
-            Part::Text(text) => paragraph(&mut out, &text),
-            Part::Table(table) if table.columns[0] == "load" => rows(&mut out, &pivot(&table)),
-            Part::Table(table) => rows(&mut out, &table),
+            Part::Text(text) => out += &paragraph(&text),
+            Part::Table(table) if table.columns[0] == "load" => {
+                out += &markdown::table(&pivot(&table))
+            }
+            Part::Table(table) => out += &markdown::table(&table),
             Part::Warning(_) | Part::Plot(_) => {}
         }
     }
@@ -48,7 +48,7 @@ pub fn page(plan: &Plan, ended: &Ended, command: &str, run: &Run) -> String {
     out + "\n"
 }
 
-fn machine(machine: &Machine) -> String {
+pub fn machine(machine: &Machine) -> String {
     let kind = match machine.is_virtual {
         Some(true) => "a virtual machine",
         Some(false) | None => "a machine",
@@ -62,23 +62,6 @@ fn machine(machine: &Machine) -> String {
     }
     let kernel = machine.kernel.split('-').next().unwrap_or_default();
     text + &format!(", kernel {kernel}")
-}
-
-fn paragraph(out: &mut String, text: &str) {
-    let mut columns = 0;
-    for word in text.split_whitespace() {
-        let width = word.chars().count();
-        if columns > 0 && columns + 1 + width > COLUMNS {
-            out.push('\n');
-            columns = 0;
-        } else if columns > 0 {
-            out.push(' ');
-            columns += 1;
-        }
-        out.push_str(word);
-        columns += width;
-    }
-    out.push_str("\n\n");
 }
 
 /// Turns a table with a row per load and figure into one with a row per load and server.
@@ -98,32 +81,6 @@ fn pivot(table: &Table) -> Table {
     Table::new("", columns, rows)
 }
 
-/// Renders a table, blanking a first cell that repeats the one above.
-fn rows(out: &mut String, table: &Table) {
-    out.push_str(&line(&table.columns));
-    out.push_str(&format!("|{}\n", "---|".repeat(table.columns.len())));
-    let mut above: Option<&String> = None;
-    for row in &table.rows {
-        let mut cells = row.clone();
-        if above.is_some() && above == row.first() {
-            cells[0].clear();
-        }
-        above = row.first();
-        out.push_str(&line(&cells));
-    }
-    out.push('\n');
-}
-
-fn line(cells: &[String]) -> String {
-    let cells: Vec<String> = cells.iter().map(|cell| escaped(cell)).collect();
-    let line = format!("| {} |\n", cells.join(" | "));
-    line.replace("|  |", "| |")
-}
-
-fn escaped(text: &str) -> String {
-    text.replace('|', "\\|").replace('\n', " ")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -136,24 +93,5 @@ mod tests {
         assert_eq!(table.columns, cells("load server p50 p99"));
         let by_server = ["a x 1 3", "a y 2 4", "b x 5 7", "b y 6 8"].map(cells);
         assert_eq!(table.rows, by_server);
-    }
-
-    #[test]
-    fn table_cells_are_escaped_and_aligned() {
-        let cells = |row: [&str; 3]| row.map(str::to_owned).to_vec();
-        let table = Table {
-            title: String::new(),
-            columns: cells(["load", "figure", "ratio"]),
-            rows: vec![
-                cells(["put-1", "p50", "0.7 (0.6–0.8)"]),
-                cells(["put-1", "p99", "–"]),
-                cells(["a|b", "p99", "1"]),
-            ],
-        };
-        let mut out = String::new();
-        rows(&mut out, &table);
-        let expected = "| load | figure | ratio |\n|---|---|---|\n\
-                        | put-1 | p50 | 0.7 (0.6–0.8) |\n| | p99 | – |\n| a\\|b | p99 | 1 |\n\n";
-        assert_eq!(out, expected);
     }
 }

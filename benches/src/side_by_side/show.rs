@@ -8,6 +8,7 @@ use testkit::target::Kind;
 use super::results::{ETCD, Judged, Measured, Round, STOA, Spread};
 use super::run::{Early, Ended, Plan, ServerRun, Side};
 use super::workload::{Disk, Figure, KEYS, RANGE_KEYS, VALUE_BYTES};
+use crate::markdown::spread as cell;
 
 /// Metrics whose ratios are plotted, with the plot titles.
 const PLOTTED: [(Figure, &str); 4] = [
@@ -136,20 +137,6 @@ pub(super) fn tables(plan: &Plan, ended: &Ended) -> Vec<Part> {
         parts.push(Part::Text(lives(ended, *disk)));
     }
     parts
-}
-
-/// `62,626 (61,020–63,500)`: the median, the lowest and the highest round.
-fn cell(spread: Option<Spread>) -> String {
-    let Some(spread) = spread else {
-        return "–".to_owned();
-    };
-    let [median, lowest, highest] =
-        [spread.median, spread.lowest, spread.highest].map(number::plain);
-    if lowest == highest {
-        median
-    } else {
-        format!("{median} ({lowest}–{highest})")
-    }
 }
 
 fn figures(plan: &Plan, ended: &Ended, disk: Disk) -> Table {
