@@ -7,10 +7,11 @@
 
 pub mod args;
 mod beside;
-mod markdown;
+mod kubernetes;
+pub mod markdown;
 pub mod results;
 pub mod run;
-mod show;
+pub mod show;
 pub mod workload;
 
 use std::path::Path;

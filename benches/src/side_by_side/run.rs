@@ -18,8 +18,9 @@ use tokio::runtime::Runtime;
 use tokio::task::LocalSet;
 
 use super::beside::{BackgroundWriter, BusyCores, Wrote};
+use super::kubernetes;
 use super::results::{Results, Sample};
-use super::workload::{Disk, KEYS, RANGE_KEYS, Setup, VALUE_BYTES, Workload};
+use super::workload::{Disk, KEYS, RANGE_KEYS, Setup, Shape, VALUE_BYTES, Workload};
 use crate::{Failure, connect, options};
 
 /// Startup timeouts. Creating the files takes much longer on a throttled disk.
@@ -323,6 +324,13 @@ impl Turn<'_> {
         let local = LocalSet::new();
         let addrs = local.block_on(runtime, self.endpoints(targets));
         let addrs = addrs.map_err(named)?;
+        if let Shape::Kubernetes(nodes) = workload.shape {
+            let played = kubernetes::play(&addrs, nodes, settings.duration);
+            return match self.stop.is_set() {
+                true => Err(Early::Stopped),
+                false => played.map_err(|why| named(why.to_string())),
+            };
+        }
         let options = options(&addrs);
         let outcome = local.block_on(runtime, run(&load, &options, self.stop, &progress));
         // Discard an interrupted sample: it is shorter than the others.

@@ -20,11 +20,22 @@ pub struct Workload {
     pub name: &'static str,
     pub about: &'static str,
     pub operation: Operation,
+    pub shape: Shape,
     pub conns: usize,
     /// Number of clients, each with one request in flight, multiplexed over the connections.
     pub clients: usize,
     /// A single node's goals relative to etcd.
     pub bars: &'static [Goal],
+}
+
+/// How a workload departs from the usual sizes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shape {
+    Usual,
+    /// This many watchers on the one prefix, in 100 streams.
+    Watchers(u64),
+    /// `stoa-loadgen kubernetes` with this many nodes, at its own pace. Latency is that of writes.
+    Kubernetes(u32),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,6 +133,7 @@ pub const ALL: &[Workload] = &[
         name: "put-1",
         about: "puts of 1 client",
         operation: Operation::Put,
+        shape: Shape::Usual,
         conns: 1,
         clients: 1,
         bars: &[Goal(Disk::Plain, Figure::P50, 1.0)],
@@ -130,6 +142,7 @@ pub const ALL: &[Workload] = &[
         name: "put-8",
         about: "puts of 8 clients",
         operation: Operation::Put,
+        shape: Shape::Usual,
         conns: 8,
         clients: 8,
         bars: &[],
@@ -138,6 +151,7 @@ pub const ALL: &[Workload] = &[
         name: "put-64",
         about: "puts of 64 clients",
         operation: Operation::Put,
+        shape: Shape::Usual,
         conns: 8,
         clients: 64,
         bars: &[
@@ -151,6 +165,7 @@ pub const ALL: &[Workload] = &[
         name: "put-512",
         about: "puts of 512 clients",
         operation: Operation::Put,
+        shape: Shape::Usual,
         conns: 32,
         clients: 512,
         bars: &[
@@ -162,6 +177,7 @@ pub const ALL: &[Workload] = &[
         name: "get-64",
         about: "linearizable gets of 64 clients",
         operation: Operation::Get,
+        shape: Shape::Usual,
         conns: 8,
         clients: 64,
         bars: &[Goal(Disk::Plain, Figure::ServerCpu, 0.2)],
@@ -170,6 +186,7 @@ pub const ALL: &[Workload] = &[
         name: "txn-64",
         about: "compare-and-put transactions of 64 clients",
         operation: Operation::CompareAndPut,
+        shape: Shape::Usual,
         conns: 8,
         clients: 64,
         bars: &[],
@@ -178,6 +195,7 @@ pub const ALL: &[Workload] = &[
         name: "range-1000",
         about: "linearizable ranges of 1000 keys by 4 clients",
         operation: Operation::Range,
+        shape: Shape::Usual,
         conns: 4,
         clients: 4,
         bars: &[Goal(Disk::Plain, Figure::ServerCpu, 0.125)],
@@ -186,9 +204,49 @@ pub const ALL: &[Workload] = &[
         name: "watch-64",
         about: "events delivered to 64 watchers from 8 writers",
         operation: Operation::WatchFanout,
+        shape: Shape::Usual,
         conns: 8,
         clients: 8,
         bars: &[],
+    },
+    Workload {
+        name: "watch-10000",
+        about: "events delivered to 10,000 watchers of one prefix from 1 writer",
+        operation: Operation::WatchFanout,
+        shape: Shape::Watchers(10_000),
+        conns: 8,
+        clients: 1,
+        bars: &[],
+    },
+    Workload {
+        name: "keep-alive-64",
+        about: "lease renewals of 64 clients",
+        operation: Operation::LeaseKeepalive,
+        shape: Shape::Usual,
+        conns: 8,
+        clients: 64,
+        bars: &[],
+    },
+    Workload {
+        name: "txn-4-keys",
+        about: "transactions of 64 clients that put 4 keys, of several shards if there are any",
+        operation: Operation::Txn,
+        shape: Shape::Usual,
+        conns: 8,
+        clients: 64,
+        bars: &[],
+    },
+    Workload {
+        name: "kubernetes",
+        about: "the requests of 2 kube-apiservers for 2,000 nodes, for at least 15 s",
+        operation: Operation::CompareAndPut,
+        shape: Shape::Kubernetes(2000),
+        conns: 2,
+        clients: 2,
+        bars: &[
+            Goal(Disk::Plain, Figure::P99, 1.0),
+            Goal(Disk::Plain, Figure::ServerCpu, 0.2),
+        ],
     },
 ];
 
@@ -223,6 +281,9 @@ impl Workload {
     }
 
     pub fn clients_text(&self, nodes: usize) -> String {
+        if let Shape::Kubernetes(_) = self.shape {
+            return format!("{} apiservers", self.clients);
+        }
         let (clients, conns) = (self.clients, self.conns_to(nodes));
         let text = format!("{clients} on {conns} connections");
         match clients % conns {
@@ -232,6 +293,10 @@ impl Workload {
     }
 
     pub fn load(&self, nodes: usize, warmup: Duration, duration: Duration, seed: u64) -> Load {
+        let (watchers, watches_per_stream) = match self.shape {
+            Shape::Watchers(watchers) => (watchers, watchers / 100),
+            Shape::Usual | Shape::Kubernetes(_) => (64, 1),
+        };
         Load {
             mix: Mix(vec![(self.operation, 1)]),
             schedule: Schedule::Closed,
@@ -244,9 +309,9 @@ impl Workload {
             key_size: 32,
             key_space: Space::Sequential,
             range_keys: RANGE_KEYS,
-            txn_keys: 1,
-            watchers: 64,
-            watches_per_stream: 1,
+            txn_keys: 4,
+            watchers,
+            watches_per_stream,
             lease_ttl: 2,
             seed,
             check: false,

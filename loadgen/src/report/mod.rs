@@ -16,7 +16,7 @@ mod tests;
 use std::path::PathBuf;
 
 use hdrhistogram::Histogram;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub use publish::check_file;
@@ -186,7 +186,7 @@ pub struct Spread {
 }
 
 /// A latency summary for JSON output, in microseconds.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub struct Latency {
     pub p50: f64,
     pub p90: f64,

@@ -1,0 +1,54 @@
+//! Plays Kubernetes with `stoa-loadgen`, and reads a sample from its report.
+
+use std::net::SocketAddr;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use loadgen::report::Latency;
+use serde::Deserialize;
+
+use super::results::Sample;
+use crate::Failure;
+
+/// Every node renews its lease each ten seconds, so less shows little.
+const DURATION_MIN: Duration = Duration::from_secs(15);
+
+/// The exit code of a complete run whose latency missed the objectives.
+const MISSED: i32 = 3;
+
+#[derive(Deserialize)]
+struct Report {
+    operations: u64,
+    errors: u64,
+    measured_seconds: f64,
+    latency_us: Latency,
+    server_cpu_us_per_operation: Option<f64>,
+    client_cpu_us_per_operation: f64,
+    server_rss_bytes: Option<u64>,
+}
+
+pub fn play(addrs: &[SocketAddr], nodes: u32, duration: Duration) -> Result<Sample, Failure> {
+    let endpoints = crate::options(addrs).endpoints.join(",");
+    let duration = format!("{}ms", duration.max(DURATION_MIN).as_millis());
+    let output = Command::new(testkit::node::loadgen()?)
+        .args(["kubernetes", "--endpoints", &endpoints, "--json", "-"])
+        .args(["--nodes", &nodes.to_string(), "--duration", &duration])
+        .stdin(Stdio::null())
+        .output()?;
+    if !matches!(output.status.code(), Some(0 | MISSED)) {
+        return Err(String::from_utf8_lossy(&output.stderr).into());
+    }
+    let report: Report = serde_json::from_slice(&output.stdout)?;
+    if report.errors > 0 {
+        return Err(format!("{} errors", report.errors).into());
+    }
+    Ok(Sample {
+        operations: report.operations,
+        seconds: report.measured_seconds,
+        operations_per_second: report.operations as f64 / report.measured_seconds,
+        latency_us: report.latency_us,
+        server_cpu_us_per_operation: report.server_cpu_us_per_operation,
+        client_cpu_us_per_operation: report.client_cpu_us_per_operation,
+        server_rss_bytes: report.server_rss_bytes,
+    })
+}
