@@ -1,21 +1,33 @@
-//! Runs the benchmarks of `docs/reference/performance.md` on one build and prints their tables.
+//! Measures the tables and charts of `docs/reference/performance.md` on one build, and writes them
+//! into it. Each part replaces the lines between `<!-- NAME -->` and the next `<!-- end -->`.
 
-use clap::Parser;
+mod comparison;
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::{self, Stdio};
+
+use clap::{Parser, ValueEnum};
 use loadgen::progress::Stop;
 
-use crate::{Command, Failure, dispatch};
+use crate::{Command, Failure};
 
-/// Prints the tables of the manual's performance page, as Markdown.
+const END: &str = "<!-- end -->";
+
+/// Measures the figures of the manual's performance page, and updates the page.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Parts to run, separated by commas; slow-disks needs root
+    /// Parts to run, separated by commas; slow-disks needs root and scaling valgrind [default: all]
+    #[arg(long, value_delimiter = ',')]
+    parts: Vec<Part>,
+    /// The page to update
     #[arg(
         long,
-        value_delimiter = ',',
-        default_value = "one-node,three-nodes,runtimes,fail-over,idle,slow-disks"
+        value_name = "FILE",
+        default_value = "docs/reference/performance.md"
     )]
-    parts: Vec<Part>,
-    /// Rounds of each comparison [default: 6, and 10 fail-overs]
+    page: PathBuf,
+    /// Rounds of each comparison [default: 6; 4 of Kubernetes and slow disks; 10 fail-overs]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: Option<u32>,
     /// Measured time of each load in each round, and of idling [default: 1s, and 20s idle]
@@ -23,34 +35,55 @@ pub struct Args {
     duration: Option<std::time::Duration>,
 }
 
-#[derive(Clone, Copy, clap::ValueEnum)]
+#[derive(Clone, Copy, ValueEnum)]
 enum Part {
     OneNode,
+    Kubernetes,
     ThreeNodes,
+    Scaling,
     Runtimes,
     FailOver,
     Idle,
     SlowDisks,
 }
 
+impl Part {
+    fn marker(self) -> String {
+        let value = self.to_possible_value().expect("no part is hidden");
+        format!("<!-- {} -->\n", value.get_name())
+    }
+}
+
 impl Args {
-    /// The title of `part` and the command line that measures it.
-    fn plan(&self, part: Part) -> (&'static str, String) {
-        let rounds = |default| self.rounds.unwrap_or(default);
-        let millis = |default| self.duration.map_or(default, |time| time.as_millis());
-        let compare = |flags| {
-            let (rounds, millis) = (rounds(6), millis(1000));
-            let time = format!("--rounds {rounds} --duration {millis}ms --warm-up 300ms");
-            format!("side_by_side {time} --markdown - {flags}")
+    /// The command line that measures `part`.
+    fn line(&self, part: Part) -> String {
+        let time = |rounds, millis| {
+            let millis = self.duration.map_or(millis, |time| time.as_millis());
+            format!(
+                "--rounds {} --duration {millis}ms",
+                self.rounds.unwrap_or(rounds)
+            )
+        };
+        let compare = |rounds, flags: &str| {
+            format!(
+                "side_by_side {} --warm-up 300ms {flags}",
+                time(rounds, 1000)
+            )
         };
         let loads = "--only put-1,put-64,put-512,get-64";
+        let more = "txn-64,range-1000,watch-64,watch-10000,keep-alive-64";
         match part {
-            Part::OneNode => ("One node", compare(format!("{loads},range-1000,watch-64"))),
-            Part::ThreeNodes => ("Three nodes", compare(format!("{loads} --nodes 3"))),
-            Part::Runtimes => ("Runtimes", compare(format!("{loads} --runtimes"))),
-            Part::FailOver => ("Failover", format!("fail_over --rounds {}", rounds(10))),
-            Part::Idle => ("Idle", format!("idle --duration {}ms", millis(20_000))),
-            Part::SlowDisks => ("Slow disks", compare("--disk throttled,busy".to_owned())),
+            Part::OneNode => compare(6, &format!("{loads},{more}")),
+            Part::Kubernetes => compare(4, "--only kubernetes"),
+            Part::ThreeNodes => compare(6, &format!("{loads},txn-4-keys --nodes 3")),
+            Part::Scaling => format!("scaling {} --brief", time(6, 1000)),
+            Part::Runtimes => compare(6, &format!("{loads} --runtimes")),
+            Part::FailOver => format!("fail_over --rounds {}", self.rounds.unwrap_or(10)),
+            Part::Idle => {
+                let millis = self.duration.map_or(20_000, |time| time.as_millis());
+                format!("idle --duration {millis}ms")
+            }
+            Part::SlowDisks => compare(4, "--disk throttled,busy --only put-1,put-64"),
         }
     }
 }
@@ -61,14 +94,53 @@ fn parse(line: &str) -> Result<Command, clap::Error> {
 
 pub fn run(args: &Args) -> Result<(), Failure> {
     let stop = Stop::listen()?;
-    for &part in args.parts.iter().take_while(|_| !stop.is_set()) {
-        let (title, line) = args.plan(part);
-        println!("# {title}\n");
-        let (name, ended) = dispatch(parse(&line)?);
-        ended.map_err(|why| format!("{name}: {why}"))?;
-        println!();
+    let parts = match args.parts.is_empty() {
+        true => Part::value_variants(),
+        false => &args.parts,
+    };
+    let in_page = |why: String| format!("{}: {why}", args.page.display());
+    let with = |part: Part, text: &str| {
+        let page = fs::read_to_string(&args.page).map_err(|e| in_page(e.to_string()))?;
+        replace(&page, part, text).map_err(in_page)
+    };
+    // A mistake in the page must not cost a measurement.
+    parts
+        .iter()
+        .try_for_each(|part| with(*part, "").map(drop))?;
+    for part in parts {
+        let line = args.line(*part);
+        let measured = measure(&line, *part, stop).map_err(|why| format!("{line}: {why}"))?;
+        let text = format!("\n    {line}\n\n{}\n\n", measured.trim());
+        fs::write(&args.page, with(*part, &text)?).map_err(|e| in_page(e.to_string()))?;
     }
     Ok(())
+}
+
+fn measure(line: &str, part: Part, stop: Stop) -> Result<String, Failure> {
+    if let Command::SideBySide(args) = parse(line)? {
+        return comparison::measure(&args, matches!(part, Part::OneNode), stop);
+    }
+    // The others print Markdown.
+    let mut command = process::Command::new(std::env::current_exe()?);
+    let output = command
+        .args(line.split(' '))
+        .stderr(Stdio::inherit())
+        .output()?;
+    match output.status.success() && !stop.is_set() {
+        true => Ok(String::from_utf8(output.stdout)?),
+        false => Err("it failed or was interrupted".into()),
+    }
+}
+
+/// `page` with `text` between the markers of `part`.
+fn replace(page: &str, part: Part, text: &str) -> Result<String, String> {
+    let marker = part.marker();
+    let missing = || format!("no line {} with an {END} after it", marker.trim());
+    let page = page.replace("\r\n", "\n");
+    let (before, rest) = page.split_once(&marker).ok_or_else(missing)?;
+    let next = rest.find("<!--").filter(|at| rest[*at..].starts_with(END));
+    let after = &rest[next.ok_or_else(missing)?..];
+    Ok([before, &marker, text, after].concat())
 }
 
 #[cfg(test)]
@@ -76,16 +148,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_part_has_a_valid_command_line() {
+    fn every_part_has_a_valid_command_line_and_a_place_in_the_page() {
+        let page = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../docs/reference/performance.md"
+        );
+        let page = &fs::read_to_string(page).expect("the page exists");
         for line in ["performance", "performance --rounds 1 --duration 0.5s"] {
             let Ok(Command::Performance(args)) = parse(line) else {
                 panic!("{line} does not parse");
             };
-            assert_eq!(args.parts.len(), 6);
-            for &part in &args.parts {
-                let (title, line) = args.plan(part);
-                assert_eq!(parse(&line).err().map(|e| e.to_string()), None, "{title}");
+            for part in Part::value_variants() {
+                let line = args.line(*part);
+                assert_eq!(parse(&line).err().map(|e| e.to_string()), None, "{line}");
+                assert_eq!(replace(page, *part, "").err(), None);
             }
         }
+    }
+
+    #[test]
+    fn only_the_part_is_replaced() {
+        let page = "a\n<!-- idle -->\nold\n<!-- end -->\nb\n";
+        let replaced = replace(page, Part::Idle, "new\n");
+        assert_eq!(replaced, Ok(page.replace("old", "new")));
+        let unended = "<!-- idle -->\nprose\n<!-- scaling -->\n<!-- end -->\n";
+        assert!(replace(unended, Part::Idle, "").is_err());
     }
 }

@@ -43,7 +43,7 @@ pub fn report(plan: &Plan, ended: &Ended) -> Report {
     }
 }
 
-pub(super) fn names(plan: &Plan) -> Vec<String> {
+pub fn names(plan: &Plan) -> Vec<String> {
     let shown = |side: &Side| format!("{} {}", side.name, side.version);
     plan.sides.iter().map(shown).collect()
 }
@@ -108,7 +108,7 @@ pub(super) fn busy_host(plan: &Plan) -> String {
     }
 }
 
-pub(super) fn disk(plan: &Plan) -> String {
+pub fn disk(plan: &Plan) -> String {
     Device::behind(&plan.settings.dir).map_or("unknown".to_owned(), |device| device.summary())
 }
 
