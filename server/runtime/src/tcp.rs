@@ -215,7 +215,7 @@ impl CoalescedStream {
         loop {
             if !self.dry {
                 match self.receive(buf) {
-                    Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
+                    Err(e) if e.kind() == io::ErrorKind::WouldBlock => self.dry = true,
                     received => return Poll::Ready(received),
                 }
             }
