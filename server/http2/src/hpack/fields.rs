@@ -60,8 +60,14 @@ impl<'a> Fields<'a> {
                     field.name
                 }
             };
-            name.iter().all(|b| is_name_byte(*b))
-                && !field.value.iter().any(|b| matches!(b, 0 | b'\r' | b'\n'))
+            // Without an early exit, this loop has no branch for each byte.
+            let all = |bytes: &[u8], table: &[bool; 256]| {
+                bytes
+                    .iter()
+                    .fold(true, |so_far, b| so_far & table[usize::from(*b)])
+            };
+            all(name, &IS_NAME_BYTE)
+                && all(field.value, &IS_VALUE_BYTE)
                 && !belongs_to_connection(field)
         })
     }
@@ -77,8 +83,25 @@ fn belongs_to_connection(field: Field<'_>) -> bool {
     }
 }
 
+const IS_VALUE_BYTE: [bool; 256] = {
+    let mut table = [true; 256];
+    table[0] = false;
+    table[b'\r' as usize] = false;
+    table[b'\n' as usize] = false;
+    table
+};
+
+const IS_NAME_BYTE: [bool; 256] = {
+    let (mut table, mut byte) = ([false; 256], 0);
+    while byte < table.len() {
+        table[byte] = is_name_byte(byte as u8);
+        byte += 1;
+    }
+    table
+};
+
 /// An RFC 9110 token character, excluding upper-case letters.
-fn is_name_byte(byte: u8) -> bool {
+const fn is_name_byte(byte: u8) -> bool {
     matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'!' | b'#' | b'$' | b'%' | b'&' | b'\'' | b'*'
         | b'+' | b'-' | b'.' | b'^' | b'_' | b'`' | b'|' | b'~')
 }
