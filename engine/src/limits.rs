@@ -57,8 +57,9 @@ pub const PAGE_FILE_BYTES_MIN: u64 = 2 << 20;
 /// Lower bound on the segment size, for small disks: twice the largest batch.
 pub const WAL_SEGMENT_BYTES_MIN: u64 = 8 << 20;
 
-/// Per-shard limit on cached pages that have been written but not yet read.
-pub const PAGE_CACHE_UNREAD_BYTES: usize = 32 << 20;
+/// Node-wide limit on cached pages that have been written but not yet read. Each shard may keep at
+/// least what it seals at a time.
+pub const PAGE_CACHE_UNREAD_BYTES: usize = 16 << 20;
 
 /// Minimum size of the page cache, unless it is configured explicitly.
 pub const PAGE_CACHE_BYTES_MIN: usize = 64 << 20;
@@ -92,7 +93,7 @@ pub const KEPT_LOG_BYTES: u64 = 64 << 20;
 pub const RESERVE_BYTES: u64 = 256 << 20;
 
 /// A shard seals its staged values into pages once they reach this size.
-pub const SEAL_BYTES: usize = 8 << 20;
+pub const SEAL_BYTES: usize = 4 << 20;
 
 /// Per-shard limit on staged values. At the limit, writes wait for sealing.
 pub const STAGED_BYTES_MAX: usize = 512 << 20;

@@ -13,7 +13,7 @@ use crate::env::{Disk, DiskFile, OpenMode, none_if_missing};
 use crate::format::checkpoint::FileImage;
 use crate::format::fault::{Fault, IoContext, join};
 use crate::ids::ShardId;
-use crate::limits::{BLOCK_BYTES, PAGE_CACHE_UNREAD_BYTES};
+use crate::limits::BLOCK_BYTES;
 use crate::mvcc::page_cache::PageCache;
 use crate::mvcc::version::PageSlot;
 
@@ -42,7 +42,7 @@ impl<D: Disk> Pages<D> {
         }
         remove_unknown(&disk, &options.dir, &known).await?;
         let last = known.last_key_value().map_or(0, |(number, _)| number + 1);
-        let cache = PageCache::new(options.cache_bytes, PAGE_CACHE_UNREAD_BYTES);
+        let cache = PageCache::new(options.cache_bytes, options.unread_bytes);
         let inner = Inner {
             disk,
             options,

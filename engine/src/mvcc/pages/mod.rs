@@ -35,7 +35,9 @@ use crate::format::fault::join;
 use crate::format::identity::Identity;
 use crate::format::page::{Page, PageLocation, RECORD_BYTES};
 use crate::ids::{Revision, ShardId};
-use crate::limits::{BLOCK_BYTES, PAGE_CACHE_BYTES_MIN, PAGE_FILE_BYTES, PAGE_HANDLES_MAX};
+use crate::limits::{
+    BLOCK_BYTES, PAGE_CACHE_BYTES_MIN, PAGE_CACHE_UNREAD_BYTES, PAGE_FILE_BYTES, PAGE_HANDLES_MAX,
+};
 
 pub use error::PageError;
 pub(crate) use files::path;
@@ -67,6 +69,8 @@ pub struct PageOptions {
     pub identity: Identity,
     /// Size limit of the page cache. Defaults to [`PAGE_CACHE_BYTES_MIN`].
     pub cache_bytes: usize,
+    /// The part of it that pages may use before they have been read.
+    pub unread_bytes: usize,
     /// Size at which a new page file is started: [`PAGE_FILE_BYTES`], or less on a small disk.
     pub file_bytes: u64,
     /// Maximum number of cached read handles.
@@ -81,6 +85,7 @@ impl PageOptions {
             shard,
             identity,
             cache_bytes: PAGE_CACHE_BYTES_MIN,
+            unread_bytes: PAGE_CACHE_UNREAD_BYTES,
             file_bytes: PAGE_FILE_BYTES,
             handles_max: PAGE_HANDLES_MAX,
         }

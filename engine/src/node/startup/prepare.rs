@@ -14,7 +14,9 @@ use crate::group::recovered::GroupLog;
 use crate::group::types::{LogId, Members, Peer};
 use crate::group::{Group, Start};
 use crate::ids::{CoreId, LaneId, ShardId};
-use crate::limits::{NODE_STAGED_BYTES, PAGE_HANDLES_MAX, PAGE_HANDLES_NODE, STAGED_BYTES_MIN};
+use crate::limits::{
+    NODE_STAGED_BYTES, PAGE_HANDLES_MAX, PAGE_HANDLES_NODE, SEAL_BYTES, STAGED_BYTES_MIN,
+};
 use crate::mvcc::pages::PageOptions;
 use crate::node::context::{ContextParts, CoreContext};
 use crate::node::coordinator::Coordinator;
@@ -246,6 +248,8 @@ async fn load<E: Env>(
     let mut page_options = PageOptions::new(id, identity);
     let share = options.page_cache_bytes / u64::from(superblock.shards.max(1));
     page_options.cache_bytes = usize::try_from(share).unwrap_or(usize::MAX);
+    let unread = page_options.unread_bytes / usize::from(superblock.shards.max(1));
+    page_options.unread_bytes = unread.max(SEAL_BYTES);
     page_options.file_bytes = options.limits.page_file_bytes;
     let handles = PAGE_HANDLES_NODE / usize::from(superblock.shards.max(1));
     page_options.handles_max = handles.clamp(1, PAGE_HANDLES_MAX);
