@@ -37,6 +37,10 @@ const BUCKET: &[u8] = b"key";
 /// Maximum number of pages that one step requests.
 const PAGES_AHEAD: usize = 64;
 
+/// Those pages are found among the records of this many steps. One step of small values spans too
+/// few for their reads to overlap.
+const STEPS_AHEAD: usize = 16;
+
 /// The checksum of one included record. Revisions are unique.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HashRecord {
@@ -129,7 +133,10 @@ impl HashWalk {
             self.phase = last.map_or(Phase::Digest, |last| Phase::Gather(Some(last)));
             return Ok(Step::More);
         }
-        let room = count.saturating_sub(self.queue.len());
+        let room = count
+            .saturating_mul(STEPS_AHEAD)
+            .saturating_sub(self.queue.len());
+        let room = room.min(count.saturating_mul(2));
         self.queue.extend(self.gathered.by_ref().take(room));
         let mut bytes = 0;
         for done in 0..count {
@@ -172,7 +179,7 @@ impl HashWalk {
         for change in &self.queue {
             if let Some((_, version)) = index.change(*change)
                 && let Value::Sealed(slot) = &version.value
-                && !missing.contains(&slot.page)
+                && missing.iter().rev().all(|page| *page != slot.page)
             {
                 missing.push(slot.page);
             }
