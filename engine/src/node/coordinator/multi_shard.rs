@@ -170,11 +170,7 @@ impl<E: Env> Coordinator<E> {
             },
             epoch: self.context.order.epoch(),
         };
-        let pause = || PauseShard {
-            compares: work.compares.clone(),
-            budget,
-        };
-        let done = match self.ask_each(&work, pause).await {
+        let done = match self.pause(&work).await {
             Ok(verdicts) => self.run_paused(&work, op, Permitted::all(verdicts)).await,
             Err(error) => Err(error),
         };
@@ -183,6 +179,22 @@ impl<E: Env> Coordinator<E> {
             self.ask_each(&work, || ResumeShard).await?;
         }
         done
+    }
+
+    /// Pauses the shards and evaluates the compares. Without any, it need not wait: a shard gets
+    /// the next request only after its pause.
+    async fn pause(&self, work: &Work) -> Result<Vec<Permitted<Verdicts>>, Error> {
+        let pause = || PauseShard {
+            compares: work.compares.clone(),
+            budget: work.budget,
+        };
+        if !work.compares.is_empty() {
+            return self.ask_each(work, pause).await;
+        }
+        for shard in &work.shards {
+            self.shards.tell(*shard, pause());
+        }
+        Ok(Vec::new())
     }
 
     /// Runs `op` while its shards are paused.
