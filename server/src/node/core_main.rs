@@ -348,6 +348,14 @@ async fn distribute_shares(
         member_id = format!("{:x}", image.superblock.member),
         "loaded data directory"
     );
+    if image.superblock.shards < options.cores {
+        tracing::info!(
+            shards = image.superblock.shards,
+            cores = options.cores,
+            remedy = "restore a snapshot with a higher --shards",
+            "some cores own no shard and only serve connections"
+        );
+    }
     let shares = image.split(options);
     for (messages, share) in coordinator.messages.iter().zip(shares) {
         let _ = messages.send(StartupMessage::Share(Box::new(share)));
