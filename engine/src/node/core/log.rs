@@ -101,7 +101,10 @@ impl<E: Env> Log<E> {
                 }
                 restated => restated.erase(),
             },
-            LaneRequest::Release(ReleaseLog(needed)) => self.release(needed).await.erase(),
+            LaneRequest::Release(ReleaseLog(needed)) => {
+                self.release(needed).await;
+                ().erase()
+            }
         }
     }
 
