@@ -43,7 +43,7 @@ impl Callgrind {
         self.0.path().join("run")
     }
 
-    /// Turns counting on. The server runs about ten times slower from then on.
+    /// Turns counting on. The server runs much slower from then on.
     pub fn instrument(&self, pid: u32) -> Result<(), Failure> {
         monitor(pid, "instrumentation on").map(drop)
     }

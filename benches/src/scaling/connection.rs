@@ -57,7 +57,7 @@ pub struct Connection {
     /// Received bytes, of which the first `filled` are not parsed yet.
     input: Box<[u8]>,
     filled: usize,
-    /// Answers that have yet to begin.
+    /// Answers that have not arrived in full.
     awaited: usize,
     /// The start of an answer that the next frame continues.
     partial: Vec<u8>,

@@ -218,7 +218,7 @@ impl<D: Disk> Lane<D> {
     ///
     /// # Errors
     /// As for [`Lane::append`], except `Busy`.
-    pub async fn while_busy(&self, len: usize) -> Result<(), WalError> {
+    async fn while_busy(&self, len: usize) -> Result<(), WalError> {
         let look = || match self.has_room(len) {
             Err(WalError::Busy) => self.is_stuck().then_some(Err(WalError::NoSpace)),
             room => Some(room),

@@ -50,7 +50,7 @@ impl<E: Env> Coordinator<E> {
         counts::add(&self.context.counts.leases_granted, 1);
         self.publish_leases(&[id], false).await?;
         let revision = self.context.order.settled();
-        Ok(lease(revision, id, ttl_s, ttl_s))
+        Ok(Lease::new(revision, id, ttl_s, ttl_s))
     }
 
     /// Makes `leases` available to puts on all cores. With `is_all`, replaces the known set.
@@ -82,7 +82,7 @@ impl<E: Env> Coordinator<E> {
                     continue;
                 }
             };
-            return Ok(lease(revision, id, ttl_s, ttl_s));
+            return Ok(Lease::new(revision, id, ttl_s, ttl_s));
         }
     }
 
@@ -115,7 +115,7 @@ impl<E: Env> Coordinator<E> {
         let (ttl_s, granted_s) = found.map_or((-1, 0), |left| {
             (left.left_s.unwrap_or(left.granted_s), left.granted_s)
         });
-        Ok(lease(revision, id, ttl_s, granted_s))
+        Ok(Lease::new(revision, id, ttl_s, granted_s))
     }
 
     pub(crate) fn lease_is_granted(&self, id: i64) -> bool {
@@ -160,15 +160,5 @@ impl<E: Env> Coordinator<E> {
         }
         let leases = &mut self.state.borrow_mut().leases;
         leases.extend_deadlines(slept_since_ns, late_ns);
-    }
-}
-
-fn lease(revision: i64, id: i64, ttl_s: i64, granted_s: i64) -> Lease {
-    Lease {
-        revision,
-        id,
-        ttl_s,
-        granted_s,
-        keys: Vec::new(),
     }
 }

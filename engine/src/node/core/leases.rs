@@ -58,13 +58,7 @@ impl<E: Env> Leases<E> {
             let revision = context.leader_revision::<E>().await?;
             if let Some(ttl_s) = context.deadlines.renew(LeaseId(id), context.clock.now_ns()) {
                 counts::add(&context.counts.leases_renewed, 1);
-                return Ok(Lease {
-                    revision,
-                    id,
-                    ttl_s,
-                    granted_s: ttl_s,
-                    keys: Vec::new(),
-                });
+                return Ok(Lease::new(revision, id, ttl_s, ttl_s));
             }
         }
         context.ask_node(RenewLease(id)).await

@@ -153,6 +153,19 @@ pub struct Lease {
     pub keys: Vec<Bytes>,
 }
 
+impl Lease {
+    /// A reply that lists no keys.
+    pub(crate) fn new(revision: i64, id: i64, ttl_s: i64, granted_s: i64) -> Self {
+        Self {
+            revision,
+            id,
+            ttl_s,
+            granted_s,
+            keys: Vec::new(),
+        }
+    }
+}
+
 /// Lists all lease ids.
 #[derive(Clone, Debug)]
 pub struct ListLeases;
