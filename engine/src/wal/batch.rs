@@ -109,6 +109,8 @@ pub(super) struct State<F: DiskFile> {
     pub(super) retry: bool,
     /// The next attempt may use the reserved free space.
     pub(super) is_urgent: bool,
+    /// Only a segment that frames are waiting for is created.
+    pub(super) defers_spares: bool,
     /// Periodic samples of (LSN, lane bytes before it).
     pub(super) marks: VecDeque<(u64, u64)>,
     position: u64,
@@ -147,6 +149,7 @@ impl<F: DiskFile> State<F> {
             starved: false,
             retry: false,
             is_urgent: false,
+            defers_spares: false,
             marks: VecDeque::new(),
             position: 0,
             buffer_bytes: WAL_BUFFER_BYTES,
@@ -237,7 +240,12 @@ impl<F: DiskFile> State<F> {
 
     /// Whether frames are queued for a segment that cannot be created because the disk is full.
     pub(super) fn is_stranded(&self) -> bool {
-        self.starved && self.segments.back().is_some_and(|last| last.file.is_none())
+        self.starved && self.awaits_segment()
+    }
+
+    /// Whether frames are queued for a segment that does not exist yet.
+    pub(super) fn awaits_segment(&self) -> bool {
+        self.segments.back().is_some_and(|last| last.file.is_none())
     }
 
     /// Whether the last queued item is a chunk with space for a frame of `size` bytes.

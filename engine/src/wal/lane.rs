@@ -369,6 +369,14 @@ impl<D: Disk> Lane<D> {
         *self.0.left_free.borrow_mut() = Rc::new(bytes);
     }
 
+    /// While `is_deferred`, no spare segment is begun.
+    pub fn defer_spares(&self, is_deferred: bool) {
+        let mut state = self.0.state.borrow_mut();
+        if std::mem::replace(&mut state.defers_spares, is_deferred) && !is_deferred {
+            self.0.upkeep.notify();
+        }
+    }
+
     /// Calls `observer` at the start and end of each round, for measuring latency.
     pub fn observe(&self, observer: Observer) {
         *self.0.observer.borrow_mut() = Some(observer);

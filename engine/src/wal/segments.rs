@@ -73,6 +73,9 @@ impl<D: Disk> Lane<D> {
         if state.starved && !state.retry {
             return None;
         }
+        if state.defers_spares && !state.starved && !state.awaits_segment() {
+            return None;
+        }
         let number = state.wanted(false)?;
         state.retry = false;
         Some(Job::Fill(number))

@@ -30,8 +30,10 @@ fn start_on(file_system: &str) -> (LoopDisk, Target) {
     (disk, target)
 }
 
-/// Takes all the space that the file system will give. Its free space is only an estimate.
-fn take_all_space(ballast: &Path) {
+/// Takes all the space that the file system will give. Its free space is only an estimate. The
+/// server is stopped meanwhile, or the ballast would also take the reserve that it releases.
+fn take_all_space(target: &Target, ballast: &Path) {
+    target.process().signal(libc::SIGSTOP).unwrap();
     let mut file = File::options().create(true).append(true).open(ballast);
     let file = file.as_mut().unwrap();
     let flags = rustix::fs::FallocateFlags::empty();
@@ -39,6 +41,7 @@ fn take_all_space(ballast: &Path) {
         while rustix::fs::fallocate(&file, flags, file.metadata().unwrap().len(), piece).is_ok() {}
     }
     while file.write_all(&[1; 4096]).is_ok() {}
+    target.process().signal(libc::SIGCONT).unwrap();
 }
 
 async fn disarm_and_put(target: &Target, client: &Client) {
@@ -68,8 +71,11 @@ fn goes_on_when_full(target: &mut Target, make_room: impl FnOnce()) {
         taken
     });
     assert_eq!(target.stop().unwrap().unwrap().code(), Some(0));
-    target.restart().unwrap();
-    target.kill();
+    // Each start takes a segment per lane. These are more than the reserve has room for.
+    for _ in 0..4 {
+        target.restart().unwrap();
+        target.kill();
+    }
     target.restart().unwrap();
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
@@ -88,7 +94,7 @@ fn goes_on_when_full(target: &mut Target, make_room: impl FnOnce()) {
 fn a_full_btrfs_refuses_puts_until_space_is_freed() {
     let (disk, mut target) = start_on("btrfs");
     let ballast = disk.path().join("ballast");
-    take_all_space(&ballast);
+    take_all_space(&target, &ballast);
     goes_on_when_full(&mut target, || std::fs::remove_file(&ballast).unwrap());
     drop(disk);
 }
@@ -103,8 +109,7 @@ fn a_full_xfs_with_a_reflinked_copy_refuses_puts_until_space_is_freed() {
     let mut cp = Command::new("cp");
     cp.args(["-r", "--reflink=always"]);
     done(cp.arg(disk.path().join("data")).arg(&copy)).unwrap();
-    take_all_space(&ballast);
-    target.process().signal(libc::SIGCONT).unwrap();
+    take_all_space(&target, &ballast);
     goes_on_when_full(&mut target, || {
         std::fs::remove_file(&ballast).unwrap();
         std::fs::remove_dir_all(&copy).unwrap();
@@ -121,7 +126,7 @@ fn an_exhausted_disk_quota_refuses_puts_until_it_is_lifted() {
     btrfs(&["quota", "enable"]);
     btrfs(&["quota", "rescan", "-w"]);
     btrfs(&["qgroup", "limit", "160m"]);
-    take_all_space(&disk.path().join("ballast"));
+    take_all_space(&target, &disk.path().join("ballast"));
     goes_on_when_full(&mut target, || {
         btrfs(&["qgroup", "limit", "none"]);
     });
@@ -137,7 +142,7 @@ fn unwritable_wal_waits_for_space_and_serves_reads() {
     btrfs.args(["subvolume", "snapshot"]).arg(disk.path());
     done(btrfs.arg(disk.path().join("snapshot"))).unwrap();
     let ballast = disk.path().join("ballast");
-    take_all_space(&ballast);
+    take_all_space(&target, &ballast);
     run(async {
         let client = Client::connect(target.addr()).await.unwrap();
         // The put whose write found no space waits, or times out.

@@ -60,7 +60,8 @@ impl<E: Env> Log<E> {
         let (lane, context) = (self.lane.clone(), self.context.clone());
         let space = context.space.clone();
         lane.pace_fills::<E>();
-        lane.leave_free(move || space.reserve_shortfall());
+        lane.leave_free(move || space.kept_from_log_bytes());
+        lane.defer_spares(!self.may_grow());
         E::spawn(async move {
             match lane.run().await {
                 Ok(()) | Err(WalError::Stopped) => {}
@@ -139,6 +140,13 @@ impl<E: Env> Log<E> {
         self.context.space.set_log_bytes(self.context.core, bytes);
     }
 
+    /// A released reserve is meant for a checkpoint. But a member that started on a full disk makes
+    /// none before it has caught up, and for that its log has to grow.
+    fn may_grow(&self) -> bool {
+        let context = &self.context;
+        !context.status.is_ready() && !context.is_alone() || !context.space.is_reserve_released()
+    }
+
     /// Publishes the log's size and retries what ran out of space. To be called periodically.
     pub fn poll(&self) {
         self.publish_size();
@@ -152,19 +160,18 @@ impl<E: Env> Log<E> {
                 self.reserve_total_bytes,
             ));
         }
+        lane.defer_spares(!self.may_grow());
         let is_starved = lane.is_starved();
         context.record_space_check(&self.shortage, !is_starved, "a segment of the log");
         if !is_starved {
             return;
         }
-        let (is_ready, is_alone) = (context.status.is_ready(), context.is_alone());
-        // A released reserve is meant for a checkpoint. But a member that started on a full disk
-        // makes none before it has caught up, and for that its log has to grow.
-        if !is_ready && !is_alone || !context.space.is_reserve_released() {
+        if self.may_grow() {
             lane.retry_space();
         }
         // A sole member needs only to log its election, and may use the reserve for that.
-        if !is_ready && is_alone && lane.left_bytes() < BLOCK_BYTES as u64 {
+        let is_electing = !context.status.is_ready() && context.is_alone();
+        if is_electing && lane.left_bytes() < BLOCK_BYTES as u64 {
             let lane = lane.clone();
             E::spawn(async move { lane.make_room().await });
         }

@@ -41,11 +41,13 @@ impl<E: Env> Shard<E> {
     /// Updates the backpressure state. Called whenever the staged size changes.
     pub(crate) fn update_backpressure(&self, staged: u64) {
         let upkeep = &self.upkeep;
-        let log_is_short = self.log_is_short() && !self.context.space.is_full();
-        let behind = self.is_much(staged) || log_is_short;
+        let space = &self.context.space;
+        // Puts would use up a reserve that cannot be put back, before the disk counts as full.
+        let is_short = (self.log_is_short() || space.is_free_overstated()) && !space.is_full();
+        let behind = self.is_much(staged) || is_short;
         if upkeep.behind.replace(behind) != behind {
             self.context.status.note_behind(behind);
-            if behind && log_is_short {
+            if behind && is_short {
                 self.context.ask_checkpoint();
             }
             // The background task admits the parked writes.

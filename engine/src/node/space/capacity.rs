@@ -110,7 +110,8 @@ impl DiskCapacity {
     /// Publishes the state of the reserve once `lane` is open. Each start creates a segment, so
     /// repeated restarts could fill the disk. If this start used the reserve, or there is no space
     /// to refill it and create another segment, a checkpoint has to release old segments before
-    /// clients are served.
+    /// clients are served. So it has if the last run ended without a reserve, since a disk quota
+    /// does not show in the free space.
     ///
     /// # Errors
     /// The disk failed.
@@ -122,12 +123,14 @@ impl DiskCapacity {
     ) -> Result<(), Fault> {
         let total = options.limits.reserve_total_bytes();
         let missing = total.saturating_sub(self.kept);
-        let spare = match lane.stats().ready {
+        let stats = lane.stats();
+        let was_short = stats.segments > 1 && self.kept < options.limits.reserve_bytes;
+        let spare = match stats.ready {
             0 => options.lane.segment_bytes,
             _ => 0,
         };
         let free = free_bytes(disk, WAL_DIR).await?;
-        if self.is_spent || free < missing.saturating_add(spare) {
+        if self.is_spent || was_short || free < missing.saturating_add(spare) {
             space.is_reserve_released.store(true, SeqCst);
         }
         space.reserve_shortfall.store(missing, SeqCst);

@@ -63,6 +63,7 @@ pub struct DiskSpace {
     checkpoint_turns: AtomicU64,
     is_reserve_released: AtomicBool,
     reserve_shortfall: AtomicU64,
+    is_free_overstated: AtomicBool,
     /// Rises whenever a core deletes the reserve because a log write found no space.
     log_stalls: AtomicU64,
 }
@@ -167,9 +168,23 @@ impl DiskSpace {
         self.is_reserve_released.load(SeqCst)
     }
 
-    /// The bytes that the reserve lacked at the last check. Log preallocation leaves them free.
+    /// The bytes that the reserve lacked at the last check.
     pub fn reserve_shortfall(&self) -> u64 {
         self.reserve_shortfall.load(SeqCst)
+    }
+
+    /// Whether space that was reported as free could not be had, as under a disk quota.
+    pub(crate) fn is_free_overstated(&self) -> bool {
+        self.is_free_overstated.load(SeqCst)
+    }
+
+    /// The free space that spare log segments must leave: what the reserve lacks, or all of it if
+    /// nobody knows how much there is.
+    pub(crate) fn kept_from_log_bytes(&self) -> u64 {
+        match self.is_free_overstated() {
+            true => u64::MAX,
+            false => self.reserve_shortfall(),
+        }
     }
 
     /// Called when a checkpoint starts, and again once it has ended and freed its space.

@@ -77,34 +77,41 @@ impl<D: Disk> Reserve<D> {
             self.held.set(None);
             self.left.set((limits.reserve_bytes / 2).max(LEFT_BYTES));
         }
-        let held = self.hold(wanted).await;
+        let held = self.hold(wanted, limits.reserve_bytes).await;
         if let (false, Err(fault)) = (self.is_faulty.replace(held.is_err()), &held) {
             tracing::warn!(error = %fault, "cannot allocate the disk reserve");
         }
-        let missing = wanted.saturating_sub(*held.as_ref().unwrap_or(&0));
+        let (bytes, is_overstated) = held.clone().unwrap_or_default();
+        let missing = wanted.saturating_sub(bytes);
+        space.is_free_overstated.store(is_overstated, SeqCst);
         space.reserve_shortfall.store(missing, SeqCst);
         space.is_reserve_released.store(false, SeqCst);
         held.is_ok().then_some(missing == 0)
     }
 
-    /// Reserves `wanted` bytes, or as many as are available. Returns the reserve's size.
+    /// Reserves `wanted` bytes, or as many as are available. Under a disk quota it is not known how
+    /// many that is, so it then settles for `least`. Returns the reserve's size, and whether the
+    /// free space was overstated.
     ///
     /// # Errors
     /// Any disk error other than lack of space.
-    async fn hold(&self, wanted: u64) -> Result<u64, Fault> {
+    async fn hold(&self, wanted: u64, least: u64) -> Result<(u64, bool), Fault> {
         if let Some(held) = self.held.get().filter(|held| *held >= wanted) {
-            return Ok(held);
+            return Ok((held, false));
         }
+        let grow = async |bytes: u64| {
+            let grown = self.grow(bytes.next_multiple_of(BLOCK_BYTES as u64)).await;
+            match grown.map_err(|error| Fault::io(NAME, "preallocate", &error)) {
+                Err(Fault::NoSpace { .. }) => Ok(None),
+                grown => grown.map(Some),
+            }
+        };
         // Overallocate to avoid extending the file repeatedly as the data grows.
-        let more = (wanted + wanted / 8).next_multiple_of(BLOCK_BYTES as u64);
-        let grown = self.grow(more).await;
-        match grown {
-            Ok(held) => Ok(held),
-            Err(error) => match Fault::io(NAME, "preallocate", &error) {
-                Fault::NoSpace { .. } => Ok(self.held.get().unwrap_or_default()),
-                fault => Err(fault),
-            },
+        if let Some(held) = grow(wanted + wanted / 8).await? {
+            return Ok((held, false));
         }
+        let held = grow(least).await?.or(self.held.get()).unwrap_or_default();
+        Ok((held, held < wanted))
     }
 
     /// Extends the file toward `wanted` bytes as far as free space allows. Returns its new length.
@@ -165,6 +172,7 @@ pub(crate) async fn give_to_log<D: Disk>(
         // Core 0 must leave room if it refills the file meanwhile, and must look at it afterwards.
         space.log_stalls.fetch_add(1, SeqCst);
         space.reserve_shortfall.store(total, SeqCst);
+        space.is_free_overstated.store(true, SeqCst);
         if let Err(fault) = spend(&disk).await {
             tracing::warn!(error = %fault, "cannot release the disk reserve");
         }

@@ -49,7 +49,6 @@ impl<D: Disk> Lane<D> {
     fn can_fill_slowly(&self) -> bool {
         let state = self.0.state.borrow();
         let is_ample = state.left_bytes() > state.options.segment_bytes / 4 * 3;
-        let has_file = state.segments.back().is_some_and(|it| it.file.is_some());
-        is_ample && has_file && !state.starved && state.releasable().is_none()
+        is_ample && !state.awaits_segment() && !state.starved && state.releasable().is_none()
     }
 }

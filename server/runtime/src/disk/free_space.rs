@@ -22,9 +22,10 @@ static REMOVED: Mutex<BTreeMap<u64, u64>> = Mutex::new(BTreeMap::new());
 
 /// Removes a file, and notes its size for [`free_bytes`].
 pub(super) fn remove(path: &Path) -> io::Result<()> {
+    // Held throughout, so that a core which finds the file gone also gets its space.
+    let mut removed = REMOVED.lock().unwrap_or_else(PoisonError::into_inner);
     let about = fs::symlink_metadata(path)?;
     fs::remove_file(path)?;
-    let mut removed = REMOVED.lock().unwrap_or_else(PoisonError::into_inner);
     *removed.entry(about.dev()).or_default() += about.blocks() * 512;
     Ok(())
 }
