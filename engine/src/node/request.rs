@@ -275,3 +275,17 @@ pub enum OpReply {
     Delete(DeleteReply),
     Txn(TxnReply),
 }
+
+impl TxnRequest {
+    /// Whether `holds` is true of every range that either branch compares, reads or writes.
+    pub(crate) fn all_ranges(&self, holds: &mut impl FnMut(&KeyRange) -> bool) -> bool {
+        self.compare.iter().all(|compare| holds(&compare.range))
+            && self.success.iter().chain(&self.failure).all(|op| match op {
+                Op::Range(request) => holds(&request.range),
+                Op::Put(request) => holds(&KeyRange::One(request.key.clone())),
+                Op::Delete { request, .. } => holds(&request.range),
+                Op::Txn(inner) => inner.all_ranges(holds),
+                Op::Refused(_) => true,
+            })
+    }
+}

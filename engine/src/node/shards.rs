@@ -15,7 +15,7 @@ use crate::node::cost::ReadCost;
 use crate::node::message::{
     Ask, CoreRequest, LeaseKeys, Reply, Request, Responder, ShardRequest, WeighReads,
 };
-use crate::node::request::{Op, RangeRequest, TxnRequest};
+use crate::node::request::{RangeRequest, TxnRequest};
 use crate::node::route::shard_of;
 use crate::node::shard::Shard;
 
@@ -139,7 +139,7 @@ impl<E: Env> Shards<E> {
     /// Shards that a transaction may read or write, ascending.
     pub(crate) fn of_txn(&self, txn: &TxnRequest) -> Vec<ShardId> {
         let mut shards = std::collections::BTreeSet::new();
-        let all = visit(txn, &mut |range| match range {
+        let all = txn.all_ranges(&mut |range| match range {
             KeyRange::One(key) => {
                 shards.insert(shard_of(key, self.context.shards));
                 true
@@ -152,16 +152,4 @@ impl<E: Env> Shards<E> {
             self.all().collect()
         }
     }
-}
-
-/// Calls `f` on each range in the transaction until it returns false. Returns true if it never did.
-fn visit(txn: &TxnRequest, f: &mut impl FnMut(&KeyRange) -> bool) -> bool {
-    txn.compare.iter().all(|compare| f(&compare.range))
-        && txn.success.iter().chain(&txn.failure).all(|op| match op {
-            Op::Range(request) => f(&request.range),
-            Op::Put(request) => f(&KeyRange::One(request.key.clone())),
-            Op::Delete { request, .. } => f(&request.range),
-            Op::Txn(inner) => visit(inner, f),
-            Op::Refused(_) => true,
-        })
 }

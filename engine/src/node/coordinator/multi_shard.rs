@@ -1,7 +1,8 @@
-//! Multi-shard operations. Core 0 runs them one at a time: it pauses the shards involved, evaluates
-//! on each, takes one revision, sends each shard its part and resumes them. The result is one
-//! revision with several parts, without two-phase commit (protocol.md, rule 3).
+//! Multi-shard operations. Core 0 runs them in rounds, for which it pauses the shards involved. It
+//! evaluates an operation on each shard, takes one revision and sends each shard its part. The
+//! result is one revision with several parts, without two-phase commit (protocol.md, rule 3).
 
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,8 +21,8 @@ use crate::node::coordinator::queue::{MultiShardOp, Waiting};
 use crate::node::cost::ReadCost;
 use crate::node::counts;
 use crate::node::message::{
-    Answer, Changed, CommitParts, PauseShard, Permitted, PlanOps, PlanRevoke, Reply, Request,
-    Responder, ResumeShard, RevokeLease, ShardRequest, Verdicts,
+    Answer, Changed, CommitParts, CompareInShard, PauseShard, Permitted, PlanOps, PlanRevoke,
+    Reply, Request, Responder, ResumeShard, RevokeLease, ShardRequest, Verdicts,
 };
 use crate::node::request::{Compare, DeleteReply, DeleteRequest, TxnReply, TxnRequest};
 use crate::node::shard::admission::{admit_to_node, planned_bytes};
@@ -37,7 +38,6 @@ const BACKPRESSURE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Parameters of a running multi-shard operation.
 struct Work {
     shards: Vec<ShardId>,
-    compares: Arc<[Compare]>,
     /// Memory budget per shard.
     budget: ReadCost,
     /// Version of the accounts that authorized the operation, or 0 if it was not checked.
@@ -48,7 +48,6 @@ struct Work {
 
 /// How an operation ended, with the revision that must settle before responding.
 enum Ended {
-    /// The shards are still paused. In the other cases, sending the parts has resumed them.
     Unchanged(i64, Answer),
     Changed(i64, Answer),
     /// The receiver resolves once the lease is removed.
@@ -68,17 +67,34 @@ impl Ended {
 type Revoked = (i64, oneshot::Sender<()>);
 
 impl<E: Env> Coordinator<E> {
-    /// Task that runs multi-shard operations one at a time.
+    /// Task that runs multi-shard operations, one round at a time.
     pub async fn run_multi_shard_ops(self: Rc<Self>) {
         loop {
-            let next = self.next_multi_shard().await;
-            self.run_multi_shard(next).await;
+            let round = self.next_round().await;
+            let shards: Vec<_> = round.iter().map(|it| self.shards_of(&it.op)).collect();
+            let paused: BTreeSet<ShardId> = shards.iter().flatten().copied().collect();
+            // Nothing needs to be awaited: a shard gets these and the round's requests in order.
+            for shard in &paused {
+                self.shards.tell(*shard, PauseShard);
+            }
+            let round = round.into_iter().zip(shards);
+            join_all(round.map(|(waiting, shards)| self.run_multi_shard(waiting, shards))).await;
+            for shard in paused {
+                self.shards.tell(shard, ResumeShard);
+            }
         }
     }
 
-    /// Waits for the next runnable multi-shard operation. Transactions are held back while any
-    /// shard applies backpressure.
-    async fn next_multi_shard(&self) -> Waiting {
+    fn shards_of(&self, op: &MultiShardOp) -> Vec<ShardId> {
+        match op {
+            MultiShardOp::Txn(txn) => self.shards.of_txn(txn),
+            MultiShardOp::Delete(_) | MultiShardOp::Revoke(_) => self.shards.all().collect(),
+        }
+    }
+
+    /// Waits for operations that can run together. Transactions are held back while any shard
+    /// applies backpressure.
+    async fn next_round(&self) -> Vec<Waiting> {
         loop {
             let next = poll_fn(|cx| {
                 let now = self.context.clock.now_ns();
@@ -87,7 +103,7 @@ impl<E: Env> Coordinator<E> {
                     *self.multi_shard_waker.borrow_mut() = Some(cx.waker().clone());
                     return Poll::Pending;
                 }
-                Poll::Ready(waiting.next(now, self.context.status.is_behind()))
+                Poll::Ready(waiting.next_round(now, self.context.status.is_behind()))
             });
             match next.await {
                 Some(next) => return next,
@@ -116,7 +132,7 @@ impl<E: Env> Coordinator<E> {
 
     /// Runs one operation without waiting for its revision to settle. The response is deferred
     /// until then.
-    async fn run_multi_shard(self: &Rc<Self>, waiting: Waiting) {
+    async fn run_multi_shard(self: &Rc<Self>, waiting: Waiting, shards: Vec<ShardId>) {
         let Waiting {
             op,
             budget,
@@ -127,7 +143,7 @@ impl<E: Env> Coordinator<E> {
             MultiShardOp::Txn(_) | MultiShardOp::Delete(_) => None,
         };
         let context = &self.context;
-        match self.try_multi_shard(op, budget).await {
+        match self.try_multi_shard(op, shards, budget).await {
             Ok(Ended::Unchanged(revision, answer)) => {
                 context.respond_unchanged::<E>(revision, responder, answer);
             }
@@ -152,16 +168,14 @@ impl<E: Env> Coordinator<E> {
         }
     }
 
-    async fn try_multi_shard(&self, op: MultiShardOp, budget: ReadCost) -> Result<Ended, Error> {
-        let (shards, compares): (_, Arc<[Compare]>) = match &op {
-            MultiShardOp::Txn(txn) => (self.shards.of_txn(txn), program::compares(txn).into()),
-            MultiShardOp::Delete(_) | MultiShardOp::Revoke(_) => {
-                (self.shards.all().collect(), Arc::new([]))
-            }
-        };
+    async fn try_multi_shard(
+        &self,
+        op: MultiShardOp,
+        shards: Vec<ShardId>,
+        budget: ReadCost,
+    ) -> Result<Ended, Error> {
         let work = Work {
             shards,
-            compares,
             budget,
             stamp: match &op {
                 MultiShardOp::Txn(txn) => txn.stamp,
@@ -170,42 +184,9 @@ impl<E: Env> Coordinator<E> {
             },
             epoch: self.context.order.epoch(),
         };
-        let done = match self.pause(&work).await {
-            Ok(verdicts) => self.run_paused(&work, op, Permitted::all(verdicts)).await,
-            Err(error) => Err(error),
-        };
-        if matches!(done, Err(_) | Ok(Ended::Unchanged(..))) {
-            // Shards never reject a resume: one that missed it would stay paused forever.
-            self.ask_each(&work, || ResumeShard).await?;
-        }
-        done
-    }
-
-    /// Pauses the shards and evaluates the compares. Without any, it need not wait: a shard gets
-    /// the next request only after its pause.
-    async fn pause(&self, work: &Work) -> Result<Vec<Permitted<Verdicts>>, Error> {
-        let pause = || PauseShard {
-            compares: work.compares.clone(),
-            budget: work.budget,
-        };
-        if !work.compares.is_empty() {
-            return self.ask_each(work, pause).await;
-        }
-        for shard in &work.shards {
-            self.shards.tell(*shard, pause());
-        }
-        Ok(Vec::new())
-    }
-
-    /// Runs `op` while its shards are paused.
-    async fn run_paused(
-        &self,
-        work: &Work,
-        op: MultiShardOp,
-        verdicts: Result<Vec<Verdicts>, ReadCost>,
-    ) -> Result<Ended, Error> {
+        let work = &work;
         match op {
-            MultiShardOp::Txn(txn) => self.txn_paused(work, txn, verdicts).await,
+            MultiShardOp::Txn(txn) => self.txn_paused(work, txn).await,
             MultiShardOp::Delete(request) => self.delete_paused(work, request).await,
             MultiShardOp::Revoke(RevokeLease {
                 id: lease, keys, ..
@@ -233,18 +214,22 @@ impl<E: Env> Coordinator<E> {
         }
     }
 
-    async fn txn_paused(
-        &self,
-        work: &Work,
-        txn: Box<TxnRequest>,
-        verdicts: Result<Vec<Verdicts>, ReadCost>,
-    ) -> Result<Ended, Error> {
+    async fn txn_paused(&self, work: &Work, txn: Box<TxnRequest>) -> Result<Ended, Error> {
         let again = |txn, cost| {
             let answer = Changed::<Box<TxnRequest>, Box<TxnReply>>::NeedsPermit(txn, cost);
             Ok(Ended::Unchanged(0, answer.erase()))
         };
-        let verdicts = match verdicts {
-            Ok(verdicts) => conclude(&work.compares, &verdicts),
+        let compares: Arc<[Compare]> = program::compares(&txn).into();
+        let compare = || CompareInShard {
+            compares: compares.clone(),
+            budget: work.budget,
+        };
+        let verdicts = match compares.is_empty() {
+            true => Vec::new(),
+            false => self.ask_each(work, compare).await?,
+        };
+        let verdicts = match Permitted::all(verdicts) {
+            Ok(verdicts) => conclude(&compares, &verdicts),
             Err(cost) => return again(txn, cost),
         };
         let (branch, flat) = program::decide((*txn).clone(), &verdicts);
@@ -315,7 +300,7 @@ impl<E: Env> Coordinator<E> {
     }
 
     /// Takes the revision and sends each shard its part. Nothing may await or fail once the
-    /// revision is taken. If nothing changes, the shards stay paused.
+    /// revision is taken.
     ///
     /// A revoked lease's removal goes into log 0 ahead of a part of the revision, so the deletion
     /// of its keys cannot settle without it (protocol.md, rule 8).
@@ -340,7 +325,7 @@ impl<E: Env> Coordinator<E> {
             let found = plans.into_iter().flat_map(|plan| plan.parts).collect();
             return Ok((order.last(), found, changed, false));
         }
-        // Each shard has admitted its share and accepts no other change until resumed.
+        // Each shard has admitted its share, and accepts only this round's changes until resumed.
         let bytes = plans.iter().map(planned_bytes).sum();
         admit_to_node(&self.context, bytes)?;
         let revision = if changed.is_empty() { order.last() } else { 0 };

@@ -1,9 +1,12 @@
 //! FIFO queue of multi-shard operations on core 0. While a shard applies backpressure, transactions
 //! wait for page writes to catch up. Deletes and revokes overtake them because they free space.
+//! Transactions on different keys leave it together, and share their round trips between cores.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
+use crate::keys::KeyRange;
+use crate::node::check;
 use crate::node::cost::ReadCost;
 use crate::node::message::{Responder, RevokeLease};
 use crate::node::request::{DeleteRequest, TxnRequest};
@@ -11,6 +14,11 @@ use crate::node::request::{DeleteRequest, TxnRequest};
 /// A transaction runs despite backpressure after waiting this long with no other transaction
 /// running.
 const PAGES_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// Limits on a round of several transactions. Their shards admit each as if it were the only one,
+/// and take no other writes meanwhile.
+const ROUND_MAX: usize = 64;
+const ROUND_BYTES_MAX: usize = 128 << 10;
 
 #[derive(Clone, Debug)]
 pub enum MultiShardOp {
@@ -60,9 +68,43 @@ impl Queue {
         }
     }
 
-    /// Dequeues the next runnable operation, if any. `is_behind` means a shard is applying
-    /// backpressure.
-    pub fn next(&mut self, now_ns: u64, is_behind: bool) -> Option<Waiting> {
+    /// Dequeues the next runnable operation, if any, and the transactions behind it for as long as
+    /// their order cannot matter. `is_behind` means a shard is applying backpressure.
+    pub fn next_round(&mut self, now_ns: u64, is_behind: bool) -> Option<Vec<Waiting>> {
+        let mut round = vec![self.next(now_ns, is_behind)?];
+        let (mut keys, mut bytes) = (BTreeSet::new(), 0);
+        let mut fits = |waiting: &Waiting| {
+            let MultiShardOp::Txn(txn) = &waiting.op else {
+                return false;
+            };
+            let mut own = Vec::new();
+            let is_apart = txn.all_ranges(&mut |range| match range {
+                KeyRange::One(key) if !keys.contains(key) => {
+                    own.push(key.clone());
+                    true
+                }
+                _ => false,
+            });
+            keys.extend(own);
+            bytes += check::txn_bytes(txn);
+            is_apart && bytes <= ROUND_BYTES_MAX
+        };
+        if is_behind || self.txns.is_empty() || !fits(&round[0]) {
+            return Some(round);
+        }
+        let other = self.others.front().map(|(place, _)| place.number);
+        let mut joins = |(place, waiting): &mut (Arrival, Waiting)| {
+            other.is_none_or(|other| place.number < other) && fits(waiting)
+        };
+        while round.len() < ROUND_MAX
+            && let Some((_, waiting)) = self.txns.pop_front_if(&mut joins)
+        {
+            round.push(waiting);
+        }
+        Some(round)
+    }
+
+    fn next(&mut self, now_ns: u64, is_behind: bool) -> Option<Waiting> {
         let may_run = |place: &Arrival| {
             let waited = now_ns.saturating_sub(place.since_ns.max(self.last_ns));
             !is_behind || Duration::from_nanos(waited) >= PAGES_WAIT_MAX

@@ -164,12 +164,8 @@ fn internal_requests_are_never_rejected() {
         bytes: 0,
     });
     assert!(load.hold(of(LeaseKeys(1))).is_err());
-    let pause = PauseShard {
-        compares: [].into(),
-        budget: ReadCost::TURN,
-    };
     for room in [
-        of(pause),
+        of(PauseShard),
         of(ResumeShard),
         Ask::Core(InterestBarrier.erase()).reserved_bytes(),
         Ask::Core(NoteCompaction(1).erase()).reserved_bytes(),

@@ -38,6 +38,7 @@ impl ShardRequest {
             | Self::WriteBarrier(_)
             | Self::Rejoin(_)
             | Self::Pause(_)
+            | Self::Compare(_)
             | Self::Plan(_)
             | Self::PlanRevoke(_)
             | Self::CommitParts(_)

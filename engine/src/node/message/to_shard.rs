@@ -56,9 +56,13 @@ pub struct ShardRun {
 #[derive(Clone, Debug)]
 pub struct WeighReads(pub Arc<[RangeRequest]>);
 
-/// Evaluates `compares` and pauses the shard until [`CommitParts`] or [`ResumeShard`] arrives.
+/// Holds back the shard's own writes until [`ResumeShard`] arrives.
 #[derive(Clone, Debug)]
-pub struct PauseShard {
+pub struct PauseShard;
+
+/// Evaluates compares on a paused shard.
+#[derive(Clone, Debug)]
+pub struct CompareInShard {
     /// The compares of a transaction over several shards.
     pub compares: Arc<[Compare]>,
     /// Memory budget.
@@ -83,7 +87,7 @@ pub struct PlanRevoke(pub i64);
 /// A shard's plan, or the index and error of the rejected operation.
 pub type ShardPlan = Result<Plan, (usize, Error)>;
 
-/// Stages a shard's parts of a multi-shard operation and resumes evaluation.
+/// Stages a shard's parts of a multi-shard operation.
 #[derive(Clone, Debug)]
 pub struct CommitParts {
     /// The operation's revision.
@@ -129,7 +133,7 @@ pub struct Rejoin(pub LogId);
 #[derive(Clone, Debug)]
 pub struct ReadProgress;
 
-/// Resumes a paused shard after an operation that changed nothing.
+/// Lets a paused shard evaluate its own writes again.
 #[derive(Clone, Debug)]
 pub struct ResumeShard;
 

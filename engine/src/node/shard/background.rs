@@ -15,8 +15,7 @@ use crate::mvcc::read::Step;
 use crate::mvcc::{PageId, Version};
 use crate::node::message::{
     Answer, CompactShard, DefragmentShard, HashShard, HashShare, History, PastEvents, RangeInShard,
-    ReadDump, Rejoin, ReleaseCheckpoint, Reply, ResumeShard, RewindDump, ShardRequest,
-    WriteBarrier,
+    ReadDump, Rejoin, ReleaseCheckpoint, Reply, RewindDump, ShardRequest, WriteBarrier,
 };
 use crate::node::shard::Shard;
 use crate::node::shard::read;
@@ -67,10 +66,6 @@ impl<E: Env> Shard<E> {
             ShardRequest::Rejoin(Rejoin(barrier)) => {
                 let group = self.group().ok_or(Error::Stopped)?;
                 group.rejoin(barrier).await;
-                ().erase()
-            }
-            ShardRequest::Resume(ResumeShard) => {
-                self.resume();
                 ().erase()
             }
             other => {

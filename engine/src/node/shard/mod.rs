@@ -31,7 +31,7 @@ use crate::node::context::CoreContext;
 use crate::node::cost::ReadCost;
 use crate::node::counts;
 use crate::node::message::{
-    Changed, CloseDump, CommitParts, HashKeeps, LeaseKeys, OpenDump, PauseShard, Permitted,
+    Changed, CloseDump, CommitParts, CompareInShard, HashKeeps, LeaseKeys, OpenDump, Permitted,
     PlanOps, PlanRevoke, ReadProgress, Responder, ShardPlan, ShardRequest, WeighReads,
 };
 use crate::node::request::{DeleteRequest, PutReply, PutRequest, TxnRequest};
@@ -197,8 +197,12 @@ impl<E: Env> Shard<E> {
                 let costs = reads.iter().map(|read| ReadCost::of_range(&store, read));
                 Outcome::now(costs.sum::<ReadCost>())
             }
-            ShardRequest::Pause(PauseShard { compares, budget }) => {
-                self.paused.set(true);
+            ShardRequest::Pause(_) | ShardRequest::Resume(_) => {
+                self.paused.set(matches!(request, ShardRequest::Pause(_)));
+                self.admit_parked();
+                Outcome::now(())
+            }
+            ShardRequest::Compare(CompareInShard { compares, budget }) => {
                 let store = self.store.borrow();
                 let verdicts = self.evaluation(&store, *budget).compare(compares, before)?;
                 Outcome::now(Permitted::Done(verdicts))
@@ -454,23 +458,14 @@ impl<E: Env> Shard<E> {
         }
     }
 
-    fn commit_parts(self: &Rc<Self>, commit: &CommitParts) {
-        {
-            let mut store = self.store.borrow_mut();
-            for (part, piece) in &commit.pieces {
-                self.stage(&mut store, commit.revision, *part, commit.parts, piece);
-            }
-            if let Some(lease) = commit.revoked {
-                store.forget_lease(lease);
-            }
+    fn commit_parts(&self, commit: &CommitParts) {
+        let mut store = self.store.borrow_mut();
+        for (part, piece) in &commit.pieces {
+            self.stage(&mut store, commit.revision, *part, commit.parts, piece);
         }
-        self.resume();
-    }
-
-    /// Resumes evaluation, starting with the parked writes.
-    pub(crate) fn resume(self: &Rc<Self>) {
-        self.paused.set(false);
-        self.admit_parked();
+        if let Some(lease) = commit.revoked {
+            store.forget_lease(lease);
+        }
     }
 
     /// Whether a multi-shard operation has paused this shard.

@@ -14,7 +14,7 @@ pub(super) fn needs_permit(request: ShardRequest, cost: ReadCost) -> Result<Answ
         ShardRequest::Delete(delete) => {
             Ok(Changed::<_, DeleteReply>::NeedsPermit(delete.request, cost).erase())
         }
-        ShardRequest::Pause(_) => Ok(Permitted::<Verdicts>::Heavy(cost).erase()),
+        ShardRequest::Compare(_) => Ok(Permitted::<Verdicts>::Heavy(cost).erase()),
         ShardRequest::Plan(_) | ShardRequest::PlanRevoke(_) => {
             Ok(Permitted::<ShardPlan>::Heavy(cost).erase())
         }
