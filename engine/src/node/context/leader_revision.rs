@@ -14,16 +14,54 @@ use crate::error::Error;
 use crate::node::context::CoreContext;
 use crate::node::counts;
 use crate::node::message::{Answer, ReadLeaderRevision, Reply, Responder};
-use crate::node::replies::Sender;
+use crate::node::replies::{Replies, Sender};
 
 /// Timeout for a proposal's outcome after losing leadership. Two election timeouts are added.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// This core's pending requests for the leader's revision.
-#[derive(Default)]
-pub(super) struct LeaderRevision {
+/// Retry timeout of a request for the leader's revision.
+pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Reads that wait for a lookup of the leader's revision.
+pub(crate) struct LeaderRevision {
     is_asked: Cell<bool>,
+    replies: Rc<Replies<Answer>>,
     waiting: RefCell<Vec<Sender<Answer>>>,
+}
+
+impl LeaderRevision {
+    pub fn new() -> Self {
+        Self {
+            is_asked: Cell::new(false),
+            replies: Replies::new(),
+            waiting: RefCell::default(),
+        }
+    }
+
+    /// Waits for a lookup that begins after the call. If none is in flight, `start` is called and
+    /// has to spawn [`Self::serve`].
+    pub async fn next(&self, start: impl FnOnce()) -> Result<i64, Error> {
+        let (sender, receiver) = self.replies.open(None);
+        self.waiting.borrow_mut().push(sender);
+        if !self.is_asked.replace(true) {
+            start();
+        }
+        i64::restore(receiver.await?)
+    }
+
+    /// Repeats `look_up` until no read waits.
+    pub async fn serve(&self, look_up: impl AsyncFn() -> Result<i64, Error>) {
+        loop {
+            let waiting = self.waiting.take();
+            if waiting.is_empty() {
+                return self.is_asked.set(false);
+            }
+            let found = look_up().await;
+            for sender in waiting {
+                sender.send(found.clone().map(Reply::erase));
+            }
+        }
+    }
 }
 
 impl CoreContext {
@@ -63,34 +101,23 @@ impl CoreContext {
                 false => Err(Error::NoLeader),
             };
         }
-        let (sender, receiver) = self.replies.open(None);
-        self.leader_revision.waiting.borrow_mut().push(sender);
-        if !self.leader_revision.is_asked.replace(true) {
-            E::spawn(self.clone().ask_leader_revisions());
-        }
-        i64::restore(receiver.await?)
+        let start = || E::spawn(self.clone().ask_leader_revisions());
+        self.leader_revision.next(start).await
     }
 
     async fn ask_leader_revisions(self: Rc<Self>) {
-        loop {
-            let waiting = std::mem::take(&mut *self.leader_revision.waiting.borrow_mut());
-            if waiting.is_empty() {
-                return self.leader_revision.is_asked.set(false);
-            }
-            let found = self.ask_leader_revision().await;
-            match &found {
-                Ok(_) | Err(Error::Stopped) => {}
-                Err(Error::Timeout) => counts::add(&self.counts.read_indexes_slow, 1),
-                Err(_) => counts::add(&self.counts.read_indexes_failed, 1),
-            }
-            for sender in waiting {
-                sender.send(found.clone().map(Reply::erase));
-            }
-        }
+        let look_up = async || self.ask_leader_revision().await;
+        self.leader_revision.serve(look_up).await;
     }
 
-    async fn ask_leader_revision(&self) -> Result<i64, Error> {
-        let revision = self.ask_node(ReadLeaderRevision).await?;
+    /// Has core 0 find the leader's revision.
+    pub(crate) async fn ask_leader_revision(&self) -> Result<i64, Error> {
+        let found = self.ask_node(ReadLeaderRevision).await;
+        let revision = found.inspect_err(|error| match error {
+            Error::Stopped => {}
+            Error::Timeout => counts::add(&self.counts.read_indexes_slow, 1),
+            _ => counts::add(&self.counts.read_indexes_failed, 1),
+        })?;
         self.wait_settled(revision).await;
         self.check_running()?;
         Ok(revision)

@@ -2,7 +2,7 @@
 //! waiting for their revision to settle, and watchers. Not generic over the environment.
 
 mod full_disk;
-mod leader_revision;
+pub(crate) mod leader_revision;
 mod metas;
 
 use std::cell::{Cell, RefCell};
@@ -173,7 +173,7 @@ impl CoreContext {
             members_changed: Signal::default(),
             peers: parts.peers,
             leader_changed: Signal::default(),
-            leader_revision: LeaderRevision::default(),
+            leader_revision: LeaderRevision::new(),
             counts: Counts::default(),
             steps: Steps::default(),
             mail: parts.mail,

@@ -170,7 +170,7 @@ impl<E: Env> Coordinator<E> {
             PeerMessage::AskMembers => self.send_members(from),
             PeerMessage::Member(peer) => self.member_published(from, *peer),
             PeerMessage::Members(members) => self.on_members_received(*members),
-            PeerMessage::ReadRevision { token } => {
+            PeerMessage::ReadRevision { token, .. } => {
                 E::spawn(self.clone().send_revision(from, token))
             }
             PeerMessage::Revision { token, .. } => self.requests.answer(token, message),

@@ -13,11 +13,9 @@ use futures::future::{Either, select};
 use crate::env::Env;
 use crate::env::raft_runtime::within;
 use crate::error::Error;
+use crate::node::context::leader_revision::RETRY_TIMEOUT;
 use crate::node::coordinator::Coordinator;
 use crate::node::message::PeerMessage;
-
-/// Retry timeout of a request for the leader's revision.
-const RETRY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Delay before a leader that failed to confirm itself looks again who leads.
 const LOOK_AGAIN: Duration = Duration::from_millis(1);
@@ -71,6 +69,7 @@ impl<E: Env> Coordinator<E> {
         }
         if let Some((revision, index)) = self.confirmed_revision().await {
             let answer = PeerMessage::Revision {
+                shard: self.shard.id,
                 token,
                 revision,
                 index,
@@ -156,7 +155,10 @@ impl<E: Env> Coordinator<E> {
             }
             return found.map(|found| found.0);
         }
-        let question = |token| PeerMessage::ReadRevision { token };
+        let question = |token| PeerMessage::ReadRevision {
+            shard: self.shard.id,
+            token,
+        };
         let answer = pin!(self.ask_member(leader, RETRY_TIMEOUT, question));
         // A former leader does not respond, so give up when the leader changes.
         let another = pin!(leadership.changed.until(is_another));

@@ -11,6 +11,7 @@ use crate::ids::LeaseId;
 use crate::node::check;
 use crate::node::context::CoreContext;
 use crate::node::core::quota;
+use crate::node::core::read_index::ReadIndex;
 use crate::node::counts;
 use crate::node::message::{GrantLease, Lease, LeaseTimeLeft, ListLeases, RenewLease, RevokeLease};
 use crate::node::shards::Shards;
@@ -19,13 +20,15 @@ use crate::node::shards::Shards;
 pub struct Leases<E: Env> {
     context: Rc<CoreContext>,
     shards: Rc<Shards<E>>,
+    read_index: Rc<ReadIndex<E>>,
 }
 
 impl<E: Env> Leases<E> {
-    pub(super) fn new(shards: &Rc<Shards<E>>) -> Self {
+    pub(super) fn new(shards: &Rc<Shards<E>>, read_index: Rc<ReadIndex<E>>) -> Self {
         Self {
             context: shards.context.clone(),
             shards: shards.clone(),
+            read_index,
         }
     }
 
@@ -55,7 +58,7 @@ impl<E: Env> Leases<E> {
     pub async fn keep_alive(&self, id: i64) -> Result<Lease, Error> {
         let context = &self.context;
         if context.deadlines.get(LeaseId(id)).is_some() {
-            let revision = context.leader_revision::<E>().await?;
+            let revision = self.read_index.revision().await?;
             if let Some(ttl_s) = context.deadlines.renew(LeaseId(id), context.clock.now_ns()) {
                 counts::add(&context.counts.leases_renewed, 1);
                 return Ok(Lease::new(revision, id, ttl_s, ttl_s));

@@ -10,6 +10,7 @@ pub mod leases;
 mod log;
 pub mod maintenance;
 mod quota;
+mod read_index;
 pub mod reads;
 pub mod watches;
 pub mod writes;
@@ -23,12 +24,13 @@ use self::leader::Leader;
 use self::leases::Leases;
 use self::log::Log;
 use self::maintenance::Maintenance;
+use self::read_index::ReadIndex;
 use self::reads::Reads;
 use self::watches::Watches;
 use self::writes::Writes;
 use crate::env::Env;
 use crate::error::Error;
-use crate::ids::CoreId;
+use crate::ids::ShardId;
 use crate::node::context::CoreContext;
 use crate::node::coordinator::Coordinator;
 use crate::node::message::{
@@ -67,6 +69,7 @@ pub struct Core<E: Env> {
     context: Rc<CoreContext>,
     about: About,
     shards: Rc<Shards<E>>,
+    read_index: Rc<ReadIndex<E>>,
     /// `None` if the core writes no lane.
     log: Option<Rc<Log<E>>>,
     /// On core 0 only.
@@ -79,12 +82,13 @@ impl<E: Env> Core<E> {
     pub(crate) fn new(parts: CoreParts<E>) -> Self {
         let (shards, limits, disk) = (parts.shards, parts.limits, parts.disk);
         let (context, coordinator) = (shards.context.clone(), parts.coordinator.map(Rc::new));
-        let reads = Rc::new(Reads::new(&shards));
+        let read_index = Rc::new(ReadIndex::new(&shards));
+        let reads = Rc::new(Reads::new(&shards, read_index.clone()));
         let log = |lane| Log::new(&context, lane, disk.clone(), limits.reserve_total_bytes());
         Self {
             writes: Writes::new(&shards, reads.clone(), limits.txn_ops_max),
             reads,
-            leases: Leases::new(&shards),
+            leases: Leases::new(&shards, read_index.clone()),
             watches: Rc::new(Watches::new(&shards)),
             maintenance: Maintenance::new(&shards),
             log: parts.lane.map(log).map(Rc::new),
@@ -93,6 +97,7 @@ impl<E: Env> Core<E> {
             context,
             about: parts.about,
             shards,
+            read_index,
             coordinator,
             known_leases: parts.leases,
             report: RefCell::default(),
@@ -275,24 +280,20 @@ impl<E: Env> Core<E> {
 
     /// Handles a peer message, forwarding it to the responsible core if necessary.
     pub fn receive_peer(self: &Rc<Self>, from: u64, message: PeerMessage) {
-        let owner = match &message {
-            PeerMessage::Log(shard, _) if shard.0 >= self.context.shards => return,
-            PeerMessage::Log(shard, _) => self.shards.owner(*shard),
-            _ => CoreId(0),
-        };
-        if owner != self.context.core {
-            return self.context.send(owner, Message::Peer { from, message });
+        let id = message.shard();
+        if id.0 >= self.context.shards {
+            return;
         }
-        match message {
-            PeerMessage::Log(shard, message) => {
-                let group = self.shards.get(shard).and_then(|shard| shard.group());
-                group.inspect(|group| group.receive(from, message));
+        let Some(shard) = self.shards.get(id) else {
+            let owner = self.shards.owner(id);
+            return self.context.send(owner, Message::Peer { from, message });
+        };
+        match (message, &self.coordinator) {
+            (PeerMessage::Log(_, message), _) => {
+                shard.group().inspect(|group| group.receive(from, message));
             }
-            message => {
-                if let Some(coordinator) = &self.coordinator {
-                    coordinator.receive(from, message);
-                }
-            }
+            (message, Some(coordinator)) if id == ShardId(0) => coordinator.receive(from, message),
+            (message, _) => self.read_index.receive(shard, from, &message),
         }
     }
 

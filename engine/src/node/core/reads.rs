@@ -14,6 +14,7 @@ use crate::mvcc::read::{Ordered, Run, Sort, merge};
 use crate::node::check;
 use crate::node::context::CoreContext;
 use crate::node::core::heavy::with_permit;
+use crate::node::core::read_index::ReadIndex;
 use crate::node::cost::{ReadCost, large_reads_of_txn};
 use crate::node::counts;
 use crate::node::message::{Permitted, RangeInShard, ShardRun, size};
@@ -34,13 +35,15 @@ type Found<T> = Result<T, ReadCost>;
 pub struct Reads<E: Env> {
     context: Rc<CoreContext>,
     shards: Rc<Shards<E>>,
+    read_index: Rc<ReadIndex<E>>,
 }
 
 impl<E: Env> Reads<E> {
-    pub(super) fn new(shards: &Rc<Shards<E>>) -> Self {
+    pub(super) fn new(shards: &Rc<Shards<E>>, read_index: Rc<ReadIndex<E>>) -> Self {
         Self {
             context: shards.context.clone(),
             shards: shards.clone(),
+            read_index,
         }
     }
 
@@ -174,7 +177,7 @@ impl<E: Env> Reads<E> {
     async fn newest(&self, is_serializable: bool) -> Result<i64, Error> {
         match is_serializable {
             true => Ok(self.context.order.settled()),
-            false => self.context.leader_revision::<E>().await,
+            false => self.read_index.revision().await,
         }
     }
 

@@ -3,8 +3,8 @@
 //!
 //! | tag | message | fields after the tag |
 //! |---|---|---|
-//! | 32 | read revision | token u64 |
-//! | 33 | revision | token u64, revision i64, index u64 |
+//! | 32 | read revision | token u64, shard u16 |
+//! | 33 | revision | token u64, revision i64, index u64, shard u16 |
 //! | 34 | member | the sender only, in the log's membership encoding (`group/codec.rs`) |
 //! | 35 | ask begun | |
 //! | 36 | begun | flags u8: 1 cluster has started, 2 receiver has served |
@@ -62,12 +62,19 @@ pub fn encode(message: &PeerMessage) -> Vec<Bytes> {
             out.open.put_u8(MEMBERS);
             out.put(codec::put_members(members));
         }
-        PeerMessage::ReadRevision { token } => out.put_head(READ_REVISION, &[*token]),
+        PeerMessage::ReadRevision { shard, token } => {
+            out.put_head(READ_REVISION, &[*token]);
+            out.open.put_u16_le(shard.0);
+        }
         PeerMessage::Revision {
+            shard,
             token,
             revision,
             index,
-        } => out.put_head(REVISION, &[*token, *revision as u64, *index]),
+        } => {
+            out.put_head(REVISION, &[*token, *revision as u64, *index]);
+            out.open.put_u16_le(shard.0);
+        }
         PeerMessage::AskAdmission { run } => out.put_head(ASK_ADMISSION, &[*run]),
         PeerMessage::Admission { run, barriers } => {
             out.put_head(ADMISSION, &[*run]);
@@ -121,19 +128,27 @@ fn put_file(out: &mut BytesMut, file: CheckpointFile) {
     out.put_u32_le(number);
 }
 
+fn read_shard(from: &mut Bytes) -> Option<ShardId> {
+    from.try_get_u16_le().ok().map(ShardId)
+}
+
 /// Decodes a message. Returns `None` if it is malformed.
 pub fn decode(mut from: Bytes) -> Option<PeerMessage> {
     let from = &mut from;
     let message = match from.try_get_u8().ok()? {
         tag @ ..READ_REVISION => {
-            let shard = ShardId(from.try_get_u16_le().ok()?);
+            let shard = read_shard(from)?;
             PeerMessage::Log(shard, wire::read(tag, shard.group(), from)?)
         }
-        READ_REVISION => PeerMessage::ReadRevision { token: word(from)? },
+        READ_REVISION => PeerMessage::ReadRevision {
+            token: word(from)?,
+            shard: read_shard(from)?,
+        },
         REVISION => PeerMessage::Revision {
             token: word(from)?,
             revision: word(from)? as i64,
             index: word(from)?,
+            shard: read_shard(from)?,
         },
         ASK_ADMISSION => PeerMessage::AskAdmission { run: word(from)? },
         ADMISSION => PeerMessage::Admission {

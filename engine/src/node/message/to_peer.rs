@@ -18,7 +18,7 @@ pub enum CheckpointFile {
     Pages(ShardId, u32),
 }
 
-/// A message from one member to another. Core 0 handles all but `Log`.
+/// A message from one member to another. It is handled on the core of [`PeerMessage::shard`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerMessage {
     /// For a shard's Raft group, handled by the core that owns it.
@@ -31,16 +31,19 @@ pub enum PeerMessage {
     AskMembers,
     /// Requests the leader's settled revision. The leader confirms its leadership before replying.
     ReadRevision {
+        /// The shard whose group confirms it.
+        shard: ShardId,
         /// Chosen by the sender and echoed in the reply.
         token: u64,
     },
     /// Reply to `ReadRevision`.
     Revision {
+        shard: ShardId,
         /// The request's token.
         token: u64,
-        /// The leader's settled revision.
+        /// The leader's settled revision, or 0 if a shard above 0 could not confirm it.
         revision: i64,
-        /// The last committed entry of group 0.
+        /// A committed entry of group 0 after which no change without a revision is committed.
         index: u64,
     },
     /// Asks whether the cluster has started.
@@ -106,6 +109,16 @@ impl PeerMessage {
             ..Head::default()
         };
         Self::Log(ShardId(0), LogMessage::Heartbeat { token: 0, head })
+    }
+
+    /// The shard whose core handles the message.
+    pub fn shard(&self) -> ShardId {
+        match self {
+            Self::Log(shard, _)
+            | Self::ReadRevision { shard, .. }
+            | Self::Revision { shard, .. } => *shard,
+            _ => ShardId(0),
+        }
     }
 
     /// Whether this is a small message that must not queue behind log entries.

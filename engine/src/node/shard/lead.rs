@@ -140,6 +140,14 @@ impl<E: Env> Shard<E> {
         self.lead.reign.get().is_some()
     }
 
+    /// Whether a quorum confirms, after the call, the term in which this node wrote its fence.
+    pub(crate) async fn confirm_lead(&self) -> bool {
+        let Some(group) = self.group() else {
+            return false;
+        };
+        self.lead.write(|term| group.confirm(term).map(Ok)).await == Ok(true)
+    }
+
     /// Called every heartbeat interval.
     pub(crate) fn tick(&self) {
         let Some(group) = self.group() else { return };

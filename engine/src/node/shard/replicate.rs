@@ -160,6 +160,9 @@ impl<E: Env> Shard<E> {
             self.context.data_level.raise(level);
         }
         if reader.is_fence() {
+            if group == ShardId(0) {
+                self.context.status.set_last_meta(at.index);
+            }
             self.upkeep.logged(at, self.epoch.get(), None);
             return Ok(true);
         }
@@ -196,6 +199,7 @@ impl<E: Env> Shard<E> {
                 }
                 Some(Staged::Meta(pending)) => {
                     after = after.max(Some(pending.after));
+                    self.context.status.set_last_meta(log_id.index);
                     self.context.meta_committed(pending);
                 }
                 None => {}

@@ -16,6 +16,7 @@ pub struct MemberStatus {
     reign: AtomicU64,
     led_term: AtomicU64,
     beats: AtomicU64,
+    last_meta: AtomicU64,
     /// Shards that apply backpressure.
     behind: AtomicU64,
 }
@@ -93,6 +94,15 @@ impl MemberStatus {
 
     pub(crate) fn set_fail_over_ms(&self, ms: u64) {
         self.fail_over_ms.store(ms, SeqCst);
+    }
+
+    /// On the leader, an entry of log 0 after which no change without a revision is committed.
+    pub fn last_meta(&self) -> u64 {
+        self.last_meta.load(SeqCst)
+    }
+
+    pub(crate) fn set_last_meta(&self, index: u64) {
+        self.last_meta.store(index, SeqCst);
     }
 
     /// Whether any shard is applying backpressure to writes.

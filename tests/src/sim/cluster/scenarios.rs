@@ -20,6 +20,7 @@ mod leases;
 mod liveness;
 mod members;
 mod mistakes;
+mod reads;
 mod resizes;
 mod stalls;
 mod steps;

@@ -82,8 +82,12 @@ fn samples() -> Vec<PeerMessage> {
             client_urls: vec!["http://a:2".to_owned(), "http://b:2".to_owned()],
             level: 8,
         })),
-        PeerMessage::ReadRevision { token: 8 },
+        PeerMessage::ReadRevision {
+            shard: ShardId(2),
+            token: 8,
+        },
         PeerMessage::Revision {
+            shard: ShardId(3),
             token: 8,
             revision: 77,
             index: 5,

@@ -1,0 +1,79 @@
+//! Linearizable reads on core 1, whose own group confirms the leader.
+
+use engine::keys::KeyRange;
+use engine::node::request::RangeRequest;
+
+use super::*;
+
+impl Cluster {
+    fn started_on_two_cores(&self) -> [&Member; 3] {
+        self.members().for_each(|it| it.executors.set((2, 1)));
+        let members = self.started();
+        assert!(self.put(1).is_some());
+        for member in members {
+            assert_eq!(self.read_on_core_1(member), Some(self.revision_of(member)));
+        }
+        members
+    }
+
+    fn revision_of(&self, member: &Member) -> i64 {
+        self.net.serving(member.id).unwrap()[0].revision()
+    }
+
+    /// The revision of a read's response, if that arrives well within an election timeout.
+    fn read_on_core_1(&self, member: &Member) -> Option<i64> {
+        let cores = self.net.serving(member.id).unwrap();
+        let patience = cores[0].context().timing.election() / 3;
+        let request = RangeRequest::all(KeyRange::One(key_in(1).into()));
+        let read = async move { cores[1].reads.range(&request).await };
+        let read = spawn_in(member.life.get(), read);
+        self.pass(patience).unwrap();
+        Some(read.take()?.ok()?.revision)
+    }
+}
+
+#[test]
+fn reads_need_no_message_of_group_0() {
+    scenario(3, |cluster| {
+        for member in cluster.started_on_two_cores() {
+            let written = cluster.put(1).unwrap();
+            cluster.drop_if(|_, message| message.shard().0 == 0);
+            assert_eq!(cluster.read_on_core_1(member), Some(written));
+            cluster.net.drops.take();
+        }
+    });
+}
+
+#[test]
+fn isolated_leader_answers_no_read() {
+    scenario(3, |cluster| {
+        let [leader, ..] = cluster.started_on_two_cores();
+        cluster.isolate(leader);
+        assert_eq!(cluster.read_on_core_1(leader), None);
+    });
+}
+
+#[test]
+fn follower_of_an_isolated_leader_answers_no_read() {
+    scenario(5, |cluster| {
+        let [leader, follower, _] = cluster.started_on_two_cores();
+        let pair = [leader.id, follower.id];
+        cluster.drop_if(move |to, _| !pair.contains(&to));
+        assert_eq!(cluster.read_on_core_1(follower), None);
+    });
+}
+
+/// It could be a change of the reader's permissions.
+#[test]
+fn read_waits_for_a_change_without_a_revision() {
+    scenario(3, |cluster| {
+        let [_, follower, _] = cluster.started_on_two_cores();
+        cluster.withhold(&[(follower, 0)]);
+        let (id, ttl_s) = (1, 100_000);
+        cluster.request(Request::Grant { id, ttl_s });
+        assert_eq!(cluster.read_on_core_1(follower), None);
+        cluster.net.drops.take();
+        cluster.wait(2);
+        assert!(cluster.read_on_core_1(follower).is_some());
+    });
+}
