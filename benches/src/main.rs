@@ -7,6 +7,7 @@ mod bad_disks;
 mod fail_over;
 mod hand_offs;
 mod idle;
+mod large_store;
 mod listing;
 mod markdown;
 mod new_member;
@@ -36,6 +37,7 @@ enum Command {
     FailOver(fail_over::Args),
     HandOffs(hand_offs::Args),
     Idle(idle::Args),
+    LargeStore(large_store::Args),
     Listing(listing::Args),
     NewMember(new_member::Args),
     Partitions(partitions::Args),
@@ -55,6 +57,7 @@ fn dispatch(command: Command) -> (&'static str, Result<(), Failure>) {
         Command::FailOver(args) => ("fail_over", fail_over::run(&args)),
         Command::HandOffs(args) => ("hand_offs", hand_offs::run(&args)),
         Command::Idle(args) => ("idle", idle::run(&args)),
+        Command::LargeStore(args) => ("large_store", large_store::run(&args)),
         Command::Listing(args) => ("listing", listing::run(&args)),
         Command::NewMember(args) => ("new_member", new_member::run(&args)),
         Command::Partitions(args) => ("partitions", partitions::run(&args)),

@@ -27,10 +27,10 @@ pub struct Args {
         default_value = "docs/reference/performance.md"
     )]
     page: PathBuf,
-    /// Rounds of each comparison [default: 6; 4 of Kubernetes and slow disks; 10 fail-overs]
+    /// Rounds of each comparison [default: 6; some parts have 3, 4 or 10]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: Option<u32>,
-    /// Measured time of each load in each round, and of idling [default: 1s, and 20s idle]
+    /// Measured time of each load in each round, and of idling [default: 1s, 2s or 20s]
     #[arg(long, value_parser = loadgen::span::parse)]
     duration: Option<std::time::Duration>,
 }
@@ -40,6 +40,7 @@ enum Part {
     OneNode,
     Kubernetes,
     ThreeNodes,
+    LargeStore,
     Scaling,
     Runtimes,
     FailOver,
@@ -76,6 +77,7 @@ impl Args {
             Part::OneNode => compare(6, &format!("{loads},{more}")),
             Part::Kubernetes => compare(4, "--only kubernetes"),
             Part::ThreeNodes => compare(6, &format!("{loads},txn-4-keys --nodes 3")),
+            Part::LargeStore => format!("large_store {}", time(3, 2000)),
             Part::Scaling => format!("scaling {} --brief", time(6, 1000)),
             Part::Runtimes => compare(6, &format!("{loads} --runtimes")),
             Part::FailOver => format!("fail_over --rounds {}", self.rounds.unwrap_or(10)),

@@ -1,0 +1,155 @@
+//! Fills Stoa and etcd with the same keys, and measures what depends on the size of the store:
+//! memory, disk, a restart, reads that miss the cache, and a watch beside large ranges.
+
+mod loads;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use clap::value_parser;
+use loadgen::report::Table;
+use testkit::client::run as wait;
+use testkit::peer;
+use testkit::target::{Kind, Launch, Target};
+
+use self::loads::Keys;
+use crate::side_by_side::results::Spread;
+use crate::{Failure, markdown};
+
+/// Measures memory, disk, restarts and uncached reads of a large store, and prints Markdown.
+#[derive(clap::Args)]
+pub struct Args {
+    /// Number of rounds, each on fresh data
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=1000))]
+    rounds: u32,
+    /// Measured time of each load
+    #[arg(long, default_value = "2s", value_parser = loadgen::span::parse)]
+    duration: Duration,
+    /// Number of keys
+    #[arg(long, default_value_t = 500_000, value_parser = value_parser!(u64).range(1..=1 << 32))]
+    keys: u64,
+    /// Value size, in bytes
+    #[arg(long, default_value_t = 256, value_parser = value_parser!(u32).range(1..=8192))]
+    value_size: u32,
+    /// Stoa's --page-cache-bytes; the default holds an eighth of the default store
+    #[arg(long, default_value_t = 22 << 20)]
+    page_cache_bytes: u64,
+    /// Leaves out etcd
+    #[arg(long)]
+    stoa_only: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Figure {
+    EmptyDisk,
+    Disk,
+    Memory,
+    EmptyPuts,
+    Puts,
+    Restart,
+    FirstHash,
+    Gets,
+    WatchDelay,
+}
+
+impl Figure {
+    fn label(self) -> &'static str {
+        match self {
+            Self::EmptyDisk => "disk when empty, MB",
+            Self::Disk => "disk when filled, MB",
+            Self::Memory => "resident memory when filled, MB",
+            Self::EmptyPuts => "puts a second when empty",
+            Self::Puts => "puts a second when filled",
+            Self::Restart => "restart, ms",
+            Self::FirstHash => "first HashKV after that, ms",
+            Self::Gets => "gets of random keys a second",
+            Self::WatchDelay => "worst delay of a watch beside ranges of 5 MB, ms",
+        }
+    }
+}
+
+type Round = BTreeMap<Figure, f64>;
+
+pub fn run(args: &Args) -> Result<(), Failure> {
+    let mut sides = vec![("stoa".to_owned(), Kind::StoaByDefault, Vec::new())];
+    if !args.stoa_only {
+        let etcd = peer::etcd().ok_or("no etcd found (set STOA_PEER_ETCD)")?;
+        let name = format!("etcd {}", etcd.version);
+        sides.push((name, Kind::EtcdAt(etcd.path), Vec::new()));
+    }
+    for round in 1..=args.rounds {
+        for (name, kind, rounds) in &mut sides {
+            eprintln!("round {round} of {}: {name}", args.rounds);
+            rounds.push(measure(args, kind.clone())?);
+        }
+    }
+    let row = |figure: &Figure| {
+        let of = |side: usize| sides[side].2.iter().map(|round| round[figure]);
+        let mut spreads: Vec<_> = (0..sides.len()).map(|side| Spread::of(of(side))).collect();
+        if !args.stoa_only {
+            spreads.push(Spread::of(of(0).zip(of(1)).map(|(own, etcd)| own / etcd)));
+        }
+        let cells = spreads.into_iter().map(markdown::spread);
+        [vec![figure.label().to_owned()], cells.collect()].concat()
+    };
+    let names = sides.iter().map(|side| side.0.as_str());
+    let ratio = (!args.stoa_only).then_some("ratio");
+    let columns = std::iter::once("figure").chain(names).chain(ratio);
+    let table = Table::new("", columns, sides[0].2[0].keys().map(row));
+    print!("{}", markdown::table(&table));
+    Ok(())
+}
+
+fn measure(args: &Args, kind: Kind) -> Result<Round, Failure> {
+    let cache = format!("--page-cache-bytes={}", args.page_cache_bytes);
+    let flags = match kind {
+        Kind::StoaByDefault => vec!["--quota-backend-bytes=-1", &cache],
+        _ => vec!["--quota-backend-bytes=-1"],
+    };
+    let mut target = Target::prepare_as(kind, &flags, Launch::bound())?;
+    target.restart()?;
+    let (addr, time) = (target.addr(), args.duration);
+    let keys = Keys::new(args.keys, args.value_size);
+    let disk_mb = |target: &Target| disk_bytes(&target.data_dir()).map(|it| it as f64 / 1e6);
+    let mut round = Round::new();
+    // Stoa prepares its spare WAL segments in the background.
+    std::thread::sleep(time);
+    round.insert(Figure::EmptyDisk, disk_mb(&target)?);
+    round.insert(Figure::EmptyPuts, wait(keys.put_rate(addr, time))?);
+    // Those puts must not count towards the size.
+    target.kill();
+    fs::remove_dir_all(target.data_dir())?;
+    target.restart()?;
+    wait(keys.fill(addr))?;
+    round.insert(Figure::Disk, disk_mb(&target)?);
+    let rss_bytes = target.process().usage()?.rss_bytes;
+    round.insert(Figure::Memory, rss_bytes as f64 / 1e6);
+    target.stop()?;
+    let began = Instant::now();
+    target.restart()?;
+    round.insert(Figure::Restart, millis(began.elapsed()));
+    round.insert(Figure::FirstHash, millis(wait(loads::hash_time(addr))?));
+    round.insert(Figure::Gets, wait(keys.get_rate(addr, time))?);
+    round.insert(Figure::WatchDelay, millis(keys.watch_delay(addr, time)?));
+    round.insert(Figure::Puts, wait(keys.put_rate(addr, time))?);
+    Ok(round)
+}
+
+fn millis(time: Duration) -> f64 {
+    time.as_secs_f64() * 1e3
+}
+
+/// The space that `path` and all below it take. The server may remove files meanwhile.
+fn disk_bytes(path: &Path) -> Result<u64, Failure> {
+    let Ok(about) = path.metadata() else {
+        return Ok(0);
+    };
+    let mut bytes = about.blocks() * 512;
+    for entry in path.read_dir().into_iter().flatten() {
+        bytes += disk_bytes(&entry?.path())?;
+    }
+    Ok(bytes)
+}
