@@ -21,7 +21,7 @@ enum Safeguard {
     AllParts,
     /// Rule 4: a write is acknowledged only when all earlier ones are committed too.
     SettledAnswers,
-    /// Rules 5 and 9: a quorum of group 0 confirms the term before a read.
+    /// Rules 5 and 9: before a read, a quorum of some group confirms the term of the fence.
     ConfirmedReads,
     /// Rule 6: no revision is allocated before every log has the fence.
     FenceInEveryLog,
@@ -255,13 +255,15 @@ impl Order {
                 return Err(Violation::AcknowledgedWriteLost);
             }
         }
-        // Group 0 confirms only its last term, whoever leads group 1.
-        let readers = match self.keeps(Safeguard::ConfirmedReads) {
-            true => &state.reigns[state.reigns.len() - 1..],
-            false => &state.reigns,
+        // Either group may confirm a read, each only in its present term.
+        let is_confirmed = |reign: usize| {
+            let is_last = reign + 1 == state.reigns.len();
+            let leads_group_1 = state.groups[1].writers & 1 << reign != 0;
+            is_last || leads_group_1 || !self.keeps(Safeguard::ConfirmedReads)
         };
         let newest = state.acknowledged.last().map_or(0, |it| it.0);
-        match readers.iter().any(|it| it.is_open && it.settled < newest) {
+        let mut reigns = state.reigns.iter().enumerate();
+        match reigns.any(|(at, it)| is_confirmed(at) && it.is_open && it.settled < newest) {
             true => Err(Violation::StaleRead),
             false => Ok(()),
         }
@@ -421,10 +423,10 @@ fn every_ordering_safeguard_is_needed() {
         (S::AllParts, 1, &[Transaction], V::HalfATransaction),
         (S::SettledAnswers, 2, &[], V::StaleRead),
         (S::ConfirmedReads, 1, &[], V::StaleRead),
-        (S::FenceInEveryLog, 1, &[], V::RestartDiffers),
-        (S::FenceInOwnEpoch, 1, &[], V::RestartDiffers),
-        (S::ProposeInFencedTerm, 1, &[], V::RestartDiffers),
-        (S::BatchesEndWithReign, 1, &[], V::RestartDiffers),
+        (S::FenceInEveryLog, 1, &[], V::StaleRead),
+        (S::FenceInOwnEpoch, 1, &[], V::StaleRead),
+        (S::ProposeInFencedTerm, 1, &[], V::StaleRead),
+        (S::BatchesEndWithReign, 1, &[], V::StaleRead),
         (S::OneReignATerm, 1, &[], V::StaleRead),
         (S::DropVoidParts, 3, &[], V::RestartDiffers),
         (S::ChangesWait, 1, &[Compact], V::ChangeTooEarly),
