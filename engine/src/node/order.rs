@@ -17,6 +17,7 @@ mod revisions;
 pub struct Order {
     revisions: Revisions,
     compacted: Padded<AtomicI64>,
+    oldest_readable: Padded<AtomicI64>,
     epoch: Padded<AtomicU64>,
     open: Padded<AtomicBool>,
 }
@@ -35,6 +36,7 @@ impl Order {
         Self {
             revisions: Revisions::new(UNSETTLED_MAX, usize::from(cores)),
             compacted: Padded(AtomicI64::new(-1)),
+            oldest_readable: Padded(AtomicI64::new(-1)),
             epoch: Padded(AtomicU64::new(0)),
             open: Padded(AtomicBool::new(false)),
         }
@@ -71,7 +73,18 @@ impl Order {
 
     /// Raises the compaction revision.
     pub fn set_compacted(&self, revision: i64) {
+        self.set_oldest_readable(revision);
         self.compacted.0.fetch_max(revision, SeqCst);
+    }
+
+    /// The revision of the last committed compaction. A follower hashes the store before it
+    /// compacts, so [`Order::compacted`] may lag behind this.
+    pub fn oldest_readable(&self) -> i64 {
+        self.oldest_readable.0.load(SeqCst)
+    }
+
+    pub fn set_oldest_readable(&self, revision: i64) {
+        self.oldest_readable.0.fetch_max(revision, SeqCst);
     }
 }
 

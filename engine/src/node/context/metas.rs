@@ -7,7 +7,7 @@ use crate::auth::Record;
 use crate::error::{AuthError, Error};
 use crate::format::effects::Meta;
 use crate::node::context::CoreContext;
-use crate::node::message::{Message, NodeEvent, PendingMeta};
+use crate::node::message::{Message, NodeEvent, NoteCompaction, PendingMeta};
 use crate::node::shared::alarms::ALARM_NO_SPACE;
 use crate::node::state::NodeState;
 
@@ -50,12 +50,17 @@ impl CoreContext {
     fn apply_meta(&self, pending: PendingMeta, state: &mut NodeState) {
         let PendingMeta { meta, done, .. } = pending;
         let done = done.filter(|done| !done.is_canceled());
-        // A proposer that is still waiting passes its compaction on to the shards itself.
         if let Meta::Compact { revision } = meta
-            && done.is_none()
             && self.status.is_ready()
         {
-            self.send(self.core, Message::Node(NodeEvent::Compacted(revision)));
+            self.order.set_oldest_readable(revision);
+            for core in self.all_cores() {
+                self.notify_core(core, NoteCompaction(revision));
+            }
+            // A proposer that is still waiting passes its compaction on to the shards itself.
+            if done.is_none() {
+                self.send(self.core, Message::Node(NodeEvent::Compacted(revision)));
+            }
         }
         match meta {
             Meta::Auth(record) => self.auth_committed(&record, state),

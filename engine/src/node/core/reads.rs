@@ -167,7 +167,7 @@ impl<E: Env> Reads<E> {
         } else {
             request.revision
         };
-        if at < self.context.order.compacted() && request.revision > 0 {
+        if at < self.context.order.oldest_readable() && request.revision > 0 {
             return Err(Error::Compacted);
         }
         Ok(at)
@@ -309,7 +309,7 @@ impl<E: Env> Reads<E> {
         let (mut bytes, mut cost) = (0, None);
         for (done, op) in branch.iter().enumerate() {
             if let Op::Range(range) = op {
-                if range.revision < 0 && range.revision < self.context.order.compacted() {
+                if range.revision < 0 && range.revision < self.context.order.oldest_readable() {
                     return Err(Error::Compacted);
                 }
                 let at = self.read_revision(range, current)?;

@@ -79,7 +79,7 @@ impl<E: Env> Watches<E> {
             }
         }
         if !self.context.watching.is_open() {
-            let compacted = self.context.order.compacted();
+            let compacted = self.context.order.oldest_readable();
             self.context
                 .watching
                 .open(self.context.order.settled(), compacted);

@@ -77,3 +77,29 @@ fn read_waits_for_a_change_without_a_revision() {
         assert!(cluster.read_on_core_1(follower).is_some());
     });
 }
+
+#[test]
+fn follower_refuses_a_revision_once_its_compaction_is_acknowledged() {
+    scenario(3, |cluster| {
+        let [_, follower, _] = cluster.started_on_two_cores();
+        let revision = cluster.put(1).unwrap();
+        // The follower learns of the compaction while the reads already wait for it.
+        cluster.withhold(&[(follower, 0)]);
+        let (share, physical) = (0, false);
+        cluster.request(Request::Compact { share, physical });
+        let reads = [0, 1].map(|core| {
+            let cores = cluster.net.serving(follower.id).unwrap();
+            let mut request = RangeRequest::all(KeyRange::One(key_in(1).into()));
+            request.revision = revision - 1;
+            let read = async move { cores[core].reads.range(&request).await.err() };
+            spawn_in(follower.life.get(), read)
+        });
+        cluster.net.drops.take();
+        for read in reads {
+            assert_eq!(
+                cluster.drive("the read", read).unwrap(),
+                Some(Error::Compacted)
+            );
+        }
+    });
+}
