@@ -29,6 +29,7 @@ fn fallback_logs_cause_and_serves() {
         let said = log.lines().find(|line| line.contains("without io_uring"));
         let said = said.unwrap_or_else(|| panic!("{log}"));
         assert!(said.contains(why) && said.contains("\"warn\""), "{said}");
+        assert!(log.contains(r#""runtime":"epoll""#), "{log}");
         let large = vec![b'v'; 1 << 20];
         run(async {
             let client = Client::connect(target.addr()).await.unwrap();

@@ -254,12 +254,13 @@ fn fit_to_host(
 ) -> Result<(ExecutorConfig, NodeSlots), Exit> {
     let connections_max = connections_max(config, cores, tuning)?;
     let cpus = cpus::choose(pin_cores(config, tuning), cores);
-    let timing = options::timing(config);
+    let (timing, runtime) = (options::timing(config), config.flags.runtime);
+    let in_use = runtime_in_use(runtime);
     tracing::info!(
         cores,
         shards = config.flags.shards.map_or_else(|| "as stored".to_owned(), |n| n.to_string()),
         data_dir = %config.data_dir.display(),
-        runtime = config.flags.runtime.name(),
+        runtime = in_use.name(),
         profile = tuning.name,
         profile_reason,
         cpus = cpus.why,
@@ -276,12 +277,6 @@ fn fit_to_host(
         etcd_version = crate::config::version::ETCD,
         "starting"
     );
-    let runtime = config.flags.runtime;
-    if runtime == Runtime::Auto
-        && let Err(error) = executor::check_io_uring()
-    {
-        tracing::warn!(error, "running without io_uring; CPU usage will be higher");
-    }
     let mut executors = ExecutorConfig::new(cores);
     executors.runtime = runtime;
     executors.pinning = cpus.pinning;
@@ -309,6 +304,18 @@ fn connections_max(config: &Config, cores: u16, tuning: &Profile) -> Result<usiz
         quota_bytes: config.quota_bytes,
     };
     needs.connections_max(runtime::descriptors::raise())
+}
+
+/// What `auto` stands for on this host. Warns if that is the slower fallback.
+fn runtime_in_use(asked: Runtime) -> Runtime {
+    if asked != Runtime::Auto {
+        return asked;
+    }
+    let Err(error) = executor::check_io_uring() else {
+        return Runtime::Uring;
+    };
+    tracing::warn!(error, "running without io_uring; CPU usage will be higher");
+    Runtime::Epoll
 }
 
 fn failed(error: RuntimeError) -> Exit {
