@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use loadgen::span;
 use testkit::client::{Client, run as wait};
-use testkit::peer;
 use testkit::target::{Kind, Launch, Target};
 use tests::clients::Clients;
 
@@ -70,7 +69,7 @@ impl Way {
 
 /// Stoa and etcd with default flags, each with its name.
 pub fn sides() -> Result<[(String, Kind); 2], Failure> {
-    let etcd = peer::etcd().ok_or("no etcd found (set STOA_PEER_ETCD)")?;
+    let etcd = crate::find_etcd()?;
     Ok([
         ("stoa".to_owned(), Kind::StoaByDefault),
         (format!("etcd {}", etcd.version), Kind::EtcdAt(etcd.path)),

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use loadgen::progress::Stop;
-use loadgen::span;
 use testkit::client::run as wait;
 use testkit::target::{Launch, Target};
 
@@ -26,7 +25,7 @@ const LOADS: [(&str, bool); 4] = [
 #[derive(clap::Args)]
 pub struct Args {
     /// How long to measure each load
-    #[arg(long, default_value = "3s", value_parser = span::parse)]
+    #[arg(long, default_value = "3s", value_parser = crate::measured_time)]
     duration: Duration,
 }
 

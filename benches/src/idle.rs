@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use loadgen::span;
 use testkit::client::{Client, run as wait};
 use testkit::process::Activity;
 use testkit::target::{Kind, Launch, Target};
@@ -17,7 +16,7 @@ const SETTLE: Duration = Duration::from_secs(10);
 #[derive(clap::Args)]
 pub struct Args {
     /// How long to measure
-    #[arg(long, default_value = "30s", value_parser = span::parse)]
+    #[arg(long, default_value = "30s", value_parser = crate::measured_time)]
     duration: Duration,
 }
 

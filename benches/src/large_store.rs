@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 use clap::value_parser;
 use loadgen::report::Table;
 use testkit::client::run as wait;
-use testkit::peer;
 use testkit::target::{Kind, Launch, Target};
 
 use self::loads::Keys;
@@ -26,7 +25,7 @@ pub struct Args {
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=1000))]
     rounds: u32,
     /// Measured time of each load
-    #[arg(long, default_value = "2s", value_parser = loadgen::span::parse)]
+    #[arg(long, default_value = "2s", value_parser = crate::measured_time)]
     duration: Duration,
     /// Number of keys
     #[arg(long, default_value_t = 500_000, value_parser = value_parser!(u64).range(1..=1 << 32))]
@@ -66,7 +65,7 @@ impl Figure {
             Self::Restart => "restart, ms",
             Self::FirstHash => "first HashKV after that, ms",
             Self::Gets => "gets of random keys a second",
-            Self::WatchDelay => "worst delay of a watch beside ranges of 5 MB, ms",
+            Self::WatchDelay => "worst delay of a watch beside large ranges, ms",
         }
     }
 }
@@ -76,7 +75,7 @@ type Round = BTreeMap<Figure, f64>;
 pub fn run(args: &Args) -> Result<(), Failure> {
     let mut sides = vec![("stoa".to_owned(), Kind::StoaByDefault, Vec::new())];
     if !args.stoa_only {
-        let etcd = peer::etcd().ok_or("no etcd found (set STOA_PEER_ETCD)")?;
+        let etcd = crate::find_etcd()?;
         let name = format!("etcd {}", etcd.version);
         sides.push((name, Kind::EtcdAt(etcd.path), Vec::new()));
     }
@@ -115,7 +114,7 @@ fn measure(args: &Args, kind: Kind) -> Result<Round, Failure> {
     let keys = Keys::new(args.keys, args.value_size);
     let disk_mb = |target: &Target| disk_bytes(&target.data_dir()).map(|it| it as f64 / 1e6);
     let mut round = Round::new();
-    // Stoa prepares its spare WAL segments in the background.
+    // Stoa prepares its spare WAL segments in the background, here and after the fill.
     std::thread::sleep(time);
     round.insert(Figure::EmptyDisk, disk_mb(&target)?);
     round.insert(Figure::EmptyPuts, wait(keys.put_rate(addr, time))?);
@@ -124,6 +123,7 @@ fn measure(args: &Args, kind: Kind) -> Result<Round, Failure> {
     fs::remove_dir_all(target.data_dir())?;
     target.restart()?;
     wait(keys.fill(addr))?;
+    std::thread::sleep(time);
     round.insert(Figure::Disk, disk_mb(&target)?);
     let rss_bytes = target.process().usage()?.rss_bytes;
     round.insert(Figure::Memory, rss_bytes as f64 / 1e6);

@@ -8,7 +8,6 @@ use loadgen::client::Channel;
 use loadgen::client::calls::{op, put};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
-use testkit::peer;
 use testkit::process::Process;
 use testkit::target::{Kind, Target};
 
@@ -57,7 +56,7 @@ struct Cost {
 }
 
 pub fn run(args: &Args) -> Result<(), Failure> {
-    let etcd = peer::etcd().ok_or("no etcd found (set STOA_PEER_ETCD)")?;
+    let etcd = crate::find_etcd()?;
     println!(
         "{} keys of {} bytes, etcd {}",
         args.keys, args.value_size, etcd.version

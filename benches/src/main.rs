@@ -21,9 +21,11 @@ mod storm;
 
 use std::net::SocketAddr;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Parser;
 use loadgen::client::{Channel, Options, Status};
+use testkit::peer::{self, Tool};
 
 /// Errors are only printed, so they need no type.
 type Failure = Box<dyn std::error::Error>;
@@ -98,4 +100,20 @@ fn options(addrs: &[SocketAddr]) -> Options {
 
 async fn connect(addr: SocketAddr) -> Result<Channel, Status> {
     Channel::connect(&options(&[addr]), 0).await
+}
+
+/// The newest etcd that is installed.
+fn find_etcd() -> Result<Tool, String> {
+    match std::env::var_os("STOA_PEER_ETCD") {
+        Some(path) => peer::etcd_at(path.as_ref()).map_err(|why| format!("STOA_PEER_ETCD {why}")),
+        None => {
+            peer::etcd().ok_or("no etcd found: run tests/peer/build or set STOA_PEER_ETCD".into())
+        }
+    }
+}
+
+/// Parses the length of a measurement.
+fn measured_time(text: &str) -> Result<Duration, String> {
+    let time = Some(loadgen::span::parse(text)?).filter(|time| !time.is_zero());
+    time.ok_or("must be longer than 0s".to_owned())
 }

@@ -31,7 +31,7 @@ pub struct Args {
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: Option<u32>,
     /// Measured time of each load in each round, and of idling [default: 1s, 2s or 20s]
-    #[arg(long, value_parser = loadgen::span::parse)]
+    #[arg(long, value_parser = crate::measured_time)]
     duration: Option<std::time::Duration>,
 }
 

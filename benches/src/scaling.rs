@@ -14,7 +14,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::value_parser;
-use loadgen::span;
 use testkit::limit::Deadline;
 use testkit::node;
 use testkit::page::{of_each_core, samples};
@@ -44,7 +43,7 @@ pub struct Args {
     #[arg(long, default_value_t = 6, value_parser = value_parser!(u32).range(1..=1000))]
     rounds: u32,
     /// Measured time of each load in each round, at most 10s
-    #[arg(long, default_value = "1s", value_parser = span::parse)]
+    #[arg(long, default_value = "1s", value_parser = crate::measured_time)]
     duration: Duration,
     /// The server's --tuning-profile; with the default, all cores share one WAL
     #[arg(long, default_value = "nvme-consumer")]

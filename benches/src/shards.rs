@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use loadgen::progress::Stop;
 use loadgen::report::{Outputs, Part, Plot, Report, Table, number};
-use loadgen::span;
 use serde_json::json;
 use testkit::target::{Kind, Launch, Target, disk_dir};
 use testkit::throttle::Throttle;
@@ -31,7 +30,7 @@ pub struct Args {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
     /// Measured time of each load in each round
-    #[arg(long, default_value = "2s", value_parser = span::parse)]
+    #[arg(long, default_value = "2s", value_parser = crate::measured_time)]
     duration: Duration,
     /// Write IOPS limit of the slow log's disk
     #[arg(long, default_value_t = 150, value_parser = clap::value_parser!(u32).range(1..))]

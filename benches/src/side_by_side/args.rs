@@ -105,7 +105,7 @@ impl Args {
         }
         let etcd = match &self.etcd {
             Some(path) => peer::etcd_at(path).map_err(|why| format!("--etcd {why}"))?,
-            None => peer::etcd().ok_or("no etcd found: give --etcd PATH")?,
+            None => crate::find_etcd()?,
         };
         let side = |name: &str| Side {
             name: name.to_owned(),
