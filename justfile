@@ -31,9 +31,10 @@ system *words:
 compat *words: peer
     tests/run compat {{words}}
 
-# Build etcd 3.7 and 3.5, their tools and h2spec
+# Build etcd 3.7 and 3.5, their tools and h2spec; fetch Kubernetes
 peer:
     tests/peer/build
+    tests/peer/kubernetes
 
 # Run one seed of the simulator
 sim seed:
