@@ -19,4 +19,5 @@ pub mod measured;
 pub mod progress;
 pub mod report;
 pub mod server_process;
-pub mod span;
+
+pub use ::client::span;

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use clap::Parser;
 use clap::error::ErrorKind;
+use clap::{CommandFactory, Parser};
 use rustix::net::sockopt;
 use tracing::Level;
 
@@ -47,6 +47,13 @@ struct Flags {
     /// How long to wait before retrying an unreachable member.
     #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "1m")]
     retry_delay: Duration,
+}
+
+/// Describes `stoa gateway` for manual pages and completions.
+pub fn command() -> clap::Command {
+    let start = Flags::command().name("start");
+    let about = start.get_about().cloned().unwrap_or_default();
+    clap::Command::new(WORD).about(about).subcommand(start)
 }
 
 /// Runs the gateway until a signal stops it.

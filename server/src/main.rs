@@ -3,10 +3,9 @@
 use std::ffi::OsString;
 use std::io::Write;
 
-use server::backup::cli;
+use server::cli;
 use server::config::{self, Parsed};
 use server::fatal::{self, Exit};
-use server::gateway;
 use server::node::memory;
 use server::reexec;
 use server::shutdown::{self, Signals};
@@ -51,12 +50,7 @@ fn main() {
             fatal::exit(&Exit::BadConfig(why));
         }
     };
-    let done = match args.first().map(String::as_str) {
-        Some(cli::WORD) => Some(cli::run(&args)),
-        Some(gateway::WORD) => Some(gateway::run(&args)),
-        _ => None,
-    };
-    match done {
+    match cli::run(&args) {
         Some(Ok(())) => return,
         Some(Err(exit)) => fatal::exit(&exit),
         None => {}

@@ -5,8 +5,11 @@ use std::mem::MaybeUninit;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::pin::pin;
 use std::time::Duration;
 
+use futures::future::{Either, select};
+use runtime::timer::Sleep;
 use rustix::process::{Signal, getpid, kill_process};
 
 use crate::fatal::{self, Exit};
@@ -17,6 +20,9 @@ pub struct Signals(());
 
 /// How often `exit_on_signal_during` checks whether its work has finished.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
+
+/// How often `unless_stopped` looks for a signal.
+const POLL_EVERY: Duration = Duration::from_millis(100);
 
 /// Makes a debug build re-execute itself, so that tests need not provoke a checkpoint transfer.
 fn reexec_signal() -> libc::c_int {
@@ -80,6 +86,19 @@ impl Signals {
             let done = working.join();
             done.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         })
+    }
+
+    /// Runs `work` on the caller's executor. Drops it and returns `None` if a stop signal arrives.
+    pub async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let stopped = async {
+            while wait_for_signal(Duration::ZERO).is_none() {
+                Sleep::new(POLL_EVERY).await;
+            }
+        };
+        match select(pin!(work), pin!(stopped)).await {
+            Either::Left((done, _)) => Some(done),
+            Either::Right(_) => None,
+        }
     }
 
     /// Starts a thread that calls `stop` with etcd's name for the first signal, and forces an exit

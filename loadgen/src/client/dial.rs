@@ -2,12 +2,11 @@
 
 use std::io;
 
-use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
-use super::{Endpoint, Options, Status, tls};
+use super::{Endpoint, Options, Status};
 
 /// A TCP or Unix connection, with or without TLS.
 pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin {}
@@ -31,20 +30,12 @@ pub(super) async fn dial(
     if !endpoint.tls {
         return Ok(socket);
     }
-    let connector = tls::connector(options, alpn);
-    let connector = connector.map_err(|why| Status::new(Status::INVALID_ARGUMENT, why))?;
-    let handshake = async {
-        let name = ServerName::try_from(endpoint.host.clone()).map_err(io::Error::other)?;
-        Ok(Box::new(connector.connect(name, socket).await?) as Box<dyn Socket>)
+    let secured = timeout(limit, client::handshake(socket, endpoint, options, alpn)).await;
+    let late = |_| {
+        let why = format!("TLS handshake with {endpoint} failed: no answer within {limit:?}");
+        Status::unavailable(why)
     };
-    let secured = timeout(limit, handshake).await.unwrap_or_else(late);
-    secured.map_err(|error| {
-        let why = match tls::is_ca_as_leaf(&error) {
-            true => "the server's certificate has CA:TRUE; give it as --cacert".to_owned(),
-            false => error.to_string(),
-        };
-        Status::unavailable(format!("TLS handshake with {endpoint} failed: {why}"))
-    })
+    Ok(Box::new(secured.map_err(late)??))
 }
 
 async fn open(endpoint: &Endpoint) -> io::Result<Box<dyn Socket>> {
@@ -54,4 +45,25 @@ async fn open(endpoint: &Endpoint) -> io::Result<Box<dyn Socket>> {
     let tcp = TcpStream::connect((endpoint.host.as_str(), endpoint.port)).await?;
     tcp.set_nodelay(true)?;
     Ok(Box::new(tcp))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_silent_tls_server_runs_into_the_dial_timeout() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let options = Options {
+            endpoints: vec![format!("https://{}", silent.local_addr().unwrap())],
+            insecure_skip_tls_verify: true,
+            dial_timeout: 100,
+            ..Options::default()
+        };
+        let connecting = crate::client::Channel::connect(&options, 0);
+        let ended = tokio::time::timeout(Duration::from_secs(60), connecting).await;
+        assert_eq!(ended.unwrap().err().unwrap().code, Status::UNAVAILABLE);
+    }
 }

@@ -7,12 +7,9 @@
 
 pub mod calls;
 mod dial;
-mod endpoint;
 mod gate;
 pub mod lazy;
 pub mod metrics;
-mod options;
-mod tls;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,10 +20,11 @@ use client::{Body, Keep, Transport};
 use prost::Message;
 use proto::etcdserverpb as pb;
 
-pub use client::{Status, frame};
-pub use endpoint::Endpoint;
+pub use client::{Endpoint, Status, frame};
 pub use gate::Gate;
-pub use options::Options;
+
+/// Connection options, with the gate that admits the writes of every connection made with them.
+pub type Options = client::Options<Option<Arc<Gate>>>;
 
 #[derive(Clone)]
 pub struct Channel {
@@ -49,7 +47,7 @@ impl Channel {
         tokio::task::spawn_local(task);
         let channel = Channel {
             link,
-            gate: options.gate.clone(),
+            gate: options.shared.clone(),
         };
         if let Some((name, password)) = options.login()? {
             let login = pb::AuthenticateRequest { name, password };

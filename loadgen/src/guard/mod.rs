@@ -119,7 +119,7 @@ impl Guard {
         notes.quota_bytes = Some(limits.quota).filter(|quota| *quota < quota::UNLIMITED);
         let guard = Rc::new(Guard {
             options: Options {
-                gate: Some(gate.clone()),
+                shared: Some(gate.clone()),
                 ..options.clone()
             },
             gate,

@@ -1,11 +1,18 @@
-//! A low-overhead, single-threaded gRPC client, shared by the load generator and the server's
-//! discovery. It uses tokio's I/O traits but no runtime: the caller connects the stream, polls the
-//! future that [`open`] returns, and sets timeouts.
+//! A low-overhead, single-threaded gRPC client with etcdctl's options, shared by the load generator
+//! and the server's discovery and subcommands. It uses tokio's I/O traits but no runtime: the
+//! caller connects the stream, polls the future that [`open`] returns, and sets timeouts.
 
+mod endpoint;
 mod message;
+mod options;
+pub mod span;
 mod status;
+mod tls;
 mod transport;
 
+pub use endpoint::Endpoint;
 pub use message::frame;
+pub use options::Options;
 pub use status::Status;
+pub use tls::handshake;
 pub use transport::{Body, Keep, Transport, open};

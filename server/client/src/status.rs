@@ -41,6 +41,9 @@ impl Status {
     pub const OUT_OF_RANGE: u32 = 11;
     pub const UNIMPLEMENTED: u32 = 12;
     pub const UNAVAILABLE: u32 = 14;
+    pub const UNKNOWN: u32 = 2;
+    pub const FAILED_PRECONDITION: u32 = 9;
+    pub const UNAUTHENTICATED: u32 = 16;
 
     pub fn new(code: u32, message: impl Into<String>) -> Status {
         Status {

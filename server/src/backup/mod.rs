@@ -1,7 +1,7 @@
 //! Snapshots in etcd's file format: export from a running node and restore into a new data
 //! directory. `api/maintenance` streams exports; `main` passes `stoa snapshot` to [`cli`].
 
-mod accounts;
+pub(crate) mod accounts;
 pub mod bbolt;
 pub mod cli;
 pub mod etcd;
@@ -9,12 +9,12 @@ mod etcd_dir;
 mod etcd_log;
 mod etcd_peers;
 pub mod export;
-mod file;
+pub(crate) mod file;
 mod fingerprint;
 pub mod import;
-mod records;
+pub(crate) mod records;
 pub mod relocate;
-mod restore;
+pub(crate) mod restore;
 mod restored_alone;
 mod status;
 pub mod term;

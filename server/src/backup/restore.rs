@@ -11,6 +11,7 @@ use engine::format::superblock::Superblock;
 use engine::group::types::{Members, Peer};
 use engine::ids::MemberId;
 use engine::node::markers::RESTORING;
+use engine::node::startup::restore::RestoreEnd;
 
 use super::file::SnapshotFile;
 use super::fingerprint::Fingerprint;
@@ -73,7 +74,8 @@ fn go_bool(text: &str) -> Result<bool, String> {
 
 /// Creates the data directory and returns a one-line summary. A failed restore removes its files.
 /// An interrupted one leaves a marker that stops any node from opening the directory.
-pub fn run(args: &RestoreArgs) -> Result<String, Exit> {
+/// `edit` may change the state that is restored beside the keys.
+pub fn run(args: &RestoreArgs, edit: impl FnOnce(&mut RestoreEnd)) -> Result<String, Exit> {
     if (args.bump_revision > 0) != args.mark_compacted {
         let what = "--bump-revision and --mark-compacted must be set together, so that watchers \
                     cannot resume across the skipped revisions";
@@ -87,6 +89,7 @@ pub fn run(args: &RestoreArgs) -> Result<String, Exit> {
     let file = SnapshotFile::open(&args.file, args.skip_hash_check, true)?;
     let mut end = records::read_end(&file)?;
     end.term = end.term.max(term::above_all_earlier());
+    edit(&mut end);
     if members.peers.len() > 1 {
         let fingerprint = Fingerprint::of(&file, &members, &end, |_| false)?;
         superblock.cluster = fingerprint.cluster_id(superblock.cluster, args.bump_revision);

@@ -1,20 +1,20 @@
 //! The connection options that all commands share.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use clap::ArgAction;
 use clap::builder::BoolishValueParser;
 
-use super::{Endpoint, Gate, Status};
+use crate::endpoint::Endpoint;
 use crate::span;
+use crate::status::Status;
 
 const DEFAULT_ENDPOINT: &str = "127.0.0.1:2379";
 
 /// Connection options, named as in etcdctl.
 #[derive(Clone, Debug, clap::Args)]
-pub struct Options {
+pub struct Options<S: Default = ()> {
     /// Comma-separated servers: HOST:PORT, http://HOST:PORT, https://HOST:PORT, unix://PATH or
     /// unixs://PATH. HOST:PORT and unix:// use TLS if a TLS option is given
     #[arg(long, value_delimiter = ',', default_value = DEFAULT_ENDPOINT)]
@@ -47,9 +47,9 @@ pub struct Options {
     /// Connection timeout, such as 2s; a plain number is milliseconds
     #[arg(long, value_name = "SPAN", default_value = "5s", value_parser = milliseconds)]
     pub dial_timeout: u64,
-    // Admits the writes of every connection made with these options.
+    // State of the caller's, common to every connection made with these options.
     #[arg(skip)]
-    pub gate: Option<Arc<Gate>>,
+    pub shared: S,
 }
 
 fn milliseconds(text: &str) -> Result<u64, String> {
@@ -57,9 +57,9 @@ fn milliseconds(text: &str) -> Result<u64, String> {
     text.parse().or_else(with_unit)
 }
 
-impl Default for Options {
-    fn default() -> Options {
-        Options {
+impl<S: Default> Default for Options<S> {
+    fn default() -> Self {
+        Self {
             endpoints: vec![DEFAULT_ENDPOINT.to_owned()],
             cacert: None,
             cert: None,
@@ -69,12 +69,12 @@ impl Default for Options {
             user: None,
             password: None,
             dial_timeout: 5000,
-            gate: None,
+            shared: S::default(),
         }
     }
 }
 
-impl Options {
+impl<S: Default> Options<S> {
     /// Parses the endpoints.
     ///
     /// # Errors
@@ -91,7 +91,7 @@ impl Options {
     }
 
     /// The endpoint that `number` selects round-robin.
-    pub(super) fn endpoint(&self, number: usize) -> Result<Endpoint, Status> {
+    pub fn endpoint(&self, number: usize) -> Result<Endpoint, Status> {
         let all = self.parsed_endpoints();
         let mut all = all.map_err(|why| Status::new(Status::INVALID_ARGUMENT, why))?;
         Ok(all.swap_remove(number % all.len()))
@@ -101,7 +101,8 @@ impl Options {
         Duration::from_millis(self.dial_timeout)
     }
 
-    pub(super) fn login(&self) -> Result<Option<(String, String)>, Status> {
+    /// The user's name and password, if any.
+    pub fn login(&self) -> Result<Option<(String, String)>, Status> {
         let Some(user) = &self.user else {
             return Ok(None);
         };

@@ -1,6 +1,7 @@
-//! Builds the client's TLS configuration from the connection options.
+//! The client's side of TLS, configured by the connection options.
 
 use std::fmt::Display;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -12,12 +13,40 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
-use super::Options;
+use crate::endpoint::Endpoint;
+use crate::options::Options;
+use crate::status::Status;
 
-/// Builds a connector that offers the application protocol `alpn`.
-pub(super) fn connector(options: &Options, alpn: &[u8]) -> Result<TlsConnector, String> {
+/// Secures `socket`, and offers the application protocol `alpn`. The caller sets a timeout.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` for unusable TLS files, or `UNAVAILABLE` with the address and the cause.
+pub async fn handshake<T: AsyncRead + AsyncWrite + Unpin>(
+    socket: T,
+    endpoint: &Endpoint,
+    options: &Options<impl Default>,
+    alpn: &[u8],
+) -> Result<TlsStream<T>, Status> {
+    let connector = connector(options, alpn);
+    let connector = connector.map_err(|why| Status::new(Status::INVALID_ARGUMENT, why))?;
+    let secured = async {
+        let name = ServerName::try_from(endpoint.host.clone()).map_err(io::Error::other)?;
+        connector.connect(name, socket).await
+    };
+    secured.await.map_err(|error| {
+        let why = match is_ca_as_leaf(&error) {
+            true => "the server's certificate has CA:TRUE; give it as --cacert".to_owned(),
+            false => error.to_string(),
+        };
+        Status::unavailable(format!("TLS handshake with {endpoint} failed: {why}"))
+    })
+}
+
+fn connector(options: &Options<impl Default>, alpn: &[u8]) -> Result<TlsConnector, String> {
     let provider = Arc::new(crypto::provider());
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
@@ -72,7 +101,10 @@ struct Verifier {
 }
 
 impl Verifier {
-    fn new(options: &Options, provider: &Arc<CryptoProvider>) -> Result<Verifier, String> {
+    fn new(
+        options: &Options<impl Default>,
+        provider: &Arc<CryptoProvider>,
+    ) -> Result<Verifier, String> {
         let mut verifier = Verifier {
             chains: None,
             trusted: Vec::new(),
@@ -98,7 +130,7 @@ impl Verifier {
 }
 
 /// Whether a handshake failed because the server's own certificate has `CA:TRUE`.
-pub(super) fn is_ca_as_leaf(error: &impl Display) -> bool {
+fn is_ca_as_leaf(error: &impl Display) -> bool {
     error.to_string().contains("CaUsedAsEndEntity")
 }
 

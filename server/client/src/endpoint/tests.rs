@@ -1,10 +1,7 @@
 //! Tests of endpoint parsing.
 #![allow(clippy::unwrap_used)]
 
-use std::time::Duration;
-
 use super::*;
-use crate::client::{Options, Status};
 
 #[test]
 fn endpoints_parse_as_in_etcdctl() {
@@ -55,18 +52,4 @@ fn a_password_in_an_endpoint_is_rejected_without_being_quoted() {
         error.contains("--user") && !error.contains("secret"),
         "{error}"
     );
-}
-
-#[tokio::test]
-async fn a_silent_tls_server_runs_into_the_dial_timeout() {
-    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let options = Options {
-        endpoints: vec![format!("https://{}", silent.local_addr().unwrap())],
-        insecure_skip_tls_verify: true,
-        dial_timeout: 100,
-        ..Options::default()
-    };
-    let connecting = crate::client::Channel::connect(&options, 0);
-    let ended = tokio::time::timeout(Duration::from_secs(60), connecting).await;
-    assert_eq!(ended.unwrap().err().unwrap().code, Status::UNAVAILABLE);
 }
