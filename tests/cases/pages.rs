@@ -375,35 +375,10 @@ fn debug_vars_match_etcd() {
 const NO_SUCH_METRICS: &[(&str, &str)] = &[
     ("go_", "there is no Go in it"),
     ("promhttp_", "of Go's library"),
-    ("process_virtual_memory_max_bytes", "of Go's library"),
     ("etcd_server_go_version", "there is no Go in it"),
-    (
-        "etcd_mvcc_db_open_read_transactions",
-        "reads take no transaction of a file",
-    ),
-    ("etcd_mvcc_hash_duration_seconds", "nothing hashes a file"),
-    ("etcd_mvcc_hash_rev_duration_seconds", "not timed"),
     (
         "etcd_server_apply_duration_seconds",
         "a change is evaluated before it is logged: nothing is left to apply",
-    ),
-    (
-        "etcd_debugging_server_watch_send_loop_",
-        "there is no such loop",
-    ),
-    ("process_network_", "of Go's library"),
-    ("etcd_debugging_lease_ttl_total", "not kept"),
-    (
-        "etcd_debugging_mvcc_db_compaction_pause_",
-        "a compaction pauses nobody",
-    ),
-    (
-        "etcd_debugging_mvcc_db_compaction_total_duration_",
-        "not timed",
-    ),
-    (
-        "etcd_debugging_mvcc_index_compaction_pause_",
-        "a compaction pauses nobody",
     ),
     (
         "etcd_debugging_mvcc_range_total",

@@ -4,15 +4,32 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
+use crate::env::Clock;
 use crate::error::Error;
 use crate::format::effects::Change;
 use crate::node::transfers::Transfers;
 
-/// Maximum seal durations buffered between reads. Further samples are dropped.
-const SEALS_MAX: usize = 1024;
+/// What a value for a histogram measures. Durations are in nanoseconds.
+#[derive(Clone, Copy, Debug)]
+pub enum Sample {
+    /// Sealing staged versions into durable pages.
+    Seal,
+    /// Hashing the store at a revision.
+    Hash,
+    /// A shard's whole sweep after a compaction.
+    Sweep,
+    /// One step of a sweep, during which its core serves nobody.
+    SweepStep,
+    /// The part of such a step that is spent in the index.
+    IndexSweepStep,
+    /// The TTL of a new lease, in seconds.
+    LeaseTtl,
+}
+
+type Observer = Box<dyn Fn(Sample, u64)>;
 
 /// Counts since the start of the node.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Counts {
     /// Keys put.
     pub puts: Cell<u64>,
@@ -61,7 +78,7 @@ pub struct Counts {
     pub checkpoints: Cell<u64>,
     /// Learner promotions by error message, which is empty for success. Leader's core 0 only.
     pub promotions: RefCell<BTreeMap<String, u64>>,
-    seals: RefCell<Vec<u64>>,
+    observer: RefCell<Option<Observer>>,
 }
 
 impl Counts {
@@ -86,17 +103,20 @@ impl Counts {
         }
     }
 
-    /// Records the time taken to seal staged versions into durable pages.
-    pub(crate) fn sealed(&self, ns: u64) {
-        let mut seals = self.seals.borrow_mut();
-        if seals.len() < SEALS_MAX {
-            seals.push(ns);
+    /// Passes all later samples to `observer`.
+    pub fn observe(&self, observer: Observer) {
+        self.observer.replace(Some(observer));
+    }
+
+    pub(crate) fn sample(&self, sample: Sample, value: u64) {
+        if let Some(observer) = &*self.observer.borrow() {
+            observer(sample, value);
         }
     }
 
-    /// Drains the seal durations, in nanoseconds, recorded since the last call.
-    pub fn take_seals(&self) -> Vec<u64> {
-        std::mem::take(&mut *self.seals.borrow_mut())
+    /// Samples the time since `began_ns`.
+    pub(crate) fn time(&self, sample: Sample, clock: &dyn Clock, began_ns: u64) {
+        self.sample(sample, clock.now_ns().saturating_sub(began_ns));
     }
 }
 

@@ -5,6 +5,7 @@ use crate::env::Env;
 use crate::error::Error;
 use crate::limits::HASHED_COMPACTION_BYTES_MAX;
 use crate::mvcc::hash::HashFold;
+use crate::node::counts::Sample;
 use crate::node::message::{HashKeeps, HashKv, HashShard};
 use crate::node::shards::Shards;
 
@@ -30,6 +31,8 @@ pub(crate) async fn at<E: Env>(
     at: i64,
     compacting: bool,
 ) -> Result<HashKv, Error> {
+    let (counts, clock) = (&shards.context.counts, &*shards.context.clock);
+    let began_ns = clock.now_ns();
     let hash_revision = at;
     // A negative revision hashes an empty record set, as in etcd.
     let at = at.max(-1);
@@ -51,6 +54,7 @@ pub(crate) async fn at<E: Env>(
             None => shards.context.steps.next::<E>().await,
         }
     };
+    counts.time(Sample::Hash, clock, began_ns);
     Ok(HashKv {
         revision: 0,
         hash,

@@ -43,4 +43,5 @@ pub(crate) mod store;
 pub(crate) mod task;
 pub mod transfers;
 pub(crate) mod txn;
+pub mod wait;
 pub(crate) mod watching;

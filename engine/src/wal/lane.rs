@@ -51,6 +51,9 @@ pub struct LaneStats {
 pub enum Stage {
     /// A round's writes are being submitted.
     RoundBegins,
+    /// The writes are submitted, or done if a sync follows them. The last of these in a round
+    /// begins its wait for durability.
+    Written,
     /// The round is durable.
     RoundEnds { bytes: u64, frames: u64 },
 }

@@ -1,7 +1,7 @@
 //! A lane's single writer: writes the queued frames in rounds, makes each round durable and wakes
 //! its waiters. The lane's owner drives it through [`Lane::run`].
 
-use futures::future::{Either, join_all, select};
+use futures::future::{Either, join_all, poll_immediate, select};
 use std::io;
 use std::pin::pin;
 
@@ -68,7 +68,13 @@ impl<D: Disk> Lane<D> {
             Round::Frames { file, writes, end } => {
                 self.observed(Stage::RoundBegins);
                 let count = writes.len() as u64;
-                self.write_durably(end.segment, &file, writes).await?;
+                let mut write = pin!(self.write_durably(end.segment, &file, writes));
+                let at_once = poll_immediate(write.as_mut()).await;
+                self.observed(Stage::Written);
+                match at_once {
+                    Some(written) => written?,
+                    None => write.await?,
+                }
                 self.observed(Stage::RoundEnds {
                     bytes: end.bytes,
                     frames: end.frames,
@@ -127,6 +133,7 @@ impl<D: Disk> Lane<D> {
         if self.0.state.borrow().options.durable_writes {
             return Ok(());
         }
+        self.observed(Stage::Written);
         check(file.sync().await, "sync")
     }
 

@@ -39,6 +39,7 @@ use crate::auth::Authenticator;
 use crate::grpc::status::UNDECODABLE;
 use crate::grpc::wire::{Header, HeaderBase};
 use crate::grpc::{Code, Cost, Inbound, Metadata, Method, Outbound, Reply, Service, Status};
+use crate::metrics::CoreMetrics;
 use crate::peer::dial::Links;
 
 #[derive(Clone)]
@@ -55,6 +56,7 @@ pub struct Api {
     auth: Arc<Authenticator>,
     /// Streams that end when there is no leader.
     leader_watch: Rc<leader_watch::LeaderWatch>,
+    metrics: Option<Arc<CoreMetrics>>,
     limits: RequestLimits,
 }
 
@@ -82,6 +84,7 @@ impl Api {
             removal: Arc::default(),
             auth,
             leader_watch: Rc::default(),
+            metrics: None,
             limits: RequestLimits {
                 bytes: request_bytes_max,
                 txn_ops: core.writes.txn_ops_max(),
@@ -97,6 +100,13 @@ impl Api {
         self.removal = removal;
         self.core
             .spawn(self.leader_watch.clone().watch(self.core.clone()));
+        self
+    }
+
+    /// Times the sending of watch responses in the metrics of this core.
+    #[must_use]
+    pub fn with_metrics(mut self, metrics: Option<Arc<CoreMetrics>>) -> Self {
+        self.metrics = metrics;
         self
     }
 
@@ -203,6 +213,10 @@ impl Service for Api {
             .guard
             .permit_if_auth_disabled()
             .is_none()
+    }
+
+    fn user(&self, meta: &Metadata) -> Option<Arc<str>> {
+        self.user_of(meta)
     }
 
     fn cost(&self, method: Method, message: &[u8]) -> Cost {

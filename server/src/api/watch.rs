@@ -4,6 +4,7 @@
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::task::{Poll, ready};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use engine::error::Error;
@@ -22,6 +23,8 @@ trait Feed {
     fn cancel(&self, watch_id: i64);
     fn progress(&self);
     fn next(&self) -> impl Future<Output = Vec<Response>>;
+    /// Notes how long it took to encode and queue `responses`.
+    fn sent(&self, _responses: &[Response], _took: Duration) {}
 }
 
 /// A hub stream that enforces one caller's permissions.
@@ -67,6 +70,22 @@ impl Feed for Permitted<'_> {
 
     async fn next(&self) -> Vec<Response> {
         self.stream.next().await
+    }
+
+    fn sent(&self, responses: &[Response], took: Duration) {
+        let (Some(metrics), Some(first)) = (&self.api.metrics, responses.first()) else {
+            return;
+        };
+        match responses.iter().map(Response::event_count).sum::<usize>() {
+            0 if matches!(first.kind, engine::watch::Kind::Progress) => {
+                metrics.watch_progress.observe(took)
+            }
+            0 => metrics.watch_control.observe(took),
+            events => {
+                metrics.watch_events.observe(took);
+                metrics.watch_event.observe(took / events as u32);
+            }
+        }
     }
 }
 
@@ -133,7 +152,9 @@ async fn carry(
         match next.await {
             Next::Output(responses) => {
                 output.set(feed.next());
+                let began = Instant::now();
                 responses.iter().try_for_each(&send)?;
+                feed.sent(&responses, began.elapsed());
             }
             Next::Input(message) => match message? {
                 Some(message) => request(feed, message).await?,

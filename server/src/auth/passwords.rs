@@ -9,6 +9,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use engine::error::Error;
+use engine::node::wait::Wait;
 use futures::channel::oneshot;
 use sha2::{Digest, Sha256};
 
@@ -70,6 +71,7 @@ impl Passwords {
         }
         let (reply, result) = oneshot::channel();
         self.add(Job::Check(hash, password, fingerprint, reply))?;
+        let _waiting = Wait::Password.begin();
         result.await.map_err(|_| Error::Stopped)
     }
 
@@ -85,6 +87,7 @@ impl Passwords {
     pub async fn hash(&self, password: String, cost: u32) -> Result<Option<Vec<u8>>, Error> {
         let (reply, result) = oneshot::channel();
         self.add(Job::Hash(password, cost, reply))?;
+        let _waiting = Wait::Password.begin();
         result.await.map_err(|_| Error::Stopped)
     }
 

@@ -1,30 +1,28 @@
 //! One call from its headers to its status. `conn` runs one of these futures per open call.
 
 use std::future::{Future, poll_fn};
-use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context as TaskContext, Poll};
-use std::time::Duration;
 
 use bytes::Bytes;
-use prost::Message;
-use proto::etcdserverpb as pb;
+use engine::node::wait::Wait;
 use runtime::seam::Time;
 
+use super::answered::Answered;
 use super::context::{Context, Deadline};
 use super::http_proxy;
-use super::limits::{Limits, STREAM_QUEUED_BYTES};
+use super::limits::STREAM_QUEUED_BYTES;
 use super::message::Reply;
 use super::metadata::{Metadata, is_grpc_refusal};
 use super::method::{Kind, Method};
+use super::phases::Phases;
 use super::receiving::Head;
 use super::reservation::{Reservation, ReservationRequest};
 use super::service::Service;
 use super::status::{Code, Status, UNDECODABLE};
 use super::stream::{self, Inbound, Outbound};
 use super::transport::Gone;
-use crate::metrics::Counters;
 
 pub(super) async fn run<S: Service, T: Time>(context: Rc<Context<S, T>>, id: u32, head: Head) {
     let (method, mut meta) = match head {
@@ -115,12 +113,6 @@ impl<S, T: Time> Context<S, T> {
     }
 }
 
-/// The request and its start time, kept for the slow request warning.
-struct TimedRequest {
-    request: Bytes,
-    begun_ns: u64,
-}
-
 async fn unary<S: Service, T: Time>(
     context: &Context<S, T>,
     method: Method,
@@ -128,40 +120,41 @@ async fn unary<S: Service, T: Time>(
     id: u32,
 ) -> Code {
     let (node, link) = (&context.node, &context.link);
-    let mut asked = TimedRequest {
-        request: Bytes::new(),
-        begun_ns: context.deadlines.now(),
-    };
+    let (mut request, phases) = (Bytes::new(), Phases::new(context.deadlines.now()));
     let answered = {
-        let answer = pin!(answer(context, method, meta, id, &mut asked));
-        context.work(id, meta, method.waits(), answer).await
+        let mut answer = pin!(answer(context, method, meta, id, &mut request, &phases));
+        let phases = &phases;
+        let timed =
+            poll_fn(move |cx| phases.poll(context.deadlines.now(), || answer.as_mut().poll(cx)));
+        let timed = pin!(timed);
+        context.work(id, meta, method.waits(), timed).await
     };
     let checked = answered.and_then(|(reply, room)| reply.check().map(|()| (reply, room)));
-    let code = match checked {
+    let (code, response_bytes) = match checked {
         Ok((reply, room)) => {
             let bytes = reply.len();
             stream::answer(link, id, reply);
             room.settle(link, bytes, || node.time.now_ns());
             node.counters.method(method).sent.inc();
-            Code::Ok
+            (Code::Ok, bytes)
         }
         Err(status) => {
             link.refuse(id, 200, &status);
-            status.code
+            (status.code, 0)
         }
     };
     let now_ns = node.time.now_ns();
     link.turn.note(now_ns);
-    let took_ns = now_ns.saturating_sub(asked.begun_ns);
-    node.counters.took(method, code == Code::Ok, took_ns);
     let answered = Answered {
         method,
-        request: &asked.request,
+        meta,
+        request: &request,
         code,
-        peer: context.client.address,
-        took_ns,
+        response_bytes,
+        phases: &phases,
+        now_ns,
     };
-    answered.warn_if_slow(&node.limits, &node.counters);
+    answered.record(node);
     code
 }
 
@@ -171,11 +164,13 @@ async fn answer<S: Service, T: Time>(
     method: Method,
     meta: &Metadata,
     id: u32,
-    asked: &mut TimedRequest,
+    request: &mut Bytes,
+    phases: &Phases,
 ) -> Result<(Reply, Reservation), Status> {
     let (link, service) = (&context.link, &context.node.service);
     link.turn.begun();
     let message = Inbound::new(link.clone(), id).only().await?;
+    *request = message.clone();
     // Start no work until the response has a reservation.
     let mut wanted = ReservationRequest {
         link,
@@ -190,18 +185,18 @@ async fn answer<S: Service, T: Time>(
         link.keep_request(id, message.len())?;
     }
     context.node.counters.method(method).received.inc();
-    asked.request = message.clone();
-    asked.begun_ns = context.deadlines.now();
+    phases.restart(context.deadlines.now());
     let mut reply = service.unary(method, message, meta).await?;
     while !room.admits(reply.len()) {
         wanted.answer = reply.len();
         drop(reply);
         room.learn(wanted.answer);
         drop(room);
+        let waiting = Wait::Client.begin();
         room = wanted.find().await?;
-        // Time spent waiting for the client to read does not count as server latency.
-        asked.begun_ns = context.deadlines.now();
-        reply = service.unary(method, asked.request.clone(), meta).await?;
+        drop(waiting);
+        phases.restart(context.deadlines.now());
+        reply = service.unary(method, request.clone(), meta).await?;
     }
     if room.overflows(reply.len(), context.node.limits.queued_bytes_max) {
         room.learn(reply.len());
@@ -247,151 +242,4 @@ async fn streaming<S: Service, T: Time>(
         node.counters.took(method, result.is_ok(), took_ns);
     }
     result.err().map_or(Code::Ok, |status| status.code)
-}
-
-/// A completed request. Slow ones are logged with etcd's messages, so existing log filters match.
-#[derive(Debug)]
-struct Answered<'a> {
-    method: Method,
-    request: &'a Bytes,
-    code: Code,
-    peer: Option<SocketAddr>,
-    took_ns: u64,
-}
-
-impl Answered<'_> {
-    /// Logs a warning for each threshold that the request reached. A threshold of 0 is disabled.
-    fn warn_if_slow(&self, limits: &Limits, counters: &Counters) {
-        // A call that completes within one executor turn may measure as 0 ns.
-        let took = Duration::from_nanos(self.took_ns.max(1));
-        let is_over = |limit: Duration| !limit.is_zero() && took >= limit;
-        if self.method.request_type().is_some() && is_over(limits.warning_apply) {
-            counters.slow.inc();
-            self.apply_took_long(took, limits.warning_apply);
-        }
-        if is_over(limits.warning_request) {
-            self.request_stats(took);
-        }
-    }
-
-    fn apply_took_long(&self, took: Duration, limit: Duration) {
-        let prefix = match self.method {
-            Method::KvRange => "read-only range ",
-            _ => "",
-        };
-        tracing::warn!(
-            took = ?took,
-            "expected-duration" = ?limit,
-            prefix,
-            request = %content(self.method, self.request),
-            response = self.code.label(),
-            "apply request took too long"
-        );
-    }
-
-    fn request_stats(&self, took: Duration) {
-        let peer = self.peer.map(|peer| peer.to_string()).unwrap_or_default();
-        let path = format!("/{}/{}", self.method.service(), self.method.name());
-        tracing::warn!(
-            "time spent" = ?took,
-            remote = %peer,
-            "response type" = %path,
-            "request size" = self.request.len(),
-            "request content" = %content(self.method, self.request),
-            "response code" = self.code.label(),
-            "request stats"
-        );
-    }
-}
-
-/// Summarizes a request for the log: keys and sizes, never values.
-fn content(method: Method, request: &Bytes) -> String {
-    let key = |key: &[u8]| format!("{:?}", String::from_utf8_lossy(key));
-    let range = |request: &pb::RangeRequest| {
-        format!(
-            "key:{} range_end:{} limit:{} revision:{}",
-            key(&request.key),
-            key(&request.range_end),
-            request.limit,
-            request.revision
-        )
-    };
-    let summary = match method {
-        Method::KvRange => pb::RangeRequest::decode(&request[..]).map(|r| range(&r)),
-        Method::KvPut => pb::PutRequest::decode(&request[..]).map(|put| {
-            let (key, size) = (key(&put.key), put.value.len());
-            format!("key:{key} value_size:{size} lease:{}", put.lease)
-        }),
-        Method::KvDeleteRange => pb::DeleteRangeRequest::decode(&request[..])
-            .map(|r| format!("key:{} range_end:{}", key(&r.key), key(&r.range_end))),
-        Method::KvTxn => pb::TxnRequest::decode(&request[..]).map(|txn| {
-            let first = txn.compare.first().map(|compare| key(&compare.key));
-            format!(
-                "compares:{} first_key:{} success:{} failure:{}",
-                txn.compare.len(),
-                first.unwrap_or_default(),
-                txn.success.len(),
-                txn.failure.len()
-            )
-        }),
-        Method::KvCompact => pb::CompactionRequest::decode(&request[..])
-            .map(|r| format!("compaction revision:{}", r.revision)),
-        Method::LeaseGrant => pb::LeaseGrantRequest::decode(&request[..])
-            .map(|r| format!("lease_grant ttl:{} id:{:x}", r.ttl, r.id)),
-        Method::LeaseRevoke => pb::LeaseRevokeRequest::decode(&request[..])
-            .map(|r| format!("lease_revoke id:{:x}", r.id)),
-        _ => return method.name().to_owned(),
-    };
-    summary.unwrap_or_default()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn logged_request_omits_values() {
-        let put = pb::PutRequest {
-            key: "a\"b".into(),
-            value: "secret".into(),
-            ..Default::default()
-        };
-        let summary = content(Method::KvPut, &put.encode_to_vec().into());
-        assert_eq!(summary, r#"key:"a\"b" value_size:6 lease:0"#);
-        let txn = pb::TxnRequest {
-            compare: vec![pb::Compare {
-                key: "k".into(),
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
-        let summary = content(Method::KvTxn, &txn.encode_to_vec().into());
-        assert_eq!(summary, "compares:1 first_key:\"k\" success:0 failure:0");
-        assert_eq!(content(Method::KvPut, &Bytes::from_static(b"\xff")), "");
-        let grant = pb::LeaseGrantRequest { ttl: 5, id: 0xab };
-        let summary = content(Method::LeaseGrant, &grant.encode_to_vec().into());
-        assert_eq!(summary, "lease_grant ttl:5 id:ab");
-        assert_eq!(content(Method::Alarm, &Bytes::new()), "Alarm");
-    }
-
-    #[test]
-    fn slow_request_threshold_and_zero_disables() {
-        let counters = Counters::default();
-        let mut limits = Limits::default();
-        let mut answered = Answered {
-            method: Method::KvPut,
-            request: &Bytes::new(),
-            code: Code::Ok,
-            peer: None,
-            took_ns: 99_999_999,
-        };
-        answered.warn_if_slow(&limits, &counters);
-        assert_eq!(counters.slow.get(), 0);
-        answered.took_ns = 100_000_000;
-        answered.warn_if_slow(&limits, &counters);
-        assert_eq!(counters.slow.get(), 1);
-        limits.warning_apply = Duration::ZERO;
-        answered.warn_if_slow(&limits, &counters);
-        assert_eq!(counters.slow.get(), 1);
-    }
 }

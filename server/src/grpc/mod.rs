@@ -19,12 +19,15 @@ pub mod metadata;
 pub mod meter;
 pub mod service;
 pub mod stream;
+pub mod summary;
 pub mod wire;
 
+mod answered;
 mod call;
 mod fairness;
 mod http_proxy;
 mod liveness;
+mod phases;
 mod receiving;
 mod reservation;
 mod transport;

@@ -2,6 +2,7 @@
 //! implements etcd's; benchmarks and tests supply their own.
 
 use std::future::Future;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -34,6 +35,11 @@ pub trait Service: 'static {
     /// Whether authentication is enabled.
     fn is_auth_enabled(&self) -> bool {
         false
+    }
+
+    /// The name of the caller, if it has proved one.
+    fn user(&self, meta: &Metadata) -> Option<Arc<str>> {
+        meta.certified_user().cloned()
     }
 
     /// Handles a [`super::Kind::Unary`] call. `message` is the encoded request, without its prefix.

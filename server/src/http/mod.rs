@@ -13,10 +13,14 @@ mod wire;
 
 use std::future::Future;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use parse::Head;
+
+/// The path of the status page.
+pub const STATUS_PAGE: &str = "/stoa/";
 
 #[derive(Debug)]
 pub struct Request {
@@ -25,6 +29,8 @@ pub struct Request {
     /// so far.
     pub body: Bytes,
     pub peer: Option<SocketAddr>,
+    /// The name in the client certificate, if it serves as the user name.
+    pub certified: Option<Arc<str>>,
 }
 
 /// An HTTP response. Length and connection headers are added when it is written.

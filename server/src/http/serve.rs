@@ -19,10 +19,10 @@ use super::wire::{
     BODIES_BYTES_MAX, REQUEST_TIMEOUT, ResponseOptions, SMALL_BODY_BYTES, WRITE_TIMEOUT, encode,
     poll_fill, write,
 };
-use super::{Handler, Request, Response, path};
+use super::{Handler, Request, Response, STATUS_PAGE, path};
 use crate::grpc::context::Client;
 use crate::grpc::service::Service;
-use crate::http::front::Front;
+use crate::http::front::{Front, Traffic};
 use crate::net::linger::{Rest, linger};
 use crate::net::share::Share;
 
@@ -114,14 +114,12 @@ async fn answer<S: Service, T: Time, H: Handler, IO: AsyncRead + AsyncWrite + Un
         Taken::TooLarge { size, .. } => (Bytes::new(), None, Some(size)),
     };
     let refusal = host_refusal(access, client, &head.headers);
-    // As in etcd, a Host rejection has no CORS headers.
+    // As in etcd, a Host rejection has no CORS headers. No other site may read the status page.
     let cors = match refusal {
-        Some(_) => Vec::new(),
-        None => access.cors(&head.headers),
+        None if head.path != STATUS_PAGE => access.cors(&head.headers),
+        _ => Vec::new(),
     };
-    let own = refusal.or_else(|| access.hidden(&head.path));
-    let own = own.or_else(|| options(access, &head));
-    let own = own.or_else(|| redirect(&head));
+    let own = refusal.or_else(|| general_answer(front, client, &head));
     let is_call = access.has_gateway && gateway::below(&head.path).is_some();
     let has_name = client
         .certified
@@ -133,6 +131,7 @@ async fn answer<S: Service, T: Time, H: Handler, IO: AsyncRead + AsyncWrite + Un
         head,
         body,
         peer: client.address,
+        certified: client.certified.clone(),
     };
     if own.is_none() && is_call {
         let mut link = Exchange {
@@ -164,6 +163,28 @@ async fn answer<S: Service, T: Time, H: Handler, IO: AsyncRead + AsyncWrite + Un
     let wire = encode(&response, wire_options);
     write(io, &wire, node.time.sleep(WRITE_TIMEOUT)).await?;
     Ok(wire_options.keep_alive)
+}
+
+/// The response that needs no handler: for a hidden path, OPTIONS or a redirect.
+fn general_answer<S, T, H>(
+    front: &Front<S, T, H>,
+    client: &Client,
+    head: &Head,
+) -> Option<Response> {
+    let access = &front.access;
+    // The status page shows keys, so it is only for clients that could reach the API as well.
+    let reaches_api = match front.traffic {
+        Traffic::All | Traffic::Calls => true,
+        Traffic::Pages => access.has_gateway || client.is_secured,
+        Traffic::Metrics => false,
+    };
+    if head.path == STATUS_PAGE && !reaches_api {
+        return Some(Response::not_found());
+    }
+    access
+        .hidden(&head.path)
+        .or_else(|| options(access, head))
+        .or_else(|| redirect(head))
 }
 
 /// etcd's response to a gateway client that may expect its certificate's CN to authenticate it.
@@ -214,7 +235,7 @@ fn body_refusal(
 /// Redirects a request with a non-canonical path, as Go's server does.
 fn redirect(head: &Head) -> Option<Response> {
     let path = match head.path.as_str() {
-        "/v3" => "/v3/".to_owned(),
+        path @ ("/v3" | "/stoa") => format!("{path}/"),
         path => path::redirect_target(path)?,
     };
     let to = match head.query.as_str() {

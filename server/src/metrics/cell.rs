@@ -47,40 +47,55 @@ impl Gauge {
     }
 }
 
-/// Upper bounds of a histogram's buckets, in nanoseconds, ascending.
-pub type Bounds = [u64; BUCKETS];
+/// Upper bounds of a histogram's buckets, ascending. Durations are in nanoseconds.
+pub type Bounds = [u64];
 
-/// Number of histogram buckets, excluding `+Inf`.
-pub const BUCKETS: usize = 14;
+/// The most buckets of any histogram, excluding `+Inf`.
+const BUCKETS: usize = 24;
 
-/// etcd's buckets for disk latencies: 1 ms doubled up to 8.192 s.
-pub const DISK_BOUNDS: Bounds = growing(1_000_000, 1);
+const MS: u64 = 1_000_000;
 
-/// RPC latency buckets, the first of etcd's range buckets: 0.1 ms doubled up to 0.8 s.
-pub const CALL_BOUNDS: Bounds = growing(100_000, 1);
+// etcd's buckets.
+pub const DISK_BOUNDS: [u64; 14] = growing(MS, 1);
+pub const RANGE_BOUNDS: [u64; 20] = growing(MS / 10, 1);
+pub const ROUND_TRIP_BOUNDS: [u64; 16] = growing(MS / 10, 1);
+pub const DEFRAG_BOUNDS: [u64; 13] = growing(100 * MS, 1);
+pub const SNAPSHOT_BOUNDS: [u64; 17] = growing(10 * MS, 1);
+pub const HASH_BOUNDS: [u64; 15] = growing(10 * MS, 1);
+pub const SWEEP_BOUNDS: [u64; 14] = growing(100 * MS, 1);
+pub const STEP_BOUNDS: [u64; 13] = growing(MS, 1);
+pub const INDEX_STEP_BOUNDS: [u64; 14] = growing(MS / 2, 1);
+pub const TTL_BOUNDS: [u64; 24] = growing(1, 1);
+
+/// etcd's buckets for requests, from 1 ms, and four below them.
+pub const CALL_BOUNDS: [u64; 18] = {
+    let mut bounds = growing(MS / 10, 1);
+    bounds.split_at_mut(4).1.copy_from_slice(&DISK_BOUNDS);
+    bounds
+};
 
 /// Fine-grained buckets: 1 us quadrupled up to 67 s.
-pub const FINE_BOUNDS: Bounds = growing(1_000, 2);
+pub const FINE_BOUNDS: [u64; 14] = growing(1_000, 2);
 
 /// The default buckets of Prometheus' library, 5 ms to 10 s, and three above them.
-pub const HANDLING_BOUNDS: Bounds = {
-    let ms = [
+pub const HANDLING_BOUNDS: [u64; 14] = {
+    let mut bounds = [
         5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000,
     ];
-    let mut bounds: Bounds = ms;
     let mut i = 0;
-    while i < BUCKETS {
-        bounds[i] *= 1_000_000;
+    while i < bounds.len() {
+        bounds[i] *= MS;
         i += 1;
     }
     bounds
 };
 
 /// Exponential bounds: each is the previous one shifted left by `bits`.
-const fn growing(first: u64, bits: usize) -> Bounds {
-    let mut bounds = [0; BUCKETS];
+const fn growing<const N: usize>(first: u64, bits: usize) -> [u64; N] {
+    assert!(N <= BUCKETS);
+    let mut bounds = [0; N];
     let mut i = 0;
-    while i < BUCKETS {
+    while i < N {
         bounds[i] = first << (i * bits);
         i += 1;
     }
@@ -102,6 +117,12 @@ impl Histogram {
             counts: Default::default(),
             sum_ns: Counter::default(),
         }
+    }
+
+    pub fn snapshot(&self) -> Snapshot {
+        let mut snapshot = Snapshot::empty(self.bounds);
+        snapshot.add(self);
+        snapshot
     }
 
     pub fn observe(&self, duration: Duration) {
@@ -134,6 +155,34 @@ impl Snapshot {
             bounds,
             counts: [0; BUCKETS + 1],
             sum_ns: 0,
+        }
+    }
+
+    pub fn count(&self) -> u64 {
+        self.counts.iter().sum()
+    }
+
+    pub fn mean_ns(&self) -> Option<u64> {
+        self.sum_ns.checked_div(self.count())
+    }
+
+    /// The lowest bound that covers `percent` of the observations. `None` for `+Inf`.
+    pub fn bound_ns(&self, percent: u64) -> Option<u64> {
+        let (wanted, mut below) = ((self.count() * percent).div_ceil(100), 0);
+        let bucket = self.counts.iter().position(|count| {
+            below += count;
+            below >= wanted
+        });
+        self.bounds.get(bucket?).copied()
+    }
+
+    /// Adds or subtracts another snapshot with the same bounds.
+    #[must_use]
+    pub fn combine(&self, other: &Self, by: fn(u64, u64) -> u64) -> Self {
+        Self {
+            bounds: self.bounds,
+            counts: std::array::from_fn(|at| by(self.counts[at], other.counts[at])),
+            sum_ns: by(self.sum_ns, other.sum_ns),
         }
     }
 

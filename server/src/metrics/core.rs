@@ -2,11 +2,16 @@
 //! `stoa_core_` are exported per core.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
-use super::cell::{Counter, DISK_BOUNDS, FINE_BOUNDS, Gauge, Histogram, Snapshot};
+use super::cell::{
+    Counter, DISK_BOUNDS, FINE_BOUNDS, Gauge, HASH_BOUNDS, Histogram, INDEX_STEP_BOUNDS,
+    STEP_BOUNDS, SWEEP_BOUNDS, Snapshot, TTL_BOUNDS,
+};
 use super::grpc::Counters;
-use super::page::Page;
+use super::page::{Page, seconds};
 use super::peer::PeerMetrics;
+use super::recent::{Reading, Recent};
 
 /// Declares the struct and how each field is exported: `sum` over all cores, or `each` with a
 /// `core` label. A field's doc comment is its HELP text.
@@ -24,6 +29,9 @@ macro_rules! core_metrics {
             /// The core's gRPC counters, set once its gRPC server exists.
             pub grpc: OnceLock<Arc<Counters>>,
             pub peers: PeerMetrics,
+            /// CPU time of the core's thread.
+            pub cpu_ns: Counter,
+            pub recent: Recent,
         }
 
         impl Default for CoreMetrics {
@@ -32,6 +40,8 @@ macro_rules! core_metrics {
                     $($field: core_metrics!(@new $kind $($bounds)?),)+
                     grpc: OnceLock::new(),
                     peers: PeerMetrics::default(),
+                    cpu_ns: Counter::default(),
+                    recent: Recent::default(),
                 }
             }
         }
@@ -41,6 +51,7 @@ macro_rules! core_metrics {
             $(core_metrics!(
                 @$show $kind, page, cores, $field, $name, concat!($($doc),+) $(, $bounds)?
             );)+
+            render_cpu(cores, page);
         }
     };
     (@new Histogram $bounds:ident) => { Histogram::new(&$bounds) };
@@ -105,9 +116,9 @@ core_metrics! {
     leases_renewed: Counter => sum "etcd_debugging_lease_renewed_total";
     /// Leases that expired.
     leases_expired: Counter => sum "etcd_debugging_server_lease_expired_total";
-    /// Entries that this member knows are committed, summed over all shards.
+    /// Entries committed since this member started, summed over all shards.
     proposals_committed: Gauge => sum "etcd_server_proposals_committed_total";
-    /// Entries applied, summed over all shards.
+    /// Entries applied since this member started, summed over all shards.
     proposals_applied: Gauge => sum "etcd_server_proposals_applied_total";
     /// Changes that failed.
     proposals_failed: Counter => sum "etcd_server_proposals_failed_total";
@@ -121,12 +132,41 @@ core_metrics! {
     read_indexes_failed: Counter => sum "etcd_server_read_indexes_failed_total";
     /// Seconds to make a batch of the write-ahead log durable.
     wal_fsync: Histogram(DISK_BOUNDS) => sum "etcd_disk_wal_fsync_duration_seconds";
-    /// Seconds to write a batch of the write-ahead log, including the sync for durable writes.
+    /// Seconds to write or submit a batch of the write-ahead log, without waiting for durability.
     wal_write: Histogram(DISK_BOUNDS) => sum "etcd_disk_wal_write_duration_seconds";
     /// Bytes written to the write-ahead log.
     wal_bytes: Gauge => sum "etcd_disk_wal_write_bytes_total";
-    /// Seconds to seal staged changes into pages, the closest equivalent of a backend commit.
-    page_commit: Histogram(DISK_BOUNDS) => sum "etcd_disk_backend_commit_duration_seconds";
+    /// Seconds of each durable write of the store: a batch of the log, or sealed pages.
+    backend_commit: Histogram(DISK_BOUNDS) => sum "etcd_disk_backend_commit_duration_seconds";
+    /// Seconds to seal staged changes into pages.
+    seal: Histogram(DISK_BOUNDS) => sum "stoa_page_seal_duration_seconds";
+    /// Seconds to hash the store at a revision.
+    hash: Histogram(HASH_BOUNDS) => sum "etcd_mvcc_hash_rev_duration_seconds";
+    /// Milliseconds of a shard's sweep after a compaction.
+    sweep: Histogram(SWEEP_BOUNDS)
+        => sum "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds";
+    /// Milliseconds for which one step of a sweep held its core.
+    sweep_step: Histogram(STEP_BOUNDS)
+        => sum "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds";
+    /// Milliseconds that one step of a sweep spent in the index.
+    index_sweep_step: Histogram(INDEX_STEP_BOUNDS)
+        => sum "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds";
+    /// TTLs of granted leases, in seconds.
+    lease_ttl: Histogram(TTL_BOUNDS) => sum "etcd_debugging_lease_ttl_total";
+    /// Seconds to encode and queue a watch stream's pending events.
+    watch_events: Histogram(DISK_BOUNDS)
+        => sum "etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds";
+    /// Seconds to encode and queue a watch stream's pending events, per event.
+    watch_event: Histogram(DISK_BOUNDS)
+        => sum "etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds";
+    /// Seconds to encode and queue responses that create or cancel watchers.
+    watch_control: Histogram(DISK_BOUNDS)
+        => sum "etcd_debugging_server_watch_send_loop_control_stream_duration_seconds";
+    /// Seconds to encode and queue progress notifications.
+    watch_progress: Histogram(DISK_BOUNDS)
+        => sum "etcd_debugging_server_watch_send_loop_progress_duration_seconds";
+    /// Ranges, hashes and snapshots in progress.
+    open_reads: Gauge => sum "etcd_mvcc_db_open_read_transactions";
     /// Seconds to make a batch of the write-ahead log durable, with finer buckets.
     wal_fsync_fine: Histogram(FINE_BOUNDS) => sum "stoa_wal_sync_duration_seconds";
     /// Bytes received from clients.
@@ -169,4 +209,28 @@ core_metrics! {
     page_cache_bytes: Gauge => each "stoa_core_page_cache_bytes";
     /// Times the watchdog woke this core because its event loop had stalled.
     watchdog_wakeups: Counter => each "stoa_core_watchdog_wakeups_total";
+}
+
+impl CoreMetrics {
+    pub fn reading(&self) -> Reading {
+        Reading {
+            at: Instant::now(),
+            requests: self.requests.get(),
+            cpu_ns: self.cpu_ns.get(),
+            wal_syncs: self.wal_fsync.snapshot(),
+            seals: self.seal.snapshot(),
+        }
+    }
+}
+
+fn render_cpu(cores: &[&CoreMetrics], page: &mut Page) {
+    let name = "stoa_core_cpu_seconds_total";
+    page.head(name, "CPU time of this core's thread.", "counter");
+    for (i, core) in cores.iter().enumerate() {
+        page.sample(
+            name,
+            &[("core", &i.to_string())],
+            seconds(core.cpu_ns.get()),
+        );
+    }
 }

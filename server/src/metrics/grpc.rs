@@ -5,7 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Instant;
 
-use super::cell::{CALL_BOUNDS, Counter, Gauge, HANDLING_BOUNDS, Histogram, Snapshot};
+use super::activity::Activity;
+use super::cell::{
+    Bounds, CALL_BOUNDS, Counter, DEFRAG_BOUNDS, Gauge, HANDLING_BOUNDS, HASH_BOUNDS, Histogram,
+    RANGE_BOUNDS, SNAPSHOT_BOUNDS, Snapshot,
+};
 use super::page::Page;
 use crate::rpc::{Code, Kind, Method};
 
@@ -80,6 +84,9 @@ pub struct Counters {
     pub connections_refused: Counter,
     /// Requests that took longer than `--warning-apply-duration`.
     pub slow: Counter,
+    pub activity: Activity,
+    /// Latencies of failed and of successful ranges again, in other buckets.
+    ranges: [Histogram; 2],
     /// Unary and streaming call counts by client version. Slots are assigned on first use.
     versions: [(OnceLock<Box<str>>, [Counter; 2]); VERSIONS_MAX + 1],
     /// Per-method latency of all calls, if enabled.
@@ -88,7 +95,7 @@ pub struct Counters {
 
 impl Default for Counters {
     fn default() -> Self {
-        let timed = || [(); 2].map(|()| Histogram::new(&CALL_BOUNDS));
+        let timed = |bounds: &'static Bounds| [(); 2].map(|()| Histogram::new(bounds));
         let mut versions: [(OnceLock<Box<str>>, _); VERSIONS_MAX + 1] = Default::default();
         versions[0].0 = OnceLock::from(Box::from(UNKNOWN));
         versions[VERSIONS_MAX].0 = OnceLock::from(Box::from(OTHER));
@@ -100,7 +107,9 @@ impl Default for Counters {
                 receive_failures: Counter::default(),
                 send_failures: Counter::default(),
                 handled: Default::default(),
-                times: Method::ALL[at].is_timed().then(timed),
+                times: Method::ALL[at]
+                    .is_timed()
+                    .then(|| timed(bounds(Method::ALL[at]))),
             }),
             received_bytes: Counter::default(),
             sent_bytes: Counter::default(),
@@ -108,6 +117,8 @@ impl Default for Counters {
             connections_total: Counter::default(),
             connections_refused: Counter::default(),
             slow: Counter::default(),
+            activity: Activity::default(),
+            ranges: timed(&RANGE_BOUNDS),
             versions,
             handling: OnceLock::new(),
         }
@@ -138,6 +149,9 @@ impl Counters {
         if let Some(times) = &self.method(method).times {
             times[usize::from(succeeded)].observe_ns(ns);
         }
+        if method == Method::KvRange {
+            self.ranges[usize::from(succeeded)].observe_ns(ns);
+        }
     }
 
     /// Enables timing of all calls if `is_on`. Call this before serving.
@@ -157,6 +171,15 @@ impl Counters {
             code: Code::Canceled,
             timed: times.map(|times| (times, Instant::now())),
         }
+    }
+}
+
+fn bounds(method: Method) -> &'static Bounds {
+    match method {
+        Method::Defragment => &DEFRAG_BOUNDS,
+        Method::Snapshot => &SNAPSHOT_BOUNDS,
+        Method::Hash => &HASH_BOUNDS,
+        _ => &CALL_BOUNDS,
     }
 }
 
@@ -237,7 +260,7 @@ fn render_handling(cores: &[&Counters], page: &mut Page) {
 
 fn render_times(cores: &[&Counters], page: &mut Page) {
     let of = |method: Method, outcomes: &[usize]| {
-        let mut all = Snapshot::empty(&CALL_BOUNDS);
+        let mut all = Snapshot::empty(bounds(method));
         let times = cores.iter().filter_map(|c| c.method(method).times.as_ref());
         for times in times {
             outcomes.iter().for_each(|at| all.add(&times[*at]));
@@ -262,8 +285,15 @@ fn render_times(cores: &[&Counters], page: &mut Page) {
     let name = "etcd_server_range_duration_seconds";
     page.head(name, "Range request latency in seconds.", "histogram");
     for (at, success) in outcomes {
-        page.buckets(name, &[("success", success)], &of(Method::KvRange, &[at]));
+        let mut times = Snapshot::empty(&RANGE_BOUNDS);
+        cores.iter().for_each(|core| times.add(&core.ranges[at]));
+        page.buckets(name, &[("success", success)], &times);
     }
+    page.histogram(
+        "etcd_mvcc_hash_duration_seconds",
+        "Latency of Hash calls in seconds.",
+        &of(Method::Hash, &[0, 1]),
+    );
     page.histogram(
         "etcd_disk_backend_defrag_duration_seconds",
         "Defragmentation latency in seconds.",

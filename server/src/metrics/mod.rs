@@ -7,18 +7,23 @@
 //! Metrics that etcd lacks start with `stoa_`.
 
 pub mod absent;
+pub mod activity;
 mod cell;
 mod core;
+pub mod disk;
 pub mod grpc;
 pub mod node;
 mod page;
 pub mod peer;
 mod process;
+pub mod recent;
+pub mod slow_syncs;
 pub mod transfers;
 
 use std::sync::Arc;
 
 pub use self::core::CoreMetrics;
+pub use cell::Snapshot;
 pub use grpc::Counters;
 pub use node::NodeMetrics;
 
@@ -29,6 +34,7 @@ use page::Page;
 pub struct Metrics {
     node: Arc<NodeMetrics>,
     cores: Vec<Arc<CoreMetrics>>,
+    disk: Arc<disk::DiskMeter>,
     started_s: f64,
 }
 
@@ -37,6 +43,7 @@ impl Metrics {
         Self {
             node: Arc::new(NodeMetrics::new(member_id)),
             cores: (0..cores).map(|_| Arc::default()).collect(),
+            disk: Arc::default(),
             started_s: process::start_time_s(),
         }
     }
@@ -50,11 +57,19 @@ impl Metrics {
         self.cores.get(usize::from(core))
     }
 
+    pub fn cores(&self) -> impl Iterator<Item = &CoreMetrics> {
+        self.cores.iter().map(Arc::as_ref)
+    }
+
+    pub fn disk(&self) -> &disk::DiskMeter {
+        &self.disk
+    }
+
     /// Renders the Prometheus text format (version 0.0.4) in about 100 us. Values are read one by
     /// one while the cores keep updating them.
     pub fn render(&self) -> String {
         let mut page = Page::default();
-        let cores: Vec<&CoreMetrics> = self.cores.iter().map(Arc::as_ref).collect();
+        let cores: Vec<&CoreMetrics> = self.cores().collect();
         self.node.render(&mut page);
         core::render(&cores, &mut page);
         let calls = cores.iter().filter_map(|core| core.grpc.get());
@@ -62,6 +77,7 @@ impl Metrics {
         let peers: Vec<_> = cores.iter().map(|core| &core.peers).collect();
         peer::render(self.node.member_id(), &peers, &mut page);
         process::render(self.started_s, &mut page);
+        self.disk.render(&mut page);
         absent::render(&mut page);
         let dropped = crate::log::dropped_lines();
         page.counter(

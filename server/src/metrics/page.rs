@@ -36,7 +36,7 @@ impl Page {
         self.buckets(name, &[], content);
     }
 
-    /// The samples of a histogram of seconds with one set of labels.
+    /// The samples of a histogram with one set of labels.
     pub fn buckets(&mut self, name: &str, labels: &[(&str, &str)], content: &Snapshot) {
         self.buckets_of(
             name,
@@ -56,16 +56,22 @@ impl Page {
         counts: &[u64],
         sum_ns: u64,
     ) {
+        // The name states the unit. Values other than durations are written as they are.
+        let show: fn(u64) -> String = match name.rsplit('_').next() {
+            Some("seconds") => seconds,
+            Some("milliseconds") => |ns| (ns as f64 / 1e6).to_string(),
+            _ => |value| value.to_string(),
+        };
         let bucket = format!("{name}_bucket");
         let mut below: u64 = 0;
         for (bound_ns, count) in bounds_ns.iter().zip(counts) {
             below += count;
-            let bound = seconds(*bound_ns);
+            let bound = show(*bound_ns);
             self.sample(&bucket, &[labels, &[("le", &bound)]].concat(), below);
         }
         let all: u64 = counts.iter().sum();
         self.sample(&bucket, &[labels, &[("le", "+Inf")]].concat(), all);
-        self.sample(&format!("{name}_sum"), labels, seconds(sum_ns));
+        self.sample(&format!("{name}_sum"), labels, show(sum_ns));
         self.sample(&format!("{name}_count"), labels, all);
     }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::cell::{CALL_BOUNDS, Counter, Gauge, Histogram, Snapshot};
+use super::cell::{Counter, Gauge, Histogram, ROUND_TRIP_BOUNDS, Snapshot};
 use super::page::Page;
 
 /// Counters for one core's links to one peer. Only that core writes them.
@@ -35,7 +35,7 @@ impl Default for LinkCounters {
             late_heartbeats: Counter::default(),
             is_connected: Gauge::default(),
             disconnected: Counter::default(),
-            round_trips: Histogram::new(&CALL_BOUNDS),
+            round_trips: Histogram::new(&ROUND_TRIP_BOUNDS),
         }
     }
 }
@@ -73,6 +73,37 @@ impl PeerMetrics {
 
     pub fn set_logs(&self, logs: Vec<LogState>) {
         *self.logs.lock().unwrap_or_else(PoisonError::into_inner) = logs;
+    }
+}
+
+/// Another member, as all cores together see it.
+#[derive(Debug)]
+pub struct Standing {
+    pub is_connected: bool,
+    pub round_trips: Snapshot,
+    /// Over all shards. Only the leader knows it.
+    pub lag_entries: Option<u64>,
+}
+
+pub fn standing<'a>(member: u64, cores: impl Iterator<Item = &'a PeerMetrics>) -> Standing {
+    let mut round_trips = Snapshot::empty(&ROUND_TRIP_BOUNDS);
+    let (mut is_connected, mut lag_entries) = (None, None);
+    for core in cores {
+        let links = core.links.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(link) = links.get(&member) {
+            *is_connected.get_or_insert(true) &= link.is_connected.get() == 1;
+            round_trips.add(&link.round_trips);
+        }
+        let logs = core.logs.lock().unwrap_or_else(PoisonError::into_inner);
+        let lags = logs.iter().flat_map(|log| &log.lacking);
+        for (_, entries) in lags.filter(|lag| lag.0 == member) {
+            *lag_entries.get_or_insert(0) += *entries;
+        }
+    }
+    Standing {
+        is_connected: is_connected == Some(true),
+        round_trips,
+        lag_entries,
     }
 }
 
@@ -134,7 +165,7 @@ fn render_traffic(links: &Links, page: &mut Page) {
     let name = "etcd_network_peer_round_trip_time_seconds";
     page.head(name, "Round-trip time to a member in seconds.", "histogram");
     for (member, cores) in links {
-        let mut all = Snapshot::empty(&CALL_BOUNDS);
+        let mut all = Snapshot::empty(&ROUND_TRIP_BOUNDS);
         cores.iter().for_each(|link| all.add(&link.round_trips));
         page.buckets(name, &[("To", &format!("{member:x}"))], &all);
     }

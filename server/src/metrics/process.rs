@@ -52,6 +52,31 @@ pub fn render(started_s: f64, page: &mut Page) {
     let most = most.unwrap_or(u64::MAX);
     page.gauge("process_max_fds", "Limit on open file descriptors.", most);
     page.gauge("os_fd_limit", "Limit on open file descriptors.", most);
+    let most = rustix::process::getrlimit(rustix::process::Resource::As).current;
+    let name = "process_virtual_memory_max_bytes";
+    page.gauge(name, "Limit on virtual memory.", most.unwrap_or(u64::MAX));
+    render_network(page);
+}
+
+/// As in Go's collector, this is the traffic of the whole network namespace.
+fn render_network(page: &mut Page) {
+    let text = read("/proc/self/net/netstat").unwrap_or_default();
+    let mut rows = text.lines().filter(|line| line.starts_with("IpExt:"));
+    let mut row = || rows.next().unwrap_or_default().split(' ');
+    for (field, value) in row().zip(row()) {
+        let (direction, help) = match field {
+            "InOctets" => ("receive", "Bytes received in the network namespace."),
+            "OutOctets" => ("transmit", "Bytes sent in the network namespace."),
+            _ => continue,
+        };
+        if let Ok(bytes) = value.parse() {
+            page.counter(
+                &format!("process_network_{direction}_bytes_total"),
+                help,
+                bytes,
+            );
+        }
+    }
 }
 
 /// The fields used of `/proc/self/stat` (see proc(5)).

@@ -13,6 +13,7 @@ mod pages;
 mod publish;
 mod serving;
 mod startup_barrier;
+mod status_page;
 mod tuned;
 mod volume;
 

@@ -3,6 +3,7 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use engine::keys::KeyRange;
@@ -13,12 +14,14 @@ use runtime::seam::Time;
 use runtime::watchdog::StallCounts;
 use serde::Serialize;
 
-use super::publish;
+use super::common::Common;
+use super::{publish, status_page};
 use crate::Core;
 use crate::api::Api;
+use crate::auth::Authenticator;
 use crate::config::version;
 use crate::grpc::context::Node;
-use crate::http::{Handler, Request, Response};
+use crate::http::{Handler, Request, Response, STATUS_PAGE};
 use crate::metrics::Metrics;
 use crate::metrics::node::alarm_name;
 
@@ -30,32 +33,39 @@ pub struct Pages {
     metrics: Metrics,
     node: Rc<Node<Api, LocalTime>>,
     stalls: StallCounts,
+    auth: Arc<Authenticator>,
+    /// Entries that this core's shards had applied at the start.
+    applied_before: u64,
     /// The compaction revision that was published last.
     compacted: Cell<Option<i64>>,
 }
 
 impl Pages {
-    pub fn new(
-        core: Rc<Core>,
-        metrics: Metrics,
-        node: Rc<Node<Api, LocalTime>>,
-        stalls: StallCounts,
-    ) -> Self {
+    pub(super) fn new(core: Rc<Core>, node: Rc<Node<Api, LocalTime>>, common: &Common) -> Self {
+        let (metrics, config) = (common.metrics.clone(), &common.config);
+        if core.context().core.0 == 0 {
+            metrics
+                .disk()
+                .start(config.data_dir.clone(), config.wal_dir.clone());
+        }
         publish::time_log(&core, &metrics);
+        publish::take_samples(&core, &metrics);
         if let Some(block) = metrics.core(core.context().core.0) {
             let _ = block.grpc.set(node.counters.clone());
         }
         Self {
+            applied_before: publish::applied_entries(&core),
+            auth: common.auth.clone(),
             core,
             metrics,
             node,
-            stalls,
+            stalls: common.stalls.clone(),
             compacted: Cell::new(None),
         }
     }
 
-    /// Publishes this core's counters on every scrape of any core, and periodically so that
-    /// unpublished samples do not pile up. Never returns.
+    /// Publishes this core's counters on every scrape of any core, and periodically for the rates
+    /// of the status page. Never returns.
     pub async fn publish(self: Rc<Self>) {
         let pages = Rc::downgrade(&self);
         let report = move || {
@@ -66,6 +76,9 @@ impl Pages {
         self.core.on_report(Rc::new(report));
         loop {
             self.publish_now();
+            if let Some(block) = self.metrics.core(self.core.context().core.0) {
+                block.recent.push(block.reading());
+            }
             self.node.time.sleep(PUBLISH_EVERY).await;
         }
     }
@@ -76,6 +89,7 @@ impl Pages {
         if let Some(block) = self.metrics.core(id) {
             publish::publish_counts(core, block, calls, shared, &self.stalls);
             publish::publish_state(core, block, calls, shared);
+            publish::publish_logs(core, block, self.applied_before);
         }
         if id == 0 {
             let (counts, node) = (&core.context().counts, self.metrics.node());
@@ -226,12 +240,10 @@ impl Pages {
     }
 
     async fn metrics_page(&self) -> Response {
-        // Collect from all cores, so the scrape includes everything acknowledged before it.
-        if let Err(error) = self.core.report_all().await {
+        if let Err(error) = publish::collect(&self.core, &self.metrics).await {
             let text = format!("{error}\n");
             return Response::text(StatusCode::SERVICE_UNAVAILABLE, text);
         }
-        publish::publish_node(&self.core, &self.metrics).await;
         let page = self.metrics.render();
         Response::new(StatusCode::OK, crate::metrics::CONTENT_TYPE, page)
     }
@@ -266,6 +278,15 @@ impl Handler for Pages {
             "/readyz" => self.checks("readyz", &READY, query).await,
             "/version" => Response::json(StatusCode::OK, version_page(&self.core)),
             "/metrics" => self.metrics_page().await,
+            STATUS_PAGE => {
+                Box::pin(status_page::answer(
+                    &self.core,
+                    &self.metrics,
+                    &self.auth,
+                    &request,
+                ))
+                .await
+            }
             "/debug/vars" => self.variables().await,
             path => match path.rsplit_once('/') {
                 Some(("/livez", name)) if name == LIVE[0] => {
@@ -284,7 +305,8 @@ impl Handler for Pages {
 /// Whether `path` is a known endpoint or lies under one, like an individual health check.
 fn is_page(path: &str) -> bool {
     let first = path.split('/').nth(1).unwrap_or_default();
-    ["health", "livez", "readyz", "version", "metrics"].contains(&first) || path == "/debug/vars"
+    ["health", "livez", "readyz", "version", "metrics"].contains(&first)
+        || ["/debug/vars", STATUS_PAGE].contains(&path)
 }
 
 /// Fields are in etcd's order, because some scripts extract the first value by position.

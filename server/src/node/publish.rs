@@ -1,20 +1,69 @@
 //! Copies a core's local counters into its block of the shared metrics.
 
 use std::cell::Cell;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
+use engine::error::Error;
+use engine::node::counts::Sample;
 use engine::wal::Stage;
+use futures::future::select;
 use runtime::watchdog::StallCounts;
 
 use crate::Core;
 use crate::grpc::Method;
 use crate::grpc::budgets::Shared;
 use crate::metrics::peer::LogState;
-use crate::metrics::{CoreMetrics, Counters, Metrics};
+use crate::metrics::{CoreMetrics, Counters, Metrics, slow_syncs};
 
 /// WAL writes that take this long log a warning, as in etcd.
 const SLOW: Duration = Duration::from_secs(1);
+
+/// A scrape that has waited this long for the disk reports its earlier figures.
+const DISK_TIMEOUT: Duration = Duration::from_millis(500);
+
+const READS: [Method; 5] = [
+    Method::KvRange,
+    Method::KvRangeStream,
+    Method::Hash,
+    Method::HashKv,
+    Method::Snapshot,
+];
+
+/// Brings all metrics up to date, so that they include everything acknowledged before the call.
+pub async fn collect(core: &Core, metrics: &Metrics) -> Result<(), Error> {
+    select(
+        pin!(metrics.disk().refresh()),
+        pin!(core.sleep(DISK_TIMEOUT)),
+    )
+    .await;
+    core.report_all().await?;
+    publish_node(core, metrics).await;
+    Ok(())
+}
+
+/// Records the engine's samples in the core's histograms.
+pub fn take_samples(core: &Core, metrics: &Metrics) {
+    let Some(block) = metrics.core(core.context().core.0).cloned() else {
+        return;
+    };
+    let observer = move |sample, value| {
+        let histogram = match sample {
+            Sample::Seal => {
+                block.backend_commit.observe_ns(value);
+                &block.seal
+            }
+            Sample::Hash => &block.hash,
+            Sample::Sweep => &block.sweep,
+            Sample::SweepStep => &block.sweep_step,
+            Sample::IndexSweepStep => &block.index_sweep_step,
+            Sample::LeaseTtl => &block.lease_ttl,
+        };
+        histogram.observe_ns(value);
+    };
+    core.context().counts.observe(Box::new(observer));
+}
 
 /// Records the duration of each write round of the core's lane in its WAL histograms.
 pub fn time_log(core: &Core, metrics: &Metrics) {
@@ -22,9 +71,11 @@ pub fn time_log(core: &Core, metrics: &Metrics) {
         return;
     };
     let began = Cell::new(Instant::now());
+    let written = Cell::new(Duration::ZERO);
     let Some(lane) = core.lane() else { return };
     lane.observe(Rc::new(move |stage| match stage {
         Stage::RoundBegins => began.set(Instant::now()),
+        Stage::Written => written.set(began.get().elapsed()),
         Stage::RoundEnds { .. } => {
             let took = began.get().elapsed();
             if took >= SLOW {
@@ -33,7 +84,9 @@ pub fn time_log(core: &Core, metrics: &Metrics) {
                 tracing::warn!(took, "expected-duration" = expected, "slow fdatasync");
             }
             block.wal_fsync.observe(took);
-            block.wal_write.observe(took);
+            block.wal_write.observe(written.get());
+            block.backend_commit.observe(took);
+            slow_syncs::note(took);
             block.wal_fsync_fine.observe(took);
         }
     }));
@@ -79,9 +132,9 @@ pub fn publish_counts(
     ] {
         counter.set(sum);
     }
-    for ns in counts.take_seals() {
-        block.page_commit.observe(Duration::from_nanos(ns));
-    }
+    block
+        .cpu_ns
+        .set(runtime::background::cpu_time().as_nanos() as u64);
 }
 
 pub fn publish_state(core: &Core, block: &CoreMetrics, calls: &Counters, shared: &Shared) {
@@ -94,9 +147,11 @@ pub fn publish_state(core: &Core, block: &CoreMetrics, calls: &Counters, shared:
     }
     let watch = context.watching.with(|hub| hub.counts());
     let (heavy, most) = core.heavy_requests();
+    let reads: u64 = READS.iter().map(|it| calls.method(*it).open()).sum();
     let logged = core.lane().map_or(0, |lane| lane.stats().bytes);
     for (gauge, value) in [
         (&block.keys, keys),
+        (&block.open_reads, reads as i64),
         (&block.shards, core.owned().count() as i64),
         (&block.page_cache_bytes, cached),
         (&block.put_bytes, context.counts.put_bytes.get() as i64),
@@ -119,16 +174,21 @@ pub fn publish_state(core: &Core, block: &CoreMetrics, calls: &Counters, shared:
     ] {
         gauge.set(value);
     }
-    publish_logs(core, block);
 }
 
-fn publish_logs(core: &Core, block: &CoreMetrics) {
-    let (mut committed, mut applied) = (0, 0);
+pub fn applied_entries(core: &Core) -> u64 {
+    core.owned()
+        .filter_map(|shard| Some(shard.group()?.status().1))
+        .sum()
+}
+
+/// Proposals are counted from `applied_before`, since a restored log begins at its revision.
+pub fn publish_logs(core: &Core, block: &CoreMetrics, applied_before: u64) {
+    let mut committed = 0;
     let mut logs = Vec::new();
     for shard in core.owned() {
         let Some(group) = shard.group() else { continue };
         committed += group.committed_index();
-        applied += group.status().1;
         logs.push(LogState {
             shard: shard.id.0,
             committed: group.committed_index(),
@@ -139,8 +199,11 @@ fn publish_logs(core: &Core, block: &CoreMetrics) {
                 .unwrap_or_default(),
         });
     }
-    block.proposals_committed.set(committed as i64);
-    block.proposals_applied.set(applied as i64);
+    let since_start = |entries: u64| entries.saturating_sub(applied_before) as i64;
+    block.proposals_committed.set(since_start(committed));
+    block
+        .proposals_applied
+        .set(since_start(applied_entries(core)));
     block.peers.set_logs(logs);
 }
 
@@ -159,7 +222,7 @@ pub fn note_compaction(core: &Core, metrics: &Metrics, before: &Cell<Option<i64>
 }
 
 /// Publishes the node-wide metrics. Can be called on any core.
-pub async fn publish_node(core: &Core, metrics: &Metrics) {
+async fn publish_node(core: &Core, metrics: &Metrics) {
     let node = metrics.node();
     let Ok(status) = core.maintenance.status().await else {
         return;

@@ -38,15 +38,15 @@ impl Serving {
         let flags = &common.config.flags;
         let request_bytes_max = flags.max_request_bytes as usize;
         let api = Api::new(core.clone(), request_bytes_max, common.auth.clone())
-            .with_links(links, common.removal.clone());
+            .with_links(links, common.removal.clone())
+            .with_metrics(common.metrics.core(core.context().core.0).cloned());
         let limits = options::call_limits(&common.config);
         let cores = usize::from(core.context().cores);
         let limits = limits.shared_by(cores, super::memory::usable());
         let time = LocalTime::default();
         let node = Node::new(api, time, limits);
         node.counters.time_all(flags.metrics == "extensive");
-        let (metrics, stalls) = (common.metrics.clone(), common.stalls.clone());
-        let pages = Rc::new(Pages::new(core.clone(), metrics, node.clone(), stalls));
+        let pages = Rc::new(Pages::new(core.clone(), node.clone(), common));
         drop(spawn_scheduled(pages.clone().publish()));
         drop(spawn_scheduled(super::memory::release_freed_memory(time)));
         Self {
@@ -120,6 +120,7 @@ impl Serving {
 fn listen(id: CoreId, addr: &Endpoint, flag: &'static str, front: Front<Api, LocalTime, Pages>) {
     // These messages match etcd's.
     let serving = match front.tls.is_some() && !front.takes_plain {
+        _ if front.traffic == Traffic::Metrics => "serving metrics",
         true => "serving client traffic securely",
         false => "serving client traffic insecurely; this is strongly discouraged!",
     };

@@ -126,7 +126,8 @@ impl Method {
     }
 
     pub fn is_timed(self) -> bool {
-        self.request_type().is_some() || matches!(self, Self::Defragment | Self::Snapshot)
+        self.request_type().is_some()
+            || matches!(self, Self::Defragment | Self::Snapshot | Self::Hash)
     }
     /// Whether this unary call can block indefinitely on other clients. Like streams, such calls
     /// end when the node drains.

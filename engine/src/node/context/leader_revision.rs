@@ -15,6 +15,7 @@ use crate::node::context::CoreContext;
 use crate::node::counts;
 use crate::node::message::{Answer, ReadLeaderRevision, Reply, Responder};
 use crate::node::replies::{Replies, Sender};
+use crate::node::wait::Wait;
 
 /// Timeout for a proposal's outcome after losing leadership. Two election timeouts are added.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(5);
@@ -46,6 +47,7 @@ impl LeaderRevision {
         if !self.is_asked.replace(true) {
             start();
         }
+        let _waiting = Wait::ReadIndex.begin();
         i64::restore(receiver.await?)
     }
 

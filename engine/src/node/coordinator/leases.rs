@@ -47,7 +47,9 @@ impl<E: Env> Coordinator<E> {
         let logged = self.log(Meta::Grant { id, ttl_s }).await;
         self.state.borrow_mut().granting.remove(&id);
         logged?;
-        counts::add(&self.context.counts.leases_granted, 1);
+        let counts = &self.context.counts;
+        counts::add(&counts.leases_granted, 1);
+        counts.sample(counts::Sample::LeaseTtl, ttl_s.unsigned_abs());
         self.publish_leases(&[id], false).await?;
         let revision = self.context.order.settled();
         Ok(Lease::new(revision, id, ttl_s, ttl_s))

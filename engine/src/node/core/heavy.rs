@@ -16,6 +16,7 @@ use crate::ids::CoreId;
 use crate::node::context::CoreContext;
 use crate::node::cost::ReadCost;
 use crate::node::message::{Ask, BeginHeavy, EndHeavy, Message, Request};
+use crate::node::wait::Wait;
 
 /// A permit for heavy work, released on drop.
 struct Permit {
@@ -47,6 +48,7 @@ pub(super) async fn with_permit<E: Env, T: 'static>(
     work: impl AsyncFnOnce() -> Result<T, Error> + 'static,
 ) -> Result<T, Error> {
     let (sender, receiver) = oneshot::channel();
+    let (grant, granted) = oneshot::channel::<()>();
     let context = context.clone();
     E::spawn(async move {
         let begin = BeginHeavy {
@@ -57,10 +59,14 @@ pub(super) async fn with_permit<E: Env, T: 'static>(
             Ok(()) => Permit { context, cost },
             Err(error) => return drop(sender.send(Err(error))),
         };
+        drop(grant);
         if !sender.is_canceled() {
             let _ = sender.send(work().await);
         }
         drop(permit);
     });
+    let waiting = Wait::Permit.begin();
+    let _ = granted.await;
+    drop(waiting);
     receiver.await.unwrap_or(Err(Error::Stopped))
 }

@@ -12,6 +12,7 @@ use futures::future::{Either, select};
 use crate::env::Env;
 use crate::error::Error;
 use crate::node::context::CoreContext;
+use crate::node::wait::Wait;
 
 /// A call waits this long plus two election timeouts for a leader, as in etcd.
 const LEADER_MAX: Duration = Duration::from_secs(5);
@@ -79,6 +80,7 @@ impl<E: Env> Leader<E> {
             // The response is valid even if no leader can be reached.
             let _ = self.context.leader_revision::<E>().await;
         }
+        let _waiting = Wait::CatchUp.begin();
         self.context.wait_settled(revision).await;
     }
 
@@ -100,6 +102,7 @@ impl<E: Env> Leader<E> {
             }
             let leader = status.leader();
             if leader != 0 && leader != self.context.member {
+                let _waiting = Wait::Leader.begin();
                 match select(pin!(call.send(leader)), pin!(self.given_up(leader))).await {
                     // The target is no longer, or not yet, the leader.
                     Either::Left((Some(Err(failure)), _)) if is_unled(&failure) => {}
@@ -114,6 +117,7 @@ impl<E: Env> Leader<E> {
                     Either::Right((error, _)) => return Err(error.into()),
                 }
             }
+            let _waiting = Wait::Election.begin();
             let again = pin!(E::sleep(interval));
             interval = LOOK_AGAIN_MAX.min(2 * interval);
             if let Either::Right(_) = select(again, late.as_mut()).await {

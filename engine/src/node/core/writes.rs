@@ -24,6 +24,7 @@ use crate::node::request::{
 use crate::node::route::shard_of;
 use crate::node::shards::Shards;
 use crate::node::txn::program;
+use crate::node::wait::Wait;
 
 /// Runs the puts, deletes and transactions of a core's clients.
 pub struct Writes<E: Env> {
@@ -74,6 +75,7 @@ impl<E: Env> Writes<E> {
     pub async fn put(&self, request: &PutRequest) -> Result<PutReply, Error> {
         self.check_put(request).await?;
         let shard = shard_of(&request.key, self.context.shards);
+        let _waiting = Wait::Commit.begin();
         self.shards.ask(shard, request.clone()).await
     }
 
@@ -147,7 +149,10 @@ impl<E: Env> Writes<E> {
         loop {
             let shards = self.shards.clone();
             let changed = match cost.needs_permit() {
-                false => run(shards, request, ReadCost::TURN).await?,
+                false => {
+                    let _waiting = Wait::Commit.begin();
+                    run(shards, request, ReadCost::TURN).await?
+                }
                 true => {
                     let request_bytes = bytes(&request);
                     let work = async move || run(shards, request, cost).await;

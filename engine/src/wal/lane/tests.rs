@@ -146,13 +146,14 @@ fn queued_frames_share_one_write() {
             lane.flush().await.unwrap();
             (lane.stats(), stages.borrow().clone())
         };
-        let (stats, stages) = during(&lane, ended).await;
+        let (stats, mut stages) = during(&lane, ended).await;
+        stages.dedup();
         assert_eq!((stats.writes, stats.rounds, stats.frames), (1, 1, 50));
         // Three frames per sector.
         let bytes = (50u64.div_ceil(3) * 512).next_multiple_of(4096);
         assert_eq!(stats.bytes, bytes);
         let ends = Stage::RoundEnds { bytes, frames: 50 };
-        assert_eq!(stages, [Stage::RoundBegins, ends]);
+        assert_eq!(stages, [Stage::RoundBegins, Stage::Written, ends]);
     });
 }
 

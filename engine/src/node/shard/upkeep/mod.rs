@@ -16,7 +16,7 @@ use crate::error::{Class, Error};
 use crate::limits::STEP_KEYS;
 use crate::mvcc::PageSlot;
 use crate::mvcc::pages::PageError;
-use crate::node::counts;
+use crate::node::counts::{self, Sample};
 use crate::node::shard::Shard;
 use crate::node::space::Sizes;
 use crate::node::task::yield_now;
@@ -138,17 +138,24 @@ impl<E: Env> Shard<E> {
     }
 
     fn sweep_step(&self) {
+        let (counts, clock) = (&self.context.counts, &*self.context.clock);
+        let step_ns = clock.now_ns();
+        let sweep_ns = self.upkeep.sweep_began_ns.get().unwrap_or(step_ns);
         let mut dropped: Vec<PageSlot> = Vec::new();
         let done = {
             let mut store = self.store.borrow_mut();
             let before = store.index.stats().versions;
             let done = store.index.compact_step(STEP_KEYS, &mut dropped);
+            counts.time(Sample::IndexSweepStep, clock, step_ns);
             let gone = before.saturating_sub(store.index.stats().versions);
-            counts::add(&self.context.counts.compacted, gone);
+            counts::add(&counts.compacted, gone);
             dropped.iter().for_each(|slot| store.pages.dead(slot));
             done
         };
+        counts.time(Sample::SweepStep, clock, step_ns);
+        self.upkeep.sweep_began_ns.set((!done).then_some(sweep_ns));
         if done {
+            counts.time(Sample::Sweep, clock, sweep_ns);
             self.upkeep.sweep_wanted.set(false);
             self.upkeep.rewrite_wanted.set(true);
             for waiter in self.upkeep.compact_waiters.borrow_mut().drain(..) {

@@ -10,6 +10,7 @@ use crate::format::page::{PAGE_CAPACITY_BYTES, Record, record_bytes};
 use crate::limits::STEP_KEYS;
 use crate::mvcc::pages::{PageError, Source};
 use crate::mvcc::{Key, PageSlot, Unsealed, Value, Version};
+use crate::node::counts::Sample;
 use crate::node::shard::Shard;
 use crate::node::space::check_room_for_pages;
 use crate::node::store::Store;
@@ -108,7 +109,7 @@ impl<E: Env> Shard<E> {
         if taken.is_empty() {
             return Ok(false);
         }
-        self.context.counts.sealed(took_ns);
+        self.context.counts.sample(Sample::Seal, took_ns);
         self.record_space_check(true);
         for (places, slots) in taken.chunks(STEP_KEYS).zip(slots.chunks(STEP_KEYS)) {
             self.relocate(places, slots);

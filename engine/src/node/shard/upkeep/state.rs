@@ -45,6 +45,8 @@ pub struct Upkeep {
     /// Open dumps. Sweeping is suspended while there are any.
     pub(crate) dumps: Dumps,
     pub(crate) sweep_wanted: Cell<bool>,
+    /// When the running sweep took its first step.
+    pub(crate) sweep_began_ns: Cell<Option<u64>>,
     pub(crate) rewrite_wanted: Cell<bool>,
     /// Backpressure is active and has been published to the order.
     pub(crate) behind: Cell<bool>,
