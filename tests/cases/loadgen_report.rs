@@ -2,7 +2,7 @@
 //! desktop widths. An injected script checks the layout; screenshots are kept for inspection.
 #![allow(clippy::unwrap_used)]
 
-mod browser;
+pub mod browser;
 mod sample;
 
 use std::process::Command;

@@ -34,6 +34,7 @@ mod locking;
 mod malformed;
 mod manual;
 mod members;
+mod monitoring;
 mod pages;
 mod quota;
 mod range_stream;

@@ -61,7 +61,7 @@ impl Browser {
                 "--disable-background-networking",
                 "--disable-component-update",
             ])
-            .arg("--host-resolver-rules=MAP * ~NOTFOUND")
+            .arg("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")
             .arg(format!(
                 "--user-data-dir={}",
                 home.join("profile").display()
@@ -69,6 +69,14 @@ impl Browser {
             .env("HOME", home)
             .stdin(Stdio::null());
         command
+    }
+
+    /// The document that the browser makes of `url`.
+    pub fn open(&self, url: &str) -> String {
+        let home = tempfile::tempdir().unwrap();
+        let mut command = self.command(home.path());
+        command.args(["--no-proxy-server", "--dump-dom", url]);
+        String::from_utf8(command.output().unwrap().stdout).unwrap()
     }
 
     fn write(&self, name: &str, html: &str) -> PathBuf {

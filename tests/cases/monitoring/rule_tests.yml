@@ -1,0 +1,130 @@
+# For `promtool test rules`: the alerts at their real durations. The instance `ill` has a fault, and
+# `well` comes close to it.
+rule_files: [../../../tuning/monitoring/alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - series: 'stoa_damaged_pages{job="stoa", instance="ill"}'
+        values: 1x10
+      - series: 'stoa_damaged_pages{job="stoa", instance="well"}'
+        values: 0x7 1x2
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="StoaDamagedPages", instance="ill"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - series: 'stoa_damaged_pages_found_total{job="stoa", instance="ill"}'
+        values: _x60 1x10
+      - series: 'stoa_damaged_pages_found_total{job="stoa", instance="well"}'
+        values: 0 1x70
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 70m
+        exp_samples: [{labels: '{alertname="StoaDamageFound", instance="ill"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - series: 'stoa_backup_last_success_timestamp_seconds{job="stoa-backup", instance="ill"}'
+        values: 60x200
+      - series: 'stoa_backup_last_success_timestamp_seconds{job="stoa-backup", instance="well"}'
+        values: 3600x200
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 200m
+        exp_samples: [{labels: '{alertname="StoaBackupTooOld", instance="ill"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - series: 'stoa_backup_archived_timestamp_seconds{job="stoa-backup", instance="ill"}'
+        values: 60x20
+      - series: 'stoa_backup_archived_timestamp_seconds{job="stoa-backup", instance="well"}'
+        values: 0+60x15 900x4
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{labels: '{alertname="StoaBackupLags", instance="ill"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - series: 'up{job="stoa-backup", instance="ill"}'
+        values: 0x10
+      - series: 'up{job="stoa-backup", instance="well"}'
+        values: 1x7 0x2
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="StoaBackupDown", instance="ill"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - series: 'up{job="stoa", instance="ill"}'
+        values: 0x10
+      - series: 'up{job="stoa", instance="well"}'
+        values: 1x8 0x1
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="StoaMemberDown", instance="ill"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - series: 'stoa_core_answers_given_up_total{job="stoa", instance="ill"}'
+        values: 0x8 1x1
+      - series: 'stoa_core_answers_given_up_total{job="stoa", instance="well"}'
+        values: 0 1x9
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="StoaResponsesDropped", instance="ill"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - series: 'etcd_server_leader_changes_seen_total{job="stoa", instance="ill"}'
+        values: 1x5 2+1x4
+      - series: 'etcd_server_leader_changes_seen_total{job="stoa", instance="well"}'
+        values: 1x7 2+1x2
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="StoaFrequentElections", instance="ill"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="stoa", instance="ill", le="0.128"}'
+        values: 0+980x10
+      - series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="stoa", instance="well", le="0.128"}'
+        values: 0+995x10
+      - series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="stoa", instance="ill", le="0.256"}'
+        values: 0+1000x10
+      - series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="stoa", instance="well", le="0.256"}'
+        values: 0+1000x10
+      - series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="stoa", instance="ill", le="+Inf"}'
+        values: 0+1000x10
+      - series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="stoa", instance="well", le="+Inf"}'
+        values: 0+1000x10
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="StoaSlowDisk", instance="ill"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - series: 'stoa_log_committed_entries{job="stoa", instance="ill"}'
+        values: 0+1000x10
+      - series: 'stoa_log_committed_entries{job="stoa", instance="well"}'
+        values: 0+1000x10
+      - series: 'stoa_peer_lag_entries{job="stoa", instance="ill", To="a"}'
+        values: 0+900x10
+      - series: 'stoa_peer_lag_entries{job="stoa", instance="well", To="a"}'
+        values: 2000x10
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="StoaFollowerLags", instance="ill"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - series: 'grpc_server_handled_total{job="stoa", instance="ill", grpc_type="unary", grpc_code="OK"}'
+        values: 0+94x10
+      - series: 'grpc_server_handled_total{job="stoa", instance="well", grpc_type="unary", grpc_code="OK"}'
+        values: 0+96x10
+      - series: 'grpc_server_handled_total{job="stoa", instance="ill", grpc_type="unary", grpc_code="Unavailable"}'
+        values: 0+6x10
+      - series: 'grpc_server_handled_total{job="stoa", instance="well", grpc_type="unary", grpc_code="Unavailable"}'
+        values: 0+4x10
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="StoaRequestsFail", instance="ill"}', value: 1}]
