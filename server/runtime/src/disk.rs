@@ -20,7 +20,7 @@ use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use engine::env::{Disk, OpenMode};
+use engine::env::{Disk, OpenMode, none_if_missing};
 use rustix::fs::{Mode, OFlags};
 
 use self::descriptor::Descriptor;
@@ -56,6 +56,9 @@ pub struct DirectDisk {
     chooser: Option<Rc<RefCell<Chooser>>>,
     /// Cap on the free space reported for a memory-backed file system.
     memory_bytes_max: u64,
+    /// Maximum size of one write to a file that is synced later.
+    background_write_bytes: usize,
+    copies_on_write: bool,
 }
 
 impl DirectDisk {
@@ -91,6 +94,8 @@ impl DirectDisk {
             mount: None,
             chooser: None,
             memory_bytes_max: u64::MAX,
+            background_write_bytes: BACKGROUND_WRITE_BYTES,
+            copies_on_write: false,
         })
     }
 
@@ -106,6 +111,21 @@ impl DirectDisk {
     #[must_use]
     pub fn with_memory_limit(mut self, bytes: u64) -> Self {
         self.memory_bytes_max = bytes;
+        self
+    }
+
+    /// Does not split writes, for a process with no WAL write that they could delay.
+    #[must_use]
+    pub fn with_large_writes(mut self) -> Self {
+        self.background_write_bytes = OPERATION_BYTES;
+        self
+    }
+
+    /// Replaces a symbolic link by a copy of its file before that is opened for writing. Handles
+    /// that are open already keep reading the original.
+    #[must_use]
+    pub fn with_copy_on_write(mut self) -> Self {
+        self.copies_on_write = true;
         self
     }
 
@@ -193,6 +213,15 @@ fn open(place: &Path, mode: OpenMode) -> io::Result<OwnedFd> {
     }
 }
 
+fn copy_if_link(place: &Path) -> io::Result<()> {
+    if !none_if_missing(place.symlink_metadata())?.is_some_and(|it| it.is_symlink()) {
+        return Ok(());
+    }
+    let copy = place.with_added_extension("copy");
+    io::copy(&mut fs::File::open(place)?, &mut fs::File::create(&copy)?)?;
+    fs::rename(copy, place)
+}
+
 /// Adds the path and any operator hint to an error message.
 fn named(path: &str, error: &io::Error) -> io::Error {
     let advice = errno::advice(error);
@@ -211,12 +240,20 @@ impl Disk for DirectDisk {
         let path: Rc<str> = path.into();
         let write_bytes = match mode.durable_writes {
             true => OPERATION_BYTES,
-            false => BACKGROUND_WRITE_BYTES,
+            false => self.background_write_bytes,
         };
         let chooser = self.chooser.clone().filter(|_| mode.durable_writes);
         mode.durable_writes &= chooser.is_none();
+        let copies = self.copies_on_write && mode.write;
+        let open = move || {
+            let place = found(&place)?;
+            if copies {
+                copy_if_link(place)?;
+            }
+            open(place, mode)
+        };
         async move {
-            let opened = blocking(path.to_string(), move || open(found(&place)?, mode)).await?;
+            let opened = blocking(path.to_string(), open).await?;
             let fd = Descriptor::new(opened, &path, chooser.is_some()).await?;
             Ok(DirectFile::new(fd, path, chooser, write_bytes))
         }

@@ -13,8 +13,8 @@ use engine::group::types::Peer;
 use engine::level::LEVEL;
 use engine::node::core::dump::{Dump, NodeSnapshot};
 use engine::node::options::About;
+use ring::digest::{Context, SHA256};
 use runtime::NodeEnv;
-use sha2::{Digest, Sha256};
 
 use super::bbolt::{TreeSize, Writer};
 use super::{accounts, etcd};
@@ -44,7 +44,7 @@ pub async fn run<F: From<Error>>(
     let mut writer = Writer::new(&trees);
     let mut out = Out {
         left: writer.file_bytes(),
-        hash: Sha256::new(),
+        hash: Context::new(&SHA256),
     };
     dump.rewind(true).await?;
     writer.begin(etcd::KEY, etcd::REVISION_MAX);
@@ -67,12 +67,12 @@ pub async fn run<F: From<Error>>(
     let written = writer.finish();
     written.map_err(|what| F::from(Error::Internal(what.to_owned())))?;
     out.drain(&mut writer, 0, &mut send).await?;
-    send(out.hash.finalize().to_vec(), 0).await
+    send(out.hash.finish().as_ref().to_vec(), 0).await
 }
 
 struct Out {
     left: u64,
-    hash: Sha256,
+    hash: Context,
 }
 
 impl Out {

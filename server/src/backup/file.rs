@@ -4,11 +4,14 @@
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
+use std::sync::{LazyLock, OnceLock};
+use std::thread;
 
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use sha2::{Digest, Sha256};
+use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
+use ring::digest::{Context, Digest, SHA256};
 
 use super::bbolt::{BoltError, Bucket, Cursor, Database, Pair};
+use super::etcd;
 use crate::fatal::Exit;
 
 const HASH_BYTES: u64 = 32;
@@ -16,9 +19,19 @@ const HASH_BYTES: u64 = 32;
 /// The database size is a multiple of this, so the remainder reveals a trailing hash, as in etcd.
 const SECTOR_BYTES: u64 = 512;
 
+/// Takes the key and the value of a record in the bucket `key`.
+pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), Exit>;
+
+/// Visits further records, each time it is called.
+type Records = Box<dyn Fn(Visit<'_>) -> Result<(), Exit> + Send + Sync>;
+
 pub struct SnapshotFile {
     path: PathBuf,
     database: Database<File>,
+    /// The file and the offset of its hash, if that is to be checked.
+    hashed: Option<(File, u64)>,
+    verdict: OnceLock<Result<(), String>>,
+    later: Option<Records>,
 }
 
 type Hash = [u8; HASH_BYTES as usize];
@@ -27,6 +40,12 @@ impl SnapshotFile {
     /// Opens the file. Unless `skip_hash` is set, verifies the hash and, with `need_hash`, rejects
     /// a file that has none.
     pub fn open(path: &Path, skip_hash: bool, need_hash: bool) -> Result<Self, Exit> {
+        let file = Self::open_unverified(path, skip_hash, need_hash)?;
+        file.verify().map(|()| file)
+    }
+
+    /// Like [`SnapshotFile::open`], but leaves the hash to [`SnapshotFile::verify`].
+    pub fn open_unverified(path: &Path, skip_hash: bool, need_hash: bool) -> Result<Self, Exit> {
         let bad = |what: String| Exit::BadSnapshot(format!("{}: {what}", path.display()));
         let file = File::open(path).map_err(|error| bad(error.to_string()))?;
         let about = file.metadata().map_err(|error| bad(error.to_string()))?;
@@ -38,20 +57,64 @@ impl SnapshotFile {
         if has_hash {
             len -= HASH_BYTES;
         }
-        if !skip_hash {
-            match has_hash {
-                true => check_hash(&file, len).map_err(bad)?,
-                false if need_hash => {
-                    let what = "no integrity hash: the file is truncated or was not made by \
-                                `snapshot save`; use --skip-hash-check for a copied database";
-                    return Err(bad(what.to_owned()));
-                }
-                false => {}
-            }
+        if need_hash && !has_hash && !skip_hash {
+            let what = "no integrity hash: the file is truncated or was not made by \
+                        `snapshot save`; use --skip-hash-check for a copied database";
+            return Err(bad(what.to_owned()));
         }
-        let database = Database::open(file, len).map_err(|error| bad(error.to_string()))?;
-        let path = path.to_owned();
-        Ok(Self { path, database })
+        let shared = file.try_clone().map_err(|error| bad(error.to_string()))?;
+        let hashed = (has_hash && !skip_hash).then_some((shared, len));
+        let database = Database::open(file, len).map_err(|error| {
+            let mismatch = check_hash(hashed.as_ref()).err();
+            bad(mismatch.unwrap_or_else(|| error.to_string()))
+        })?;
+        Ok(Self {
+            path: path.to_owned(),
+            database,
+            hashed,
+            verdict: OnceLock::new(),
+            later: None,
+        })
+    }
+
+    /// Checks the hash once, or waits for the thread that does.
+    pub fn verify(&self) -> Result<(), Exit> {
+        let verdict = self
+            .verdict
+            .get_or_init(|| check_hash(self.hashed.as_ref()));
+        verdict.clone().map_err(|what| self.bad(&what))
+    }
+
+    /// Runs `work` while another thread checks the hash. A mismatch overrides its error.
+    pub fn verify_during<T>(&self, work: impl FnOnce() -> Result<T, Exit>) -> Result<T, Exit> {
+        thread::scope(|scope| {
+            // Without a thread, the check runs afterwards.
+            let _ = thread::Builder::new().spawn_scoped(scope, || self.verify());
+            let done = work();
+            self.verify().and(done)
+        })
+    }
+
+    /// Makes [`SnapshotFile::records`] go on with those of `later` revisions.
+    #[must_use]
+    pub fn followed_by(self, later: Records) -> Self {
+        let later = Some(later);
+        Self { later, ..self }
+    }
+
+    /// Visits all versions of all keys, in revision order.
+    pub fn records(&self, visit: Visit<'_>) -> Result<(), Exit> {
+        let Some(mut pairs) = self.bucket(etcd::KEY)? else {
+            return Err(self.bad(&"not an etcd database: no bucket `key`"));
+        };
+        while let Some((key, value)) = pairs.next()? {
+            visit(key, value)?;
+        }
+        self.later.as_ref().map_or(Ok(()), |later| later(visit))
+    }
+
+    pub fn bad_record(&self, key: &[u8]) -> Exit {
+        self.bad(&format!("invalid key-value record {}", key.escape_ascii()))
     }
 
     pub fn bytes(&self) -> u64 {
@@ -110,28 +173,32 @@ impl Pairs<'_> {
 const HASH_STEP: usize = 1 << 20;
 
 /// Verifies the first `len` bytes against the hash that follows them.
-fn check_hash(mut file: &File, len: u64) -> Result<(), String> {
+fn check_hash(hashed: Option<&(File, u64)>) -> Result<(), String> {
+    let Some((mut file, len)) = hashed.map(|(file, len)| (file, *len)) else {
+        return Ok(());
+    };
     let found = hash(file, len).map_err(|error| error.to_string())?;
     let mut expected = Hash::default();
     let read = file.read_exact(&mut expected);
     read.map_err(|error| error.to_string())?;
-    if found == expected {
+    if found.as_ref() == expected {
         return Ok(());
     }
     Err("SHA-256 mismatch: the file is damaged".to_owned())
 }
 
 /// Hashes the first `len` bytes and leaves the file position after them.
-fn hash(file: &File, len: u64) -> io::Result<Hash> {
+fn hash(file: &File, len: u64) -> io::Result<Digest> {
     let progress = Progress::new("checking", len);
-    let mut hash = Sha256::new();
+    // ring has vector code for processors without SHA instructions, and `sha2` has not.
+    let mut hash = Context::new(&SHA256);
     let read = progress.0.wrap_read(file.take(len));
     let mut read = BufReader::with_capacity(HASH_STEP, read);
     while !read.fill_buf()?.is_empty() {
         hash.update(read.buffer());
         read.consume(read.buffer().len());
     }
-    Ok(hash.finalize().into())
+    Ok(hash.finish())
 }
 
 /// A progress bar that counts bytes. Hidden unless stderr is a terminal.
@@ -139,14 +206,21 @@ pub struct Progress(ProgressBar);
 
 impl Progress {
     pub fn new(what: &'static str, bytes: u64) -> Self {
-        let target = ProgressDrawTarget::stderr_with_hz(10);
-        let bar = ProgressBar::with_draw_target(Some(bytes), target);
+        static BARS: LazyLock<MultiProgress> = LazyLock::new(|| {
+            MultiProgress::with_draw_target(ProgressDrawTarget::stderr_with_hz(10))
+        });
+        let bar = BARS.add(ProgressBar::new(bytes));
         let form = "{msg:9} [{bar:40}] {bytes}/{total_bytes} {bytes_per_sec} {eta}";
         if let Ok(style) = ProgressStyle::with_template(form) {
             bar.set_style(style.progress_chars("=> "));
         }
         bar.set_message(what);
         Self(bar)
+    }
+
+    pub fn set(&self, bytes: u64, of: u64) {
+        self.0.set_length(of);
+        self.0.set_position(bytes);
     }
 
     pub fn add(&self, bytes: usize) {

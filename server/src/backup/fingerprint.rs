@@ -10,7 +10,7 @@ use engine::auth::Accounts;
 use engine::format::kv_wire::KvFields;
 use engine::group::types::Members;
 use engine::node::startup::restore::RestoreEnd;
-use sha2::{Digest, Sha256};
+use ring::digest::{Context, SHA256};
 
 use super::file::{Progress, SnapshotFile};
 use super::{accounts, etcd};
@@ -87,8 +87,7 @@ fn hash_keys(file: &SnapshotFile, compacted: i64) -> Result<u64, Exit> {
     hash.add(compacted.max(0).to_le_bytes());
     let mut live = BTreeMap::new();
     let progress = Progress::new("hashing", file.bytes());
-    let mut pairs = file.bucket(etcd::KEY)?;
-    while let Some((key, value)) = pairs.as_mut().map_or(Ok(None), |pairs| pairs.next())? {
+    file.records(&mut |key, value| {
         progress.add(key.len() + value.len());
         match (etcd::read_revision(key), KvFields::read(value)) {
             (Some((revision, is_delete)), Some(fields)) if revision.main <= compacted => {
@@ -103,7 +102,8 @@ fn hash_keys(file: &SnapshotFile, compacted: i64) -> Result<u64, Exit> {
             }
             _ => drop(hash.add(key).add(value)),
         }
-    }
+        Ok(())
+    })?;
     for record in live.into_values() {
         hash.add(record.to_le_bytes());
     }
@@ -128,17 +128,22 @@ fn hash_accounts(mut all: Accounts) -> u64 {
 }
 
 /// SHA-256 over length-prefixed fields.
-#[derive(Default)]
-struct Hasher(Sha256);
+struct Hasher(Context);
+
+impl Default for Hasher {
+    fn default() -> Self {
+        Self(Context::new(&SHA256))
+    }
+}
 
 impl Hasher {
     fn add(&mut self, field: impl AsRef<[u8]>) -> &mut Self {
-        self.0.update((field.as_ref().len() as u64).to_le_bytes());
-        self.0.update(field);
+        self.0.update(&(field.as_ref().len() as u64).to_le_bytes());
+        self.0.update(field.as_ref());
         self
     }
 
     fn finish(&mut self) -> u64 {
-        (&self.0.finalize_reset()[..]).get_u64_le()
+        std::mem::take(self).0.finish().as_ref().get_u64_le()
     }
 }

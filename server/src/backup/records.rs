@@ -3,9 +3,10 @@
 
 use std::fs;
 use std::path::Path;
+use std::thread;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, Bytes, BytesMut};
 use engine::auth::Accounts;
 use engine::format::kv_wire::KvFields;
 use engine::format::superblock::Superblock;
@@ -16,6 +17,7 @@ use engine::node::startup::BootError;
 use engine::node::startup::restore::{Restore, RestoreEnd, RestorePut, RestoreRecord};
 use prost::Message;
 use proto::etcdserverpb::AlarmMember;
+use runtime::background::spawn_error;
 use runtime::disk::DirectDisk;
 use runtime::local::Executor;
 
@@ -24,6 +26,15 @@ use super::{accounts, etcd};
 use crate::config::{CLUSTER_SHARDS, version};
 use crate::fatal::{Exit, boot};
 use crate::store_dir;
+
+/// Records pass from the reading thread to the writing one in batches of this size.
+const BATCH_BYTES: usize = 1 << 20;
+
+/// Batches that are read while pages are written.
+const BATCHES_AHEAD: usize = 16;
+
+/// Records, and the highest revision so far.
+type Batch = Result<(Vec<RestoreRecord>, i64), Exit>;
 
 /// The new directory's initial state, apart from the records.
 pub struct Start {
@@ -76,14 +87,19 @@ pub fn write(
     } = start;
     let failed = |error: std::io::Error| Exit::of_io(&dir.display().to_string(), &error);
     let executor = Executor::new(Duration::ZERO).map_err(failed)?;
-    executor.block_on(async {
+    let (out, batches) = flume::bounded(BATCHES_AHEAD);
+    let build = async {
+        // Dropped with this future, which ends the reading thread.
+        let batches = batches;
         let disk = DirectDisk::open_with(dir, store_dir::wal_mount(wal))
             .await
             .map_err(failed)?;
-        let restore = Restore::create(disk, superblock).await;
+        let restore = Restore::create(disk.with_large_writes(), superblock).await;
         let restore = restore.map_err(|error| boot_exit(file, &error))?;
         let mut restore = restore.with_members(members);
-        let latest = fill(file, &mut restore).await?;
+        let latest = fill(file, &batches, &mut restore).await?;
+        // No node may open what came from a damaged file.
+        file.verify()?;
         // As in etcd: compaction may have removed every record of the latest revisions.
         end.revision = latest.max(end.compacted).max(1);
         if bump_revision > 0 {
@@ -92,27 +108,50 @@ pub fn write(
         }
         let ended = restore.finish(&end).await;
         ended.map_err(|error| boot_exit(file, &error))
+    };
+    thread::scope(|scope| {
+        let reading = thread::Builder::new().spawn_scoped(scope, move || read(file, &out));
+        reading.map_err(|error| Exit::ExecutorsFailed(spawn_error(error).to_string()))?;
+        executor.block_on(build)
     })?;
     sync_name(dir).map_err(failed)?;
     Ok(end)
 }
 
-/// Copies all records and returns the highest revision.
-async fn fill(file: &SnapshotFile, restore: &mut Restore<DirectDisk>) -> Result<i64, Exit> {
-    let Some(mut pairs) = file.bucket(etcd::KEY)? else {
-        return Err(file.bad(&"not an etcd database: no bucket `key`"));
-    };
+/// Sends all records to `out`, and then `None`.
+fn read(file: &SnapshotFile, out: &flume::Sender<Option<Batch>>) {
     let progress = Progress::new("restoring", file.bytes());
-    let mut latest = 0;
-    while let Some((key, value)) = pairs.next()? {
-        progress.add(key.len() + value.len());
-        let record = record(key, value);
-        let Some((revision, record)) = record else {
-            let what = format!("invalid key-value record {}", key.escape_ascii());
-            return Err(file.bad(&what));
-        };
+    let (mut batch, mut bytes, mut latest) = (Vec::new(), BytesMut::new(), 0);
+    let read = file.records(&mut |key, value| {
+        if bytes.capacity() < value.len() {
+            bytes = BytesMut::with_capacity(BATCH_BYTES.max(value.len()));
+            progress.add(bytes.capacity());
+            let sent = out.send(Some(Ok((std::mem::take(&mut batch), latest))));
+            sent.map_err(|_| file.bad(&"the restore has ended"))?;
+        }
+        bytes.extend_from_slice(value);
+        let record = record(key, &bytes.split().freeze());
+        let (revision, record) = record.ok_or_else(|| file.bad_record(key))?;
         latest = revision;
-        if let Some(record) = record {
+        batch.extend(record);
+        Ok(())
+    });
+    // If the receiver is gone, it has an error of its own.
+    let _ = out.send(Some(read.map(|()| (batch, latest))));
+    let _ = out.send(None);
+}
+
+/// Copies all records and returns the highest revision.
+async fn fill(
+    file: &SnapshotFile,
+    batches: &flume::Receiver<Option<Batch>>,
+    restore: &mut Restore<DirectDisk>,
+) -> Result<i64, Exit> {
+    let mut latest = 0;
+    while let Some(batch) = batches.recv().expect("the reader does not panic") {
+        let (records, revision) = batch?;
+        latest = revision;
+        for record in records {
             let pushed = restore.push(record).await;
             pushed.map_err(|error| boot_exit(file, &error))?;
         }
@@ -122,7 +161,7 @@ async fn fill(file: &SnapshotFile, restore: &mut Restore<DirectDisk>) -> Result<
 
 /// Decodes an entry of the `key` bucket; `None` if malformed. etcdutl bumps the revision by writing
 /// a record without a key, which yields only its revision.
-fn record(key: &[u8], value: &[u8]) -> Option<(i64, Option<RestoreRecord>)> {
+fn record(key: &[u8], value: &Bytes) -> Option<(i64, Option<RestoreRecord>)> {
     let (revision, is_delete) = etcd::read_revision(key)?;
     let fields = KvFields::read(value)?;
     if fields.key.is_empty() {
@@ -135,11 +174,11 @@ fn record(key: &[u8], value: &[u8]) -> Option<(i64, Option<RestoreRecord>)> {
         create_revision: fields.create_revision,
         version: fields.version,
         lease: fields.lease,
-        value: Bytes::copy_from_slice(fields.value),
+        value: value.slice_ref(fields.value),
     });
     let record = RestoreRecord {
         revision,
-        key: Bytes::copy_from_slice(fields.key),
+        key: value.slice_ref(fields.key),
         put,
     };
     Some((revision.main, Some(record)))

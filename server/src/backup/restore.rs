@@ -76,53 +76,97 @@ fn go_bool(text: &str) -> Result<bool, String> {
 /// An interrupted one leaves a marker that stops any node from opening the directory.
 /// `edit` may change the state that is restored beside the keys.
 pub fn run(args: &RestoreArgs, edit: impl FnOnce(&mut RestoreEnd)) -> Result<String, Exit> {
-    if (args.bump_revision > 0) != args.mark_compacted {
-        let what = "--bump-revision and --mark-compacted must be set together, so that watchers \
-                    cannot resume across the skipped revisions";
-        return Err(Exit::BadConfig(what.to_owned()));
+    // Wrong arguments are reported before a wrong file.
+    let target = Target::new(args)?;
+    let file = SnapshotFile::open_unverified(&args.file, args.skip_hash_check, true)?;
+    file.verify_during(|| target.fill(&file, edit))
+}
+
+/// Like [`run`], but reads `file` in place of the one that `args` name.
+pub fn run_from(
+    args: &RestoreArgs,
+    file: &SnapshotFile,
+    edit: impl FnOnce(&mut RestoreEnd),
+) -> Result<String, Exit> {
+    let target = Target::new(args)?;
+    file.verify_during(|| target.fill(file, edit))
+}
+
+/// The member to create.
+struct Target {
+    superblock: Superblock,
+    members: Members,
+    dir: TargetDir,
+    wal: Option<TargetDir>,
+    bump_revision: i64,
+}
+
+impl Target {
+    fn new(args: &RestoreArgs) -> Result<Self, Exit> {
+        if (args.bump_revision > 0) != args.mark_compacted {
+            let what = "--bump-revision and --mark-compacted must be set together, so that \
+                        watchers cannot resume across the skipped revisions";
+            return Err(Exit::BadConfig(what.to_owned()));
+        }
+        let (superblock, members) = superblock(args)?;
+        let dir = args.data_dir.clone();
+        let dir = TargetDir::new(dir.unwrap_or_else(|| format!("{}.stoa", args.name).into()))?;
+        let wal = args.wal_dir.clone().map(TargetDir::new).transpose()?;
+        Ok(Self {
+            superblock,
+            members,
+            dir,
+            wal,
+            bump_revision: args.bump_revision,
+        })
     }
-    let (mut superblock, members) = superblock(args)?;
-    let shards = superblock.shards;
-    let dir = args.data_dir.clone();
-    let dir = TargetDir::new(dir.unwrap_or_else(|| format!("{}.stoa", args.name).into()))?;
-    let wal = args.wal_dir.clone().map(TargetDir::new).transpose()?;
-    let file = SnapshotFile::open(&args.file, args.skip_hash_check, true)?;
-    let mut end = records::read_end(&file)?;
-    end.term = end.term.max(term::above_all_earlier());
-    edit(&mut end);
-    if members.peers.len() > 1 {
-        let fingerprint = Fingerprint::of(&file, &members, &end, |_| false)?;
-        superblock.cluster = fingerprint.cluster_id(superblock.cluster, args.bump_revision);
-    }
-    // Lock before creating or removing anything: another restore may have started here.
-    let _lock = dir.take()?;
-    let _wal_lock = wal.as_ref().map(TargetDir::take).transpose()?;
-    dir.mark()?;
-    let start = Start {
-        superblock,
-        members,
-        end,
-        bump_revision: args.bump_revision,
-    };
-    let wal_path = wal.as_ref().map(|wal| wal.path.as_path());
-    let written = records::write(&file, start, &dir.path, wal_path);
-    let written = written.and_then(|end| {
-        settle(&dir.path, wal_path)?;
-        etcd::create_layout(&dir.path, wal_path);
-        Ok(end)
-    });
-    match written {
-        Ok(end) => Ok(format!(
-            "{}: {shards} shards at revision {}, compacted at {}, with {} leases\n",
-            dir.path.display(),
-            end.revision,
-            end.compacted,
-            end.leases.len()
-        )),
-        Err(error) => {
-            dir.clear();
-            wal.inspect(TargetDir::clear);
-            Err(error)
+
+    fn fill(self, file: &SnapshotFile, edit: impl FnOnce(&mut RestoreEnd)) -> Result<String, Exit> {
+        let Self {
+            mut superblock,
+            members,
+            dir,
+            wal,
+            bump_revision,
+        } = self;
+        let shards = superblock.shards;
+        let mut end = records::read_end(file)?;
+        end.term = end.term.max(term::above_all_earlier());
+        edit(&mut end);
+        if members.peers.len() > 1 {
+            let fingerprint = Fingerprint::of(file, &members, &end, |_| false)?;
+            superblock.cluster = fingerprint.cluster_id(superblock.cluster, bump_revision);
+        }
+        // Lock before creating or removing anything: another restore may have started here.
+        let _lock = dir.take()?;
+        let _wal_lock = wal.as_ref().map(TargetDir::take).transpose()?;
+        dir.mark()?;
+        let start = Start {
+            superblock,
+            members,
+            end,
+            bump_revision,
+        };
+        let wal_path = wal.as_ref().map(|wal| wal.path.as_path());
+        let written = records::write(file, start, &dir.path, wal_path);
+        let written = written.and_then(|end| {
+            settle(&dir.path, wal_path)?;
+            etcd::create_layout(&dir.path, wal_path);
+            Ok(end)
+        });
+        match written {
+            Ok(end) => Ok(format!(
+                "{}: {shards} shards at revision {}, compacted at {}, with {} leases\n",
+                dir.path.display(),
+                end.revision,
+                end.compacted,
+                end.leases.len()
+            )),
+            Err(error) => {
+                dir.clear();
+                wal.inspect(TargetDir::clear);
+                Err(error)
+            }
         }
     }
 }

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::join;
+use futures::future::{join, join_all};
 
 use crate::auth::Accounts;
 use crate::env::Disk;
@@ -34,8 +34,14 @@ use crate::node::startup::{self, BootError};
 use crate::node::state::NodeState;
 use crate::wal::{self, Lane, LaneOptions};
 
-/// Maximum value bytes buffered before sealing, across all shards.
+/// Maximum bytes of records buffered before sealing, across all shards.
 const PENDING_BYTES: usize = 64 << 20;
+
+/// Bytes of records buffered for each shard. More would only keep the disk idle for longer.
+const SHARD_PENDING_BYTES: usize = 8 << 20;
+
+/// Shards that seal at the same time, so that one builds pages while others wait for the disk.
+const SEALS_MAX: usize = 8;
 
 /// Maximum records buffered per shard before sealing.
 const PENDING_RECORDS: usize = 16_384;
@@ -99,6 +105,7 @@ pub struct Restore<D: Disk> {
     disk: D,
     superblock: Superblock,
     shards: Vec<Part<D>>,
+    pending_bytes: usize,
     last: Revision,
     members: Members,
 }
@@ -135,6 +142,7 @@ impl<D: Disk> Restore<D> {
             disk,
             superblock,
             shards,
+            pending_bytes: 0,
             last: Revision::default(),
             members: Members::default(),
         })
@@ -160,9 +168,23 @@ impl<D: Disk> Restore<D> {
     pub async fn push(&mut self, record: RestoreRecord) -> Result<(), BootError> {
         check(&record, self.last)?;
         self.last = record.revision;
-        let share = PENDING_BYTES / self.shards.len();
+        let value_bytes = record.put.as_ref().map_or(0, |put| put.value.len());
+        self.pending_bytes += size_of::<RestoreRecord>() + record.key.len() + value_bytes;
         let shard = shard_of(&record.key, self.superblock.shards);
-        self.shards[usize::from(shard.0)].push(record, share).await
+        self.shards[usize::from(shard.0)].pending.push(record);
+        if self.pending_bytes >= PENDING_BYTES.min(SHARD_PENDING_BYTES * self.shards.len()) {
+            self.seal().await?;
+        }
+        Ok(())
+    }
+
+    async fn seal(&mut self) -> Result<(), BootError> {
+        self.pending_bytes = 0;
+        for parts in self.shards.chunks_mut(SEALS_MAX) {
+            let sealed = join_all(parts.iter_mut().map(Part::seal)).await;
+            sealed.into_iter().collect::<Result<(), _>>()?;
+        }
+        Ok(())
     }
 
     /// Completes the directory so that a node can open it.
@@ -193,10 +215,10 @@ impl<D: Disk> Restore<D> {
         };
         let (all, term) = (std::iter::repeat(covered), end.term.min(TERM_MAX));
         let lane = begin_log(&self.disk, &self.superblock, all, term).await?;
+        self.seal().await?;
         let mut images = Vec::new();
         for shard in 0..self.superblock.shards {
-            let part = &mut self.shards[usize::from(shard)];
-            part.seal().await?;
+            let part = &self.shards[usize::from(shard)];
             let head = IndexHead {
                 identity: self.superblock.identity(),
                 shard: ShardId(shard),
