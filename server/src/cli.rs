@@ -15,6 +15,11 @@ type Entry = (
 
 const SUBCOMMANDS: &[Entry] = &[
     (
+        backup::archive::cli::WORD,
+        backup::archive::cli::Cli::command,
+        backup::archive::cli::run,
+    ),
+    (
         backup::cli::WORD,
         backup::cli::Cli::command,
         backup::cli::run,

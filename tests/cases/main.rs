@@ -2,6 +2,7 @@
 //! and waiting tests overlap with busy ones. A test that is not quick names its tier in
 //! `#[ignore]`; see `tests/run`.
 
+mod backup;
 mod beside_etcd;
 mod bounds;
 mod burst;

@@ -50,6 +50,12 @@ fn backup_and_restore() {
 
 #[test]
 #[ignore = "tests/run compat"]
+fn continuous_backup() {
+    run("continuous_backup");
+}
+
+#[test]
+#[ignore = "tests/run compat"]
 fn nospace() {
     run("nospace");
 }

@@ -16,6 +16,7 @@ import sys
 import traceback
 from pathlib import Path
 
+import backups  # noqa: F401 (registers its scenario)
 import hosts
 import pages
 from scenarios import SCENARIOS

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Parser, Subcommand};
 
 use super::restore::{self, RestoreArgs};
+use super::save::{self, SaveArgs};
 use super::status::{self, Form};
 use crate::fatal::Exit;
 use crate::subcommand::{self, print};
@@ -16,7 +17,7 @@ pub const WORD: &str = "snapshot";
 #[command(
     name = "stoa snapshot",
     bin_name = "stoa snapshot",
-    about = "Inspect or restore a snapshot of etcd or Stoa"
+    about = "Save, inspect or restore a snapshot of etcd or Stoa"
 )]
 pub struct Cli {
     #[command(subcommand)]
@@ -25,6 +26,8 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Save a snapshot of a running cluster or of a stopped member.
+    Save(Box<SaveArgs>),
     /// Show a summary of a snapshot file.
     Status {
         /// Path to the snapshot file.
@@ -43,6 +46,7 @@ pub fn run(args: &[String]) -> Result<(), Exit> {
         return Ok(());
     };
     let text = match cli.command {
+        Command::Save(args) => save::run(*args)?,
         Command::Status { file, write_out } => status::run(&file, write_out)?,
         Command::Restore(args) => restore::run(&args, |_| ())?,
     };

@@ -1,7 +1,9 @@
 //! Snapshots in etcd's file format: export from a running node and restore into a new data
 //! directory. `api/maintenance` streams exports; `main` passes `stoa snapshot` to [`cli`].
+//! [`archive`] is `stoa backup`.
 
 pub(crate) mod accounts;
+pub mod archive;
 pub mod bbolt;
 pub mod cli;
 pub mod etcd;
@@ -16,6 +18,8 @@ pub(crate) mod records;
 pub mod relocate;
 pub(crate) mod restore;
 mod restored_alone;
+mod save;
 mod status;
+mod stopped;
 pub mod term;
 pub mod upgrade;

@@ -17,7 +17,7 @@ use crate::store_dir;
 use crate::whole_file::sync;
 
 /// The files and directories that a store can contain.
-const PARTS: [&str; 8] = [
+pub(super) const PARTS: [&str; 8] = [
     WAL_DIR,
     checkpoint::DIR,
     pages::DIR,

@@ -132,7 +132,7 @@ fn table(columns: &[(&str, &str)]) -> String {
 }
 
 /// A size as etcd's tools write it: powers of 1000, one decimal below 10.
-fn human(bytes: u64) -> String {
+pub fn human(bytes: u64) -> String {
     if bytes < 10 {
         return format!("{bytes} B");
     }

@@ -118,6 +118,24 @@ pub fn take(dir: &Path, patience: Duration) -> Result<DataDirLock, Exit> {
     Ok(lock)
 }
 
+/// Keeps nodes out of `dir` until the files are closed, without creating or writing anything.
+pub fn share(dir: &Path) -> Result<Vec<File>, Exit> {
+    let files = [dir.join(NAME), dir.join(KEPT)];
+    let files = files.iter().map(PathBuf::as_path).filter(|it| it.is_file());
+    let share = |path| {
+        let file = File::open(path).map_err(|error| unusable(dir, &error))?;
+        match file.try_lock_shared() {
+            Ok(()) => Ok(file),
+            Err(fs::TryLockError::Error(error)) => Err(unusable(dir, &error)),
+            Err(fs::TryLockError::WouldBlock) => Err(Exit::DataDirInUse {
+                dir: dir.to_owned(),
+                holder: holder(&file),
+            }),
+        }
+    };
+    [dir].into_iter().chain(files).map(share).collect()
+}
+
 /// Creates the file at `path` if necessary and locks it. Returns `None` if there is no space for
 /// it, since a node must be able to start on a full disk.
 fn take_file(dir: &Path, path: &Path, patience: Duration) -> Result<Option<File>, Exit> {

@@ -13,7 +13,7 @@ mod core;
 pub mod disk;
 pub mod grpc;
 pub mod node;
-mod page;
+pub mod page;
 pub mod peer;
 mod process;
 pub mod recent;

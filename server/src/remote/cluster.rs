@@ -24,7 +24,10 @@ const LONG_CALL_MAX: Duration = Duration::from_secs(1800);
 pub fn is_transient(status: &Status) -> bool {
     matches!(
         status.code,
-        Status::UNAVAILABLE | Status::DEADLINE_EXCEEDED | Status::CANCELLED | Status::UNAUTHENTICATED
+        Status::UNAVAILABLE
+            | Status::DEADLINE_EXCEEDED
+            | Status::CANCELLED
+            | Status::UNAUTHENTICATED
     ) || status.message == Error::TooManyRequests.to_string()
         || status.message == AuthError::OldRevision.to_string()
         // Older releases of etcd send these without their codes.
@@ -59,6 +62,11 @@ impl Remote {
     /// The ID of the cluster that answered first. Members of any other are refused.
     pub fn cluster_id(&self) -> Option<u64> {
         self.cluster_id.get()
+    }
+
+    /// How often a connection was attempted. While this stays the same, so does the server.
+    pub fn dials(&self) -> usize {
+        self.next.get()
     }
 
     /// The exit for a call that failed.

@@ -1,0 +1,208 @@
+//! `stoa backup restore`: finds the snapshot and the changes for a revision or a moment.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::Duration;
+
+use clap::{Args, value_parser};
+
+use super::directory::{Directory, Entry};
+use super::moment::Moment;
+use super::replay::{self, Replay};
+use super::report;
+use crate::backup::records;
+use crate::backup::restore::{self, RestoreArgs};
+use crate::fatal::Exit;
+
+/// A moment is refused if the cluster was last seen this long before, and has changed since.
+const UNSEEN_MAX: Duration = Duration::from_secs(3);
+
+/// For a lease that ended before the backup could ask for its TTL.
+const UNKNOWN_TTL_S: i64 = 60;
+
+/// What to restore.
+#[derive(Debug, Args)]
+pub struct Wanted {
+    /// Restore this revision [default: the latest]
+    #[arg(long, value_parser = value_parser!(i64).range(1..))]
+    revision: Option<i64>,
+    /// Restore this moment, such as 2030-01-31T14:05:00Z.
+    #[arg(long, value_parser = Moment::parse, conflicts_with = "revision")]
+    time: Option<Moment>,
+    /// The timeline to restore from, if several have the revision.
+    #[arg(long)]
+    timeline: Option<u32>,
+    /// Compact the history at this revision, or nowhere if 0 [default: as the cluster had]
+    #[arg(long, value_name = "REVISION", value_parser = value_parser!(i64).range(0..))]
+    #[arg(conflicts_with = "mark_compacted")]
+    compact_revision: Option<i64>,
+}
+
+/// Restores from the newest snapshot that serves, and returns a summary.
+pub fn restore(args: &RestoreArgs, wanted: &Wanted) -> Result<String, Exit> {
+    let (directory, _hold) = Directory::read_and_hold(&args.file)?;
+    let (timeline, revision) = wanted.find(&directory)?;
+    if wanted.compact_revision > Some(revision) {
+        let what = format!("--compact-revision is above the revision to restore, {revision}");
+        return Err(Exit::BadConfig(what));
+    }
+    let mut skipped = Vec::new();
+    let serves = |it: &&Entry| it.timeline == timeline && wanted.may_use(it);
+    for snapshot in directory.snapshots().rev().filter(serves) {
+        match wanted.restore_from(args, &directory, snapshot, revision) {
+            Ok(summary) => {
+                let notes = skipped.iter().map(|why| format!("skipped {why}\n"));
+                return Ok(notes.chain([summary]).collect());
+            }
+            Err(Exit::BadSnapshot(why)) => skipped.push(why),
+            Err(other) => return Err(other),
+        }
+    }
+    skipped.dedup();
+    Err(Exit::BadSnapshot(skipped.join("; ")))
+}
+
+impl Wanted {
+    fn may_use(&self, snapshot: &Entry) -> bool {
+        self.timeline.is_none_or(|it| it == snapshot.timeline)
+            && self.revision.is_none_or(|it| it >= snapshot.revision)
+            && self.time.is_none_or(|it| it >= snapshot.time)
+    }
+
+    /// The timeline and the revision.
+    fn find(&self, directory: &Directory) -> Result<(u32, i64), Exit> {
+        let usable = directory.snapshots().filter(|it| self.may_use(it));
+        let newest: BTreeMap<_, _> = usable.map(|it| (it.timeline, it)).collect();
+        let mut found = Vec::new();
+        for (timeline, snapshot) in newest.into_iter().rev() {
+            let mut replay = Replay::after(directory, snapshot);
+            match self.seek(&mut replay) {
+                // Damage that ended an earlier timeline does not stand in the way of a later one.
+                Err(Exit::BadSnapshot(_)) if !found.is_empty() => {}
+                Err(Exit::BadSnapshot(why)) => {
+                    return Err(Exit::BadSnapshot(format!(
+                        "{why}; the last before that is --timeline {timeline} --revision {}",
+                        replay.revision
+                    )));
+                }
+                revision => found.extend(revision?.map(|revision| (timeline, revision))),
+            }
+            if self.revision.is_none() {
+                break;
+            }
+        }
+        let what = match (&found[..], self.revision, self.time) {
+            ([only], ..) => return Ok(*only),
+            ([], Some(revision), _) => format!("revision {revision} is not in the backup"),
+            ([], _, Some(time)) => format!("{time} is not in the backup"),
+            ([], ..) => "there is no such timeline".to_owned(),
+            _ => "several timelines have this revision, so choose one with --timeline".to_owned(),
+        };
+        let windows = report::windows(directory)?;
+        let windows: Vec<_> = windows.iter().map(ToString::to_string).collect();
+        Err(Exit::BadConfig(format!("{what}; {}", windows.join("; "))))
+    }
+
+    /// The wanted revision, if `replay` reaches it.
+    fn seek(&self, replay: &mut Replay<'_>) -> Result<Option<i64>, Exit> {
+        let revision = match (self.revision, self.time) {
+            (None, None) => return replay.finish().map(|()| Some(replay.revision)),
+            (None, Some(time)) => revision_at(replay, time)?,
+            (revision, _) => revision,
+        };
+        while Some(replay.revision) < revision && replay.next()?.is_some() {}
+        Ok(revision.filter(|it| *it <= replay.revision))
+    }
+
+    fn restore_from(
+        &self,
+        args: &RestoreArgs,
+        directory: &Directory,
+        snapshot: &Entry,
+        revision: i64,
+    ) -> Result<String, Exit> {
+        let file = replay::open_at(directory, snapshot, revision)?;
+        let saved = records::read_end(&file)?;
+        if self.compact_revision.is_some_and(|it| it < saved.compacted) {
+            return Err(file.bad(&format!("it is compacted at {}", saved.compacted)));
+        }
+        let later = Later::read(Replay::after(directory, snapshot), revision, self.time)?;
+        let mut summary = restore::run_from(args, &file, |end| {
+            let compacted = self.compact_revision.unwrap_or(later.compacted);
+            if compacted > end.compacted.max(0) {
+                end.compacted = compacted;
+            }
+            let mut leases: BTreeMap<_, _> = end.leases.drain(..).collect();
+            for id in &later.leases {
+                let ttl = later.ttls.get(id).or(leases.get(id)).copied();
+                leases.insert(*id, ttl.unwrap_or(UNKNOWN_TTL_S));
+            }
+            end.leases.extend(leases);
+        })?;
+        let (timeline, name) = (snapshot.timeline, snapshot.name());
+        summary += &format!("restored revision {revision} of timeline {timeline}, from {name}\n");
+        if later.auth_revision > saved.accounts.revision {
+            summary += "warning: users and roles are that snapshot's, and had changed since\n";
+        }
+        Ok(summary)
+    }
+}
+
+/// The revision at which the cluster was last seen up to `time`. `None` if the timeline ends first.
+fn revision_at(replay: &mut Replay<'_>, time: Moment) -> Result<Option<i64>, Exit> {
+    let (mut seen, mut revision) = (replay.time, replay.revision);
+    while seen < time {
+        let Some(batch) = replay.next()? else {
+            return Ok(None);
+        };
+        if replay.time <= time {
+            (seen, revision) = (replay.time, revision.max(batch.revision));
+        } else if batch.revision <= revision || time.since(seen) <= UNSEEN_MAX {
+            break;
+        } else {
+            return Err(Exit::BadConfig(format!(
+                "the backup did not see the cluster between {seen} (revision {revision}) and {} \
+                 (revision {}); give one of these times, or a --revision",
+                replay.time, batch.revision
+            )));
+        }
+    }
+    Ok(Some(revision))
+}
+
+/// What changed after a snapshot, beside the keys.
+#[derive(Default)]
+struct Later {
+    compacted: i64,
+    auth_revision: u64,
+    /// The leases of the keys that were written since and still exist.
+    leases: BTreeSet<i64>,
+    ttls: BTreeMap<i64, i64>,
+}
+
+impl Later {
+    /// The last state that was seen up to `revision` and `time`.
+    fn read(mut replay: Replay<'_>, revision: i64, time: Option<Moment>) -> Result<Self, Exit> {
+        let (mut later, mut attached) = (Self::default(), HashMap::new());
+        while replay.revision <= revision {
+            let batch = match replay.next() {
+                Ok(Some(batch)) => batch,
+                Err(error) if replay.revision < revision => return Err(error),
+                _ => break,
+            };
+            if batch.revision <= revision && time.is_none_or(|time| replay.time <= time) {
+                later.compacted = later.compacted.max(batch.compacted);
+                later.auth_revision = batch.auth_revision;
+            }
+            let pairs = batch.events.iter().filter_map(|event| event.kv.as_ref());
+            for kv in pairs.take_while(|kv| kv.mod_revision <= revision) {
+                match kv.lease {
+                    0 => attached.remove(&kv.key[..]),
+                    lease => attached.insert(kv.key.to_vec(), lease),
+                };
+                later.ttls.extend(batch.leases.get_key_value(&kv.lease));
+            }
+        }
+        later.leases = attached.into_values().collect();
+        Ok(later)
+    }
+}

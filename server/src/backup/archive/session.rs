@@ -1,0 +1,268 @@
+//! Archives changes and takes the snapshots that are due, while the connection and the cluster's
+//! term last. After that the cluster may have other data, and `run` checks it again.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use client::Status;
+use futures::future::try_join_all;
+use futures::{FutureExt, try_join};
+use prost::Message;
+use proto::etcdserverpb as pb;
+
+use super::directory::{Directory, Entry};
+use super::metrics::Metrics;
+use super::moment::Moment;
+use super::segment::{Batch, Writer};
+use super::snapshot::{AuthState, Job, Taken};
+use crate::config::duration;
+use crate::fatal::Exit;
+use crate::remote::{Changes, Remote, within};
+use crate::rpc::method::Method;
+
+/// The least time between batches, and so the precision of a restore to a moment.
+const BATCH_TIME: Duration = Duration::from_millis(100);
+const BATCH_BYTES: usize = 4 << 20;
+
+/// The time between syncs, and between the batches of an idle cluster.
+const SYNC_TIME: Duration = Duration::from_secs(1);
+
+const LEASE_CALLS_MAX: usize = 64;
+
+/// Changes of users and roles cause at most this many further snapshots in an interval.
+const EARLY_SNAPSHOTS_MAX: u32 = 4;
+
+/// The arguments of `stoa backup run`.
+#[derive(Debug, clap::Args)]
+pub struct Settings {
+    /// The backup directory; created if it is missing.
+    pub dir: PathBuf,
+    /// Time between snapshots.
+    #[arg(long, env = "STOA_BACKUP_INTERVAL", value_name = "TIME")]
+    #[arg(default_value = "1h", value_parser = at_least_a_second)]
+    pub interval: Duration,
+    /// How far back a restore must be able to go.
+    #[arg(long, env = "STOA_BACKUP_RETENTION", value_name = "TIME")]
+    #[arg(default_value = "24h", value_parser = at_least_a_second)]
+    pub retention: Duration,
+    /// Serve /metrics on this address.
+    #[arg(long, env = "STOA_BACKUP_LISTEN_METRICS", value_name = "HOST:PORT")]
+    pub listen_metrics: Option<String>,
+    #[command(flatten)]
+    pub cluster: client::Options,
+}
+
+fn at_least_a_second(text: &str) -> Result<Duration, String> {
+    let time = Some(duration::parse(text)?).filter(|time| time.as_secs() > 0);
+    time.ok_or_else(|| "must be at least 1s".to_owned())
+}
+
+/// The end of a timeline, which the cluster is known to continue.
+pub struct Position {
+    /// The cluster, and [`Remote::dials`], before that was checked.
+    pub header: pb::ResponseHeader,
+    pub dials: usize,
+    /// The newest snapshot, and its users.
+    pub snapshot: Entry,
+    pub auth: AuthState,
+    /// The last revision in the backup.
+    pub revision: i64,
+}
+
+impl Position {
+    fn check_same(&self, now: &pb::ResponseHeader) -> Result<(), Status> {
+        let known = (self.header.cluster_id, self.header.raft_term);
+        match (now.cluster_id, now.raft_term) == known {
+            true => Ok(()),
+            false => Err(Status::unavailable("the cluster's leader has changed")),
+        }
+    }
+}
+
+enum NextSnapshot {
+    NotBefore(Instant),
+    Running(Job),
+    /// Waits for the changes to reach its revision.
+    Taken(Taken),
+}
+
+pub struct Session<'a> {
+    settings: &'a Settings,
+    metrics: &'a Metrics,
+    remote: Rc<Remote>,
+    at: Position,
+    segment: Writer,
+    /// The cluster's, as last seen.
+    compacted: i64,
+    auth: Option<AuthState>,
+    /// When a change of users may next cause a snapshot.
+    early_from: Instant,
+    /// The wait after the next failed snapshot.
+    retry_after: Duration,
+}
+
+impl<'a> Session<'a> {
+    pub fn new(
+        settings: &'a Settings,
+        metrics: &'a Metrics,
+        remote: Rc<Remote>,
+        at: Position,
+    ) -> Result<Self, Exit> {
+        let directory = Directory::read(&settings.dir)?;
+        Ok(Self {
+            segment: Writer::create(&directory, at.snapshot.timeline, at.revision)?,
+            settings,
+            metrics,
+            remote,
+            at,
+            compacted: 0,
+            auth: None,
+            early_from: Instant::now(),
+            retry_after: SYNC_TIME,
+        })
+    }
+
+    pub async fn run(mut self) -> Result<Infallible, Exit> {
+        let ended = self.follow().await;
+        // The first error is the one to report.
+        let _ = self.segment.sync();
+        ended
+    }
+
+    async fn follow(&mut self) -> Result<Infallible, Exit> {
+        let remote = self.remote.clone();
+        let lost = |status: Status| remote.exit(&status);
+        let changes = Changes::after(remote.clone(), self.at.revision);
+        let mut sync_at = Instant::now();
+        let mut next = NextSnapshot::NotBefore(sync_at);
+        // A revision that the cluster had and the backup lacks, with its time.
+        let (mut awaited, mut complete) = (None, Moment::default());
+        loop {
+            let mut batch = self.gather(&changes, sync_at).await.map_err(lost)?;
+            self.describe(&mut batch).await.map_err(lost)?;
+            self.segment.append(&batch)?;
+            let seen = (batch.revision, Moment(batch.time_ms));
+            for (revision, time) in awaited.take().into_iter().chain([seen]) {
+                match revision <= self.at.revision {
+                    true => complete = time,
+                    false => awaited = awaited.or(Some((revision, time))),
+                }
+            }
+            if Instant::now() >= sync_at {
+                self.segment.sync()?;
+                self.metrics.archived(self.at.revision, complete);
+                let auth = self.read_auth().await.map_err(lost)?;
+                // Users are mostly changed by several calls in a row.
+                let is_settled = std::mem::replace(&mut self.auth, auth) == auth;
+                let has_new_users = is_settled && auth.is_some_and(|it| it != self.at.auth);
+                next = self.advance(next, has_new_users)?;
+                sync_at = Instant::now() + SYNC_TIME;
+            }
+        }
+    }
+
+    /// Collects events, and waits for the first of them until `until`.
+    async fn gather(&mut self, changes: &Changes, mut until: Instant) -> Result<Batch, Status> {
+        let (began, mut batch, mut bytes) = (Instant::now(), Batch::default(), 0);
+        loop {
+            let left = until.saturating_duration_since(Instant::now());
+            let Ok(revisions) = within(left, changes.next().map(Ok)).await else {
+                return Ok(batch);
+            };
+            for revision in revisions? {
+                self.at.revision = revision.number;
+                let sizes = revision.events.iter().map(Message::encoded_len);
+                bytes += sizes.sum::<usize>();
+                batch.events.extend(revision.events);
+            }
+            until = began + BATCH_TIME;
+            if bytes >= BATCH_BYTES || Instant::now() >= until {
+                return Ok(batch);
+            }
+        }
+    }
+
+    /// Adds what a watch does not tell.
+    async fn describe(&mut self, batch: &mut Batch) -> Result<(), Status> {
+        let pairs = batch.events.iter().filter_map(|event| event.kv.as_ref());
+        let leases: BTreeSet<_> = pairs.map(|kv| kv.lease).filter(|id| *id != 0).collect();
+        let read_leases = async {
+            for ids in Vec::from_iter(leases).chunks(LEASE_CALLS_MAX) {
+                let ttls = try_join_all(ids.iter().map(|id| self.remote.granted_ttl(*id))).await?;
+                let known = ids.iter().zip(ttls).filter_map(|it| Some((*it.0, it.1?)));
+                batch.leases.extend(known);
+            }
+            Ok(())
+        };
+        self.compacted = try_join!(self.remote.compacted(self.compacted), read_leases)?.0;
+        // Last, so that it vouches for all the rest.
+        let header = self.remote.header().await?;
+        self.at.check_same(&header)?;
+        if self.remote.dials() != self.at.dials {
+            return Err(Status::unavailable("the connection was interrupted"));
+        }
+        if header.revision < self.at.revision {
+            return Err(Status::unavailable("the cluster's revision has fallen"));
+        }
+        batch.time_ms = Moment::now().0;
+        batch.revision = header.revision;
+        batch.compacted = self.compacted;
+        batch.auth_revision = self.auth.map_or(0, |auth| auth.0);
+        Ok(())
+    }
+
+    /// `None` for etcd 3.4, which cannot be asked.
+    async fn read_auth(&self) -> Result<Option<AuthState>, Status> {
+        let request = pb::AuthStatusRequest {};
+        let answer: Result<pb::AuthStatusResponse, _> =
+            self.remote.call(Method::AuthStatus, &request).await;
+        match answer {
+            Err(status) if status.code == Status::UNIMPLEMENTED => Ok(None),
+            answer => answer.map(|it| Some((it.auth_revision.max(1), it.enabled))),
+        }
+    }
+
+    /// Moves the next snapshot on by one step. The segment must be synced.
+    fn advance(&mut self, next: NextSnapshot, has_new_users: bool) -> Result<NextSnapshot, Exit> {
+        let (settings, timeline) = (self.settings, self.at.snapshot.timeline);
+        let now = Instant::now();
+        // A snapshot from the future means that the clock was set back.
+        let age = Duration::from_millis(Moment::now().0.abs_diff(self.at.snapshot.time.0));
+        let is_due = age >= settings.interval || has_new_users && now >= self.early_from;
+        Ok(match next {
+            NextSnapshot::NotBefore(from) if is_due && now >= from => {
+                // What came before the snapshot can then expire as whole files.
+                let directory = Directory::read(&settings.dir)?;
+                self.segment = Writer::create(&directory, timeline, self.at.revision)?;
+                let options = settings.cluster.clone();
+                NextSnapshot::Running(Job::start(options, &settings.dir, settings.retention)?)
+            }
+            NextSnapshot::Running(mut job) => match job.finished() {
+                None => NextSnapshot::Running(job),
+                Some(Ok(taken)) => self.advance(NextSnapshot::Taken(taken), has_new_users)?,
+                Some(Err(error)) => {
+                    self.metrics.failed(&error);
+                    self.retry_after = (2 * self.retry_after).min(settings.interval / 4);
+                    NextSnapshot::NotBefore(now + self.retry_after)
+                }
+            },
+            NextSnapshot::Taken(taken) => {
+                let same = self.at.check_same(&taken.header);
+                same.map_err(|status| self.remote.exit(&status))?;
+                if taken.revision > self.at.revision {
+                    return Ok(NextSnapshot::Taken(taken));
+                }
+                if age < settings.interval {
+                    self.early_from = now + settings.interval / EARLY_SNAPSHOTS_MAX;
+                }
+                (self.at.auth, self.retry_after) = (taken.auth, SYNC_TIME);
+                self.at.snapshot = taken.keep(&Directory::read(&settings.dir)?, timeline)?;
+                NextSnapshot::NotBefore(now)
+            }
+            waiting => waiting,
+        })
+    }
+}

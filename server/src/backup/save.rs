@@ -1,0 +1,41 @@
+//! `stoa snapshot save`: from a running cluster or from a stopped member's directory.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use super::file::Progress;
+use super::{status, stopped};
+use crate::fatal::Exit;
+use crate::remote::{self, Remote};
+
+/// The arguments of `stoa snapshot save`.
+#[derive(Debug, Args)]
+pub struct SaveArgs {
+    /// Path to the snapshot file; an existing one is replaced once the new one is complete.
+    file: PathBuf,
+    /// Read this data directory of a stopped member instead of calling a server.
+    #[arg(long)]
+    data_dir: Option<PathBuf>,
+    /// That member's directory for the write-ahead log, if separate.
+    #[arg(long, requires = "data_dir")]
+    wal_dir: Option<PathBuf>,
+    #[command(flatten)]
+    cluster: client::Options,
+}
+
+/// Saves the snapshot and returns a one-line summary.
+pub fn run(args: SaveArgs) -> Result<String, Exit> {
+    let bytes = match &args.data_dir {
+        Some(dir) => stopped::save(dir, args.wal_dir.as_deref(), &args.file)?,
+        None => remote::block_on(async {
+            let (remote, progress) = (Remote::new(args.cluster)?, Progress::new("saving", 0));
+            // A member that is cut off would serve old data.
+            let caught_up = remote.revision().await;
+            caught_up.map_err(|status| remote.exit(&status))?;
+            remote::save_snapshot(&remote, &args.file, |done, all| progress.set(done, all)).await
+        })?,
+    };
+    let size = status::human(bytes);
+    Ok(format!("{}: saved {size}\n", args.file.display()))
+}

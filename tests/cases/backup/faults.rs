@@ -1,0 +1,208 @@
+//! Kills, gaps, damage and full disks: the backup goes on, and never restores the wrong data.
+
+use std::fs;
+use std::path::Path;
+
+use testkit::limit::WAIT_TIMEOUT;
+use testkit::volume::Volume;
+use tests::snapshots::said;
+
+use super::compact;
+use super::tool::{Backup, put, refused, server, state, until};
+
+fn edit(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
+    let mut bytes = fs::read(path).unwrap();
+    change(&mut bytes);
+    fs::write(path, bytes).unwrap();
+}
+
+fn find(bytes: &[u8], text: &str) -> usize {
+    bytes
+        .windows(text.len())
+        .position(|it| it == text.as_bytes())
+        .unwrap()
+}
+
+/// Flips a bit of `text` in the file.
+fn flip(path: &Path, text: &str) {
+    edit(path, |bytes| {
+        let at = find(bytes, text);
+        bytes[at] ^= 1;
+    });
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn torn_write_is_fetched_again() {
+    let source = server();
+    let mut backup = Backup::of(&[&source], &[]);
+    refused(backup.command("run"), 10, "in use by another");
+    for (value, is_zeroed) in [("cut ", false), ("zero", true)] {
+        let last = put(&source, "key", &value.repeat(1000));
+        backup.catch_up();
+        backup.kill();
+        edit(backup.files("changes").last().unwrap(), |bytes| {
+            let at = find(bytes, value).next_multiple_of(512);
+            bytes.truncate(at);
+            bytes.resize(at + usize::from(is_zeroed) * 8192, 0);
+        });
+        fs::write(backup.dir.join("stoa-backup.part"), "half").unwrap();
+        assert_eq!(backup.windows(), [(1, 1, last.revision - 1)]);
+        backup.start(&[]);
+        assert_eq!(backup.windows(), [(1, 1, last.revision)]);
+    }
+    assert!(backup.process().stop(WAIT_TIMEOUT).unwrap().success());
+    assert!(backup.files("part").is_empty());
+    said(backup.command("verify")).unwrap();
+    assert_eq!(state(&backup.restored("")), state(&source));
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn compaction_past_the_backup_is_a_gap() {
+    let source = server();
+    let mut backup = Backup::of(&[&source], &[]);
+    let kept = put(&source, "key", "kept");
+    backup.catch_up();
+    backup.kill();
+    put(&source, "key", "lost");
+    compact(&source, put(&source, "key", "new").revision);
+    // The second start finds the cluster compacted at the backup's end, which is no gap.
+    for _ in 0..2 {
+        backup.start(&[]);
+        assert_eq!(backup.windows(), [(1, 1, 2), (2, 4, 4)]);
+    }
+    assert_eq!(backup.metric("timeline"), 2.0);
+    assert!(said(backup.command("list")).unwrap().contains("\ngap: "));
+    backup.refuses("--revision 3", 10, "revision 3 is not in the backup");
+    assert_eq!(backup.state_at(2), kept);
+    assert_eq!(backup.state_at(4), state(&source));
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn replaced_cluster_gets_a_timeline_of_its_own() {
+    let mut source = server();
+    let mut backup = Backup::of(&[&source], &[]);
+    put(&source, "key", "old");
+    let old = put(&source, "same", "");
+    backup.catch_up();
+    // Unseen, a store with the same ID, term, revision and last write takes its place.
+    backup.process().signal(libc::SIGSTOP).unwrap();
+    source.kill();
+    fs::remove_dir_all(source.data_dir()).unwrap();
+    source.restart().unwrap();
+    put(&source, "key", "new");
+    let new = put(&source, "same", "");
+    backup.process().signal(libc::SIGCONT).unwrap();
+    until(|| backup.metric("timeline") == 2.0);
+    backup.refuses("--revision 3", 10, "choose one with --timeline");
+    assert_eq!(state(&backup.restored("--revision 3 --timeline 1")), old);
+    assert_eq!(state(&backup.restored("")), new);
+
+    source.kill();
+    fs::remove_dir_all(source.data_dir()).unwrap();
+    said(backup.restore(&source, "--revision 2")).unwrap();
+    source.restart().unwrap();
+    backup.catch_up();
+    assert_eq!(backup.windows(), [(1, 1, 3), (2, 3, 3), (3, 2, 2)]);
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn damage_is_reported_and_never_restored() {
+    let source = server();
+    let mut backup = Backup::of(&[&source], &[]);
+    let first = put(&source, "key", "first");
+    backup.catch_up();
+    let second = put(&source, "key", "second");
+    backup.catch_up();
+    backup.start(&["--interval=1s"]);
+    until(|| backup.files("db").len() > 1);
+    backup.kill();
+    let (snapshots, changes) = (backup.files("db"), backup.files("changes"));
+
+    snapshots[1..].iter().for_each(|it| flip(it, "second"));
+    refused(backup.command("verify"), 23, "SHA-256 mismatch");
+    assert_eq!(state(&backup.restored("")), second);
+
+    flip(&changes[0], "second");
+    refused(backup.command("verify"), 23, "checksum mismatch at offset");
+    assert!(said(backup.command("list")).unwrap().contains("damaged: "));
+    backup.refuses("", 23, "checksum mismatch");
+    assert_eq!(backup.state_at(first.revision), first);
+
+    edit(&changes[0], |bytes| {
+        bytes[20] = 2;
+        for (at, of) in [(4, 12..36), (8, 0..8)] {
+            let sum = crc32c::crc32c(&bytes[of]);
+            bytes[at..at + 4].copy_from_slice(&sum.to_le_bytes());
+        }
+    });
+    backup.refuses("--revision 2", 13, "format 2");
+
+    fs::remove_file(&changes[0]).unwrap();
+    backup.refuses("--revision 2", 23, "revisions 2 to 3 are missing");
+    backup.start(&[]);
+    assert_eq!(state(&backup.restored("")), second);
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn retention_spares_foreign_files_and_the_last_good_snapshot() {
+    let source = server();
+    let mut backup = Backup::of(&[&source], &[]);
+    let (oldest, changes) = (
+        backup.files("db").remove(0),
+        backup.files("changes").remove(0),
+    );
+    let foreign = [backup.dir.join("notes"), oldest.with_extension("db.copy")];
+    foreign.iter().for_each(|it| fs::write(it, "").unwrap());
+    let last = put(&source, "key", "value");
+    backup.start(&["--interval=1s"]);
+    until(|| backup.files("db").len() > 1);
+    // Lets the snapshots outlive the retention.
+    backup.start(&[]);
+    backup.catch_up();
+    backup.kill();
+    backup.files("db")[1..]
+        .iter()
+        .for_each(|it| flip(it, "value"));
+    backup.start(&["--retention=1s"]);
+    assert!(oldest.exists() && changes.exists());
+
+    let saved = backup.metric("last_success_timestamp_seconds");
+    backup.start(&["--retention=1s", "--interval=1s"]);
+    until(|| backup.metric("window_start_timestamp_seconds") > saved);
+    until(|| !changes.exists());
+    assert!(!oldest.exists() && foreign.iter().all(|it| it.exists()));
+    said(backup.command("verify")).unwrap();
+    assert_eq!(backup.state_at(last.revision), last);
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn full_disk_delays_the_backup_without_a_gap() {
+    let (source, volume) = (server(), Volume::mount(32).unwrap());
+    let mut backup = Backup::prepare(source.endpoint());
+    backup.dir = volume.path().join("backup");
+    backup.start(&[]);
+    let filler = volume.fill(0).unwrap();
+    let last = put(&source, "key", &"v".repeat(500_000));
+    until(|| backup.metric("failures_total") >= 2.0);
+    assert!(backup.process().log_text().contains("no space left"));
+    assert_eq!(backup.metric("archived_revision"), 1.0);
+    fs::remove_file(filler).unwrap();
+    backup.catch_up();
+
+    // Room for changes, but for no snapshot.
+    let saved = backup.metric("last_success_timestamp_seconds");
+    let filler = volume.fill(400_000).unwrap();
+    backup.start(&["--interval=1s", "--retention=1s"]);
+    until(|| backup.metric("failures_total") >= 1.0);
+    assert_eq!(backup.metric("last_success_timestamp_seconds"), saved);
+    assert_eq!(backup.windows(), [(1, 1, 2)]);
+    assert_eq!(state(&backup.restored("")), last);
+    fs::remove_file(filler).unwrap();
+    until(|| backup.metric("last_success_timestamp_seconds") > saved);
+}

@@ -1,0 +1,69 @@
+"""What an operator does with the page on backups."""
+
+import time
+
+from hosts import Host, check, ran, wait
+from scenarios import Pages, configured, covers, on_all, start
+from stand_ins import REPOSITORY, assignments
+
+
+def enable_service(host: Host) -> None:
+    """Does what `systemctl enable --now stoa-backup` would, without the sandbox."""
+    unit = assignments(REPOSITORY / "tuning/host/stoa-backup.service")
+    user, settings = unit["User"], unit["EnvironmentFile"].lstrip("-")
+    host.sh(f"install -d -o {user} /var/lib/{unit['StateDirectory']}")
+    as_user = f"setpriv --reuid {user} --regid {user} --clear-groups"
+    host.serve(f"env $(cat {settings}) {as_user} {unit['ExecStart']}")
+
+
+def catch_up(host: Host) -> None:
+    name, now = "stoa_backup_archived_timestamp_seconds", time.time()
+    read = f"curl -fsS http://127.0.0.1:2382/metrics | grep ^{name}"
+    wait("the backup has caught up", lambda: float(host.sh(read).split()[1]) > now)
+
+
+@covers(
+    "backup#run-the-backup",
+    "backup#check-it",
+    "backup#restore-a-revision-or-moment",
+    "backup#save-a-single-snapshot",
+)
+def continuous_backup(pages: Pages) -> None:
+    hosts = configured(pages, "abc")
+    start(pages, hosts)
+    a = hosts[0]
+    (set_up,) = pages["backup#run-the-backup"]
+    *configure, enable = set_up.commands()
+    check(enable == "systemctl enable --now stoa-backup\n", "the page starts the service")
+    a.sh("".join(configure))
+    enable_service(a)
+    ran.add(set_up)
+    catch_up(a)
+    a.sh("etcdctl put later value")
+    catch_up(a)
+    moment = a.sh("date -Ins").strip()
+    catch_up(a)
+    a.sh("etcdctl del --prefix ''")
+    report = a.run(pages["backup#check-it"][0])
+    check("timeline 1: revisions" in report and "are intact" in report, report)
+
+    running, stopped = pages["backup#save-a-single-snapshot"]
+    revision = "stoa snapshot status saved.db | cut -d, -f2; rm saved.db"
+    a.run(running)
+    saved = a.sh(revision)
+    for host in hosts:
+        host.crash()
+    a.sh("mount --bind -o ro /var/lib/stoa /var/lib/stoa")
+    a.run(stopped)
+    a.sh("umount /var/lib/stoa")
+    check(a.sh(revision) == saved, "both snapshots have the last revision")
+
+    for block in pages["backup#restore-a-revision-or-moment"]:
+        a.run(block, MOMENT=moment)
+    for host in hosts[1:]:
+        host.sh(f"cp {a.home}/saved.db .")
+    for block in [pages["recovery#set-data-aside"][0], *pages["recovery#restore-from-a-snapshot"]]:
+        on_all(hosts, block)
+    check(a.get("kept") == a.get("later") == "value", "the deleted keys are back")
+    catch_up(a)
+    check("timeline 2" in a.run(pages["backup#check-it"][0]), "the backup goes on")
