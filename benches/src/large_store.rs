@@ -1,7 +1,7 @@
 //! Fills Stoa and etcd with the same keys, and measures what depends on the size of the store:
 //! memory, disk, a restart, reads that miss the cache, and a watch beside large ranges.
 
-mod loads;
+pub mod loads;
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -14,6 +14,7 @@ mod new_member;
 mod partitions;
 mod performance;
 mod profiles;
+mod safeguards;
 mod scaling;
 mod shards;
 mod side_by_side;
@@ -45,6 +46,7 @@ enum Command {
     Partitions(partitions::Args),
     Performance(performance::Args),
     Profiles(profiles::Args),
+    Safeguards(safeguards::Args),
     Scaling(scaling::Args),
     Shards(shards::Args),
     SideBySide(Box<side_by_side::args::Args>),
@@ -68,6 +70,7 @@ fn dispatch(command: Command) -> (&'static str, Result<(), Failure>) {
             let tables = profiles::run(&args).map(|text| print!("{text}"));
             ("profiles", tables.map_err(Failure::from))
         }
+        Command::Safeguards(args) => ("safeguards", safeguards::run(&args)),
         Command::Scaling(args) => ("scaling", scaling::run(&args)),
         Command::Shards(args) => ("shards", shards::run(&args)),
         Command::SideBySide(args) => {

@@ -22,7 +22,7 @@ const EVENT_INTERVAL: Duration = Duration::from_millis(5);
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The keys of the store.
-pub(super) struct Keys {
+pub struct Keys {
     count: u64,
     value: Bytes,
 }
