@@ -86,6 +86,11 @@ pub enum Meta {
     Revoke {
         id: i64,
     },
+    /// The lease has at most `left_s` seconds left. 0 gives it its full TTL again.
+    LeaseCheckpoint {
+        id: i64,
+        left_s: i64,
+    },
     /// History below `revision` may be discarded.
     Compact {
         revision: i64,
@@ -240,6 +245,7 @@ impl BatchWriter {
             Meta::Revoke { id } => (2, id, 0, 0),
             Meta::Compact { revision } => (3, revision, 0, 0),
             Meta::Alarm { member, kind, on } => (4, member as i64, i64::from(kind), u8::from(on)),
+            Meta::LeaseCheckpoint { id, left_s } => (5, id, left_s, 0),
             Meta::Auth(ref record) => {
                 out.put_u8(TAG_AUTH);
                 out.put_i64_le(after);

@@ -19,6 +19,9 @@ const PROMOTED_PER_S: usize = REVOKES_PER_S * 3 / 4;
 /// Maximum number of queue entries examined per call to [`Table::expired`].
 const EXPIRY_STEPS_MAX: usize = 8192;
 
+/// A lease gets a checkpoint whenever it has run down by this much more, as in etcd.
+const CHECKPOINT_S: i64 = 300;
+
 #[derive(Debug)]
 pub struct Table {
     pub(super) leases: BTreeMap<LeaseId, Lease>,
@@ -28,13 +31,42 @@ pub struct Table {
     ttl_min_s: i64,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Lease {
     pub(super) ttl_s: i64,
     /// Meaningful only on the leader, and outdated while it is lent.
     deadline_ns: u64,
     /// The time of the lease's entry in `expiry`; meaningful only on the leader.
     entry_ns: u64,
+    /// The seconds left at its last checkpoint, or 0 if it has none.
+    pub(super) left_s: i64,
+    /// When this process applied that checkpoint, if it did.
+    checkpointed_ns: Option<u64>,
+    /// The leader has proposed a checkpoint that is not applied yet.
+    is_checkpointing: bool,
+}
+
+impl Lease {
+    /// Whether a successor might go by a checkpoint. The deadline of such a lease is never lent.
+    fn has_checkpoint(&self) -> bool {
+        self.left_s > 0 || self.is_checkpointing
+    }
+
+    /// The most seconds that the lease has left according to the log.
+    fn logged_s(&self) -> i64 {
+        if self.left_s > 0 {
+            self.left_s
+        } else {
+            self.ttl_s
+        }
+    }
+
+    /// The seconds that a new leader gives it, if the last one was heard until `led_until_ns`.
+    fn inherited_s(&self, led_until_ns: u64, ttl_min_s: i64) -> i64 {
+        let run_ns = (self.checkpointed_ns).map_or(0, |at| led_until_ns.saturating_sub(at));
+        let run_s = CHECKPOINT_S.min((run_ns / SECOND_NS) as i64);
+        (self.logged_s() - run_s).max(ttl_min_s.min(self.ttl_s))
+    }
 }
 
 /// The outcome of a renewal.
@@ -42,6 +74,8 @@ pub(super) struct Lease {
 pub enum Renewal {
     /// Holds the lease's full TTL in seconds.
     Renewed(i64),
+    /// The deadline has moved, but a successor would not know. Clear the checkpoint and retry.
+    Checkpointed,
     /// The lease does not exist. Respond with a TTL of 0.
     NotFound,
     /// The lease has expired and is being revoked. Wait until the revoke is applied, then retry, as
@@ -144,6 +178,7 @@ impl Table {
                 ttl_s,
                 deadline_ns,
                 entry_ns: deadline_ns,
+                ..Lease::default()
             },
         );
         if self.leader {
@@ -183,12 +218,53 @@ impl Table {
         } = *lease;
         let deadline_ns = after(now_ns, ttl_s);
         lease.deadline_ns = deadline_ns;
+        let has_checkpoint = lease.has_checkpoint();
         // A promotion may have extended the lease by more than its TTL.
         if deadline_ns < entry_ns {
             self.move_entry(id, entry_ns, deadline_ns);
         }
+        if has_checkpoint {
+            return Renewal::Checkpointed;
+        }
         self.lent.lend(id, ttl_s, deadline_ns);
         Renewal::Renewed(ttl_s)
+    }
+
+    /// Returns which of `count` leases, beginning at `from`, need a checkpoint, and the next lease.
+    pub fn due_for_checkpoint(
+        &self,
+        from: LeaseId,
+        count: usize,
+        now_ns: u64,
+    ) -> (Vec<LeaseId>, Option<LeaseId>) {
+        let mut leases = self.leases.range(from..).take_while(|_| self.leader);
+        let is_due = |(id, lease): &(&LeaseId, &Lease)| {
+            let due_s = lease.logged_s() - CHECKPOINT_S;
+            due_s > 0
+                && !lease.is_checkpointing
+                && (now_ns..=after(now_ns, due_s)).contains(&self.deadline_ns(**id, lease))
+        };
+        let due = leases.by_ref().take(count).filter(is_due);
+        let due = due.map(|(id, _)| *id).collect();
+        (due, leases.next().map(|(id, _)| *id))
+    }
+
+    /// Returns the seconds left, rounded up, which the caller must propose as a checkpoint.
+    pub fn begin_checkpoint(&mut self, id: LeaseId, now_ns: u64) -> Option<i64> {
+        self.recall(id);
+        let lease = self.leases.get_mut(&id)?;
+        lease.is_checkpointing = true;
+        let left_ns = lease.deadline_ns.saturating_sub(now_ns);
+        Some(left_ns.div_ceil(SECOND_NS).max(1) as i64)
+    }
+
+    /// Applies a committed checkpoint, or with a `left_s` of 0, its removal.
+    pub fn checkpoint(&mut self, id: LeaseId, left_s: i64, now_ns: Option<u64>) {
+        if let Some(lease) = self.leases.get_mut(&id) {
+            lease.left_s = left_s.min(lease.ttl_s);
+            lease.checkpointed_ns = now_ns.filter(|_| left_s > 0);
+            lease.is_checkpointing &= left_s == 0;
+        }
     }
 
     /// The granted and remaining TTL; `None` if there is no such lease.
@@ -216,12 +292,19 @@ impl Table {
     /// etcd, an election timeout). Deadlines are pushed back so that at most 750 fall within any
     /// second, which avoids a burst of revokes.
     pub fn promote(&mut self, now_ns: u64, extend_ns: u64) {
+        self.promote_after(0, now_ns, extend_ns);
+    }
+
+    /// Like [`Table::promote`]. A lease with a checkpoint gets what it had left at `led_until_ns`,
+    /// after which nobody could renew it.
+    pub fn promote_after(&mut self, led_until_ns: u64, now_ns: u64, extend_ns: u64) {
         self.leader = true;
+        let left_s = |lease: &Lease| lease.inherited_s(led_until_ns, self.ttl_min_s);
         let start_ns = now_ns.saturating_add(extend_ns);
         let mut order: Vec<(u64, LeaseId)> = self
             .leases
             .iter()
-            .map(|(id, lease)| (after(start_ns, lease.ttl_s), *id))
+            .map(|(id, lease)| (after(start_ns, left_s(lease)), *id))
             .collect();
         order.sort_unstable();
         for at in PROMOTED_PER_S..order.len() {
@@ -232,7 +315,10 @@ impl Table {
             if let Some(lease) = self.leases.get_mut(id) {
                 lease.deadline_ns = *deadline_ns;
                 lease.entry_ns = *deadline_ns;
-                self.lent.lend(*id, lease.ttl_s, *deadline_ns);
+                lease.is_checkpointing = false;
+                if !lease.has_checkpoint() {
+                    self.lent.lend(*id, lease.ttl_s, *deadline_ns);
+                }
             }
         }
         self.expiry = Expiry::default();
@@ -318,8 +404,7 @@ impl Table {
         let mut table = Self::new(ttl_min_s);
         let lease = |ttl_s| Lease {
             ttl_s,
-            deadline_ns: 0,
-            entry_ns: 0,
+            ..Lease::default()
         };
         table.leases = grants.map(|(id, ttl_s)| (id, lease(ttl_s))).collect();
         table

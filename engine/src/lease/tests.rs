@@ -391,8 +391,8 @@ fn corrupt_table_error_has_offset() {
         error(&bytes)
     };
     assert_eq!(
-        changed(0, 2),
-        "lease table: unknown format version 2 at offset 0"
+        changed(0, 3),
+        "lease table: unknown format version 3 at offset 0"
     );
     assert_eq!(
         changed(8, 3),

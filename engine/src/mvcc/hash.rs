@@ -269,6 +269,14 @@ pub(super) fn stored_fields<'a>(key: &'a [u8], version: &Version, value: &'a [u8
     super::read::fields(key, version, value)
 }
 
+/// A record's share of a digest that does not depend on the order. Leaves the record in `out`.
+pub fn summand(out: &mut Vec<u8>, key: &[u8], version: &Version, value: &[u8]) -> u64 {
+    let (crc, len) = record(out, key, version, value);
+    // CRCs are linear, so without mixing, the same change to two records could cancel out.
+    let mixed = (u64::from(len) << 32 | u64::from(crc)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    mixed ^ mixed >> 29
+}
+
 /// CRC and length of one record.
 fn record(out: &mut Vec<u8>, key: &[u8], version: &Version, value: &[u8]) -> (u32, u32) {
     out.clear();

@@ -1,5 +1,6 @@
 //! Multi-version storage of one shard: index, pages, compaction, checkpoints.
 
+pub mod by_page;
 pub mod checkpoint;
 pub mod dump;
 pub mod hash;

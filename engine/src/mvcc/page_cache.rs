@@ -79,6 +79,11 @@ impl PageCache {
         Some(&entry.page)
     }
 
+    /// Looks up a page without marking it.
+    pub(crate) fn peek(&self, id: PageId) -> Option<&Page> {
+        Some(&self.entries[*self.places.get(&id)?].as_ref()?.page)
+    }
+
     /// Caches a newly written page, evicting others if needed.
     pub(crate) fn insert(&mut self, id: PageId, page: Page) {
         if !self.places.contains_key(&id) {

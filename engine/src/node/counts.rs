@@ -28,6 +28,18 @@ pub enum Sample {
 
 type Observer = Box<dyn Fn(Sample, u64)>;
 
+/// The work of the scrubber and the hash checks. All but the bytes are counted on core 0.
+#[derive(Clone, Debug, Default)]
+pub struct CheckCounts {
+    pub scrubbed_bytes: Cell<u64>,
+    /// Completed passes.
+    pub scrubs: Cell<u64>,
+    /// Hash checks by their result.
+    pub agreed: Cell<u64>,
+    pub differed: Cell<u64>,
+    pub incomplete: Cell<u64>,
+}
+
 /// Counts since the start of the node.
 #[derive(Default)]
 pub struct Counts {
@@ -66,6 +78,7 @@ pub struct Counts {
     pub is_installing: Cell<bool>,
     /// Checkpoints that this member fetched; on core 0.
     pub checkpoints_received: RefCell<Transfers>,
+    pub checks: CheckCounts,
     /// Proposals that failed.
     pub failed: Cell<u64>,
     /// Requests for the leader's revision that timed out.

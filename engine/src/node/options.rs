@@ -1,6 +1,7 @@
 //! Node configuration: identity, limits, retention and the log directory.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use crate::format::identity::Identity;
@@ -118,6 +119,9 @@ pub struct Limits {
     /// `--quota-backend-bytes`, 0 for none.
     pub quota_bytes: u64,
     pub auto_compaction: AutoCompaction,
+    pub checks: Checks,
+    /// The feature gate `LeaseCheckpoint`.
+    pub checkpoints_leases: bool,
     /// Bytes logged that trigger a checkpoint.
     pub checkpoint_bytes: u64,
     /// Per-core limits on in-flight requests. `None` uses the core's share of the node's.
@@ -155,6 +159,8 @@ impl Default for Limits {
             txn_ops_max: limits::TXN_OPS_DEFAULT,
             quota_bytes: limits::QUOTA_BYTES_DEFAULT,
             auto_compaction: AutoCompaction::Off,
+            checks: Checks::default(),
+            checkpoints_leases: false,
             load_max: None,
             checkpoint_bytes: limits::CHECKPOINT_WAL_BYTES,
             seal_bytes: limits::SEAL_BYTES as u64,
@@ -168,6 +174,21 @@ impl Default for Limits {
             reserve_checkpoint_bytes: limits::RESERVE_BYTES,
         }
     }
+}
+
+/// Which checks of the stored data run. By default none does.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Checks {
+    /// Compare with the peers before serving.
+    pub is_initial: bool,
+    /// How often the leader compares all members.
+    pub periodic: Option<Duration>,
+    /// How often it does so if there was a compaction since.
+    pub compaction: Option<Duration>,
+    /// Bytes per second that the scrubber may read.
+    pub scrub_rate: Option<NonZeroU64>,
+    /// The pause between its passes.
+    pub scrub_interval: Duration,
 }
 
 /// Automatic compaction policy.

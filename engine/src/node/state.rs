@@ -64,6 +64,9 @@ impl NodeState {
                     tracing::debug!(lease = id, %error, "ignoring replayed lease revoke");
                 }
             }
+            Meta::LeaseCheckpoint { id, left_s } => {
+                self.leases.checkpoint(LeaseId(id), left_s, Some(now_ns));
+            }
             Meta::Compact { revision } => self.compacted = self.compacted.max(revision),
             Meta::Alarm {
                 member,

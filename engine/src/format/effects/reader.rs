@@ -218,6 +218,7 @@ impl BatchReader {
                 kind: b as u8,
                 on: flag == 1,
             },
+            (5, left_s @ 0.., 0) => Meta::LeaseCheckpoint { id: a, left_s },
             _ => return Err(self.broken("a known kind of change")),
         };
         Ok(Record::Meta { after, meta })

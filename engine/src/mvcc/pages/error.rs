@@ -41,15 +41,14 @@ thread_local! {
 }
 
 /// Logs each corrupt page once. Only reads of that page fail; the node keeps serving.
-fn log_once(fault: &Fault) {
-    let Fault::Corrupt { .. } = fault else { return };
+pub(super) fn log_once(fault: &Fault) {
     let what = fault.to_string();
     LOGGED.with_borrow_mut(|logged| {
         if logged.len() < LOGGED_MAX && logged.insert(what.clone()) {
             tracing::error!(
                 what,
-                remedy = "replace this member; without a healthy majority, restore from \
-                          a snapshot",
+                remedy = "check the device; a cluster repairs the page from a peer, and a \
+                          single node needs a restore from a snapshot",
                 "corrupt data page; reads of it fail"
             );
         }
@@ -60,7 +59,9 @@ impl From<PageError> for Error {
     fn from(error: PageError) -> Self {
         match error {
             PageError::Fault(fault) => {
-                log_once(&fault);
+                if let Fault::Corrupt { .. } = fault {
+                    log_once(&fault);
+                }
                 fault.into()
             }
             // Happens only if the caller yields between the index lookup and the load. A retry

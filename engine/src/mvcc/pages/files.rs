@@ -8,7 +8,7 @@ use futures::lock::Mutex;
 
 use super::error::PageError;
 use super::seal::Writer;
-use super::{Inner, PageFile, PageOptions, Pages, weight};
+use super::{Damage, Inner, PageFile, PageOptions, Pages, weight};
 use crate::env::{Disk, DiskFile, OpenMode, none_if_missing};
 use crate::format::checkpoint::FileImage;
 use crate::format::fault::{Fault, IoContext, join};
@@ -51,6 +51,7 @@ impl<D: Disk> Pages<D> {
             cache: Rc::new(RefCell::new(cache)),
             loading: RefCell::default(),
             mismatch: RefCell::default(),
+            damage: Damage::default(),
             next_file: Cell::new(next_file.max(last)),
             reads: Cell::new(0),
             open_file: Cell::new(None),
@@ -91,6 +92,7 @@ impl<D: Disk> Pages<D> {
             self.inner.files.borrow_mut().remove(&file);
             self.inner.handles.borrow_mut().retain(|held| *held != file);
             self.inner.cache.borrow_mut().remove_file(file);
+            self.inner.damage.remove_file(file);
             removed += 1;
         }
     }

@@ -10,7 +10,7 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use super::error::PageError;
 use super::{Inner, Pages};
 use crate::env::{Disk, DiskFile, OpenMode};
-use crate::format::fault::IoContext;
+use crate::format::fault::{Fault, IoContext};
 use crate::format::page::{Page, PageHead};
 use crate::limits::{PAGE_BYTES, PAGE_READS_MAX};
 use crate::mvcc::page_cache::PageCache;
@@ -85,6 +85,7 @@ impl<D: Disk> Pages<D> {
     fn begin(&self, id: PageId) -> Read {
         let inner = Rc::clone(&self.inner);
         let read = async move {
+            inner.reads.set(inner.reads.get().wrapping_add(1));
             let read = inner.read(id).await;
             inner.loading.borrow_mut().remove(&id);
             read
@@ -97,10 +98,20 @@ impl<D: Disk> Pages<D> {
 }
 
 impl<D: Disk> Inner<D> {
-    async fn read(&self, id: PageId) -> Result<Page, PageError> {
-        let (path, place) = (self.path(id.file), self.place(id));
+    /// Reads and verifies a page, and records it as damaged if that fails.
+    pub(super) async fn read(&self, id: PageId) -> Result<Page, PageError> {
         let file = self.handle(id).await?;
-        self.reads.set(self.reads.get().wrapping_add(1));
+        self.read_from(&file, id).await.map_err(|fault| {
+            if !self.files.borrow().contains_key(&id.file) {
+                return PageError::Gone { file: id.file };
+            }
+            self.damage.note(id, &fault);
+            fault.into()
+        })
+    }
+
+    async fn read_from(&self, file: &D::File, id: PageId) -> Result<Page, Fault> {
+        let (path, place) = (self.path(id.file), self.place(id));
         // Nearly all pages fit in this size, so one read usually suffices.
         let read = file.read(place.offset(), PAGE_BYTES).await;
         let mut image = read.io_context("read", &path)?;
@@ -114,7 +125,7 @@ impl<D: Disk> Inner<D> {
         } else {
             image.truncate(len);
         }
-        Ok(Page::new(image, &path, &place)?)
+        Page::new(image, &path, &place)
     }
 
     /// An open handle for reading the file of `page`.

@@ -12,6 +12,7 @@
 //! Garbage is measured in *weight*: a record's size in its page, excluding the key, because a page
 //! slot does not store the key's length ([`weight`]).
 
+mod damage;
 mod error;
 mod files;
 mod load;
@@ -39,6 +40,7 @@ use crate::limits::{
     BLOCK_BYTES, PAGE_CACHE_BYTES_MIN, PAGE_CACHE_UNREAD_BYTES, PAGE_FILE_BYTES, PAGE_HANDLES_MAX,
 };
 
+pub use damage::{Damage, Scan};
 pub use error::PageError;
 pub(crate) use files::path;
 pub use files::{DIR, any_file};
@@ -154,6 +156,7 @@ struct Inner<D: Disk> {
     loading: RefCell<BTreeMap<PageId, Loading>>,
     /// Set when a slot does not match its page. `peek` cannot fail, so all later loads return it.
     mismatch: RefCell<Option<PageError>>,
+    damage: Damage,
     next_file: Cell<u32>,
     reads: Cell<u64>,
     /// The file that the next seal appends to.
@@ -216,11 +219,15 @@ impl<D: Disk> Pages<D> {
         self.inner.options.file_bytes
     }
 
-    fn note_mismatch(&self, slot: &PageSlot) {
+    fn mismatch(&self, slot: &PageSlot) -> PageError {
         let path = self.inner.path(slot.page.file);
         let offset = self.inner.place(slot.page).offset();
         let what = format!("no value of {} bytes in record {}", slot.len, slot.slot);
-        let error = PageError::corrupt(&path, offset, &what);
+        PageError::corrupt(&path, offset, &what)
+    }
+
+    fn note_mismatch(&self, slot: &PageSlot) {
+        let error = self.mismatch(slot);
         self.inner.mismatch.borrow_mut().get_or_insert(error);
     }
 }

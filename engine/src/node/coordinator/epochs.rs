@@ -135,8 +135,11 @@ impl<E: Env> Coordinator<E> {
             return Ok(());
         }
         let (leases, compacted) = {
+            let silence_ms = self.silence_ms();
             let mut state = self.state.borrow_mut();
-            state.leases.promote(self.context.clock.now_ns(), 0);
+            let now = self.context.clock.now_ns();
+            let led_until = silence_ms.map_or(0, |ms| now.saturating_sub(ms * 1_000_000));
+            state.leases.promote_after(led_until, now, 0);
             self.context.alarms.publish(&state.alarms);
             let leases: Vec<i64> = state.leases.list().iter().map(|id| id.0).collect();
             (leases, state.compacted)
@@ -201,6 +204,7 @@ impl<E: Env> Coordinator<E> {
             spread = compacted;
         }
         self.log_membership();
+        context.alarms.publish(&self.state.borrow().alarms);
         context.status.set_ready();
         context.log_active_alarms();
         if context.space.is_reserve_released() {
@@ -212,6 +216,6 @@ impl<E: Env> Coordinator<E> {
             let _only = self.checkpoints.lock().await;
             self.refill_reserve().await;
         }
-        Ok(())
+        self.check_before_serving().await
     }
 }

@@ -67,14 +67,18 @@ impl<E: Env> Coordinator<E> {
 
     pub(super) async fn renew_lease(&self, id: i64) -> Result<Lease, Error> {
         let revision = self.context.leader_revision::<E>().await?;
-        let now = self.context.clock.now_ns();
         loop {
             self.wait_for_revoke(id).await?;
+            let now = self.context.clock.now_ns();
             let renewal = self.state.borrow_mut().leases.renew(LeaseId(id), now);
             let ttl_s = match renewal {
                 Renewal::Renewed(ttl_s) => {
                     counts::add(&self.context.counts.leases_renewed, 1);
                     ttl_s
+                }
+                Renewal::Checkpointed => {
+                    self.clear_lease_checkpoint(id).await?;
+                    continue;
                 }
                 Renewal::NotFound => 0,
                 Renewal::NotLeader => return Err(Error::NoLeader),

@@ -5,10 +5,12 @@ mod accounts;
 mod alarms;
 pub mod auto_compact;
 pub(crate) mod checkpoints;
+mod checks;
 mod epochs;
 mod fetch_checkpoint;
 mod joining;
 mod leadership;
+mod lease_checkpoints;
 mod leases;
 mod members;
 mod multi_shard;
@@ -29,6 +31,7 @@ use futures::channel::oneshot;
 use futures::lock::Mutex;
 
 use self::checkpoints::Checkpoints;
+use self::checks::HashChecks;
 use self::epochs::Epochs;
 use self::joining::Joining;
 use self::leadership::Leadership;
@@ -80,6 +83,7 @@ pub(crate) struct Coordinator<E: Env> {
     roster: Roster,
     joining: Joining,
     requests: PeerRequests,
+    hash_checks: HashChecks,
     pub(crate) checkpoints: Mutex<Checkpoints>,
     pub(crate) fetch: Fetch,
     /// Other members' requests for parts of the checkpoint, by member and token, and whether the
@@ -123,6 +127,7 @@ impl<E: Env> Coordinator<E> {
             roster: Roster::new(contacts),
             joining: Joining::default(),
             requests: PeerRequests::new(run),
+            hash_checks: HashChecks::default(),
             checkpoints: Mutex::new(checkpoints),
             fetch: Fetch::default(),
             part_requests: RefCell::default(),
@@ -153,6 +158,8 @@ impl<E: Env> Coordinator<E> {
         E::spawn(self.clone().expire_leases());
         E::spawn(self.clone().compact_when_due());
         E::spawn(self.clone().checkpoint_when_due());
+        E::spawn(self.clone().checkpoint_leases());
+        self.run_checks();
     }
 
     /// Drops the queued requests at shutdown, so that their callers get an error.
@@ -188,7 +195,8 @@ impl<E: Env> Coordinator<E> {
                 offset,
             } => self.send_checkpoint(from, token, generation, file, offset),
             PeerMessage::CheckpointEnded { token, outcome } => self.end_send(from, token, outcome),
-            PeerMessage::NeedsCheckpoint | PeerMessage::Log(..) => {}
+            PeerMessage::Digest(token, message) => self.receive_digest(from, token, message),
+            PeerMessage::NeedsCheckpoint | PeerMessage::Log(..) | PeerMessage::Repair(..) => {}
         }
     }
 

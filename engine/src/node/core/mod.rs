@@ -111,6 +111,7 @@ impl<E: Env> Core<E> {
         for shard in self.owned() {
             E::spawn(shard.clone().propose());
             E::spawn(shard.clone().maintain());
+            E::spawn(shard.clone().repair());
         }
         E::spawn(self.watches.clone().catch_up());
         E::spawn(self.watches.clone().notify_progress());
@@ -292,6 +293,7 @@ impl<E: Env> Core<E> {
             (PeerMessage::Log(_, message), _) => {
                 shard.group().inspect(|group| group.receive(from, message));
             }
+            (PeerMessage::Repair(_, token, it), _) => shard.receive_repair(from, token, it),
             (message, Some(coordinator)) if id == ShardId(0) => coordinator.receive(from, message),
             (message, _) => self.read_index.receive(shard, from, &message),
         }

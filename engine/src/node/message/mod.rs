@@ -2,6 +2,7 @@
 //! ([`Request`]). In transit both are erased to the enums below, which only this module and the
 //! request handlers wrap and unwrap.
 
+mod checks;
 pub mod peer_wire;
 pub(crate) mod size;
 mod to_lane;
@@ -27,6 +28,7 @@ use crate::node::request::{
 };
 use crate::wal::WalError;
 
+pub use checks::*;
 pub use to_lane::*;
 pub use to_node::*;
 pub use to_peer::{CheckpointFile, JoinReply, PeerMessage};
@@ -114,6 +116,8 @@ requests! {
     History(History) -> PastEvents,
     HashKeeps(HashKeeps) -> bool,
     HashShare(HashShard) -> Box<HashShare>,
+    Digest(DigestShard) -> Digest,
+    Scrub(ScrubShard) -> (),
     OpenDump(OpenDump) -> i64,
     GatherDump(GatherDump) -> (),
     RewindDump(RewindDump) -> (),
@@ -192,6 +196,7 @@ replies! {
     Plan(Permitted<ShardPlan>),
     History(PastEvents),
     HashShare(Box<HashShare>),
+    Digest(Digest),
     HashOf(Option<HashKv>),
     Dump(Box<DumpBatch>),
     Keys(Vec<Bytes>),

@@ -17,8 +17,11 @@
 //! | 43 | checkpoint busy | |
 //! | 44 | ask admission | run u64 |
 //! | 45 | admission | run u64; for each log a term and an index, u64 |
+//! | 46 | checkpoint sent | token u64 |
+//! | 47 | digest | token u64; see `peer_wire/checks.rs` |
+//! | 48 | repair | shard u16, token u64; see there |
 
-use std::collections::BTreeMap;
+mod checks;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -44,17 +47,19 @@ const CHECKPOINT_BUSY: u8 = 43;
 const ASK_ADMISSION: u8 = 44;
 const ADMISSION: u8 = 45;
 const CHECKPOINT_SENT: u8 = 46;
+const DIGEST: u8 = 47;
+const REPAIR: u8 = 48;
 
 /// Encodes a message as a list of buffers.
 pub fn encode(message: &PeerMessage) -> Vec<Bytes> {
     let mut out = Pieces::default();
     match message {
         PeerMessage::Log(shard, message) => wire::put(&mut out, shard.group(), message),
+        PeerMessage::Digest(token, it) => checks::put_digest(&mut out, *token, *it),
+        PeerMessage::Repair(shard, token, it) => checks::put_repair(&mut out, shard.0, *token, it),
         PeerMessage::Member(peer) => {
-            let members = Members {
-                peers: BTreeMap::from([(0, (**peer).clone())]),
-                ..Members::default()
-            };
+            let mut members = Members::default();
+            members.peers.insert(0, (**peer).clone());
             out.open.put_u8(MEMBER);
             out.put(codec::put_members(&members));
         }
@@ -78,9 +83,8 @@ pub fn encode(message: &PeerMessage) -> Vec<Bytes> {
         PeerMessage::AskAdmission { run } => out.put_head(ASK_ADMISSION, &[*run]),
         PeerMessage::Admission { run, barriers } => {
             out.put_head(ADMISSION, &[*run]);
-            barriers
-                .iter()
-                .for_each(|at| out.put_words(&[at.term, at.index]));
+            let put = |at: &LogId| out.put_words(&[at.term, at.index]);
+            barriers.iter().for_each(put);
         }
         PeerMessage::CheckpointBusy => out.open.put_u8(CHECKPOINT_BUSY),
         PeerMessage::CheckpointSent { token } => out.put_head(CHECKPOINT_SENT, &[*token]),
@@ -150,6 +154,8 @@ pub fn decode(mut from: Bytes) -> Option<PeerMessage> {
             index: word(from)?,
             shard: read_shard(from)?,
         },
+        DIGEST => PeerMessage::Digest(word(from)?, checks::read_digest(from)?),
+        REPAIR => PeerMessage::Repair(read_shard(from)?, word(from)?, checks::read_repair(from)?),
         ASK_ADMISSION => PeerMessage::AskAdmission { run: word(from)? },
         ADMISSION => PeerMessage::Admission {
             run: word(from)?,

@@ -44,6 +44,8 @@ impl ShardRequest {
             | Self::CommitParts(_)
             | Self::Resume(_)
             | Self::Compact(_)
+            | Self::Digest(_)
+            | Self::Scrub(_)
             | Self::WriteCheckpoint(_)
             | Self::ReleaseCheckpoint(_)
             | Self::CloseDump(_) => None,

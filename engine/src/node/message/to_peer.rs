@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::checks::{DigestMessage, RepairMessage};
 use crate::group::message::{Head, LogMessage};
 use crate::group::types::{LogId, Members, Peer};
 use crate::ids::ShardId;
@@ -23,6 +24,10 @@ pub enum CheckpointFile {
 pub enum PeerMessage {
     /// For a shard's Raft group, handled by the core that owns it.
     Log(ShardId, LogMessage),
+    /// Part of a hash check, with a token that the reply echoes.
+    Digest(u64, DigestMessage),
+    /// Part of the repair of a shard's pages, with a token that the reply echoes.
+    Repair(ShardId, u64, RepairMessage),
     /// The sender's attributes, for the leader to append to the log.
     Member(Box<Peer>),
     /// The membership, sent to a member that missed the last change or was removed.
@@ -115,6 +120,7 @@ impl PeerMessage {
     pub fn shard(&self) -> ShardId {
         match self {
             Self::Log(shard, _)
+            | Self::Repair(shard, ..)
             | Self::ReadRevision { shard, .. }
             | Self::Revision { shard, .. } => *shard,
             _ => ShardId(0),

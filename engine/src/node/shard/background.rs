@@ -41,6 +41,8 @@ impl<E: Env> Shard<E> {
             ShardRequest::HashShare(HashShard { at, keep_any }) => {
                 Box::new(self.hash(at, keep_any).await?).erase()
             }
+            ShardRequest::Digest(ask) => self.digest(ask).await?.erase(),
+            ShardRequest::Scrub(scrub) => self.scrub(scrub.0).await?.erase(),
             ShardRequest::GatherDump(gather) => self.gather_dump(gather).await?.erase(),
             ShardRequest::RewindDump(RewindDump(id)) => self.rewind_dump(id)?.erase(),
             ShardRequest::ReadDump(ReadDump { id, values }) => {

@@ -8,6 +8,8 @@ use crate::group::message::{self, Head, LogEnd, LogMessage, VoteKind};
 use crate::group::raft::Ballot;
 use crate::group::types::{Entry, Payload, Peer};
 use crate::group::wire::PIECE_BYTES;
+use crate::ids::Revision;
+use crate::node::message::{Digest, DigestMessage, DigestShard, RepairMessage};
 
 const AT: LogId = LogId { term: 6, index: 39 };
 
@@ -64,6 +66,20 @@ fn log_samples() -> Vec<LogMessage> {
     all
 }
 
+#[rustfmt::skip]
+fn check_samples() -> impl Iterator<Item = PeerMessage> {
+    let ask = |is_paced| DigestMessage::Ask(4, DigestShard { since: 2, revision: 7, is_paced });
+    let done = |history| DigestMessage::Done(Some(Digest { keys: 5, history }));
+    let none = DigestMessage::Done(None);
+    let digests = [ask(true), ask(false), DigestMessage::Pending, none, done(None), done(Some(6))];
+    let repairs = [
+        RepairMessage::Ask(vec![("key".into(), Revision::new(3, 1)); 2]),
+        RepairMessage::Reply(vec![None, Some(vec![1; PIECE_BYTES].into()), Some(Bytes::new())]),
+    ];
+    let repairs = repairs.map(|it| PeerMessage::Repair(ShardId(2), 9, it));
+    digests.map(|it| PeerMessage::Digest(9, it)).into_iter().chain(repairs)
+}
+
 fn samples() -> Vec<PeerMessage> {
     let log = |message| PeerMessage::Log(ShardId(513), message);
     let mut all: Vec<PeerMessage> = log_samples().into_iter().map(log).collect();
@@ -105,6 +121,7 @@ fn samples() -> Vec<PeerMessage> {
             bytes: vec![7; 100].into(),
         },
     ]);
+    all.extend(check_samples());
     let outcomes = [Outcome::Failed, Outcome::Copied, Outcome::Needless];
     all.extend(outcomes.map(|outcome| PeerMessage::CheckpointEnded { token: 9, outcome }));
     let files = [

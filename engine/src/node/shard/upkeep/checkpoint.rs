@@ -154,7 +154,7 @@ impl<E: Env> Shard<E> {
     }
 
     /// A full disk is recoverable. Any other error stops the node.
-    fn page_error(&self, error: &PageError) -> Error {
+    pub(super) fn page_error(&self, error: &PageError) -> Error {
         if error.class() == Class::Fatal {
             self.fail(error);
             return Error::from(error.clone());

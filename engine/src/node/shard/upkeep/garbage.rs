@@ -78,7 +78,7 @@ impl<E: Env> Shard<E> {
 
     /// A rewrite must leave space for the checkpoint that deletes the old file. The reserve covers
     /// that, except while it is released.
-    async fn check_rewrite_room(&self, live: u64) -> Result<(), PageError> {
+    pub(super) async fn check_rewrite_room(&self, live: u64) -> Result<(), PageError> {
         let space = &self.context.space;
         let beside = match space.is_reserve_released() {
             true => space.unwritten_bytes() + WRITE_BYTES as u64,
@@ -130,7 +130,10 @@ impl<E: Env> Shard<E> {
         }
     }
 
-    async fn rewrite(&self, records: Vec<(PageSlot, SealRecord)>) -> Result<(), PageError> {
+    pub(super) async fn rewrite(
+        &self,
+        records: Vec<(PageSlot, SealRecord)>,
+    ) -> Result<(), PageError> {
         let _only = self.upkeep.sealing.lock().await;
         let mut live = records;
         live.retain(|(slot, record)| self.names(slot, record));

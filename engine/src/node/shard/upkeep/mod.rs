@@ -4,8 +4,10 @@
 pub(crate) mod checkpoint;
 mod dump;
 mod garbage;
+mod repair;
 pub(crate) mod sealing;
 pub(crate) mod state;
+pub(crate) mod verify;
 
 use std::rc::Rc;
 

@@ -11,6 +11,7 @@ use crate::env::signal::Notify;
 use crate::error::Error;
 use crate::group::types::LogId;
 use crate::mvcc::dump::DumpWalk;
+use crate::node::message::Values;
 use crate::node::space::shortage::SpaceShortage;
 use crate::wal::Lsn;
 
@@ -56,6 +57,8 @@ pub struct Upkeep {
     pub(crate) takes_one: Cell<bool>,
     /// Shortage of space for pages.
     pub(crate) shortage: SpaceShortage,
+    /// A repair's unanswered requests, by member and token.
+    pub(crate) asked_values: RefCell<BTreeMap<(u64, u64), oneshot::Sender<Values>>>,
     pub(crate) failed: RefCell<Option<Error>>,
 }
 

@@ -1,0 +1,136 @@
+//! Paced scans of a whole shard: the scrubber's pass over its pages, and the digest that members
+//! compare. Neither changes the page cache or holds up a compaction.
+
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::env::Env;
+use crate::error::Error;
+use crate::limits::{BLOCK_BYTES, PAGE_BYTES, STEP_KEYS};
+use crate::mvcc::by_page::ByPage;
+use crate::mvcc::pages::{PageError, Scan};
+use crate::mvcc::{PageId, Value, Version, hash};
+use crate::node::counts;
+use crate::node::message::{Digest, DigestShard};
+use crate::node::shard::Shard;
+
+/// Bytes per second of a paced digest.
+pub(crate) const DIGEST_RATE: NonZeroU64 = NonZeroU64::new(32 << 20).unwrap();
+
+/// Looking at a version takes about as long as hashing this many bytes.
+const VERSION_COST_BYTES: usize = 256;
+
+impl<E: Env> Shard<E> {
+    /// Reads all pages that exist now from disk, at no more than `rate` bytes per second.
+    ///
+    /// # Errors
+    /// The node stopped.
+    pub(crate) async fn scrub(&self, rate: NonZeroU64) -> Result<(), Error> {
+        let pages = self.store.borrow().pages.clone();
+        for image in pages.files() {
+            let (file, mut block) = (image.number, 0);
+            while block < image.blocks {
+                let next = match pages.verify(PageId { file, block }).await {
+                    Ok(Some(next)) => next,
+                    Ok(None) | Err(PageError::Gone { .. }) => break,
+                    Err(error) => {
+                        tracing::warn!(%error, "the scrubber skips the rest of a file");
+                        break;
+                    }
+                };
+                let bytes = (next - block) as usize * BLOCK_BYTES;
+                counts::add(&self.context.counts.checks.scrubbed_bytes, bytes as u64);
+                // The first read has the usual size. A larger page is then read again.
+                let again = if bytes > PAGE_BYTES { bytes } else { 0 };
+                self.rest(PAGE_BYTES + again, Some(rate)).await?;
+                block = next;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sums the checksums of the versions that `ask` covers and no compaction has dropped.
+    ///
+    /// # Errors
+    /// A page is damaged, the revision is compacted, or the node stopped.
+    pub(crate) async fn digest(&self, ask: DigestShard) -> Result<Digest, Error> {
+        let (since, at) = (ask.since, ask.revision);
+        let rate = ask.is_paced.then_some(DIGEST_RATE);
+        let wants = |it: &Version, next: Option<&Version>| match it.revision.main <= since {
+            true => !it.is_delete() && next.is_none_or(|next| next.revision.main > since),
+            false => it.revision.main <= at,
+        };
+        let mut versions = ByPage::default();
+        while versions.gather(&self.store.borrow().index, STEP_KEYS, wants) {
+            self.rest(PAGE_BYTES, rate).await?;
+        }
+        let mut scan = self.store.borrow().pages.scan();
+        let (mut keys, mut history, mut bytes, mut scratch) = (0_u64, 0_u64, 0, Vec::new());
+        while let Some(taken) = { versions.take(&self.store.borrow().index, STEP_KEYS / 4) } {
+            if self.context.order.oldest_readable() > at {
+                return Err(Error::Compacted);
+            }
+            for (key, version) in taken {
+                let Some(value) = self.scan_value(&mut scan, &key, &version).await? else {
+                    continue;
+                };
+                let term = hash::summand(&mut scratch, &key, &version, &value);
+                history = history.wrapping_add(term);
+                let live = (self.store.borrow().index.at(&key, at)).map(|it| it.revision);
+                if live == Some(version.revision) {
+                    keys = keys.wrapping_add(term);
+                }
+                bytes += VERSION_COST_BYTES + scratch.len();
+                if bytes >= PAGE_BYTES || scan.read_bytes > PAGE_BYTES {
+                    self.rest(bytes.max(scan.read_bytes), rate).await?;
+                    (bytes, scan.read_bytes) = (0, 0);
+                }
+            }
+            self.context.steps.next::<E>().await;
+        }
+        // No sweep begins before this is raised.
+        match self.context.order.oldest_readable() {
+            oldest if oldest > at => Err(Error::Compacted),
+            oldest => Ok(Digest {
+                keys,
+                history: (oldest <= since).then_some(history),
+            }),
+        }
+    }
+
+    /// The value of a version, wherever it has moved. `None` if the version is gone.
+    pub(super) async fn scan_value(
+        &self,
+        scan: &mut Scan<E::Disk>,
+        key: &[u8],
+        version: &Version,
+    ) -> Result<Option<Bytes>, PageError> {
+        let mut place = version.value.clone();
+        loop {
+            let error = match &place {
+                Value::Deleted => return Ok(Some(Bytes::new())),
+                Value::Staged(value) => return Ok(Some(value.clone())),
+                Value::Sealed(slot) => match scan.value(slot).await {
+                    Ok(value) => return Ok(Some(value)),
+                    Err(error) => error,
+                },
+            };
+            match self.store.borrow().index.version_of(key, version.revision) {
+                Some(now) if now.value == place => return Err(error),
+                Some(now) => place = now.value.clone(),
+                None => return Ok(None),
+            }
+        }
+    }
+
+    /// Waits for as long as `bytes` take at `rate`, or without one, for the next turn.
+    async fn rest(&self, bytes: usize, rate: Option<NonZeroU64>) -> Result<(), Error> {
+        match rate {
+            Some(rate) => E::sleep(Duration::from_nanos(bytes as u64 * 1_000_000_000 / rate)).await,
+            None => self.context.steps.next::<E>().await,
+        }
+        self.context.check_running()
+    }
+}
