@@ -8,6 +8,8 @@ use clap::{ArgAction, Parser};
 use runtime::executor::Runtime;
 use tracing::Level;
 
+use super::gates::Gates;
+use super::integrity::IntegrityFlags;
 use super::number::{go_bool, go_int, go_uint};
 use super::urls::{self, Url};
 use super::{ClusterState, LogFormat, PinCores, discovery, duration, tls};
@@ -200,6 +202,13 @@ pub struct Flags {
     /// revisions (revision mode); 0 keeps everything.
     #[arg(long, value_name = "RETENTION", default_value = "0")]
     pub auto_compaction_retention: String,
+    #[command(flatten)]
+    pub integrity: IntegrityFlags,
+    /// Comma-separated NAME=true or NAME=false. These gates of etcd are obeyed, and off by default:
+    /// InitialCorruptCheck, CompactHashCheck, LeaseCheckpoint, LeaseCheckpointPersist.
+    #[arg(long, value_parser = Gates::parse, value_name = "GATES", default_value = "",
+          hide_default_value = true)]
+    pub feature_gates: Gates,
     /// Minimum severity to log.
     #[arg(long, value_name = "LEVEL", default_value = "info",
           value_parser = log_level)]

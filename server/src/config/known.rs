@@ -2,7 +2,6 @@
 //! written for etcd either works or fails naming the unsupported flag. Used by `argv.rs`.
 
 use super::kind::Kind;
-use super::number::parse_bool;
 use super::settings::Setting;
 
 pub const FEATURE_GATES: &str = "feature-gates";
@@ -50,34 +49,11 @@ fn check(name: &str, normalized: &str) -> Result<(), String> {
         false => Err(format!("{value:?} is not one of {}", valid.join(", "))),
     };
     match name {
-        "compact-hash-check-time" if normalized.starts_with(['0', '-']) => {
-            Err("give a duration above 0".to_owned())
-        }
         "discovery-fallback" => one_of(&["exit", "proxy"], normalized),
         "v2-deprecation" => normalized
             .split(',')
             .try_for_each(|it| one_of(&V2_STAGES, it)),
-        FEATURE_GATES => check_gates(normalized),
         _ => Ok(()),
-    }
-}
-
-/// Rejects unknown gates, as etcd does, so that a misspelled one is not assumed to be enabled.
-fn check_gates(text: &str) -> Result<(), String> {
-    let mut given = std::collections::BTreeMap::new();
-    for part in text.split(',').filter(|part| !part.trim().is_empty()) {
-        let (gate, on) = part.split_once('=').unwrap_or((part, ""));
-        let gate = gate.trim();
-        if !GATES.iter().any(|(known, ..)| *known == gate) {
-            return Err(format!("unknown feature gate {gate:?}"));
-        }
-        let on = parse_bool(on.trim()).ok_or_else(|| format!("write {gate}=true or =false"))?;
-        given.insert(gate, on);
-    }
-    let is_on = |gate| given.get(gate).or(given.get("AllAlpha")) == Some(&true);
-    match is_on("LeaseCheckpointPersist") && !is_on("LeaseCheckpoint") {
-        true => Err("LeaseCheckpointPersist needs LeaseCheckpoint=true".to_owned()),
-        false => Ok(()),
     }
 }
 
@@ -107,21 +83,6 @@ pub const OBSOLETE_FLAGS: [&str; 13] = [
     "vv",
 ];
 
-/// etcd's feature gates: name, stage, and whether this server has the gated behaviour.
-pub const GATES: [(&str, &str, bool); 11] = [
-    ("AllAlpha", "ALPHA", false),
-    ("AllBeta", "BETA", false),
-    ("CompactHashCheck", "ALPHA", false),
-    ("FastLeaseKeepAlive", "BETA", true),
-    ("InitialCorruptCheck", "ALPHA", false),
-    ("LeaseCheckpoint", "ALPHA", false),
-    ("LeaseCheckpointPersist", "ALPHA", false),
-    ("PriorityRequest", "ALPHA", false),
-    ("SetMemberLocalAddr", "ALPHA", false),
-    ("StopGRPCServiceOnDefrag", "ALPHA", false),
-    ("TxnModeWriteWithSharedBuffer", "BETA", true),
-];
-
 const V2_STAGES: [&str; 5] = [
     "not-yet",
     "write-only",
@@ -131,12 +92,11 @@ const V2_STAGES: [&str; 5] = [
 ];
 
 const ONE_CALL: &str = "each discovery request uses its own connection";
-const TRACING: &str = "traces are not yet exported";
+const TRACING: &str = "no spans are exported, since OTLP would need a second async runtime (tokio)";
 const NO_BBOLT: &str = "Stoa does not use bbolt";
 const RECYCLED: &str = "log segments are recycled";
 const OWN_RAFT: &str = "Stoa's elections and catch-up have no such setting";
 const IN_STEPS: &str = "compaction paces itself";
-const CHECKED: &str = "data is checked whenever it is read from disk";
 const TIMEOUTS: &str = "peer connections use built-in timeouts";
 
 /// Declares each flag's name, type, default, the treatment of other values, and the reason.
@@ -177,19 +137,16 @@ known! {
         --v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is \
         enforced, ignoring user input";
     "enable-pprof" Switch "false" Ignored "there is no Go runtime to profile";
-    "enable-distributed-tracing" Switch "false" Refused TRACING;
+    "enable-distributed-tracing" Switch "false" Ignored TRACING;
     "distributed-tracing-address" Text "localhost:4317" Ignored TRACING;
     "distributed-tracing-service-name" Text "etcd" Ignored TRACING;
     "distributed-tracing-instance-id" Text "" Ignored TRACING;
     "distributed-tracing-sampling-rate" Signed "0" Ignored TRACING;
     "logger" Text "zap" Refused "zap is the only logger";
     "disable-log-sampling" Switch "false" Ignored "log lines are not sampled";
-    "corrupt-check-time" Duration "0s" Ignored CHECKED;
-    "compact-hash-check-time" Duration "1m" Ignored CHECKED;
     "compaction-batch-limit" Signed "1000" Ignored IN_STEPS;
     "compaction-sleep-interval" Duration "10ms" Ignored IN_STEPS;
     "downgrade-check-time" Duration "5s"
         Ignored "the leader checks whenever a member's version changes";
     "unsafe-no-fsync" Switch "false" Ignored "writes are always synced";
-    "feature-gates" Text "" Ignored "Stoa ignores feature gates";
 }

@@ -9,7 +9,9 @@ pub mod discovery;
 pub mod duration;
 mod file;
 pub mod flags;
+mod gates;
 pub mod identity;
+mod integrity;
 mod kind;
 mod known;
 pub mod number;
@@ -30,8 +32,8 @@ use engine::ids::{ClusterId, MemberId};
 
 pub use crate::log::settings::{LogConfig, LogFormat, LogOutput, Rotation};
 pub use flags::Flags;
+pub use gates::Gates;
 pub use identity::InitialCluster;
-pub use known::GATES;
 pub use urls::{Destination, Url};
 
 /// Default shard count of a new multi-member cluster. It is fixed because all members must agree on
@@ -120,7 +122,7 @@ pub fn parse(
     args: &[String],
     env: impl Iterator<Item = (String, String)>,
 ) -> Result<Parsed, String> {
-    let settings = match argv::read(args, env)? {
+    let mut settings = match argv::read(args, env)? {
         argv::Request::Help => {
             let page = Flags::command().render_long_help();
             return Ok(Parsed::Print(page.to_string()));
@@ -140,6 +142,7 @@ pub fn parse(
         .try_get_matches_from(settings.to_argv())
         .and_then(|matches| Flags::from_arg_matches(&matches))
         .map_err(|error| one_line(&error, &settings))?;
+    settings.notes.extend(flags.feature_gates.notes());
     check::check(flags, settings).map(|config| Parsed::Run(Box::new(config)))
 }
 

@@ -20,6 +20,38 @@ pub(crate) fn config(args: &str) -> Config {
     }
 }
 
+pub(super) fn checks(config: &Config) -> engine::node::options::Checks {
+    config.flags.integrity.checks(&config.flags.feature_gates)
+}
+
+#[test]
+fn the_periodic_check_and_the_scrubber_are_on_unless_turned_off() {
+    let default = checks(&config(""));
+    assert!(default.periodic.is_some() && default.scrub_rate.is_some());
+    assert!(!default.is_initial && default.compaction.is_none());
+    let off = checks(&config("--corrupt-check-time 0 --scrub-rate 0"));
+    assert_eq!((off.periodic, off.scrub_rate), (None, None));
+}
+
+#[test]
+fn feature_gates_add_up_and_are_validated() {
+    let most = config("--feature-gates=CompactHashCheck=0 --feature-gates=AllAlpha=true");
+    assert!(checks(&most).is_initial && checks(&most).compaction.is_none());
+    assert!(
+        config("--feature-gates InitialCorruptCheck=true")
+            .notes
+            .is_empty()
+    );
+    for (gates, why) in [
+        ("InitialCorruptCheq=true", "unknown feature gate"),
+        ("InitialCorruptCheck", "=true or =false"),
+        ("Nope=true --feature-gates=AllBeta=true", "Nope"),
+    ] {
+        let error = try_parse(&format!("--feature-gates={gates}")).unwrap_err();
+        assert!(error.contains(why), "{error}");
+    }
+}
+
 #[test]
 fn defaults_match_etcd_except_data_dir() {
     let c = config("");

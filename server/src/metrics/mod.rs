@@ -12,6 +12,7 @@ mod cell;
 mod core;
 pub mod disk;
 pub mod grpc;
+mod integrity;
 pub mod node;
 pub mod page;
 pub mod peer;
@@ -32,6 +33,7 @@ use page::Page;
 
 #[derive(Clone, Debug)]
 pub struct Metrics {
+    pub integrity: Arc<integrity::IntegrityMetrics>,
     node: Arc<NodeMetrics>,
     cores: Vec<Arc<CoreMetrics>>,
     disk: Arc<disk::DiskMeter>,
@@ -41,11 +43,17 @@ pub struct Metrics {
 impl Metrics {
     pub fn new(cores: u16, member_id: u64) -> Self {
         Self {
+            integrity: Arc::default(),
             node: Arc::new(NodeMetrics::new(member_id)),
             cores: (0..cores).map(|_| Arc::default()).collect(),
             disk: Arc::default(),
             started_s: process::start_time_s(),
         }
+    }
+
+    pub fn with_gates(self, gates: &crate::config::Gates) -> Self {
+        self.integrity.set_gates(gates);
+        self
     }
 
     pub fn node(&self) -> &Arc<NodeMetrics> {
@@ -71,6 +79,7 @@ impl Metrics {
         let mut page = Page::default();
         let cores: Vec<&CoreMetrics> = self.cores().collect();
         self.node.render(&mut page);
+        self.integrity.render(&mut page);
         core::render(&cores, &mut page);
         let calls = cores.iter().filter_map(|core| core.grpc.get());
         grpc::render(&calls.map(Arc::as_ref).collect::<Vec<_>>(), &mut page);

@@ -8,7 +8,7 @@ use engine::node::transfers::Transfers;
 use super::cell::{Counter, Gauge};
 use super::page::Page;
 use super::transfers;
-use crate::config::{GATES, version};
+use crate::config::version;
 use crate::tls::expiry::DaysLeft;
 
 /// Declares the struct and its rendering. A field's doc comment is its HELP text.
@@ -216,24 +216,10 @@ impl NodeMetrics {
         transfers::render("receive", "From", &both.1, page);
     }
 
-    fn render_gates(&self, page: &mut Page) {
-        let name = "etcd_server_feature_enabled";
-        page.head(
-            name,
-            "Whether an etcd feature gate is enabled: 1 or 0.",
-            "gauge",
-        );
-        for (gate, stage, is_on) in GATES {
-            let labels = [("name", gate), ("stage", stage)];
-            page.sample(name, &labels, u8::from(is_on));
-        }
-    }
-
     pub fn render(&self, page: &mut Page) {
         self.render_fields(page);
         self.render_checks(page);
         self.render_alarms(page);
-        self.render_gates(page);
         self.render_certificates(page);
         self.render_promotions(page);
         self.render_transfers(page);

@@ -79,7 +79,7 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
         watchdog::watch(WatchdogConfig::default(), cores, exit_on_stall)
             .map_err(|error| Exit::ExecutorsFailed(error.to_string()))?;
     let (to_cores, accepted) = accept::handoff_channels(cores);
-    let metrics = Metrics::new(cores, config.member_id.0);
+    let metrics = Metrics::new(cores, config.member_id.0).with_gates(&config.flags.feature_gates);
     credentials::reload_on_change([&tls, &peer_tls], &metrics);
     let common = Arc::new(Common {
         removal: Arc::default(),

@@ -73,6 +73,8 @@ pub(super) fn node_options(config: &Config, profile: &Profile, cores: u16) -> No
             load_max: Some(load_max(cores, memory, flags.max_request_bytes)),
             strict_reconfig: flags.strict_reconfig_check,
             learners_max: flags.max_learners as usize,
+            checks: flags.integrity.checks(&flags.feature_gates),
+            checkpoints_leases: flags.feature_gates.is_on("LeaseCheckpoint"),
             token_ttl: config.auth.token_ttl,
             auto_compaction: match config.auto_compaction {
                 AutoCompaction::Off => options::AutoCompaction::Off,

@@ -91,6 +91,7 @@ impl Pages {
             publish::publish_state(core, block, calls, shared);
             publish::publish_logs(core, block, self.applied_before);
         }
+        self.metrics.integrity.publish(core);
         if id == 0 {
             let (counts, node) = (&core.context().counts, self.metrics.node());
             node.checkpoints.set(counts.checkpoints.get());

@@ -101,10 +101,7 @@ fn unknown_flags_and_positionals_are_reported() {
 
 #[test]
 fn unsupported_flags_differ_from_unknown_flags() {
-    for args in ["--enable-distributed-tracing", "--logger capnslog"] {
-        let error = error(args);
-        assert!(error.contains("is not supported"), "{args}: {error}");
-    }
+    assert!(error("--logger capnslog").contains("is not supported"));
     assert!(error("--enable-distributed-tracing=maybe").contains("true or false"));
 }
 
@@ -121,23 +118,6 @@ fn ignored_flags_warn_unless_default() {
     assert_eq!(settings("--snapshot-count 10000", &[]).notes.len(), 0);
     let noted = settings("--snapshot-count 100", &[]).notes;
     assert!(noted[0].contains("log size"), "{noted:?}");
-}
-
-#[test]
-fn feature_gates_are_validated() {
-    assert_eq!(
-        settings("--feature-gates InitialCorruptCheck=true", &[])
-            .notes
-            .len(),
-        1
-    );
-    assert!(error("--feature-gates InitialCorruptCheq=true").contains("unknown feature gate"));
-    assert!(error("--feature-gates InitialCorruptCheck").contains("=true or =false"));
-    settings(
-        "--feature-gates=LeaseCheckpoint=true --feature-gates=LeaseCheckpointPersist=1",
-        &[],
-    );
-    assert!(error("--feature-gates=Nope=true --feature-gates=AllBeta=true").contains("Nope"));
 }
 
 #[test]

@@ -77,10 +77,7 @@ fn errors_name_the_file() {
         ("client-transport-security: 1", "client-transport-security"),
         ("heartbeat-interval: soon", "heartbeat-interval in "),
         ("name: [[a]]", "name in "),
-        (
-            "enable-distributed-tracing: true",
-            "enable-distributed-tracing in ",
-        ),
+        ("logger: capnslog", "logger in "),
         ("name: a\n\tdata-dir: d", "line 2"),
         ("name:\u{a0}a\ndata-dir: d", "no-break spaces"),
         ("name: {{ name }}", "placeholder"),

@@ -7,7 +7,7 @@ use tracing::Level;
 
 use super::GRADUATED;
 use crate::config::known;
-use crate::config::tests::config;
+use crate::config::tests::{checks, config};
 use crate::config::{Config, LogOutput, Parsed, parse};
 
 fn run(args: &[String], env: Option<(String, String)>) -> Result<Config, String> {
@@ -54,7 +54,21 @@ fn an_old_name_works_as_its_successor_with_a_warning() {
     check("log-output", "stdout", |it| {
         it.log.outputs == [LogOutput::Stdout]
     });
-    check("experimental-initial-corrupt-check", "true", |_| true);
+    check("experimental-initial-corrupt-check", "true", |it| {
+        checks(it).is_initial
+    });
+    check("experimental-corrupt-check-time", "0", |it| {
+        checks(it).periodic.is_none()
+    });
+    check("experimental-compact-hash-check-enabled", "true", |it| {
+        checks(it).compaction == Some(Duration::from_secs(60))
+    });
+    check("experimental-enable-lease-checkpoint", "true", |it| {
+        it.flags.feature_gates.is_on("LeaseCheckpoint")
+    });
+    check("experimental-enable-distributed-tracing", "true", |it| {
+        it.notes[1].contains("second async runtime")
+    });
     check("enable-v2", "true", |_| true);
     check("proxy", "off", |_| true);
     assert!(GRADUATED.iter().all(|flag| known::kind(flag).is_some()));
@@ -62,8 +76,8 @@ fn an_old_name_works_as_its_successor_with_a_warning() {
 
 #[test]
 fn the_warning_about_an_ignored_gate_names_the_new_flag() {
-    let notes = config("--experimental-initial-corrupt-check=true").notes;
-    let warning = "--feature-gates=InitialCorruptCheck=true has no effect";
+    let notes = config("--experimental-stop-grpc-service-on-defrag=true").notes;
+    let warning = "--feature-gates=StopGRPCServiceOnDefrag=true has no effect";
     let is_warning = |it: &String| it.starts_with(warning);
     assert!(notes.iter().any(is_warning), "{notes:?}");
 }
@@ -83,11 +97,6 @@ fn an_old_setting_that_cannot_be_honoured_is_refused() {
         ("discovery", "https://d.test/1", "--initial-cluster"),
         ("enable-v2", "maybe", "true or false"),
         ("experimental-corrupt-check-time", "soon", "not a duration"),
-        (
-            "experimental-enable-distributed-tracing",
-            "true",
-            "not supported",
-        ),
         (
             "experimental-enable-lease-checkpoint-persist",
             "true",

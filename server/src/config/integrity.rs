@@ -1,0 +1,53 @@
+//! The flags of the hash checks and the scrubber.
+
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+use engine::node::options::Checks;
+
+use super::duration;
+use super::gates::Gates;
+use super::number::go_uint;
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct IntegrityFlags {
+    /// Time between the leader's comparisons of all members' data; 0 disables them.
+    #[arg(long, value_parser = zero_if_negative, value_name = "DURATION", default_value = "1h")]
+    corrupt_check_time: Duration,
+    /// With the gate CompactHashCheck, how soon after a compaction the leader compares the members.
+    #[arg(long, value_parser = positive, value_name = "DURATION", default_value = "1m")]
+    compact_hash_check_time: Duration,
+    /// Bytes per second that the scrubber may read to find damaged pages; 0 disables it.
+    #[arg(long, value_parser = go_uint::<u64>, value_name = "BYTES", default_value = "4194304")]
+    scrub_rate: u64,
+    /// Pause between the scrubber's passes over all pages.
+    #[arg(long, value_parser = duration::parse, value_name = "DURATION", default_value = "24h")]
+    scrub_interval: Duration,
+}
+
+impl IntegrityFlags {
+    pub fn checks(&self, gates: &Gates) -> Checks {
+        let after_compaction = gates.is_on("CompactHashCheck");
+        Checks {
+            is_initial: gates.is_on("InitialCorruptCheck"),
+            periodic: Some(self.corrupt_check_time).filter(|time| !time.is_zero()),
+            compaction: after_compaction.then_some(self.compact_hash_check_time),
+            scrub_rate: NonZeroU64::new(self.scrub_rate),
+            scrub_interval: self.scrub_interval,
+        }
+    }
+}
+
+fn zero_if_negative(text: &str) -> Result<Duration, String> {
+    match text.strip_prefix('-') {
+        Some(length) => duration::parse(length).map(|_| Duration::ZERO),
+        None => duration::parse(text),
+    }
+}
+
+fn positive(text: &str) -> Result<Duration, String> {
+    match zero_if_negative(text)? {
+        Duration::ZERO => Err("give a duration above 0".to_owned()),
+        time => Ok(time),
+    }
+}

@@ -1,0 +1,73 @@
+//! Metrics of damaged pages, the scrubber and the hash checks, and the feature gates.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, OnceLock, PoisonError};
+
+use engine::node::counts::CheckCounts;
+
+use super::page::Page;
+use crate::Core;
+use crate::config::Gates;
+
+#[derive(Debug, Default)]
+pub struct IntegrityMetrics {
+    gates: OnceLock<Gates>,
+    cores: Mutex<BTreeMap<u16, OfCore>>,
+}
+
+#[derive(Debug, Default)]
+struct OfCore {
+    damaged: u64,
+    found: u64,
+    counts: CheckCounts,
+}
+
+impl IntegrityMetrics {
+    pub fn set_gates(&self, gates: &Gates) {
+        self.gates.get_or_init(|| gates.clone());
+    }
+
+    pub fn publish(&self, core: &Core) {
+        let mut own = OfCore {
+            counts: core.context().counts.checks.clone(),
+            ..OfCore::default()
+        };
+        for shard in core.owned() {
+            let store = shard.store.borrow();
+            own.damaged += store.pages.damage().pages().len() as u64;
+            own.found += store.pages.damage().found();
+        }
+        let mut cores = self.cores.lock().unwrap_or_else(PoisonError::into_inner);
+        cores.insert(core.context().core.0, own);
+    }
+
+    pub(super) fn render(&self, page: &mut Page) {
+        let cores = self.cores.lock().unwrap_or_else(PoisonError::into_inner);
+        let sum = |of: fn(&OfCore) -> u64| cores.values().map(of).sum::<u64>();
+        let help = "Pages known to be damaged and not repaired yet.";
+        page.gauge("stoa_damaged_pages", help, sum(|it| it.damaged));
+        let help = "Damaged pages found by the scrubber or by a read.";
+        page.counter("stoa_damaged_pages_found_total", help, sum(|it| it.found));
+        let help = "Size of the pages that the scrubber has read.";
+        let bytes = sum(|it| it.counts.scrubbed_bytes.get());
+        page.counter("stoa_scrub_bytes_total", help, bytes);
+        let help = "Completed passes of the scrubber over all pages.";
+        let passes = sum(|it| it.counts.scrubs.get());
+        page.counter("stoa_scrub_passes_total", help, passes);
+        let name = "stoa_hash_checks_total";
+        page.head(name, "Hash checks that this member has run.", "counter");
+        for (result, count) in [
+            ("agreed", sum(|it| it.counts.agreed.get())),
+            ("differed", sum(|it| it.counts.differed.get())),
+            ("incomplete", sum(|it| it.counts.incomplete.get())),
+        ] {
+            page.sample(name, &[("result", result)], count);
+        }
+        let name = "etcd_server_feature_enabled";
+        let help = "Whether an etcd feature gate is enabled: 1 or 0.";
+        page.head(name, help, "gauge");
+        for (gate, stage, is_on) in self.gates.get().unwrap_or(&Gates::default()).all() {
+            page.sample(name, &[("name", gate), ("stage", stage)], u8::from(is_on));
+        }
+    }
+}
