@@ -18,6 +18,7 @@ mod bad_disks;
 mod behind;
 mod cuts;
 mod discovery;
+mod divergence;
 mod etcdctl;
 mod far_apart;
 mod faults;

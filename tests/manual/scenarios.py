@@ -240,30 +240,51 @@ def full_disk(pages: Pages) -> None:
     check(not has_alarm(a), "the alarm is gone")
 
 
+def crc32c(data: bytes) -> bytes:
+    crc = 0xFFFFFFFF
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ 0x82F63B78 * (crc & 1)
+    return (crc ^ 0xFFFFFFFF).to_bytes(4, "little")
+
+
+def alter_page(host: Host, with_checksums: bool) -> None:
+    """Restarts the member with other digits in the page that has them."""
+    host.sh("etcdctl defrag; systemctl stop stoa")
+    (file,) = [f for f in host.file("/var/lib/stoa").rglob("*.pages") if b"01234" in f.read_bytes()]
+    data = bytearray(file.read_bytes().replace(b"01234", b"43210"))
+    if with_checksums:
+        at = data.rindex(b"STOAPAGE", 0, data.index(b"43210"))
+        data[at + 36 : at + 40] = crc32c(bytes(data[at + 64 : at + data[at + 24] * 4096]))
+        data[at + 60 : at + 64] = crc32c(bytes(data[at : at + 60]))
+    file.write_bytes(data)
+    host.sh("systemctl start stoa")
+
+
 @covers("recovery#corruption")
 def corruption(pages: Pages) -> None:
-    (find_damage,) = pages["recovery#corruption"]
+    count_damage, find_member, disarm = pages["recovery#corruption"]
     a, _, c = hosts = configured(pages, "abc")
+    for host in hosts:
+        host.sh("echo ETCD_CORRUPT_CHECK_TIME=1s >> /etc/default/stoa")
     start(pages, hosts)
     value = "0123456789" * 1000
     a.sh(f"etcdctl put damaged {value}")
     check(c.get("damaged") == value, "the member has the value")
-    c.sh("etcdctl defrag; systemctl stop stoa")
-    files = [f for f in c.file("/var/lib/stoa").rglob("*.pages") if b"01234" in f.read_bytes()]
-    check(files, "the value is in a page")
-    for file in files:
-        file.write_bytes(file.read_bytes().replace(b"01234", b"43210"))
-    c.sh("systemctl start stoa")
+    alter_page(c, with_checksums=False)
+    wait("the page is repaired", lambda: c.run(count_damage).split()[1::2] == ["0", "1"])
+    check(c.get("damaged") == value, "the repaired value is sound")
 
-    def names_only_c() -> bool:
-        found = a.attempt(find_damage.text)
-        hashed = [host for host in hosts if host.ip in found.stdout]
-        return found.returncode != 0 and c.ip in found.stderr and hashed == hosts[:2]
-
-    wait("the damaged member alone fails", names_only_c)
+    alter_page(c, with_checksums=True)
+    wait("the alarm is raised", lambda: "CORRUPT" in a.attempt("etcdctl alarm list").stdout)
+    hashes = {line.split(", ")[1] for line in a.run(find_member).splitlines() if ", " in line}
+    check(len(hashes) == 2, "one member has another hash")
+    check(not a.put("refused", b"x"), "writes are refused")
     c.run(pages["recovery#set-data-aside"][0])
-    rejoin(pages, c, hosts)
-    a.run(find_damage)
+    c.run(pages["recovery#lost-member"][0])
+    a.run(disarm)
+    check_cluster(hosts)
     check(c.get("damaged") == value, "the value is sound again")
 
 

@@ -50,6 +50,19 @@ pub fn flip_bit(path: &Path, from: u64, to: u64, random: &mut Random) -> io::Res
     Ok(offset)
 }
 
+/// Flips a bit at `at` in a page file and corrects the checksums, as if it had flipped in memory.
+pub fn forge(file: &mut [u8], at: usize) {
+    file[at] ^= 1;
+    let mut blocks = (0..at).step_by(4096);
+    let start = blocks.rfind(|start| file[*start..].starts_with(b"STOAPAGE"));
+    let page = &mut file[start.unwrap_or(0)..];
+    let len = usize::from(u16::from_le_bytes([page[24], page[25]])) * 4096;
+    for (field, covered) in [(36, 64..len), (60, 0..60)] {
+        let crc = crc32c::crc32c(&page[covered]);
+        page[field..field + 4].copy_from_slice(&crc.to_le_bytes());
+    }
+}
+
 /// Overwrites `from..to` with random bytes, like a recycled or torn region.
 pub fn garbage(path: &Path, from: u64, to: u64, random: &mut Random) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path)?;

@@ -33,6 +33,7 @@ fn cluster_invariants_hold_under_faults() {
     println!("{}", summarize(&runs));
     assert!(sum(|run| run.crashes) > 0, "too few crashes");
     assert!(sum(|run| run.multi_part) > 0, "no multi-part revision");
+    assert!(sum(|run| run.compared) > count, "too few hash checks");
     assert!(sum(|run| run.voids) > 0, "no void revision");
     assert!(sum(|run| run.promoted) > 0, "no learner was promoted");
     assert!(sum(|run| run.stalled) > 0, "no change of voters stalled");

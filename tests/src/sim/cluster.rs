@@ -14,6 +14,7 @@ use engine::group::types::Members;
 use engine::keys::KeyRange;
 use engine::level;
 use engine::node::message::ChangeMembers;
+use engine::node::options::Checks;
 use engine::node::request::RangeRequest;
 use testkit::random::Random;
 
@@ -66,6 +67,8 @@ struct Cluster {
     book: Recorder,
     shape: Shape,
     kept_log_bytes: Cell<u64>,
+    checks: Cell<Checks>,
+    checkpoints_leases: Cell<bool>,
     /// New members join as learners.
     learners: Cell<bool>,
     /// The next member to start does so with `--force-new-cluster`.
@@ -103,6 +106,9 @@ impl Drop for Cluster {
 /// A description of the first failure.
 pub fn run(plan: &ClusterPlan) -> Result<ClusterSummary, String> {
     let cluster = Cluster::new(plan);
+    if plan.checks {
+        cluster.checks.set(plan::frequent_checks());
+    }
     cluster.run(plan)?;
     cluster
         .net
@@ -171,9 +177,7 @@ impl Cluster {
                 is_traced: std::env::var_os("STOA_SIM_MESSAGES").is_some(),
                 loss: Cell::new([20, 200, 2000][fate.below(3) as usize]),
                 last: RefCell::default(),
-                bytes_per_s: Cell::new(
-                    [None, Some(SLOW_LINK_BYTES_PER_S)][usize::from(plan.seed % 11 == 5)],
-                ),
+                bytes_per_s: Cell::new((plan.seed % 11 == 5).then_some(SLOW_LINK_BYTES_PER_S)),
                 busy_until: RefCell::default(),
                 votes: RefCell::default(),
                 book: book.clone(),
@@ -183,6 +187,8 @@ impl Cluster {
             kept_log_bytes: Cell::new([1 << 10, 1 << 30][fate.below(2) as usize]),
             learners: Cell::new(plan.learners),
             forces: Cell::new(false),
+            checks: Cell::default(),
+            checkpoints_leases: Cell::new(false),
             lives: Cell::new(OUTSIDE),
             fate: RefCell::new(fate),
             clocks: RefCell::new(Stream::Clocks.of(plan.seed)),
@@ -383,6 +389,9 @@ impl Cluster {
             for core in member.cores.borrow().iter().flat_map(|cores| cores.iter()) {
                 let order = &core.context().order;
                 let life = member.life.get();
+                if core.context().counts.checks.differed.get() > 0 {
+                    self.book.check(Err("a hash check failed".to_owned()));
+                }
                 self.book.check(self.logs.borrow_mut().observe(life, core));
                 for shard in core.owned() {
                     let term = shard.group().map_or(0, |it| it.ballot().leader_id.term);

@@ -45,6 +45,8 @@ impl Cluster {
         options.joins_existing = member.joins.get();
         options.is_reduced = self.forces.take();
         options.limits.kept_log_bytes = self.kept_log_bytes.get();
+        options.limits.checks = self.checks.get();
+        options.limits.checkpoints_leases = self.checkpoints_leases.get();
         drop(spawn_in(life, async move {
             let peers = |core| -> Rc<dyn Peers<PeerMessage>> {
                 let (from, net) = (id, net.clone());
@@ -108,6 +110,7 @@ impl Cluster {
         for core in member.cores.borrow().iter().flat_map(|cores| cores.iter()) {
             summary.voids += core.context().counts.voided.get();
             summary.recycled += core.lane().map_or(0, |lane| lane.stats().recycled);
+            summary.compared += core.context().counts.checks.agreed.get();
             summary.multi_part += core.context().counts.multi_part.get();
         }
     }

@@ -1,5 +1,21 @@
 //! Derives the size of a simulated cluster and its kinds of faults from a seed.
 
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+use engine::node::options::Checks;
+
+/// Every check, often enough to meet every fault.
+pub(super) fn frequent_checks() -> Checks {
+    Checks {
+        is_initial: true,
+        periodic: Some(Duration::from_millis(300)),
+        compaction: Some(Duration::from_millis(100)),
+        scrub_rate: NonZeroU64::new(1 << 20),
+        scrub_interval: Duration::from_secs(1),
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 pub struct ClusterPlan {
     pub seed: u64,
@@ -30,6 +46,8 @@ pub struct ClusterPlan {
     /// Flip bits in the logs and checkpoints of one member at a time. Ignored if the membership
     /// changes: the damage may surface after the cluster has become too small to repair it.
     pub disks_rot: bool,
+    /// Run the scrubber and the hash checks, which must find no difference.
+    pub checks: bool,
 }
 
 impl ClusterPlan {
@@ -53,6 +71,7 @@ impl ClusterPlan {
             logs_lag: seed % 29 % 3 == 1,
             resizes: seed % 31 % 3 == 1,
             disks_fill: matches!(seed % 17, 3 | 4 | 7),
+            checks: seed % 37 % 2 == 1,
             disks_rot: seed % 8 < 4 && matches!(seed % 19, 1..=3),
         }
     }

@@ -16,6 +16,8 @@ use crate::sim::workload::Request;
 
 mod bounds;
 mod checkpoints;
+mod damage;
+mod lease_checkpoints;
 mod leases;
 mod liveness;
 mod members;

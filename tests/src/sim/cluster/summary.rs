@@ -41,6 +41,8 @@ pub struct ClusterSummary {
     /// Revisions dropped as void, counted on each node that had them.
     pub voids: u64,
     pub multi_part: u64,
+    /// Hash checks that passed.
+    pub compared: u64,
     /// Client requests that reached a node.
     pub requests: u64,
     pub answers: u64,
@@ -80,6 +82,7 @@ pub fn summarize(runs: &[ClusterSummary]) -> String {
         ("leaders", |run| run.leaders),
         ("void revisions", |run| run.voids),
         ("multi-part revisions", |run| run.multi_part),
+        ("hash checks", |run| run.compared),
         ("requests", |run| run.requests),
         ("answers", |run| run.answers),
     ];
