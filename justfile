@@ -8,6 +8,10 @@ default:
 run *flags:
     cargo run --release --bin stoa -- {{flags}}
 
+# Build the tarball, the .deb and the image
+package *flags:
+    tuning/package/build {{flags}}
+
 # Type-check everything
 check:
     cargo check --workspace --all-targets

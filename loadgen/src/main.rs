@@ -1,12 +1,17 @@
 //! Entry point of `stoa-loadgen`.
 
 use std::process::ExitCode;
+use std::sync::LazyLock;
 
-use clap::{Parser, Subcommand};
+use clap::error::ErrorKind;
+use clap::{CommandFactory, Parser, Subcommand};
+
+static VERSION: LazyLock<String> =
+    LazyLock::new(|| format!("{} ({})", env!("CARGO_PKG_VERSION"), commit::hash!()));
 
 /// Qualifies disks, benchmarks etcd servers, plans capacity and simulates Kubernetes
 #[derive(Parser)]
-#[command(name = "stoa-loadgen", version)]
+#[command(name = "stoa-loadgen", version = VERSION.as_str())]
 struct Args {
     #[command(subcommand)]
     command: Command,
@@ -27,6 +32,14 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    if cfg!(target_feature = "crt-static") {
+        program::resolver::use_built_in();
+    }
+    match program::docs::run(Args::command) {
+        Some(Ok(())) => return ExitCode::SUCCESS,
+        Some(Err(why)) => Args::command().error(ErrorKind::Io, why).exit(),
+        None => {}
+    }
     loadgen::report::begin();
     match Args::parse().command {
         Command::Disk(args) => loadgen::disk::main(&args),

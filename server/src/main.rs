@@ -40,8 +40,19 @@ fn keep_freed_memory() {
     }
 }
 
+fn print(page: &str) {
+    // Ignore errors such as a closed pipe.
+    let _ = std::io::stdout().write_all(page.as_bytes());
+}
+
 fn main() {
     keep_freed_memory();
+    if cfg!(target_feature = "crt-static") {
+        program::resolver::use_built_in();
+    }
+    if let Some(written) = program::docs::run(cli::command) {
+        return written.unwrap_or_else(|why| fatal::exit(&Exit::BadConfig(why)));
+    }
     let args = std::env::args_os().skip(1).map(OsString::into_string);
     let args = match args.collect::<Result<Vec<String>, OsString>>() {
         Ok(args) => args,
@@ -69,11 +80,8 @@ fn main() {
     });
     let config = match config::parse(&args, variables) {
         Ok(Parsed::Run(config)) => *config,
-        Ok(Parsed::Print(page)) => {
-            // Ignore errors such as a closed pipe.
-            let _ = std::io::stdout().write_all(page.as_bytes());
-            return;
-        }
+        Ok(Parsed::Print(page)) => return print(&page),
+        Ok(Parsed::Version) => return print(&config::version::page(commit::hash!())),
         Err(error) => fatal::exit(&Exit::BadConfig(error)),
     };
     if let Err(error) = server::log::install(&config.log) {

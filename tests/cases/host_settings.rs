@@ -259,6 +259,17 @@ fn absent_settings_are_skipped() {
 
 #[test]
 #[ignore = "tests/run system"]
+fn packaged_unit_is_not_hidden() {
+    for prefix in ["usr", "usr/local"] {
+        let host = Host::new();
+        host.put(&format!("{prefix}/lib/systemd/system/stoa.service"), "");
+        assert_eq!(host.check(&["--apply", "--yes"], "").0, 0);
+        assert!(!host.path("etc/systemd/system/stoa.service").exists());
+    }
+}
+
+#[test]
+#[ignore = "tests/run system"]
 fn foreign_file_is_not_overwritten() {
     let host = Host::new();
     assert_eq!(host.check(&["--apply", "--yes"], "").0, 0);

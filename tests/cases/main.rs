@@ -36,6 +36,7 @@ mod malformed;
 mod manual;
 mod members;
 mod monitoring;
+mod packages;
 mod pages;
 mod quota;
 mod range_stream;

@@ -1,11 +1,16 @@
 //! Runs the commands of the README and of the operator's manual: see `tests/manual/run.py`.
 #![allow(clippy::unwrap_used)]
 
+use std::path::Path;
 use std::process::Command;
 
 use testkit::{node, peer};
 
 fn run(scenario: &str) {
+    run_with(scenario, &[]);
+}
+
+pub fn run_with(scenario: &str, variables: &[(&str, &Path)]) {
     let etcd = peer::reference("etcd").path;
     let output = Command::new("python3")
         .arg("-B")
@@ -14,6 +19,7 @@ fn run(scenario: &str) {
         .arg(node::stoa().unwrap())
         .arg(node::loadgen().unwrap())
         .arg(etcd.parent().unwrap())
+        .envs(variables.iter().copied())
         .output()
         .expect("python3 is installed");
     assert!(

@@ -5,7 +5,6 @@
 mod chains;
 mod curves;
 mod expiry;
-mod kubeadm;
 mod members;
 mod offer;
 mod pem_files;

@@ -5,9 +5,8 @@ import textwrap
 from dataclasses import dataclass
 from pathlib import Path
 
-# Their commands need a kubelet or change the host's kernel. tests/cases/tls/kubeadm.rs and
-# tests/cases/host_settings.rs check the patch and the script that they use.
-NOT_RUN = {"kubernetes", "tuning"}
+# Its commands change the host's kernel. tests/cases/host_settings.rs checks their script.
+NOT_RUN = {"tuning"}
 NOT_COMMANDS = {"json", "mermaid", "text", "toml", "yaml"}
 
 FENCED = r"^ *```(?P<language>\w*)\n(?P<fenced>(?:.*\n)*?) *```$"

@@ -18,6 +18,7 @@ from pathlib import Path
 
 import backups  # noqa: F401 (registers its scenario)
 import hosts
+import kubeadm  # noqa: F401 (registers its scenarios and those of packages.py)
 import pages
 from scenarios import SCENARIOS
 from stand_ins import LOG_FILE, ROOT
@@ -33,9 +34,9 @@ def run(name: str, binaries: dict[str, Path], etcd_directory: Path) -> None:
     covered = {section for _, names in SCENARIOS.values() for section in names}
     differing = sorted(covered ^ set(sections))
     hosts.check(not differing, f"both commands and a scenario for {differing}")
-    tests = (repository / "tests/cases/manual.rs").read_text()
+    tests = "".join(file.read_text() for file in repository.glob("tests/cases/*.rs"))
     untested = [scenario for scenario in SCENARIOS if f'run("{scenario}")' not in tests]
-    hosts.check(not untested, f"a test in tests/cases/manual.rs for {untested}")
+    hosts.check(not untested, f"a test in tests/cases for {untested}")
 
     tools = {tool: etcd_directory / tool for tool in ["etcd", "etcdctl", "etcdutl"]}
     hosts.prepare(repository, binaries, tools)

@@ -22,7 +22,7 @@ from pathlib import Path
 ROOT = Path("/run/manual")
 REPOSITORY = ROOT / "repository"
 BUILT = ROOT / "built"
-UNIT = Path("/etc/systemd/system/stoa.service")
+UNITS = [Path(prefix, "systemd/system") for prefix in ["/etc", "/usr/local/lib", "/usr/lib"]]
 # In the host's home directory.
 PID_FILE = "stoa.pid"
 LOG_FILE = "server.log"
@@ -66,7 +66,7 @@ def stop(home: Path, how: signal.Signals = signal.SIGTERM) -> None:
 def start(home: Path) -> None:
     if running(home) is not None:
         return
-    unit = assignments(UNIT)
+    unit = next(filter(None, (assignments(directory / "stoa.service") for directory in UNITS)))
     user, state = unit["User"], Path("/var/lib", unit["StateDirectory"])
     state.mkdir(exist_ok=True)
     shutil.chown(state, user, user)

@@ -42,8 +42,10 @@ pub const CLUSTER_SHARDS: u16 = 4;
 
 #[derive(Debug)]
 pub enum Parsed {
-    /// Print this text and exit, for `--help` or `--version`.
+    /// Print this text and exit, for `--help`.
     Print(String),
+    /// Print [`version::page`] and exit. Only the binary knows its commit.
+    Version,
     Run(Box<Config>),
 }
 
@@ -127,7 +129,7 @@ pub fn parse(
             let page = Flags::command().render_long_help();
             return Ok(Parsed::Print(page.to_string()));
         }
-        argv::Request::Version => return Ok(Parsed::Print(version::page())),
+        argv::Request::Version => return Ok(Parsed::Version),
         argv::Request::Run(settings) => settings,
         argv::Request::File(path, note) => {
             let bytes = crate::reexec::read_settings(&path);

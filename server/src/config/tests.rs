@@ -302,7 +302,8 @@ fn help_and_version_output() {
         assert!(text("--help").contains(flag));
     }
     assert!(text("--help").contains("--pre-vote=false"));
-    let version = text("--version");
+    assert!(matches!(try_parse("--version"), Ok(Parsed::Version)));
+    let version = super::version::page("unknown");
     assert!(version.starts_with("etcd Version: 3.7"), "{version}");
     assert!(version.contains(env!("CARGO_PKG_VERSION")));
 }
@@ -443,7 +444,7 @@ fn mutated_command_lines_parse_or_give_one_line_error() {
                     "{words:?}"
                 );
             }
-            Ok(Parsed::Print(_)) => {}
+            Ok(Parsed::Print(_) | Parsed::Version) => {}
             Err(error) => {
                 let line = crate::fatal::Exit::BadConfig(error).line();
                 assert!(!line.contains('\n'), "{line}");

@@ -41,7 +41,7 @@ pub fn of_level(level: u16) -> String {
 }
 
 /// The output of `--version`. The first line matches etcd's because scripts parse it.
-pub fn page() -> String {
+pub fn page(commit: &str) -> String {
     let (os, arch) = (std::env::consts::OS, std::env::consts::ARCH);
-    format!("etcd Version: {ETCD}\nStoa Version: {OWN}\nOS/Arch: {os}/{arch}\n")
+    format!("etcd Version: {ETCD}\nStoa Version: {OWN}\nGit SHA: {commit}\nOS/Arch: {os}/{arch}\n")
 }

@@ -1,0 +1,4 @@
+//! What `stoa` and `stoa-loadgen` need in order to be packaged (`tuning/package/build`).
+
+pub mod docs;
+pub mod resolver;
