@@ -8,9 +8,10 @@ use super::stalls;
 use super::verdict::Judgement;
 use crate::report::Latency;
 
-pub fn disks(disks: &[Judged], interrupted: bool) -> Value {
+pub fn disks(disks: &[Judged], runtime: &str, interrupted: bool) -> Value {
     json!({
         "interrupted": interrupted,
+        "runtime": runtime,
         "seed": measure::SEED,
         "disks": disks.iter().map(disk).collect::<Vec<_>>(),
     })

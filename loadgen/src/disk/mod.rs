@@ -39,7 +39,7 @@ use std::time::{Duration, Instant};
 
 use judged::Judged;
 use run::Settings;
-use runtime::executor::Runtime;
+use runtime::executor::{Runtime, check_io_uring};
 use verdict::Class;
 
 use crate::progress::Stop;
@@ -132,6 +132,15 @@ fn usage(text: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, text)
 }
 
+/// What `auto` means on this host, so that the report can name it.
+fn chosen(runtime: Runtime) -> Runtime {
+    match runtime {
+        Runtime::Auto if check_io_uring().is_ok() => Runtime::Uring,
+        Runtime::Auto => Runtime::Epoll,
+        named => named,
+    }
+}
+
 fn qualify(args: &Args) -> io::Result<ExitCode> {
     if args.dirs.is_empty() {
         return Err(usage("--dir DIR is required; repeat it to compare disks"));
@@ -153,7 +162,7 @@ fn qualify(args: &Args) -> io::Result<ExitCode> {
         exhaust: args.exhaust.then_some(args.exhaust_limit),
         stop: Stop::listen()?,
         is_realtime: args.realtime,
-        runtime: args.runtime,
+        runtime: chosen(args.runtime),
     };
     for dir in &args.dirs {
         run::check(dir, &settings)?;
@@ -177,7 +186,7 @@ fn qualify(args: &Args) -> io::Result<ExitCode> {
     let is_early = settings.stop.is_set();
     if !disks.is_empty() {
         // Publish before returning any error, so that the results of a long run are not lost.
-        show::report(&disks, is_early).publish(&args.outputs)?;
+        show::report(&disks, settings.runtime, is_early).publish(&args.outputs)?;
     }
     failed?;
     if let Some(path) = &args.profile_out {

@@ -5,6 +5,8 @@ mod plots;
 
 use std::time::Duration;
 
+use runtime::executor::Runtime;
+
 use super::case::{Case, Pattern};
 use super::findings::Severity;
 use super::json;
@@ -14,7 +16,7 @@ use super::plan::GROUPED;
 use super::verdict::{Class, Judgement, Number};
 use crate::report::{self, Part, Report, Table, Tone};
 
-pub fn report(disks: &[Judged], interrupted: bool) -> Report {
+pub fn report(disks: &[Judged], runtime: Runtime, interrupted: bool) -> Report {
     let names: Vec<String> = disks.iter().map(name).collect();
     let mut parts = Vec::new();
     if interrupted {
@@ -40,17 +42,19 @@ pub fn report(disks: &[Judged], interrupted: bool) -> Report {
         parts.push(Part::Table(everything(disk)));
         parts.extend(missing(disk).map(Part::Text));
     }
+    let mut facts = match disks {
+        [one] => facts(one),
+        // Multiple disks get a comparison table instead.
+        _ => Vec::new(),
+    };
+    facts.push(("WAL runtime".to_owned(), runtime.name().to_owned()));
     Report {
         command: "disk",
         title: format!("Disk {}", names.join(" and ")),
         verdict: Some(verdict(disks)),
-        facts: match disks {
-            [one] => facts(one),
-            // Multiple disks get a comparison table instead.
-            _ => Vec::new(),
-        },
+        facts,
         parts,
-        json: json::disks(disks, interrupted),
+        json: json::disks(disks, runtime.name(), interrupted),
     }
 }
 

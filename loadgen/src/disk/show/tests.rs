@@ -1,13 +1,14 @@
 //! Tests of the `disk` report's content.
 #![allow(clippy::unwrap_used)]
 
+use runtime::executor::Runtime;
 use serde_json::json;
 
 use super::report;
 use crate::disk::judged::Judged;
 use crate::disk::world;
 use crate::machine::device::Kind;
-use crate::report::{Part, Plot, Tone};
+use crate::report::{Part, Plot, Run, Tone};
 
 fn two() -> Vec<Judged> {
     let mut turning = world::disk(Kind::Scsi, 8_300, 24_000);
@@ -19,8 +20,21 @@ fn two() -> Vec<Judged> {
 }
 
 #[test]
+fn the_report_names_the_runtime() {
+    for disks in [&two()[..1], &two()[..]] {
+        let report = report(disks, Runtime::Epoll, false);
+        let text = report.text(&Run::now(false), false);
+        assert!(
+            text.lines()
+                .any(|line| line.starts_with("WAL runtime") && line.ends_with("epoll"))
+        );
+        assert_eq!(report.json["runtime"], "epoll");
+    }
+}
+
+#[test]
 fn report_compares_disks_and_uses_worst_verdict() {
-    let report = report(&two(), false);
+    let report = report(&two(), Runtime::Uring, false);
     let (tone, words) = report.verdict.unwrap();
     assert_eq!(tone, Tone::Bad);
     assert!(
@@ -63,7 +77,7 @@ fn report_compares_disks_and_uses_worst_verdict() {
 
 #[test]
 fn the_json_has_the_documented_keys() {
-    let report = report(&two(), true);
+    let report = report(&two(), Runtime::Uring, true);
     let disk = &report.json["disks"][1];
     assert_eq!(disk["dir"], "/hdd");
     assert_eq!(disk["verdict"], "unfit");
