@@ -27,14 +27,16 @@ pub fn run<T>(
         let measured = measure(&guard, stop).await;
         let notes = guard.finish().await;
         match measured {
-            Ok(measured) => Ok((measured, notes)),
+            Ok(measured) => Ok((measured, notes, guard.shape.clone())),
             Err(why) => Err(notes.explain(&why)),
         }
     };
     let told = outputs.check().map_err(|e| e.to_string());
     let told = told.and_then(|()| {
-        let (measured, notes) = on_one_thread(guarded)?;
-        let written = notes.add_to(report(&measured)).publish(outputs);
+        let (measured, notes, shape) = on_one_thread(guarded)?;
+        let written = notes
+            .add_to(shape.add_to(report(&measured)))
+            .publish(outputs);
         written.map_err(|e| e.to_string())?;
         Ok(measured)
     });

@@ -1,5 +1,5 @@
 //! `stoa-loadgen`: qualifies disks for a write-ahead log, benchmarks any etcd v3 server, finds a
-//! cluster's capacity and simulates Kubernetes load.
+//! cluster's capacity, simulates Kubernetes load and compares runs.
 //!
 //! Each command builds a [`report::Report`], which `report` renders as terminal text, JSON and
 //! HTML. `machine` describes the host, `measured` has the shared histogram and error helpers, and
@@ -11,6 +11,7 @@ pub mod bench;
 pub mod capacity;
 pub mod client;
 mod command;
+pub mod compare;
 pub mod disk;
 mod guard;
 pub mod kubernetes;
@@ -19,5 +20,6 @@ pub mod measured;
 pub mod progress;
 pub mod report;
 pub mod server_process;
+mod shape;
 
 pub use ::client::span;

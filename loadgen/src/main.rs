@@ -25,10 +25,12 @@ enum Command {
     Disk(loadgen::disk::Args),
     /// Puts load on a server and measures throughput and latency
     Bench(Box<loadgen::bench::Args>),
-    /// Finds the highest rate a cluster can sustain
+    /// Finds the highest rate a cluster can sustain, and sizes its quota, memory and disk
     Capacity(loadgen::capacity::Args),
     /// Simulates kube-apiservers serving many nodes
     Kubernetes(loadgen::kubernetes::Args),
+    /// Puts the JSON reports of two runs side by side
+    Compare(loadgen::compare::Args),
 }
 
 fn main() -> ExitCode {
@@ -46,5 +48,6 @@ fn main() -> ExitCode {
         Command::Bench(args) => loadgen::bench::main(&args),
         Command::Capacity(args) => loadgen::capacity::main(&args),
         Command::Kubernetes(args) => loadgen::kubernetes::main(&args),
+        Command::Compare(args) => loadgen::compare::main(&args),
     }
 }

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use browser::{Browser, Scheme};
 use testkit::node::loadgen;
-use testkit::target::disk_dir;
+use testkit::target::{Kind, Target, disk_dir};
 
 /// Widths in pixels: a phone, the narrowest window with large plots, and a desktop.
 const WIDTHS: [u32; 3] = [375, 841, 1280];
@@ -65,6 +65,34 @@ fn a_report_of_real_disks_is_readable_on_a_phone_and_on_a_desktop() {
         browser.picture("disk", &html, width, Scheme::Light);
         let found = browser.measure("disk", &html, width);
         assert_eq!(found, Vec::<String>::new(), "at {width} px");
+    }
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn a_plan_and_a_comparison_are_readable_on_a_phone_and_on_a_desktop() {
+    let (browser, target) = (Browser::find(), Target::start(Kind::Stoa(1), &[]).unwrap());
+    let quick = "--keys 500 --trial 200ms --hold 200ms --max-rate 400 --objective p50<20s";
+    let plan = format!(
+        "capacity {quick} --json a.json --endpoints {}",
+        target.endpoint()
+    );
+    for (words, shown) in [
+        (plan.as_str(), " at 400/s</title>"),
+        ("compare a.json a.json", "B / A"),
+    ] {
+        let mut command = Command::new(loadgen().unwrap());
+        command.args(words.split(' ')).args(["--html", "out.html"]);
+        testkit::process::done(command.current_dir(target.home())).unwrap();
+        let html = std::fs::read_to_string(target.home().join("out.html")).unwrap();
+        assert!(html.contains(shown), "{html}");
+        for width in [WIDTHS[0], WIDTHS[2]] {
+            assert_eq!(
+                browser.measure("plan", &html, width),
+                [""; 0],
+                "{words} at {width} px"
+            );
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use proto::etcdserverpb as pb;
 use tokio::task::{AbortHandle, spawn_local};
 
+use super::footprint::{Footprint, Memory, SIZE_LAG, Sample};
 use super::objective::Trial;
 use super::search::Load;
 use super::workload::Workload;
@@ -30,6 +31,8 @@ const BATCH: (usize, usize) = (512 << 10, 100);
 pub struct Driver {
     session: Session<Workload>,
     guard: Rc<Guard>,
+    options: Options,
+    footprint: Footprint,
     stop: Stop,
     /// Keeps the watches running.
     _watches: Watches,
@@ -39,24 +42,53 @@ impl Driver {
     /// Connects, prefills the workload's keys and starts `watchers` watches on each prefix.
     pub async fn new(
         guard: &Rc<Guard>,
+        options: &Options,
         connections: usize,
         watchers: usize,
         workload: Workload,
         stop: Stop,
     ) -> Result<Driver, Status> {
-        let options = &guard.options;
         guard.free_quota().await;
         let session = Session::open(options, connections, Rc::new(workload)).await?;
         let channel = session.slots()[0].channel().await?;
+        let before = Sample::take(options, session.source().written()).await;
         fill(&channel, session.source().pairs(), stop).await?;
         let prefixes = &session.source().watched;
         let watches = Watches::start(options, watchers, prefixes).await?;
-        Ok(Driver {
+        let mut driver = Driver {
             session,
             guard: guard.clone(),
+            options: options.clone(),
+            footprint: Footprint::default(),
             stop,
             _watches: watches,
-        })
+        };
+        driver.observe(before).await;
+        Ok(driver)
+    }
+
+    pub fn footprint(&self) -> Footprint {
+        self.footprint
+    }
+
+    async fn sample(&self) -> Option<Sample> {
+        Sample::take(&self.options, self.session.source().written()).await
+    }
+
+    /// Notes the members' memory, and the store's growth since `before`.
+    async fn observe(&mut self, before: Option<Sample>) {
+        if self.stop.is_set() {
+            return;
+        }
+        tokio::time::sleep(SIZE_LAG).await;
+        let Some(after) = self.sample().await else {
+            return;
+        };
+        if let Some(before) = before {
+            self.footprint.growth.add(before, after);
+        }
+        let memory = Memory::read(&self.options, after).await;
+        self.footprint.memory = self.footprint.memory.max(memory);
     }
 }
 
@@ -81,6 +113,7 @@ async fn fill(channel: &Channel, pairs: Vec<pb::PutRequest>, stop: Stop) -> Resu
 impl Load for Driver {
     async fn hold(&mut self, rate: f64, span: Duration) -> Result<Trial, String> {
         self.guard.free_quota().await;
+        let before = self.sample().await;
         let when = When {
             schedule: &Schedule::Rate(rate),
             clients: 0,
@@ -98,7 +131,11 @@ impl Load for Driver {
             .session
             .hold(&record, &when, &what, self.stop, &progress);
         let outcome = outcome.await.map_err(|status| status.to_string())?;
-        Ok(Trial::of(rate, &outcome))
+        let trial = Trial::of(rate, &outcome);
+        // A failed write may or may not be in the store.
+        self.observe(before.filter(|_| trial.errors.is_empty()))
+            .await;
+        Ok(trial)
     }
 }
 

@@ -1,17 +1,24 @@
 //! `stoa-loadgen capacity`: finds the highest rate that meets an objective, and whether a given
-//! Kubernetes cluster fits.
+//! Kubernetes cluster fits. Then it sizes the members for that load.
 //!
 //! - `objective`: latency and error limits.
 //! - `question`: parses the cluster description and formats the answer.
 //! - `search`: doubles the rate, bisects, and confirms the result.
 //! - `driver`, `workload`: random operations and watches on the `bench` engine.
+//! - `footprint`, `outage`: measure space and memory, and the cluster without one member.
+//! - `demand`, `sizing`, `answer`: the load to plan for, and what it needs.
 //! - `run`, `summary`: run each search and build the report.
 
+pub(crate) mod answer;
+mod demand;
 mod driver;
+mod footprint;
 mod objective;
+mod outage;
 mod question;
 mod run;
 mod search;
+mod sizing;
 mod summary;
 mod workload;
 
@@ -58,6 +65,22 @@ pub struct Args {
     /// second"
     #[arg(long, value_parser = question::parse)]
     question: Option<Model>,
+    /// Operations per second to size the cluster for [default: what --question needs, or the
+    /// highest rate found]
+    #[arg(long, value_name = "RATE", conflicts_with = "question",
+          value_parser = clap::value_parser!(u32).range(1..))]
+    plan_rate: Option<u32>,
+    /// Number of keys to size the cluster for; ignored for kubernetes [default: --keys]
+    #[arg(long, value_name = "KEYS", conflicts_with = "question")]
+    plan_keys: Option<u32>,
+    /// Longest uncompacted history to size the cluster for; kube-apiserver keeps up to 10m
+    #[arg(long, value_name = "SPAN", default_value = "10m", value_parser = span::parse)]
+    plan_history: Duration,
+    /// Asks you to stop one member, searches again, then asks you to start it and times its
+    /// catch-up; waits this long for each step [default: 10m]. Never stops a member itself
+    #[arg(long, value_name = "SPAN", num_args = 0..=1, default_missing_value = "10m",
+          value_parser = span::parse)]
+    member_down: Option<Duration>,
     /// Number of kube-apiservers watching all objects in the kubernetes workload
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(0..=64))]
     apiservers: u32,
@@ -82,6 +105,25 @@ pub struct Args {
 }
 
 impl Args {
+    /// The workload and value size of each search.
+    fn searches(&self) -> Vec<(Name, usize)> {
+        let mut names = self.workload.clone();
+        if self.question.is_some() && !names.contains(&Name::Kubernetes) {
+            names.push(Name::Kubernetes);
+        }
+        if names.is_empty() {
+            names.push(Name::Put);
+        }
+        let sized = |name| {
+            let sizes: &[u32] = match name {
+                Name::Kubernetes => &[0],
+                _ => &self.value_size,
+            };
+            sizes.iter().map(move |size| (name, *size as usize))
+        };
+        names.into_iter().flat_map(sized).collect()
+    }
+
     fn scope(&self) -> Scope {
         let smallest = self.value_size.iter().min().copied();
         Scope {
@@ -105,6 +147,12 @@ const NOT_MET: u8 = 3;
 pub fn main(args: &Args) -> ExitCode {
     if args.trial.is_zero() || args.hold.is_zero() {
         return command::refuse("capacity", "--trial and --hold must be longer than 0s");
+    }
+    if args.member_down.is_some() && args.searches().len() > 1 {
+        return command::refuse(
+            "capacity",
+            "--member-down takes one workload and one value size",
+        );
     }
     command::run(
         "capacity",

@@ -3,11 +3,14 @@
 use serde_json::{Value, json};
 
 use super::Args;
+use super::answer::{Answer, TOPICS, Topic};
 use super::objective::Trial;
 use super::question::{answer, spare};
 use super::run::{AllFound, Found};
+use super::search::SearchResult;
+use super::sizing::Sizing;
 use crate::measured::errors_json;
-use crate::report::{self, Latency, Part, Plot, Report, Table, Tone};
+use crate::report::{self, Latency, Part, Plot, Report, Table, Tone, number};
 
 fn ms(nanos: u64) -> String {
     format!("{:.2}", nanos as f64 / 1e6)
@@ -18,8 +21,23 @@ pub fn report(args: &Args, found: &AllFound) -> Report {
     parts.push(Part::Table(rates(found)));
     for one in &found.all {
         parts.push(Part::Table(steps(one)));
+        parts.push(curve(&name(one), &one.searched));
+        if let Some(Ok(outage)) = &one.sizing.outage {
+            parts.push(curve("one member down", &outage.searched));
+        }
     }
     parts.extend(plots(found));
+    parts.extend(found.all.iter().flat_map(plan));
+    let (mut tone, mut verdict) = verdict(args, found);
+    let shortfalls = found
+        .all
+        .iter()
+        .flat_map(|one| one.sizing.shortfalls(found.quota_bytes));
+    for shortfall in shortfalls {
+        if tone != Tone::Bad && !verdict.contains(&shortfall) {
+            (tone, verdict) = (Tone::Fair, format!("{verdict} {shortfall}"));
+        }
+    }
     let hold = args.hold.as_secs_f64();
     let mut facts = vec![
         ("endpoints", args.client.endpoints.join(", ")),
@@ -38,7 +56,7 @@ pub fn report(args: &Args, found: &AllFound) -> Report {
     Report {
         command: "capacity",
         title: "Highest rates that meet the objective".to_owned(),
-        verdict: Some(verdict(args, found)),
+        verdict: Some((tone, verdict)),
         facts: report::facts(facts),
         parts,
         json: all(args, found),
@@ -93,6 +111,24 @@ fn warnings(found: &AllFound) -> Vec<Part> {
              faster.",
             one.name
         )));
+    }
+    for outage in found
+        .all
+        .iter()
+        .filter_map(|one| one.sizing.outage.as_ref())
+    {
+        if let Err(why) = outage.as_ref().and_then(|outage| outage.rejoin.as_ref()) {
+            warnings.push(Part::Warning(format!(
+                "--member-down is incomplete: {why}."
+            )));
+        }
+        if outage
+            .as_ref()
+            .is_ok_and(|outage| outage.searched.is_client_bound())
+        {
+            let text = "With one member down the load generator was the bottleneck.";
+            warnings.push(Part::Warning(text.to_owned()));
+        }
     }
     warnings
 }
@@ -159,8 +195,76 @@ fn steps(one: &Found) -> Table {
     )
 }
 
+fn name(one: &Found) -> String {
+    format!("{}, {} bytes", one.name, one.value_bytes)
+}
+
+/// Latency against rate, by the last trial of each rate.
+fn curve(name: &str, searched: &SearchResult) -> Part {
+    let mut trials: Vec<&Trial> = searched.steps.iter().rev().map(|(held, _)| held).collect();
+    trials.retain(|held| !held.latencies.is_empty());
+    trials.sort_by(|a, b| a.rate.total_cmp(&b.rate));
+    trials.dedup_by_key(|held| held.rate);
+    let line = |(name, quantile): (&str, f64)| {
+        let point = |held: &&Trial| (held.rate, held.latencies.value_at_quantile(quantile) as f64);
+        (name.to_owned(), trials.iter().map(point).collect())
+    };
+    Part::Plot(Plot::Rates {
+        title: format!("Latency against rate: {name}"),
+        series: [("p99", 0.99), ("p50", 0.5)].map(line).into(),
+    })
+}
+
+fn plan(one: &Found) -> Vec<Part> {
+    let (demand, answers) = (&one.sizing.demand, one.sizing.answers());
+    let load = format!(
+        "For {} operations a second{}, {} keys and {} s of history.",
+        number::plain(demand.operations_per_second),
+        if demand.given {
+            ""
+        } else {
+            " (the highest rate; see --plan-rate)"
+        },
+        number::plain(demand.keys),
+        number::plain(demand.history_seconds),
+    );
+    let row = |(topic, answer): (&Topic, &Answer)| {
+        let value = answer
+            .value
+            .map_or("–".to_owned(), |value| topic.unit.show(value));
+        [topic.name.to_owned(), value, answer.basis.to_owned()]
+    };
+    let all = || TOPICS.iter().zip(&answers);
+    let mut parts = vec![
+        Part::Heading(format!("Plan: {}", name(one))),
+        Part::Text(load),
+        Part::Table(Table::new(
+            "Answers",
+            ["question", "answer", "basis"],
+            all().map(row),
+        )),
+    ];
+    for (topic, answer) in all() {
+        parts.push(Part::Text(format!("{}: {}.", topic.name, answer.from)));
+    }
+    parts
+}
+
+fn plan_json(sizing: &Sizing) -> Value {
+    let mut plan = json!({ "demand": sizing.demand });
+    for (topic, answer) in TOPICS.iter().zip(sizing.answers()) {
+        plan[topic.key] = json!(answer);
+    }
+    if let Some(Ok(outage)) = &sizing.outage {
+        let steps = outage.searched.steps.iter();
+        plan["member_down_steps"] = steps
+            .map(|(held, is_met)| step_json(held, *is_met))
+            .collect();
+    }
+    plan
+}
+
 fn plots(found: &AllFound) -> Vec<Part> {
-    let name = |one: &Found| format!("{}, {} bytes", one.name, one.value_bytes);
     let curve = |one: &Found| Some((name(one), one.searched.answer()?.latencies.clone()));
     let bar = |one: &Found| {
         (
@@ -203,6 +307,7 @@ fn all(args: &Args, found: &AllFound) -> Value {
             "client_cpu_seconds": one.own_us() as f64 / 1e6,
             "server_cpu_seconds": one.server().map(|server| server.cpu_us as f64 / 1e6),
             "server_rss_bytes": one.server().map(|server| server.rss_bytes),
+            "plan": plan_json(&one.sizing),
             "steps": steps.map(|(held, is_met)| step_json(held, *is_met)).collect::<Vec<_>>(),
         })
     });

@@ -1,6 +1,6 @@
 //! Capacity workloads: puts, point reads, range reads and a Kubernetes mix.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fmt;
 
 use bytes::{Bytes, BytesMut};
@@ -13,6 +13,8 @@ use crate::client::frame;
 use crate::kubernetes::model::{Model, Resource, Verb};
 
 pub const PREFIX: &str = "/stoa-loadgen/capacity/";
+/// The length of a key of the simple workloads.
+pub const KEY_BYTES: usize = PREFIX.len() + "keys/00000000".len();
 const RANGE_KEYS: i64 = 100;
 
 /// The available workloads.
@@ -71,6 +73,14 @@ pub struct Workload {
     pub watched: Vec<String>,
     /// The value generator and the request encoding buffer.
     state: RefCell<(Values, BytesMut)>,
+    written: Cell<Written>,
+}
+
+/// The puts that a workload has generated, and the size of their keys and values.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Written {
+    pub count: u64,
+    pub bytes: u64,
 }
 
 pub struct Call {
@@ -127,12 +137,24 @@ impl Workload {
             name,
             shares,
             watched,
+            written: Cell::default(),
             state: RefCell::new((Values::new(seed, 2 << 20), BytesMut::new())),
         }
     }
 
     pub fn name(&self) -> &'static str {
         self.name.name()
+    }
+
+    pub fn written(&self) -> Written {
+        self.written.get()
+    }
+
+    fn count(&self, key: &[u8], value: &[u8]) {
+        self.written.update(|sum| Written {
+            count: sum.count + 1,
+            bytes: sum.bytes + (key.len() + value.len()) as u64,
+        });
     }
 
     /// The puts that prefill the workload's keys.
@@ -146,7 +168,9 @@ impl Workload {
             }
             for number in 0..share.keys {
                 let value = values.cut(share.value_bytes);
-                pairs.push(put(key(&share.prefix, number), value));
+                let key = key(&share.prefix, number);
+                self.count(&key, &value);
+                pairs.push(put(key, value));
             }
             done.push(&share.prefix);
         }
@@ -169,6 +193,9 @@ impl Workload {
             Op::Put | Op::Update => values.cut(share.value_bytes),
             Op::Get | Op::Range => Bytes::new(),
         };
+        if matches!(share.op, Op::Put | Op::Update) {
+            self.count(&key, &value);
+        }
         let (path, frame) = match share.op {
             Op::Put => (paths::PUT, frame(buffer, &put(key, value))),
             Op::Get => (paths::RANGE, frame(buffer, &read(key, Bytes::new(), 1))),

@@ -1,6 +1,6 @@
-//! Reads a gauge from `/metrics` on a server's client port.
+//! Reads `/metrics` on a server's client port.
 
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::Options;
 use super::dial::dial;
@@ -10,6 +10,18 @@ const PAGE_BYTES_MAX: u64 = 16 << 20;
 
 /// The gauge `name` of the endpoint that `number` selects, or `None` if it cannot be read.
 pub async fn gauge(options: &Options, number: usize, name: &str) -> Option<f64> {
+    let page = page(options, number).await?;
+    let mut samples = page.lines().filter_map(|line| line.split_once(' '));
+    samples
+        .find(|(found, _)| *found == name)?
+        .1
+        .trim()
+        .parse()
+        .ok()
+}
+
+/// The whole response of the endpoint that `number` selects.
+pub async fn page(options: &Options, number: usize) -> Option<String> {
     let read = async {
         let endpoint = options.endpoint(number).ok()?;
         let mut socket = dial(&endpoint, options, b"http/1.1").await.ok()?;
@@ -18,13 +30,10 @@ pub async fn gauge(options: &Options, number: usize, name: &str) -> Option<f64> 
         let request = format!("GET /metrics HTTP/1.0\r\nHost: {host}\r\n\r\n");
         socket.write_all(request.as_bytes()).await.ok()?;
         socket.flush().await.ok()?;
-        let mut lines = BufReader::new(socket.take(PAGE_BYTES_MAX)).lines();
-        loop {
-            let line = lines.next_line().await.ok()??;
-            if let Some((_, value)) = line.split_once(' ').filter(|(found, _)| *found == name) {
-                return value.trim().parse().ok();
-            }
-        }
+        let mut page = Vec::new();
+        // A server may close without ending TLS properly; what it sent still counts.
+        let _ = socket.take(PAGE_BYTES_MAX).read_to_end(&mut page).await;
+        Some(String::from_utf8_lossy(&page).into_owned())
     };
     let read = tokio::time::timeout(options.dial_limit(), read).await;
     read.ok().flatten()

@@ -27,6 +27,7 @@ use servers::Servers;
 use crate::client::{Channel, Gate, Options, Status};
 use crate::progress::{Progress, Stop};
 use crate::report::number;
+use crate::shape::Shape;
 
 /// Where Kubernetes keeps its objects.
 pub const REGISTRY: &str = "/registry/";
@@ -85,6 +86,7 @@ impl Scope {
 pub struct Guard {
     /// The options for the run's connections, which lead their writes through the gate.
     pub options: Options,
+    pub shape: Shape,
     gate: Arc<Gate>,
     servers: Servers,
     scope: Scope,
@@ -122,6 +124,7 @@ impl Guard {
                 shared: Some(gate.clone()),
                 ..options.clone()
             },
+            shape: Shape::read(options).await,
             gate,
             servers,
             scope,
@@ -140,6 +143,16 @@ impl Guard {
         }
         guard.start_watching();
         Ok(guard)
+    }
+
+    /// `None` if there is no quota.
+    pub fn quota_bytes(&self) -> Option<u64> {
+        self.notes.borrow().quota_bytes
+    }
+
+    /// Names the endpoint that is meant to be down, and so is not defragmented.
+    pub fn set_absent(&self, number: Option<usize>) {
+        self.servers.absent.set(number);
     }
 
     fn start_watching(self: &Rc<Self>) {

@@ -15,6 +15,8 @@ pub struct Servers {
     lines: Vec<LazyChannel>,
     /// The line that answered last.
     current: Cell<usize>,
+    /// The line whose server is meant to be down.
+    pub absent: Cell<Option<usize>>,
     /// How long a call is retried while no server takes it.
     patience: Duration,
 }
@@ -25,6 +27,7 @@ impl Servers {
         Ok(Servers {
             lines: numbers.map(|n| LazyChannel::new(options, n)).collect(),
             current: Cell::new(0),
+            absent: Cell::new(None),
             patience: options.dial_limit(),
         })
     }
@@ -91,7 +94,10 @@ impl Servers {
             compacted => drop(compacted?),
         }
         let mut all = Ok(());
-        for line in &self.lines {
+        for (number, line) in self.lines.iter().enumerate() {
+            if self.absent.get() == Some(number) {
+                continue;
+            }
             let defragment = async |channel: Channel| {
                 // A linearizable read waits until this member has applied the compaction.
                 channel.range(&calls::read("\0")).await?;

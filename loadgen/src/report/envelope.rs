@@ -9,9 +9,9 @@ use serde_json::{Map, Value, json};
 use super::{PROGRAM_VERSION, Part, Report, Run};
 use crate::machine::Machine;
 
-const FORMAT: &str = "stoa-loadgen";
+pub const FORMAT: &str = "stoa-loadgen";
 /// Bump when a key is removed or changes meaning, but not when one is added.
-const JSON_VERSION: u32 = 1;
+pub const JSON_VERSION: u32 = 1;
 
 #[derive(Serialize)]
 struct Envelope<'a> {

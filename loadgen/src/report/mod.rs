@@ -19,8 +19,10 @@ use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+pub(crate) use envelope::{FORMAT, JSON_VERSION};
 pub use publish::check_file;
 pub use run::{Run, begin};
+pub(crate) use terminal::clean;
 
 const PROGRAM_VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -78,7 +80,7 @@ pub enum Part {
     /// A highlighted caveat. Before the first heading it applies to the whole run.
     Warning(String),
     Table(Table),
-    /// Omitted from terminal output.
+    /// Omitted from terminal output, except for [`Plot::Rates`].
     Plot(Plot),
 }
 
@@ -146,6 +148,12 @@ pub enum Plot {
         title: String,
         /// Name and latency histogram (nanoseconds) of each series.
         series: Vec<(String, Histogram<u64>)>,
+    },
+    /// Latency against rate, both on log axes. A terminal shows the first series.
+    Rates {
+        title: String,
+        /// Name and positive (operations a second, nanoseconds) points of each series, by rate.
+        series: Vec<(String, Vec<(f64, f64)>)>,
     },
     Timeline {
         title: String,

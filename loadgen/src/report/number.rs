@@ -3,6 +3,33 @@
 #[cfg(test)]
 mod tests;
 
+#[derive(Clone, Copy, Debug, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Unit {
+    Bytes,
+    Seconds,
+    Microseconds,
+    /// Per second.
+    Rate,
+    Fraction,
+    /// A count, or a figure whose name has the unit.
+    #[serde(rename = "number")]
+    Count,
+}
+
+impl Unit {
+    pub fn show(self, value: f64) -> String {
+        match self {
+            Unit::Bytes => bytes(value as u64),
+            Unit::Seconds => latency_of(value * 1e9),
+            Unit::Microseconds => latency_of(value * 1e3),
+            Unit::Rate => rate(value),
+            Unit::Fraction => format!("{}%", plain(value * 100.0)),
+            Unit::Count => plain(value),
+        }
+    }
+}
+
 /// Formats nanoseconds to three significant digits: `812 ns`, `45.6 µs`, `1.23 ms`, `12 s`.
 pub fn latency(nanos: u64) -> String {
     latency_of(nanos as f64)

@@ -2,7 +2,7 @@
 
 use console::{Alignment, Style, measure_text_width, pad_str};
 
-use super::{Part, Report, Run, Table, Tone, number};
+use super::{Part, Plot, Report, Run, Table, Tone, number};
 
 /// Wrap width for paragraphs.
 const COLUMNS: usize = 96;
@@ -40,6 +40,11 @@ impl Report {
                     page.paragraph(&word, text);
                 }
                 Part::Table(table) => page.table(table),
+                Part::Plot(Plot::Rates { title, series }) => {
+                    if let Some((name, points)) = series.first() {
+                        page.table(&bars(title, name, points));
+                    }
+                }
                 Part::Plot(_) => {}
             }
         }
@@ -55,6 +60,20 @@ impl Report {
         }
         page.out
     }
+}
+
+/// Latency against rate as a bar for each rate, which grows by three marks as latency doubles.
+fn bars(title: &str, name: &str, points: &[(f64, f64)]) -> Table {
+    let lowest = points.iter().map(|point| point.1).fold(f64::MAX, f64::min);
+    let row = |&(rate, nanos): &(f64, f64)| {
+        let marks = 1 + (3.0 * (nanos / lowest).log2()).min(60.0) as usize;
+        [
+            number::rate(rate),
+            number::latency_of(nanos),
+            "#".repeat(marks),
+        ]
+    };
+    Table::new(title, ["rate", name, "log scale"], points.iter().map(row))
 }
 
 struct Page {
@@ -142,9 +161,9 @@ impl Page {
     }
 }
 
-/// Replaces control characters so that e.g. a directory name cannot inject escape sequences.
-pub(super) fn clean(text: &str) -> String {
-    text.chars()
-        .map(|c| if c.is_control() { '\u{fffd}' } else { c })
-        .collect()
+/// Replaces control characters so that e.g. a directory name cannot inject escape sequences, or
+/// reverse the figures after it.
+pub fn clean(text: &str) -> String {
+    let is_bidi = |c| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    text.replace(|c: char| c.is_control() || is_bidi(c), "\u{fffd}")
 }

@@ -168,6 +168,8 @@ impl Frame {
             let x = self.x.at(tick.0);
             svg.line((x, top), (x, bottom), "grid");
             let half = text_width(&tick.1) / 2.0;
+            // A wide label in the corner would touch the lowest one of the y axis.
+            let x = x.max(left + half - 4.0);
             // Skip a label that would overlap the previous one, but keep its grid line.
             if x - half >= free {
                 svg.text(x, bottom + LINE, "middle", "tick", &tick.1);

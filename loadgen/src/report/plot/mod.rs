@@ -8,6 +8,7 @@
 mod axis;
 mod bars;
 mod percentiles;
+mod rates;
 mod spreads;
 mod svg;
 mod timeline;
@@ -82,6 +83,10 @@ impl Plot {
             Plot::Percentiles { title, series } => {
                 let draw = |form| percentiles::draw(form, title, series);
                 Figure::new(title, draw, percentiles::legend(series))
+            }
+            Plot::Rates { title, series } => {
+                let draw = |form| rates::draw(form, title, series);
+                Figure::new(title, draw, rates::legend(series))
             }
             Plot::Timeline {
                 title,

@@ -1,0 +1,70 @@
+//! The questions of a plan, and answers that say what they rest on.
+
+use serde::Serialize;
+
+use crate::report::number::Unit;
+
+pub struct Topic {
+    /// Its key in the JSON object `plan`.
+    pub key: &'static str,
+    pub name: &'static str,
+    pub unit: Unit,
+}
+
+const fn topic(key: &'static str, name: &'static str, unit: Unit) -> Topic {
+    Topic { key, name, unit }
+}
+
+pub const TOPICS: [Topic; 8] = [
+    topic("store_bytes", "Store size", Unit::Bytes),
+    topic("quota_bytes", "Quota", Unit::Bytes),
+    topic("memory_bytes", "Memory per member", Unit::Bytes),
+    topic("disk_bytes", "Disk per member", Unit::Bytes),
+    topic("copy_seconds", "Catch-up of an empty member", Unit::Seconds),
+    topic("rejoin_seconds", "Catch-up after an outage", Unit::Seconds),
+    topic(
+        "member_down_per_second",
+        "Rate with one member down",
+        Unit::Rate,
+    ),
+    topic(
+        "member_down_spare",
+        "Headroom with one member down",
+        Unit::Fraction,
+    ),
+];
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Answer {
+    pub value: Option<f64>,
+    /// `measured`, `estimated` or `unknown`.
+    pub basis: &'static str,
+    /// What the value comes from, or why there is none.
+    pub from: String,
+}
+
+impl Answer {
+    pub fn measured(value: f64, from: String) -> Answer {
+        Answer {
+            value: Some(value),
+            basis: "measured",
+            from,
+        }
+    }
+
+    pub fn estimated(value: f64, from: String) -> Answer {
+        Answer {
+            value: Some(value),
+            basis: "estimated",
+            from,
+        }
+    }
+
+    pub fn unknown(from: String) -> Answer {
+        Answer {
+            value: None,
+            basis: "unknown",
+            from,
+        }
+    }
+}

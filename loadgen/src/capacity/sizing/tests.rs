@@ -1,0 +1,111 @@
+//! Plans from made-up measurements.
+#![allow(clippy::unwrap_used)]
+
+use super::*;
+use crate::capacity::footprint::{Growth, Memory, Sample};
+use crate::capacity::workload::Written;
+use crate::kubernetes::model::Model;
+
+/// 1,000 writes of 1,000 bytes to a store of 1 MB.
+fn growth(revision: i64, store_bytes: i64) -> Growth {
+    let before = Sample {
+        written: Written::default(),
+        revision: 0,
+        store_bytes: 1_000_000,
+    };
+    let written = Written {
+        count: 1000,
+        bytes: 1_000_000,
+    };
+    let mut growth = Growth::default();
+    growth.add(
+        before,
+        Sample {
+            written,
+            revision,
+            store_bytes,
+        },
+    );
+    growth
+}
+
+fn sizing(product: Option<Product>) -> Sizing {
+    let memory = Some(Memory {
+        resident_bytes: 50_000_000,
+        store_bytes: 0,
+    });
+    Sizing {
+        shape: Shape {
+            product,
+            members: Some(3),
+            cores: Some(2),
+            ..Shape::default()
+        },
+        demand: Demand {
+            operations_per_second: 1000.0,
+            given: true,
+            keys: 1e5,
+            live_bytes: 1e8,
+            writes_per_second: 1000.0,
+            write_bytes: 1000.0,
+            history_seconds: 600.0,
+        },
+        highest: 6000.0,
+        most: 1e6,
+        footprint: Footprint {
+            growth: growth(1000, 2_500_000),
+            memory,
+        },
+        copy_speed: Ok(1e8),
+        outage: None,
+    }
+}
+
+#[test]
+fn answers_follow_from_the_measurements() {
+    let values = |product| sizing(Some(product)).answers().map(|answer| answer.value);
+    let [store, quota, memory, disk, rest @ ..] = values(Product::Etcd);
+    assert_eq!([store, quota], [Some(1.05e9), Some(2048.0 * MIB)]);
+    assert_eq!([memory, disk], [Some(2337.6e6), Some(4096.0 * MIB + 394e6)]);
+    assert_eq!(rest, [Some(10.5), None, Some(4000.0), Some(0.75)]);
+    let [_, _, memory, disk, ..] = values(Product::Stoa);
+    assert_eq!(
+        [memory, disk],
+        [Some(440.8e6), Some(7704.0 * MIB + 140.8e6)]
+    );
+}
+
+#[test]
+fn an_unknown_server_gets_no_memory_or_disk_size() {
+    let [store, _, memory, disk, ..] = sizing(None).answers();
+    assert_eq!(
+        [store.basis, memory.basis, disk.basis],
+        ["estimated", "unknown", "unknown"]
+    );
+}
+
+#[test]
+fn other_writers_and_compactions_are_not_taken_for_growth() {
+    assert_eq!(growth(2000, 4_000_000).factor(), None);
+    assert_eq!(growth(1000, 500_000).factor(), None);
+}
+
+#[test]
+fn a_capped_search_shows_no_lack_of_headroom() {
+    let mut sizing = Sizing {
+        highest: 1200.0,
+        ..sizing(None)
+    };
+    assert_eq!(sizing.headroom().unwrap().value, Some(-0.25));
+    assert_eq!(sizing.shortfalls(None).len(), 1);
+    sizing.most = 1200.0;
+    assert!(sizing.headroom().unwrap_err().contains("--max-rate"));
+    assert!(sizing.shortfalls(None).is_empty());
+}
+
+#[test]
+fn a_kubernetes_cluster_keeps_an_hour_of_events() {
+    let (model, mut demand) = (Model::of_nodes(5000), sizing(None).demand);
+    demand.operations_per_second = model.writes_per_second() + model.gets_per_second();
+    assert_eq!(demand.of_cluster(&model).keys as u64, 190_000 + 50 * 3600);
+}

@@ -1,0 +1,117 @@
+//! Finds what differed between two runs: their settings, machines and servers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+use serde_json::Value;
+
+use super::saved::{items, text};
+
+/// Flags and properties that do not bear on a result.
+const IGNORED: [&str; 6] = [
+    "--json",
+    "--html",
+    "--with-hostname",
+    "--profile-out",
+    "booted",
+    "unknown",
+];
+
+type Properties = BTreeMap<String, String>;
+
+#[derive(Serialize)]
+pub struct Difference {
+    pub section: &'static str,
+    pub name: String,
+    /// `None` for a flag that was not given, or a property that was not recorded.
+    pub a: Option<String>,
+    pub b: Option<String>,
+}
+
+pub fn differences(runs: [&Value; 2]) -> Vec<Difference> {
+    let mut all = Vec::new();
+    for (section, [a, b]) in [
+        ("settings", runs.map(settings)),
+        ("machine", runs.map(machine)),
+        ("server", runs.map(server)),
+    ] {
+        for name in a.keys().chain(b.keys()).collect::<BTreeSet<_>>() {
+            let (a, b) = (a.get(name).cloned(), b.get(name).cloned());
+            if a != b {
+                all.push(Difference {
+                    section,
+                    name: name.clone(),
+                    a,
+                    b,
+                });
+            }
+        }
+    }
+    all
+}
+
+fn add(to: &mut Properties, name: &str, value: &Value) {
+    if !value.is_null() {
+        to.insert(name.to_owned(), text(value));
+    }
+}
+
+fn add_all(to: &mut Properties, prefix: &str, object: &Value) {
+    for (name, value) in object.as_object().into_iter().flatten() {
+        if !IGNORED.contains(&name.as_str()) {
+            add(to, &format!("{prefix}{name}"), value);
+        }
+    }
+}
+
+fn settings(json: &Value) -> Properties {
+    let mut flags: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut words = items(&json["arguments"])
+        .iter()
+        .map(text)
+        .skip(1)
+        .peekable();
+    while let Some(word) = words.next() {
+        let (name, value) = match word.split_once('=') {
+            Some((name, value)) => (name, Some(value.to_owned())),
+            None => (word.as_str(), words.next_if(|next| !next.starts_with("--"))),
+        };
+        if !IGNORED.contains(&name) {
+            let value = value.unwrap_or_else(|| "given".to_owned());
+            flags.entry(name.to_owned()).or_default().push(value);
+        }
+    }
+    let mut all = flags
+        .into_iter()
+        .map(|(name, values)| (name, values.join(",")))
+        .collect();
+    add_all(&mut all, "program ", &json["program"]);
+    add(&mut all, "runtime", &json["runtime"]);
+    for (n, search) in (1..).zip(items(&json["searches"])) {
+        let rate = search["plan"]["demand"]["operations_per_second"].as_f64();
+        add(
+            &mut all,
+            &format!("rate of plan {n}"),
+            &rate.map(f64::round).into(),
+        );
+    }
+    all
+}
+
+fn machine(json: &Value) -> Properties {
+    let mut all = Properties::new();
+    add_all(&mut all, "", &json["machine"]);
+    for (n, disk) in (1..).zip(items(&json["disks"])) {
+        add_all(&mut all, &format!("disk {n} "), &disk["device"]);
+    }
+    all
+}
+
+fn server(json: &Value) -> Properties {
+    let mut all = Properties::new();
+    // Older builds recorded only this, and only for `kubernetes`.
+    add(&mut all, "api_version", &json["server_version"]);
+    add_all(&mut all, "", &json["server"]);
+    add(&mut all, "quota_bytes", &json["target"]["quota_bytes"]);
+    all
+}

@@ -1,0 +1,92 @@
+//! Reads a JSON report, also one that an editor or PowerShell has saved again.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use serde_json::Value;
+
+use crate::report::{self, FORMAT, JSON_VERSION};
+
+/// Far more than any report.
+const FILE_BYTES_MAX: usize = 16 << 20;
+const COMMANDS: [&str; 4] = ["disk", "bench", "capacity", "kubernetes"];
+
+pub struct Saved {
+    /// The file's path.
+    pub name: String,
+    pub command: &'static str,
+    pub json: Value,
+}
+
+impl Saved {
+    pub fn read(path: &Path) -> Result<Saved, String> {
+        let name = path.display().to_string();
+        let mut bytes = Vec::new();
+        File::open(path)
+            .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes))
+            .map_err(|error| format!("cannot read {name}: {error}"))?;
+        let json = parse(&bytes).map_err(|why| {
+            format!("{name} is not a report that stoa-loadgen wrote with --json: {why}")
+        })?;
+        if json["version"].as_f64() != Some(JSON_VERSION.into()) {
+            return Err(format!(
+                "{name} has format version {}, and this stoa-loadgen reads version {JSON_VERSION}",
+                text(&json["version"])
+            ));
+        }
+        let Some(command) = COMMANDS.into_iter().find(|one| json["command"] == *one) else {
+            let (found, known) = (text(&json["command"]), COMMANDS.join(", "));
+            return Err(format!(
+                "{name} is a report of {found}, not of one of {known}"
+            ));
+        };
+        Ok(Saved {
+            name,
+            command,
+            json,
+        })
+    }
+}
+
+fn parse(bytes: &[u8]) -> Result<Value, String> {
+    if bytes.len() > FILE_BYTES_MAX {
+        return Err(format!("it is larger than {} MiB", FILE_BYTES_MAX >> 20));
+    }
+    let utf16 = |unit: fn([u8; 2]) -> u16| {
+        let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();
+        String::from_utf16_lossy(&units)
+    };
+    let text = match bytes {
+        [0xff, 0xfe, ..] | [_, 0, ..] => utf16(u16::from_le_bytes),
+        [0xfe, 0xff, ..] | [0, ..] => utf16(u16::from_be_bytes),
+        // A Windows code page spoils only characters in prose, such as the µ of a verdict.
+        _ => String::from_utf8_lossy(bytes).into_owned(),
+    };
+    let text = text.trim_start_matches('\u{feff}');
+    if text.trim().is_empty() {
+        return Err("it is empty".to_owned());
+    }
+    match serde_json::from_str::<Value>(text) {
+        Ok(json) if json["format"] == FORMAT => Ok(json),
+        Ok(_) => Err(format!("its \"format\" is not \"{FORMAT}\"")),
+        Err(error) if error.is_eof() => Err(format!("it is cut short at line {}", error.line())),
+        Err(error) => Err(format!("it is not JSON ({error})")),
+    }
+}
+
+/// A value as one line of plain text.
+pub fn text(value: &Value) -> String {
+    match value {
+        Value::String(text) => report::clean(text),
+        Value::Array(all) => all.iter().map(text).collect::<Vec<_>>().join(", "),
+        // 1.0 and 1 read the same, since other programs save either.
+        Value::Number(number) => number.to_string().trim_end_matches(".0").to_owned(),
+        other => report::clean(&other.to_string()),
+    }
+}
+
+/// The elements of an array. Nothing for any other value.
+pub fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}

@@ -1,0 +1,110 @@
+//! Finds out which server a run loads: product, version, members, cores and shards.
+
+use bytes::BytesMut;
+use proto::etcdserverpb as pb;
+use serde::Serialize;
+
+use crate::client::{Channel, Options, Status, frame, metrics, within};
+use crate::report::{self, Report};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Product {
+    Stoa,
+    Etcd,
+}
+
+/// The JSON key `server`. What the server does not tell is `None`.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Shape {
+    pub product: Option<Product>,
+    pub version: Option<String>,
+    /// The version in `Status`, which for Stoa is that of the etcd API.
+    pub api_version: Option<String>,
+    /// Voting members.
+    pub members: Option<usize>,
+    pub learners: Option<usize>,
+    /// Stoa's executors or etcd's GOMAXPROCS.
+    pub cores: Option<usize>,
+    pub shards: Option<usize>,
+}
+
+/// The labels and value of each sample of the metric `name` on a `/metrics` page.
+fn samples<'a>(page: &'a str, name: &'a str) -> impl Iterator<Item = (&'a str, f64)> {
+    page.lines().filter_map(move |line| {
+        let (labels, value) = line.strip_prefix(name)?.rsplit_once(' ')?;
+        (labels.is_empty() || labels.starts_with('{')).then_some((labels, value.parse().ok()?))
+    })
+}
+
+/// The status of endpoint `number`, over a new connection.
+pub async fn status(options: &Options, number: usize) -> Result<pb::StatusResponse, Status> {
+    let channel = Channel::connect(options, number).await?;
+    within(options.dial_limit(), channel.status(&pb::StatusRequest {})).await
+}
+
+async fn members(options: &Options) -> Result<Vec<pb::Member>, Status> {
+    let channel = Channel::connect(options, 0).await?;
+    let request = frame(&mut BytesMut::new(), &pb::MemberListRequest::default());
+    let call = channel.unary("/etcdserverpb.Cluster/MemberList", request);
+    let list: pb::MemberListResponse = within(options.dial_limit(), call).await?;
+    Ok(list.members)
+}
+
+impl Shape {
+    /// Asks the first endpoint.
+    pub async fn read(options: &Options) -> Shape {
+        let (status, members, page) = tokio::join!(
+            status(options, 0),
+            members(options),
+            metrics::page(options, 0)
+        );
+        let count = |is_learner| {
+            let all = members.as_ref().ok()?.iter();
+            Some(all.filter(|one| one.is_learner == is_learner).count())
+        };
+        let mut shape = Shape {
+            api_version: status.ok().map(|status| status.version),
+            members: count(false),
+            learners: count(true),
+            ..Shape::default()
+        };
+        let page = page.unwrap_or_default();
+        if let Some((labels, _)) = samples(&page, "stoa_build_info").next() {
+            let mut labels = labels.split(['{', ',', '}']);
+            let version = labels.find_map(|label| label.strip_prefix("version="));
+            let owned = || samples(&page, "stoa_core_shards").map(|(_, shards)| shards);
+            shape.product = Some(Product::Stoa);
+            shape.version = version.map(|text| text.trim_matches('"').to_owned());
+            shape.cores = Some(owned().count()).filter(|n| *n > 0);
+            shape.shards = Some(owned().sum::<f64>() as usize).filter(|n| *n > 0);
+        } else if samples(&page, "etcd_server_go_version").next().is_some() {
+            let threads = samples(&page, "go_sched_gomaxprocs_threads").next();
+            shape.product = Some(Product::Etcd);
+            shape.version.clone_from(&shape.api_version);
+            shape.cores = threads.map(|(_, n)| n as usize);
+            shape.shards = Some(1);
+        }
+        shape
+    }
+
+    pub fn add_to(&self, mut report: Report) -> Report {
+        const UNTOLD: &str = "not reported";
+        let [version, api] =
+            [&self.version, &self.api_version].map(|text| text.as_deref().unwrap_or(UNTOLD));
+        let product = match self.product {
+            Some(Product::Stoa) => format!("Stoa {version} (API {api})"),
+            Some(Product::Etcd) => format!("etcd {version}"),
+            None => format!("unknown (API {api})"),
+        };
+        let count = |n: Option<usize>| n.map_or(UNTOLD.to_owned(), |n| n.to_string());
+        report.facts.extend(report::facts([
+            ("server version", product),
+            ("voting members", count(self.members)),
+            ("server cores", count(self.cores)),
+            ("shards", count(self.shards)),
+        ]));
+        report.json["server"] = serde_json::json!(self);
+        report
+    }
+}

@@ -1,0 +1,229 @@
+//! `stoa-loadgen compare` on the reports of real runs and of older builds, and on other files.
+#![allow(clippy::unwrap_used)]
+
+use std::fs;
+use std::process::Command;
+
+use serde_json::{Value, json};
+use testkit::node::loadgen;
+use testkit::target::{Kind, Target};
+
+#[derive(Debug)]
+struct Compared {
+    code: Option<i32>,
+    said: String,
+    json: Value,
+    html: String,
+}
+
+fn compare_into(html: &str, a: &[u8], b: &[u8]) -> Compared {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("a.json"), a).unwrap();
+    fs::write(dir.path().join("b.json"), b).unwrap();
+    let mut command = Command::new(loadgen().unwrap());
+    command.args(["compare", "a.json", "b.json", "--json", "-", "--html", html]);
+    let out = command.current_dir(&dir).output().unwrap();
+    Compared {
+        code: out.status.code(),
+        said: String::from_utf8(out.stderr).unwrap(),
+        json: serde_json::from_slice(&out.stdout).unwrap_or_default(),
+        html: fs::read_to_string(dir.path().join(html)).unwrap_or_default(),
+    }
+}
+
+fn compare(a: impl AsRef<[u8]>, b: impl AsRef<[u8]>) -> Compared {
+    compare_into("out.html", a.as_ref(), b.as_ref())
+}
+
+/// A small report of `bench`, with the keys of `changes` replaced.
+fn bench(changes: Value) -> String {
+    let mut report = json!({
+        "format": "stoa-loadgen", "version": 1, "command": "bench",
+        "arguments": ["bench", "--clients", "8", "--seed", "1", "--json", "a.json"],
+        "machine": { "cpus": 2, "booted": "yesterday" }, "summary": { "verdict": "p99 400 µs" },
+        "operations_per_second": 1000.0, "errors": 0, "latency_us": { "p50": 100, "p99": 400 },
+    });
+    let Value::Object(changes) = changes else {
+        panic!("not an object")
+    };
+    report.as_object_mut().unwrap().extend(changes);
+    format!("{report:#}")
+}
+
+fn columns(rows: &Value, keys: [&str; 3]) -> Value {
+    rows.as_array()
+        .unwrap()
+        .iter()
+        .map(|row| json!(keys.map(|key| &row[key])))
+        .collect()
+}
+
+#[test]
+fn ratios_directions_and_differences_are_shown() {
+    let b = bench(json!({
+        "arguments": ["bench", "--seed=1", "--check", "--clients=64", "--json", "b.json"],
+        "machine": { "cpus": 16, "booted": "today" }, "server": { "members": 3 },
+        "operations_per_second": 2500, "errors": 7, "latency_us": { "p50": 102, "p99": 800 },
+        "server_rss_bytes": 1024,
+    }));
+    let out = compare(bench(json!({})), b);
+    let figures = json!([
+        ["operations", 2.5, "B"],
+        ["latency, p50", 1.02, "same"],
+        ["latency, p99", 2.0, "A"],
+        ["errors", null, "A"],
+        ["server memory", null, null],
+    ]);
+    assert_eq!(
+        columns(&out.json["figures"], ["name", "ratio", "winner"]),
+        figures
+    );
+    let differences = json!([
+        ["--check", null, "given"],
+        ["--clients", "8", "64"],
+        ["cpus", "2", "16"],
+        ["members", null, "3"],
+    ]);
+    assert_eq!(
+        columns(&out.json["differences"], ["name", "a", "b"]),
+        differences
+    );
+    for text in [out.said, out.html] {
+        assert!(
+            text.contains("2,500/s") && text.contains("better in 1, worse in 2"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn a_run_without_answers_does_not_win_on_latency() {
+    let silent = json!({ "operations_per_second": 0, "latency_us": { "p99": 0, "count": 0 } });
+    let out = compare(bench(json!({})), bench(silent));
+    assert!(out.said.contains("better in 0, worse in 1"), "{}", out.said);
+}
+
+#[test]
+fn a_report_saved_on_windows_reads_the_same() {
+    let clean = bench(json!({}));
+    let saved = format!("\u{feff}{}\r\n", clean.replace('\n', "\r\n"));
+    let utf16 = |order: fn(u16) -> [u8; 2]| saved.encode_utf16().flat_map(order).collect();
+    let expected = compare(&clean, &clean).json;
+    for file in [
+        saved.clone().into_bytes(),
+        utf16(u16::to_le_bytes),
+        utf16(u16::to_be_bytes),
+    ] {
+        let out = compare(&clean, file);
+        assert_eq!(out.code, Some(0), "{}", out.said);
+        for key in ["figures", "differences", "b"] {
+            assert_eq!(out.json[key], expected[key]);
+        }
+    }
+}
+
+#[test]
+fn other_files_are_refused_with_the_cause() {
+    let good = bench(json!({}));
+    let hollow = json!({ "operations_per_second": "x", "errors": [], "latency_us": 1 });
+    for (file, words) in [
+        (String::new(), "it is empty"),
+        ("<!doctype html>".to_owned(), "not JSON"),
+        ("[1]".to_owned(), "\"format\""),
+        (good[..40].to_owned(), "cut short"),
+        (" ".repeat(17 << 20), "larger than 16 MiB"),
+        (bench(json!({ "version": 2 })), "format version 2"),
+        (
+            bench(json!({ "command": "disk" })),
+            "of bench and b.json one of disk",
+        ),
+        (bench(json!({ "command": "compare" })), "report of compare"),
+        (bench(hollow), "no results"),
+    ] {
+        let Compared { code, said, .. } = compare(&good, file);
+        assert!(
+            code == Some(1) && said.contains(words) && said.contains("b.json"),
+            "{said}"
+        );
+    }
+    let out = compare_into("./a.json", good.as_bytes(), good.as_bytes());
+    assert_eq!(
+        (out.code, out.html),
+        (Some(1), good),
+        "an input is not overwritten"
+    );
+}
+
+#[test]
+fn text_from_a_report_stays_text() {
+    let text = "<script>\u{1b}[2J\u{202e}\nforged";
+    let everywhere = json!({
+        "arguments": ["bench", text], "machine": { text: text }, "began": text,
+        "summary": { "verdict": text, "warnings": [text] },
+        "latency_us_by_operation": { text: { "p99": 1 }, "put": { "p99": 1 } },
+    });
+    for changes in [everywhere, json!({ "command": text })] {
+        let out = compare(bench(json!({})), bench(changes));
+        assert!(
+            out.said.contains("<script>") && !out.html.contains("<script"),
+            "{out:?}"
+        );
+        for shown in [out.said, out.html] {
+            assert!(!shown.contains(['\u{1b}', '\u{202e}']) && !shown.contains("\nforged"));
+        }
+    }
+}
+
+/// The report without the keys that the first builds did not write.
+fn as_first_builds_wrote(report: &[u8]) -> String {
+    let mut report: Value = serde_json::from_slice(report).unwrap();
+    for (pointer, keys) in [
+        ("", &["server", "target", "runtime"][..]),
+        ("/searches/0", &["plan"]),
+        (
+            "/disks/0",
+            &["inconclusive", "measurements_again", "stoa_pattern"],
+        ),
+    ] {
+        if let Some(Value::Object(object)) = report.pointer_mut(pointer) {
+            object.retain(|key, _| !keys.contains(&key.as_str()));
+        }
+    }
+    report.to_string()
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn the_reports_of_every_command_compare_also_with_older_ones() {
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
+    let server = format!("--endpoints {} --keys 20", target.endpoint());
+    let quick = "--trial 200ms --hold 200ms --max-rate 100 --objective p50<20s";
+    let nodes = "--nodes 2 --changes 20 --duration 1s";
+    for (words, figure) in [
+        (
+            format!("bench {server} --mix put=1,get=1 --rate 100 --duration 1s"),
+            "get, p99",
+        ),
+        (format!("capacity {server} {quick}"), "latency, p99"),
+        (
+            format!("kubernetes --endpoints {} {nodes}", target.endpoint()),
+            "nodes held",
+        ),
+        (
+            "disk --dir . --duration 2s".to_owned(),
+            "depth 1, logs 1, p99",
+        ),
+    ] {
+        let mut command = Command::new(loadgen().unwrap());
+        command.args(words.split(' ')).args(["--json", "-"]);
+        let run = command.current_dir(target.home()).output().unwrap();
+        let out = compare(as_first_builds_wrote(&run.stdout), &run.stdout);
+        let mut lines = out.said.lines();
+        assert!(
+            lines.any(|line| line.contains(figure) && line.ends_with("same")),
+            "{}",
+            out.said
+        );
+        assert!(out.said.contains("not recorded"), "{}", out.said);
+    }
+}
