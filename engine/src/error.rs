@@ -67,6 +67,13 @@ pub enum Error {
     /// A CORRUPT alarm is active.
     #[error("etcdserver: corrupt cluster")]
     Corrupt,
+    #[error("etcdserver: this standby refuses writes until the migration is cut over")]
+    Standby,
+    /// A standby cannot take this revision of its source.
+    #[error("revision {0} does not follow from the standby's data")]
+    CopyDiffers(i64),
+    #[error("the migration step is malformed; run `stoa migrate` from the server's build")]
+    MalformedStep,
     /// The response exceeds [`RESPONSE_BYTES_MAX`]. Holds its size in bytes.
     #[error("grpc: trying to send message larger than max ({0} vs. {RESPONSE_BYTES_MAX})")]
     ResponseTooLarge(u64),
@@ -178,6 +185,9 @@ impl Error {
             | Self::MemberNotFound
             | Self::PeerUrlExists
             | Self::NotLearner
+            | Self::Standby
+            | Self::CopyDiffers(_)
+            | Self::MalformedStep
             | Self::InvalidDowngrade
             | Self::DowngradeInProgress
             | Self::TooManyLearners => Class::Caller,

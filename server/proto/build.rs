@@ -17,6 +17,7 @@ const FILES: &[&str] = &[
     "v3electionpb.proto",
     "v3lockpb.proto",
     "health.proto",
+    "stoapb.proto",
 ];
 
 fn main() -> Result<(), Box<dyn error::Error>> {

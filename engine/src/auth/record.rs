@@ -16,6 +16,8 @@ pub enum Record {
     /// A change with its sequence number.
     Change(u64, Change),
     LogIn(LogIn),
+    /// A standby's new copy of all users and roles, from [`Accounts::encode`].
+    Replace(Vec<u8>),
 }
 
 /// A successful password check. It takes effect only if the auth revision is still `revision`.

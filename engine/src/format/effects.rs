@@ -98,7 +98,7 @@ pub enum Meta {
     Alarm {
         /// The affected member.
         member: u64,
-        /// etcd's alarm type: 1 NOSPACE, 2 CORRUPT.
+        /// etcd's alarm type: 1 NOSPACE, 2 CORRUPT. 128 marks a migration's standby.
         kind: u8,
         on: bool,
     },

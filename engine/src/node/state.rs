@@ -10,7 +10,7 @@ use crate::format::effects::Meta;
 use crate::ids::LeaseId;
 use crate::lease::Table;
 use crate::node::message::{HashKv, PendingMeta};
-use crate::node::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE};
+use crate::node::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE, ALARM_STANDBY};
 
 /// Store-wide state. One per node, on core 0.
 pub struct NodeState {
@@ -47,6 +47,14 @@ impl NodeState {
             accounts: Arc::default(),
             logins: 0,
         }
+    }
+
+    /// The alarms that clients see and clear.
+    pub fn visible_alarms(&self) -> impl Iterator<Item = (u64, u8)> {
+        self.alarms
+            .iter()
+            .copied()
+            .filter(|(_, kind)| *kind != ALARM_STANDBY)
     }
 
     /// Applies a committed meta. Idempotent under replay.
@@ -122,7 +130,7 @@ impl NodeState {
         for _ in 0..next()? {
             let (member, kind) = (next()?, next()?);
             let kind = match u8::try_from(kind) {
-                Ok(kind @ (ALARM_NO_SPACE | ALARM_CORRUPT)) => kind,
+                Ok(kind @ (ALARM_NO_SPACE | ALARM_CORRUPT | ALARM_STANDBY)) => kind,
                 _ => return Err(broken(format!("unknown alarm type {kind}"))),
             };
             if !alarms.insert((member, kind)) {

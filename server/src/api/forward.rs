@@ -209,7 +209,11 @@ impl Api {
     async fn wait_write_visible(&self, method: Method, reply: &Reply) {
         let has_more = matches!(
             method,
-            Method::KvCompact | Method::LeaseGrant | Method::LeaseRevoke | Method::Alarm
+            Method::KvCompact
+                | Method::LeaseGrant
+                | Method::LeaseRevoke
+                | Method::Alarm
+                | Method::MigrationStep
         ) || is_auth_method(method) && method != Method::Authenticate;
         let revision = header_of(reply).unwrap_or_default().revision;
         self.core
@@ -255,6 +259,7 @@ impl Api {
             | Method::MemberUpdate
             | Method::MemberPromote
             | Method::Downgrade
+            | Method::MigrationStep
             | Method::Alarm => true,
             // As in etcd, the receiving member signs JWTs itself.
             Method::Authenticate => self.auth.has_simple_tokens,

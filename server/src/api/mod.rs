@@ -19,6 +19,7 @@ mod leader_watch;
 mod lease;
 mod lock;
 mod maintenance;
+mod migration;
 mod queue;
 mod queue_watch;
 pub mod removal;
@@ -199,6 +200,7 @@ impl Api {
             Method::RoleDelete => self.role_delete(message, meta).await,
             Method::RoleGrantPermission => self.role_grant(message, meta).await,
             Method::RoleRevokePermission => self.role_revoke(message, meta).await,
+            Method::MigrationStep => self.migration_step(message, meta).await,
             Method::HealthCheck => health::check(message),
             Method::HealthList => Ok(health::list()),
             _ => Err(unserved(method)),

@@ -87,6 +87,8 @@ node_metrics! {
     unsettled_revisions: Gauge => gauge "stoa_unsettled_revisions";
     /// Whether the disk is full, so that puts are refused: 1 or 0.
     disk_full: Gauge => gauge "stoa_disk_full";
+    /// 1 while this cluster is the standby of a migration, and refuses writes.
+    standby: Gauge => gauge "stoa_standby";
     /// The current epoch, which increases whenever a new leader starts assigning revisions.
     epoch: Gauge => gauge "stoa_epoch";
     /// Milliseconds from the last contact with the previous leader until this member could assign

@@ -247,6 +247,7 @@ async fn publish_node(core: &Core, metrics: &Metrics) {
     node.data_in_use_bytes.set(status.db_size_in_use);
     node.current_revision.set(status.revision);
     node.compact_revision.set(order.compacted());
+    node.standby.set(core.context().alarms.is_standby().into());
     node.disk_full
         .set(i64::from(core.context().space.is_full()));
     node.unsettled_revisions.set(order.last() - order.settled());

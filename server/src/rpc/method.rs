@@ -106,6 +106,7 @@ methods! {
     HealthCheck Unary "grpc.health.v1.Health" "Check";
     HealthWatch ServerStream "grpc.health.v1.Health" "Watch";
     HealthList Unary "grpc.health.v1.Health" "List";
+    MigrationStep Unary "stoapb.Migration" "Step";
 }
 
 impl Method {

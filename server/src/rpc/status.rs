@@ -92,6 +92,7 @@ pub fn code(error: &Error) -> Code {
         | Error::DuplicateKey
         | Error::InvalidSortOption
         | Error::InvalidDowngrade
+        | Error::MalformedStep
         | Error::RequestTooLarge => Code::InvalidArgument,
         Error::Compacted | Error::FutureRevision | Error::LeaseTtlTooLarge => Code::OutOfRange,
         Error::LeaseNotFound | Error::MemberNotFound => Code::NotFound,
@@ -99,6 +100,8 @@ pub fn code(error: &Error) -> Code {
         | Error::MemberExists
         | Error::PeerUrlExists
         | Error::NotLearner
+        | Error::Standby
+        | Error::CopyDiffers(_)
         | Error::LearnerNotReady
         | Error::DowngradeInProgress
         | Error::TooManyLearners => Code::FailedPrecondition,

@@ -213,7 +213,7 @@ impl BatchReader {
             (1, ttl_s, 0) => Meta::Grant { id: a, ttl_s },
             (2, 0, 0) => Meta::Revoke { id: a },
             (3, 0, 0) => Meta::Compact { revision: a },
-            (4, 1 | 2, 0 | 1) => Meta::Alarm {
+            (4, 1 | 2 | 128, 0 | 1) => Meta::Alarm {
                 member: a as u64,
                 kind: b as u8,
                 on: flag == 1,

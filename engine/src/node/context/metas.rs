@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use crate::auth::Record;
+use crate::auth::{Accounts, Record};
 use crate::error::{AuthError, Error};
 use crate::format::effects::Meta;
 use crate::node::context::CoreContext;
 use crate::node::message::{Message, NodeEvent, NoteCompaction, PendingMeta};
-use crate::node::shared::alarms::ALARM_NO_SPACE;
+use crate::node::shared::alarms::{ALARM_NO_SPACE, ALARM_STANDBY};
 use crate::node::state::NodeState;
 
 impl CoreContext {
@@ -81,6 +81,11 @@ impl CoreContext {
     /// Logs that an alarm of `member` was raised or cleared. The sizes are this member's.
     fn log_alarm(&self, member: u64, kind: u8, on: bool) {
         let (alarm, effect) = match kind {
+            ALARM_STANDBY if member != 0 => return,
+            ALARM_STANDBY if on => {
+                return tracing::warn!("this standby refuses writes until `stoa migrate cut`");
+            }
+            ALARM_STANDBY => return tracing::info!("the migration is complete; accepting writes"),
             ALARM_NO_SPACE => ("NOSPACE", "puts and lease grants are refused"),
             _ => ("CORRUPT", "writes are refused"),
         };
@@ -146,6 +151,15 @@ impl CoreContext {
                 }
                 published.set_logins(login.number);
             }
+            Some(Record::Replace(copy)) => match Accounts::decode(&copy) {
+                Some((copy, _)) if copy.number > state.accounts.number => {
+                    state.accounts = Arc::new(copy);
+                    published.log_out("");
+                    published.publish(state.accounts.clone());
+                }
+                Some(_replayed) => {}
+                None => tracing::error!("failed to decode copied users and roles"),
+            },
             None => tracing::error!("failed to decode auth record"),
         }
     }

@@ -19,6 +19,7 @@ const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXY
 impl<E: Env> Coordinator<E> {
     pub(super) async fn do_change_accounts(&self, request: ChangeAccounts) -> Result<(), Error> {
         let ChangeAccounts { change, stamp } = request;
+        self.context.alarms.check_not_standby()?;
         if let Change::AddUser(name, _) | Change::AddRole(name) = &change
             && name.len() > NAME_BYTES_MAX
         {

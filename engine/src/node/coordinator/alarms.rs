@@ -47,7 +47,7 @@ impl<E: Env> Coordinator<E> {
     }
 
     pub(super) fn raised_alarms(&self) -> Result<Alarms, Error> {
-        Ok(self.state.borrow().alarms.iter().copied().collect())
+        Ok(self.state.borrow().visible_alarms().collect())
     }
 
     /// Raises an alarm or clears all matching alarms. Returns the affected alarms.
@@ -71,10 +71,10 @@ impl<E: Env> Coordinator<E> {
                 let own = member == THIS_MEMBER;
                 vec![(if own { self.about.member } else { member }, kind)]
             } else {
-                let matches = |(of, is): &&(u64, u8)| {
+                let matches = |(of, is): &(u64, u8)| {
                     (member == 0 || *of == member) && (kind == 0 || *is == kind)
                 };
-                node_state.alarms.iter().filter(matches).copied().collect()
+                node_state.visible_alarms().filter(matches).collect()
             }
         };
         for (member, kind) in &changing {

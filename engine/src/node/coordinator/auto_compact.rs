@@ -125,6 +125,7 @@ impl<E: Env> Coordinator<E> {
             // Only the leader compacts, but every member samples revisions so that a new leader can
             // continue the schedule.
             if order.is_open()
+                && !self.context.alarms.is_standby()
                 && let Some(at) = compactor.look(order.settled(), now())
             {
                 match self.auto_compact(at).await {
@@ -140,7 +141,7 @@ impl<E: Env> Coordinator<E> {
     }
 
     async fn auto_compact(&self, revision: i64) -> Result<i64, Error> {
-        self.context.alarms.check_not_corrupt()?;
+        self.context.alarms.check_writable()?;
         let physical = false;
         self.do_compact(CompactHistory { revision, physical }).await
     }

@@ -139,8 +139,11 @@ impl<E: Env> Coordinator<E> {
             let mut state = self.state.borrow_mut();
             let now = self.context.clock.now_ns();
             let led_until = silence_ms.map_or(0, |ms| now.saturating_sub(ms * 1_000_000));
-            state.leases.promote_after(led_until, now, 0);
             self.context.alarms.publish(&state.alarms);
+            // A standby's leases end when those of its source do.
+            if !self.context.alarms.is_standby() {
+                state.leases.promote_after(led_until, now, 0);
+            }
             let leases: Vec<i64> = state.leases.list().iter().map(|id| id.0).collect();
             (leases, state.compacted)
         };

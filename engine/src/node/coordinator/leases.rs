@@ -67,6 +67,7 @@ impl<E: Env> Coordinator<E> {
 
     pub(super) async fn renew_lease(&self, id: i64) -> Result<Lease, Error> {
         let revision = self.context.leader_revision::<E>().await?;
+        self.context.alarms.check_not_standby()?;
         loop {
             self.wait_for_revoke(id).await?;
             let now = self.context.clock.now_ns();

@@ -20,6 +20,7 @@ pub(crate) mod queue;
 mod reconfigure;
 mod send_checkpoint;
 mod space;
+mod standby;
 mod transfer;
 
 use std::cell::{Cell, RefCell};
@@ -40,6 +41,7 @@ use self::peer_requests::PeerRequests;
 use self::permits::Permits;
 use self::queue::{MultiShardOp, Queue};
 use self::space::Space;
+use self::standby::Standby;
 use crate::env::Env;
 use crate::error::Error;
 use crate::format::effects::Meta;
@@ -54,8 +56,8 @@ use crate::node::install::attempts::Fetch;
 use crate::node::message::{
     CompactHistory, CompactShard, DefragmentNode, DeleteAcrossShards, EndHeavy, GroupStatus,
     HashKv, HashOfCompaction, LeaseTimeLeft, ListAlarms, ListLeases, MakeCheckpoint, NodeRequest,
-    NodeSnapshot, NoteCompaction, PeerMessage, ReadGroupStatus, ReadLeaderRevision, ReadMembers,
-    ReadNodeState, RenewLease, Reply, Responder, TransferLeadership, TxnAcrossShards,
+    NodeSnapshot, NoteCompaction, PeerMessage, ReadLeaderRevision, ReadMembers, ReadNodeState,
+    RenewLease, Reply, Responder, TransferLeadership, TxnAcrossShards,
 };
 use crate::node::options::{About, Limits};
 use crate::node::shard::Shard;
@@ -102,6 +104,7 @@ pub(crate) struct Coordinator<E: Env> {
     changes_accounts: Mutex<()>,
     /// Sequence number of the last login this node proposed.
     last_login: Cell<u64>,
+    standby: Standby,
 }
 
 impl<E: Env> Coordinator<E> {
@@ -138,6 +141,7 @@ impl<E: Env> Coordinator<E> {
             compactions: RefCell::default(),
             changes_accounts: Mutex::default(),
             last_login: Cell::new(0),
+            standby: Standby::default(),
             context,
             shards,
             about,
@@ -242,9 +246,8 @@ impl<E: Env> Coordinator<E> {
                 self.answer_later(responder, async |this| this.set_alarm(alarm).await);
             }
             NodeRequest::ListAlarms(ListAlarms) => self.answer(responder, self.raised_alarms()),
-            NodeRequest::GroupStatus(ReadGroupStatus) => {
-                self.answer(responder, Ok(self.group_status()));
-            }
+            NodeRequest::Migrate(piece) => self.migrate(piece, responder),
+            NodeRequest::GroupStatus(_) => self.answer(responder, Ok(self.group_status())),
             NodeRequest::HashOfCompaction(HashOfCompaction(revision)) => {
                 let hash = self.state.borrow().hashes.get(&revision).copied();
                 self.answer(responder, Ok(hash));
@@ -345,7 +348,7 @@ impl<E: Env> Coordinator<E> {
                 .into_iter()
                 .filter_map(granted)
                 .collect(),
-            alarms: node_state.alarms.iter().copied().collect(),
+            alarms: node_state.visible_alarms().collect(),
             accounts: node_state.accounts.clone(),
             group: self.group_status(),
             member: self.own_member(),

@@ -16,15 +16,18 @@ use crate::env::Env;
 use crate::error::{AuthError, Error, check_response_size};
 use crate::format::effects::Meta;
 use crate::ids::{LeaseId, ShardId};
+use crate::limits::HEAVY_BYTES;
 use crate::node::coordinator::Coordinator;
 use crate::node::coordinator::queue::{MultiShardOp, Waiting};
 use crate::node::cost::ReadCost;
 use crate::node::counts;
+use crate::node::message::migration::{CopiedChange, CopiedRevision};
 use crate::node::message::{
     Answer, Changed, CommitParts, CompareInShard, PauseShard, Permitted, PlanOps, PlanRevoke,
     Reply, Request, Responder, ResumeShard, RevokeLease, ShardRequest, Verdicts,
 };
 use crate::node::request::{Compare, DeleteReply, DeleteRequest, TxnReply, TxnRequest};
+use crate::node::route::shard_of;
 use crate::node::shard::admission::{admit_to_node, planned_bytes};
 use crate::node::shard::head::{self, Cut};
 use crate::node::shard::read;
@@ -258,6 +261,29 @@ impl<E: Env> Coordinator<E> {
         let reply = program::delete_reply(parts, revision, revision);
         let answer = Changed::<DeleteRequest, _>::Done(reply);
         Ok(Ended::of(done, revision, answer.erase()))
+    }
+
+    /// Stages the next revision of a standby, unless it would turn out otherwise than in the
+    /// source. A standby has no other writes, so no shard is paused.
+    pub(super) async fn stage_copy(&self, copy: &CopiedRevision, epoch: u64) -> Result<(), Error> {
+        let shard = |change: &CopiedChange| shard_of(&change.key, self.context.shards);
+        let shards: BTreeSet<ShardId> = copy.changes.iter().map(shard).collect();
+        let work = Work {
+            shards: shards.into_iter().collect(),
+            budget: ReadCost::from_bytes(HEAVY_BYTES),
+            stamp: 0,
+            epoch,
+        };
+        let ops = copy.changes.iter().map(CopiedChange::op).collect();
+        let plans = self.plans(&work, &ops).await?;
+        let plans = plans.map_err(|_| Error::RequestTooLarge)?;
+        if self.context.order.epoch() != epoch || !self.context.order.is_open() {
+            return Err(Error::NoLeader);
+        }
+        if copy.number != self.context.order.last() + 1 || !copy.matches(&plans) {
+            return Err(Error::CopyDiffers(copy.number));
+        }
+        self.commit_parts(&work, plans, None).map(drop)
     }
 
     /// Plans `ops` on every shard involved. The inner `Err` holds the cost if that needs

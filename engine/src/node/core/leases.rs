@@ -38,7 +38,7 @@ impl<E: Env> Leases<E> {
     /// The TTL is too large, the id exists, or the store is out of space.
     pub async fn grant(&self, id: i64, ttl_s: i64) -> Result<Lease, Error> {
         quota::check(&self.shards, check::LEASE_COST_BYTES).await?;
-        self.context.alarms.check_not_corrupt()?;
+        self.context.alarms.check_writable()?;
         self.context.ask_node(GrantLease { id, ttl_s }).await
     }
 
@@ -47,7 +47,7 @@ impl<E: Env> Leases<E> {
     /// # Errors
     /// The lease does not exist, or the request's authorization is stale.
     pub async fn revoke(&self, revoke: RevokeLease) -> Result<i64, Error> {
-        self.context.alarms.check_not_corrupt()?;
+        self.context.alarms.check_writable()?;
         self.context.ask_node(revoke).await
     }
 

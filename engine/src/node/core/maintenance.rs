@@ -124,7 +124,7 @@ impl<E: Env> Maintenance<E> {
     /// # Errors
     /// `revision` is already compacted or in the future.
     pub async fn compact(&self, revision: i64, physical: bool) -> Result<i64, Error> {
-        self.context.alarms.check_not_corrupt()?;
+        self.context.alarms.check_writable()?;
         self.context
             .ask_node(CompactHistory { revision, physical })
             .await

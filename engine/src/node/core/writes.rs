@@ -65,7 +65,7 @@ impl<E: Env> Writes<E> {
     pub async fn check_put(&self, request: &PutRequest) -> Result<(), Error> {
         quota::check(&self.shards, check::put_cost(request)).await?;
         check::put(request)?;
-        self.context.alarms.check_not_corrupt()
+        self.context.alarms.check_writable()
     }
 
     /// Sets a key.
@@ -85,7 +85,7 @@ impl<E: Env> Writes<E> {
     /// The same as etcd; see [`Error`].
     pub async fn delete(&self, request: DeleteRequest) -> Result<DeleteReply, Error> {
         check::delete(&request)?;
-        self.context.alarms.check_not_corrupt()?;
+        self.context.alarms.check_writable()?;
         let reads = large_read_of_delete(&request).into_iter().collect();
         let cost = self.cost_of(reads).await?;
         self.change(request, cost, size::of_delete, Self::delete_now)
@@ -111,7 +111,7 @@ impl<E: Env> Writes<E> {
         if !self.check_txn(&request, ops_max)? {
             return self.reads.read_txn(request).await;
         }
-        self.context.alarms.check_not_corrupt()?;
+        self.context.alarms.check_writable()?;
         // As in etcd, reject even if the branch that would run has no put.
         if cost > 0 && self.context.alarms.no_space() {
             return Err(Error::NoSpace);

@@ -3,6 +3,7 @@
 //! request handlers wrap and unwrap.
 
 mod checks;
+pub mod migration;
 pub mod peer_wire;
 pub(crate) mod size;
 mod to_lane;
@@ -179,6 +180,7 @@ requests! {
     Snapshot(ReadNodeState) -> Box<NodeSnapshot>,
     Checkpoint(MakeCheckpoint) -> (),
     Defragment(DefragmentNode) -> (),
+    Migrate(migration::Piece) -> migration::StandbyState,
 }
 
 replies! {
@@ -213,6 +215,7 @@ replies! {
     Members(Box<Members>),
     Progress(BTreeMap<u64, u64>),
     Snapshot(Box<NodeSnapshot>),
+    Standby(migration::StandbyState),
 }
 
 /// The reply to a write.

@@ -70,6 +70,7 @@ impl NodeRequest {
             | Self::TransferLeadership(TransferLeadership { to: 0 }) => None,
             Self::Txn(txn) => Some(check::txn_bytes(&txn.request)),
             Self::Delete(delete) => Some(of_delete(&delete.request)),
+            Self::Migrate(piece) => Some(piece.bytes.len()),
             Self::BeginHeavy(BeginHeavy { request_bytes, .. })
                 if *request_bytes > WAITING_SHORT_BYTES =>
             {

@@ -9,6 +9,9 @@ use crate::error::Error;
 pub const ALARM_NO_SPACE: u8 = 1;
 /// etcd's enum value for the CORRUPT alarm.
 pub const ALARM_CORRUPT: u8 = 2;
+/// Marks the standby of a migration, and is hidden from clients. A restore raises it for member 0,
+/// and the first follower again for the ID of the cluster that it follows.
+pub const ALARM_STANDBY: u8 = 128;
 
 /// Placeholder for the local member id in alarms that the node raises itself.
 pub const THIS_MEMBER: u64 = u64::MAX;
@@ -19,6 +22,7 @@ pub const THIS_MEMBER: u64 = u64::MAX;
 pub struct ActiveAlarms {
     no_space: AtomicBool,
     corrupt: AtomicBool,
+    standby: AtomicBool,
 }
 
 impl ActiveAlarms {
@@ -27,8 +31,29 @@ impl ActiveAlarms {
         self.no_space.load(SeqCst)
     }
 
+    /// Whether this cluster is the standby of a migration.
+    pub fn is_standby(&self) -> bool {
+        self.standby.load(SeqCst)
+    }
+
     /// # Errors
-    /// The CORRUPT alarm is active, which rejects all writes.
+    /// This cluster is a standby, which clients cannot change.
+    pub fn check_not_standby(&self) -> Result<(), Error> {
+        match self.is_standby() {
+            true => Err(Error::Standby),
+            false => Ok(()),
+        }
+    }
+
+    /// # Errors
+    /// The CORRUPT alarm is active or this cluster is a standby. Both reject all writes.
+    pub fn check_writable(&self) -> Result<(), Error> {
+        self.check_not_corrupt()?;
+        self.check_not_standby()
+    }
+
+    /// # Errors
+    /// The CORRUPT alarm is active.
     pub fn check_not_corrupt(&self) -> Result<(), Error> {
         match self.corrupt.load(SeqCst) {
             true => Err(Error::Corrupt),
@@ -41,5 +66,6 @@ impl ActiveAlarms {
         let has = |wanted| alarms.iter().any(|(_, kind)| *kind == wanted);
         self.no_space.store(has(ALARM_NO_SPACE), SeqCst);
         self.corrupt.store(has(ALARM_CORRUPT), SeqCst);
+        self.standby.store(has(ALARM_STANDBY), SeqCst);
     }
 }

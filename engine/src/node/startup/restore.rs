@@ -28,7 +28,7 @@ use crate::mvcc::{Index, Key, Value, Version};
 use crate::node::markers::{self, RESTORING};
 use crate::node::options::WAL_DIR;
 use crate::node::route::shard_of;
-use crate::node::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE};
+use crate::node::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE, ALARM_STANDBY};
 use crate::node::startup::cluster::Cluster;
 use crate::node::startup::{self, BootError};
 use crate::node::state::NodeState;
@@ -447,7 +447,7 @@ fn node_state(end: &RestoreEnd) -> Result<NodeState, BootError> {
         granted.map_err(|error| BootError::Broken(format!("lease {id:x}: {error}")))?;
     }
     for (member, kind) in &end.alarms {
-        if !matches!(*kind, ALARM_NO_SPACE | ALARM_CORRUPT) {
+        if !matches!(*kind, ALARM_NO_SPACE | ALARM_CORRUPT | ALARM_STANDBY) {
             return Err(BootError::Broken(format!("unknown alarm type {kind}")));
         }
         let (member, kind, on) = (*member, *kind, true);
