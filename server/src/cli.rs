@@ -4,7 +4,7 @@ use clap::{Command, CommandFactory};
 
 use crate::config::Flags;
 use crate::fatal::Exit;
-use crate::{backup, gateway};
+use crate::{backup, gateway, migrate};
 
 /// The first argument that selects a subcommand, its description, and the function that runs it.
 type Entry = (
@@ -25,6 +25,11 @@ const SUBCOMMANDS: &[Entry] = &[
         backup::cli::run,
     ),
     (gateway::WORD, gateway::command, gateway::run),
+    (
+        migrate::cli::WORD,
+        migrate::cli::Cli::command,
+        migrate::cli::run,
+    ),
 ];
 
 /// Runs the subcommand that `args` begin with. `None` if they are the server's flags.

@@ -92,6 +92,9 @@ pub enum Exit {
     /// DNS or the other members did not answer for [`UNAVAILABLE_AFTER`]. A restart may help.
     #[error("{0}")]
     Unavailable(String),
+    /// The message says which cluster takes writes, and how to go on.
+    #[error("{0}")]
+    MigrationFailed(String),
 }
 
 /// How long a start waits for DNS or for other members, as in etcd.
@@ -121,6 +124,7 @@ impl Exit {
             Self::Unavailable(_) => (42, "Unavailable"),
             Self::TooFewDescriptors { .. } => (50, "TooFewDescriptors"),
             Self::FileSizeLimited(_) => (51, "FileSizeLimited"),
+            Self::MigrationFailed(_) => (60, "MigrationFailed"),
         }
     }
 

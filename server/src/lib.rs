@@ -16,6 +16,7 @@ pub mod http;
 pub mod listen;
 pub mod log;
 pub mod metrics;
+pub mod migrate;
 pub mod net;
 pub mod node;
 pub mod peer;

@@ -88,7 +88,7 @@ fn tell(command: &mut Command, server: &mut Target, what: &str) {
 }
 
 /// Returns the Python of a virtualenv built from `requirements.txt`, rebuilding it if that changed.
-fn python() -> PathBuf {
+pub fn python() -> PathBuf {
     require("python3", &["-c", "import venv, ensurepip"]);
     let (dir, _making) = kept("python");
     let wanted = story("python/requirements.txt");

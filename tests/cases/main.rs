@@ -37,6 +37,7 @@ mod locking;
 mod malformed;
 mod manual;
 mod members;
+mod migrate;
 mod monitoring;
 mod packages;
 mod pages;

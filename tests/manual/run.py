@@ -19,6 +19,7 @@ from pathlib import Path
 import backups  # noqa: F401 (registers its scenario)
 import hosts
 import kubeadm  # noqa: F401 (registers its scenarios and those of packages.py)
+import live_migration  # noqa: F401 (registers its scenarios)
 import pages
 from scenarios import SCENARIOS
 from stand_ins import LOG_FILE, ROOT

@@ -8,6 +8,7 @@ pub mod damage;
 pub mod differ;
 pub mod history;
 pub mod linear;
+pub mod migration;
 pub mod partitions;
 pub mod sim;
 pub mod snapshots;

@@ -28,9 +28,12 @@ const HELP_TEMPLATE: &str = "\
 {usage-heading} {usage}
 
 Commands (each has its own --help):
+  snapshot save     Save a snapshot of a running cluster or of a stopped member
   snapshot status   Show a summary of a snapshot file
   snapshot restore  Create a data directory from a snapshot file
   gateway start     Forward TCP connections to the members of a cluster
+  backup            Keep snapshots and changes, and restore any revision or moment
+  migrate           Move a running etcd cluster to Stoa
 
 {all-args}{after-help}";
 

@@ -52,6 +52,7 @@ fn one_of_each() -> Vec<Exit> {
         Exit::Unavailable(text()),
         Exit::TooFewDescriptors { have: 1, kept: 2 },
         Exit::FileSizeLimited(text()),
+        Exit::MigrationFailed(text()),
     ];
     let names: std::collections::BTreeSet<_> = all.iter().map(Exit::name).collect();
     let codes: std::collections::BTreeSet<_> = all.iter().map(Exit::code).collect();

@@ -83,6 +83,12 @@ impl Remote {
         }
     }
 
+    /// Accepts any cluster again.
+    pub fn forget_cluster(&self) {
+        self.cluster_id.take();
+        self.link.take();
+    }
+
     /// Makes a unary call. Tries every endpoint before it returns a transient error.
     pub async fn call<A: Message + Default>(
         &self,

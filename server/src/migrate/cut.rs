@@ -1,0 +1,182 @@
+//! The cut, its cancellation, and where it stands. At no moment do both clusters take writes:
+//! etcd's alarm is raised before Stoa is promoted, and cleared only once that promotion has become
+//! impossible.
+
+use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+use engine::node::message::migration::Action;
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use runtime::timer::Sleep;
+
+use super::follower::{Follower, during};
+use super::source::{alarm_id, is_alarm_for};
+use crate::fatal::Exit;
+use crate::shutdown::Signals;
+
+const HOW_TO_FINISH: &str =
+    "run `stoa migrate cut` to finish, or `stoa migrate abort` to stay with etcd";
+const CUT_OVER: &str = "Stoa takes writes and etcd refuses them; stop etcd, whose reads are now \
+                        stale, and send its clients to Stoa";
+
+/// Cuts over. If that fails, is interrupted or takes longer than `pause_max`, etcd goes on.
+pub async fn cut(pair: &Follower, pause_max: Duration, signals: &Signals) -> Result<(), Exit> {
+    let alarms = pair.etcd.alarms().await?;
+    let state = pair.stoa.step(Action::Look).await?;
+    if let Some(member) = alarms.iter().find(|id| !is_own(pair, **id)) {
+        return Err(Exit::MigrationFailed(format!(
+            "etcd has a CORRUPT alarm for member {member:x}: its members differ, or it was cut \
+             over to another cluster; nothing was changed"
+        )));
+    }
+    if state.standby || alarms.is_empty() {
+        pair.bind().await?;
+        let work = during(pair.copy_changes(), cut_over(pair, pause_max));
+        let interrupted = || Err(Exit::MigrationFailed("interrupted".to_owned()));
+        if let Err(why) = signals
+            .unless_stopped(work)
+            .await
+            .unwrap_or_else(interrupted)
+        {
+            let outcome = match pair.retry(async || cancel(pair).await).await {
+                Ok(true) => Some("etcd takes writes, and Stoa is still a standby".to_owned()),
+                Ok(false) => None,
+                Err(next) => Some(format!("etcd may refuse writes ({next}); {HOW_TO_FINISH}")),
+            };
+            if let Some(outcome) = outcome {
+                return Err(Exit::MigrationFailed(format!("{why}; {outcome}")));
+            }
+        }
+    }
+    pair.progress.step(CUT_OVER);
+    Ok(())
+}
+
+async fn cut_over(pair: &Follower, pause_max: Duration) -> Result<(), Exit> {
+    // An earlier cut may have been killed.
+    pair.retry(async || pair.stoa.step(Action::CancelCut).await)
+        .await?;
+    // All that is slow happens while etcd still takes writes.
+    pair.verify().await?;
+    pair.retry(async || pair.copy_accounts(false).await).await?;
+    pair.retry(async || pair.copy_leases(false).await).await?;
+    pair.catch_up().await?;
+    pair.progress.step(&format!(
+        "making etcd refuse writes; if this command is killed, {HOW_TO_FINISH}"
+    ));
+    pair.retry(async || pair.stoa.change(Action::BeginCut).await)
+        .await?;
+    let begun = Instant::now();
+    let late = async {
+        Sleep::new(pause_max).await;
+        Err::<Infallible, _>(Exit::MigrationFailed(format!(
+            "the cut took longer than --max-pause ({pause_max:?})"
+        )))
+    };
+    let revision = during(late, pair.retry(async || switch(pair).await)).await?;
+    let pause_ms = begun.elapsed().as_millis();
+    pair.progress.step(&format!(
+        "cut over at revision {revision}; writes paused for {pause_ms} ms"
+    ));
+    Ok(())
+}
+
+async fn switch(pair: &Follower) -> Result<i64, Exit> {
+    let failed = |why: &str| Err(Exit::MigrationFailed(why.to_owned()));
+    let alarm = alarm_id(
+        pair.stoa.remote.cluster_id().unwrap_or(0),
+        pair.stoa.session,
+    );
+    pair.etcd.alarm(AlarmAction::Activate, alarm).await?;
+    let revision = pair.catch_up().await?;
+    pair.copy_leases(true).await?;
+    pair.copy_accounts(true).await?;
+    let last = pair.etcd.header().await?;
+    if last.revision != revision || !pair.etcd.alarms().await?.contains(&alarm) {
+        return failed("something disarmed etcd's alarm during the cut");
+    }
+    if last.raft_term > pair.stoa.state().header.unwrap_or_default().raft_term {
+        return failed("Stoa's Raft term is below etcd's; set the clocks and begin again");
+    }
+    match pair.stoa.step(Action::Promote(revision)).await?.standby {
+        true => failed("Stoa's leader changed, or another command cancelled the cut"),
+        false => Ok(revision),
+    }
+}
+
+/// Lets etcd take writes again. Returns false, and changes nothing, if Stoa has been promoted.
+async fn cancel(pair: &Follower) -> Result<bool, Exit> {
+    // The list comes first, so that the alarm of a cut that begins after the cancellation stays.
+    let alarms = pair.etcd.alarms().await?;
+    match pair.stoa.step(Action::CancelCut).await {
+        Ok(state) if !state.standby => return Ok(false),
+        Err(Exit::Unavailable(why)) if !alarms.is_empty() => {
+            return Err(Exit::Unavailable(format!(
+                "cannot tell whether Stoa takes writes: {why}; start it, or stop it for good \
+                 and run `etcdctl alarm disarm` on etcd"
+            )));
+        }
+        Err(exit) if !alarms.is_empty() => return Err(exit),
+        Ok(_) | Err(_) => {}
+    }
+    for id in alarms.into_iter().filter(|id| is_own(pair, *id)) {
+        pair.etcd.alarm(AlarmAction::Deactivate, id).await?;
+    }
+    Ok(true)
+}
+
+pub async fn abort(pair: &Follower) -> Result<(), Exit> {
+    if !cancel(pair).await? {
+        let text = "Stoa takes writes, so etcd was left as it is; \
+                    docs/operate/migrate-live.md has the way back";
+        return Err(Exit::MigrationFailed(text.to_owned()));
+    }
+    if let Some(member) = pair.etcd.alarms().await?.first() {
+        let text = format!(
+            "etcd still refuses writes: it has another CORRUPT alarm, for member {member:x}"
+        );
+        return Err(Exit::MigrationFailed(text));
+    }
+    pair.progress.step("etcd takes writes");
+    Ok(())
+}
+
+pub async fn status(pair: &Follower) -> Result<(), Exit> {
+    let state = pair.stoa.step(Action::Look).await?;
+    let mode = |takes| {
+        if takes {
+            "takes writes"
+        } else {
+            "refuses writes"
+        }
+    };
+    let own = pair.stoa.revision();
+    pair.progress
+        .step(&format!("Stoa: revision {own}, {}", mode(!state.standby)));
+    let (etcd, alarms) = (pair.etcd.header().await?, pair.etcd.alarms().await?);
+    pair.progress.step(&format!(
+        "etcd: revision {}, {}",
+        etcd.revision,
+        mode(alarms.is_empty())
+    ));
+    let is_frozen = alarms.iter().any(|id| is_own(pair, *id));
+    pair.progress.step(&match (state.standby, is_frozen) {
+        (false, true) => CUT_OVER.to_owned(),
+        (false, false) => "Stoa is not a standby, and the two clusters are independent".to_owned(),
+        _ if ![0, etcd.cluster_id].contains(&state.source) => {
+            format!("the standby follows another cluster, {:x}", state.source)
+        }
+        _ if is_frozen || state.cutting != 0 => {
+            format!("a cut has begun; if it was killed, {HOW_TO_FINISH}")
+        }
+        _ => format!("the standby is {} revisions behind", etcd.revision - own),
+    });
+    Ok(())
+}
+
+fn is_own(pair: &Follower, alarm: u64) -> bool {
+    pair.stoa
+        .remote
+        .cluster_id()
+        .is_some_and(|cluster| is_alarm_for(cluster, alarm))
+}

@@ -1,0 +1,11 @@
+//! `stoa migrate`: turns a running etcd cluster into a running Stoa cluster. The commands keep no
+//! state of their own, so any of them can be killed and run again (protocol.md, "Standby").
+
+pub mod cli;
+mod cut;
+mod follower;
+mod progress;
+mod rehearse;
+mod source;
+mod standby;
+mod start;

@@ -1,0 +1,120 @@
+//! The etcd side of a migration. Its only change to etcd is a CORRUPT alarm, which, unlike NOSPACE,
+//! also stops deletes and the expiry of leases.
+
+use std::os::fd::AsRawFd;
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use client::{Options, Status};
+use engine::auth::Accounts;
+use prost::Message;
+use proto::etcdserverpb as pb;
+use proto::etcdserverpb::alarm_request::AlarmAction;
+
+use super::progress::Progress;
+use super::standby::BEGIN_AGAIN;
+use crate::backup::file::SnapshotFile;
+use crate::backup::records;
+use crate::fatal::Exit;
+use crate::remote::{Remote, download};
+use crate::rpc::Method;
+
+/// The member ID of a cut's alarm. Its upper half names the standby and its lower half the session.
+pub fn alarm_id(standby_cluster: u64, session: u64) -> u64 {
+    (standby_cluster >> 32 << 32) | u64::from(session as u32)
+}
+
+pub fn is_alarm_for(standby_cluster: u64, id: u64) -> bool {
+    id >> 32 == standby_cluster >> 32
+}
+
+pub struct Source {
+    pub remote: Rc<Remote>,
+}
+
+impl Source {
+    pub fn new(options: Options) -> Result<Self, Exit> {
+        Remote::new(options).map(|remote| Self { remote })
+    }
+
+    pub fn exit(&self, status: &Status) -> Exit {
+        match status.code {
+            Status::OUT_OF_RANGE => {
+                Exit::MigrationFailed(format!("etcd: {}; {BEGIN_AGAIN}", status.message))
+            }
+            _ => self.remote.exit(status),
+        }
+    }
+
+    pub async fn call<A: Message + Default>(
+        &self,
+        method: Method,
+        request: &impl Message,
+    ) -> Result<A, Exit> {
+        self.remote
+            .call(method, request)
+            .await
+            .map_err(|status| self.exit(&status))
+    }
+
+    pub async fn header(&self) -> Result<pb::ResponseHeader, Exit> {
+        self.remote
+            .header()
+            .await
+            .map_err(|status| self.exit(&status))
+    }
+
+    /// Acts on the CORRUPT alarm of a member ID, and returns the IDs of the alarms concerned.
+    pub async fn alarm(&self, action: AlarmAction, member_id: u64) -> Result<Vec<u64>, Exit> {
+        let request = pb::AlarmRequest {
+            action: action.into(),
+            member_id,
+            alarm: pb::AlarmType::Corrupt.into(),
+        };
+        let found: pb::AlarmResponse = self.call(Method::Alarm, &request).await?;
+        Ok(found.alarms.iter().map(|alarm| alarm.member_id).collect())
+    }
+
+    /// The member IDs of all CORRUPT alarms.
+    pub async fn alarms(&self) -> Result<Vec<u64>, Exit> {
+        self.alarm(AlarmAction::Get, 0).await
+    }
+
+    /// The revision of the users and roles, and whether they are enforced. etcd 3.4 does not tell.
+    pub async fn auth_status(&self) -> Result<Option<(u64, bool)>, Exit> {
+        let request = pb::AuthStatusRequest {};
+        match self
+            .remote
+            .call::<pb::AuthStatusResponse>(Method::AuthStatus, &request)
+            .await
+        {
+            Ok(status) => Ok(Some((status.auth_revision.max(1), status.enabled))),
+            Err(status) if status.code == Status::UNIMPLEMENTED => Ok(None),
+            Err(status) => Err(self.exit(&status)),
+        }
+    }
+
+    /// Reads the users and roles. Only a snapshot has the password hashes.
+    pub async fn accounts(&self, progress: &Progress) -> Result<Accounts, Exit> {
+        let dir = std::env::temp_dir();
+        let failed = |error| Exit::of_io(&format!("{} (TMPDIR)", dir.display()), &error);
+        // Without a name, so that no copy of the data outlives the process.
+        let file = tempfile::tempfile_in(&dir).map_err(failed)?;
+        download(&self.remote, &file, &dir, |bytes, of| {
+            progress.download(bytes, of)
+        })
+        .await?;
+        let path = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
+        Ok(records::read_end(&SnapshotFile::open(&path, true, false)?)?.accounts)
+    }
+
+    pub async fn has_accounts(&self) -> Result<bool, Exit> {
+        let users: pb::AuthUserListResponse = self
+            .call(Method::UserList, &pb::AuthUserListRequest {})
+            .await?;
+        let roles: pb::AuthRoleListResponse = self
+            .call(Method::RoleList, &pb::AuthRoleListRequest {})
+            .await?;
+        Ok(!users.users.is_empty() || !roles.roles.is_empty())
+    }
+}

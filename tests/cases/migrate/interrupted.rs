@@ -1,0 +1,184 @@
+//! Migrations whose commands or servers are killed.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
+
+use super::*;
+
+/// Relays one connection. Each call takes one from `calls_left`. The call that takes the last still
+/// reaches the server, but nothing else passes from then on.
+fn relay(to: SocketAddr, calls_left: &Arc<AtomicI64>) -> String {
+    const PREFACE_BYTES: u64 = 24;
+    const DATA: u8 = 0;
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (address, left) = (listener.local_addr().unwrap(), calls_left.clone());
+    std::thread::spawn(move || {
+        let (client, server) = (&listener.accept()?.0, &TcpStream::connect(to)?);
+        client.set_nodelay(true)?;
+        server.set_nodelay(true)?;
+        let responses = || {
+            let mut bytes = [0; 4096];
+            while let Ok(len @ 1..) = { server }.read(&mut bytes)
+                && left.load(SeqCst) > 0
+            {
+                let _ = { client }.write_all(&bytes[..len]);
+            }
+        };
+        let requests = || -> std::io::Result<()> {
+            std::io::copy(&mut client.take(PREFACE_BYTES), &mut { server })?;
+            loop {
+                let mut frame = vec![0; 9];
+                { client }.read_exact(&mut frame)?;
+                let len = u32::from_be_bytes([0, frame[0], frame[1], frame[2]]);
+                client.take(len.into()).read_to_end(&mut frame)?;
+                if left.fetch_sub((frame[3] == DATA).into(), SeqCst) > 0 {
+                    { server }.write_all(&frame)?;
+                }
+            }
+        };
+        std::thread::scope(|scope| {
+            scope.spawn(responses);
+            let _ = requests();
+            server.shutdown(Shutdown::Both)
+        })
+    });
+    address.to_string()
+}
+
+fn takes_writes(server: &Target) -> bool {
+    match with(server, async |server| server.put_pair("count", "v").await) {
+        Ok(_) => true,
+        Err(status)
+            if ["corrupt", "standby"]
+                .iter()
+                .any(|it| status.message.contains(it)) =>
+        {
+            false
+        }
+        Err(status) => panic!("{status}"),
+    }
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn a_cut_killed_after_any_call_loses_nothing() {
+    let mut it = migration("3.7", 1);
+    drop(it.start().unwrap());
+    it.restore(&SHARDS).unwrap();
+    let (etcd, stoa) = (&it.etcd[0], &it.stoa[0]);
+    let (mut acknowledged, mut paused) = (0, 0);
+    for calls in 1..1000 {
+        let left = Arc::new(AtomicI64::new(calls));
+        let [from, to] = [etcd, stoa].map(|server| relay(server.addr(), &left));
+        let mut cut = it
+            .spawn(&["cut", "--endpoints", &from, "--to", &to])
+            .unwrap();
+        let deadline = Deadline::start();
+        while left.load(SeqCst) > 0 && cut.try_wait().unwrap().is_none() {
+            deadline.check();
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        cut.kill();
+        let (on_stoa, on_etcd) = (takes_writes(stoa), takes_writes(etcd));
+        assert!(
+            !(on_etcd && on_stoa),
+            "both take writes after {calls} calls"
+        );
+        acknowledged += i64::from(on_etcd || on_stoa);
+        if !on_etcd {
+            paused += 1;
+            assert!(cut.log_text().contains("run `stoa migrate cut` to finish"));
+        }
+        let aborted = it.run(&["abort"]);
+        if aborted.is_err() {
+            fails(aborted, "Stoa takes writes");
+            break;
+        }
+        assert!(
+            takes_writes(etcd) && !takes_writes(stoa),
+            "after {calls} calls"
+        );
+        acknowledged += 1;
+    }
+    assert!(paused > 1, "no kill fell into the pause");
+    assert!(it.run(&CUT).unwrap().contains("Stoa takes writes"));
+    assert!(!takes_writes(etcd));
+    let count = with(stoa, async |stoa| stoa.get("count", "").await).unwrap();
+    assert_eq!(count.kvs[0].version, acknowledged);
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn a_failed_cut_lets_etcd_go_on_and_a_killed_one_is_finished() {
+    let mut it = migration("3.7", 1);
+    drop(it.start().unwrap());
+    it.restore(&SHARDS).unwrap();
+    let (etcd, stoa) = (&it.etcd[0], &it.stoa[0]);
+    let raise = |server, member_id, alarm: pb::AlarmType| {
+        let request = pb::AlarmRequest {
+            action: 1,
+            member_id,
+            alarm: alarm.into(),
+        };
+        with(server, async |server| server.alarm(&request).await).unwrap();
+    };
+    // It is the last step that fails.
+    raise(stoa, 1, pb::AlarmType::Nospace);
+    fails(
+        it.run(&CUT),
+        "etcd takes writes, and Stoa is still a standby",
+    );
+    assert!(takes_writes(etcd));
+    ctl(stoa, "alarm disarm").unwrap();
+
+    raise(etcd, 1, pb::AlarmType::Corrupt);
+    fails(it.run(&CUT), "nothing was changed");
+    fails(it.run(&["abort"]), "another CORRUPT alarm");
+    ctl(etcd, "alarm disarm").unwrap();
+
+    // What a killed cut leaves behind.
+    let cluster = client::run(stoa.status())
+        .unwrap()
+        .header
+        .unwrap()
+        .cluster_id;
+    raise(etcd, cluster, pb::AlarmType::Corrupt);
+    assert!(it.run(&["status"]).unwrap().contains("to finish"));
+    it.stoa[0].kill();
+    fails(it.run(&["abort"]), "cannot tell whether Stoa takes writes");
+    it.stoa[0].restart().unwrap();
+    it.run(&CUT).unwrap();
+    assert!(takes_writes(&it.stoa[0]) && !takes_writes(&it.etcd[0]));
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn following_survives_kills_of_itself_and_of_both_sides() {
+    let mut it = migration("3.7", 3);
+    let mut follower = it.start().unwrap();
+    it.restore(&SHARDS).unwrap();
+    wait_following(&mut follower).unwrap();
+    change(&it.etcd[0], 10);
+    follower.kill();
+    let mut follower = it.spawn(&["follow"]).unwrap();
+    wait_following(&mut follower).unwrap();
+    let leader = client::run(Target::leader(&it.stoa));
+    change(&it.etcd[0], 20);
+    it.stoa[leader].kill();
+    it.etcd[0].restart().unwrap();
+    change(&it.etcd[0], 30);
+    it.stoa[leader].restart().unwrap();
+    eventually(|| {
+        it.run(&["status"])
+            .is_ok_and(|said| said.contains("is 0 revisions behind"))
+    });
+    // An election on a busy machine cancels a cut.
+    eventually(|| it.run(&CUT).is_ok());
+    let expected = contents(&it.etcd[0], 2);
+    for member in &it.stoa {
+        assert!(contents(member, 2) == expected);
+    }
+    eventually(|| ctl(&it.stoa[leader], "put a 1").is_ok());
+}
