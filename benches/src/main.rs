@@ -10,6 +10,7 @@ mod idle;
 mod large_store;
 mod listing;
 mod markdown;
+mod migration;
 mod new_member;
 mod partitions;
 mod performance;
@@ -42,6 +43,7 @@ enum Command {
     Idle(idle::Args),
     LargeStore(large_store::Args),
     Listing(listing::Args),
+    Migration(migration::Args),
     NewMember(new_member::Args),
     Partitions(partitions::Args),
     Performance(performance::Args),
@@ -63,6 +65,7 @@ fn dispatch(command: Command) -> (&'static str, Result<(), Failure>) {
         Command::Idle(args) => ("idle", idle::run(&args)),
         Command::LargeStore(args) => ("large_store", large_store::run(&args)),
         Command::Listing(args) => ("listing", listing::run(&args)),
+        Command::Migration(args) => ("migration", migration::run(&args)),
         Command::NewMember(args) => ("new_member", new_member::run(&args)),
         Command::Partitions(args) => ("partitions", partitions::run(&args)),
         Command::Performance(args) => ("performance", performance::run(&args)),
