@@ -264,9 +264,10 @@ impl Sizing {
         let asked = self.demand.operations_per_second;
         if asked > self.highest {
             let asked = number::rate(asked);
-            all.push(format!(
-                "The planned {asked} are above the highest rate found."
-            ));
+            all.push(match self.highest >= self.most {
+                true => format!("The planned {asked} were not tried: raise --max-rate."),
+                false => format!("The planned {asked} are above the highest rate found."),
+            });
         } else if self.headroom().is_ok_and(|answer| answer.value < Some(0.0)) {
             all.push("The planned rate may not be met with one member down.".to_owned());
         }

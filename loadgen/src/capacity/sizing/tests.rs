@@ -101,6 +101,8 @@ fn a_capped_search_shows_no_lack_of_headroom() {
     sizing.most = 1200.0;
     assert!(sizing.headroom().unwrap_err().contains("--max-rate"));
     assert!(sizing.shortfalls(None).is_empty());
+    (sizing.most, sizing.highest) = (200.0, 200.0);
+    assert!(sizing.shortfalls(None)[0].contains("raise --max-rate"));
 }
 
 #[test]
