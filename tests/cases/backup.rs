@@ -242,7 +242,13 @@ fn kept_backup_is_restored() {
 fn wrong_arguments_are_named() {
     let home = tempfile::tempdir().unwrap();
     std::fs::write(home.path().join("file"), "").unwrap();
+    // As a running member's data directory is.
+    std::fs::create_dir(home.path().join("locked")).unwrap();
+    let locked = std::fs::File::open(home.path().join("locked")).unwrap();
+    locked.lock().unwrap();
     for (line, why) in [
+        ("backup list locked", "holds no snapshot"),
+        ("backup run file --retention 7d", "file: File exists"),
         ("backup", "missing subcommand"),
         ("backup list absent", "absent: No such file"),
         ("backup verify .", "holds no snapshot"),

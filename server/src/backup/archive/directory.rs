@@ -5,7 +5,7 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::moment::Moment;
 use crate::backup::file::SnapshotFile;
@@ -91,8 +91,14 @@ impl Directory {
     /// Reads a directory that must hold a backup. Nothing is pruned until the file is closed.
     pub fn read_and_hold(path: &Path) -> Result<(Self, File), Exit> {
         let hold = File::open(path).map_err(|error| failed(path, &error))?;
-        // A file system without locks can still be read.
-        let _ = hold.lock_shared();
+        // Pruning is brief. A directory that a server has locked, or that has no locks, is read
+        // all the same.
+        let end = Instant::now() + LOCK_PATIENCE;
+        while matches!(hold.try_lock_shared(), Err(TryLockError::WouldBlock))
+            && Instant::now() < end
+        {
+            std::thread::sleep(LOCK_PATIENCE / 100);
+        }
         let directory = Self::read(path)?;
         if directory.snapshots().next().is_none() {
             let what = "holds no snapshot made by `stoa backup run`";

@@ -56,7 +56,11 @@ pub struct Settings {
 }
 
 fn at_least_a_second(text: &str) -> Result<Duration, String> {
-    let time = Some(duration::parse(text)?).filter(|time| time.as_secs() > 0);
+    let time = match text.strip_suffix('d').map(str::parse::<u16>) {
+        Some(Ok(days)) => Duration::from_hours(24 * u64::from(days)),
+        _ => duration::parse(text)?,
+    };
+    let time = Some(time).filter(|time| time.as_secs() > 0);
     time.ok_or_else(|| "must be at least 1s".to_owned())
 }
 
