@@ -41,6 +41,13 @@ impl IntegrityMetrics {
         cores.insert(core.context().core.0, own);
     }
 
+    /// How many damaged pages were found, and how many of them are left.
+    pub fn damaged_pages(&self) -> (u64, u64) {
+        let cores = self.cores.lock().unwrap_or_else(PoisonError::into_inner);
+        let add = |(found, left), it: &OfCore| (found + it.found, left + it.damaged);
+        cores.values().fold((0, 0), add)
+    }
+
     pub(super) fn render(&self, page: &mut Page) {
         let cores = self.cores.lock().unwrap_or_else(PoisonError::into_inner);
         let sum = |of: fn(&OfCore) -> u64| cores.values().map(of).sum::<u64>();

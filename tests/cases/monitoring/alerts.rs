@@ -1,19 +1,21 @@
 //! The shipped dashboard and alert rules, against clusters with real faults.
 
+use std::os::unix::fs::FileExt;
 use std::process::Command;
 
 use serde_json::Value;
 use testkit::client::{pb, run};
 use testkit::page::samples;
-use testkit::process::{done, free_port};
+use testkit::process::{Process, done, free_port};
 use testkit::target::{Kind, Target, disk_dir};
 use testkit::throttle::Throttle;
 use testkit::volume::Volume;
 use tests::authority::TestCa;
+use tests::damage::files;
 use time::{Duration, OffsetDateTime};
 
 use super::prometheus::{Prometheus, shipped};
-use super::{on, put, raise, until};
+use super::{curl, on, put, raise, until};
 
 fn scrape(targets: &[Target], ignored: &str) -> Prometheus {
     let addresses: Vec<_> = targets.iter().map(Target::addr).collect();
@@ -202,6 +204,54 @@ fn alerts_follow_a_disk_that_fills() {
     });
     volume.resize(4000).unwrap();
     prometheus.fires("", "", || disarm(&targets[0]));
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn alerts_follow_a_damaged_page() {
+    const VALUE: &str = "the value that was put";
+    let targets = [Target::start(Kind::Stoa(1), &["--scrub-interval=1s"]).unwrap()];
+    put(&targets[0], "k", VALUE);
+    on(&targets[0], async |it| {
+        it.defragment(&pb::DefragmentRequest {}).await
+    })
+    .unwrap();
+    let prometheus = scrape(&targets, "VolumeNearlyFull");
+    prometheus.is_quiet();
+    for path in files(&targets[0].data_dir(), |name| name.ends_with(".pages")).unwrap() {
+        let bytes = std::fs::read(&path).unwrap();
+        if let Some(at) = bytes
+            .windows(VALUE.len())
+            .rposition(|it| it == VALUE.as_bytes())
+        {
+            let file = std::fs::File::options().write(true).open(path).unwrap();
+            file.write_all_at(&[bytes[at] ^ 1], at as u64).unwrap();
+        }
+    }
+    prometheus.fires("DamageFound", "DamagedPages SlowDisk", || {});
+    prometheus.fires("DamagedPages", "DamageFound", || {});
+    let page = curl(&format!("{}/stoa/", targets[0].endpoint()), &[]);
+    assert!(page.contains("1 found since the start, 1 not repaired"));
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn alerts_follow_a_backup_that_fails() {
+    let mut target = Target::start(Kind::Stoa(1), &[]).unwrap();
+    target.kill();
+    let metrics = format!("127.0.0.1:{}", free_port().unwrap());
+    let mut backup = Command::new(testkit::node::stoa().unwrap());
+    backup.args(["backup", "run", "--endpoints", &target.endpoint()]);
+    backup
+        .args(["--listen-metrics", &metrics])
+        .arg(target.home().join("backup"));
+    let mut backup = Process::spawn(&mut backup, &target.home().join("backup.log")).unwrap();
+    let prometheus = Prometheus::start("stoa-backup", &[metrics.parse().unwrap()], "");
+    prometheus.fires("BackupTooOld BackupLags", "", || {});
+    target.restart().unwrap();
+    prometheus.is_quiet();
+    backup.kill();
+    prometheus.fires("BackupDown", "", || {});
 }
 
 #[test]

@@ -100,7 +100,7 @@ impl<'a> View<'a> {
             version: version::OWN,
             now: humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
             refreshes,
-            problems: problems(core, alarms, &members),
+            problems: problems(core, metrics, alarms, &members),
             figures: [
                 ("Revision", count(core.revision())),
                 ("Compacted to", count(context.order.compacted())),
@@ -144,13 +144,26 @@ fn duration(ns: Option<u64>) -> String {
     })
 }
 
-fn problems(core: &Core, alarms: &[(u64, u8)], members: &[Member]) -> Vec<String> {
+fn problems(
+    core: &Core,
+    metrics: &Metrics,
+    alarms: &[(u64, u8)],
+    members: &[Member],
+) -> Vec<String> {
     let mut all = Vec::new();
     if core.context().status.leader() == 0 {
         all.push("This member knows no leader.".to_owned());
     }
     if core.context().space.is_full() {
         all.push("This member's disk is full.".to_owned());
+    }
+    if core.context().alarms.is_standby() {
+        all.push("This cluster is a standby, and refuses writes until the cut.".to_owned());
+    }
+    if let (found @ 1.., left) = metrics.integrity.damaged_pages() {
+        all.push(format!(
+            "Damaged pages: {found} found since the start, {left} not repaired."
+        ));
     }
     for (id, kind) in alarms {
         let id = format!("{id:x}");
