@@ -163,6 +163,15 @@ impl Exit {
         }
     }
 
+    /// For a file that a subcommand was told to write. `error` may name a temporary one instead.
+    pub fn cannot_create(path: &Path, error: &io::Error) -> Self {
+        let why = match error.kind() {
+            ErrorKind::NotFound => "no such directory".to_owned(),
+            other => other.to_string(),
+        };
+        Self::BadConfig(format!("cannot create {}: {why}", path.display()))
+    }
+
     /// Classifies an I/O error. `what` names the file and, if known, the offset.
     pub fn of_io(what: &str, error: &io::Error) -> Self {
         Self::of_host(error, what.as_ref(), error.to_string())

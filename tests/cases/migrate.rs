@@ -279,6 +279,15 @@ fn a_standby_only_reads_and_its_leases_wait_for_the_cut() {
     ] {
         fails(ctl(stoa, write), "standby refuses writes");
     }
+    let page = |path| {
+        said(command(
+            "curl".as_ref(),
+            &["-fsS", &(stoa.endpoint() + path)],
+        ))
+        .unwrap()
+    };
+    assert!(page("/stoa/").contains("is a standby"));
+    eventually(|| page("/metrics").contains("\nstoa_standby 1\n"));
     ctl(stoa, "endpoint health").unwrap();
     assert_eq!(ctl(stoa, "alarm list").unwrap(), "");
     ctl(&it.etcd[0], "put later seen").unwrap();
@@ -304,7 +313,10 @@ fn a_rehearsal_changes_nothing() {
     assert!(contents(&it.etcd[0], 2) == before);
     assert_eq!(ctl(&it.etcd[0], "alarm list").unwrap(), "");
     assert_eq!(dir.read_dir().unwrap().count(), 0);
-    fails(it.run(&["rehearse", "--dir", "missing"]), "--dir missing");
+    fails(
+        it.run(&["rehearse", "--dir", "missing"]),
+        "missing/stoa-rehearsal: no such directory",
+    );
 }
 
 #[test]
@@ -328,6 +340,9 @@ fn a_standby_with_other_data_is_not_cut_over() {
     fails(it.run(&CUT), "the standby follows cluster");
     ctl(&other.etcd[0], "put k three").unwrap();
     ctl(&other.etcd[0], "compact 3").unwrap();
+    let status = |etcd: &str| it.run(&["status", "--endpoints", etcd]);
+    assert!(status(&wrong).unwrap().contains("cannot catch up"));
+    fails(status(&it.stoa[0].endpoint()), "the same cluster");
     fails(
         it.run(&["follow", "--endpoints", &wrong]),
         "revision 3 was compacted",

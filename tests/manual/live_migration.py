@@ -5,6 +5,7 @@ import json
 import os
 import shlex
 import shutil
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -116,7 +117,7 @@ def migration_under_patroni(pages: Pages) -> None:
         "name": "one",
         "restapi": {"listen": "0.0.0.0:8008", "connect_address": f"{host.ip}:8008"},
         "etcd3": {"hosts": f"{host.ip}:2379"},
-        "bootstrap": {"dcs": {"ttl": 400, "loop_wait": 1, "retry_timeout": DEADLINE}},
+        "bootstrap": {"dcs": {"ttl": 400, "loop_wait": 1, "retry_timeout": 90}},
         "watchdog": {"mode": "off"},
         "postgresql": {
             "listen": "127.0.0.1:5432",
@@ -145,6 +146,9 @@ def migration_under_patroni(pages: Pages) -> None:
 
     def make_progress() -> None:
         """Patroni writes a setting, learns of it by its watch, and applies it to PostgreSQL."""
+        # Of two threads that wait for its cache, Patroni wakes one and lets the other time out.
+        now = time.time()
+        wait("Patroni reaches the store", lambda: ask("primary")["dcs_last_seen"] > now)
         size = f"{11 + len(changes)}MB"
         changes.append(size)
         patch = json.dumps({size: 1, "postgresql": {"parameters": {"work_mem": size}}})

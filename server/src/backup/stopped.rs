@@ -40,13 +40,7 @@ use crate::{Core, remote, store_dir, whole_file};
 pub fn save(dir: &Path, wal: Option<&Path>, path: &Path) -> Result<u64, Exit> {
     check_has_store(dir)?;
     let _lock = lock::share(dir)?;
-    let cannot = |error: io::Error| {
-        Exit::BadConfig(format!(
-            "cannot create {}: {}",
-            path.display(),
-            error.kind()
-        ))
-    };
+    let cannot = |error: io::Error| Exit::cannot_create(path, &error);
     if path.metadata().is_ok_and(|found| !found.is_file()) {
         let what = format!("{} is not a regular file", path.display());
         return Err(Exit::BadConfig(what));

@@ -11,6 +11,7 @@ use runtime::timer::Sleep;
 
 use super::follower::{Follower, during};
 use super::source::{alarm_id, is_alarm_for};
+use super::standby::BEGIN_AGAIN;
 use crate::fatal::Exit;
 use crate::shutdown::Signals;
 
@@ -142,23 +143,20 @@ pub async fn abort(pair: &Follower) -> Result<(), Exit> {
 }
 
 pub async fn status(pair: &Follower) -> Result<(), Exit> {
-    let state = pair.stoa.step(Action::Look).await?;
-    let mode = |takes| {
-        if takes {
-            "takes writes"
-        } else {
-            "refuses writes"
-        }
+    let show = |name: &str, revision: i64, takes: bool| {
+        let verb = if takes { "takes" } else { "refuses" };
+        pair.progress
+            .step(&format!("{name}: revision {revision}, {verb} writes"));
     };
+    // Either cluster is reported even if the other is down.
+    let state = pair.stoa.step(Action::Look).await;
     let own = pair.stoa.revision();
-    pair.progress
-        .step(&format!("Stoa: revision {own}, {}", mode(!state.standby)));
+    let state = state.inspect(|state| show("Stoa", own, !state.standby));
     let (etcd, alarms) = (pair.etcd.header().await?, pair.etcd.alarms().await?);
-    pair.progress.step(&format!(
-        "etcd: revision {}, {}",
-        etcd.revision,
-        mode(alarms.is_empty())
-    ));
+    pair.check_distinct()?;
+    show("etcd", etcd.revision, alarms.is_empty());
+    let state = state?;
+    let is_lost = pair.etcd.remote.is_compacted(own).await == Ok(true);
     let is_frozen = alarms.iter().any(|id| is_own(pair, *id));
     pair.progress.step(&match (state.standby, is_frozen) {
         (false, true) => CUT_OVER.to_owned(),
@@ -169,6 +167,10 @@ pub async fn status(pair: &Follower) -> Result<(), Exit> {
         _ if is_frozen || state.cutting != 0 => {
             format!("a cut has begun; if it was killed, {HOW_TO_FINISH}")
         }
+        _ if is_lost => format!(
+            "the standby cannot catch up unless `start` still has the changes that etcd has \
+             compacted; otherwise {BEGIN_AGAIN}"
+        ),
         _ => format!("the standby is {} revisions behind", etcd.revision - own),
     });
     Ok(())

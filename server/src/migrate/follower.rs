@@ -88,22 +88,22 @@ impl Follower {
         }
     }
 
+    /// Fails if both sides have answered with one cluster ID.
+    pub fn check_distinct(&self) -> Result<(), Exit> {
+        let etcd = self.etcd.remote.cluster_id();
+        if etcd.is_some() && etcd == self.stoa.remote.cluster_id() {
+            let text = "--endpoints and --to lead to the same cluster, perhaps through a gateway; \
+                        if they do not, restore Stoa with another --initial-cluster-token";
+            return Err(Exit::BadConfig(text.to_owned()));
+        }
+        Ok(())
+    }
+
     /// Checks that Stoa is a standby, and of no other cluster.
     pub async fn bind(&self) -> Result<(), Exit> {
         let etcd = self.etcd.header().await?.cluster_id;
-        if self
-            .stoa
-            .step(Action::Look)
-            .await?
-            .header
-            .unwrap_or_default()
-            .cluster_id
-            == etcd
-        {
-            let text = "--endpoints and --to have the same cluster ID; if they are different \
-                        clusters, restore Stoa with another --initial-cluster-token";
-            return Err(Exit::BadConfig(text.to_owned()));
-        }
+        self.stoa.step(Action::Look).await?;
+        self.check_distinct()?;
         let state = self.stoa.step(Action::Bind(etcd)).await?;
         let wrong = match state.source {
             _ if !state.standby => "--to is not a standby: it was cut over already, or its data \
@@ -131,6 +131,8 @@ impl Follower {
         };
         let Err(exit) =
             during::<Infallible>(self.await_cut(), during(self.copy_changes(), poll)).await;
+        // After a cut, etcd's address may fail first, or lead to Stoa.
+        let _ = self.stoa.step(Action::Look).await;
         if self.stoa.state().standby {
             return Err(exit);
         }

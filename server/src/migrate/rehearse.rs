@@ -33,8 +33,7 @@ const SERVE: &str = "--data-dir data --quota-backend-bytes -1 --log-level error 
                      --initial-cluster default=unix://peer:0";
 
 pub async fn rehearse(etcd: Source, parent: &Path) -> Result<(), Exit> {
-    let cannot =
-        |error: io::Error| Exit::BadConfig(format!("--dir {}: {}", parent.display(), error.kind()));
+    let cannot = |error: io::Error| Exit::cannot_create(&parent.join("stoa-rehearsal"), &error);
     let mut dir = tempfile::Builder::new();
     let dir = dir
         .prefix("stoa-rehearsal-")

@@ -69,13 +69,7 @@ pub async fn seed(
     standby: impl AsyncFnOnce(&Cell<i64>) -> Result<(), Exit>,
 ) -> Result<(), Exit> {
     let dir = snapshot.with_file_name(".");
-    let cannot = |error: io::Error| {
-        Exit::BadConfig(format!(
-            "cannot create {}: {}",
-            snapshot.display(),
-            error.kind()
-        ))
-    };
+    let cannot = |error: io::Error| Exit::cannot_create(snapshot, &error);
     let mut spool = tempfile::tempfile_in(&dir).map_err(cannot)?;
     let failed = |error| Exit::of_io(&format!("etcd's changes in {}", dir.display()), &error);
     let kept = Cell::new(pair.etcd.header().await?.revision);

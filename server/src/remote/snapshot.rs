@@ -32,13 +32,7 @@ pub async fn save_snapshot(
         .parent()
         .filter(|dir| *dir != Path::new(""))
         .unwrap_or(Path::new("."));
-    let cannot = |error: io::Error| {
-        Exit::BadConfig(format!(
-            "cannot create {}: {}",
-            path.display(),
-            error.kind()
-        ))
-    };
+    let cannot = |error: io::Error| Exit::cannot_create(path, &error);
     if path.metadata().is_ok_and(|found| !found.is_file()) {
         return Err(Exit::BadConfig(format!(
             "{} is not a regular file",

@@ -147,6 +147,7 @@ fn a_failed_cut_lets_etcd_go_on_and_a_killed_one_is_finished() {
     raise(etcd, cluster, pb::AlarmType::Corrupt);
     assert!(it.run(&["status"]).unwrap().contains("to finish"));
     it.stoa[0].kill();
+    fails(it.run(&["status"]), "etcd: revision 2, refuses writes");
     fails(it.run(&["abort"]), "cannot tell whether Stoa takes writes");
     it.stoa[0].restart().unwrap();
     it.run(&CUT).unwrap();
