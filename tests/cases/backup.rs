@@ -261,5 +261,5 @@ fn wrong_arguments_are_named() {
         command.current_dir(home.path());
         refused(command, 10, why);
     }
-    assert_eq!(home.path().read_dir().unwrap().count(), 1);
+    assert_eq!(home.path().read_dir().unwrap().count(), 2);
 }

@@ -210,12 +210,14 @@ fn alerts_follow_a_disk_that_fills() {
 #[ignore = "tests/run compat"]
 fn alerts_follow_a_damaged_page() {
     const VALUE: &str = "the value that was put";
-    let targets = [Target::start(Kind::Stoa(1), &["--scrub-interval=1s"]).unwrap()];
+    let mut targets = [Target::start(Kind::Stoa(1), &["--scrub-interval=1s"]).unwrap()];
     put(&targets[0], "k", VALUE);
     on(&targets[0], async |it| {
         it.defragment(&pb::DefragmentRequest {}).await
     })
     .unwrap();
+    // A page in the cache would be repaired from there.
+    targets[0].restart().unwrap();
     let prometheus = scrape(&targets, "VolumeNearlyFull");
     prometheus.is_quiet();
     for path in files(&targets[0].data_dir(), |name| name.ends_with(".pages")).unwrap() {

@@ -217,7 +217,12 @@ fn interrupted_restore_is_rejected() {
 fn unfinished_restore_has_no_superblock() {
     let disk = MemoryDisk::new(1);
     disk.run(async {
-        let records: Vec<RestoreRecord> = (2..40_000).map(|main| put(main, 0, "key")).collect();
+        // More than is buffered.
+        let value = Bytes::from(vec![7; PENDING_BYTES / 64]);
+        let mut records: Vec<RestoreRecord> = (2..67).map(|main| put(main, 0, "key")).collect();
+        for put in records.iter_mut().flat_map(|record| &mut record.put) {
+            put.value = value.clone();
+        }
         drop(fill(&disk, &records).await);
         assert!(
             crate::format::superblock::load(&disk)
