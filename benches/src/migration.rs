@@ -1,5 +1,6 @@
 //! A migration from etcd under steady writes: how long they pause, and what the commands need.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -119,6 +120,7 @@ async fn write(
     let mut due = tokio::time::interval(Duration::from_secs(1) / rate);
     let (mut puts, begun) = (JoinSet::new(), Instant::now());
     let (mut last, mut acknowledged, mut is_refused) = (begun, 0, false);
+    let mut failures = BTreeMap::new();
     while !(is_refused && puts.is_empty() || has_failed.load(Relaxed)) {
         due.tick().await;
         let (etcd, key) = (etcd.clone(), format!("/put/{}", rand::random::<u64>()));
@@ -128,10 +130,14 @@ async fn write(
         while let Some(done) = puts.try_join_next() {
             match done? {
                 Ok(_) => (last, acknowledged) = (Instant::now(), acknowledged + 1),
-                Err(status) => is_refused |= status.message.contains("corrupt"),
+                Err(status) => {
+                    is_refused |= status.message.contains("corrupt");
+                    *failures.entry(status.message).or_insert(0) += 1;
+                }
             }
         }
     }
+    eprintln!("puts that etcd failed: {failures:?}");
     let stoa = Client::connect(to).await?;
     while stoa.put_pair("first", "v").await.is_err() && !has_failed.load(Relaxed) {
         due.tick().await;
