@@ -19,7 +19,7 @@ use crate::whole_file;
 const SILENT_MAX: Duration = Duration::from_secs(300);
 
 /// Syncing as the file grows spares a server on the same disk one long flush.
-const SYNC_BYTES: u64 = 16 << 20;
+const SYNC_BYTES: u64 = 1 << 20;
 
 /// Saves a snapshot as `path`, which is replaced only by a complete and durable file, and returns
 /// its size. `progress` gets the bytes received and expected. The member need not have a quorum.
