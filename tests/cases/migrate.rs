@@ -297,6 +297,9 @@ fn a_standby_only_reads_and_its_leases_wait_for_the_cut() {
     assert!(is_full(stoa));
     it.run(&CUT).unwrap();
     assert!(!is_full(stoa));
+    // etcd applies no writes while it hashes.
+    let metrics = testkit::page::samples(it.etcd[0].addr());
+    assert_eq!(metrics["etcd_mvcc_hash_rev_duration_seconds_count"], 0.0);
     ctl(stoa, "lease keep-alive --once 7").unwrap();
 }
 

@@ -12,7 +12,6 @@ use engine::error::Error;
 use engine::node::message::migration::Action;
 use futures::future::{Either, select, try_join_all};
 use prost::Message;
-use proto::etcdserverpb::HashKvResponse;
 use runtime::timer::Sleep;
 
 use super::progress::Progress;
@@ -36,9 +35,6 @@ const LEASES_AT_ONCE: usize = 256;
 
 /// Up to this many leases, the last comparison reads every TTL again, in case an ID was reused.
 const LEASES_REREAD_MAX: usize = 1024;
-
-/// While etcd sweeps a compaction, its hash may include what is about to go.
-const HASH_TRIES: usize = 3;
 
 pub struct Follower {
     pub etcd: Source,
@@ -297,63 +293,44 @@ impl Follower {
 
     /// Compares the hashes of all keys and their history. [`Self::copy_changes`] must be running.
     pub async fn verify(&self) -> Result<(), Exit> {
-        let mut tries = 1;
-        loop {
-            let (revision, etcd, stoa) = self.retry(async || self.hashes().await).await?;
-            if etcd == stoa {
-                self.progress.step(&format!(
-                    "verified: both have the hash {etcd} at revision {revision}"
-                ));
-                return Ok(());
-            }
-            if tries == HASH_TRIES {
-                return Err(Exit::MigrationFailed(format!(
-                    "at revision {revision}, etcd has the hash {etcd} and Stoa {stoa}; check that \
-                     etcd's members agree (`etcdctl endpoint hashkv --cluster`), then {BEGIN_AGAIN}"
-                )));
-            }
-            tries += 1;
-            Sleep::new(POLL_EVERY).await;
+        let (revision, etcd, stoa) = self.retry(async || self.hashes().await).await?;
+        if etcd != stoa {
+            return Err(Exit::MigrationFailed(format!(
+                "at revision {revision}, etcd has the hash {etcd} and Stoa {stoa}; check that \
+                 etcd's members agree (`etcdctl endpoint hashkv --cluster`), then {BEGIN_AGAIN}"
+            )));
         }
+        let text = format!("verified: both have the hash {etcd} at revision {revision}");
+        self.progress.step(&text);
+        Ok(())
     }
 
-    /// A recent revision, with etcd's hash and the standby's.
+    /// A recent revision, with etcd's hash and the standby's. The first comes from a snapshot,
+    /// because a member of etcd applies no writes while it answers HashKV.
     async fn hashes(&self) -> Result<(i64, u32, u32), Exit> {
-        // Before 3.6 only the header has the revision.
-        let span = |hash: &HashKvResponse| match hash.hash_revision {
-            0 => (
-                hash.compact_revision.max(0),
-                hash.header.unwrap_or_default().revision,
-            ),
-            revision => (hash.compact_revision.max(0), revision),
-        };
         self.catch_up().await?;
+        let snapshot = self.etcd.snapshot(&self.progress).await?;
         self.progress.state("comparing hashes");
-        let etcd = self
-            .etcd
-            .remote
-            .hash(0)
-            .await
-            .map_err(|status| self.etcd.exit(&status))?;
-        let (compacted, revision) = span(&etcd);
+        let compacted = snapshot.read_end()?.compacted;
+        let mut etcd = snapshot.hash(compacted).await?;
         self.catch_up().await?;
         if compacted > 0 {
             self.stoa.change(Action::Compact(compacted)).await?;
         }
         // The member that hashes has to be up to date. Asked for the compacted revision by its
         // number, it would return the hash from before the compaction.
-        self.stoa
-            .remote
-            .header()
-            .await
-            .map_err(|status| self.stoa.exit(&status))?;
-        match self
-            .stoa
-            .remote
-            .hash(if revision == compacted { 0 } else { revision })
-            .await
-        {
-            Ok(stoa) if span(&stoa) == span(&etcd) => Ok((revision, etcd.hash, stoa.hash)),
+        let (remote, revision) = (&self.stoa.remote, etcd.revision);
+        remote.header().await.map_err(|it| self.stoa.exit(&it))?;
+        let asked = if revision == compacted { 0 } else { revision };
+        match remote.hash(asked).await {
+            Ok(stoa)
+                if stoa.hash_revision == revision && stoa.compact_revision.max(0) >= compacted =>
+            {
+                if stoa.compact_revision > compacted {
+                    etcd = snapshot.hash(stoa.compact_revision).await?;
+                }
+                Ok((revision, etcd.hash, stoa.hash))
+            }
             Err(status) if status.message != Error::Compacted.to_string() => {
                 Err(self.stoa.exit(&status))
             }

@@ -1,18 +1,23 @@
 //! The etcd side of a migration. Its only change to etcd is a CORRUPT alarm, which, unlike NOSPACE,
 //! also stops deletes and the expiry of leases.
 
+use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use client::{Options, Status};
 use engine::auth::Accounts;
+use engine::node::startup::restore::RestoreEnd;
+use futures::channel::oneshot;
 use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 
 use super::progress::Progress;
 use super::standby::BEGIN_AGAIN;
+use crate::backup::archive::hash::{self, Hashed};
 use crate::backup::file::SnapshotFile;
 use crate::backup::records;
 use crate::fatal::Exit;
@@ -96,6 +101,10 @@ impl Source {
 
     /// Reads the users and roles. Only a snapshot has the password hashes.
     pub async fn accounts(&self, progress: &Progress) -> Result<Accounts, Exit> {
+        Ok(self.snapshot(progress).await?.read_end()?.accounts)
+    }
+
+    pub async fn snapshot(&self, progress: &Progress) -> Result<Snapshot, Exit> {
         let dir = std::env::temp_dir();
         let failed = |error| Exit::of_io(&format!("{} (TMPDIR)", dir.display()), &error);
         // Without a name, so that no copy of the data outlives the process.
@@ -104,8 +113,7 @@ impl Source {
             progress.download(bytes, of)
         })
         .await?;
-        let path = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
-        Ok(records::read_end(&SnapshotFile::open(&path, true, false)?)?.accounts)
+        Ok(Snapshot(Arc::new(file)))
     }
 
     pub async fn has_accounts(&self) -> Result<bool, Exit> {
@@ -116,5 +124,30 @@ impl Source {
             .call(Method::RoleList, &pb::AuthRoleListRequest {})
             .await?;
         Ok(!users.users.is_empty() || !roles.roles.is_empty())
+    }
+}
+
+/// A snapshot in a temporary file.
+#[derive(Clone)]
+pub struct Snapshot(Arc<File>);
+
+impl Snapshot {
+    pub fn read_end(&self) -> Result<RestoreEnd, Exit> {
+        records::read_end(&self.open()?)
+    }
+
+    /// Its HashKV as if it were compacted at `compacted`. A thread computes that, so that the
+    /// copying of changes goes on.
+    pub async fn hash(&self, compacted: i64) -> Result<Hashed, Exit> {
+        let (this, (done, hashed)) = (self.clone(), oneshot::channel());
+        let work = move || drop(done.send(this.open().and_then(|it| hash::of(&it, compacted))));
+        let spawned = std::thread::Builder::new().spawn(work);
+        spawned.map_err(|error| Exit::ExecutorsFailed(error.to_string()))?;
+        hashed.await.expect("hashing does not panic")
+    }
+
+    fn open(&self) -> Result<SnapshotFile, Exit> {
+        let path = PathBuf::from(format!("/proc/self/fd/{}", self.0.as_raw_fd()));
+        SnapshotFile::open(&path, true, false)
     }
 }

@@ -7,7 +7,7 @@
 
 pub mod cli;
 mod directory;
-mod hash;
+pub(crate) mod hash;
 mod metrics;
 mod moment;
 mod point;
