@@ -143,6 +143,11 @@ impl<D: Disk> Lane<D> {
         self.0.state.borrow().starved || self.is_stuck()
     }
 
+    /// Whether frames are queued for a segment that found no space.
+    pub fn is_stranded(&self) -> bool {
+        self.0.state.borrow().is_stranded()
+    }
+
     /// Keeps `room` up to date from now on.
     pub fn report_to(&self, room: Arc<Room>) {
         self.0.room.replace(room);

@@ -166,7 +166,8 @@ impl<E: Env> Log<E> {
         if !is_starved {
             return;
         }
-        if self.may_grow() {
+        // Queued frames cannot wait for the checkpoint, which may be waiting for them.
+        if self.may_grow() || lane.is_stranded() {
             lane.retry_space();
         }
         // A sole member needs only to log its election, and may use the reserve for that.
