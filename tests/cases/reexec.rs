@@ -114,13 +114,12 @@ fn password_hashing_is_not_confined_to_the_cpu_of_a_pinned_executor() {
     });
     let pid = target.process().pid();
     let all = status_of(pid.to_string(), "Cpus_allowed_list");
-    // Threads that were started from the executor and given no name have its name.
     let pinned = || {
         let tasks = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
         let is_pinned = |task: &fs::DirEntry| {
             let name = status_of(task.path(), "Name");
-            let is_background = name == "stoa-core-0" || name == "stoa-heartbeat";
-            is_background && status_of(task.path(), "Cpus_allowed_list") != all
+            let is_watched = ["stoa-core-0", "stoa-background", "stoa-heartbeat"].contains(&&*name);
+            is_watched && status_of(task.path(), "Cpus_allowed_list") != all
         };
         tasks.filter(is_pinned).count()
     };

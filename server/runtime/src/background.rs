@@ -28,7 +28,8 @@ pub fn start_for_each_cpu(work: impl Fn() + Clone + Send + 'static) -> io::Resul
 }
 
 /// Spawns a detached thread. Use this on an executor instead of [`thread::spawn`], whose panic at
-/// the thread limit would end the process, and whose thread would share a pinned executor's CPU.
+/// the thread limit would end the process, and whose thread would have the executor's name and
+/// share its CPU.
 ///
 /// # Errors
 /// The thread could not be spawned.
@@ -37,7 +38,8 @@ pub fn start(work: impl FnOnce() + Send + 'static) -> io::Result<()> {
         affinity::unpin();
         work();
     };
-    thread::Builder::new().spawn(unpinned).map(drop)
+    let builder = thread::Builder::new().name("stoa-background".to_owned());
+    builder.spawn(unpinned).map(drop)
 }
 
 /// Names the usual cause of a failure to spawn a thread.
@@ -74,6 +76,15 @@ pub fn cpu_time() -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn thread_does_not_pass_for_the_one_that_started_it() {
+        let (tell, told) = std::sync::mpsc::channel();
+        let work = move || drop(tell.send(std::fs::read_to_string("/proc/thread-self/comm")));
+        start(work).expect("a thread");
+        let name = told.recv().expect("it ran").expect("it has a name");
+        assert_eq!(name, "stoa-background\n");
+    }
 
     #[test]
     fn lower_priority_sets_nice_10() {
