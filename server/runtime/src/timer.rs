@@ -3,11 +3,13 @@
 //! Long sleeps are rounded up to a multiple of 8 ms so that a core's periodic tasks share wake-ups.
 //! An idle node has about a dozen such tasks, each firing twice a second.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::OnceLock;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
+
+use futures::future::{Either, select};
 
 use super::local::{self, Local};
 use super::on_glommio::Sleeping;
@@ -63,6 +65,14 @@ impl Sleep {
 
     pub fn until(deadline: Instant) -> Self {
         Self::new(deadline.saturating_duration_since(Instant::now()))
+    }
+}
+
+/// Runs `work`. `None` if it takes longer than `limit`.
+pub async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+    match select(pin!(work), pin!(Sleep::new(limit))).await {
+        Either::Left((done, _)) => Some(done),
+        Either::Right(_) => None,
     }
 }
 

@@ -5,13 +5,11 @@ use std::net::TcpStream;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::pin::pin;
 use std::time::Duration;
 
-use futures::future::{Either, select};
 use runtime::seam::Duplex;
 use runtime::tcp::CoalescedStream;
-use runtime::timer::Sleep;
+use runtime::timer;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 
 use super::hello::Lane;
@@ -40,10 +38,8 @@ pub async fn within<T>(
     limit: Duration,
     work: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
-    match select(pin!(work), pin!(Sleep::new(limit))).await {
-        Either::Left((done, _)) => done,
-        Either::Right(_) => Err(io::ErrorKind::TimedOut.into()),
-    }
+    let done = timer::within(limit, work).await;
+    done.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into()))
 }
 
 /// Has the kernel notice a host that is gone. Not on the bulk lane, where it would take a receiver

@@ -3,16 +3,14 @@
 use std::io;
 use std::net::ToSocketAddrs;
 use std::os::unix::net::UnixStream;
-use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use client::{Endpoint, Options, Status, Transport};
-use futures::future::{Either, select};
 use runtime::executor::spawn_scheduled;
 use runtime::seam::Duplex;
 use runtime::tcp::CoalescedStream;
-use runtime::timer::Sleep;
+use runtime::timer;
 
 /// How long the server's host may acknowledge nothing before the connection fails.
 const SILENT_MAX: Duration = Duration::from_secs(20);
@@ -22,13 +20,10 @@ pub async fn within<T>(
     limit: Duration,
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
-    match select(pin!(call), pin!(Sleep::new(limit))).await {
-        Either::Left((done, _)) => done,
-        Either::Right(_) => {
-            let text = format!("no answer within {limit:?}");
-            Err(Status::new(Status::DEADLINE_EXCEEDED, text))
-        }
-    }
+    timer::within(limit, call).await.unwrap_or_else(|| {
+        let text = format!("no answer within {limit:?}");
+        Err(Status::new(Status::DEADLINE_EXCEEDED, text))
+    })
 }
 
 pub async fn dial(endpoint: &Endpoint, options: &Options) -> Result<Rc<Transport>, Status> {

@@ -12,7 +12,6 @@ use runtime::local::Executor;
 
 pub use self::changes::{Changes, Revision};
 pub use self::cluster::{Remote, is_transient};
-pub use self::dial::within;
 pub use self::snapshot::{download, save_snapshot};
 use crate::fatal::Exit;
 

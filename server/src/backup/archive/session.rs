@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 
 use client::Status;
 use futures::future::try_join_all;
-use futures::{FutureExt, try_join};
+use futures::try_join;
 use prost::Message;
 use proto::etcdserverpb as pb;
+use runtime::timer::within;
 
 use super::directory::{Directory, Entry};
 use super::metrics::Metrics;
@@ -20,7 +21,7 @@ use super::segment::{Batch, Writer};
 use super::snapshot::{AuthState, Job, Taken};
 use crate::config::duration;
 use crate::fatal::Exit;
-use crate::remote::{Changes, Remote, within};
+use crate::remote::{Changes, Remote};
 use crate::rpc::method::Method;
 
 /// The least time between batches, and so the precision of a restore to a moment.
@@ -173,7 +174,7 @@ impl<'a> Session<'a> {
         let (began, mut batch, mut bytes) = (Instant::now(), Batch::default(), 0);
         loop {
             let left = until.saturating_duration_since(Instant::now());
-            let Ok(revisions) = within(left, changes.next().map(Ok)).await else {
+            let Some(revisions) = within(left, changes.next()).await else {
                 return Ok(batch);
             };
             for revision in revisions? {
