@@ -52,6 +52,7 @@ def check_installation(host: Host, prefix: str) -> None:
         ("stoa", "--listen-client-urls"),
         ("stoa snapshot restore", "--bump-revision"),
         ("stoa gateway start", "--listen-addr"),
+        ("stoa backup run", "--retention"),
         ("stoa-loadgen disk", "--duration"),
     ]:
         page = host.sh(f"zcat {prefix}/share/man/man1/{words.replace(' ', '-')}.1.gz")
@@ -63,6 +64,8 @@ def check_installation(host: Host, prefix: str) -> None:
             $(complete -p {program} | sed 's/.*-F //') {flag[:-1]} {typed[-1]}; echo $COMPREPLY
         """)
         check(offered.strip() == flag, f"bash completes {words} {flag}: {offered}")
+    units = host.sh(f"cat {prefix}/share/stoa/host/*.service")
+    check(units.count(f"={prefix}/bin/stoa ") == 2, f"the sample units run this stoa: {units}")
     notices = host.sh(f"zcat {prefix}/share/doc/stoa/THIRD-PARTY.gz")
     check("==== rustls v" in notices, "the libraries' licences are installed")
     host.sh(f"ls {prefix}/share/stoa/monitoring/{{alerts.yml,dashboard.json}}")
