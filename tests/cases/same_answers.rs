@@ -35,7 +35,13 @@ fn same_by(
         steps: number("STOA_SAME_STEPS", steps) as usize,
         restart_every,
     };
-    let report = run(shrink::run(&plan)).unwrap();
+    let mut report = run(shrink::run(&plan)).unwrap();
+    // Some of etcd's responses depend on timing. Where Stoas agree on a wrong one, they do again.
+    if report.etcd_alone > 0 && report.etcd_alone == report.differences.len() {
+        let differences = report.differences.join("\n");
+        eprintln!("only etcd differed, so the script runs once more:\n{differences}");
+        report = run(shrink::run(&plan)).unwrap();
+    }
     let steps = report.steps.len();
     eprintln!(
         "seed {}: {steps} steps to revision {}, {} refused",
@@ -183,6 +189,7 @@ fn difference_is_detected_and_shrunk() {
     };
     let found = run(shrink::run(&plan)).unwrap();
     assert!(!found.differences.is_empty(), "nothing differs");
+    assert_eq!(found.etcd_alone, 0, "Stoas that differ get no second run");
     let taken = found.steps.len();
     // Shrinking finishes long before this limit.
     let limit = Duration::from_secs(3600);

@@ -53,6 +53,8 @@ pub struct Contest {
     pub explained: BTreeMap<&'static str, usize>,
     /// Unexplained differences.
     pub differences: Vec<String>,
+    /// How many of them set an etcd against several Stoas that agree, or concern only an etcd.
+    pub etcd_alone: usize,
     /// A response was lost, so later steps cannot be compared.
     pub lost: bool,
     pub refused: usize,
@@ -93,6 +95,7 @@ impl Contest {
             },
             explained: BTreeMap::new(),
             differences: Vec::new(),
+            etcd_alone: 0,
             lost: false,
             refused: 0,
             seen: BTreeMap::new(),
@@ -209,7 +212,7 @@ impl Contest {
 
     /// Compares one response per session and returns the first.
     pub(super) fn compare(&mut self, step: &Step, answers: Vec<Outcome>) -> Outcome {
-        let first = answers[0].clone();
+        let (first, before) = (answers[0].clone(), self.differences.len());
         for (at, answer) in answers.iter().enumerate().skip(1) {
             if *answer == first && !first.is_missing() {
                 continue;
@@ -226,6 +229,9 @@ impl Contest {
                 (step.to_string(), at, a, b)
             });
         }
+        if !answers[1..].iter().any(Outcome::is_missing) {
+            self.note_agreement(&answers, before);
+        }
         if let Some(revision) = first.revision() {
             self.known.revision = self.known.revision.max(revision);
         }
@@ -236,6 +242,15 @@ impl Contest {
         }
         self.said.push(first.to_string());
         first
+    }
+
+    /// Counts the differences after the first `before` as etcd's alone, if the Stoas agree.
+    pub(super) fn note_agreement(&mut self, answers: &[impl PartialEq], before: usize) {
+        let all = self.sessions.iter().zip(answers);
+        let ours: Vec<_> = all.filter(|it| it.0.party.etcd.is_none()).collect();
+        if ours.len() > 1 && ours.iter().all(|it| it.1 == ours[0].1) {
+            self.etcd_alone += self.differences.len() - before;
+        }
     }
 
     /// If exactly one of sessions 0 and `at` is an etcd, returns its version and whether it is
@@ -357,6 +372,7 @@ impl Contest {
             }
             if let Err(e) = result {
                 let name = &self.sessions[at].party.name;
+                self.etcd_alone += usize::from(self.sessions[at].party.etcd.is_some());
                 self.differences
                     .push(format!("step {}: restart of {name}: {e}", self.number));
                 self.lost = true;
