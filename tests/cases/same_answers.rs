@@ -3,6 +3,7 @@
 //! `STOA_SAME_STEPS` and `STOA_SAME_SEED`.
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
+use std::io::Write;
 use std::time::Duration;
 
 use testkit::client::run;
@@ -36,10 +37,13 @@ fn same_by(
         restart_every,
     };
     let mut report = run(shrink::run(&plan)).unwrap();
-    // Some of etcd's responses depend on timing. Where Stoas agree on a wrong one, they do again.
-    if report.etcd_alone > 0 && report.etcd_alone == report.differences.len() {
+    // An old etcd may answer differently from run to run. The reference gets no such allowance.
+    let is_old = plan.entrants.iter().any(Entrant::is_old);
+    if is_old && report.etcd_alone > 0 && report.etcd_alone == report.differences.len() {
         let differences = report.differences.join("\n");
-        eprintln!("only etcd differed, so the script runs once more:\n{differences}");
+        // The harness hides what a passing test prints with `eprintln!`.
+        let notice = "only etcd differed, so the script runs once more";
+        let _ = writeln!(std::io::stderr(), "{notice}:\n{differences}");
         report = run(shrink::run(&plan)).unwrap();
     }
     let steps = report.steps.len();

@@ -36,7 +36,7 @@ impl Entrant {
     }
 
     /// Whether this is an etcd before 3.7 (see `known`).
-    pub(super) fn is_old(&self) -> bool {
+    pub fn is_old(&self) -> bool {
         matches!(self, Entrant::Etcd(tool) if version(&tool.version) < [3, 7, 0])
     }
 
