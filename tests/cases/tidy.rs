@@ -217,20 +217,14 @@ fn detects_missing_module_comment() {
 }
 
 #[test]
-fn detects_long_files_functions_and_lines() {
-    let file = format!("//! A.\n{}", "const A: u8 = 1;\n".repeat(500));
-    assert_eq!(
-        whats("server/src/a.rs", &file),
-        ["501: 501 lines, at most 500"]
-    );
-    assert!(whats("server/src/a/tests.rs", &file).is_empty());
-
+fn detects_long_functions_and_lines() {
     let body = |lines: usize| format!("//! A.\nfn f() {{\n{}}}\n", "    a();\n".repeat(lines));
     assert_eq!(
         whats("server/src/a.rs", &body(69)),
         ["2: fn f has 71 lines, at most 70"]
     );
     assert!(whats("server/src/a.rs", &body(68)).is_empty());
+    assert!(whats("server/src/a/tests.rs", &body(69)).is_empty());
 
     let line = |n: usize| format!("//! {}\n", "é".repeat(n));
     assert_eq!(

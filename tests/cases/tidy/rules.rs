@@ -3,8 +3,6 @@
 use crate::scan::{self, Line};
 use std::fmt;
 
-/// Maximum lines in a non-test file.
-pub const FILE_LINES_MAX: usize = 500;
 /// Maximum lines in a non-test function, from `fn` to its closing brace.
 pub const FUNCTION_LINES_MAX: usize = 70;
 /// Maximum line width.
@@ -59,7 +57,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Whether a file is test code: exempt from the limits on size.
+/// Whether a file is test code: exempt from the limit on a function's length.
 pub fn is_test(path: &str) -> bool {
     path.starts_with("tests/") || path.contains("/tests/") || path.ends_with("/tests.rs")
 }
@@ -83,7 +81,7 @@ pub fn check(path: &str, source: &str) -> Vec<Finding> {
     leftovers(&lines, &mut found);
     unsafe_without_reason(&lines, &mut found);
     if !is_test(path) {
-        sizes(source, &lines, &mut found);
+        long_functions(&lines, &mut found);
         ends_of_process(path, &lines, &mut found);
         if let Some(inner) = path.strip_prefix("engine/src/") {
             ambient(&lines, &mut found);
@@ -99,14 +97,7 @@ pub fn check(path: &str, source: &str) -> Vec<Finding> {
     found.into_iter().map(finding).collect()
 }
 
-fn sizes(source: &str, lines: &[Line], found: &mut Vec<(usize, String)>) {
-    let count = source.lines().count();
-    if count > FILE_LINES_MAX {
-        found.push((
-            FILE_LINES_MAX + 1,
-            format!("{count} lines, at most {FILE_LINES_MAX}"),
-        ));
-    }
+fn long_functions(lines: &[Line], found: &mut Vec<(usize, String)>) {
     for function in scan::functions(lines) {
         let length = function.last - function.first + 1;
         if length > FUNCTION_LINES_MAX {
