@@ -117,6 +117,12 @@ pub const CORE_REQUEST_BYTES_MIN: usize = 96 << 20;
 /// Maximum number of assigned but unsettled revisions, and the size of the settled ring.
 pub const UNSETTLED_MAX: u64 = 1 << 16;
 
+/// Applying a log yields to other tasks after this many bytes.
+pub const APPLY_STEP_BYTES: usize = 256 << 10;
+
+/// Expired leases that are revoked every 500 ms, as in etcd.
+pub const EXPIRE_MAX: usize = 500;
+
 /// Keys handled between two yields of background work (compaction, checkpoints, hashes).
 pub const STEP_KEYS: usize = 512;
 

@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
 use bytes::Bytes;
+use futures::future::LocalBoxFuture;
 
 use self::content::{Random, mix};
 use self::handle::Slot;
@@ -54,6 +55,9 @@ pub enum OpKind {
 
 /// Selects, by path and kind, the syncs that silently do nothing.
 pub type SyncFilter = Rc<dyn Fn(&str, SyncKind) -> bool>;
+
+/// Makes a future that ends when a sync may go ahead.
+pub type SyncDelay = Rc<dyn Fn() -> LocalBoxFuture<'static, ()>>;
 
 /// An in-memory disk with fault injection. Clones share its state.
 #[derive(Clone)]
@@ -128,6 +132,7 @@ struct World {
     trace: u64,
     capacity: Option<u64>,
     ignored: Option<SyncFilter>,
+    delay: Option<SyncDelay>,
     faults: Vec<(String, OpKind, ErrorKind)>,
 }
 
@@ -235,6 +240,11 @@ impl MemoryDisk {
         self.world.borrow_mut().ignored = Some(filter);
     }
 
+    /// Makes each later sync and durable write wait for `delay` first.
+    pub fn delay_syncs(&self, delay: Option<SyncDelay>) {
+        self.world.borrow_mut().delay = delay;
+    }
+
     /// A hash of all operations and their results so far, for checking determinism.
     pub fn trace(&self) -> u64 {
         self.world.borrow().trace
@@ -253,7 +263,15 @@ impl MemoryDisk {
         self.world.borrow().generation
     }
 
-    fn submit(&self, generation: u64, path: &str, op: Op) -> Rc<Slot> {
+    async fn submit(&self, generation: u64, path: &str, op: Op) -> Rc<Slot> {
+        let is_sync = matches!(
+            op,
+            Op::Sync(_) | Op::SyncDir | Op::Write { durable: true, .. }
+        );
+        let delay = self.world.borrow().delay.clone();
+        if let Some(delay) = delay.filter(|_| is_sync) {
+            delay().await;
+        }
         let slot = Rc::new(Slot::default());
         self.world.borrow_mut().submit(generation, path, op, &slot);
         slot

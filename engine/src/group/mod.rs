@@ -51,9 +51,8 @@ use crate::wal::WalError;
 pub use owner::Owner;
 pub use types::Timing;
 
-/// Applying yields to other tasks after this many entries or bytes.
+/// Applying yields to other tasks after this many entries, or [`Start::apply_step_bytes`].
 const APPLY_STEP: usize = 64;
-const APPLY_STEP_BYTES: usize = 256 << 10;
 
 /// The error of a group operation.
 #[derive(Clone, Debug, ThisError, PartialEq, Eq)]
@@ -87,6 +86,7 @@ struct State {
     committed: Cell<u64>,
     applied: Cell<u64>,
     is_applying: Cell<bool>,
+    apply_step_bytes: usize,
     inbound: Inbound,
     takeover: Takeover,
 }
@@ -108,6 +108,8 @@ pub struct Start {
     pub decreed: Option<Entry>,
     /// Size of the apply backlog above which incoming entries are dropped.
     pub unapplied_bytes_max: u64,
+    /// Bytes that are applied before other tasks get a turn.
+    pub apply_step_bytes: usize,
     /// A random number.
     pub seed: u64,
     pub owner: Rc<dyn Owner>,
@@ -152,6 +154,7 @@ impl Group {
                 committed: Cell::new(LogId::len(covered)),
                 applied: Cell::new(LogId::len(covered)),
                 is_applying: Cell::new(false),
+                apply_step_bytes: start.apply_step_bytes,
                 inbound: Inbound::new(start.unapplied_bytes_max),
                 takeover: Takeover::default(),
             }
@@ -365,7 +368,7 @@ impl Group {
     /// Applies a bounded number of entries. Returns `true` if more may be ready.
     fn apply_some(&self) -> bool {
         self.0.log.advanced().notify();
-        let mut left = APPLY_STEP_BYTES;
+        let mut left = self.0.apply_step_bytes;
         for _ in 0..APPLY_STEP {
             match self.apply_next() {
                 Ok(Some(bytes)) => match left.checked_sub(bytes) {

@@ -33,8 +33,14 @@ impl Deref for Order {
 impl Order {
     /// The order of a node with `cores` cores, closed until [`Order::open`].
     pub fn new(cores: u16) -> Self {
+        Self::with_window(cores, UNSETTLED_MAX)
+    }
+
+    /// As [`Order::new`], with room for `window` unsettled revisions. That is a power of two, and
+    /// the same on all members.
+    pub fn with_window(cores: u16, window: u64) -> Self {
         Self {
-            revisions: Revisions::new(UNSETTLED_MAX, usize::from(cores)),
+            revisions: Revisions::new(window, usize::from(cores)),
             compacted: Padded(AtomicI64::new(-1)),
             oldest_readable: Padded(AtomicI64::new(-1)),
             epoch: Padded(AtomicU64::new(0)),

@@ -45,7 +45,7 @@ async fn outcome(slot: Rc<Slot>) -> io::Result<Reply> {
 impl MemoryDisk {
     async fn act(self, path: String, op: Op) -> io::Result<Reply> {
         let slot = self.submit(self.generation(), &path, op);
-        outcome(slot).await
+        outcome(slot.await).await
     }
 
     async fn done(self, path: String, op: Op) -> io::Result<()> {
@@ -127,7 +127,7 @@ pub struct MemoryFile(Rc<Open>);
 impl MemoryFile {
     async fn act(self, op: Op) -> io::Result<Reply> {
         let slot = self.0.disk.submit(self.0.generation, &self.0.path, op);
-        outcome(slot).await
+        outcome(slot.await).await
     }
 }
 

@@ -14,8 +14,7 @@ use crate::node::coordinator::Coordinator;
 use crate::node::counts;
 use crate::node::message::{GrantLease, Lease, PublishLeases, Request, Responder, RevokeLease};
 
-/// Revocation rate for expired leases: 500 every 500 ms, as in etcd.
-const EXPIRE_MAX: usize = 500;
+/// The pause between two rounds of revoking expired leases, as in etcd.
 const EXPIRE_EVERY: Duration = Duration::from_millis(500);
 
 /// Poll interval while waiting for the revoke of a lease.
@@ -145,11 +144,12 @@ impl<E: Env> Coordinator<E> {
             self.extend_leases_after_stall(began_ns);
             // Let queued revokes drain first, or the same leases would be queued repeatedly.
             // Expire nothing while the order is closed: renewals wait during a transfer.
-            if self.multi_shard.borrow().deletes() >= EXPIRE_MAX || !self.context.order.is_open() {
+            let most = self.limits.expire_max;
+            if self.multi_shard.borrow().deletes() >= most || !self.context.order.is_open() {
                 continue;
             }
             let now = self.context.clock.now_ns();
-            let expired = self.state.borrow_mut().leases.expired(now, EXPIRE_MAX);
+            let expired = self.state.borrow_mut().leases.expired(now, most);
             counts::add(&self.context.counts.leases_expired, expired.len() as u64);
             for lease in expired {
                 let revoke = RevokeLease::by_node(lease.0);

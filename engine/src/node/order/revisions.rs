@@ -137,7 +137,12 @@ impl Revisions {
 
     /// Whether `revision` is close enough to the settled revision to have a ring slot.
     pub fn is_near(&self, revision: i64) -> bool {
-        revision - self.settled() < self.slots.len() as i64
+        revision - self.settled() < self.window()
+    }
+
+    /// The number of ring slots.
+    pub fn window(&self) -> i64 {
+        self.slots.len() as i64
     }
 
     /// Two cores may complete adjacent revisions concurrently. Each decrements its own slot before

@@ -15,7 +15,6 @@ use crate::group::Owner;
 use crate::group::message::LogMessage;
 use crate::group::types::LogId;
 use crate::ids::{CoreId, ShardId};
-use crate::limits::UNSETTLED_MAX;
 use crate::node::counts;
 use crate::node::message::{Message, NodeEvent, PeerMessage, PendingMeta, Staged};
 use crate::node::shard::Shard;
@@ -288,7 +287,7 @@ impl<E: Env> Shard<E> {
         };
         let shard = self.clone();
         E::spawn(async move {
-            let near = last - UNSETTLED_MAX as i64 + 1;
+            let near = last - shard.context.order.window() + 1;
             shard.context.wait_settled(near).await;
             shard.apply();
         });

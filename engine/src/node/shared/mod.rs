@@ -14,6 +14,7 @@ use self::status::MemberStatus;
 use self::watchers::Watchers;
 use crate::auth::SharedAuth;
 use crate::lease::Deadlines;
+use crate::limits::UNSETTLED_MAX;
 use crate::node::order::Order;
 use crate::node::space::DiskSpace;
 
@@ -33,8 +34,13 @@ pub struct Shared {
 impl Shared {
     /// The state of a node with `cores` cores. `quota_bytes` is 0 for no quota.
     pub fn new(cores: u16, quota_bytes: u64) -> Self {
+        Self::with_window(cores, quota_bytes, UNSETTLED_MAX)
+    }
+
+    /// As [`Shared::new`], with `window` as in [`Order::with_window`].
+    pub fn with_window(cores: u16, quota_bytes: u64, window: u64) -> Self {
         Self {
-            order: Arc::new(Order::new(cores)),
+            order: Arc::new(Order::with_window(cores, window)),
             status: Arc::default(),
             space: Arc::new(DiskSpace::new(cores, quota_bytes)),
             alarms: Arc::default(),

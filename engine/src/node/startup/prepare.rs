@@ -292,6 +292,7 @@ async fn open_group<E: Env>(
         members,
         decreed,
         unapplied_bytes_max: staged_max,
+        apply_step_bytes: options.limits.apply_step_bytes,
         seed: shard.context.entropy.next_u64(),
         owner: Rc::new(GroupOwner(Rc::downgrade(shard))),
     };
