@@ -5,7 +5,7 @@
 use std::process::Command;
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn fail_over_bench_runs_on_both_servers() {
     let output = Command::new(env!("CARGO_BIN_EXE_benches"))
         .args(["fail_over", "--rounds", "1", "--clients", "4"])
@@ -35,7 +35,7 @@ fn fail_over_bench_runs_on_both_servers() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn new_member_bench_runs_on_both_servers() {
     let output = Command::new(env!("CARGO_BIN_EXE_benches"))
         .args(["new_member", "--rounds", "1", "--mib", "8", "--rate", "50"])

@@ -4,7 +4,7 @@
 use std::process::Command;
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn safeguards_bench_measures_both_sides() {
     let output = Command::new(env!("CARGO_BIN_EXE_benches"))
         .args(["safeguards", "--rounds=1", "--duration=1s", "--every=1s"])

@@ -4,7 +4,7 @@
 use std::process::Command;
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn scaling_bench_times_and_counts_every_load() {
     let output = Command::new(env!("CARGO_BIN_EXE_benches"))
         .args(["scaling", "--timed", "1,2", "--counted", "2"])

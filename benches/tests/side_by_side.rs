@@ -67,7 +67,7 @@ fn is_complete(load: &Value) {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn measures_both_servers_on_every_disk() {
     let home = tempfile::tempdir_in(disk_dir()).unwrap();
     let dir = home.path().join("data");
@@ -152,7 +152,7 @@ fn one_round(flags: &[&str]) -> (Value, String) {
 
 /// A baseline Stoa gets its own column and ratio, and busy loops select the shared-host goals.
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn baseline_build_and_busy_host_options() {
     let before = testkit::node::stoa().unwrap();
     let before = before.to_str().unwrap();
@@ -179,7 +179,7 @@ fn baseline_build_and_busy_host_options() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn measures_every_runtime_beside_a_baseline() {
     let before = testkit::node::stoa().unwrap();
     let (json, shown) = one_round(&["--runtimes", "--before", before.to_str().unwrap()]);
@@ -191,7 +191,7 @@ fn measures_every_runtime_beside_a_baseline() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn measures_three_node_clusters() {
     let (json, _) = one_round(&["--nodes", "3"]);
     assert_eq!(json["nodes"], 3);
@@ -202,7 +202,7 @@ fn measures_three_node_clusters() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn interrupt_reports_results_and_cleans_up() {
     let home = tempfile::tempdir_in(disk_dir()).unwrap();
     let dir = home.path().join("data");
@@ -237,7 +237,7 @@ fn interrupt_reports_results_and_cleans_up() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn bad_arguments_give_one_line_error() {
     let script = tempfile::tempdir().unwrap();
     let script = script.path().join("etcd");

@@ -8,7 +8,7 @@ use testkit::target::{Kind, Target};
 #[test]
 #[ignore = "tests/run compat"]
 fn raft_index_is_never_below_revision() {
-    for kind in [Kind::Etcd, Kind::Stoa(3)] {
+    for kind in Kind::Stoa(3).and_etcd() {
         let target = Target::start(kind, &[]).unwrap();
         run(async {
             let mut writers = tokio::task::JoinSet::new();
@@ -38,7 +38,7 @@ fn raft_index_is_never_below_revision() {
 #[test]
 #[ignore = "tests/run compat"]
 fn data_dir_has_etcd_subdirectories() {
-    for kind in [Kind::Etcd, Kind::StoaByDefault] {
+    for kind in Kind::StoaByDefault.and_etcd() {
         let mut target = Target::start(kind, &[]).unwrap();
         for part in ["member/snap", "member/wal"] {
             assert!(target.data_dir().join(part).is_dir(), "{part}");
@@ -52,7 +52,7 @@ fn data_dir_has_etcd_subdirectories() {
 #[test]
 #[ignore = "tests/run compat"]
 fn peer_connection_log_matches_etcd() {
-    for kind in [Kind::Etcd, Kind::Stoa(1)] {
+    for kind in Kind::Stoa(1).and_etcd() {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         targets[0].stop().unwrap();
         targets[0].restart().unwrap();
@@ -72,7 +72,7 @@ fn peer_connection_log_matches_etcd() {
 #[test]
 #[ignore = "tests/run compat"]
 fn all_data_is_under_member_directory() {
-    for kind in [Kind::Etcd, Kind::StoaByDefault] {
+    for kind in Kind::StoaByDefault.and_etcd() {
         let mut target = Target::start(kind.clone(), &[]).unwrap();
         let put = async |target: &Target| {
             let client = Client::connect(target.addr()).await.unwrap();

@@ -54,7 +54,7 @@ fn watchers(kind: Kind) {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn etcd_handles_keepalive_burst() {
     renewals(Kind::Etcd);
 }
@@ -66,7 +66,7 @@ fn stoa_handles_keepalive_burst() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn etcd_handles_watcher_burst() {
     watchers(Kind::Etcd);
 }

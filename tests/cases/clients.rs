@@ -52,7 +52,7 @@ fn run(command: &mut Command, what: &str) {
 
 /// Runs a scenario against a fresh server of each kind, with the port as its last argument.
 fn holds(command: impl Fn() -> Command) {
-    for kind in [Kind::Etcd, Kind::Stoa(1), Kind::Stoa(3)] {
+    for kind in Kind::Stoa(1).and_etcd().into_iter().chain([Kind::Stoa(3)]) {
         let mut server = Target::start(kind.clone(), &[]).unwrap();
         tell(
             &mut command(),
@@ -120,28 +120,28 @@ fn python_story(python: &Path, script: &str) -> Command {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn python_etcd3() {
     let python = python();
     holds(|| python_story(&python, "etcd3_story.py"));
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn python_reads_large_answers() {
     let python = python();
     holds(|| python_story(&python, "large_story.py"));
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn patroni() {
     let python = python();
     holds(|| python_story(&python, "patroni_story.py"));
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn node_etcd3() {
     require("node", &["--version"]);
     require("npm", &["--version"]);
@@ -168,7 +168,7 @@ fn node_etcd3() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn rust_etcd_client() {
     // The crate's build script compiles .proto files.
     require("protoc", &["--version"]);
@@ -205,7 +205,7 @@ fn go_client() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn java_jetcd() {
     require("mvn", &["--version"]);
     require("javac", &["--version"]);

@@ -54,8 +54,12 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// gRPC's code for a retryable error.
 const UNAVAILABLE: u32 = 14;
 
-fn kinds() -> [Kind; 3] {
-    [Kind::Etcd, Kind::Stoa(1), Kind::Stoa(4)]
+/// For a test that compares Stoa's answers with etcd's.
+const COMPARED: [Kind; 3] = [Kind::Etcd, Kind::Stoa(1), Kind::Stoa(4)];
+
+/// For a test that asserts the same of each kind; see [`Kind::and_etcd`].
+fn kinds() -> Vec<Kind> {
+    [Kind::Stoa(1).and_etcd(), vec![Kind::Stoa(4)]].concat()
 }
 
 /// Whether `STOA_CLUSTER_ROUNDS` is set.
@@ -310,7 +314,7 @@ fn wiped_member_rejoins_only_with_state_existing() {
 fn large_responses_are_forwarded() {
     // Long timeouts prevent spurious elections on a busy machine.
     let timers = ["--heartbeat-interval=300", "--election-timeout=4000"];
-    for kind in [Kind::Etcd, Kind::Stoa(2)] {
+    for kind in Kind::Stoa(2).and_etcd() {
         let targets = Target::cluster(&kind, 3, &timers).unwrap();
         run(async {
             let leader = Target::leader(&targets).await;

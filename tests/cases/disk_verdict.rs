@@ -6,7 +6,6 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde_json::Value;
 use testkit::limit::Deadline;
@@ -14,12 +13,6 @@ use testkit::node::loadgen;
 use testkit::target::{Kind, Target, disk_dir};
 use testkit::throttle::Throttle;
 use testkit::volume::{LoopDisk, Volume};
-
-/// Serializes the tests, which would disturb each other's measurements.
-fn alone() -> MutexGuard<'static, ()> {
-    static RUNNING: Mutex<()> = Mutex::new(());
-    RUNNING.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 fn dir_on_disk() -> tempfile::TempDir {
     tempfile::tempdir_in(disk_dir()).unwrap()
@@ -76,7 +69,6 @@ fn rate(disk: &Value, pattern: &str, depth: u64) -> f64 {
 fn throttled_disk_is_never_fit() {
     // The tool writes as the server would on this host, and this test expects io_uring.
     runtime::executor::check_io_uring().unwrap();
-    let _alone = alone();
     let dir = dir_on_disk();
     let throttle = Throttle::new(dir.path(), 150).unwrap();
     let program = loadgen().unwrap();
@@ -109,7 +101,6 @@ fn throttled_disk_is_never_fit() {
 #[test]
 #[ignore = "tests/run system"]
 fn very_slow_disk_is_inconclusive_within_duration() {
-    let _alone = alone();
     let dir = dir_on_disk();
     let throttle = Throttle::new(dir.path(), 10).unwrap();
     let mut command = throttle.command(&loadgen().unwrap());
@@ -150,7 +141,6 @@ impl Drop for Overlay {
 #[test]
 #[ignore = "tests/run system"]
 fn volatile_or_in_memory_overlay_is_unfit() {
-    let _alone = alone();
     let (disk, memory) = (dir_on_disk(), Volume::mount(1600).unwrap());
     for (home, more, name) in [
         (disk.path(), ",volatile", "no-barriers"),
@@ -173,7 +163,6 @@ fn volatile_or_in_memory_overlay_is_unfit() {
 #[test]
 #[ignore = "tests/run system"]
 fn ctrl_c_reports_results_and_cleans_up() {
-    let _alone = alone();
     let dir = dir_on_disk();
     let out = tempfile::tempdir().unwrap();
     let json = out.path().join("disk.json");
@@ -218,7 +207,6 @@ fn wait_until(child: &mut Child, mut is_so: impl FnMut() -> bool) {
 #[test]
 #[ignore = "tests/run system"]
 fn loop_device_on_tmpfs_is_unfit() {
-    let _alone = alone();
     let memory = Volume::mount(1600).unwrap();
     let disk = LoopDisk::mount(memory.path(), 1500).unwrap();
     let out = Command::new(loadgen().unwrap())
@@ -234,7 +222,6 @@ fn loop_device_on_tmpfs_is_unfit() {
 #[test]
 #[ignore = "tests/run system"]
 fn power_cut_verify_uses_observer() {
-    let _alone = alone();
     let dir = dir_on_disk();
     let program = loadgen().unwrap();
     let mut observer = Command::new(&program)

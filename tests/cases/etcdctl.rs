@@ -1,5 +1,5 @@
-//! Runs three etcdctl versions against Stoa and real etcd, expecting the same output and
-//! exit codes.
+//! Runs etcdctl of each release against Stoa and real etcd, expecting the same output and exit
+//! codes.
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
 mod keys;
@@ -7,7 +7,6 @@ mod node;
 
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
-use std::thread;
 use std::time::Duration;
 
 use testkit::peer;
@@ -103,20 +102,12 @@ impl Ctl<'_> {
     }
 }
 
-/// Runs a case with an etcdctl on a fresh server of its own.
-fn with_fresh(kind: &Kind, tool: peer::Tool, case: &dyn Fn(&Ctl)) {
-    let target = Target::start(kind.clone(), &[]).unwrap();
-    eprintln!("etcdctl {}", tool.version);
-    case(&Ctl {
-        tool,
-        target: &target,
-    });
-}
-
-/// Runs a case with every etcdctl.
+/// Runs a case with every etcdctl, each on a fresh server.
 fn each(kind: &Kind, case: fn(&Ctl)) {
     for tool in peer::etcdctls() {
-        with_fresh(kind, tool, &case);
+        let target = &Target::start(kind.clone(), &[]).unwrap();
+        eprintln!("etcdctl {}", tool.version);
+        case(&Ctl { tool, target });
     }
 }
 
@@ -124,7 +115,7 @@ macro_rules! cases {
     ($($name:ident),* $(,)?) => {
         mod etcd {$(
             #[test]
-            #[ignore = "tests/run compat"]
+            #[ignore = "tests/run release"]
             fn $name() { super::each(&super::Kind::Etcd, super::$name); }
         )*}
         mod stoa {$(
@@ -154,22 +145,3 @@ cases!(
 );
 
 const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;
-
-/// Each version of etcdctl takes a fixed minute, so all run concurrently.
-#[test]
-#[ignore = "tests/run compat"]
-fn check_perf() {
-    let check = |ctl: &Ctl| {
-        let out = ctl.output(&["check", "perf", "--load", "s"], "");
-        let text = String::from_utf8_lossy(&out.stdout).into_owned();
-        // Passing depends on the machine, so require only that all three verdicts are printed.
-        for verdict in ["Throughput", "Slowest request took", "Stddev"] {
-            assert!(text.contains(verdict), "{verdict}: {text}");
-        }
-    };
-    thread::scope(|scope| {
-        for tool in peer::etcdctls() {
-            scope.spawn(move || with_fresh(&Kind::Stoa(2), tool, &check));
-        }
-    });
-}

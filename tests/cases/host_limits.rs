@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit, setrlimit};
 use testkit::client::{Client, run};
+use testkit::limit::Deadline;
 use testkit::node;
 use testkit::process::free_port;
 use testkit::target::{Kind, Launch, Target, disk_dir};
@@ -205,7 +206,7 @@ fn unused_signals_are_ignored() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn unused_signals_are_ignored_by_etcd() {
     survives_signals(Kind::Etcd);
 }
@@ -221,18 +222,25 @@ fn idle_node_rarely_wakes() {
         let client = Client::connect(target.addr()).await.unwrap();
         client.put_pair("k", "v").await.unwrap();
     });
-    let wake_ups = || target.process().activity().unwrap().wake_ups;
-    // Retry until startup work, such as preallocating segments, has finished. A busy machine only
-    // lowers the rate.
-    let mut fewest = f64::MAX;
-    for _ in 0..20 {
-        let (before, began) = (wake_ups(), Instant::now());
-        std::thread::sleep(Duration::from_secs(2));
-        fewest =
-            fewest.min(wake_ups().saturating_sub(before) as f64 / began.elapsed().as_secs_f64());
-        if fewest <= WAKES_MAX {
-            return;
+    let process = target.process();
+    let wake_ups = || process.activity().unwrap().wake_ups;
+    let written = || {
+        let text = std::fs::read_to_string(format!("/proc/{}/io", process.pid())).unwrap();
+        let line = text.lines().find(|line| line.starts_with("write_bytes:"));
+        line.unwrap().to_owned()
+    };
+    // The node is idle once it has filled its spare segments, so the first window without a write
+    // decides. A busy machine only lowers the rate.
+    let deadline = Deadline::start();
+    let rate = loop {
+        deadline.check();
+        let (began, wrote, woke) = (Instant::now(), written(), wake_ups());
+        std::thread::sleep(Duration::from_secs(5));
+        let rate = wake_ups().saturating_sub(woke) as f64 / began.elapsed().as_secs_f64();
+        if written() == wrote {
+            break rate;
         }
-    }
-    panic!("an idle node wakes {fewest:.0} times a second");
+    };
+    assert!(rate > 0.0, "no wake-up was counted");
+    assert!(rate <= WAKES_MAX, "it wakes {rate:.0} times a second");
 }

@@ -363,7 +363,7 @@ fn unit_restart_codes_match_docs() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn units_pass_systemd_analyze() {
     let analyze = |arguments: &[&str]| {
         let output = Command::new("systemd-analyze").args(arguments).output();

@@ -41,7 +41,7 @@ fn number(json: &Value, path: &str) -> f64 {
 }
 
 fn servers() -> Vec<Target> {
-    let kinds = [Kind::Stoa(2), Kind::Etcd].into_iter();
+    let kinds = Kind::Stoa(2).and_etcd().into_iter();
     kinds
         .map(|kind| Target::start(kind, &[]).unwrap())
         .collect()
@@ -108,9 +108,13 @@ fn reported_figures_are_consistent() {
         assert_eq!(json["seed"], 7);
         let pieces = json["course"]["pieces"].as_array().unwrap();
         let seen: f64 = pieces.iter().map(|p| number(p, "/operations")).sum();
-        // Operations that completed after the end are in no interval, and a stall may hit all.
         assert_eq!(seen, number(&json, "/operations_in_time"));
-        assert!(seen <= 1000.0, "{seen}");
+        // An operation is in no interval only if it completed after the end. One is due every 2 ms,
+        // so the reported latencies bound how many did, however slow the machine is.
+        for (key, count) in [("p50", 500.0), ("p99", 990.0), ("max", 1000.0)] {
+            let late = (number(&json, &format!("/latency_us/{key}")) / 2000.0).ceil() + 1.0;
+            assert!((count - late..=1000.0).contains(&seen), "{key}: {json:#}");
+        }
     }
 }
 

@@ -49,7 +49,7 @@ fn keys_left(target: &Target) -> i64 {
 #[test]
 #[ignore = "tests/run compat"]
 fn reported_rate_passed_its_hold_trial() {
-    for kind in [Kind::Stoa(2), Kind::Etcd] {
+    for kind in Kind::Stoa(2).and_etcd() {
         let target = Target::start(kind, &[]).unwrap();
         let args = ["--workload", "put,get,range", "--value-size", "100,2000"];
         let more = ["--objective", "p50<20s,errors=0", "--max-rate", "400"];

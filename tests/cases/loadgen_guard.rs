@@ -222,7 +222,7 @@ fn with_small_quota(kind: Kind) -> Target {
 #[test]
 #[ignore = "tests/run compat"]
 fn commands_stop_below_quota_and_free_space() {
-    for kind in [Kind::Stoa(2), Kind::Etcd] {
+    for kind in Kind::Stoa(2).and_etcd() {
         let target = with_small_quota(kind);
         for words in greedy_runs() {
             let (_, said) = end(start(&target, &words));
@@ -239,7 +239,7 @@ fn commands_stop_below_quota_and_free_space() {
 #[test]
 #[ignore = "tests/run compat"]
 fn shared_store_keeps_history_and_headroom() {
-    let [.., oldest] = peer::etcds();
+    let oldest = peer::etcds().pop().unwrap();
     for kind in [Kind::Stoa(2), Kind::EtcdAt(oldest.path)] {
         let target = with_small_quota(kind);
         let revision = put(&target, "theirs");

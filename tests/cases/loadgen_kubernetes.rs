@@ -108,8 +108,8 @@ fn assert_caches(json: &Value, apiservers: usize) {
     assert_eq!(number(json, "lost"), 0.0);
 }
 
-fn kinds() -> [Kind; 2] {
-    [Kind::Stoa(2), Kind::Etcd]
+fn kinds() -> Vec<Kind> {
+    Kind::Stoa(2).and_etcd()
 }
 
 /// Arguments that simulate a small cluster for `duration`.

@@ -168,7 +168,7 @@ async fn oversized(client: &Client) -> testkit::client::Status {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn etcd_survives_malformed_input() {
     survives(Kind::Etcd);
 }

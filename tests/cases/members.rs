@@ -46,7 +46,7 @@ fn changes(kind: Kind) {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn peer_url_update_on_etcd() {
     changes(Kind::Etcd);
 }

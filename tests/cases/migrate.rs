@@ -157,7 +157,7 @@ fn contents(server: &Target, from: i64) -> (Vec<pb::KeyValue>, Vec<pb::Event>, V
 #[test]
 #[ignore = "tests/run compat"]
 fn keys_history_and_leases_carry_over_from_every_release() {
-    for release in peer::RELEASES {
+    for release in peer::releases() {
         let mut it = migration(release, 1);
         change(&it.etcd[0], 10);
         let mut start = it.start().unwrap();
@@ -206,7 +206,7 @@ fn kept_until(start: &testkit::process::Process) -> i64 {
 #[test]
 #[ignore = "tests/run compat"]
 fn users_that_change_meanwhile_carry_over() {
-    for release in peer::RELEASES {
+    for release in peer::releases() {
         let mut it = migration(release, 1);
         let as_root =
             |it: &Migration, words| ctl(&it.etcd[0], &format!("--user root:r {words}")).unwrap();
@@ -364,13 +364,13 @@ fn run(scenario: &str) {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn under_kube_apiserver() {
     run("migration_under_kube_apiserver");
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn under_patroni() {
     run("migration_under_patroni");
 }

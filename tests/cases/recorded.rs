@@ -1,5 +1,5 @@
 //! etcd's recorded answers, in `tests/recorded`. The quick tier compares Stoa with them, and the
-//! compatibility tier compares etcd with them. With `STOA_RECORD=1`, etcd's answers replace them.
+//! release tier compares etcd with them. With `STOA_RECORD=1`, etcd's answers replace them.
 
 use std::fs;
 use std::path::Path;
@@ -23,7 +23,7 @@ pub fn assert_recorded(name: &str, kind: &Kind, answers: &[String]) {
     assert_eq!(answers.len(), record.lines().count(), "lines of {shown}");
 }
 
-/// Makes two tests of each `fn(&Kind)`: one on Stoa, and one on etcd in the compatibility tier.
+/// Makes two tests of each `fn(&Kind)`: one on Stoa, and one on etcd in the release tier.
 macro_rules! on_stoa_and_etcd {
     ($($name:ident),* $(,)?) => {
         mod stoa {$(
@@ -32,7 +32,7 @@ macro_rules! on_stoa_and_etcd {
         )*}
         mod etcd {$(
             #[test]
-            #[ignore = "tests/run compat"]
+            #[ignore = "tests/run release"]
             fn $name() { super::$name(&super::Kind::Etcd); }
         )*}
     };

@@ -169,13 +169,13 @@ fn follower_matches_etcd() {
 
 /// Older versions may differ only in the known ways.
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn stoa_matches_etcd_3_5() {
     same(beside("3.5."), 2_500, 1_000);
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn stoa_matches_etcd_3_4() {
     same(beside("3.4."), 2_500, 1_000);
 }

@@ -78,7 +78,7 @@ fn slow(kind: Kind) {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn etcd_tolerates_slow_clients() {
     slow(Kind::Etcd);
 }

@@ -102,7 +102,7 @@ fn etcd_restores_stoa_snapshot() {
 
 /// The snapshot uses nothing newer than etcd 3.5.
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn etcd_3_5_restores_stoa_snapshot() {
     serves("3.5");
 }

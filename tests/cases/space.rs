@@ -252,7 +252,7 @@ macro_rules! cases {
     ($($name:ident),* $(,)?) => {
         mod etcd {$(
             #[test]
-            #[ignore = "tests/run compat"]
+            #[ignore = "tests/run release"]
             fn $name() { super::$name(super::Kind::Etcd); }
         )*}
         mod stoa {$(

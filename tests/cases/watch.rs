@@ -174,7 +174,7 @@ fn selection(kind: Kind) {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn etcd_keeps_watch_guarantees() {
     promises(Kind::Etcd);
 }
@@ -186,7 +186,7 @@ fn stoa_keeps_watch_guarantees() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn etcd_applies_watch_ranges_and_filters() {
     selection(Kind::Etcd);
 }

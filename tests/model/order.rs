@@ -389,7 +389,7 @@ impl Model for Order {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn members_agree_on_order_and_keep_acked_writes() {
     use Request::{Compact, Revoke, Transaction};
     let bounds: &[(_, _, &[_])] = match is_full() {
@@ -415,7 +415,7 @@ fn members_agree_on_order_and_keep_acked_writes() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn every_ordering_safeguard_is_needed() {
     use Request::{Compact, Revoke, Transaction};
     use {Safeguard as S, Violation as V};

@@ -64,7 +64,7 @@ fn five_members_survive_partitions() {
 #[test]
 #[ignore = "tests/run compat"]
 fn lagging_member_rejects_hash_of_future_revision() {
-    for kind in [Kind::Etcd, Kind::Stoa(2)] {
+    for kind in Kind::Stoa(2).and_etcd() {
         let cluster = Cluster::start(&kind, 3, Launch::default()).unwrap();
         let follower = (run(Target::leader(&cluster.members)) + 1) % 3;
         let [behind, other] = [follower, (follower + 1) % 3].map(|at| &cluster.members[at]);

@@ -157,7 +157,7 @@ fn auto_compaction_follows_the_leader() {
         "--auto-compaction-mode=periodic",
         "--auto-compaction-retention=1s",
     ];
-    for kind in [Kind::Etcd, Kind::Stoa(2)] {
+    for kind in Kind::Stoa(2).and_etcd() {
         let targets = Target::cluster(&kind, 3, &flags).unwrap();
         run(async {
             let client = connect(&targets[0]).await;

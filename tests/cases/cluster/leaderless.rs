@@ -168,7 +168,7 @@ async fn lose_the_others(targets: &mut [Target]) -> (Story, Vec<(u16, String)>) 
 #[ignore = "tests/run compat"]
 fn leaderless_errors_match_etcd() {
     let mut stories = Vec::new();
-    for kind in kinds() {
+    for kind in super::COMPARED {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         stories.push((kind, run(lose_the_others(&mut targets))));
     }

@@ -7,7 +7,7 @@ use testkit::page::{page, samples};
 use testkit::target::{Kind, Target};
 
 use super::members::{add, change, id, of_one, start};
-use super::{ask, connect, kinds, put};
+use super::{ask, connect, put};
 
 /// Collects the errors for invalid membership changes.
 async fn refusals(targets: &[Target]) -> Vec<(u32, String)> {
@@ -119,7 +119,7 @@ fn promotions_are_counted(leader: &Target) {
 #[ignore = "tests/run compat"]
 fn membership_errors_and_learner_responses_match_etcd() {
     let mut stories = Vec::new();
-    for kind in kinds() {
+    for kind in super::COMPARED {
         let mut targets = of_one(&kind, 2);
         let mut story = run(refusals(&targets));
         story.extend(learns(&mut targets));
@@ -132,7 +132,7 @@ fn membership_errors_and_learner_responses_match_etcd() {
 #[test]
 #[ignore = "tests/run compat"]
 fn max_learners_is_enforced() {
-    for kind in [Kind::Etcd, Kind::Stoa(1)] {
+    for kind in Kind::Stoa(1).and_etcd() {
         let first = Target::start(kind, &["--max-learners", "2"]).unwrap();
         let [one, two, three] = [(); 3].map(|()| {
             let newcomer = Target::newcomer(&first).unwrap();

@@ -14,8 +14,8 @@ use super::{UNAVAILABLE, answered, connect};
 /// Polling interval.
 const PAUSE: Duration = Duration::from_millis(50);
 
-fn kinds() -> [Kind; 2] {
-    [Kind::Etcd, Kind::Stoa(3)]
+fn kinds() -> Vec<Kind> {
+    Kind::Stoa(3).and_etcd()
 }
 
 /// Grants a lease and attaches `keys` to it.

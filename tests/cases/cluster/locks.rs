@@ -140,7 +140,7 @@ fn goes_through_fail_overs(kind: &Kind) {
 #[test]
 #[ignore = "tests/run compat"]
 fn etcdctl_keeps_locks_across_failovers() {
-    for kind in [Kind::Etcd, Kind::Stoa(2)] {
+    for kind in Kind::Stoa(2).and_etcd() {
         goes_through_fail_overs(&kind);
     }
 }
@@ -171,7 +171,7 @@ async fn until_in_queue(client: &Client, count: i64) {
 #[test]
 #[ignore = "tests/run compat"]
 fn lock_queue_survives_leader_transfer() {
-    for kind in [Kind::Etcd, Kind::Stoa(2)] {
+    for kind in Kind::Stoa(2).and_etcd() {
         // A long timeout prevents spurious elections on a busy machine.
         let patient = ["--election-timeout", "5000"];
         let targets = Target::cluster(&kind, 3, &patient).unwrap();

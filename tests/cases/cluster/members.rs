@@ -333,7 +333,7 @@ pub(super) fn finds_successors(flags: &[&str], launch: &Launch) {
 #[test]
 #[ignore = "tests/run compat"]
 fn stopped_member_can_be_removed_immediately() {
-    for kind in [Kind::Etcd, Kind::Stoa(1)] {
+    for kind in Kind::Stoa(1).and_etcd() {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         let leads = run(Target::leader(&targets));
         let goes = (leads + 1) % 3;

@@ -48,7 +48,7 @@ fn wiped_member_is_replaced_at_same_url() {
 #[test]
 #[ignore = "tests/run compat"]
 fn leader_urls_can_be_updated_through_follower() {
-    for kind in [Kind::Etcd, Kind::Stoa(2)] {
+    for kind in Kind::Stoa(2).and_etcd() {
         let targets = Target::cluster(&kind, 3, &[]).unwrap();
         run(async {
             let leads = Target::leader(&targets).await;
@@ -79,7 +79,7 @@ fn leader_urls_can_be_updated_through_follower() {
 #[test]
 #[ignore = "tests/run compat"]
 fn a_learner_is_not_ready() {
-    for kind in [Kind::Etcd, Kind::Stoa(2)] {
+    for kind in Kind::Stoa(2).and_etcd() {
         let first = Target::start(kind, &[]).unwrap();
         let learner = Target::newcomer(&first).unwrap();
         let mut targets = [first, learner];

@@ -8,7 +8,7 @@ use testkit::limit::Deadline;
 use testkit::page::page;
 use testkit::target::{Kind, Target};
 
-use super::{answered, connect, kinds, put};
+use super::{answered, connect, put};
 
 /// The labelled per-peer metrics.
 const NAMES: [&str; 7] = [
@@ -161,7 +161,7 @@ async fn move_leader(targets: &[Target]) -> usize {
 #[ignore = "tests/run compat"]
 fn peer_metrics_match_etcd() {
     let mut names = Vec::new();
-    for kind in kinds() {
+    for kind in super::COMPARED {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         run(async {
             let ids = ids(&targets).await;

@@ -92,7 +92,7 @@ fn restored_data_reaches_added_members() {
 #[ignore = "tests/run compat"]
 fn one_snapshot_restores_all_members() {
     let [etcdctl, etcdutl, _] = tools(LEVEL);
-    for kind in [Kind::Etcd, Kind::Stoa(3)] {
+    for kind in Kind::Stoa(3).and_etcd() {
         let first = Target::start(kind.clone(), &[]).unwrap();
         let (told, file) = saved(&first, &etcdctl);
         let mut targets = Target::prepare_cluster(&kind, 3).unwrap();

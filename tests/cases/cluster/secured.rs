@@ -54,7 +54,7 @@ fn peer_tls_rejects_untrusted_members() {
     authority.make("member", 1, &["127.0.0.1"]);
     authority.make("other", 2, &["127.0.0.1"]);
     let named = flags(&authority, "member", "--peer-cert-allowed-cn member");
-    for kind in [Kind::Etcd, Kind::Stoa(2)] {
+    for kind in Kind::Stoa(2).and_etcd() {
         let mut targets = goes_on(&kind, &words(&named));
         // A new member joins the same way.
         let mut newcomer = Target::newcomer(&targets[0]).unwrap();
@@ -94,7 +94,7 @@ fn peer_tls_rejects_untrusted_members() {
 #[test]
 #[ignore = "tests/run compat"]
 fn peer_auto_tls_forms_cluster() {
-    for kind in [Kind::Etcd, Kind::Stoa(1)] {
+    for kind in Kind::Stoa(1).and_etcd() {
         // As in etcd, members cannot verify each other's auto-generated certificates.
         goes_on(&kind, &["--peer-auto-tls", "--peer-client-cert-auth"]);
     }
@@ -115,7 +115,7 @@ fn rolling_switch_to_peer_tls() {
     let authority = TestCa::new();
     authority.make("member", 1, &["127.0.0.1"]);
     let flags = flags(&authority, "member", "");
-    for kind in [Kind::Etcd, Kind::Stoa(1)] {
+    for kind in Kind::Stoa(1).and_etcd() {
         let mut targets = Target::cluster(&kind, 3, &words(&flags)).unwrap();
         let clients = Clients::start(&targets, WRITERS, TIMEOUT);
         for at in 0..3 {
@@ -147,7 +147,7 @@ fn separate_peer_client_certificate() {
     let client =
         format!("--peer-client-cert-file {dir}/client.pem --peer-client-key-file {dir}/client.key");
     let flags = flags(&authority, "server", &client);
-    for kind in [Kind::Etcd, Kind::Stoa(1)] {
+    for kind in Kind::Stoa(1).and_etcd() {
         let targets = Target::cluster_as(&kind, 3, &words(&flags), &secured()).unwrap();
         run(async { put(&connect(&targets[2]).await, "k", "v").await });
     }

@@ -439,7 +439,7 @@ fn cluster(kind: Kind, writes: usize, restarts: usize) {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn apiserver_workload_on_etcd() {
     cluster(Kind::Etcd, 3000, 0);
 }

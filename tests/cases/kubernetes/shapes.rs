@@ -213,7 +213,9 @@ async fn watches_and_rest(api: &Api, said: &mut Transcript) {
 #[test]
 #[ignore = "tests/run compat"]
 fn apiserver_responses_match_etcd() {
-    let theirs = peer::etcds().map(|etcd| (etcd.version, play(Kind::EtcdAt(etcd.path))));
+    let etcds = peer::etcds().into_iter();
+    let theirs = etcds.map(|etcd| (etcd.version, play(Kind::EtcdAt(etcd.path))));
+    let theirs: Vec<_> = theirs.collect();
     for shards in [1, 4] {
         let ours = play(Kind::Stoa(shards));
         for (version, theirs) in &theirs {

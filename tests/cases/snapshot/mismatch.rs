@@ -185,9 +185,9 @@ fn restored_members_are_compared_by_their_data_and_not_by_their_files() {
 
 /// Each member of 3.4 hashed a password for itself, and an upgrade keeps these hashes.
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn members_with_3_4_password_hashes_form_cluster() {
-    let [_, new, old] = peer::etcds();
+    let [new, old] = ["3.5", "3.4"].map(|release| peer::require("etcd", release));
     let mut members = Target::cluster(&Kind::EtcdAt(old.path), 2, &[]).unwrap();
     run(async { add_user(&connect(&members[0]).await).await });
     for member in &mut members {

@@ -64,11 +64,11 @@ fn build(profile: &Path, package: &str, name: &str) -> io::Result<()> {
     if let Some(target) = profile.parent() {
         cargo.arg("--target-dir").arg(target);
     }
-    // Cargo's variables for the package under test would make build scripts that read them run
-    // again.
+    // Cargo's variables for the package under test, and the one that `tests/timed` sets, would make
+    // build scripts that read them run again.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
-        if ["CARGO_PKG_", "CARGO_MANIFEST_"]
+        if ["CARGO_PKG_", "CARGO_MANIFEST_", "RUSTC_BOOTSTRAP"]
             .iter()
             .any(|of| text.starts_with(of))
         {

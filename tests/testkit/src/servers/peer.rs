@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
+use crate::env::number;
 use crate::target_dir::target_dir;
 
 /// One program found on this machine and the version it reports.
@@ -25,6 +26,18 @@ impl Tool {
 
 /// The releases that tests compare with, newest first. The first is the reference.
 pub const RELEASES: [&str; 3] = ["3.7", "3.5", "3.4"];
+
+/// Whether tests include the old releases, and repeat their scenarios on etcd. `tests/run` turns
+/// this off with `STOA_EVERY_ETCD=0`, unless it runs the release tier.
+pub fn is_thorough() -> bool {
+    number("STOA_EVERY_ETCD", 1) != 0
+}
+
+/// [`RELEASES`] if [`is_thorough`], else only the reference.
+pub fn releases() -> Vec<&'static str> {
+    let count = if is_thorough() { RELEASES.len() } else { 1 };
+    RELEASES[..count].to_vec()
+}
 
 /// The newest etcd that is installed, of any release.
 pub fn etcd() -> Option<Tool> {
@@ -64,17 +77,17 @@ pub fn reference(name: &str) -> Tool {
     require(name, RELEASES[0])
 }
 
-/// An etcd of each release that tests compare with, newest first.
+/// An etcd of each of the [`releases`], newest first.
 ///
 /// # Panics
 /// If one is not installed.
-pub fn etcds() -> [Tool; 3] {
-    RELEASES.map(|release| require("etcd", release))
+pub fn etcds() -> Vec<Tool> {
+    releases().iter().map(|it| require("etcd", it)).collect()
 }
 
 /// As [`etcds`], for etcdctl.
-pub fn etcdctls() -> [Tool; 3] {
-    RELEASES.map(|release| require("etcdctl", release))
+pub fn etcdctls() -> Vec<Tool> {
+    releases().iter().map(|it| require("etcdctl", it)).collect()
 }
 
 /// The etcd at `path`.

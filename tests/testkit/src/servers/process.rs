@@ -1,15 +1,13 @@
 //! A Stoa or etcd server process: captures its log, waits for log lines and signals it by pid.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::net::TcpListener;
 use std::ops::Range;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The line that both etcd and Stoa log when they accept clients.
@@ -48,34 +46,37 @@ pub struct Activity {
 /// text.
 const PORTS: Range<u16> = 24_000..32_000;
 
-/// A port on loopback that was free a moment ago. Another process may take it before the server
-/// does: the callers retry their start with new ports.
+/// A port on loopback that was free a moment ago. A user's test processes take ports in turn, so
+/// none gets the port of a server that is stopped or not yet started. Another program still may:
+/// the callers retry their first start with new ports.
 pub fn free_port() -> io::Result<u16> {
-    // A server needs several ports, which must be distinct.
-    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    loop {
-        let chance = RandomState::new().build_hasher().finish();
-        let port = PORTS.start + (chance % PORTS.len() as u64) as u16;
-        let mut given = GIVEN.lock().unwrap_or_else(PoisonError::into_inner);
-        // Reset before the range is exhausted.
-        if given.len() > PORTS.len() / 2 {
-            given.clear();
-        }
-        if !given.insert(port) {
-            continue;
-        }
-        match TcpListener::bind(("127.0.0.1", port)) {
-            Err(e) if e.kind() == io::ErrorKind::AddrInUse => {}
-            bound => return bound.map(|_| port),
-        }
-    }
+    let user = rustix::process::geteuid().as_raw();
+    let last = File::options()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .custom_flags(libc::O_NOFOLLOW)
+        .open(std::env::temp_dir().join(format!("stoa-test-port-{user}")))?;
+    last.lock()?;
+    let mut bytes = [0; 2];
+    let _ = last.read_at(&mut bytes, 0)?;
+    let after = u16::from_le_bytes(bytes).saturating_add(1).max(PORTS.start);
+    let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
+    let port = (after..PORTS.end).chain(PORTS).find(is_free);
+    let port = port.ok_or_else(|| io::Error::other(format!("no port in {PORTS:?} is free")))?;
+    last.write_all_at(&port.to_le_bytes(), 0)?;
+    // A child that another thread is starting holds a copy of the descriptor.
+    last.unlock()?;
+    Ok(port)
 }
 
 #[test]
 fn free_ports_are_unique() {
-    let ports: Vec<u16> = (0..2000).map(|_| free_port().unwrap_or(0)).collect();
-    let different: BTreeSet<u16> = ports.iter().copied().collect();
-    assert_eq!(ports.len(), different.len());
+    let take = || [(); 50].map(|()| free_port().unwrap_or(0));
+    let takers = [(); 4].map(|()| std::thread::spawn(take));
+    let ports = takers.into_iter().flat_map(|it| it.join().unwrap());
+    assert_eq!(std::collections::BTreeSet::from_iter(ports).len(), 200);
 }
 
 impl Process {
@@ -227,12 +228,8 @@ impl Drop for Process {
         self.kill();
         if std::thread::panicking() {
             let status = self.ended.map(|s| (s.code(), s.signal()));
-            let log = self.log_text();
-            eprintln!(
-                "---- {} (exit, signal {status:?}) ----\n{}",
-                self.log.display(),
-                tail(&log)
-            );
+            let state = format!("exit, signal {status:?}");
+            eprintln!("{}", end_of_log(&self.log, &state));
         }
     }
 }
@@ -276,10 +273,17 @@ pub fn reset_peak(pid: u32) -> io::Result<()> {
     fs::write(format!("/proc/{pid}/clear_refs"), "5")
 }
 
+/// The end of a log under a heading, for the output of a failed test.
+pub(crate) fn end_of_log(log: &Path, state: &str) -> String {
+    let text = fs::read(log).unwrap_or_default();
+    let end = tail(&String::from_utf8_lossy(&text));
+    format!("---- {} ({state}) ----\n{end}", log.display())
+}
+
 /// The last lines of a log, enough to see why a server ended.
 fn tail(text: &str) -> String {
     let lines: Vec<&str> = text.lines().collect();
-    lines[lines.len().saturating_sub(15)..].join("\n")
+    lines[lines.len().saturating_sub(25)..].join("\n")
 }
 
 /// Runs a command to completion.

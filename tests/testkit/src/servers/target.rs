@@ -39,6 +39,15 @@ pub enum Kind {
     StoaByDefault,
 }
 
+impl Kind {
+    /// This kind, after etcd if [`peer::is_thorough`]. For a scenario that compares nothing between
+    /// the two: its run on etcd only shows that the scenario is right.
+    pub fn and_etcd(self) -> Vec<Kind> {
+        let etcd = peer::is_thorough().then_some(Kind::Etcd);
+        etcd.into_iter().chain([self]).collect()
+    }
+}
+
 /// Options for starting a server.
 #[derive(Clone, Debug)]
 pub struct Launch {
@@ -445,6 +454,17 @@ impl Target {
 
     pub fn is_stoa(&self) -> bool {
         matches!(self.kind, Kind::Stoa(_) | Kind::StoaByDefault)
+    }
+}
+
+impl Drop for Target {
+    /// Shows a stopped server's log if the test is failing. A [`Process`] shows its own.
+    #[allow(clippy::print_stderr)]
+    fn drop(&mut self) {
+        let log = self.log_path();
+        if std::thread::panicking() && self.process.is_none() && log.exists() {
+            eprintln!("{}", process::end_of_log(&log, "stopped"));
+        }
     }
 }
 

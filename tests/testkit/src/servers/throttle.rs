@@ -30,6 +30,8 @@ pub struct Throttle {
 #[derive(Debug)]
 struct Mounted(PathBuf);
 
+const MOUNT_PREFIX: &str = "stoa-blkio-";
+
 static MOUNTED: Mutex<Weak<Mounted>> = Mutex::new(Weak::new());
 
 impl Throttle {
@@ -141,7 +143,9 @@ fn controller() -> io::Result<(PathBuf, u8, Option<Arc<Mounted>>)> {
     }
     let mounts = fs::read_to_string("/proc/self/mountinfo")?;
     let mounted = |kind: &str, option: &str| {
-        let line = mounts.lines().find(|line| {
+        // Another test's process may unmount its own at any time.
+        let mut lasting = mounts.lines().filter(|line| !line.contains(MOUNT_PREFIX));
+        let line = lasting.find(|line| {
             let (_, right) = line.split_once(" - ").unwrap_or_default();
             let mut words = right.split(' ');
             let options = || right.rsplit(' ').next().unwrap_or_default().split(',');
@@ -161,7 +165,7 @@ fn controller() -> io::Result<(PathBuf, u8, Option<Arc<Mounted>>)> {
         fs::write(root.join("cgroup.subtree_control"), "+io")?;
         return Ok((root, 2, None));
     }
-    let place = std::env::temp_dir().join(format!("stoa-blkio-{}", std::process::id()));
+    let place = std::env::temp_dir().join(format!("{MOUNT_PREFIX}{}", std::process::id()));
     fs::create_dir_all(&place)?;
     let mount = Command::new("mount")
         .args(["-t", "cgroup", "-o", "blkio", "none"])

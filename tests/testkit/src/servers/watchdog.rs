@@ -9,6 +9,7 @@ use std::{fs, thread};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::env::number;
+use crate::process::end_of_log;
 
 thread_local! {
     /// Dropped when the test's thread ends, which stops the timer.
@@ -16,7 +17,7 @@ thread_local! {
 }
 
 /// Starts the calling test's timer unless it is running. Finding or spawning a program calls this.
-/// If the test has not ended after `STOA_TEST_MINUTES`, the whole run ends with the test's name.
+/// If the test has not ended after `STOA_TEST_MINUTES`, its process ends with the test's name.
 pub fn arm() {
     RUNNING.with(|_| ());
 }
@@ -41,7 +42,8 @@ fn start_timer() -> Option<Sender<()>> {
     Some(running)
 }
 
-/// Kills the servers and tools that this process started, since `exit` runs no destructor.
+/// Shows the logs of the servers and tools that this process started and kills them, since `exit`
+/// runs no destructor.
 fn kill_children() {
     let parent = format!("\nPPid:\t{}\n", std::process::id());
     for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
@@ -50,6 +52,11 @@ fn kill_children() {
         if let Some(child) = pid.and_then(Pid::from_raw)
             && status.contains(&parent)
         {
+            if let Ok(log) = fs::read_link(entry.path().join("fd/2"))
+                && log.is_file()
+            {
+                let _ = writeln!(std::io::stderr(), "{}", end_of_log(&log, "running"));
+            }
             let _ = kill_process(child, Signal::KILL);
         }
     }

@@ -13,7 +13,8 @@ use crate::limit::Deadline;
 use crate::process::{Process, free_port};
 
 /// Two executors usually share one log. With these flags there are three, with a log each.
-const SPREAD: [&str; 4] = ["--cores", "3", "--tuning-profile", "nvme-plp"];
+const SPREAD: [&str; 4] = ["--cores", "3", "--tuning-profile", SPREAD_PROFILE];
+const SPREAD_PROFILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/spread.toml");
 
 /// Whether the current test's clusters get [`SPREAD`]. One test in `STOA_SPREAD_ONE_IN` does,
 /// chosen by its name; 0 means none.
