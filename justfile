@@ -32,13 +32,14 @@ system *words:
     tests/run system {{words}}
 
 # Run the compatibility tests (needs root and outside tools)
-compat *words: peer
+compat *words:
+    tests/peer/build 3.7 h2spec
     tests/run compat {{words}}
 
 # Build etcd 3.7 and 3.5, their tools and h2spec; fetch Kubernetes
 peer:
     tests/peer/build
-    tests/peer/kubernetes
+    tests/peer/fetch kubernetes
 
 # Run one seed of the simulator
 sim seed:

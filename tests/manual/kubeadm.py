@@ -111,7 +111,7 @@ class Node(Host):
 
 def nodes(names: str) -> list[Node]:
     programs = os.environ["STOA_KUBERNETES"]
-    check(os.path.isdir(programs), "tests/peer/kubernetes has been run")
+    check(os.path.isdir(programs), "tests/peer/fetch kubernetes has been run")
     share(programs, PROGRAMS)
     image = Image()
     created = [Node(name, image) for name in names]
