@@ -9,6 +9,18 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer scrapes."
 
+      # Needs no metric of a member, so it also fires if all are down or no longer discovered.
+      - alert: StoaInsufficientMembers
+        expr: |
+          sum without (instance, pod) (up{job="stoa"})
+            <= count without (instance, pod) (up{job="stoa"}) / 2
+          or count without (instance, pod) (count_over_time(up{job="stoa"}[1d]))
+            unless count without (instance, pod) (up{job="stoa"})
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "No majority of the members answers scrapes."
+
       - alert: StoaNoLeader
         expr: etcd_server_has_leader{job="stoa"} == 0
         for: 1m
@@ -106,6 +118,15 @@ groups:
         annotations:
           summary: "Member {{ $labels.server_id }} is marked CORRUPT, so writes are refused."
 
+      - alert: StoaHashChecksIncomplete
+        expr: |
+          increase(stoa_hash_checks_total{job="stoa", result="incomplete"}[3h]) > 0
+          unless ignoring (result)
+          increase(stoa_hash_checks_total{job="stoa", result="agreed"}[3h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "No hash check of {{ $labels.instance }} has covered all members in three hours."
+
       - alert: StoaDamagedPages
         expr: stoa_damaged_pages{job="stoa"} > 0
         for: 5m
@@ -134,6 +155,25 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The backup at {{ $labels.instance }} does not answer scrapes."
+
+      # StoaBackupTooOld needs the backup's own metrics.
+      - alert: StoaBackupStopped
+        expr: |
+          up{job="stoa-backup"} == 0
+          or count without (instance, pod) (count_over_time(up{job="stoa-backup"}[1d]))
+            unless count without (instance, pod) (up{job="stoa-backup"})
+        for: 1h
+        labels: {severity: critical}
+        annotations:
+          summary: "The backup has not answered scrapes for an hour."
+
+      - alert: StoaBackupNewTimeline
+        expr: |
+          changes(stoa_backup_timeline{job="stoa-backup"}[1d]) > 0
+          and stoa_backup_timeline{job="stoa-backup"} > 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a gap, or its cluster was emptied or restored."
 
       - alert: StoaBackupTooOld
         expr: time() - stoa_backup_last_success_timestamp_seconds{job="stoa-backup"} > 3 * 3600

@@ -103,7 +103,7 @@ fn panels_have_data_and_alerts_follow_failing_members() {
         .find(|at| *at != leader && targets[*at].is_running())
         .unwrap();
     (1..3).for_each(|step| targets[(last + step) % 3].kill());
-    let lost_quorum = "MemberDown PeerUnreachable NoLeader RequestsFail";
+    let lost_quorum = "MemberDown InsufficientMembers PeerUnreachable NoLeader RequestsFail";
     prometheus.fires(lost_quorum, "", || try_put(&targets[last], "k", 1));
     Target::restart_all(&mut targets).unwrap();
     prometheus.is_quiet();

@@ -13,7 +13,7 @@ use super::{curl, until};
 
 /// On a busy machine these faults really occur now and then. Their alerts only have to end.
 const PASSING: &str = "MemberDown NoLeader PeerUnreachable FrequentElections FollowerLags \
-                       RequestsFail SlowDisk BackupDown BackupLags";
+                       InsufficientMembers RequestsFail SlowDisk BackupDown BackupLags";
 
 pub fn shipped(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))

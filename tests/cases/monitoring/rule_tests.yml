@@ -58,6 +58,8 @@ tests:
         values: 0x10
       - series: 'up{job="stoa", instance="well"}'
         values: 1x8 0x1
+      - series: 'up{job="stoa", instance="third"}'
+        values: 1x10
     promql_expr_test:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 10m
@@ -128,3 +130,88 @@ tests:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 10m
         exp_samples: [{labels: '{alertname="StoaRequestsFail", instance="ill"}', value: 1}]
+  # Everything is down, and then no longer discovered.
+  - interval: 1m
+    input_series:
+      - series: 'up{job="stoa", instance="a"}'
+        values: 1x5 0x360
+      - series: 'up{job="stoa", instance="b"}'
+        values: 1x5 0x360
+      - series: 'up{job="stoa", instance="c"}'
+        values: 1x5 0x360
+      - series: 'up{job="stoa-backup", instance="d"}'
+        values: 1x5 0x360
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", severity="critical"})
+        eval_time: 6h
+        exp_samples:
+          - {labels: '{alertname="StoaInsufficientMembers"}', value: 1}
+          - {labels: '{alertname="StoaBackupStopped"}', value: 1}
+  - interval: 1m
+    input_series:
+      - series: 'up{job="stoa", instance="a"}'
+        values: 1x5 stale
+      - series: 'up{job="stoa", instance="b"}'
+        values: 1x5 stale
+      - series: 'up{job="stoa", instance="c"}'
+        values: 1x5 stale
+      - series: 'up{job="stoa-backup", instance="d"}'
+        values: 1x5 stale
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", severity="critical"})
+        eval_time: 6h
+        exp_samples:
+          - {labels: '{alertname="StoaInsufficientMembers"}', value: 1}
+          - {labels: '{alertname="StoaBackupStopped"}', value: 1}
+  # Two members of three are down, and then only one.
+  - interval: 1m
+    input_series:
+      - series: 'up{job="stoa", instance="a"}'
+        values: 1x10
+      - series: 'up{job="stoa", instance="b"}'
+        values: 0x10
+      - series: 'up{job="stoa", instance="c"}'
+        values: 0x10
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", severity="critical"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="StoaInsufficientMembers"}', value: 1}
+  - interval: 1m
+    input_series:
+      - series: 'up{job="stoa", instance="a"}'
+        values: 1x10
+      - series: 'up{job="stoa", instance="b"}'
+        values: 1x10
+      - series: 'up{job="stoa", instance="c"}'
+        values: 0x10
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", severity="critical"})
+        eval_time: 10m
+        exp_samples: []
+  - interval: 1m
+    input_series:
+      - series: 'stoa_backup_timeline{job="stoa-backup", instance="ill"}'
+        values: 1x10 _x200 2x10
+      - series: 'stoa_backup_timeline{job="stoa-backup", instance="well"}'
+        values: 0x10 1x211
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 220m
+        exp_samples:
+          - {labels: '{alertname="StoaBackupNewTimeline", instance="ill"}', value: 1}
+  - interval: 1m
+    input_series:
+      - series: 'stoa_hash_checks_total{job="stoa", instance="ill", result="incomplete"}'
+        values: 0x59 1x59 2x59 3x59
+      - series: 'stoa_hash_checks_total{job="stoa", instance="ill", result="agreed"}'
+        values: 5x239
+      - series: 'stoa_hash_checks_total{job="stoa", instance="well", result="incomplete"}'
+        values: 0x179 1x59
+      - series: 'stoa_hash_checks_total{job="stoa", instance="well", result="agreed"}'
+        values: 0x59 1x59 2x119
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 230m
+        exp_samples:
+          - {labels: '{alertname="StoaHashChecksIncomplete", instance="ill"}', value: 1}
