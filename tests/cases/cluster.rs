@@ -33,6 +33,7 @@ mod locks;
 mod logged;
 mod members;
 mod mistakes;
+mod new_token;
 mod operators;
 mod peers;
 mod recovery;

@@ -189,6 +189,7 @@ fn connect(
     let local = Rc::new(Local {
         core: core.clone(),
         run: common.run,
+        token: crate::peer::introduction::token_digest(config),
         home: common.home.get_or_init(home).clone(),
         tls: common.peer_tls.clone(),
         metrics: metrics.cloned().unwrap_or_default(),

@@ -121,7 +121,7 @@ async fn receive(
 
 /// Serves the peer connections handed to this core.
 pub async fn serve(local: Rc<Local>, links: Rc<Links>, accepted: Receiver<Accepted>) {
-    let guard = Rc::new(SplitGuard::default());
+    let guard = Rc::new(SplitGuard::new(local.token));
     while let Ok(accepted) = accepted.recv_async().await {
         let (local, links, guard) = (local.clone(), links.clone(), guard.clone());
         drop(spawn_scheduled(async move {
@@ -186,8 +186,12 @@ async fn reject_peer(
     let error = reject_connection(&mut io, &why).await;
     let is_heard = is_judged || is_stranger && core.cluster.wants_introductions();
     // If the introduction fails, the peer will call again.
-    if is_heard && let Ok(members) = introduction::receive(&mut io).await {
-        let caller = Caller { hello, members };
+    if is_heard && let Ok((members, token)) = introduction::receive(&mut io).await {
+        let caller = Caller {
+            hello,
+            members,
+            token,
+        };
         if is_judged {
             guard.judge(core, &caller).await;
         }

@@ -39,12 +39,19 @@ const CALLERS_MAX: usize = 64;
 pub struct Caller {
     pub hello: Hello,
     pub members: Members,
+    /// See [`introduction::token_digest`].
+    pub token: u64,
 }
 
 impl Caller {
     /// The member that the caller expects at this address.
     pub fn expected(&self) -> Option<&Peer> {
         self.members.peers.get(&self.hello.to)
+    }
+
+    /// Whether it is known to have been started with another `--initial-cluster-token`.
+    pub fn has_other_token(&self, own: u64) -> bool {
+        ![0, own].contains(&self.token)
     }
 }
 
@@ -159,8 +166,12 @@ async fn greet(socket: OwnedFd, tls: Option<Arc<Tls>>) -> io::Result<Option<Call
         Greeting::Page(path) => return pages::answer_without_data(io, &path).await.map(|()| None),
         // Its membership cannot be read, but its hello says whom it expects.
         Greeting::Incompatible(hello) => {
-            let members = Members::default();
-            return Ok(Some(Caller { hello, members }));
+            let (members, token) = Default::default();
+            return Ok(Some(Caller {
+                hello,
+                members,
+                token,
+            }));
         }
     };
     let why = Status::new(
@@ -168,6 +179,10 @@ async fn greet(socket: OwnedFd, tls: Option<Arc<Tls>>) -> io::Result<Option<Call
         "the member at this address has no data yet",
     );
     reject_connection(io, &why).await;
-    let members = introduction::receive(io).await?;
-    Ok(Some(Caller { hello, members }))
+    let (members, token) = introduction::receive(io).await?;
+    Ok(Some(Caller {
+        hello,
+        members,
+        token,
+    }))
 }

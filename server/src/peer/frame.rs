@@ -62,7 +62,7 @@ impl Kind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
     pub kind: Kind,
-    /// Identifies the call or ping; 0 for engine messages.
+    /// Identifies the call or ping; 0 for engine messages other than an introduction.
     pub token: u64,
     pub payload: Bytes,
 }

@@ -63,6 +63,8 @@ pub struct Local {
     pub core: Rc<Core>,
     /// The random ID that this process chose at startup.
     pub run: u64,
+    /// See [`super::introduction::token_digest`].
+    pub token: u64,
     pub home: Arc<Home>,
     pub tls: Option<Arc<Tls>>,
     pub metrics: Arc<CoreMetrics>,

@@ -13,7 +13,7 @@ pub mod frame;
 mod greeting;
 pub mod hello;
 pub mod home;
-mod introduction;
+pub(crate) mod introduction;
 pub mod join;
 pub mod link;
 pub(crate) mod outbox;

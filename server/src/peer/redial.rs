@@ -185,7 +185,7 @@ impl Dialer<'_> {
         self.handle_refusal(&refusal);
         if refusal.code == hello::STRANGER {
             // The refusal is the error worth logging.
-            let _ = introduction::send(&local.core, io).await;
+            let _ = introduction::send(&local.core, local.token, io).await;
         }
         Err(io::Error::other(refusal.message))
     }

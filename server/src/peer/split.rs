@@ -7,6 +7,9 @@
 //! | began empty | a caller that expects its ID, or a member with its name and URL |
 //! | was restored alone | a majority of the former voters, which can take writes without it |
 //! | was forced, has or had peers | nobody |
+//!
+//! Another `--initial-cluster-token` than the caller's asks for a new cluster, so then only the ID
+//! counts. The IDs alone would not show it: they also differ after a restore with another token.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -20,8 +23,8 @@ use engine::group::types::Peer;
 use engine::node::markers::{REJOIN_ADVICE, SPLIT_ADVICE};
 
 use super::callers::{Caller, Callers};
-use super::join;
 use super::redial::RETRY;
+use super::{introduction, join};
 use crate::Core;
 use crate::config::{Config, Url};
 use crate::fatal::Exit;
@@ -51,7 +54,10 @@ pub fn check_nobody_calls(
 ) -> Result<(), Exit> {
     let is_remote = |url: &Url| url.bind_addr().is_ok_and(|it| !it.ip().is_loopback());
     let is_remote = config.flags.listen_peer_urls.iter().any(is_remote);
-    let is_for_us = |it: &Caller| it.hello.to == config.member_id.0 || join::expects(it, config);
+    let token = introduction::token_digest(config);
+    let is_for_us = |it: &Caller| {
+        it.hello.to == config.member_id.0 || join::expects(it, config) && !it.has_other_token(token)
+    };
     let callers = Callers::listen(config, tls);
     match callers.find(call_interval(timing, is_remote), is_for_us) {
         None => Ok(()),
@@ -91,13 +97,18 @@ fn describe(caller: &Caller) -> String {
 }
 
 /// Judges the refused callers of a running member. Core 0 only.
-#[derive(Default)]
 pub struct SplitGuard {
+    token: u64,
     /// When each former member last called.
     calls: RefCell<BTreeMap<u64, Instant>>,
 }
 
 impl SplitGuard {
+    pub fn new(token: u64) -> Self {
+        let calls = RefCell::default();
+        Self { token, calls }
+    }
+
     /// Whether a refused caller could stop this member, so that its membership is needed.
     pub fn is_interested(core: &Core) -> bool {
         core.context().core.0 == 0
@@ -116,6 +127,7 @@ impl SplitGuard {
                 .any(|it| about.peer.peer_urls.contains(it));
             it.has_served() && it.name == about.peer.name && shares_url
         });
+        let is_namesake = is_namesake && (has_own_id || !caller.has_other_token(self.token));
         let stop = |advice: &str| {
             let why = format!("{}: {advice}", describe(caller));
             core.context().stop(&Error::Identity(why));
