@@ -6,8 +6,10 @@ use std::fs;
 
 use testkit::client::{Client, pb, run};
 use testkit::hosts::Hosts;
+use testkit::node;
 use testkit::target::{Kind, Target};
-use tests::users::ask;
+use tests::snapshots::{command, said};
+use tests::users::{ask, connect};
 
 use self::archive::Kept;
 
@@ -16,7 +18,7 @@ mod interrupted;
 mod refused;
 
 /// The archives of one member that have an `expected.json`.
-const SINGLE: [&str; 10] = [
+const SINGLE: [&str; 11] = [
     "format1-restored",
     "format1-stopped",
     "format1-torn",
@@ -24,6 +26,7 @@ const SINGLE: [&str; 10] = [
     "format2-restored",
     "format2-stopped",
     "format2-torn",
+    "format3-lease-checkpoints",
     "format3-restored",
     "format3-stopped",
     "format3-torn",
@@ -31,7 +34,9 @@ const SINGLE: [&str; 10] = [
 
 const CLUSTERS: [&str; 2] = ["format2-cluster", "format3-cluster"];
 
-/// The archive without one, and the revision of its last change.
+const STANDBY: &str = "format3-standby";
+
+/// The archive without an `expected.json`, and the revision of its last change.
 const OLDEST: (&str, i64) = ("0.1.0-1", 107);
 
 #[test]
@@ -39,7 +44,10 @@ fn every_archive_has_a_test() {
     let name = |file: fs::DirEntry| file.file_name().into_string().unwrap();
     let names = fs::read_dir(archive::dir()).unwrap().flatten().map(name);
     let archives = names.filter_map(|name| Some(name.strip_suffix(".tar.gz")?.to_owned()));
-    let tested = SINGLE.into_iter().chain(CLUSTERS).chain([OLDEST.0]);
+    let tested = SINGLE
+        .into_iter()
+        .chain(CLUSTERS)
+        .chain([STANDBY, OLDEST.0]);
     let tested: BTreeSet<String> = tested.map(str::to_owned).collect();
     assert_eq!(archives.collect::<BTreeSet<_>>(), tested);
 }
@@ -78,6 +86,38 @@ fn killed_cluster_stores_open() {
     // The members' stored peer ports are free in a network namespace of this test's own.
     let _network = Hosts::new(0).unwrap();
     CLUSTERS.into_iter().for_each(opens_whole);
+}
+
+#[test]
+fn standby_opens_and_is_cut_over() {
+    let mut kept = Kept::unpack(STANDBY);
+    Target::restart_all(&mut kept.members).unwrap();
+    kept.check();
+    let put = |on: &Target| run(async { connect(on).await.put_pair("late", "v").await });
+    let standby = &kept.members[0];
+    assert!(put(standby).unwrap_err().message.contains("standby"));
+
+    let mut source = Target::prepare(Kind::StoaByDefault, &[]).unwrap();
+    archive::untar(STANDBY, source.home());
+    fs::rename(source.home().join("source/data"), source.data_dir()).unwrap();
+    let flags = fs::read_to_string(source.home().join("source/flags")).unwrap();
+    source.set_extra(&Vec::from_iter(flags.split(' ')));
+    source.restart().unwrap();
+    put(&source).unwrap();
+    let mut cut = command(
+        &node::stoa().unwrap(),
+        &["migrate", "cut", "--max-pause=180s"],
+    );
+    cut.args([
+        "--endpoints",
+        &source.endpoint(),
+        "--to",
+        &standby.endpoint(),
+    ]);
+    said(cut).unwrap();
+    let copied = run(async { connect(standby).await.get("late", "").await });
+    assert_eq!(copied.unwrap().count, 1);
+    kept.check_that_writes_last();
 }
 
 #[test]

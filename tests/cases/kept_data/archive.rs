@@ -77,6 +77,8 @@ impl Kept {
             for call in expected["calls"].as_array().unwrap() {
                 let (route, request) = (call["route"].as_str().unwrap(), &call["request"]);
                 let (found, wanted) = (post(member, route, request), call["response"].clone());
+                let run_down = [&found, &wanted].map(has_run_down);
+                assert_eq!(run_down[0], run_down[1], "{name}: {found}, not {wanted}");
                 assert_eq!(lasting(found), lasting(wanted), "{name}: {route} {request}");
             }
             let header = &post(member, "kv/range", &serde_json::json!({"key": "AA=="}))["header"];
@@ -131,6 +133,13 @@ fn post(target: &Target, route: &str, request: &Value) -> Value {
     let mut response = String::new();
     stream.read_to_string(&mut response).unwrap();
     serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap()
+}
+
+/// Whether a response tells of a lease that goes on from a checkpoint, not from its full TTL.
+fn has_run_down(response: &Value) -> bool {
+    let seconds = |field: &str| response[field].as_str()?.parse::<i64>().ok();
+    let both = seconds("grantedTTL").zip(seconds("TTL"));
+    both.is_some_and(|(granted, left)| granted - left >= 300)
 }
 
 /// Removes the volatile fields and sorts the lists that have no defined order.
