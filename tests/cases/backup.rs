@@ -15,6 +15,7 @@ use self::tool::{Backup, State, put, refused, server, state, stoa, until};
 mod faults;
 mod save;
 mod tool;
+mod wrong_state;
 
 fn delete(key: &'static str, end: &'static str) -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest {
@@ -221,20 +222,53 @@ fn backup_survives_its_member_and_restores_a_cluster() {
     members.iter().for_each(|it| assert_eq!(state(it), last));
 }
 
-/// Made by the first build that had `stoa backup`, from etcd 3.7, which also gave the hashes.
+/// More than the flow-control windows and the server's buffers hold.
+fn catches_up_on_a_backlog(source: &Target) {
+    let mut backup = Backup::of(&[source], &[]);
+    backup.kill();
+    run(async {
+        let client = connect(source).await;
+        for number in 0..100 {
+            client.put_pair("key", vec![number; 1 << 20]).await.unwrap();
+        }
+    });
+    backup.spawn(&[]);
+    until(|| backup.metric("archived_revision") == 101.0 || backup.metric("failures_total") > 0.0);
+    assert_eq!(backup.metric("failures_total"), 0.0);
+    assert_eq!(backup.windows(), [(1, 1, 101)]);
+}
+
 #[test]
-fn kept_backup_is_restored() {
-    let backup = Backup::prepare(String::new());
-    std::fs::create_dir(&backup.dir).unwrap();
-    let mut untar = Command::new("tar");
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/kept/backups/format1.tar.gz");
-    untar.args(["-xf", archive, "-C"]).arg(&backup.dir);
-    said(untar).unwrap();
-    said(backup.command("verify")).unwrap();
-    let expected = std::fs::read_to_string(backup.dir.join("expected")).unwrap();
-    assert_eq!(expected.lines().count(), 3);
-    for (hash, flags) in expected.lines().map(|it| it.split_once(' ').unwrap()) {
-        assert_eq!(state(&backup.restored(flags)).hash.to_string(), hash);
+#[ignore = "tests/run system"]
+fn backlog_is_archived_without_a_stall() {
+    catches_up_on_a_backlog(&server());
+}
+
+/// Made by the first build that had `stoa backup` and by each release, from etcd 3.7, which also
+/// gave the hashes.
+#[test]
+fn kept_backups_are_restored_and_continued() {
+    for name in ["format1", "a4a6e5cd"] {
+        let mut source = Target::prepare(Kind::Stoa(2), &[]).unwrap();
+        let mut backup = Backup::prepare(source.endpoint());
+        std::fs::create_dir(&backup.dir).unwrap();
+        let mut untar = Command::new("tar");
+        let archive = format!("{}/kept/backups/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+        untar.args(["-xf", &archive, "-C"]).arg(&backup.dir);
+        said(untar).unwrap();
+        said(backup.command("verify")).unwrap();
+        let expected = std::fs::read_to_string(backup.dir.join("expected")).unwrap();
+        assert_eq!(expected.lines().count(), 3);
+        for (hash, flags) in expected.lines().map(|it| it.split_once(' ').unwrap()) {
+            assert_eq!(state(&backup.restored(flags)).hash.to_string(), hash);
+        }
+        let summary = said(backup.restore(&source, "")).unwrap();
+        assert!(!summary.contains("warning"), "{summary}");
+        source.restart().unwrap();
+        let last = put(&source, "key", "later");
+        backup.start(&["--retention=36500d"]);
+        assert_eq!(backup.windows(), [(1, 2, last.revision)]);
+        assert_eq!(state(&backup.restored("")), last);
     }
 }
 

@@ -7,7 +7,7 @@ use clap::Args;
 use super::file::Progress;
 use super::{status, stopped};
 use crate::fatal::Exit;
-use crate::remote::{self, Remote};
+use crate::remote::{self, Members, Remote};
 
 /// The arguments of `stoa snapshot save`.
 #[derive(Debug, Args)]
@@ -24,18 +24,28 @@ pub struct SaveArgs {
     cluster: client::Options,
 }
 
-/// Saves the snapshot and returns a one-line summary.
+/// Saves the snapshot and returns a summary.
 pub fn run(args: SaveArgs) -> Result<String, Exit> {
+    let mut warning = String::new();
     let bytes = match &args.data_dir {
         Some(dir) => stopped::save(dir, args.wal_dir.as_deref(), &args.file)?,
         None => remote::block_on(async {
-            let (remote, progress) = (Remote::new(args.cluster)?, Progress::new("saving", 0));
-            // A member that is cut off would serve old data.
-            let caught_up = remote.revision().await;
-            caught_up.map_err(|status| remote.exit(&status))?;
+            let any = Remote::new(args.cluster.clone())?;
+            let mut members = Members::except(&args.cluster, &[]);
+            let remote = match members.next().await.ok_or_else(|| members.failure()) {
+                Ok(member) => member.remote,
+                Err(Exit::Corruption(why)) => {
+                    warning = format!("warning: {why}, so the snapshot may hold wrong data\n");
+                    // A member that is cut off would serve old data.
+                    any.revision().await.map_err(|status| any.exit(&status))?;
+                    any
+                }
+                Err(other) => return Err(other),
+            };
+            let progress = Progress::new("saving", 0);
             remote::save_snapshot(&remote, &args.file, |done, all| progress.set(done, all)).await
         })?,
     };
     let size = status::human(bytes);
-    Ok(format!("{}: saved {size}\n", args.file.display()))
+    Ok(format!("{}: saved {size}\n{warning}", args.file.display()))
 }

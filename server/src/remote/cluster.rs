@@ -9,6 +9,7 @@ use client::{Body, Keep, Options, Status, Transport, frame};
 use engine::error::{AuthError, Error};
 use prost::Message;
 use proto::etcdserverpb as pb;
+use proto::etcdserverpb::alarm_request::AlarmAction;
 
 use super::dial::{dial, within};
 use crate::fatal::Exit;
@@ -150,6 +151,39 @@ impl Remote {
     pub async fn hash(&self, revision: i64) -> Result<pb::HashKvResponse, Status> {
         self.call(Method::HashKv, &pb::HashKvRequest { revision })
             .await
+    }
+
+    /// Acts on an alarm of a member ID, and returns the IDs of the alarms concerned.
+    pub async fn alarm(
+        &self,
+        action: AlarmAction,
+        kind: pb::AlarmType,
+        member_id: u64,
+    ) -> Result<Vec<u64>, Status> {
+        let request = pb::AlarmRequest {
+            action: action.into(),
+            member_id,
+            alarm: kind.into(),
+        };
+        let found: pb::AlarmResponse = self.call(Method::Alarm, &request).await?;
+        Ok(found.alarms.iter().map(|alarm| alarm.member_id).collect())
+    }
+
+    /// The member IDs of all CORRUPT alarms. 0 stands for any member.
+    pub async fn corrupt_members(&self) -> Result<Vec<u64>, Status> {
+        self.alarm(AlarmAction::Get, pb::AlarmType::Corrupt, 0)
+            .await
+    }
+
+    /// The revision of the users and roles, and whether they are enforced. etcd 3.4 does not tell.
+    pub async fn auth_status(&self) -> Result<Option<(u64, bool)>, Status> {
+        let answer: Result<pb::AuthStatusResponse, _> = self
+            .call(Method::AuthStatus, &pb::AuthStatusRequest {})
+            .await;
+        match answer {
+            Err(status) if status.code == Status::UNIMPLEMENTED => Ok(None),
+            answer => answer.map(|it| Some((it.auth_revision.max(1), it.enabled))),
+        }
     }
 
     /// The TTL that a lease was granted with, or `None` if it is gone.

@@ -4,6 +4,7 @@
 mod changes;
 mod cluster;
 mod dial;
+mod members;
 mod snapshot;
 
 use std::time::Duration;
@@ -12,6 +13,7 @@ use runtime::local::Executor;
 
 pub use self::changes::{Changes, Revision};
 pub use self::cluster::{Remote, is_transient};
+pub use self::members::{Member, Members};
 pub use self::snapshot::{download, save_snapshot};
 use crate::fatal::Exit;
 

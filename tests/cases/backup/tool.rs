@@ -115,6 +115,12 @@ impl Backup {
 
     /// Kills the last process, and returns once a new one has caught up.
     pub fn start(&mut self, flags: &[&str]) {
+        self.spawn(flags);
+        self.catch_up();
+    }
+
+    /// Like [`Self::start`], but returns as soon as the new process archives.
+    pub fn spawn(&mut self, flags: &[&str]) {
         self.kill();
         let (mut command, log) = (self.command("run"), self.home.path().join("log"));
         command.args(flags).arg("--listen-metrics=127.0.0.1:0");
@@ -126,7 +132,6 @@ impl Backup {
         let log = process.log_text();
         let first: Value = serde_json::from_str(log.lines().next().unwrap()).unwrap();
         self.running = Some((process, first["address"].as_str().unwrap().parse().unwrap()));
-        self.catch_up();
     }
 
     pub fn kill(&mut self) {

@@ -1,5 +1,5 @@
-//! The files of a backup directory: their names, locks and retention. Files with other names are
-//! never read or removed.
+//! The files of a backup directory: their names and locks. Files with other names are never read or
+//! removed.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::moment::Moment;
-use crate::backup::file::SnapshotFile;
 use crate::fatal::{Exit, lock};
 use crate::whole_file;
 
@@ -25,7 +24,18 @@ const LOCK_PATIENCE: Duration = Duration::from_secs(2);
 pub enum Kind {
     Snapshot,
     Changes,
+    /// An empty file: the cluster went on with another history than the timeline's.
+    Replaced,
+    /// An empty file: the timeline may hold wrong data, and no sound member has confirmed it since.
+    Suspect,
 }
+
+const EXTENSIONS: [(Kind, &str); 4] = [
+    (Kind::Snapshot, "db"),
+    (Kind::Changes, "changes"),
+    (Kind::Replaced, "replaced"),
+    (Kind::Suspect, "suspect"),
+];
 
 /// What a file's name says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,7 +44,7 @@ pub struct Entry {
     pub sequence: u64,
     /// Files of one timeline belong to one unbroken history.
     pub timeline: u32,
-    /// A snapshot's revision, or the one that the changes follow.
+    /// A snapshot's revision, or the one that the changes follow; otherwise 0.
     pub revision: i64,
     pub time: Moment,
     pub kind: Kind,
@@ -42,10 +52,7 @@ pub struct Entry {
 
 impl Entry {
     pub fn name(&self) -> String {
-        let extension = match self.kind {
-            Kind::Snapshot => "db",
-            Kind::Changes => "changes",
-        };
+        let extension = EXTENSIONS[self.kind as usize].1;
         // Some file systems and `scp` take no colon.
         let time = self.time.to_string().replace(':', ".");
         let (sequence, timeline, revision) = (self.sequence, self.timeline, self.revision);
@@ -60,10 +67,7 @@ impl Entry {
             timeline: parts.next()?.strip_prefix('t')?.parse().ok()?,
             revision: parts.next()?.strip_prefix('r')?.parse().ok()?,
             time: Moment::parse(&parts.next()?.replacen('.', ":", 2)).ok()?,
-            kind: match extension {
-                "db" => Kind::Snapshot,
-                _ => Kind::Changes,
-            },
+            kind: EXTENSIONS.iter().find(|it| it.1 == extension)?.0,
         };
         (entry.name() == name).then_some(entry)
     }
@@ -143,34 +147,27 @@ impl Directory {
         self.entries.iter().map(|it| it.timeline).fold(0, u32::max) + 1
     }
 
-    /// Removes what no restore within `retention` needs: all before the newest snapshot that is at
-    /// least that old and still intact.
-    pub fn prune(&self, retention: Duration) -> Result<(), Exit> {
-        let is_old = |it: &&Entry| Moment::now().since(it.time) >= retention;
-        let old: Vec<_> = self.snapshots().take_while(is_old).collect();
-        let is_intact = |it: &&Entry| {
-            let opened = SnapshotFile::open(&self.file(it), false, true);
-            opened
-                .inspect_err(|error| tracing::error!(%error, "a snapshot in the backup is damaged"))
-                .is_ok()
-        };
-        let Some(first) = old.into_iter().skip(1).rfind(is_intact) else {
+    pub fn find(&self, kind: Kind, timeline: u32) -> Option<&Entry> {
+        let is_it = |it: &&Entry| (it.kind, it.timeline) == (kind, timeline);
+        self.entries.iter().find(is_it)
+    }
+
+    /// Durably marks the newest timeline, if there is one, as `Replaced` or `Suspect`.
+    pub fn mark(&mut self, kind: Kind) -> Result<(), Exit> {
+        let newest = self.snapshots().next_back().map(|it| it.timeline);
+        let Some(timeline) = newest.filter(|it| self.find(kind, *it).is_none()) else {
             return Ok(());
         };
-        let readers = File::open(&self.path).map_err(|error| failed(&self.path, &error))?;
-        if matches!(readers.try_lock(), Err(TryLockError::WouldBlock)) {
-            return Ok(());
-        }
-        let needed = self.segments_after(first);
-        let mut expired = self.entries.clone();
-        expired.retain(|it| it < first && !needed.contains(it));
-        // Snapshots go first, so that an interruption leaves none without its changes.
-        expired.sort_by_key(|it| it.kind);
-        for path in expired.iter().map(|it| self.file(it)) {
-            fs::remove_file(&path).map_err(|error| failed(&path, &error))?;
-        }
-        tracing::info!(files = expired.len(), "removed expired backup files");
-        Ok(())
+        let entry = self.next(kind, timeline, 0);
+        let path = self.file(&entry);
+        let made = whole_file::create(&path).and_then(|_| whole_file::sync(&self.path));
+        self.entries.push(entry);
+        made.map_err(|error| failed(&path, &error))
+    }
+
+    pub fn remove<'a>(&self, entries: impl IntoIterator<Item = &'a Entry>) -> Result<(), Exit> {
+        let mut paths = entries.into_iter().map(|it| self.file(it));
+        paths.try_for_each(|path| fs::remove_file(&path).map_err(|error| failed(&path, &error)))
     }
 }
 

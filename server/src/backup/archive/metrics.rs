@@ -42,8 +42,9 @@ impl Metrics {
     /// Counts and logs a failure.
     pub fn failed(&self, error: &Exit) {
         let error = match error {
-            // The advice to restart is for a server.
+            // The advice is for a server.
             Exit::NoSpace(what) => format!("no space left for {what}"),
+            Exit::Corruption(what) => what.clone(),
             other => other.to_string(),
         };
         tracing::warn!(error, "backup failed; will retry");

@@ -3,9 +3,11 @@
 //!
 //! `run` keeps a `session` with the cluster, which appends to a `segment` and starts each
 //! `snapshot`. `replay` reads the changes that follow a snapshot, for a restore `point` and for the
-//! `report`s.
+//! `report`s. `compare` checks the copied data against the members, and `timelines` decides what is
+//! kept.
 
 pub mod cli;
+mod compare;
 mod directory;
 pub(crate) mod hash;
 mod metrics;
@@ -17,3 +19,4 @@ mod run;
 mod segment;
 mod session;
 mod snapshot;
+mod timelines;

@@ -4,11 +4,14 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use clap::{Args, value_parser};
+use engine::auth::{Accounts, ROOT};
+use engine::node::shared::alarms::ALARM_CORRUPT;
 
 use super::directory::{Directory, Entry};
 use super::moment::Moment;
 use super::replay::{self, Replay};
-use super::report;
+use super::snapshot::{AuthState, auth_state};
+use super::{report, timelines};
 use crate::backup::records;
 use crate::backup::restore::{self, RestoreArgs};
 use crate::fatal::Exit;
@@ -45,13 +48,19 @@ pub fn restore(args: &RestoreArgs, wanted: &Wanted) -> Result<String, Exit> {
         let what = format!("--compact-revision is above the revision to restore, {revision}");
         return Err(Exit::BadConfig(what));
     }
+    let mut warnings = wanted.check_latest(&directory, revision)?;
+    warnings.extend(timelines::suspicion(&directory, timeline));
     let mut skipped = Vec::new();
     let serves = |it: &&Entry| it.timeline == timeline && wanted.may_use(it);
     for snapshot in directory.snapshots().rev().filter(serves) {
         match wanted.restore_from(args, &directory, snapshot, revision) {
-            Ok(summary) => {
+            Ok((summary, more)) => {
+                let warnings = warnings
+                    .iter()
+                    .chain(&more)
+                    .map(|it| format!("warning: {it}\n"));
                 let notes = skipped.iter().map(|why| format!("skipped {why}\n"));
-                return Ok(notes.chain([summary]).collect());
+                return Ok(notes.chain([summary]).chain(warnings).collect());
             }
             Err(Exit::BadSnapshot(why)) => skipped.push(why),
             Err(other) => return Err(other),
@@ -66,6 +75,35 @@ impl Wanted {
         self.timeline.is_none_or(|it| it == snapshot.timeline)
             && self.revision.is_none_or(|it| it >= snapshot.revision)
             && self.time.is_none_or(|it| it >= snapshot.time)
+    }
+
+    /// If the latest state is wanted, which has `revision`: warns of the timelines that it has
+    /// replaced, and fails if one of them got further.
+    fn check_latest(&self, directory: &Directory, revision: i64) -> Result<Vec<String>, Exit> {
+        if self.revision.is_some() || self.time.is_some() || self.timeline.is_some() {
+            return Ok(Vec::new());
+        }
+        let check = |(timeline, last): (u32, i64)| {
+            let what = format!(
+                "the cluster was emptied, restored or replaced after revision {last} of timeline \
+                 {timeline}; for the data from before that, give --timeline {timeline}"
+            );
+            match last > revision {
+                true => Err(Exit::BadConfig(format!(
+                    "{what}; for its later data, at revision {revision}, give --timeline {}",
+                    directory
+                        .snapshots()
+                        .next_back()
+                        .map_or(0, |it| it.timeline)
+                ))),
+                false => Ok(what),
+            }
+        };
+        timelines::replaced(directory)
+            .into_iter()
+            .rev()
+            .map(check)
+            .collect()
     }
 
     /// The timeline and the revision.
@@ -113,20 +151,23 @@ impl Wanted {
         Ok(revision.filter(|it| *it <= replay.revision))
     }
 
+    /// Returns a summary and warnings.
     fn restore_from(
         &self,
         args: &RestoreArgs,
         directory: &Directory,
         snapshot: &Entry,
         revision: i64,
-    ) -> Result<String, Exit> {
+    ) -> Result<(String, Vec<String>), Exit> {
         let file = replay::open_at(directory, snapshot, revision)?;
         let saved = records::read_end(&file)?;
         if self.compact_revision.is_some_and(|it| it < saved.compacted) {
             return Err(file.bad(&format!("it is compacted at {}", saved.compacted)));
         }
         let later = Later::read(Replay::after(directory, snapshot), revision, self.time)?;
+        let (is_enabled, mut warnings) = later.authentication(&saved.accounts);
         let mut summary = restore::run_from(args, &file, |end| {
+            end.accounts.is_enabled = is_enabled;
             let compacted = self.compact_revision.unwrap_or(later.compacted);
             if compacted > end.compacted.max(0) {
                 end.compacted = compacted;
@@ -140,10 +181,12 @@ impl Wanted {
         })?;
         let (timeline, name) = (snapshot.timeline, snapshot.name());
         summary += &format!("restored revision {revision} of timeline {timeline}, from {name}\n");
-        if later.auth_revision > saved.accounts.revision {
-            summary += "warning: users and roles are that snapshot's, and had changed since\n";
+        if saved.alarms.iter().any(|it| it.1 == ALARM_CORRUPT) {
+            let what = "that snapshot was taken under a CORRUPT alarm, so writes are refused; \
+                        check the data, then run `etcdctl alarm disarm`";
+            warnings.push(what.to_owned());
         }
-        Ok(summary)
+        Ok((summary, warnings))
     }
 }
 
@@ -173,7 +216,8 @@ fn revision_at(replay: &mut Replay<'_>, time: Moment) -> Result<Option<i64>, Exi
 #[derive(Default)]
 struct Later {
     compacted: i64,
-    auth_revision: u64,
+    /// As in `Batch`: when last seen, and when next seen if the state in question lies between.
+    auth: Vec<(u64, Option<bool>)>,
     /// The leases of the keys that were written since and still exist.
     leases: BTreeSet<i64>,
     ttls: BTreeMap<i64, i64>,
@@ -183,15 +227,22 @@ impl Later {
     /// The last state that was seen up to `revision` and `time`.
     fn read(mut replay: Replay<'_>, revision: i64, time: Option<Moment>) -> Result<Self, Exit> {
         let (mut later, mut attached) = (Self::default(), HashMap::new());
+        // Stands for the snapshot.
+        later.auth.push((0, Some(false)));
         while replay.revision <= revision {
+            let (is_behind, seen) = (replay.revision < revision, replay.time);
             let batch = match replay.next() {
                 Ok(Some(batch)) => batch,
                 Err(error) if replay.revision < revision => return Err(error),
                 _ => break,
             };
+            let auth = (batch.auth_revision, batch.auth_enabled);
+            let is_unseen = time.is_some_and(|time| time.since(seen) > UNSEEN_MAX);
             if batch.revision <= revision && time.is_none_or(|time| replay.time <= time) {
                 later.compacted = later.compacted.max(batch.compacted);
-                later.auth_revision = batch.auth_revision;
+                later.auth = vec![auth];
+            } else if is_behind || is_unseen {
+                later.auth.push(auth);
             }
             let pairs = batch.events.iter().filter_map(|event| event.kv.as_ref());
             for kv in pairs.take_while(|kv| kv.mod_revision <= revision) {
@@ -204,5 +255,46 @@ impl Later {
         }
         later.leases = attached.into_values().collect();
         Ok(later)
+    }
+
+    /// Whether to enable authentication over the snapshot's users, and what that gets wrong.
+    fn authentication(&self, saved: &Accounts) -> (bool, Vec<String>) {
+        let then = auth_state(saved);
+        // The first batches may be older than the snapshot.
+        let state = |it: &(u64, Option<bool>)| then.max((it.0, it.1.unwrap_or(then.1)));
+        let states: Vec<AuthState> = self.auth.iter().map(state).collect();
+        let is_unknown = |it: &(u64, Option<bool>)| {
+            it.1.is_none() && (it.0 == 0 || it.0 > then.0 || saved.users.contains_key(ROOT))
+        };
+        // In doubt, it is on.
+        let was_on = states.iter().any(|it| it.1);
+        let root = saved.users.get(ROOT);
+        let can_be_on = root.is_some_and(|it| it.roles.iter().any(|role| role == ROOT));
+        let is_on = was_on && (then.1 || can_be_on);
+        let warnings = [
+            (
+                states.iter().any(|it| it.0 > then.0),
+                "users and roles are that snapshot's, and had changed since",
+            ),
+            (
+                was_on && !is_on,
+                "authentication was on, but is OFF, since that snapshot has no root user; add one \
+                 and run `etcdctl auth enable` before clients connect",
+            ),
+            (
+                is_on != then.1,
+                match is_on {
+                    true => "authentication is on: it was enabled after that snapshot",
+                    false => "authentication is off: it was disabled after that snapshot",
+                },
+            ),
+            (
+                !was_on && self.auth.last().is_some_and(is_unknown),
+                "authentication is off as in that snapshot; the backup does not know whether it \
+                 was enabled since",
+            ),
+        ];
+        let warnings = warnings.into_iter().filter(|it| it.0);
+        (is_on, warnings.map(|it| it.1.to_owned()).collect())
     }
 }

@@ -6,10 +6,10 @@ use clap::ValueEnum;
 use serde_json::json;
 
 use super::directory::{Directory, Entry, Kind};
-use super::hash;
 use super::moment::Moment;
 use super::replay::{self, Replay};
 use super::segment::Reader;
+use super::{hash, timelines};
 use crate::backup::{records, status};
 use crate::fatal::Exit;
 use crate::subcommand::print;
@@ -29,7 +29,7 @@ pub struct Window {
     snapshots: Vec<Entry>,
     last_revision: i64,
     last_time: Moment,
-    /// Why it ends before its timeline does.
+    /// Why it ends before its timeline does, or may hold wrong data.
     damage: Option<String>,
 }
 
@@ -58,7 +58,7 @@ pub fn windows(directory: &Directory) -> Result<Vec<Window>, Exit> {
         let mut replay = Replay::after(directory, snapshot);
         windows.push(Window {
             snapshots: vec![*snapshot],
-            damage: damage(replay.finish())?,
+            damage: damage(replay.finish())?.or(timelines::suspicion(directory, snapshot.timeline)),
             last_revision: replay.revision,
             last_time: replay.time,
         });
@@ -80,12 +80,15 @@ pub fn list(directory: &Directory, form: Form) -> Result<String, Exit> {
         let windows: Vec<_> = windows.iter().map(to_json).collect();
         return Ok(json!({ "windows": windows, "bytes": bytes }).to_string() + "\n");
     }
-    let mut text = String::new();
+    let (mut text, replaced) = (String::new(), timelines::replaced(directory));
     for (at, window) in windows.iter().enumerate() {
         text += &format!("{window}\n");
         let snapshots = window.snapshots.iter();
         text.extend(snapshots.map(|it| format!("  {}\n", it.name())));
         text.extend(window.damage.iter().map(|it| format!("damaged: {it}\n")));
+        if replaced.get(&window.snapshots[0].timeline) == Some(&window.last_revision) {
+            text += "replaced: the cluster went on with other data, so this end does not expire\n";
+        }
         if let Some(next) = windows.get(at + 1) {
             let (from, to) = (window.last_time, next.snapshots[0].time);
             text += &format!("gap: nothing between {from} and {to} can be restored\n");
@@ -117,6 +120,7 @@ pub fn verify(directory: &Directory) -> Result<String, Exit> {
                 while reader.next()?.is_some() {}
                 Ok(())
             }),
+            Kind::Replaced | Kind::Suspect => Ok(()),
         };
         faults.extend(damage(checked)?);
     }

@@ -52,6 +52,9 @@ pub struct Batch {
     /// The granted TTLs of the events' leases, unless those were gone already.
     #[prost(btree_map = "int64, int64", tag = "6")]
     pub leases: BTreeMap<i64, i64>,
+    /// Whether authentication is enabled. etcd 3.4 does not tell, and earlier builds did not ask.
+    #[prost(bool, optional, tag = "7")]
+    pub auth_enabled: Option<bool>,
 }
 
 fn header(entry: &Entry) -> Vec<u8> {

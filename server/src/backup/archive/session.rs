@@ -1,5 +1,6 @@
 //! Archives changes and takes the snapshots that are due, while the connection and the cluster's
-//! term last. After that the cluster may have other data, and `run` checks it again.
+//! term last, and no member is found corrupt. After that the member may have other data, and `run`
+//! checks it again.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -21,8 +22,7 @@ use super::segment::{Batch, Writer};
 use super::snapshot::{AuthState, Job, Taken};
 use crate::config::duration;
 use crate::fatal::Exit;
-use crate::remote::{Changes, Remote};
-use crate::rpc::method::Method;
+use crate::remote::{Changes, Member, Members, Remote};
 
 /// The least time between batches, and so the precision of a restore to a moment.
 const BATCH_TIME: Duration = Duration::from_millis(100);
@@ -67,9 +67,10 @@ fn at_least_a_second(text: &str) -> Result<Duration, String> {
 
 /// The end of a timeline, which the cluster is known to continue.
 pub struct Position {
-    /// The cluster, and [`Remote::dials`], before that was checked.
-    pub header: pb::ResponseHeader,
-    pub dials: usize,
+    /// The member to follow, as it was before that was checked.
+    pub member: Member,
+    /// The members that were found to have other data.
+    pub differing: Vec<u64>,
     /// The newest snapshot, and its users.
     pub snapshot: Entry,
     pub auth: AuthState,
@@ -79,7 +80,7 @@ pub struct Position {
 
 impl Position {
     fn check_same(&self, now: &pb::ResponseHeader) -> Result<(), Status> {
-        let known = (self.header.cluster_id, self.header.raft_term);
+        let known = (self.member.header.cluster_id, self.member.header.raft_term);
         match (now.cluster_id, now.raft_term) == known {
             true => Ok(()),
             false => Err(Status::unavailable("the cluster's leader has changed")),
@@ -110,18 +111,13 @@ pub struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    pub fn new(
-        settings: &'a Settings,
-        metrics: &'a Metrics,
-        remote: Rc<Remote>,
-        at: Position,
-    ) -> Result<Self, Exit> {
+    pub fn new(settings: &'a Settings, metrics: &'a Metrics, at: Position) -> Result<Self, Exit> {
         let directory = Directory::read(&settings.dir)?;
         Ok(Self {
             segment: Writer::create(&directory, at.snapshot.timeline, at.revision)?,
             settings,
             metrics,
-            remote,
+            remote: at.member.remote.clone(),
             at,
             compacted: 0,
             auth: None,
@@ -140,7 +136,10 @@ impl<'a> Session<'a> {
     async fn follow(&mut self) -> Result<Infallible, Exit> {
         let remote = self.remote.clone();
         let lost = |status: Status| remote.exit(&status);
-        let changes = Changes::after(remote.clone(), self.at.revision);
+        let stream = Member::connect(self.at.member.options.clone()).await?;
+        self.at.check_same(&stream.header).map_err(lost)?;
+        let changes = Changes::through(stream.remote, remote.clone(), self.at.revision);
+        let mut last_auth = None;
         let mut sync_at = Instant::now();
         let mut next = NextSnapshot::NotBefore(sync_at);
         // A revision that the cluster had and the backup lacks, with its time.
@@ -159,9 +158,10 @@ impl<'a> Session<'a> {
             if Instant::now() >= sync_at {
                 self.segment.sync()?;
                 self.metrics.archived(self.at.revision, complete);
-                let auth = self.read_auth().await.map_err(lost)?;
+                self.check_alarms().await?;
+                let auth = self.auth;
                 // Users are mostly changed by several calls in a row.
-                let is_settled = std::mem::replace(&mut self.auth, auth) == auth;
+                let is_settled = std::mem::replace(&mut last_auth, auth) == auth;
                 let has_new_users = is_settled && auth.is_some_and(|it| it != self.at.auth);
                 next = self.advance(next, has_new_users)?;
                 sync_at = Instant::now() + SYNC_TIME;
@@ -202,11 +202,15 @@ impl<'a> Session<'a> {
             }
             Ok(())
         };
-        self.compacted = try_join!(self.remote.compacted(self.compacted), read_leases)?.0;
+        let (compacted, auth) = (
+            self.remote.compacted(self.compacted),
+            self.remote.auth_status(),
+        );
+        (self.compacted, self.auth, ()) = try_join!(compacted, auth, read_leases)?;
         // Last, so that it vouches for all the rest.
         let header = self.remote.header().await?;
         self.at.check_same(&header)?;
-        if self.remote.dials() != self.at.dials {
+        if self.remote.dials() != self.at.member.dials {
             return Err(Status::unavailable("the connection was interrupted"));
         }
         if header.revision < self.at.revision {
@@ -216,18 +220,21 @@ impl<'a> Session<'a> {
         batch.revision = header.revision;
         batch.compacted = self.compacted;
         batch.auth_revision = self.auth.map_or(0, |auth| auth.0);
+        batch.auth_enabled = self.auth.map(|auth| auth.1);
         Ok(())
     }
 
-    /// `None` for etcd 3.4, which cannot be asked.
-    async fn read_auth(&self) -> Result<Option<AuthState>, Status> {
-        let request = pb::AuthStatusRequest {};
-        let answer: Result<pb::AuthStatusResponse, _> =
-            self.remote.call(Method::AuthStatus, &request).await;
-        match answer {
-            Err(status) if status.code == Status::UNIMPLEMENTED => Ok(None),
-            answer => answer.map(|it| Some((it.auth_revision.max(1), it.enabled))),
+    /// Fails on a new CORRUPT alarm for any member, since an earlier session may have followed it.
+    async fn check_alarms(&mut self) -> Result<(), Exit> {
+        let now = self.remote.corrupt_members().await;
+        let now = now.map_err(|status| self.remote.exit(&status))?;
+        if let Some(id) = now.iter().find(|it| !self.at.member.corrupt.contains(it)) {
+            return Err(Exit::Corruption(format!(
+                "member {id:x} has got a CORRUPT alarm"
+            )));
         }
+        self.at.member.corrupt = now;
+        Ok(())
     }
 
     /// Moves the next snapshot on by one step. The segment must be synced.
@@ -236,18 +243,25 @@ impl<'a> Session<'a> {
         let now = Instant::now();
         // A snapshot from the future means that the clock was set back.
         let age = Duration::from_millis(Moment::now().0.abs_diff(self.at.snapshot.time.0));
-        let is_due = age >= settings.interval || has_new_users && now >= self.early_from;
+        // Authentication needs a snapshot with its root user.
+        let is_secured = !self.at.auth.1 && self.auth.is_some_and(|it| it.1);
+        let is_early = has_new_users && (is_secured || now >= self.early_from);
+        let is_due = age >= settings.interval || is_early;
         Ok(match next {
             NextSnapshot::NotBefore(from) if is_due && now >= from => {
                 // What came before the snapshot can then expire as whole files.
                 let directory = Directory::read(&settings.dir)?;
                 self.segment = Writer::create(&directory, timeline, self.at.revision)?;
-                let options = settings.cluster.clone();
-                NextSnapshot::Running(Job::start(options, &settings.dir, settings.retention)?)
+                let left_out = [&self.at.differing[..], &[self.at.member.id()]].concat();
+                let others = Members::except(&settings.cluster, &left_out);
+                let source = self.at.member.options.clone();
+                let job = Job::start(source, others, &settings.dir, settings.retention);
+                NextSnapshot::Running(job?)
             }
             NextSnapshot::Running(mut job) => match job.finished() {
                 None => NextSnapshot::Running(job),
                 Some(Ok(taken)) => self.advance(NextSnapshot::Taken(taken), has_new_users)?,
+                Some(Err(error @ Exit::Corruption(_))) => return Err(error),
                 Some(Err(error)) => {
                     self.metrics.failed(&error);
                     self.retry_after = (2 * self.retry_after).min(settings.interval / 4);

@@ -11,15 +11,16 @@ use futures::future::{Either, select};
 use proto::etcdserverpb::ResponseHeader;
 use runtime::background;
 
+use super::compare::{Copied, Verdict};
 use super::directory::{Directory, Entry, Kind, PART, failed};
-use super::hash;
+use super::timelines;
 use crate::backup::file::SnapshotFile;
-use crate::backup::records;
 use crate::fatal::Exit;
-use crate::remote::{self, Remote};
+use crate::remote::{self, Member, Members};
 use crate::whole_file;
 
-/// The revision of users and roles, and whether authentication is enabled.
+/// The revision of users and roles, and whether authentication is enabled. Enabling it is the only
+/// change that leaves the revision as it is, so a later state of one cluster compares as greater.
 pub type AuthState = (u64, bool);
 
 pub fn auth_state(accounts: &Accounts) -> AuthState {
@@ -48,12 +49,16 @@ impl Taken {
     }
 }
 
-/// Makes room by pruning, then takes a snapshot.
-pub async fn take(remote: &Remote, dir: &Path, retention: Duration) -> Result<Taken, Exit> {
-    // A member that is cut off would serve old data.
-    let header = remote.header().await;
-    let header = header.map_err(|status| remote.exit(&status))?;
-    if let Err(error) = Directory::read(dir)?.prune(retention) {
+/// Makes room by pruning, then takes a snapshot of `source`. Fails with `Corruption` if some of the
+/// `others` have other data, and none has the same.
+pub async fn take(
+    source: &Member,
+    others: Members,
+    dir: &Path,
+    retention: Duration,
+) -> Result<Taken, Exit> {
+    let (remote, header) = (&source.remote, source.header);
+    if let Err(error) = timelines::prune(&Directory::read(dir)?, retention) {
         tracing::warn!(%error, "failed to remove expired backup files");
     }
     let mut name = tempfile::Builder::new();
@@ -62,19 +67,45 @@ pub async fn take(remote: &Remote, dir: &Path, retention: Duration) -> Result<Ta
     remote::download(remote, &out, &part, |_, _| ()).await?;
     // So that the check reads the disk, not the cache.
     let _ = rustix::fs::fadvise(&out, 0, None, rustix::fs::Advice::DontNeed);
-    let file = SnapshotFile::open(&part, false, true)?;
-    let end = records::read_end(&file)?;
-    let revision = hash::of(&file, end.compacted)?.revision;
+    let mut copied = Copied::read(SnapshotFile::open(&part, false, true)?)?;
+    let revision = copied.hash(copied.saved.compacted)?.revision;
     if revision < header.revision {
-        let what = format!("revision {revision} is behind the cluster's");
-        return Err(file.bad(&what));
+        let what = format!("the snapshot's revision {revision} is behind the cluster's");
+        return Err(Exit::BadSnapshot(what));
     }
+    confirm(&mut copied, revision, source, others).await?;
     Ok(Taken {
         part,
         header,
         revision,
-        auth: auth_state(&end.accounts),
+        auth: auth_state(&copied.saved.accounts),
     })
+}
+
+async fn confirm(
+    copied: &mut Copied,
+    revision: i64,
+    source: &Member,
+    mut others: Members,
+) -> Result<(), Exit> {
+    let mut differing = Vec::new();
+    while let Some(other) = others.next().await {
+        match copied.compare(revision, &other.remote).await? {
+            Ok(Verdict::Same) => return Ok(()),
+            Ok(Verdict::Differs) => differing.push(other.id()),
+            _ => {}
+        }
+    }
+    // Old releases of etcd hash some compacted histories by other rules. Then the source differs
+    // from its own snapshot.
+    if differing.is_empty() || copied.compare(revision, &source.remote).await?? == Verdict::Differs
+    {
+        return Ok(());
+    }
+    Err(Exit::Corruption(format!(
+        "at revision {revision}, member {:x} has another hash than {differing:x?}",
+        source.id()
+    )))
 }
 
 /// A thread that runs [`take`]. Dropping it cancels the download and waits for the thread.
@@ -84,14 +115,20 @@ pub struct Job {
 }
 
 impl Job {
-    pub fn start(options: Options, dir: &Path, retention: Duration) -> Result<Self, Exit> {
+    pub fn start(
+        source: Options,
+        others: Members,
+        dir: &Path,
+        retention: Duration,
+    ) -> Result<Self, Exit> {
         let ((cancel, cancelled), dir) = (flume::bounded(1), dir.to_owned());
         let work = move || {
             // A member may share this host.
             let _ = background::lower_priority();
             remote::block_on(async {
-                let remote = Remote::new(options)?;
-                match select(pin!(take(&remote, &dir, retention)), cancelled.recv_async()).await {
+                let work =
+                    async { take(&Member::connect(source).await?, others, &dir, retention).await };
+                match select(pin!(work), cancelled.recv_async()).await {
                     Either::Left((taken, _)) => taken,
                     Either::Right(_) => Err(Exit::Unavailable("cancelled".to_owned())),
                 }
