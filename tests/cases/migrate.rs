@@ -2,6 +2,7 @@
 //! the manual.
 #![allow(clippy::unwrap_used)]
 
+mod fence;
 mod interrupted;
 
 use std::path::Path;

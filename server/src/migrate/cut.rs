@@ -6,7 +6,8 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use engine::node::message::migration::Action;
-use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::AlarmType::{self, Corrupt, Nospace};
+use proto::etcdserverpb::alarm_request::AlarmAction::{Activate, Deactivate};
 use runtime::timer::Sleep;
 
 use super::follower::{Follower, during};
@@ -19,10 +20,12 @@ const HOW_TO_FINISH: &str =
     "run `stoa migrate cut` to finish, or `stoa migrate abort` to stay with etcd";
 const CUT_OVER: &str = "Stoa takes writes and etcd refuses them; stop etcd, whose reads are now \
                         stale, and send its clients to Stoa";
+const BOTH: &str = "Stoa takes writes, and so does etcd in spite of its alarm; stop etcd at \
+                    once, since Stoa lacks what it has taken since the cut";
 
 /// Cuts over. If that fails, is interrupted or takes longer than `pause_max`, etcd goes on.
 pub async fn cut(pair: &Follower, pause_max: Duration, signals: &Signals) -> Result<(), Exit> {
-    let alarms = pair.etcd.alarms().await?;
+    let alarms = pair.etcd.alarms(Corrupt).await?;
     let state = pair.stoa.step(Action::Look).await?;
     if let Some(member) = alarms.iter().find(|id| !is_own(pair, **id)) {
         return Err(Exit::MigrationFailed(format!(
@@ -48,6 +51,8 @@ pub async fn cut(pair: &Follower, pause_max: Duration, signals: &Signals) -> Res
                 return Err(Exit::MigrationFailed(format!("{why}; {outcome}")));
             }
         }
+    } else if !pair.etcd.is_fenced().await? {
+        return Err(Exit::MigrationFailed(BOTH.to_owned()));
     }
     pair.progress.step(CUT_OVER);
     Ok(())
@@ -84,16 +89,13 @@ async fn cut_over(pair: &Follower, pause_max: Duration) -> Result<(), Exit> {
 
 async fn switch(pair: &Follower) -> Result<i64, Exit> {
     let failed = |why: &str| Err(Exit::MigrationFailed(why.to_owned()));
-    let alarm = alarm_id(
-        pair.stoa.remote.cluster_id().unwrap_or(0),
-        pair.stoa.session,
-    );
-    pair.etcd.alarm(AlarmAction::Activate, alarm).await?;
+    let alarm = fence(pair).await?;
     let revision = pair.catch_up().await?;
     pair.copy_leases(true).await?;
     pair.copy_accounts(true).await?;
     let last = pair.etcd.header().await?;
-    if last.revision != revision || !pair.etcd.alarms().await?.contains(&alarm) {
+    let has_alarm = pair.etcd.alarms(Corrupt).await?.contains(&alarm);
+    if last.revision != revision || !has_alarm || !pair.etcd.is_fenced().await? {
         return failed("something disarmed etcd's alarm during the cut");
     }
     if last.raft_term > pair.stoa.state().header.unwrap_or_default().raft_term {
@@ -105,10 +107,36 @@ async fn switch(pair: &Follower) -> Result<i64, Exit> {
     }
 }
 
+/// Makes etcd refuse writes, and returns the ID of the alarm.
+async fn fence(pair: &Follower) -> Result<u64, Exit> {
+    let (etcd, stoa) = (&pair.etcd, &pair.stoa);
+    let id = alarm_id(stoa.remote.cluster_id().unwrap_or(0), stoa.session);
+    if etcd.enforces_one_alarm().await? {
+        // While this one stays, NOSPACE can neither appear nor disappear, whatever the quota does.
+        etcd.alarm(Activate, Nospace, id).await?;
+        let earlier = etcd.alarms(Corrupt).await?;
+        // A killed cut has left one that is not enforced, so CORRUPT has to appear anew.
+        if !earlier.is_empty() && !etcd.is_fenced().await? {
+            disarm(pair, Corrupt, &earlier).await?;
+        }
+    }
+    etcd.alarm(Activate, Corrupt, id).await?;
+    Ok(id)
+}
+
+/// Disarms those of `alarms` that a cut to this standby has raised.
+async fn disarm(pair: &Follower, kind: AlarmType, alarms: &[u64]) -> Result<(), Exit> {
+    for id in alarms.iter().filter(|id| is_own(pair, **id)) {
+        pair.etcd.alarm(Deactivate, kind, *id).await?;
+    }
+    Ok(())
+}
+
 /// Lets etcd take writes again. Returns false, and changes nothing, if Stoa has been promoted.
 async fn cancel(pair: &Follower) -> Result<bool, Exit> {
-    // The list comes first, so that the alarm of a cut that begins after the cancellation stays.
-    let alarms = pair.etcd.alarms().await?;
+    // The lists come first, so that the alarms of a cut that begins after the cancellation stay.
+    let full = pair.etcd.alarms(Nospace).await?;
+    let alarms = pair.etcd.alarms(Corrupt).await?;
     match pair.stoa.step(Action::CancelCut).await {
         Ok(state) if !state.standby => return Ok(false),
         Err(Exit::Unavailable(why)) if !alarms.is_empty() => {
@@ -120,9 +148,8 @@ async fn cancel(pair: &Follower) -> Result<bool, Exit> {
         Err(exit) if !alarms.is_empty() => return Err(exit),
         Ok(_) | Err(_) => {}
     }
-    for id in alarms.into_iter().filter(|id| is_own(pair, *id)) {
-        pair.etcd.alarm(AlarmAction::Deactivate, id).await?;
-    }
+    disarm(pair, Corrupt, &alarms).await?;
+    disarm(pair, Nospace, &full).await?;
     Ok(true)
 }
 
@@ -132,14 +159,22 @@ pub async fn abort(pair: &Follower) -> Result<(), Exit> {
                     docs/operate/migrate-live.md has the way back";
         return Err(Exit::MigrationFailed(text.to_owned()));
     }
-    if let Some(member) = pair.etcd.alarms().await?.first() {
+    if let Some(member) = pair.etcd.alarms(Corrupt).await?.first() {
         let text = format!(
             "etcd still refuses writes: it has another CORRUPT alarm, for member {member:x}"
         );
         return Err(Exit::MigrationFailed(text));
     }
     pair.progress.step("etcd takes writes");
+    report_no_space(pair, &pair.etcd.alarms(Nospace).await?);
     Ok(())
+}
+
+fn report_no_space(pair: &Follower, alarms: &[u64]) {
+    if let Some(member) = alarms.iter().find(|id| !is_own(pair, **id)) {
+        let text = format!("etcd has a NOSPACE alarm for member {member:x}, which refuses puts");
+        pair.progress.step(&text);
+    }
 }
 
 pub async fn status(pair: &Follower) -> Result<(), Exit> {
@@ -152,14 +187,17 @@ pub async fn status(pair: &Follower) -> Result<(), Exit> {
     let state = pair.stoa.step(Action::Look).await;
     let own = pair.stoa.revision();
     let state = state.inspect(|state| show("Stoa", own, !state.standby));
-    let (etcd, alarms) = (pair.etcd.header().await?, pair.etcd.alarms().await?);
+    let (etcd, alarms) = (pair.etcd.header().await?, pair.etcd.alarms(Corrupt).await?);
     pair.check_distinct()?;
-    show("etcd", etcd.revision, alarms.is_empty());
+    let is_fenced = !alarms.is_empty() && pair.etcd.is_fenced().await?;
+    show("etcd", etcd.revision, !is_fenced);
+    let full = pair.etcd.alarms(Nospace).await?;
+    report_no_space(pair, &full);
     let state = state?;
     let is_lost = pair.etcd.remote.is_compacted(own).await == Ok(true);
-    let is_frozen = alarms.iter().any(|id| is_own(pair, *id));
+    let is_frozen = alarms.iter().chain(&full).any(|id| is_own(pair, *id));
     pair.progress.step(&match (state.standby, is_frozen) {
-        (false, true) => CUT_OVER.to_owned(),
+        (false, true) => if is_fenced { CUT_OVER } else { BOTH }.to_owned(),
         (false, false) => "Stoa is not a standby, and the two clusters are independent".to_owned(),
         _ if ![0, etcd.cluster_id].contains(&state.source) => {
             format!("the standby follows another cluster, {:x}", state.source)

@@ -47,7 +47,7 @@ pub async fn rehearse(etcd: Source, parent: &Path) -> Result<(), Exit> {
         ..Options::default()
     })?;
     let pair = Follower::new(etcd, stoa, UNAVAILABLE_AFTER);
-    if let Some(member) = pair.etcd.alarms().await?.first() {
+    if let Some(member) = pair.etcd.alarms(pb::AlarmType::Corrupt).await?.first() {
         let text =
             format!("etcd has a CORRUPT alarm for member {member:x}, so a cut would be refused");
         return Err(Exit::MigrationFailed(text));

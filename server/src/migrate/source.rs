@@ -1,5 +1,5 @@
-//! The etcd side of a migration. Its only change to etcd is a CORRUPT alarm, which, unlike NOSPACE,
-//! also stops deletes and the expiry of leases.
+//! The etcd side of a migration. Its only changes to etcd are alarms. CORRUPT, unlike NOSPACE, also
+//! stops deletes and the expiry of leases.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -9,10 +9,12 @@ use std::sync::Arc;
 
 use client::{Options, Status};
 use engine::auth::Accounts;
+use engine::error::Error;
 use engine::node::startup::restore::RestoreEnd;
 use futures::channel::oneshot;
 use prost::Message;
 use proto::etcdserverpb as pb;
+use proto::etcdserverpb::AlarmType;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 
 use super::progress::Progress;
@@ -69,34 +71,46 @@ impl Source {
             .map_err(|status| self.exit(&status))
     }
 
-    /// Acts on the CORRUPT alarm of a member ID, and returns the IDs of the alarms concerned.
-    pub async fn alarm(&self, action: AlarmAction, member_id: u64) -> Result<Vec<u64>, Exit> {
-        let request = pb::AlarmRequest {
-            action: action.into(),
-            member_id,
-            alarm: pb::AlarmType::Corrupt.into(),
-        };
-        let found: pb::AlarmResponse = self.call(Method::Alarm, &request).await?;
-        Ok(found.alarms.iter().map(|alarm| alarm.member_id).collect())
+    /// Acts on an alarm of a member ID, and returns the IDs of the alarms concerned.
+    pub async fn alarm(
+        &self,
+        action: AlarmAction,
+        kind: AlarmType,
+        id: u64,
+    ) -> Result<Vec<u64>, Exit> {
+        let found = self.remote.alarm(action, kind, id).await;
+        found.map_err(|status| self.exit(&status))
     }
 
-    /// The member IDs of all CORRUPT alarms.
-    pub async fn alarms(&self) -> Result<Vec<u64>, Exit> {
-        self.alarm(AlarmAction::Get, 0).await
+    /// The member IDs of all alarms of one kind.
+    pub async fn alarms(&self, kind: AlarmType) -> Result<Vec<u64>, Exit> {
+        self.alarm(AlarmAction::Get, kind, 0).await
     }
 
-    /// The revision of the users and roles, and whether they are enforced. etcd 3.4 does not tell.
-    pub async fn auth_status(&self) -> Result<Option<(u64, bool)>, Exit> {
-        let request = pb::AuthStatusRequest {};
-        match self
-            .remote
-            .call::<pb::AuthStatusResponse>(Method::AuthStatus, &request)
-            .await
-        {
-            Ok(status) => Ok(Some((status.auth_revision.max(1), status.enabled))),
-            Err(status) if status.code == Status::UNIMPLEMENTED => Ok(None),
-            Err(status) => Err(self.exit(&status)),
+    /// Whether etcd refuses all writes, which its list of alarms does not prove. Asks it to revoke
+    /// a lease that cannot exist.
+    pub async fn is_fenced(&self) -> Result<bool, Exit> {
+        let request = pb::LeaseRevokeRequest { id: 0 };
+        let answer: Result<pb::LeaseRevokeResponse, _> =
+            self.remote.call(Method::LeaseRevoke, &request).await;
+        match answer {
+            Err(status) if status.message == Error::Corrupt.to_string() => Ok(true),
+            Err(status) if status.code != Status::NOT_FOUND => Err(self.exit(&status)),
+            _ => Ok(false),
         }
+    }
+
+    /// Whether members may run a release before 3.6. These enforce only the kind of alarm that
+    /// appeared last, and none once either kind has disappeared.
+    pub async fn enforces_one_alarm(&self) -> Result<bool, Exit> {
+        let status: pb::StatusResponse = self.call(Method::Status, &pb::StatusRequest {}).await?;
+        let is_old = |it: &String| it.starts_with("3.4.") || it.starts_with("3.5.");
+        Ok(is_old(&status.version) || is_old(&status.storage_version))
+    }
+
+    pub async fn auth_status(&self) -> Result<Option<(u64, bool)>, Exit> {
+        let status = self.remote.auth_status().await;
+        status.map_err(|status| self.exit(&status))
     }
 
     /// Reads the users and roles. Only a snapshot has the password hashes.
