@@ -104,6 +104,7 @@ impl Builder {
             staging,
             versions,
             record_bytes,
+            quota_bytes,
             newest,
             compacted,
             ..
@@ -111,6 +112,7 @@ impl Builder {
         for version in slab[id].versions() {
             *versions += 1;
             *record_bytes += super::record_bytes(slab.key(id).len(), version);
+            *quota_bytes += super::quota_bytes(slab.key(id).len(), version);
             *newest = (*newest).max(version.revision);
             let change = Change::of(version.revision, id);
             if change.main >= *compacted {

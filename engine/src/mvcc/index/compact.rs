@@ -9,7 +9,7 @@
 //! a change up to C superseded it, and either change is in the history. Swept changes leave the
 //! history, so each write is visited about once, regardless of the number of keys.
 
-use super::{Index, record_bytes};
+use super::{Index, quota_bytes, record_bytes};
 use crate::mvcc::history::Change;
 use crate::mvcc::{PageSlot, Value, Version};
 
@@ -86,6 +86,7 @@ impl Index {
     pub(super) fn forget(&mut self, key_len: usize, version: Version) -> Option<PageSlot> {
         self.versions -= 1;
         self.record_bytes -= record_bytes(key_len, &version);
+        self.quota_bytes -= quota_bytes(key_len, &version);
         match version.value {
             Value::Deleted => None,
             Value::Staged(bytes) => {

@@ -32,6 +32,10 @@ pub use self::staging::Unsealed;
 /// Estimated size of a version in a checkpoint: revisions, version, lease and page slot.
 const VERSION_BYTES: u64 = 56;
 
+/// The least that etcd stores for a version beside its key and value, which is for a delete: a leaf
+/// element of 16 bytes, a revision of 18, and the key's tag and length.
+const QUOTA_VERSION_BYTES: u64 = 36;
+
 #[derive(Debug)]
 pub struct Index {
     pub(super) slab: Slab,
@@ -45,6 +49,7 @@ pub struct Index {
     versions: u64,
     key_bytes: u64,
     record_bytes: u64,
+    quota_bytes: u64,
     /// Upper bound on the revisions in the index.
     newest: Revision,
 }
@@ -65,6 +70,13 @@ pub struct IndexStats {
     pub stored_bytes: u64,
     /// Size of all versions as records in pages, whether they are sealed yet or not.
     pub record_bytes: u64,
+    /// What all versions count towards the quota.
+    pub quota_bytes: u64,
+}
+
+/// What `version` counts towards the quota. Never more than in etcd, so that its quota is enough.
+fn quota_bytes(key_len: usize, version: &Version) -> u64 {
+    QUOTA_VERSION_BYTES + (key_len + version.value_len()) as u64
 }
 
 /// Bytes that `version` takes in a page. A delete has no record.
@@ -94,6 +106,7 @@ impl Index {
             versions: 0,
             key_bytes: 0,
             record_bytes: 0,
+            quota_bytes: 0,
             newest: Revision::default(),
         }
     }
@@ -107,6 +120,7 @@ impl Index {
         self.newest = version.revision;
         self.versions += 1;
         self.record_bytes += record_bytes(key.len(), &version);
+        self.quota_bytes += quota_bytes(key.len(), &version);
         let revision = version.revision;
         let staged = match &version.value {
             Value::Staged(bytes) => Some(bytes.len() as u64),
@@ -243,6 +257,7 @@ impl Index {
             memory_bytes: self.memory_bytes(),
             stored_bytes: self.key_bytes + self.versions * VERSION_BYTES,
             record_bytes: self.record_bytes,
+            quota_bytes: self.quota_bytes,
         }
     }
 

@@ -60,11 +60,10 @@ impl<E: Env> Shard<E> {
         // Count staged values and the index as pending writes, and never report zero.
         let extra_bytes = if self.id.0 == 0 { EMPTY_BYTES } else { 0 };
         let index_bytes = index.stored_bytes + extra_bytes;
-        let live = index.record_bytes + index_bytes;
         let used = pages.allocated_bytes + index.staged_bytes + index_bytes;
         let size = Sizes {
-            used: used.max(live),
-            live,
+            used: used.max(index.record_bytes + index_bytes),
+            live: index.quota_bytes + extra_bytes,
             unwritten: index.staged_bytes.min(SEALED_SOON_BYTES) + index_bytes,
             obsolete: pages.retired_bytes,
         };
