@@ -22,6 +22,16 @@ pub fn wal_mount(wal_dir: Option<&Path>) -> Option<(&'static str, &Path)> {
     wal_dir.map(|dir| (WAL_DIR, dir))
 }
 
+/// Whether `wal_dir` only spells out etcd's default, which an import moves aside, and so stands for
+/// no separate directory. A store that was created with it keeps its WAL there.
+pub fn is_default_wal(dir: &Path, wal_dir: &Path) -> bool {
+    let real = |path: &Path| path.canonicalize().ok();
+    let is_default = wal_dir.ends_with("member/wal")
+        && real(dir).is_some_and(|dir| wal_dir.ancestors().nth(2).and_then(real) == Some(dir));
+    let is_imported = [dir, &of(dir)].iter().any(|at| at.join(WAL_DIR).exists());
+    is_default && !wal_dir.join(WAL_DIR).exists() && (has_etcd_data(dir) || is_imported)
+}
+
 /// Whether a store exists, either in its final location or still at the top level.
 pub fn has_store(dir: &Path) -> io::Result<bool> {
     let here = dir.join(superblock::NAME).try_exists()?;

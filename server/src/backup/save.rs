@@ -28,7 +28,11 @@ pub struct SaveArgs {
 pub fn run(args: SaveArgs) -> Result<String, Exit> {
     let mut warning = String::new();
     let bytes = match &args.data_dir {
-        Some(dir) => stopped::save(dir, args.wal_dir.as_deref(), &args.file)?,
+        Some(dir) => {
+            let wal = args.wal_dir.as_deref();
+            let wal = wal.filter(|wal| !crate::store_dir::is_default_wal(dir, wal));
+            stopped::save(dir, wal, &args.file)?
+        }
         None => remote::block_on(async {
             let any = Remote::new(args.cluster.clone())?;
             let mut members = Members::except(&args.cluster, &[]);

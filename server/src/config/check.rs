@@ -173,6 +173,7 @@ fn directories(
             "--wal-dir is the data directory; leave it out or name another directory".to_owned(),
         );
     }
+    let wal_dir = wal_dir.filter(|wal| !store_dir::is_default_wal(&data_dir, wal));
     Ok((data_dir, wal_dir))
 }
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use testkit::client::{Client, pb, run};
+use testkit::client::{Client, pair, pb, put_op, run, txn};
 use testkit::limit::Deadline;
 use testkit::peer;
 use testkit::target::{Kind, Target};
@@ -407,4 +407,67 @@ fn reimport_includes_writes_after_rollback() {
     fs::remove_dir_all(copied.store_dir()).unwrap();
     copied.restart().unwrap();
     run(check_it_lives(&copied, 4));
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn import_takes_etcds_default_wal_dir_spelled_out() {
+    // A store that was created with this flag has its log there.
+    for (first, spelling) in [
+        (Kind::Etcd, "member/wal"),
+        (Kind::Etcd, "../data/member/wal/"),
+        (Kind::Stoa(2), "member/wal"),
+    ] {
+        let mut member = Target::prepare(first, &[]).unwrap();
+        let wal = member.data_dir().join(spelling);
+        member.set_extra(&["--wal-dir", wal.to_str().unwrap()]);
+        member.restart().unwrap();
+        let revision = run(async {
+            let client = Client::connect(member.addr()).await.unwrap();
+            let put = client.put_pair("k", "v").await.unwrap();
+            put.header.unwrap().revision
+        });
+        member.stop().unwrap();
+        member.become_kind(Kind::Stoa(2)).unwrap();
+        for restarts in 0..2 {
+            member.restart().unwrap();
+            run(check_it_lives(&member, revision + restarts));
+        }
+    }
+}
+
+/// The quota is the size that etcd reports, plus room for a put.
+#[test]
+#[ignore = "tests/run compat"]
+fn what_fits_etcds_quota_fits_after_the_import() {
+    for (key_bytes, value_bytes, keys, versions) in [
+        (4, 30, 100, 20_000),
+        (4, 0, 100, 20_000),
+        (300, 8, 5_000, 5_000),
+        (5_000, 5_000, 300, 300),
+    ] {
+        let mut member = Target::start(Kind::Etcd, &[]).unwrap();
+        run(async {
+            let client = Client::connect(member.addr()).await.unwrap();
+            let put = |n| {
+                put_op(pair(
+                    format!("{:0key_bytes$}", n % keys),
+                    vec![0; value_bytes],
+                ))
+            };
+            for first in (0..versions).step_by(100) {
+                let puts = txn((first..first + 100).map(put).collect());
+                client.txn(&puts).await.unwrap();
+            }
+            client.defragment(&pb::DefragmentRequest {}).await.unwrap();
+        });
+        let quota = run(member.status()).unwrap().db_size + 1000;
+        member.stop().unwrap();
+        member.become_kind(Kind::Stoa(4)).unwrap();
+        member.set_extra(&["--quota-backend-bytes", &quota.to_string()]);
+        member.restart().unwrap();
+        let in_use = run(member.status()).unwrap().db_size_in_use;
+        assert!((quota / 3..quota).contains(&in_use), "{in_use} of {quota}");
+        run(check_it_lives(&member, 1 + versions / 100));
+    }
 }
