@@ -22,6 +22,7 @@ pub mod node;
 pub mod peer;
 pub mod reexec;
 pub mod remote;
+mod resolver;
 pub mod rpc;
 pub mod shutdown;
 mod store_dir;

@@ -14,8 +14,8 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::describe_error;
 use crate::config::Url;
+use crate::resolver::describe_error;
 
 /// Response size limit; ample for a few members at one line each.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;

@@ -139,14 +139,6 @@ fn discover(discovery: &Discovery, config: &Config) -> Result<String, Exit> {
     }
 }
 
-/// Describes a socket error, with a clearer message for timeouts.
-fn describe_error(error: &io::Error) -> String {
-    match error.kind() {
-        ErrorKind::WouldBlock | ErrorKind::TimedOut => "timed out".to_owned(),
-        _ => error.to_string(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

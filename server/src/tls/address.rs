@@ -7,6 +7,8 @@ use crypto::x509::AltNames;
 use futures::channel::oneshot;
 use runtime::background::start;
 
+use crate::resolver::Resolver;
+
 const HOSTS: &str = "/etc/hosts";
 
 /// # Errors
@@ -39,12 +41,15 @@ pub async fn check(names: &AltNames, from: IpAddr) -> Result<(), String> {
 
 /// Whether `address` belongs to one of `hosts`, by reverse or forward lookup.
 fn belongs_to(address: IpAddr, hosts: &[String]) -> bool {
-    let found = dns_lookup::lookup_addr(&address).ok();
-    let found = found.as_deref().map(|name| name.trim_end_matches('.'));
+    let is_ours = |found: &str| hosts.iter().any(|name| matches_name(found, name));
     let listed = std::fs::read_to_string(HOSTS).unwrap_or_default();
-    let mut found = found.into_iter().chain(listed_names(&listed, address));
-    found.any(|found| hosts.iter().any(|name| matches_name(found, name)))
+    let first = || dns_lookup::lookup_addr(&address).ok();
+    // The system resolver returns only the first PTR record.
+    let all = || Resolver::from_resolv_conf().names_of(address);
+    listed_names(&listed, address).any(is_ours)
+        || first().is_some_and(|found| is_ours(found.trim_end_matches('.')))
         || hosts.iter().any(|host| has_address(host, address))
+        || all().iter().any(|found| is_ours(found))
 }
 
 /// All names of `address` in a hosts file. The system resolver returns only the first.

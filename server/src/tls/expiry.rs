@@ -28,7 +28,7 @@ fn days(seconds: i64) -> i64 {
 
 /// Days left for the earliest-expiring certificate in `file`, or 0 if none can be read.
 pub fn of_file(file: &Path) -> (CertificateId, i64) {
-    let found = files::certificates(file).unwrap_or_default();
+    let found = files::certificates(file, false).unwrap_or_default();
     let left = found
         .iter()
         .map(|it| it.not_after - certificate::now())

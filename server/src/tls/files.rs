@@ -27,11 +27,32 @@ fn parse(block: &pem::Block) -> Result<Certificate, String> {
     parsed.map_err(|why| format!("the certificate at line {line} cannot be used: {why}"))
 }
 
-/// The certificates in a file. As in etcd's CA files, a block counts under any label if it holds a
-/// certificate.
-pub fn certificates(path: &Path) -> Result<Vec<Certificate>, String> {
-    let mut found = Vec::new();
+/// The blocks of a file, without those that are cut short or not base64. As etcd passes over them,
+/// they are only an error if the file has no other certificate.
+fn sound_blocks(path: &Path, warns: bool) -> Result<Vec<pem::Block>, String> {
+    let (mut sound, mut damage) = (Vec::new(), Vec::new());
     for block in pem::blocks(&read(path)?) {
+        match block.decode() {
+            Ok(_) => sound.push(block),
+            Err(why) if block.label == CERTIFICATE => damage.push(why),
+            Err(_) => {}
+        }
+    }
+    for error in damage {
+        if !sound.iter().any(|block| block.label.contains(CERTIFICATE)) {
+            return Err(file_error(path, error));
+        } else if warns {
+            tracing::warn!(file = %path.display(), error, "ignoring a damaged certificate");
+        }
+    }
+    Ok(sound)
+}
+
+/// The certificates in a file. As in etcd's CA files, a block counts under any label if it holds a
+/// certificate. Logs the damaged ones if it `warns`.
+pub fn certificates(path: &Path, warns: bool) -> Result<Vec<Certificate>, String> {
+    let mut found = Vec::new();
+    for block in sound_blocks(path, warns)? {
         match parse(&block) {
             Ok(certificate) => found.push(certificate),
             Err(why) if block.label == CERTIFICATE => return Err(file_error(path, why)),
@@ -47,7 +68,7 @@ pub fn certificates(path: &Path) -> Result<Vec<Certificate>, String> {
 /// The certificates in a CA file or, as in etcd, the system's if there is no such file.
 pub fn roots(path: Option<&Path>) -> Result<Arc<[Certificate]>, String> {
     if let Some(path) = path {
-        return certificates(path).map(Arc::from);
+        return certificates(path, true).map(Arc::from);
     }
     let system = rustls_native_certs::load_native_certs().certs;
     let usable = system.iter().filter_map(|der| Certificate::parse(der).ok());
@@ -64,7 +85,7 @@ pub fn roots(path: Option<&Path>) -> Result<Arc<[Certificate]>, String> {
 /// # Errors
 /// A file is missing, or the certificate and key are unusable or do not match.
 pub fn key_pair(cert: &Path, key_file: &Path) -> Result<Arc<CertifiedKey>, String> {
-    let mut blocks = pem::blocks(&read(cert)?);
+    let mut blocks = sound_blocks(cert, true)?;
     blocks.retain(|block| block.label == CERTIFICATE);
     let leaf = blocks
         .first()

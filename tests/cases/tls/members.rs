@@ -7,7 +7,7 @@ use tests::authority::TestCa;
 use tests::snapshots::text;
 
 /// Requests `/version` on the peer port with the certificate `name`.
-fn ask(target: &Target, authority: &TestCa, name: &str) -> Output {
+pub fn ask(target: &Target, authority: &TestCa, name: &str) -> Output {
     let mut curl = Command::new("curl");
     // etcd's members connect without ALPN.
     curl.args(["-sS", "--no-alpn", "--cacert"]);

@@ -125,6 +125,11 @@ fn key_files(pki: &Pki) -> Vec<Case<2>> {
             [&cert, &mislabelled],
             Both,
         ),
+        case(
+            "a cut chain",
+            [&format!("{cert}{}", &cert[..200]), &key],
+            Both,
+        ),
         case("another key", [&cert, &pki.read("server.key")], Neither),
         case("an encrypted key", [&cert, &encrypted], Neither),
         case("byte order marks", [&marked[0], &marked[1]], OnlyStoa),
@@ -155,7 +160,14 @@ fn ca_files(pki: &Pki) -> Vec<Case<1>> {
             OnlyStoa,
         ),
         case("a key beside it", [&(key + &ca)], OnlyStoa),
-        case("cut short", [&format!("{ca}{}", &other[..200])], OnlyEtcd),
+        case("cut short", [&format!("{ca}{}", &other[..200])], Both),
+        case(
+            "cut in the middle",
+            [&format!("{}\n{ca}", &other[..200])],
+            Both,
+        ),
+        case("not base64", [&(other.replacen("MI", "M?", 1) + &ca)], Both),
+        case("only a cut block", [&ca[..200]], Neither),
     ]
 }
 

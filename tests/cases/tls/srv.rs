@@ -1,5 +1,6 @@
-//! A member that finds its peers by SRV records, and has no peer CA, requires their certificates to
-//! be valid for the discovery domain.
+//! Peer certificates and DNS. A member that finds its peers by SRV records, and has no peer CA,
+//! requires their certificates to be valid for the discovery domain. A wildcard certificate is
+//! matched against all names of the peer's address.
 
 use std::net::{TcpListener, UdpSocket};
 use std::sync::{Arc, mpsc};
@@ -7,7 +8,7 @@ use std::sync::{Arc, mpsc};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ServerConfig, ServerConnection};
-use simple_dns::rdata::{A, RData, SRV};
+use simple_dns::rdata::{A, PTR, RData, SRV};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
 use testkit::hosts::Hosts;
 use testkit::limit::WAIT_TIMEOUT;
@@ -45,6 +46,10 @@ fn serve_dns(socket: &UdpSocket) {
             Some(_) => {}
             None if name.starts_with("_etcd-server-ssl.") => {
                 records.extend(HOSTS.map(srv).map(RData::SRV));
+            }
+            None if name.ends_with(".in-addr.arpa") => {
+                let ptr = |host| RData::PTR(PTR(Name::new(host).unwrap()));
+                records.extend(["first.elsewhere.test", HOSTS[1]].map(ptr));
             }
             None => *answer.rcode_mut() = RCODE::NameError,
         }
@@ -122,6 +127,41 @@ fn without_a_peer_ca_certificates_must_name_the_discovery_domain() {
                 let is_accepted = is_accepted(&listener, &files, name);
                 assert_eq!(is_accepted, name == welcome, "{kind:?} {flags:?} {name}");
             }
+        }
+    }
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn a_wildcard_certificate_may_match_any_name_of_the_peers_address() {
+    let hosts = Hosts::new(1).unwrap();
+    let (own, here) = (Hosts::address(0), Hosts::address(1));
+    hosts.resolve_at(here).unwrap();
+    let dns = UdpSocket::bind((here, 53)).unwrap();
+    std::thread::spawn(move || serve_dns(&dns));
+    let files = TestCa::new();
+    files.make("own", 1, &[&own.to_string()]);
+    files.make("second", 2, &["*.example.test"]);
+    files.make("none", 3, &["*.other.test"]);
+    let dir = files.dir().display();
+    let flags = format!(
+        "--peer-cert-file={dir}/own.pem --peer-key-file={dir}/own.key \
+         --peer-trusted-ca-file={dir}/ca.pem --peer-client-cert-auth"
+    );
+    let flags: Vec<&str> = flags.split_whitespace().collect();
+    for kind in [Kind::Etcd, Kind::Stoa(1)] {
+        let launch = Launch {
+            hosts: Some(hosts.clone()),
+            peers_secured: true,
+            ..Launch::default()
+        };
+        let mut member = Target::prepare_cluster_as(&kind, 1, &flags, &launch).unwrap();
+        member[0].restart().unwrap();
+        for name in ["second", "none"] {
+            let is_welcome = super::members::ask(&member[0], &files, name)
+                .status
+                .success();
+            assert_eq!(is_welcome, name == "second", "{kind:?} {name}");
         }
     }
 }
