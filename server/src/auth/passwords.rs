@@ -3,9 +3,13 @@
 //!
 //! To make repeated logins cheap, a keyed hash of each verified password is cached, in memory only.
 //! A wrong password always goes through bcrypt.
+//!
+//! The queue is long, so that all clients can log in at once after a restart. It is cut short while
+//! passwords are being guessed, or a real login would wait behind minutes of guesses.
 
 use std::collections::HashSet;
 use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use engine::error::Error;
@@ -15,8 +19,14 @@ use sha2::{Digest, Sha256};
 
 use crate::workers::Workers;
 
-/// Maximum queued jobs; more are rejected. About 3 s of work on two CPUs.
-const WAITING_MAX: usize = 128;
+/// Maximum queued jobs; more are rejected.
+const WAITING_MAX: usize = 16 << 10;
+
+/// After this many wrong passwords in a row, they are taken for guesses.
+const WRONG_MAX: usize = 16;
+
+/// Maximum queued jobs while passwords are guessed. About 3 s of work on two CPUs.
+const GUESSES_MAX: usize = 128;
 
 /// Maximum number of cached verified passwords.
 const VERIFIED_MAX: usize = 16 << 10;
@@ -28,7 +38,12 @@ const DUMMY_HASH: &str = "abcdefghijklmnopqrstuuabcdefghijklmnopqrstuvwxyzabcde"
 type Fingerprint = [u8; 32];
 
 enum Job {
-    Check(String, String, Fingerprint, oneshot::Sender<bool>),
+    Check(
+        String,
+        String,
+        Fingerprint,
+        oneshot::Sender<Result<bool, Error>>,
+    ),
     Hash(String, u32, oneshot::Sender<Option<Vec<u8>>>),
 }
 
@@ -37,13 +52,45 @@ enum Job {
 pub struct Passwords {
     cost: u32,
     key: [u8; 32],
-    verified: Arc<Mutex<HashSet<Fingerprint>>>,
+    shared: Arc<Shared>,
     /// Started on first use.
     threads: OnceLock<Workers<Job>>,
 }
 
-fn lock(verified: &Mutex<HashSet<Fingerprint>>) -> MutexGuard<'_, HashSet<Fingerprint>> {
-    verified.lock().unwrap_or_else(PoisonError::into_inner)
+/// What the threads share with the callers.
+#[derive(Debug, Default)]
+struct Shared {
+    verified: Mutex<HashSet<Fingerprint>>,
+    waiting: AtomicUsize,
+    /// Wrong passwords since bcrypt last found a right one.
+    wrong: AtomicUsize,
+}
+
+impl Shared {
+    fn verified(&self) -> MutexGuard<'_, HashSet<Fingerprint>> {
+        self.verified.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn check(&self, hash: &str, password: &str, fingerprint: Fingerprint) -> Result<bool, Error> {
+        // Another job may have verified the same password in the meantime.
+        if self.verified().contains(&fingerprint) {
+            return Ok(true);
+        }
+        if self.wrong.load(Relaxed) >= WRONG_MAX && self.waiting.load(Relaxed) > GUESSES_MAX {
+            return Err(Error::TooManyRequests);
+        }
+        if !bcrypt::verify(password, hash).unwrap_or_default() {
+            self.wrong.fetch_add(1, Relaxed);
+            return Ok(false);
+        }
+        self.wrong.store(0, Relaxed);
+        let mut verified = self.verified();
+        if verified.len() >= VERIFIED_MAX {
+            verified.clear();
+        }
+        verified.insert(fingerprint);
+        Ok(true)
+    }
 }
 
 impl Passwords {
@@ -52,7 +99,7 @@ impl Passwords {
         Self {
             cost,
             key: rand::random(),
-            verified: Arc::default(),
+            shared: Arc::default(),
             threads: OnceLock::new(),
         }
     }
@@ -66,13 +113,13 @@ impl Passwords {
         let hash = hash.map(|hash| String::from_utf8_lossy(hash).into_owned());
         let hash = hash.unwrap_or_else(dummy);
         let fingerprint = self.fingerprint(&hash, &password);
-        if lock(&self.verified).contains(&fingerprint) {
+        if self.shared.verified().contains(&fingerprint) {
             return Ok(true);
         }
         let (reply, result) = oneshot::channel();
         self.add(Job::Check(hash, password, fingerprint, reply))?;
         let _waiting = Wait::Password.begin();
-        result.await.map_err(|_| Error::Stopped)
+        result.await.map_err(|_| Error::Stopped)?
     }
 
     /// The cost that this member gives the hashes of its clients' new passwords.
@@ -102,36 +149,30 @@ impl Passwords {
 
     fn add(&self, job: Job) -> Result<(), Error> {
         let threads = self.threads().map_err(|_| Error::TooManyRequests)?;
-        threads.try_add(job).map_err(|_| Error::TooManyRequests)
+        self.shared.waiting.fetch_add(1, Relaxed);
+        threads.try_add(job).map_err(|_| {
+            self.shared.waiting.fetch_sub(1, Relaxed);
+            Error::TooManyRequests
+        })
     }
 
     fn threads(&self) -> io::Result<&Workers<Job>> {
         if let Some(threads) = self.threads.get() {
             return Ok(threads);
         }
-        let verified = self.verified.clone();
-        let threads = Workers::start(WAITING_MAX, move |job| do_job(job, &verified))?;
+        let shared = self.shared.clone();
+        let threads = Workers::start(WAITING_MAX, move |job| do_job(job, &shared))?;
         Ok(self.threads.get_or_init(|| threads))
     }
 }
 
-fn do_job(job: Job, verified: &Mutex<HashSet<Fingerprint>>) {
+fn do_job(job: Job, shared: &Shared) {
+    shared.waiting.fetch_sub(1, Relaxed);
     match job {
+        Job::Check(.., reply) if reply.is_canceled() => {}
+        Job::Hash(.., reply) if reply.is_canceled() => {}
         Job::Check(hash, password, fingerprint, reply) => {
-            if reply.is_canceled() {
-                return;
-            }
-            // Another job may have verified the same password in the meantime.
-            let is_match = lock(verified).contains(&fingerprint)
-                || bcrypt::verify(password, &hash).unwrap_or_default();
-            if is_match {
-                let mut verified = lock(verified);
-                if verified.len() >= VERIFIED_MAX {
-                    verified.clear();
-                }
-                verified.insert(fingerprint);
-            }
-            let _ = reply.send(is_match);
+            let _ = reply.send(shared.check(&hash, &password, fingerprint));
         }
         Job::Hash(password, cost, reply) => {
             let hash = (password.len() <= LENGTH_MAX).then(|| bcrypt::hash(password, cost));

@@ -2,13 +2,14 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures::future::join_all;
 use testkit::client::{Client, Status, pb, run};
 use testkit::limit::Deadline;
 use testkit::target::{Kind, Target};
 use tests::users::{ask, connect, log_in, secure};
 use tokio::task::JoinSet;
 
-/// More than a member's login queue holds.
+/// More than a member lets wait while passwords are being guessed.
 const GUESSES: usize = 300;
 
 async fn guess(client: Client) -> Result<pb::AuthenticateResponse, Status> {
@@ -54,5 +55,36 @@ fn login_flood_does_not_affect_other_members() {
         }
         IS_OVER.store(true, Ordering::Relaxed);
         guessing.join_all().await;
+    });
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn a_burst_of_first_logins_succeeds() {
+    let target = Target::start(Kind::Stoa(1), &["--bcrypt-cost", "6"]).unwrap();
+    run(async {
+        let client = connect(&target).await;
+        let names: Vec<String> = (0..250).map(|n| format!("user{n}")).collect();
+        let add = |name: &String| {
+            let add = pb::AuthUserAddRequest {
+                name: name.clone(),
+                password: name.clone(),
+                ..Default::default()
+            };
+            ask::<_, pb::AuthUserAddResponse>(&client, "UserAdd", add)
+        };
+        let log_in = |name: &String| {
+            let (name, password) = (name.clone(), name.clone());
+            let request = pb::AuthenticateRequest { name, password };
+            ask::<_, pb::AuthenticateResponse>(&client, "Authenticate", request)
+        };
+        let added = join_all(names.iter().map(add)).await;
+        let mut refused = vec![added.iter().filter(|it| it.is_err()).count()];
+        secure(&client).await;
+        for names in [vec!["ann".to_owned(); 250], names] {
+            let logins = join_all(names.iter().map(log_in)).await;
+            refused.push(logins.iter().filter(|it| it.is_err()).count());
+        }
+        assert_eq!(refused, [0, 0, 0], "new users, one user, many users");
     });
 }
