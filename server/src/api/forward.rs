@@ -100,7 +100,10 @@ impl LeaderCall for Forwarded<'_> {
     }
 
     async fn wait_visible(&self, reply: &Reply) {
-        self.api.wait_write_visible(self.method, reply).await;
+        // A renewal changes nothing here, and must not wait for entries that are on their way.
+        if self.method != Method::LeaseKeepAlive {
+            self.api.wait_write_visible(self.method, reply).await;
+        }
     }
 
     fn timed_out(&self) -> Status {

@@ -56,7 +56,7 @@ impl Calls {
         let Frame {
             token, mut payload, ..
         } = frame;
-        let (bytes, unread) = (payload.len(), self.outbox.bytes());
+        let (bytes, unread) = (payload.len(), self.outbox.unsent());
         let Some((method, credentials)) = take_call_head(&mut payload) else {
             return self.reject(token, &Status::new(Code::Unimplemented, "unknown method"));
         };
@@ -79,11 +79,10 @@ impl Calls {
                 Either::Left((answered, _)) => answered,
                 Either::Right(_) => return,
             };
-            let frame = match answered {
-                Ok(reply) => frame::encode(Kind::Answer, token, reply.into_message()),
-                Err(status) => frame::encode(Kind::Refusal, token, refuse(&status)),
-            };
-            outbox.answer(frame);
+            match answered {
+                Ok(reply) => outbox.reply(token, reply.into_message()),
+                Err(status) => outbox.answer(frame::encode(Kind::Refusal, token, refuse(&status))),
+            }
         }));
     }
 }

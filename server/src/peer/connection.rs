@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use engine::error::Error;
+use engine::error::{Error, check_response_size};
 use futures::channel::oneshot;
 
 use super::call_head::call_head;
@@ -19,6 +19,14 @@ use crate::grpc::{Credentials, Method, Reply, Status};
 use crate::metrics::peer::LinkCounters;
 
 pub type Answer = Result<Reply, Status>;
+
+/// A call that awaits its response.
+struct Awaited {
+    sender: oneshot::Sender<Answer>,
+    /// The parts of the response so far, and their size.
+    parts: Vec<Bytes>,
+    bytes: u64,
+}
 
 pub(super) struct Connection {
     /// The run ID of the process at the other end.
@@ -37,7 +45,7 @@ pub(super) struct Connection {
     /// Why this node ends the connection.
     pub closed: Cell<Option<&'static str>>,
     /// Calls awaiting a response, by token.
-    calls: RefCell<BTreeMap<u64, oneshot::Sender<Answer>>>,
+    calls: RefCell<BTreeMap<u64, Awaited>>,
     last_token: Cell<u64>,
 }
 
@@ -55,7 +63,7 @@ impl Connection {
             last_pong: Cell::new(0),
             closed: Cell::new(None),
             calls: RefCell::default(),
-            last_token: Cell::new(0),
+            last_token: Cell::new(frame::TAKES_PARTS),
         })
     }
 
@@ -83,22 +91,37 @@ impl Connection {
         }
         self.outbox.awaits_answers.set(true);
         let (sender, receiver) = oneshot::channel();
-        self.calls.borrow_mut().insert(token, sender);
+        let (parts, bytes) = (Vec::new(), 0);
+        let awaited = Awaited {
+            sender,
+            parts,
+            bytes,
+        };
+        self.calls.borrow_mut().insert(token, awaited);
         let _asked = CallGuard(self, token);
         // If the connection is lost, the outcome of the call is unknown.
         let lost = |_| Err(Error::LeaderChanged.into());
         Some(receiver.await.unwrap_or_else(lost))
     }
 
-    /// Passes a response or a refusal to its call.
+    /// Passes a response, a part of one or a refusal to its call.
     pub fn answered(&self, mut frame: Frame) {
-        let sender = self.calls.borrow_mut().remove(&frame.token);
-        if let Some(sender) = sender {
-            let _ = sender.send(match frame.kind {
-                Kind::Answer => Ok(Reply::from_pieces([frame.payload])),
-                _ => Err(refusal(&mut frame.payload)),
-            });
-        }
+        let Some(mut call) = self.calls.borrow_mut().remove(&frame.token) else {
+            return;
+        };
+        call.bytes += frame.payload.len() as u64;
+        let answer = match (frame.kind, check_response_size(call.bytes)) {
+            (_, Err(error)) => Err(error.into()),
+            (Kind::Part, _) => {
+                call.parts.push(frame.payload);
+                return drop(self.calls.borrow_mut().insert(frame.token, call));
+            }
+            (Kind::Answer, _) => Ok(Reply::from_pieces(
+                call.parts.into_iter().chain([frame.payload]),
+            )),
+            _ => Err(refusal(&mut frame.payload)),
+        };
+        let _ = call.sender.send(answer);
     }
 
     pub fn has_calls(&self) -> bool {

@@ -23,6 +23,9 @@ use crate::grpc::{Credentials, Method};
 /// With more bytes than this queued, an unacknowledged message is presumed delayed, not lost.
 const HELD_UP_BYTES: usize = 1 << 20;
 
+/// A lease's renewal travels with the heartbeats, unless its client has padded it beyond this size.
+const RENEWAL_BYTES_MAX: usize = 64;
+
 /// One core's links to the other members.
 pub struct Links {
     links: RefCell<BTreeMap<u64, Rc<Link>>>,
@@ -93,7 +96,8 @@ impl Links {
         message: Bytes,
     ) -> Option<Answer> {
         let link = self.get(member)?;
-        let Some(path) = link.path(false) else {
+        let is_urgent = method == Method::LeaseKeepAlive && message.len() <= RENEWAL_BYTES_MAX;
+        let Some(path) = link.path(is_urgent) else {
             link.counters.sent_failures.inc();
             return None;
         };

@@ -16,6 +16,7 @@
 //! | 5 | empty; cancels a call |
 //! | 6 | a ping: empty, or the ID of the sender's data directory, u64, if that is its home |
 //! | 7 | empty; answers the ping with this token |
+//! | 8 | the next part of a call's response, whose last part is of kind 3; see [`TAKES_PARTS`] |
 
 use std::collections::VecDeque;
 use std::io;
@@ -36,6 +37,10 @@ const COPIED_BYTES_MAX: usize = 32 << 10;
 
 const TOKEN_MAX: u64 = (1 << 56) - 1;
 
+/// Set in the token of a call whose sender takes the response in parts. A member that knows no
+/// parts neither sets nor reads it.
+pub const TAKES_PARTS: u64 = 1 << 55;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Engine = 1,
@@ -45,10 +50,11 @@ pub enum Kind {
     Cancel = 5,
     Ping = 6,
     Pong = 7,
+    Part = 8,
 }
 
 impl Kind {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Engine,
         Self::Call,
         Self::Answer,
@@ -56,6 +62,7 @@ impl Kind {
         Self::Cancel,
         Self::Ping,
         Self::Pong,
+        Self::Part,
     ];
 }
 

@@ -276,7 +276,7 @@ impl Link {
                 let new = || (local.calls)(member, connection.outbox.clone());
                 calls.get_or_insert_with(new)(frame, counts);
             }
-            Kind::Answer | Kind::Refusal => {
+            Kind::Part | Kind::Answer | Kind::Refusal => {
                 connection.answered(frame);
                 if self.is_over.get() {
                     self.changed.notify();

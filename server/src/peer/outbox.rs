@@ -12,7 +12,7 @@ use futures::future::{Either, select};
 use runtime::tcp::READ_BYTES;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 
-use super::frame::{self, Frame};
+use super::frame::{self, Frame, Kind};
 use super::stream::Stream;
 use crate::grpc::limits::NODE_CALLS;
 use crate::metrics::peer::LinkCounters;
@@ -25,6 +25,9 @@ const QUEUED_BYTES_MAX: usize = 64 << 20;
 /// half as many.
 const QUEUED_ANSWERS_MAX: usize = 2 * NODE_CALLS;
 
+/// A longer response is sent in parts of this size, and all else passes between them.
+const PART_BYTES: usize = 128 << 10;
+
 /// A connection's send queue.
 pub struct Outbox {
     pub counters: Arc<LinkCounters>,
@@ -34,6 +37,9 @@ pub struct Outbox {
     pub is_heard: Cell<bool>,
     frames: RefCell<VecDeque<VecDeque<Bytes>>>,
     bytes: Cell<usize>,
+    /// The rest of the long responses, by token and in turn, and their size.
+    long: RefCell<VecDeque<(u64, VecDeque<Bytes>)>>,
+    long_bytes: Cell<usize>,
     /// More than [`QUEUED_ANSWERS_MAX`] responses were queued, which ends the connection.
     is_overrun: Cell<bool>,
     wanted: Notify,
@@ -47,14 +53,21 @@ impl Outbox {
             is_heard: Cell::new(false),
             frames: RefCell::default(),
             bytes: Cell::new(0),
+            long: RefCell::default(),
+            long_bytes: Cell::new(0),
             is_overrun: Cell::new(false),
             wanted: Notify::default(),
         }
     }
 
-    /// Bytes queued for sending.
+    /// Bytes that a frame queued now would wait for.
     pub fn bytes(&self) -> usize {
         self.bytes.get()
+    }
+
+    /// All bytes that are still to be sent.
+    pub fn unsent(&self) -> usize {
+        self.bytes.get() + self.long_bytes.get()
     }
 
     /// Queues a frame. Returns false if the queue is full.
@@ -78,6 +91,37 @@ impl Outbox {
         }
     }
 
+    /// Queues the response to a call, to be sent in parts if it is long.
+    pub fn reply(&self, token: u64, message: Vec<Bytes>) {
+        let bytes = message.iter().map(Bytes::len).sum::<usize>();
+        if bytes <= PART_BYTES || token & frame::TAKES_PARTS == 0 {
+            return self.answer(frame::encode(Kind::Answer, token, message));
+        }
+        self.long.borrow_mut().push_back((token, message.into()));
+        self.long_bytes.set(self.long_bytes.get() + bytes);
+        self.wanted.notify();
+    }
+
+    /// Queues the next part of the long response whose turn it is.
+    fn queue_part(&self) {
+        let Some((token, mut rest)) = self.long.borrow_mut().pop_front() else {
+            return;
+        };
+        let (mut part, mut bytes) = (Vec::new(), 0);
+        while let Some(piece) = rest.front_mut().filter(|_| bytes < PART_BYTES) {
+            let len = piece.len().min(PART_BYTES - bytes);
+            part.push(piece.split_to(len));
+            bytes += len;
+            rest.pop_front_if(|piece| piece.is_empty());
+        }
+        self.long_bytes.set(self.long_bytes.get() - bytes);
+        if rest.is_empty() {
+            return self.answer(frame::encode(Kind::Answer, token, part));
+        }
+        self.answer(frame::encode(Kind::Part, token, part));
+        self.long.borrow_mut().push_back((token, rest));
+    }
+
     fn add(&self, frame: VecDeque<Bytes>, all: usize) {
         self.bytes.set(all);
         self.frames.borrow_mut().push_back(frame);
@@ -89,6 +133,8 @@ impl Outbox {
         let frames = self.frames.take().len();
         self.counters.sent_failures.add(frames as u64);
         self.bytes.set(0);
+        self.long.take();
+        self.long_bytes.set(0);
     }
 
     fn next(&self) -> Option<VecDeque<Bytes>> {
@@ -113,7 +159,9 @@ pub async fn run(
 
 async fn write(mut io: WriteHalf<Stream>, outbox: &Outbox) -> io::Error {
     loop {
-        while let Some(frame) = outbox.next() {
+        outbox.queue_part();
+        let frames = outbox.frames.borrow().len();
+        for frame in std::iter::from_fn(|| outbox.next()).take(frames) {
             let bytes = frame.iter().map(Bytes::len).sum::<usize>();
             for piece in frame {
                 if let Err(error) = io.write_all(&piece).await {
@@ -122,6 +170,9 @@ async fn write(mut io: WriteHalf<Stream>, outbox: &Outbox) -> io::Error {
             }
             outbox.bytes.set(outbox.bytes.get().saturating_sub(bytes));
             outbox.counters.sent_bytes.add(bytes as u64);
+        }
+        if frames > 0 {
+            continue;
         }
         if let Err(error) = io.flush().await {
             return error;

@@ -8,8 +8,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use testkit::client::{pb, run};
-use testkit::limit::WAIT_TIMEOUT;
+use testkit::client::{pair, pb, put_op, range_op, run, txn};
+use testkit::limit::{Deadline, WAIT_TIMEOUT};
 use testkit::page::samples;
 use testkit::process::{Process, free_port};
 use testkit::target::{Kind, Launch, Target};
@@ -180,4 +180,45 @@ fn slow_value_does_not_block_heartbeats() {
         }
     });
     assert_eq!(lost(), lost_before);
+}
+
+/// The link needs most of a minute for the large response.
+#[test]
+#[ignore = "tests/run system"]
+fn forwarded_calls_and_entries_pass_a_large_forwarded_response() {
+    let (targets, relays) = relayed(&["--election-timeout", "5000"], |_, _| {});
+    run(async {
+        let follower = &targets[(Target::leader(&targets).await + 1) % 3];
+        let client = testkit::client::Client::connect(follower.addr())
+            .await
+            .unwrap();
+        client.put_pair("large", vec![b'v'; 1 << 20]).await.unwrap();
+        let grant = pb::LeaseGrantRequest { ttl: 600, id: 7 };
+        client.lease_grant(&grant).await.unwrap();
+        let read = range_op(pb::RangeRequest {
+            key: "large".into(),
+            ..Default::default()
+        });
+        let large = txn([vec![read; 100], vec![put_op(pair("k", "1"))]].concat());
+        relays.iter().for_each(|relay| relay.slow_to(2 << 20));
+        let received = || samples(follower.addr())["etcd_network_peer_received_bytes_total"];
+        let (before, deadline) = (received(), Deadline::start());
+        let small = async {
+            while received() < before + 1e6 {
+                deadline.check();
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+            let (mut renewals, mut renewed) = client.keep_alive().await.unwrap();
+            renewals.send(&pb::LeaseKeepAliveRequest { id: 7 }).unwrap();
+            assert_eq!(renewed.next().await.unwrap().unwrap().ttl, 600);
+            client.put_pair("k", "2").await.unwrap();
+            assert_eq!(client.get("k", "").await.unwrap().kvs[0].value, "2");
+            let first = received() - before;
+            relays.iter().for_each(|relay| relay.slow_to(usize::MAX));
+            first
+        };
+        let (large, first) = tokio::join!(client.txn(&large), small);
+        assert!(first < 1e8, "{first} bytes came first");
+        assert_eq!(large.unwrap().responses.len(), 101);
+    });
 }
