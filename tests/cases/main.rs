@@ -53,6 +53,7 @@ mod sim;
 mod slow_client;
 mod snapshot;
 mod space;
+mod starvation;
 mod strangers;
 mod tcp_gateway;
 mod tls;

@@ -13,10 +13,12 @@ use crate::error::Error;
 use crate::format::kv_wire::KvFields;
 use crate::keys::KeyRange;
 
+mod extent;
 mod merge;
 mod select;
 mod sort;
 
+pub use extent::Extent;
 pub use merge::merge;
 pub use select::Selector;
 pub use sort::{Joining, Order, Ordered, Sort, SortTarget};

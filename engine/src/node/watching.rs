@@ -235,10 +235,18 @@ impl Watching {
     }
 
     /// Waits for output and drains up to `max` responses, totaling at most about
-    /// [`WATCH_DRAIN_BYTES`].
-    pub async fn next(&self, stream: StreamId, max: usize) -> Vec<Response> {
+    /// [`WATCH_DRAIN_BYTES`]. `each_max` is as in [`Hub::drain`].
+    pub async fn next(
+        &self,
+        stream: StreamId,
+        max: usize,
+        each_max: impl Fn() -> usize,
+    ) -> Vec<Response> {
         poll_fn(|cx| {
-            let responses = self.hub.borrow_mut().drain(stream, max, WATCH_DRAIN_BYTES);
+            let responses = self
+                .hub
+                .borrow_mut()
+                .drain(stream, max, WATCH_DRAIN_BYTES, each_max());
             if responses.is_empty() {
                 let mut streams = self.streams.borrow_mut();
                 if let Some(waker) = streams.get_mut(&stream) {

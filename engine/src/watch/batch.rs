@@ -86,11 +86,31 @@ impl EventBatch {
     /// Splits the events into fragments below `limit` encoded bytes, like etcd's `sendFragments`.
     /// An event is never split, so a larger one becomes a fragment of its own.
     pub(super) fn pieces(&self, limit: usize, prev_kv: bool) -> Vec<Self> {
+        self.split(limit, prev_kv, |_, _| true)
+    }
+
+    /// Like [`EventBatch::pieces`], but splits no revision.
+    pub(super) fn runs(&self, limit: usize, prev_kv: bool) -> Vec<Self> {
+        self.split(limit, prev_kv, |a, b| a.revision.main != b.revision.main)
+    }
+
+    /// Whether the events are those of more than one revision.
+    pub(super) fn has_revisions(&self) -> bool {
+        let main = |event: &Event| event.revision.main;
+        self.events.first().map(main) != self.events.last().map(main)
+    }
+
+    fn split(
+        &self,
+        limit: usize,
+        prev_kv: bool,
+        may_part: fn(&Event, &Event) -> bool,
+    ) -> Vec<Self> {
         let mut pieces = Vec::new();
         let (mut begin, mut bytes) = (0, 0);
         for (at, event) in self.events.iter().enumerate() {
             let size = event_wire_bytes(event, prev_kv);
-            if at > begin && bytes + size >= limit {
+            if at > begin && bytes + size >= limit && may_part(&self.events[at - 1], event) {
                 pieces.push(Self::new(self.events[begin..at].to_vec()));
                 (begin, bytes) = (at, 0);
             }

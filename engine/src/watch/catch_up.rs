@@ -27,8 +27,8 @@ pub enum CatchUp {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct JobId(u64);
 
-/// A request to read, in order, all changes in `range` with a main revision in `from..=through`,
-/// except those that `filters` excludes. The read may stop early after any complete revision.
+/// A request to read, in order, all changes in `range` with a main revision in `from..=through`.
+/// The read may stop early after any complete revision.
 #[derive(Clone, Debug)]
 pub struct Job {
     /// Pass it back to the hub with the result.
@@ -38,7 +38,7 @@ pub struct Job {
     pub from: i64,
     /// The last revision, inclusive.
     pub through: i64,
-    /// Kinds of events to leave out.
+    /// Kinds of events that no watcher wants. As in etcd, their revisions count all the same.
     pub filters: Filters,
     /// Whether [`Event::prev`] must be filled in. Any left unknown is treated as absent.
     pub prev_kv: bool,
@@ -334,13 +334,15 @@ impl Gathered {
             |event: &&Event| range.contains(&event.kv.key) && watcher.filters.admits(event.delete);
         let events = batch.events();
         let count = events.iter().filter(wanted).count();
+        // As in etcd, a revision counts even if the filters leave nothing of it.
+        let is_watched = count > 0 || events.iter().any(|event| range.contains(&event.kv.key));
+        self.revisions += usize::from(is_watched);
         if count == 0 {
             return true;
         }
         if watcher.prev_kv && events.iter().filter(wanted).any(batch::lacks_prev) {
             return false;
         }
-        self.revisions += 1;
         if count == events.len() && self.is_empty() {
             self.bytes += batch.wire_bytes(watcher.prev_kv);
             self.whole = Some(batch.clone());

@@ -260,14 +260,28 @@ impl Hub {
         Some(response)
     }
 
-    /// Takes up to `max` responses from a stream, stopping once they reach `bytes_max`.
-    pub fn drain(&mut self, stream: StreamId, max: usize, bytes_max: usize) -> Vec<Response> {
+    /// Takes up to `max` responses from a stream, stopping once they reach `bytes_max`. One that
+    /// exceeds `each_max` is split between its revisions.
+    pub fn drain(
+        &mut self,
+        stream: StreamId,
+        max: usize,
+        bytes_max: usize,
+        each_max: usize,
+    ) -> Vec<Response> {
         let mut taken = Vec::new();
         let mut bytes = 0;
         while taken.len() < max
             && bytes < bytes_max
-            && let Some(response) = self.pop(stream)
+            && let Some(slot) = self.stream_slot(stream)
         {
+            let queue = &mut self.streams[slot as usize];
+            self.queued -= queue.queued_bytes();
+            queue.split_next(each_max);
+            self.queued += queue.queued_bytes();
+            let Some(response) = self.pop(stream) else {
+                break;
+            };
             bytes += response.wire_bytes();
             taken.push(response);
         }

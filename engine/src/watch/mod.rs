@@ -21,6 +21,7 @@ mod budget;
 mod catch_up;
 mod deliver;
 mod hub;
+mod merge;
 mod progress;
 mod queue;
 mod ranges;
@@ -33,6 +34,7 @@ use crate::limits;
 pub use batch::EventBatch;
 pub use catch_up::{CatchUp, Job, JobId};
 pub use hub::{Counts, Hub};
+pub use merge::Merge;
 pub use response::{CreateRequest, Filters, Kind, Response};
 pub use stream::StreamId;
 

@@ -2,9 +2,10 @@
 //! by the hub.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use crate::watch::budget::RETIRED_BYTES;
-use crate::watch::response::Response;
+use crate::watch::response::{Kind, Response};
 
 /// A watch stream of one core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -117,6 +118,36 @@ impl Stream {
         self.queued_bytes += response.wire_bytes();
         self.queue.push_back(response);
         first
+    }
+
+    /// Splits the next response between revisions, into responses of about `bytes_max`.
+    pub(super) fn split_next(&mut self, bytes_max: usize) {
+        let is_long = |next: &mut Response| {
+            next.wire_bytes() > bytes_max
+                && matches!(&next.kind, Kind::Events { batch, .. } if batch.has_revisions())
+        };
+        let Some(whole) = self.queue.pop_front_if(is_long) else {
+            return;
+        };
+        self.queued_bytes -= whole.wire_bytes();
+        if let Kind::Events {
+            batch,
+            prev_kv,
+            fragment,
+        } = whole.kind
+        {
+            for run in batch.runs(bytes_max, prev_kv).into_iter().rev() {
+                let batch = Arc::new(run);
+                let kind = Kind::Events {
+                    batch,
+                    prev_kv,
+                    fragment,
+                };
+                let part = Response { kind, ..whole };
+                self.queued_bytes += part.wire_bytes();
+                self.queue.push_front(part);
+            }
+        }
     }
 
     pub(super) fn pop(&mut self) -> Option<Response> {

@@ -28,14 +28,16 @@ pub(super) fn of(method: Method, message: &[u8]) -> Cost {
         Method::KvTxn => txn(message, 0, &mut 0),
         Method::LeaseTimeToLive if fields(message).any(|f| f.is(TTL_KEYS)) => Cost::Large,
         Method::LeaseLeases => Cost::Large,
+        Method::ElectionLeader => Cost::Value,
         _ => Cost::Small,
     }
 }
 
-/// Whether the call is a range, or a transaction of nothing but compares and ranges.
+/// Whether a call that may have a large response changes nothing.
 pub(super) fn is_read_only(method: Method, message: &[u8]) -> bool {
     match method {
-        Method::KvRange => true,
+        Method::KvRange | Method::ElectionLeader => true,
+        Method::LeaseTimeToLive | Method::LeaseLeases => true,
         Method::KvTxn => fields(message)
             .filter(|field| field.number != TXN_COMPARE)
             .all(|op| fields(op.bytes).all(|field| field.number == OP_RANGE)),

@@ -78,10 +78,13 @@ impl Api {
     ) -> Result<(), Status> {
         let request = convert::range(decode(inbound.only().await?)?)?;
         let store = self.store(meta).await?;
-        // Hold the large-response permit from reading a part until it is sent.
+        // Hold the reservation from reading a part until it is sent.
         let leave = Cell::new(None);
         let fetch = async |request: RangeRequest| {
-            leave.set(Some(outbound.large().await));
+            leave.set(None);
+            let measure = async || self.core.reads.measure(vec![request.clone()]).await;
+            let room = outbound.reserve(measure).await;
+            leave.set(Some(room.map_err(|_| Error::TooManyRequests)?));
             store.range(&request).await
         };
         let send = async |part: RangeReply, last: bool| {

@@ -19,6 +19,7 @@ mod leader_watch;
 mod lease;
 mod lock;
 mod maintenance;
+mod measure;
 mod migration;
 mod queue;
 mod queue_watch;
@@ -223,6 +224,10 @@ impl Service for Api {
 
     fn cost(&self, method: Method, message: &[u8]) -> Cost {
         cost::of(method, message)
+    }
+
+    async fn measure(&self, method: Method, message: Bytes, meta: &Metadata) -> usize {
+        self.response_bytes(method, message, meta).await
     }
 
     fn is_read_only(&self, method: Method, message: &[u8]) -> bool {

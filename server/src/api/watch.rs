@@ -31,6 +31,7 @@ trait Feed {
 struct Permitted<'a> {
     api: &'a Api,
     meta: &'a Metadata,
+    outbound: &'a Outbound,
     stream: WatchStream<NodeEnv>,
 }
 
@@ -69,7 +70,8 @@ impl Feed for Permitted<'_> {
     }
 
     async fn next(&self) -> Vec<Response> {
-        self.stream.next().await
+        let bytes_max = || self.outbound.message_bytes_max();
+        self.stream.next_within(bytes_max).await
     }
 
     fn sent(&self, responses: &[Response], took: Duration) {
@@ -99,6 +101,7 @@ impl Api {
         let feed = Permitted {
             api: self,
             meta,
+            outbound: &outbound,
             stream: self.core.watches.open(outbound.connection()),
         };
         let send = |response: &Response| {

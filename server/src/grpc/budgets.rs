@@ -5,17 +5,15 @@
 //! Most responses are small and need no reservation. The size of a large one is unknown until it
 //! has been read, so it reserves an estimate based on recent ones. It then counts as unread until
 //! the client has received it. No large response starts while too much is unread, and if one is
-//! waiting, stalled clients lose their queued responses.
+//! waiting, stalled connections and streams lose their queued responses.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
-use runtime::seam::ns;
-
 use super::limits::{
-    FORMER_ESTIMATE_BYTES, GIVE_UP_AFTER, LARGE_ESTIMATE_BYTES, LARGE_FIRST_ESTIMATE_BYTES, Limits,
+    FORMER_ESTIMATE_BYTES, LARGE_ESTIMATE_BYTES, LARGE_FIRST_ESTIMATE_BYTES, Limits,
     PROGRESS_BYTES, VALUE_ESTIMATE_BYTES, VALUES_BYTES,
 };
 use super::meter::Meter;
@@ -27,14 +25,17 @@ const LOOK_EVERY_NS: u64 = 100_000_000;
 /// A connection of the core.
 pub(super) trait BudgetUser: std::fmt::Debug {
     fn usage(&self) -> &Usage;
-    fn meter(&self) -> &Meter;
+    /// Returns the wrapping total of the bytes that its socket has taken.
+    fn written(&self) -> usize;
+    /// Returns the queued bytes that the client has stopped reading.
+    fn stalled(&self, now_ns: u64) -> usize;
     /// Returns the bytes of buffered messages and the connection's rank by that measure.
     fn held(&self) -> (usize, &Rank);
     /// Returns the next call that is eligible to start a large response.
     fn next_to_begin(&self) -> Option<u32>;
     /// Grants that call its permit. Returns false if there is no such call.
     fn grant(&self) -> bool;
-    /// Makes the connection drop its unread responses in its next turn.
+    /// Makes the connection drop its stalled responses in its next turn.
     fn give_up(&self);
     fn touch(&self);
 }
@@ -164,6 +165,12 @@ impl Shared {
         unread > self.unread_max.saturating_mul(2)
     }
 
+    /// Whether a connection whose streams have `streamed` bytes queued may add a large message
+    /// that could as well be sent in parts.
+    pub(super) fn has_plenty(&self, streamed: usize) -> bool {
+        streamed <= self.unread_max / 8 && self.unread.get() <= self.unread_max / 2
+    }
+
     /// Counts an HTTP/1 response of `bytes` as unread until the guard is dropped.
     pub fn track_unread(self: &Rc<Self>, bytes: usize) -> UnreadGuard {
         self.unread.set(self.unread.get() + bytes);
@@ -247,7 +254,7 @@ impl Shared {
         let usage = link.usage();
         let before = usage.unread.replace(unread);
         self.unread.set(self.unread.get() - before + unread);
-        let taken = link.meter().taken();
+        let taken = link.written();
         let moved = taken.wrapping_sub(usage.taken.get());
         if before == 0 || unread == 0 || moved >= PROGRESS_BYTES {
             usage.taken.set(taken);
@@ -268,21 +275,18 @@ impl Shared {
             return;
         }
         self.looked.set(now_ns);
-        let mut idle = self.connections();
-        idle.retain(|link| {
-            let waits_ns = now_ns.saturating_sub(link.usage().since.get());
-            link.usage().unread.get() > 0 && waits_ns >= ns(GIVE_UP_AFTER)
-        });
-        idle.sort_by_key(|link| link.usage().since.get());
+        let mut links = self.connections();
+        links.retain(|link| link.usage().unread.get() > 0);
+        links.sort_by_key(|link| link.usage().since.get());
         // Free a quarter of the budget, so that this does not run again for every response.
         let mut over = unread - self.unread_max / 4 * 3;
-        for link in idle {
-            if over == 0 {
-                return;
+        for link in links {
+            let stalled = link.stalled(now_ns);
+            if over > 0 && stalled > 0 {
+                over = over.saturating_sub(stalled);
+                self.given_up.set(self.given_up.get() + 1);
+                link.give_up();
             }
-            over = over.saturating_sub(link.usage().unread.get());
-            self.given_up.set(self.given_up.get() + 1);
-            link.give_up();
         }
     }
 

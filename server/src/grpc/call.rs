@@ -12,7 +12,6 @@ use runtime::seam::Time;
 use super::answered::Answered;
 use super::context::{Context, Deadline};
 use super::http_proxy;
-use super::limits::STREAM_QUEUED_BYTES;
 use super::message::Reply;
 use super::metadata::{Metadata, is_grpc_refusal};
 use super::method::{Kind, Method};
@@ -133,7 +132,7 @@ async fn unary<S: Service, T: Time>(
     let (code, response_bytes) = match checked {
         Ok((reply, room)) => {
             let bytes = reply.len();
-            stream::answer(link, id, reply);
+            stream::answer(link, id, reply, room.meter(link, id, bytes));
             room.settle(link, bytes, || node.time.now_ns());
             node.counters.method(method).sent.inc();
             (Code::Ok, bytes)
@@ -172,33 +171,34 @@ async fn answer<S: Service, T: Time>(
     let message = Inbound::new(link.clone(), id).only().await?;
     *request = message.clone();
     // Start no work until the response has a reservation.
-    let mut wanted = ReservationRequest {
+    let wanted = ReservationRequest {
         link,
         id,
         cost: service.cost(method, &message),
         is_read: service.is_read_only(method, &message),
+        is_part: false,
         request: message.len(),
-        answer: 0,
     };
-    let mut room = wanted.find().await?;
-    if method.waits() {
+    let measure = async || service.measure(method, message.clone(), meta).await;
+    let mut room = wanted.find(measure).await?;
+    if method.waits() || method.hashes_password() {
         link.keep_request(id, message.len())?;
     }
     context.node.counters.method(method).received.inc();
     phases.restart(context.deadlines.now());
     let mut reply = service.unary(method, message, meta).await?;
-    while !room.admits(reply.len()) {
-        wanted.answer = reply.len();
+    while !wanted.admits(&room, reply.len()) {
+        let bytes = reply.len();
         drop(reply);
-        room.learn(wanted.answer);
+        room.learn(bytes);
         drop(room);
         let waiting = Wait::Client.begin();
-        room = wanted.find().await?;
+        room = Box::pin(wanted.find_again(bytes)).await?;
         drop(waiting);
         phases.restart(context.deadlines.now());
         reply = service.unary(method, request.clone(), meta).await?;
     }
-    if room.overflows(reply.len(), context.node.limits.queued_bytes_max) {
+    if wanted.overflows(&room, reply.len()) {
         room.learn(reply.len());
         let text =
             "grpc: request was executed, but its response was dropped: too many unread responses";
@@ -217,7 +217,11 @@ async fn streaming<S: Service, T: Time>(
 ) -> Code {
     let node = &context.node;
     context.link.turn.begun();
-    let outbound = Outbound::new(context.link.clone(), id, STREAM_QUEUED_BYTES);
+    let class = match method {
+        Method::KvRangeStream => &context.link.large,
+        _ => &context.link.streamed,
+    };
+    let outbound = Outbound::new(context.link.clone(), id, class);
     let inbound = Inbound::new(context.link.clone(), id);
     let received = inbound.received();
     let begun_ns = context.deadlines.now();

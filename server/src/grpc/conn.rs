@@ -20,7 +20,7 @@ use super::fairness::{Pace, TURN_WORK};
 use super::http_request::Pages;
 use super::limits::{Limits, STALLED_WRITE_TIMEOUT};
 use super::liveness::{Liveness, Pings};
-use super::receiving::{Head, Incoming, set_waker};
+use super::receiving::{Head, Incoming, Receiving, set_waker};
 use super::service::Service;
 use super::transport::Transport;
 use crate::net::drain::{Drain, Watch};
@@ -138,7 +138,7 @@ where
         link.h2.borrow_mut().begin_turn();
         link.coded.set(0);
         link.turn.begin(now);
-        self.give_up()?;
+        self.give_up(now)?;
         self.poll_drain(now, cx);
         let was_behind = link.turn.is_behind();
         let read = match was_behind {
@@ -150,6 +150,7 @@ where
         };
         // The client may have opened its window.
         link.offer();
+        link.unpark();
         link.turn.opened(self.opened.len());
         for (id, head) in self.opened.drain(..) {
             self.calls.push((self.begin)(id, head));
@@ -288,9 +289,9 @@ where
         counters.sent_bytes.add(link.sent_bytes.take());
     }
 
-    /// Carries out a pending eviction: drops this connection's buffered requests or unread
+    /// Carries out a pending eviction: drops this connection's buffered requests or stalled
     /// responses.
-    fn give_up(&mut self) -> Result<(), io::Error> {
+    fn give_up(&mut self, now: u64) -> Result<(), io::Error> {
         let link = &self.context.link;
         if link.shared.take_eviction_mark(&**link) {
             link.evict_requests();
@@ -299,12 +300,14 @@ where
             return Ok(());
         }
         let h2 = &mut *link.h2.borrow_mut();
-        if h2.queued() == 0 {
+        let is_stalled = link.usage.is_stalled(now);
+        if is_stalled && h2.queued() == 0 {
             // The client is not even reading the output buffer, so close the connection.
             return Err(io::ErrorKind::TimedOut.into());
         }
         let mut incoming = Incoming::sending(&link.held, &mut self.opened);
-        h2.reset_waiting(H2Code::ENHANCE_YOUR_CALM, &mut incoming);
+        let is_chosen = |call: &Receiving| is_stalled || call.is_stalled(now);
+        h2.reset_waiting(H2Code::ENHANCE_YOUR_CALM, &mut incoming, is_chosen);
         Ok(())
     }
 
@@ -315,6 +318,7 @@ where
         link.shared.note_unread(&**link, queued, now);
         link.shared.clear(now);
         link.offer();
+        link.unpark();
         self.life.stalled = match self.life.stalled {
             Some((since, then)) if full && queued >= then => Some((since, then)),
             _ if full => Some((now, queued)),
@@ -372,7 +376,8 @@ where
             }
             next = next.min(end);
         }
-        if self.context.link.usage.turn.get().is_some() {
+        let link = &self.context.link;
+        if link.usage.turn.get().is_some() || !link.throttled.is_empty() {
             next = next.min(now.saturating_add(ns(ROOM_EVERY)));
         }
         if let Some(deadline) = self.context.deadlines.next() {

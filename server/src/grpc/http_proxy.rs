@@ -12,7 +12,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, 
 
 use super::context::Context;
 use super::http_request::{Page, Pages};
-use super::limits::STREAM_QUEUED_BYTES;
 use super::metadata::Metadata;
 use super::status::{Code, Status};
 use super::stream::{Inbound, Outbound};
@@ -42,7 +41,7 @@ pub(super) async fn run<S, T: Time>(context: &Context<S, T>, pages: &Pages, id: 
         }
         Err(poll_fn(|cx| link.poll_failed(id, cx)).await)
     };
-    let outbound = Outbound::new(link.clone(), id, STREAM_QUEUED_BYTES);
+    let outbound = Outbound::new(link.clone(), id, &link.streamed);
     let told = tell(from, &outbound, page.wants_head);
     let answered = async {
         match select(pin!(told), select(pin!(served), pin!(asked))).await {

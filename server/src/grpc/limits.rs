@@ -35,6 +35,13 @@ pub const LARGE_BYTES: usize = 32 << 20;
 /// Unread responses and incomplete messages may each use the memory size divided by this.
 const MEMORY_PARTS: u64 = 8;
 
+/// A response up to this size is small. It waits for no larger one.
+pub const SMALL_BYTES_MAX: usize = 64 << 10;
+
+/// A response up to this size, such as one value, is medium. A connection may queue a few of them
+/// even while large responses use up the core's budget.
+pub const MEDIUM_BYTES_MAX: usize = 2 << 20;
+
 /// Minimum reservation for a large response, whose size is unknown until it has been read.
 pub const LARGE_ESTIMATE_BYTES: usize = 4 << 20;
 
@@ -87,8 +94,8 @@ pub struct Limits {
     pub core_calls_max: usize,
     /// Maximum concurrent calls, as advertised to the peer.
     pub streams_max: u32,
-    /// Queued response bytes above which the connection starts no calls and its streams block. One
-    /// response may overshoot it.
+    /// What a connection may queue whatever the core's budget: this much each of small responses,
+    /// medium responses and messages of streams. One response may overshoot it.
     pub queued_bytes_max: usize,
     /// Time allowed for the client's preface and SETTINGS to arrive.
     pub handshake_timeout: Duration,

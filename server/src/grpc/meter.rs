@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-/// A byte counter with a high-water mark above which writers wait. Counts propagate to the parent.
+/// A byte counter with a high-water mark above which writers wait. Its bytes also count in the
+/// parent, which does not hold its writers back.
 #[derive(Debug)]
 pub struct Meter {
     bytes: Cell<usize>,
-    taken: Cell<usize>,
     mark: usize,
     parent: Option<Rc<Meter>>,
     /// Keyed by stream, so that polling twice registers only one waker.
@@ -23,7 +23,6 @@ impl Meter {
     pub fn new(mark: usize, parent: Option<Rc<Meter>>) -> Rc<Self> {
         Rc::new(Self {
             bytes: Cell::new(0),
-            taken: Cell::new(0),
             mark,
             parent,
             waiting: RefCell::default(),
@@ -34,29 +33,24 @@ impl Meter {
         self.bytes.get()
     }
 
-    /// Returns the wrapping total of bytes ever sent or dropped.
-    pub(super) fn taken(&self) -> usize {
-        self.taken.get()
-    }
-
-    /// Whether this meter and its parents are at or below their marks.
     pub fn has_room(&self) -> bool {
-        self.bytes.get() <= self.mark && self.parent.as_ref().is_none_or(|p| p.has_room())
+        self.has_room_with(0)
     }
 
-    /// Ready when this meter and its parents are at or below their marks. `waiter` identifies the
-    /// caller. Each waiter that proceeds wakes the next, which avoids a thundering herd.
+    /// Whether there would be room with `more` bytes.
+    pub fn has_room_with(&self, more: usize) -> bool {
+        self.bytes.get() + more <= self.mark
+    }
+
+    pub fn is_parent_full(&self) -> bool {
+        self.parent.as_ref().is_some_and(|it| !it.has_room())
+    }
+
+    /// Ready when this meter is at or below its mark. `waiter` identifies the caller. Each waiter
+    /// that proceeds wakes the next, which avoids a thundering herd.
     pub fn poll_room(&self, waiter: u64, cx: &mut Context<'_>) -> Poll<()> {
-        if self.bytes.get() > self.mark {
+        if !self.has_room() {
             self.waiting.borrow_mut().insert(waiter, cx.waker().clone());
-            if let Some(parent) = &self.parent {
-                parent.wake_next();
-            }
-            return Poll::Pending;
-        }
-        if let Some(parent) = &self.parent
-            && parent.poll_room(waiter, cx).is_pending()
-        {
             return Poll::Pending;
         }
         // The waiter is still registered if something else woke it.
@@ -70,9 +64,6 @@ impl Meter {
         if !waited {
             // The waiter may have consumed a wake-up, so pass it on.
             self.wake_next();
-        }
-        if let Some(parent) = &self.parent {
-            parent.forget(waiter);
         }
     }
 
@@ -93,23 +84,44 @@ impl Meter {
         }
     }
 
-    /// Subtracts bytes that were sent or dropped.
+    /// Subtracts bytes that were sent, dropped or only reserved.
     pub(super) fn sub(&self, n: usize) {
-        self.taken.set(self.taken.get().wrapping_add(n));
-        self.release(n);
         if let Some(parent) = &self.parent {
             parent.sub(n);
         }
-    }
-
-    /// Subtracts reserved bytes, from this meter only and without counting them as sent.
-    pub(super) fn release(&self, n: usize) {
         let before = self.bytes.get();
         debug_assert!(before >= n);
         self.bytes.set(before - n);
         if before > self.mark {
             self.wake_next();
         }
+    }
+}
+
+/// Calls that wait for a condition which their connection checks in each turn.
+#[derive(Debug, Default)]
+pub(super) struct Parked(RefCell<BTreeMap<u32, Waker>>);
+
+impl Parked {
+    /// Ready if the condition `holds`.
+    pub fn poll(&self, id: u32, holds: bool, cx: &Context<'_>) -> Poll<()> {
+        if holds {
+            return Poll::Ready(());
+        }
+        self.0.borrow_mut().insert(id, cx.waker().clone());
+        Poll::Pending
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.borrow().is_empty()
+    }
+
+    pub fn forget(&self, id: u32) {
+        self.0.borrow_mut().remove(&id);
+    }
+
+    pub fn wake_all(&self) {
+        self.0.take().into_values().for_each(Waker::wake);
     }
 }
 

@@ -40,6 +40,5 @@ pub use limits::Limits;
 pub use message::Reply;
 pub use metadata::{Credentials, Metadata};
 pub use reservation::Cost;
-pub use reservation::Large;
 pub use service::Service;
 pub use stream::{Inbound, Outbound};

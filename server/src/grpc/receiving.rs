@@ -16,7 +16,7 @@ use super::metadata::{Metadata, Refusal};
 use super::meter::Meter;
 use super::method::Method;
 use super::status::{Code, Status};
-use super::usage::{OpenCall, Rank};
+use super::usage::{OpenCall, Rank, has_stalled};
 
 /// Minimum size charged for a queued message.
 pub(super) const MESSAGE_BYTES_MIN: usize = 64;
@@ -86,6 +86,8 @@ pub(super) struct Receiving {
     /// Woken when the call is over.
     pub watcher: Option<Waker>,
     pub meter: Option<Rc<Meter>>,
+    /// When its response was first found waiting for its window, if none of it was sent since.
+    pub blocked_since: Option<u64>,
 }
 
 impl Receiving {
@@ -106,6 +108,7 @@ impl Receiving {
             reader: None,
             watcher: None,
             meter: None,
+            blocked_since: None,
         }
     }
 
@@ -120,8 +123,15 @@ impl Receiving {
         self.held = held;
     }
 
-    /// Fails the call and frees its incomplete message.
+    pub fn is_stalled(&self, now_ns: u64) -> bool {
+        let since = self.blocked_since;
+        since.is_some_and(|since| has_stalled(since, now_ns))
+    }
+
+    /// Fails the call and frees its buffered messages.
     pub fn refuse(&mut self, all: &Held) {
+        self.messages.clear();
+        self.queued = 0;
         self.failed = Some(too_many());
         self.decoder = Decoder::new(0);
         self.account(all);
@@ -277,9 +287,14 @@ impl Handler for Incoming<'_> {
     }
 
     fn moved(&mut self, _: u32, call: &mut Receiving, bytes: usize) {
+        call.blocked_since = None;
         if let Some(meter) = &call.meter {
             meter.sub(bytes);
         }
+    }
+
+    fn window_opened(&mut self, call: &mut Receiving) {
+        wake(&mut call.watcher);
     }
 }
 

@@ -1,8 +1,17 @@
 //! Memory reservations for responses. A call reserves its estimated response size before it runs,
 //! because merely checking a limit would admit a whole burst before the first response is counted.
-//! A connection reads a bounded number of large responses from the store at once, and starts none
-//! while its client's flow-control window is closed or too much is unread. The per-core budgets are
-//! in `budgets`.
+//! The per-core budgets are in `budgets`.
+//!
+//! A response waits only for others of its class:
+//!
+//! | class | starts while |
+//! |---|---|
+//! | small | the connection has few small ones queued, which is so unless it reads nothing at all |
+//! | medium | the connection has few medium ones queued, or a large one could start |
+//! | large | it gets a permit: the core is within its budget, and the connection within half |
+//!
+//! The request tells only how large a response may be. If one of that size would have to wait, the
+//! service measures it, and the call waits with the class that it really has.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -10,7 +19,8 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use super::budgets::Estimate;
-use super::limits::LARGE_CALLS_MAX;
+use super::limits::{LARGE_CALLS_MAX, MEDIUM_BYTES_MAX, SMALL_BYTES_MAX};
+use super::meter::Meter;
 use super::receiving::{set_waker, too_many};
 use super::status::Status;
 use super::transport::Transport;
@@ -29,35 +39,46 @@ pub enum Cost {
 
 /// A reservation for one response, released on drop.
 #[derive(Debug)]
-pub(super) enum Reservation {
+pub enum Reservation {
     Small,
     Value(Value),
     Large(Large),
 }
 
 #[derive(Debug)]
-pub(super) struct Value {
+pub struct Value {
     link: Rc<Transport>,
     bytes: usize,
+    /// Whether the bytes are reserved among the medium responses.
+    is_medium: bool,
+    /// Whether the call asks for a value or a few, so that its size says something about the next.
+    is_typical: bool,
     /// Reads also count against the per-core budget. Writes do not: they may wait for the disk, and
     /// reads must not queue behind them.
     is_read: bool,
 }
 
 impl Value {
-    fn estimate(link: &Transport, is_read: bool) -> &Estimate {
-        match is_read {
-            true => &link.shared.value,
-            false => &link.shared.former,
+    fn estimate(&self) -> &Estimate {
+        match self.is_read {
+            true => &self.link.shared.value,
+            false => &self.link.shared.former,
+        }
+    }
+
+    fn meter(&self) -> &Meter {
+        match self.is_medium {
+            true => &self.link.medium,
+            false => &self.link.small,
         }
     }
 }
 
 impl Drop for Value {
     fn drop(&mut self) {
-        self.link.meter.release(self.bytes);
+        self.meter().sub(self.bytes);
         if self.is_read {
-            self.link.shared.values.release(self.bytes);
+            self.link.shared.values.sub(self.bytes);
         }
     }
 }
@@ -84,31 +105,41 @@ pub(super) struct ReservationRequest<'a> {
     pub cost: Cost,
     /// Whether the call is read-only.
     pub is_read: bool,
+    /// Whether the response is one of a stream, which counts with the large ones whatever its size.
+    pub is_part: bool,
     pub request: usize,
-    /// On a retry, the size of the response that did not fit. Otherwise 0.
-    pub answer: usize,
 }
 
 impl ReservationRequest<'_> {
-    /// Waits for a reservation on the connection and, for larger responses, in the core's budget.
-    /// Fails if the connection's buffered messages are evicted meanwhile.
-    pub async fn find(&self) -> Result<Reservation, Status> {
+    /// Waits for a reservation. Calls `measure` for the response's size if that decides whether it
+    /// has to wait. Fails if the connection's buffered messages are evicted meanwhile.
+    pub async fn find(&self, measure: impl AsyncFnOnce() -> usize) -> Result<Reservation, Status> {
         if self.has_room()
             && let Some(room) = self.take()
         {
             return Ok(room);
         }
+        self.queue(async {
+            poll_fn(|cx| self.poll_room(cx)).await;
+            match self.take() {
+                Some(room) => room,
+                None => Box::pin(async { self.wait(measure().await).await }).await,
+            }
+        })
+        .await
+    }
+
+    /// Like [`Self::find`], for a response that was discarded and had `bytes`.
+    pub async fn find_again(&self, bytes: usize) -> Result<Reservation, Status> {
+        self.queue(self.wait(bytes)).await
+    }
+
+    async fn queue(&self, room: impl Future<Output = Reservation>) -> Result<Reservation, Status> {
         let evictions = &self.link.held.evictions;
         let before = evictions.get();
         let _kept = RequestCharge::new(self.link, self.request);
         let _place = QueueTicket(self.link, self.id);
-        let mut room = pin!(async {
-            poll_fn(|cx| self.poll_room(cx)).await;
-            match self.take() {
-                Some(room) => room,
-                None => Reservation::Large(self.link.large(self.id).await),
-            }
-        });
+        let mut room = pin!(room);
         // Eviction wakes the call, so no waker is registered here.
         poll_fn(|cx| match evictions.get() == before {
             true => room.as_mut().poll(cx).map(Ok),
@@ -117,46 +148,105 @@ impl ReservationRequest<'_> {
         .await
     }
 
+    /// Waits for a reservation in the class of a response of `bytes`.
+    async fn wait(&self, bytes: usize) -> Reservation {
+        let (link, id) = (self.link, self.id);
+        poll_fn(|cx| link.windowless.poll(id, self.has_window(), cx)).await;
+        if link.is_small(id, bytes) || self.is_part && bytes <= SMALL_BYTES_MAX {
+            poll_fn(|cx| self.poll_room(cx)).await;
+            return self.value(bytes, false);
+        }
+        let may_be_medium = bytes <= MEDIUM_BYTES_MAX && !self.is_part;
+        let mut permit = pin!(link.large(id));
+        poll_fn(|cx| {
+            if may_be_medium && self.poll_meter(&link.medium, cx).is_ready() {
+                return Poll::Ready(self.value(bytes, true));
+            }
+            permit.as_mut().poll(cx).map(Reservation::Large)
+        })
+        .await
+    }
+
+    /// Nothing is read for a client that takes none of it. A stream has its own limit.
+    fn has_window(&self) -> bool {
+        self.is_part || self.link.h2.borrow().window(self.id) > 0
+    }
+
     fn counts_for_all(&self) -> bool {
-        self.cost == Cost::Value && self.is_read
+        self.cost != Cost::Small && self.is_read
     }
 
     fn has_room(&self) -> bool {
         let values = &self.link.shared.values;
-        self.link.meter.has_room() && (!self.counts_for_all() || values.has_room())
+        self.link.small.has_room() && (!self.counts_for_all() || values.has_room())
     }
 
     fn poll_room(&self, cx: &mut Context<'_>) -> Poll<()> {
-        let values = &self.link.shared.values;
-        if self.link.meter.poll_room(self.id.into(), cx).is_pending() {
+        self.poll_meter(&self.link.small, cx)
+    }
+
+    fn poll_meter(&self, meter: &Meter, cx: &mut Context<'_>) -> Poll<()> {
+        let (values, name) = (&self.link.shared.values, name(self.link, self.id));
+        if meter.poll_room(self.id.into(), cx).is_pending() {
             values.wake_next();
             return Poll::Pending;
         }
-        if self.counts_for_all() {
-            return values.poll_room(name(self.link, self.id), cx);
+        match self.counts_for_all() {
+            true => values.poll_room(name, cx),
+            false => Poll::Ready(()),
         }
-        Poll::Ready(())
     }
 
-    /// Reserves without waiting. Returns `None` if a large response has to wait.
+    /// Reserves without waiting, if there is room for the largest response that the call may have.
     fn take(&self) -> Option<Reservation> {
         match self.cost {
             Cost::Small => Some(Reservation::Small),
-            Cost::Large => self.link.try_large(self.id).map(Reservation::Large),
-            Cost::Value => {
-                let (link, is_read) = (self.link.clone(), self.is_read);
-                let bytes = Value::estimate(&link, is_read).get().max(self.answer);
-                link.meter.add(bytes);
-                if is_read {
-                    link.shared.values.add(bytes);
-                }
-                Some(Reservation::Value(Value {
-                    link,
-                    bytes,
-                    is_read,
-                }))
-            }
+            Cost::Value => self.link.medium.has_room().then(|| self.value(0, false)),
+            Cost::Large if self.has_window() => self.link.try_large().map(Reservation::Large),
+            Cost::Large => None,
         }
+    }
+
+    fn value(&self, bytes: usize, is_medium: bool) -> Reservation {
+        let mut value = Value {
+            link: self.link.clone(),
+            bytes,
+            is_medium,
+            is_typical: self.cost == Cost::Value,
+            is_read: self.is_read,
+        };
+        value.bytes = value.estimate().get().max(bytes);
+        value.meter().add(value.bytes);
+        if value.is_read {
+            self.link.shared.values.add(value.bytes);
+        }
+        Reservation::Value(value)
+    }
+
+    /// Whether a response of `bytes` may be kept. A read for whose class there is no room is
+    /// discarded, since it can be repeated.
+    pub fn admits(&self, room: &Reservation, bytes: usize) -> bool {
+        let link = self.link;
+        match room {
+            Reservation::Value(value) if value.is_read => {
+                link.is_small(self.id, bytes)
+                    || value.is_medium && bytes <= value.bytes
+                    || bytes <= MEDIUM_BYTES_MAX && link.medium.has_room()
+                    || self.has_window() && link.may_begin_now()
+            }
+            _ => true,
+        }
+    }
+
+    /// Whether a write's response of `bytes` must be dropped. A write cannot be repeated, so this
+    /// is the last resort: the response exceeds its reservation, there is no room for its class,
+    /// and the core is far over its budget.
+    pub fn overflows(&self, room: &Reservation, bytes: usize) -> bool {
+        let link = self.link;
+        matches!(room, Reservation::Value(value) if !value.is_read && bytes > value.bytes)
+            && !link.is_small(self.id, bytes)
+            && !link.medium.has_room()
+            && link.is_throttling()
     }
 }
 
@@ -172,55 +262,42 @@ struct QueueTicket<'a>(&'a Transport, u32);
 impl Drop for QueueTicket<'_> {
     fn drop(&mut self) {
         let Self(link, id) = self;
-        link.meter.forget((*id).into());
+        link.small.forget((*id).into());
+        link.medium.forget((*id).into());
+        link.windowless.forget(*id);
         link.shared.values.forget(name(link, *id));
     }
 }
 
 impl Reservation {
-    /// Whether a response of `bytes` may be kept. A read that exceeded its reservation on a full
-    /// connection is discarded, since it can be repeated.
-    pub fn admits(&self, bytes: usize) -> bool {
+    /// Returns the meter in which a unary call's response of `bytes` counts while it is queued.
+    pub(super) fn meter<'a>(&self, link: &'a Transport, id: u32, bytes: usize) -> &'a Rc<Meter> {
         match self {
-            Self::Value(value) if value.is_read => {
-                bytes <= value.bytes || value.link.meter.has_room()
-            }
-            _ => true,
+            Self::Small => &link.small,
+            _ if link.is_small(id, bytes) => &link.small,
+            Self::Large(_) => &link.large,
+            // Such a read was kept because a large one could have started.
+            Self::Value(value) if value.is_read && bytes > MEDIUM_BYTES_MAX => &link.large,
+            Self::Value(_) => &link.medium,
         }
     }
 
-    /// Whether a write's response of `bytes` must be dropped. A write cannot be repeated, so this
-    /// is the last resort: the response exceeds its reservation, its connection has more than
-    /// `queued_max` unread, and the core is far over its budget.
-    pub fn overflows(&self, bytes: usize, queued_max: usize) -> bool {
+    pub(super) fn learn(&self, bytes: usize) {
         match self {
-            Self::Value(value) if !value.is_read && bytes > value.bytes => {
-                let (link, unread) = (&value.link, value.link.unread());
-                unread > queued_max && link.shared.is_far_over_with(&link.usage, unread)
-            }
-            _ => false,
-        }
-    }
-
-    pub fn learn(&self, bytes: usize) {
-        match self {
-            Self::Small => {}
-            Self::Value(value) => Value::estimate(&value.link, value.is_read).learn(bytes),
+            Self::Value(value) if value.is_typical => value.estimate().learn(bytes),
+            Self::Small | Self::Value(_) => {}
             Self::Large(large) => large.learn(bytes),
         }
     }
 
     /// Releases the reservation once the actual response of `bytes` is queued and counted.
-    pub fn settle(self, link: &Transport, bytes: usize, now_ns: impl Fn() -> u64) {
+    pub(super) fn settle(self, link: &Transport, bytes: usize, now_ns: impl Fn() -> u64) {
         self.learn(bytes);
         if let Self::Large(_) = self {
             link.shared.note_unread(link, link.unread(), now_ns());
         }
     }
 }
-
-/// Maximum number of waiting calls to scan for one with an open flow-control window.
-const LOOK_MAX: usize = 16;
 
 /// A permit to read a large response from the store, released on drop.
 #[derive(Debug)]
@@ -280,18 +357,21 @@ impl Drop for Waiting {
 }
 
 impl Transport {
-    /// Returns a large-response permit for a stream if one is available without waiting.
-    pub fn try_large(self: &Rc<Self>, id: u32) -> Option<Large> {
-        let shared = &self.shared;
-        let is_first = !self.usage.waits() && !shared.has_queue();
-        (is_first && self.may_begin(id) && shared.has_large_budget()).then(|| Large {
+    /// Whether a large response could start without waiting.
+    fn may_begin_now(&self) -> bool {
+        let is_first = !self.usage.waits() && !self.shared.has_queue();
+        is_first && self.may_begin() && self.shared.has_large_budget()
+    }
+
+    fn try_large(self: &Rc<Self>) -> Option<Large> {
+        self.may_begin_now().then(|| Large {
             bytes: Large::begin(self),
             link: self.clone(),
         })
     }
 
-    pub async fn large(self: &Rc<Self>, id: u32) -> Large {
-        if let Some(large) = self.try_large(id) {
+    async fn large(self: &Rc<Self>, id: u32) -> Large {
+        if let Some(large) = self.try_large() {
             return large;
         }
         let waiter = Rc::new(Waiter::default());
@@ -335,14 +415,14 @@ impl Transport {
 
     /// Returns the first waiting call that is blocked only by the core's budget.
     pub fn next_to_begin(&self) -> Option<u32> {
-        let waiting = self.usage.waiting.borrow();
-        let first = waiting.keys().take(LOOK_MAX).copied();
-        first.into_iter().find(|id| self.may_begin(*id))
+        let first = self.usage.waiting.borrow().keys().next().copied();
+        first.filter(|_| self.may_begin())
     }
 
-    fn may_begin(&self, id: u32) -> bool {
+    fn may_begin(&self) -> bool {
         let has_slot = self.usage.begun.get() < LARGE_CALLS_MAX;
-        has_slot && self.meter.has_room() && self.h2.borrow().has_window(id)
+        let has_room = self.large.has_room_with(self.medium.bytes());
+        has_slot && has_room && self.h2.borrow().has_window()
     }
 }
 

@@ -26,6 +26,18 @@ pub trait Service: 'static {
         Cost::Small
     }
 
+    /// Estimates the response size of a unary call in bytes, from the data. Asked only if a
+    /// response of its [`Service::cost`] would have to wait.
+    fn measure(
+        &self,
+        method: Method,
+        message: Bytes,
+        meta: &Metadata,
+    ) -> impl Future<Output = usize> {
+        let _ = (method, message, meta);
+        std::future::ready(usize::MAX)
+    }
+
     /// Whether a unary call certainly changes nothing, so that it may be run again.
     fn is_read_only(&self, method: Method, message: &[u8]) -> bool {
         let _ = message;

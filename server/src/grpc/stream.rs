@@ -4,17 +4,22 @@
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 
+use super::limits::{SMALL_BYTES_MAX, STREAM_QUEUED_BYTES};
 use super::message::Reply;
 use super::meter::Meter;
-use super::reservation::Large;
+use super::reservation::{Cost, Reservation, ReservationRequest};
 use super::status::{Code, Status};
 use super::transport::Transport;
 
 pub use super::transport::Gone;
+
+/// A message up to this size, such as a lease's renewal, takes less memory than its call. It waits
+/// for nothing but its own stream.
+const TINY_BYTES_MAX: usize = 1 << 10;
 
 #[derive(Debug)]
 pub struct Inbound {
@@ -100,9 +105,10 @@ enum State {
 }
 
 impl Outbound {
-    pub(super) fn new(link: Rc<Transport>, id: u32, mark: usize) -> Self {
+    /// The call's queued messages count in the connection's meter `class`.
+    pub(super) fn new(link: Rc<Transport>, id: u32, class: &Rc<Meter>) -> Self {
         Self(Rc::new(Sending {
-            meter: Meter::new(mark, Some(link.meter.clone())),
+            meter: Meter::new(STREAM_QUEUED_BYTES, Some(class.clone())),
             link,
             id,
             state: Cell::new(State::Fresh),
@@ -113,7 +119,9 @@ impl Outbound {
 
     /// Waits until backpressure allows, then sends.
     pub async fn send(&self, reply: Reply) -> Result<(), Gone> {
-        self.room().await;
+        if reply.len() > TINY_BYTES_MAX || self.0.meter.bytes() > 0 {
+            self.room().await;
+        }
         self.send_now(reply)
     }
 
@@ -122,16 +130,43 @@ impl Outbound {
         poll_fn(|cx| self.poll_room(cx)).await;
     }
 
-    /// [`Outbound::room`] for hand-written futures.
+    /// [`Outbound::room`] for hand-written futures. A stream waits for others only if they have
+    /// filled their class on this connection and the core is far over its budget.
     pub fn poll_room(&self, cx: &mut Context<'_>) -> Poll<()> {
-        self.0.meter.poll_room(self.0.id.into(), cx)
+        let Sending {
+            link, id, meter, ..
+        } = &*self.0;
+        ready!(meter.poll_room((*id).into(), cx));
+        let is_throttled = meter.is_parent_full() && link.is_throttling();
+        link.throttled.poll(*id, !is_throttled, cx)
     }
 
-    /// Waits for send capacity and a permit to read a large message from the store. Hold the permit
-    /// until the message is sent.
-    pub async fn large(&self) -> Large {
+    /// Returns the size to which a message that can be split should be cut now, so that streams
+    /// which are not read hold little.
+    pub fn message_bytes_max(&self) -> usize {
+        let link = &self.0.link;
+        match link.shared.has_plenty(link.streamed.bytes()) {
+            true => usize::MAX,
+            false => SMALL_BYTES_MAX,
+        }
+    }
+
+    /// Waits for send capacity and for the memory to read a message from the store, whose size
+    /// `measure` estimates. Hold the reservation until the message is sent.
+    pub async fn reserve(
+        &self,
+        measure: impl AsyncFnOnce() -> usize,
+    ) -> Result<Reservation, Status> {
         self.room().await;
-        self.0.link.large(self.0.id).await
+        let wanted = ReservationRequest {
+            link: &self.0.link,
+            id: self.0.id,
+            cost: Cost::Large,
+            is_read: true,
+            is_part: true,
+            request: 0,
+        };
+        wanted.find(measure).await
     }
 
     /// Sends without backpressure. Callers that send many messages must wait for `room` in between,
@@ -209,13 +244,13 @@ impl Outbound {
 
 impl Drop for Sending {
     fn drop(&mut self) {
-        self.meter.forget(self.id.into());
+        self.link.throttled.forget(self.id);
     }
 }
 
-pub(super) fn answer(link: &Transport, id: u32, reply: Reply) {
+pub(super) fn answer(link: &Transport, id: u32, reply: Reply, meter: &Rc<Meter>) {
     // Each of these fails only when the client is gone.
-    if link.send_head(id).is_ok() && link.send(id, reply, &link.meter).is_ok() {
+    if link.send_head(id).is_ok() && link.send(id, reply, meter).is_ok() {
         link.end(id, Ok(()));
     }
 }

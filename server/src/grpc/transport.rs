@@ -11,10 +11,10 @@ use http2::{Code as H2Code, Connection, Pieces, Role};
 use super::budgets::{BudgetUser, Shared};
 use super::fairness::Turn;
 use super::http_request::is_hop_by_hop;
-use super::limits::Limits;
+use super::limits::{Limits, SMALL_BYTES_MAX};
 use super::message::{self, Decoder, Reply};
 use super::metadata::is_grpc_refusal;
-use super::meter::Meter;
+use super::meter::{Meter, Parked};
 use super::receiving::{Held, MESSAGE_BYTES_MIN, Receiving, set_waker, too_many, wake};
 use super::status::{Code, Status};
 use super::usage::{Rank, Usage};
@@ -34,7 +34,15 @@ const NO_GRPC: &[u8] = b"This port serves gRPC: a call is a POST whose content-t
 #[derive(Debug)]
 pub(super) struct Transport {
     pub h2: RefCell<Connection<Receiving>>,
-    pub meter: Rc<Meter>,
+    /// The queued responses by class, so that none waits for those of another; see `reservation`.
+    pub small: Rc<Meter>,
+    pub medium: Rc<Meter>,
+    pub large: Rc<Meter>,
+    pub streamed: Rc<Meter>,
+    /// Unary calls whose send window has not opened yet.
+    pub windowless: Parked,
+    /// Streams that wait because the core is far over its budget.
+    pub throttled: Parked,
     pub held: Held,
     /// The core's shared budgets, and this connection's usage of them.
     pub shared: Rc<Shared>,
@@ -64,8 +72,20 @@ impl BudgetUser for Transport {
         &self.usage
     }
 
-    fn meter(&self) -> &Meter {
-        &self.meter
+    fn written(&self) -> usize {
+        self.h2.borrow().written()
+    }
+
+    fn stalled(&self, now_ns: u64) -> usize {
+        if self.usage.is_stalled(now_ns) {
+            return self.usage.unread.get();
+        }
+        let h2 = &mut *self.h2.borrow_mut();
+        let stalled = h2.blocked().filter_map(|(call, bytes)| {
+            call.blocked_since.get_or_insert(now_ns);
+            call.is_stalled(now_ns).then_some(bytes)
+        });
+        stalled.sum()
     }
 
     fn held(&self) -> (usize, &Rank) {
@@ -99,7 +119,12 @@ impl Transport {
         let number = shared.number();
         let link = Rc::new(Self {
             h2: RefCell::new(Connection::new(Role::Server, limits.http2())),
-            meter: Meter::new(limits.queued_bytes_max, None),
+            small: Meter::new(limits.queued_bytes_max, None),
+            medium: Meter::new(limits.queued_bytes_max, None),
+            large: Meter::new(limits.core_unread_bytes_max / 2, None),
+            streamed: Meter::new(limits.queued_bytes_max, None),
+            windowless: Parked::default(),
+            throttled: Parked::default(),
             held: Held {
                 bytes: Cell::new(0),
                 evictions: Cell::new(0),
@@ -128,6 +153,28 @@ impl Transport {
         h2.queued() + h2.output().len()
     }
 
+    /// Whether a response of `bytes` is small. One that exceeds its stream's window is not, since
+    /// it may stay queued while the client reads others.
+    pub fn is_small(&self, id: u32, bytes: usize) -> bool {
+        bytes <= SMALL_BYTES_MAX && bytes <= self.h2.borrow().window(id)
+    }
+
+    /// Whether the streams that count in a full meter have to wait.
+    pub fn is_throttling(&self) -> bool {
+        self.shared.is_far_over_with(&self.usage, self.unread())
+    }
+
+    /// Wakes the parked calls that may go on.
+    pub fn unpark(&self) {
+        if !self.windowless.is_empty() && self.h2.borrow().has_initial_window() {
+            self.windowless.wake_all();
+        }
+        let has_room = || self.streamed.has_room() && self.large.has_room();
+        if !self.throttled.is_empty() && (has_room() || !self.is_throttling()) {
+            self.throttled.wake_all();
+        }
+    }
+
     /// Evicts buffered requests. Fails every call that has an incomplete or unconsumed message, is
     /// waiting for a reservation, or may hold a charged message indefinitely.
     pub fn evict_requests(&self) {
@@ -135,8 +182,6 @@ impl Transport {
         let h2 = &mut *self.h2.borrow_mut();
         for call in h2.streams() {
             if call.held > 0 {
-                call.messages.clear();
-                call.queued = 0;
                 call.refuse(&self.held);
             }
             call.wake();

@@ -6,6 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::task::Waker;
 
+use runtime::seam::ns;
+
+use super::limits::GIVE_UP_AFTER;
+
+/// Whether a client that has made no progress since `since_ns` counts as stalled.
+pub(super) fn has_stalled(since_ns: u64, now_ns: u64) -> bool {
+    now_ns.saturating_sub(since_ns) >= ns(GIVE_UP_AFTER)
+}
+
 /// Sort key in the large-response queue: the connection's eviction count, then its arrival order.
 pub(super) type Turn = (u32, u64);
 
@@ -14,7 +23,7 @@ pub(super) type Turn = (u32, u64);
 pub(super) struct Usage {
     pub number: u64,
     pub unread: Cell<usize>,
-    /// When the client last made read progress, and the meter's running total at that time.
+    /// When the client last made read progress, and the total written to it at that time.
     pub since: Cell<u64>,
     pub taken: Cell<usize>,
     pub losses: Cell<u32>,
@@ -34,6 +43,10 @@ impl Usage {
             number,
             ..Self::default()
         }
+    }
+
+    pub fn is_stalled(&self, now_ns: u64) -> bool {
+        has_stalled(self.since.get(), now_ns)
     }
 
     pub fn waits(&self) -> bool {

@@ -136,6 +136,14 @@ impl Method {
         matches!(self, Self::ElectionCampaign | Self::LockLock)
     }
 
+    /// Whether this call may queue for the threads that hash passwords.
+    pub fn hashes_password(self) -> bool {
+        matches!(
+            self,
+            Self::Authenticate | Self::UserAdd | Self::UserChangePassword
+        )
+    }
+
     /// Returns grpc-go's error message for an unknown method path.
     pub fn unknown(path: &str) -> String {
         let trimmed = path.strip_prefix('/').unwrap_or(path);

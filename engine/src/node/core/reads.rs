@@ -10,14 +10,14 @@ use crate::format::kv_wire::KvFields;
 use crate::ids::ShardId;
 use crate::keys::KeyRange;
 use crate::limits::{READ_TURN_BYTES, READ_TURN_KEYS};
-use crate::mvcc::read::{Ordered, Run, Sort, merge};
+use crate::mvcc::read::{Extent, Ordered, Run, Sort, merge};
 use crate::node::check;
 use crate::node::context::CoreContext;
 use crate::node::core::heavy::with_permit;
 use crate::node::core::read_index::ReadIndex;
 use crate::node::cost::{ReadCost, large_reads_of_txn};
 use crate::node::counts;
-use crate::node::message::{Permitted, RangeInShard, ShardRun, size};
+use crate::node::message::{MeasureReads, Permitted, RangeInShard, ShardRun, size};
 use crate::node::request::{
     Compare, CompareTarget, Op, OpReply, RangeReply, RangeRequest, ReadStrategy, TxnReply,
     TxnRequest,
@@ -70,6 +70,26 @@ impl<E: Env> Reads<E> {
         };
         // Boxed, so that the future of a call that only reads a key stays small.
         Box::pin(self.permitted(request.clone(), bytes, read)).await
+    }
+
+    /// Estimates the bytes that `reads` would return now. Reads no values, and does not confirm
+    /// the leader.
+    pub async fn measure(&self, reads: Vec<RangeRequest>) -> usize {
+        if reads.len() > READ_TURN_KEYS {
+            return usize::MAX;
+        }
+        let ask = MeasureReads {
+            reads: reads.into(),
+            current: self.context.order.settled(),
+        };
+        let Ok(shards) = self.shards.ask_all(|| ask.clone()).await else {
+            return usize::MAX;
+        };
+        let bytes = ask.reads.iter().enumerate().map(|(at, read)| {
+            let parts = shards.iter().map(|extents| extents[at]);
+            Extent::joined_bytes(parts, read.limit())
+        });
+        bytes.fold(0, usize::saturating_add)
     }
 
     /// Synchronous fast path for a small read from one local shard. Returns `None` if the read
@@ -192,8 +212,12 @@ impl<E: Env> Reads<E> {
             Ok(found) => found,
             Err(cost) => return Ok(Err(cost)),
         };
-        check_response_size(runs.iter().map(|run| run.bytes.len() as u64).sum())?;
-        Ok(Ok(reply(current, self.join(request, runs).await, count)))
+        // With a limit, each shard has read what the whole response may hold.
+        if request.limit() == 0 {
+            check_response_size(runs.iter().map(|run| run.bytes.len() as u64).sum())?;
+        }
+        let run = self.join(request, runs).await;
+        reply_of_one(current, ShardRun { run, count }).map(Ok)
     }
 
     /// Merges the shards' runs, applying the sort order and limit.
@@ -354,7 +378,7 @@ impl<E: Env> Reads<E> {
 }
 
 /// The read that evaluates `compare`.
-fn read_of(compare: &Compare) -> RangeRequest {
+pub fn read_of(compare: &Compare) -> RangeRequest {
     // `keys_only` also omits the lease, so lease compares need full pairs.
     let target = &compare.target;
     RangeRequest {
@@ -363,7 +387,7 @@ fn read_of(compare: &Compare) -> RangeRequest {
     }
 }
 
-/// The reply to a read in key order of one shard, which has applied the limit.
+/// The reply with a run that is in order and within the limit.
 fn reply_of_one(revision: i64, found: ShardRun) -> Result<RangeReply, Error> {
     check_response_size(found.run.bytes.len() as u64)?;
     Ok(reply(revision, found.run, found.count))

@@ -4,18 +4,21 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures::future::join_all;
+
 use crate::env::Env;
 use crate::error::Error;
 use crate::event::Event;
+use crate::ids::ShardId;
 use crate::keys::KeyRange;
 use crate::node::context::CoreContext;
 use crate::node::counts;
-use crate::node::message::{History, InterestBarrier};
+use crate::node::message::{History, InterestBarrier, PastEvents};
 use crate::node::route::shard_of;
 use crate::node::shards::Shards;
 use crate::node::shared::watchers::Interest;
 use crate::node::task::yield_now;
-use crate::watch::{CatchUp, CreateRequest, Hub, Job, Response, StreamId};
+use crate::watch::{CatchUp, CreateRequest, Hub, Job, Merge, Response, StreamId};
 
 /// Maximum interval between checks for due progress notifications.
 const PROGRESS_EVERY: Duration = Duration::from_millis(500);
@@ -123,33 +126,37 @@ impl<E: Env> Watches<E> {
         }
     }
 
+    /// Reads one response's worth of history, and the revision through which it is complete. Each
+    /// shard is asked for its share, and again while it is the one that is furthest behind.
     async fn history(&self, job: &Job) -> Result<(Vec<Event>, i64), Error> {
-        let wanted = History {
-            range: job.range.clone(),
-            from: job.from,
-            through: job.through,
-            no_put: job.filters.no_put,
-            no_delete: job.filters.no_delete,
-            previous: job.prev_kv,
-            revisions_max: job.revisions_max,
-            bytes_max: job.bytes_max,
+        let shards: Vec<ShardId> = match &job.range {
+            KeyRange::One(key) => vec![shard_of(key, self.context.shards)],
+            _ => self.shards.all().collect(),
         };
-        let found = match &job.range {
-            KeyRange::One(key) => {
-                let shard = shard_of(key, self.context.shards);
-                vec![self.shards.ask(shard, wanted).await?]
+        // Half as much again, so that evenly spread keys seldom need a second round.
+        let share = |all: usize| all.min((all + all / 2).div_ceil(shards.len()));
+        let mut merge = Merge::new(job, shards.len());
+        loop {
+            let (from, behind) = merge.behind();
+            let wanted = History {
+                range: job.range.clone(),
+                from,
+                through: job.through,
+                no_put: job.filters.no_put,
+                no_delete: job.filters.no_delete,
+                previous: job.prev_kv,
+                revisions_max: share(job.revisions_max),
+                bytes_max: share(job.bytes_max),
+            };
+            let ask = |at: &usize| self.shards.ask(shards[*at], wanted.clone());
+            for (at, past) in behind.iter().zip(join_all(behind.iter().map(ask)).await) {
+                let PastEvents { events, through } = past?;
+                merge.add(*at, events, through);
             }
-            _ => self.shards.ask_all(|| wanted.clone()).await?,
-        };
-        let mut events = Vec::new();
-        let mut through = job.through;
-        for mut past in found {
-            events.append(&mut past.events);
-            through = through.min(past.through);
+            if let Some(done) = merge.advance() {
+                return Ok(done);
+            }
         }
-        events.retain(|event| event.revision.main <= through);
-        events.sort_by_key(|event| event.revision);
-        Ok((events, through))
     }
 
     /// Task that sends periodic progress notifications.
@@ -233,8 +240,15 @@ impl<E: Env> WatchStream<E> {
 
     /// Waits for the next batch of responses.
     pub async fn next(&self) -> Vec<Response> {
+        self.next_within(|| usize::MAX).await
+    }
+
+    /// Like [`WatchStream::next`], but splits a response of several revisions that exceeds what
+    /// `bytes_max` returns when it is taken.
+    pub async fn next_within(&self, bytes_max: impl Fn() -> usize) -> Vec<Response> {
         let context = &self.watches.context;
-        let responses = context.watching.next(self.id, WATCH_DRAIN_MAX).await;
+        let responses = context.watching.next(self.id, WATCH_DRAIN_MAX, bytes_max);
+        let responses = responses.await;
         let events = responses.iter().map(Response::event_count).sum::<usize>();
         counts::add(&context.counts.events, events as u64);
         responses

@@ -22,6 +22,7 @@ use crate::format::effects::Meta;
 use crate::group::types::{LogId, Members};
 use crate::ids::{CoreId, Revision, ShardId};
 use crate::mvcc::dump::DumpBatch;
+use crate::mvcc::read::Extent;
 use crate::node::cost::ReadCost;
 use crate::node::replies::Sender;
 use crate::node::request::{
@@ -103,6 +104,7 @@ requests! {
     Txn(TxnInShard) -> Changed<Box<TxnRequest>, Box<TxnReply>>,
     Range(RangeInShard) -> Permitted<ShardRun>,
     Weigh(WeighReads) -> ReadCost,
+    Measure(MeasureReads) -> Vec<Extent>,
     TakeLead(TakeLead) -> Option<u64>,
     Progress(ReadProgress) -> BTreeMap<u64, u64>,
     SetGroupMembers(SetGroupMembers) -> (),
@@ -190,6 +192,7 @@ replies! {
     Entry(LogId),
     Member(Option<u64>),
     Cost(ReadCost),
+    Extents(Vec<Extent>),
     Put(PutReply),
     Delete(Changed<DeleteRequest, DeleteReply>),
     Txn(Changed<Box<TxnRequest>, Box<TxnReply>>),

@@ -56,6 +56,13 @@ pub struct ShardRun {
 #[derive(Clone, Debug)]
 pub struct WeighReads(pub Arc<[RangeRequest]>);
 
+/// Estimates what each of these reads returns, at `current` unless it names a revision.
+#[derive(Clone, Debug)]
+pub struct MeasureReads {
+    pub reads: Arc<[RangeRequest]>,
+    pub current: i64,
+}
+
 /// Holds back the shard's own writes until [`ResumeShard`] arrives.
 #[derive(Clone, Debug)]
 pub struct PauseShard;
@@ -145,9 +152,9 @@ pub struct History {
     pub from: i64,
     /// Last revision, inclusive.
     pub through: i64,
-    /// Leave out puts.
+    /// Give only the key and revision of puts.
     pub no_put: bool,
-    /// Leave out deletes.
+    /// Give only the key and revision of deletes.
     pub no_delete: bool,
     /// Include the previous key-value pairs.
     pub previous: bool,

@@ -96,7 +96,7 @@ impl<E: Env> Shard<E> {
                 store
                     .index
                     .changes_in(range, from, through, step, |key, version| {
-                        if past.end.is_none() && wants(wanted, key, version) {
+                        if past.end.is_none() && wanted.range.contains(key) {
                             past.add(&store, wanted, key, version, &mut missing);
                         }
                     })
@@ -159,15 +159,6 @@ impl<E: Env> Shard<E> {
         let pages = self.store.borrow().pages.clone();
         read::load(&pages, missing).await
     }
-}
-
-fn wants(wanted: &History, key: &[u8], version: &Version) -> bool {
-    let kind = if version.is_delete() {
-        wanted.no_delete
-    } else {
-        wanted.no_put
-    };
-    !kind && wanted.range.contains(key)
 }
 
 /// Accumulates historical events.
@@ -239,10 +230,12 @@ fn past_event<D: crate::env::Disk>(
 ) -> (Event, usize) {
     let key = Bytes::copy_from_slice(key);
     let main = version.revision.main;
-    let mut bytes = key.len() + version.value_len();
+    let delete = version.is_delete();
+    let is_bare = [wanted.no_put, wanted.no_delete][usize::from(delete)];
+    let mut bytes = key.len() + usize::from(!is_bare) * version.value_len();
     let prev = if version.create_revision == main {
         Previous::Absent
-    } else if !wanted.previous {
+    } else if !wanted.previous || is_bare {
         Previous::Unknown
     } else {
         match store.index.previous(&key, main) {
@@ -254,8 +247,7 @@ fn past_event<D: crate::env::Disk>(
             None => Previous::Absent,
         }
     };
-    let delete = version.is_delete();
-    let kv = if delete {
+    let kv = if delete || is_bare {
         KeyValue {
             key,
             mod_revision: main,

@@ -8,9 +8,9 @@ use crate::limits::{READ_TURN_BYTES, READ_TURN_KEYS};
 use crate::mvcc::PageId;
 use crate::mvcc::index::Counter;
 use crate::mvcc::pages::{Pages, Pinned};
-use crate::mvcc::read::{Ask, Budget, Joining, Ordered, Reader, Run, Selector, Sort, Step};
+use crate::mvcc::read::{Ask, Budget, Extent, Joining, Ordered, Reader, Run, Selector, Sort, Step};
 use crate::node::cost::ReadCost;
-use crate::node::message::{Permitted, ShardRun};
+use crate::node::message::{MeasureReads, Permitted, ShardRun};
 use crate::node::request::{RangeRequest, ReadStrategy, SortTarget};
 use crate::node::shard::Shard;
 use crate::node::steps::Steps;
@@ -110,6 +110,30 @@ pub(crate) async fn range_in_steps<E: Env>(
     Ok(Permitted::Done(ShardRun { run, count }))
 }
 
+/// Estimates what each read returns, all within one turn's budget.
+pub(crate) fn measure<E: Env>(shard: &Shard<E>, wanted: &MeasureReads) -> Vec<Extent> {
+    let index = &shard.store.borrow().index;
+    let keys_max = TURN.keys.div_ceil(wanted.reads.len().max(1));
+    let extent = |read: &RangeRequest| {
+        let at = Some(read.revision).filter(|at| *at > 0);
+        let ask = ask_of(read, at.unwrap_or(wanted.current));
+        match read.count_only {
+            true => Extent::default(),
+            false => Extent::of(index, &read.range, ask, keys_max),
+        }
+    };
+    wanted.reads.iter().map(extent).collect()
+}
+
+fn ask_of(request: &RangeRequest, at: i64) -> Ask {
+    Ask {
+        rev: at,
+        limit: request.limit(),
+        keys_only: request.is_keys_only(),
+        filter: request.filter(),
+    }
+}
+
 /// Estimates the maximum number of keys to scan from the index counts.
 fn most<D: Disk>(store: &Store<D>, request: &RangeRequest, count: u64) -> u64 {
     match request.way() {
@@ -133,12 +157,7 @@ enum Reading {
 
 impl Reading {
     fn new(request: &RangeRequest, at: i64) -> Self {
-        let ask = Ask {
-            rev: at,
-            limit: request.limit(),
-            keys_only: request.is_keys_only(),
-            filter: request.filter(),
-        };
+        let ask = ask_of(request, at);
         let range = request.range.clone();
         match request.way() {
             ReadStrategy::ByKey => Self::Keys(Reader::new(range, ask)),

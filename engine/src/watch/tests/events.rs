@@ -152,7 +152,7 @@ fn watchers_of_the_same_events_share_one_encoding() {
     world.put("a", "1");
     let mut encodings = 0;
     for stream in streams {
-        let responses = world.hub.drain(stream, 10, usize::MAX);
+        let responses = world.hub.drain(stream, 10, usize::MAX, usize::MAX);
         let Kind::Events { batch, prev_kv, .. } = &responses[1].kind else {
             panic!()
         };
@@ -192,7 +192,7 @@ fn large_responses_are_fragmented_on_request() {
     world.deliver_all();
     let shape: Vec<(i64, usize, bool)> = world
         .hub
-        .drain(stream, 100, usize::MAX)
+        .drain(stream, 100, usize::MAX, usize::MAX)
         .iter()
         .filter_map(|response| match &response.kind {
             Kind::Events {

@@ -127,7 +127,7 @@ fn history_is_sent_in_one_response() {
         let stream = world.hub.open(0, 0);
         world.create(stream, &from(one("a"), 2));
         world.serve();
-        let said = world.hub.drain(stream, 100, usize::MAX);
+        let said = world.hub.drain(stream, 100, usize::MAX, usize::MAX);
         let counts: Vec<usize> = said.iter().map(Response::event_count).collect();
         assert_eq!(counts, [0, 10], "hub {at}");
         world.hub = Hub::new(Settings::default(), world.settled(), 0);

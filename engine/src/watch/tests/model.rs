@@ -288,7 +288,8 @@ impl Model {
     }
 
     fn read_from(&mut self, stream: StreamId, max: usize) {
-        for response in self.world.hub.drain(stream, max, usize::MAX) {
+        let each_max = [usize::MAX, 100][max % 2];
+        for response in self.world.hub.drain(stream, max, usize::MAX, each_max) {
             self.check(stream, &response);
         }
     }

@@ -167,7 +167,7 @@ impl World {
     /// Takes all responses of a stream as short texts.
     pub fn said(&mut self, stream: StreamId) -> Vec<String> {
         self.hub
-            .drain(stream, usize::MAX, usize::MAX)
+            .drain(stream, usize::MAX, usize::MAX, usize::MAX)
             .iter()
             .map(tell)
             .collect()

@@ -62,7 +62,7 @@ pub trait Handler {
     ) -> Result<(), Code>;
 
     /// Called with body data. Returns the number of bytes consumed; the rest count against the
-    /// flow-control windows until [`Connection::release`].
+    /// stream's flow-control window until [`Connection::release`].
     fn data(
         &mut self,
         id: u32,
@@ -77,6 +77,9 @@ pub trait Handler {
 
     /// Called when `bytes` of a stream's queued data have moved to the output.
     fn moved(&mut self, id: u32, stream: &mut Self::Stream, bytes: usize);
+
+    /// Called when a WINDOW_UPDATE opens the send window of a stream that has nothing queued.
+    fn window_opened(&mut self, _stream: &mut Self::Stream) {}
 }
 
 /// One endpoint of an HTTP/2 connection. `S` is the per-stream user state.
@@ -109,6 +112,7 @@ pub struct Connection<S> {
     peer_streams_max: u32,
     queued: usize,
     out: Output,
+    written: usize,
     /// Bytes of control frame replies written since the output was last empty.
     control_bytes: usize,
     /// Streams cancelled in the turn that opened them, since the last turn that ended under budget.
@@ -169,6 +173,7 @@ impl<S> Connection<S> {
             peer_streams_max: u32::MAX,
             queued: 0,
             out: Output::default(),
+            written: 0,
             control_bytes: 0,
             resets: 0,
             turn: 0,
@@ -221,9 +226,16 @@ impl<S> Connection<S> {
     /// Removes `bytes` written bytes from the front of the output.
     pub fn sent(&mut self, bytes: usize) {
         self.out.advance(bytes);
+        self.written = self.written.wrapping_add(bytes);
         if self.out.is_empty() {
             self.control_bytes = 0;
         }
+    }
+
+    /// Returns the wrapping total of the bytes reported to [`Connection::sent`].
+    #[must_use]
+    pub fn written(&self) -> usize {
+        self.written
     }
 
     /// Returns the bytes queued in streams, blocked by flow control or by a full output.

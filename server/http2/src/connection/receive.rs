@@ -149,36 +149,29 @@ impl<S> Connection<S> {
             let what = "connection window exceeded";
             return Err(ConnectionError::new(Code::FLOW_CONTROL_ERROR, what));
         }
+        self.consumed(len);
         let Some(stream) = self.streams.get_mut(id) else {
-            self.consumed(len);
             return self.late(id);
         };
         if stream.received_end {
-            self.consumed(len);
             return self.fail(id, Code::STREAM_CLOSED, handler);
         }
         stream.receive_window -= len;
         if stream.receive_window < 0 {
-            self.consumed(len);
             return self.fail(id, Code::FLOW_CONTROL_ERROR, handler);
         }
         let end = head.has(flag::END_STREAM);
         if !stream.count_body(data.len() as u64, end) {
-            self.consumed(len);
             return self.fail(id, Code::PROTOCOL_ERROR, handler);
         }
         stream.received_end = end;
         match handler.data(id, &mut stream.user, data, end) {
             Ok(done) => {
-                stream.unreleased += len;
                 self.release(id, done + (head.len - data.len()));
                 self.close_if_over(id);
                 Ok(())
             }
-            Err(code) => {
-                self.consumed(len);
-                self.fail(id, code, handler)
-            }
+            Err(code) => self.fail(id, code, handler),
         }
     }
 
@@ -266,6 +259,9 @@ impl<S> Connection<S> {
         };
         if more == 0 {
             return self.fail(id, Code::PROTOCOL_ERROR, handler);
+        }
+        if self.sending.window(stream) == 0 && stream.waiting.is_empty() {
+            handler.window_opened(&mut stream.user);
         }
         self.sending.shift(id, stream, i64::from(more));
         if self.sending.window(stream) > WINDOW_MAX {

@@ -11,6 +11,9 @@ use crate::output::{Output, Pieces};
 /// cannot block all others and a reset can drop data before it is copied.
 const OUTPUT_MARK_BYTES: usize = 512 << 10;
 
+/// Largest DATA frame, whatever the peer allows. Other streams cannot pass a frame.
+const DATA_BYTES_MAX: usize = 64 << 10;
+
 /// Encodes the fields of a header block. Add pseudo-headers first.
 #[derive(Debug)]
 pub struct Block<'a> {
@@ -175,23 +178,19 @@ impl<S> Connection<S> {
         }
     }
 
-    /// Returns flow-control credit for `bytes` consumed bytes of a stream. Does nothing for a
-    /// closed stream, whose credit was returned when it closed.
+    /// Returns a stream's flow-control credit for `bytes` consumed bytes. The connection's is
+    /// returned on receipt, so that a stream which is not consumed holds back no other.
     pub fn release(&mut self, id: u32, bytes: usize) {
         let Some(stream) = self.streams.get_mut(id) else {
             return;
         };
-        let bytes = bytes as i64;
-        debug_assert!(bytes <= stream.unreleased);
-        stream.unreleased -= bytes;
-        stream.receive_owed += bytes;
+        stream.receive_owed += bytes as i64;
         let half = stream.receive_owed * 2 >= i64::from(self.config.stream_window_bytes);
         if half && !stream.received_end {
             stream.receive_window += stream.receive_owed;
             let owed = std::mem::take(&mut stream.receive_owed) as u32;
             frame::write_number(self.out.tail(), kind::WINDOW_UPDATE, id, owed);
         }
-        self.consumed(bytes);
     }
 
     /// Sends a keepalive PING.
@@ -289,12 +288,30 @@ impl<S> Connection<S> {
         }
     }
 
-    /// Whether the stream and connection send windows both allow at least one byte. True for a
-    /// closed stream.
+    /// Whether the connection's send window allows at least one byte.
     #[must_use]
-    pub fn has_window(&self, id: u32) -> bool {
-        let stream = self.streams.get(id);
-        stream.is_none_or(|stream| self.sending.window(stream).min(self.send_window) > 0)
+    pub fn has_window(&self) -> bool {
+        self.send_window > 0
+    }
+
+    /// Whether the send window of a new stream allows at least one byte.
+    #[must_use]
+    pub fn has_initial_window(&self) -> bool {
+        self.sending.initial() > 0
+    }
+
+    /// Returns a stream's send window. That of a closed stream is unlimited.
+    #[must_use]
+    pub fn window(&self, id: u32) -> usize {
+        let window = |stream| usize::try_from(self.sending.window(stream)).unwrap_or(0);
+        self.streams.get(id).map_or(usize::MAX, window)
+    }
+
+    /// Iterates over the streams that wait for their own window: user state and queued bytes.
+    pub fn blocked(&mut self) -> impl Iterator<Item = (&mut S, usize)> {
+        let all = self.streams.all().map(|(_, stream)| stream);
+        let blocked = all.filter(|stream| stream.place == SendState::Blocked);
+        blocked.map(|stream| (&mut stream.user, stream.waiting.len()))
     }
 
     /// Iterates over the user state of all open streams.
@@ -302,9 +319,16 @@ impl<S> Connection<S> {
         self.streams.all().map(|(_, stream)| &mut stream.user)
     }
 
-    /// Resets every stream that has queued data, drops the data and calls [`Handler::reset`].
-    pub fn reset_waiting<H: Handler<Stream = S>>(&mut self, code: Code, handler: &mut H) {
-        let waits = self.streams.all().filter(|(_, s)| !s.waiting.is_empty());
+    /// Resets every stream that has queued data and `is_chosen`, drops the data and calls
+    /// [`Handler::reset`].
+    pub fn reset_waiting<H: Handler<Stream = S>>(
+        &mut self,
+        code: Code,
+        handler: &mut H,
+        is_chosen: impl Fn(&S) -> bool,
+    ) {
+        let all = self.streams.all();
+        let waits = all.filter(|(_, s)| !s.waiting.is_empty() && is_chosen(&s.user));
         let ids: Vec<u32> = waits.map(|(id, _)| id).collect();
         for id in ids {
             if let Some(stream) = self.take_out(id) {
@@ -314,12 +338,11 @@ impl<S> Connection<S> {
         }
     }
 
-    /// Removes a stream and releases its share of the queued bytes and of the connection window.
+    /// Removes a stream and releases its share of the queued bytes.
     pub(super) fn take_out(&mut self, id: u32) -> Option<Stream<S>> {
         let stream = self.streams.remove(id)?;
         self.sending.remove(id, &stream, &self.streams);
         self.queued -= stream.waiting.len();
-        self.consumed(stream.unreleased);
         Some(stream)
     }
 
@@ -337,7 +360,7 @@ impl<S> Connection<S> {
 /// Returns how many of `waiting` bytes fit in the next DATA frame.
 fn frame_len(waiting: usize, window: i64, payload_max: usize) -> usize {
     let window = usize::try_from(window).unwrap_or(0);
-    waiting.min(window).min(payload_max)
+    waiting.min(window).min(payload_max).min(DATA_BYTES_MAX)
 }
 
 fn put_fields<'f>(block: &mut Block<'_>, fields: impl Iterator<Item = (&'f [u8], &'f [u8], bool)>) {

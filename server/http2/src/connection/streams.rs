@@ -41,7 +41,6 @@ pub(super) struct Stream<S> {
     pub distance: i64,
     pub receive_window: i64,
     pub receive_owed: i64,
-    pub unreleased: i64,
     /// Body bytes still expected, if the headers had a `content-length`.
     pub body_left: Option<u64>,
     pub turn: u64,
@@ -58,7 +57,6 @@ impl<S> Stream<S> {
             distance: 0,
             receive_window,
             receive_owed: 0,
-            unreleased: 0,
             body_left: None,
             turn,
             received_end: false,

@@ -204,13 +204,13 @@ fn sending_respects_flow_control() {
     }
     settle(&mut client, &mut server, usize::MAX);
     let got = |server: &Side| server.notes.bodies.values().map(Vec::len).sum::<usize>();
-    assert_eq!(got(&server), 65_535, "the connection's window");
+    assert_eq!(got(&server), 5 * 20_000, "no stream holds back another");
     assert_eq!(
         server.notes.bodies[&ids[0]].len(),
         20_000,
         "the stream's window"
     );
-    assert_eq!(client.h2.queued(), 5 * 30_000 - 65_535);
+    assert_eq!(client.h2.queued(), 5 * 10_000);
     for _ in 0..20 {
         let bodies = std::mem::take(&mut server.notes.bodies);
         for (id, body) in bodies {

@@ -65,32 +65,3 @@ fn stale_waiter_does_not_consume_wakeup() {
     meter.sub(101);
     assert_eq!(all.each_ref().map(count), [1, 1]);
 }
-
-/// A stream blocked by its own limit passes the connection's wake-up on.
-#[test]
-fn stream_at_own_limit_forwards_wakeup() {
-    let all = Meter::new(100, None);
-    let full = Meter::new(10, Some(all.clone()));
-    let free = Meter::new(10, Some(all.clone()));
-    let [a, b] = waiters::<2>();
-    all.add(101);
-    assert!(!poll(&full, 0, &a));
-    assert!(!poll(&free, 1, &b));
-    full.add(11);
-    all.sub(20);
-    assert_eq!(count(&a), 1);
-    assert!(!poll(&full, 0, &a));
-    assert_eq!(count(&b), 1);
-    assert!(poll(&free, 1, &b));
-}
-
-#[test]
-fn released_reservation_is_not_counted_as_read() {
-    let meter = Meter::new(100, None);
-    meter.add(70);
-    meter.add(50);
-    meter.release(50);
-    assert_eq!((meter.bytes(), meter.taken()), (70, 0));
-    meter.sub(70);
-    assert_eq!((meter.bytes(), meter.taken()), (0, 70));
-}

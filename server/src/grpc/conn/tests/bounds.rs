@@ -14,7 +14,10 @@ use super::*;
 #[test]
 fn non_reading_client_is_bounded_and_isolated() {
     run(async {
-        let server = server();
+        let server = Server::new(Limits {
+            core_unread_bytes_max: 1 << 20,
+            ..Limits::default()
+        });
         let mut lazy = server.client().await;
         let mut kept = Vec::new();
         for _ in 0..50 {
@@ -23,7 +26,8 @@ fn non_reading_client_is_bounded_and_isolated() {
             kept.push((response, send));
         }
         settle().await;
-        // Messages are 64 KiB. Each stream blocks at 256 KiB, the connection at 4 MiB.
+        // Messages are 64 KiB. Each stream blocks at 256 KiB, and all of them at 4 MiB since the
+        // core is far over its budget.
         let queued = server.seen.sent.get() * (64 << 10);
         assert!(
             queued <= (4 << 20) + (50 + 2) * (64 << 10) + (64 << 10),
