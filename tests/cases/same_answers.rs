@@ -1,14 +1,14 @@
 //! The differential test with fixed seeds: sends one random script to real etcd and to Stoa with 1,
-//! 2 and 5 shards, and replays the golden scripts on Stoa. For longer runs use `differ`, or set
+//! 2, 5 and 16 shards, and replays the golden scripts on Stoa. For longer runs use `differ`, or set
 //! `STOA_SAME_STEPS` and `STOA_SAME_SEED`.
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
-use std::io::Write;
 use std::time::Duration;
 
-use testkit::client::run;
+use testkit::client::{pair, pb, put_op, run, txn};
 use testkit::env::number;
 use tests::differ::peers::Entrant;
+use tests::differ::step::{Call, Step};
 use tests::differ::{golden, shrink};
 
 /// Maximum runs spent on shrinking a failing script.
@@ -36,16 +36,7 @@ fn same_by(
         steps: number("STOA_SAME_STEPS", steps) as usize,
         restart_every,
     };
-    let mut report = run(shrink::run(&plan)).unwrap();
-    // An old etcd may answer differently from run to run. The reference gets no such allowance.
-    let is_old = plan.entrants.iter().any(Entrant::is_old);
-    if is_old && report.etcd_alone > 0 && report.etcd_alone == report.differences.len() {
-        let differences = report.differences.join("\n");
-        // The harness hides what a passing test prints with `eprintln!`.
-        let notice = "only etcd differed, so the script runs once more";
-        let _ = writeln!(std::io::stderr(), "{notice}:\n{differences}");
-        report = run(shrink::run(&plan)).unwrap();
-    }
+    let report = run(shrink::run(&plan)).unwrap();
     let steps = report.steps.len();
     eprintln!(
         "seed {}: {steps} steps to revision {}, {} refused",
@@ -98,7 +89,7 @@ const MET: &[&str] = &[
 ];
 
 fn stoas() -> Vec<Entrant> {
-    [1, 2, 5].map(Entrant::Stoa).to_vec()
+    [1, 2, 5, 16].map(Entrant::Stoa).to_vec()
 }
 
 fn etcd(version: &str) -> Entrant {
@@ -127,6 +118,45 @@ fn stoa_matches_etcd_3_7() {
         missing.is_empty() || !is_fixed(),
         "not covered: {missing:?}"
     );
+}
+
+/// The random scripts compact too often to have histories of more than one response.
+#[test]
+#[ignore = "tests/run compat"]
+fn long_histories_are_cut_as_by_etcd() {
+    let key = |n: usize| format!("k{}", n % 61);
+    let write = |n: usize| match n % 10 {
+        3 => Call::Delete(pb::DeleteRangeRequest {
+            key: key(n - 1).into(),
+            ..Default::default()
+        }),
+        7 => Call::Txn(txn((n..n + 3).map(|n| put_op(pair(key(n), "t"))).collect())),
+        _ => Call::Put(pair(key(n), vec![b'v'; 1500])),
+    };
+    let mut steps: Vec<Step> = (0..2_100).map(write).map(Step::Call).collect();
+    let options: [fn(&mut pb::WatchCreateRequest); 6] = [
+        |_| {},
+        |it| it.start_revision = 1_101,
+        |it| it.range_end = "k5".into(),
+        |it| it.filters = vec![0],
+        |it| it.filters = vec![1],
+        |it| (it.prev_kv, it.fragment) = (true, true),
+    ];
+    for option in options {
+        let mut create = pb::WatchCreateRequest {
+            key: "k".into(),
+            range_end: "l".into(),
+            start_revision: 2,
+            ..Default::default()
+        };
+        option(&mut create);
+        steps.push(Step::Watch(0, create));
+    }
+    let entrants = vec![etcd("3.7."), Entrant::Stoa(1), Entrant::Stoa(16)];
+    let report = run(shrink::replay(&entrants, &steps)).unwrap();
+    assert!(report.differences.is_empty(), "{}", shrink::text(&report));
+    assert!(report.explained.is_empty(), "{:?}", report.explained);
+    assert!(report.seen.contains_key("a fragment"));
 }
 
 /// Outcomes that a run with users must cover.
@@ -193,7 +223,6 @@ fn difference_is_detected_and_shrunk() {
     };
     let found = run(shrink::run(&plan)).unwrap();
     assert!(!found.differences.is_empty(), "nothing differs");
-    assert_eq!(found.etcd_alone, 0, "Stoas that differ get no second run");
     let taken = found.steps.len();
     // Shrinking finishes long before this limit.
     let limit = Duration::from_secs(3600);

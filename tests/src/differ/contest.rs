@@ -37,6 +37,8 @@ pub struct Watched {
     pub create: pb::WatchCreateRequest,
     /// The compact revision when the watch was created.
     pub compacted: i64,
+    /// The store's revision then. What the watch is told up to it is history.
+    pub revision: i64,
     /// Event batching is nondeterministic: the watch starts in the past, and a future watch on its
     /// stream hides when it has caught up.
     pub loose: bool,
@@ -53,8 +55,6 @@ pub struct Contest {
     pub explained: BTreeMap<&'static str, usize>,
     /// Unexplained differences.
     pub differences: Vec<String>,
-    /// How many of them set an etcd against several Stoas that agree, or concern only an etcd.
-    pub etcd_alone: usize,
     /// A response was lost, so later steps cannot be compared.
     pub lost: bool,
     pub refused: usize,
@@ -95,7 +95,6 @@ impl Contest {
             },
             explained: BTreeMap::new(),
             differences: Vec::new(),
-            etcd_alone: 0,
             lost: false,
             refused: 0,
             seen: BTreeMap::new(),
@@ -212,7 +211,7 @@ impl Contest {
 
     /// Compares one response per session and returns the first.
     pub(super) fn compare(&mut self, step: &Step, answers: Vec<Outcome>) -> Outcome {
-        let (first, before) = (answers[0].clone(), self.differences.len());
+        let first = answers[0].clone();
         for (at, answer) in answers.iter().enumerate().skip(1) {
             if *answer == first && !first.is_missing() {
                 continue;
@@ -229,9 +228,6 @@ impl Contest {
                 (step.to_string(), at, a, b)
             });
         }
-        if !answers[1..].iter().any(Outcome::is_missing) {
-            self.note_agreement(&answers, before);
-        }
         if let Some(revision) = first.revision() {
             self.known.revision = self.known.revision.max(revision);
         }
@@ -242,15 +238,6 @@ impl Contest {
         }
         self.said.push(first.to_string());
         first
-    }
-
-    /// Counts the differences after the first `before` as etcd's alone, if the Stoas agree.
-    pub(super) fn note_agreement(&mut self, answers: &[impl PartialEq], before: usize) {
-        let all = self.sessions.iter().zip(answers);
-        let ours: Vec<_> = all.filter(|it| it.0.party.etcd.is_none()).collect();
-        if ours.len() > 1 && ours.iter().all(|it| it.1 == ours[0].1) {
-            self.etcd_alone += self.differences.len() - before;
-        }
     }
 
     /// If exactly one of sessions 0 and `at` is an etcd, returns its version and whether it is
@@ -372,7 +359,6 @@ impl Contest {
             }
             if let Err(e) = result {
                 let name = &self.sessions[at].party.name;
-                self.etcd_alone += usize::from(self.sessions[at].party.etcd.is_some());
                 self.differences
                     .push(format!("step {}: restart of {name}: {e}", self.number));
                 self.lost = true;

@@ -37,6 +37,7 @@ impl Contest {
         let watched = Watched {
             create: create.clone(),
             compacted: self.known.compacted,
+            revision: self.known.revision,
             loose,
         };
         self.watched.insert(at, watched);
@@ -128,19 +129,16 @@ impl Contest {
                 let text = super::text::answer(WATCH, &response.encode_to_vec());
                 self.said.push(format!("{}/{} {text}", at.0, at.1));
             }
-            let before = self.differences.len();
             for (number, theirs) in told.iter().enumerate().skip(1) {
                 if *theirs != told[0] {
                     self.part(at, watched.as_ref(), number, &told[0], theirs);
                 }
             }
-            self.note_agreement(&told, before);
         }
         for session in &mut self.sessions {
             let name = session.party.name.clone();
             for fault in session.faults.drain(..) {
                 let number = self.number;
-                self.etcd_alone += usize::from(session.party.etcd.is_some());
                 self.differences
                     .push(format!("step {number}: {name}: {fault}"));
             }

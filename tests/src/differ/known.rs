@@ -74,8 +74,8 @@ pub const TABLE: &[Row] = &[
         met: Handling::Asked(is_tombstone_lost),
     },
     Row {
-        what: "a long past, or what a stream does not hold, is told in responses of bounded size",
-        why: "etcd counts revisions and responses, not bytes; no client can tell where it cuts",
+        what: "what a stream does not hold, or a huge past, is told in responses of bounded size",
+        why: "etcd counts revisions and responses, not bytes",
         since: None,
         met: Handling::Asked(is_long_cut),
     },
@@ -225,17 +225,41 @@ fn is_tombstone_lost(case: &Case<'_>) -> bool {
 const CUT_MIN: usize = 1 << 20;
 
 fn is_long(told: &[pb::WatchResponse]) -> bool {
-    told.iter().map(Message::encoded_len).sum::<usize>() >= CUT_MIN
+    bytes(told) >= CUT_MIN
 }
 
+fn bytes(told: &[pb::WatchResponse]) -> usize {
+    told.iter().map(Message::encoded_len).sum()
+}
+
+/// Stoa ends a response of history at this size.
+const HISTORY_BYTES: usize = engine::limits::WATCH_CATCH_UP_BYTES;
+
+/// Where live events are cut depends on timing once a stream is full. History is always cut alike,
+/// unless etcd's responses grow beyond Stoa's limit.
 fn is_long_cut(case: &Case<'_>) -> bool {
-    let Case::Watch { ours, theirs, .. } = case else {
+    let Case::Watch {
+        watched,
+        ours,
+        theirs,
+    } = case
+    else {
         return false;
     };
+    let history = |told: &[pb::WatchResponse]| -> Vec<pb::WatchResponse> {
+        let is_past = |response: &&pb::WatchResponse| {
+            let first = response.events.first().and_then(|event| event.kv.as_ref());
+            first.is_some_and(|kv| kv.mod_revision <= watched.revision)
+        };
+        told.iter().take_while(is_past).cloned().collect()
+    };
+    let past = history(theirs);
+    let mut whole = past.split_inclusive(|response| !response.fragment);
+    let is_huge = whole.any(|parts| bytes(parts) >= HISTORY_BYTES);
     let (mut a, mut b) = (ours.to_vec(), theirs.to_vec());
     flatten(&mut a);
     flatten(&mut b);
-    is_long(ours) && a == b
+    is_long(ours) && a == b && (is_huge || history(ours) == past)
 }
 
 fn is_early_progress(case: &Case<'_>) -> bool {

@@ -33,8 +33,6 @@ pub struct Report {
     pub revisions: Vec<i64>,
     /// Unexplained differences.
     pub differences: Vec<String>,
-    /// See [`Contest::etcd_alone`].
-    pub etcd_alone: usize,
     /// How often each row of the table explained a difference.
     pub explained: BTreeMap<&'static str, usize>,
     pub refused: usize,
@@ -48,7 +46,6 @@ fn report(contest: Contest, taken: Vec<(Step, i64)>) -> Report {
         steps,
         revisions,
         differences: contest.differences,
-        etcd_alone: contest.etcd_alone,
         explained: contest.explained,
         refused: contest.refused,
         seen: contest.seen,

@@ -16,7 +16,7 @@ pub struct Args {
     #[arg(long = "peer", value_name = "VERSION")]
     peers: Vec<String>,
     /// Shard counts of the Stoa servers to compare, separated by commas
-    #[arg(long, default_value = "1,2,5")]
+    #[arg(long, default_value = "1,2,5,16")]
     shards: String,
     /// Shard counts of three-member Stoa clusters, each queried through a follower
     #[arg(long, default_value = "")]

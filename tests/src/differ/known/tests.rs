@@ -79,6 +79,7 @@ fn known_difference_covers_only_compacted_deletes() {
         let watched = Watched {
             create,
             compacted: 5,
+            revision: 9,
             loose: false,
         };
         let (ours, theirs) = (told(ours), told(theirs));
