@@ -43,6 +43,7 @@ impl Status {
     pub const UNAVAILABLE: u32 = 14;
     pub const UNKNOWN: u32 = 2;
     pub const FAILED_PRECONDITION: u32 = 9;
+    pub const DATA_LOSS: u32 = 15;
     pub const UNAUTHENTICATED: u32 = 16;
 
     pub fn new(code: u32, message: impl Into<String>) -> Status {

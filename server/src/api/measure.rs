@@ -11,24 +11,22 @@ use super::{Api, convert, decode, queue};
 use crate::grpc::limits::MEDIUM_BYTES_MAX;
 use crate::grpc::{Metadata, Method, Status};
 
-impl Api {
-    pub(super) async fn response_bytes(
-        &self,
-        method: Method,
-        message: Bytes,
-        meta: &Metadata,
-    ) -> usize {
-        // No index has these lists. One that turns out larger is read again.
-        if let Method::LeaseTimeToLive | Method::LeaseLeases = method {
-            return MEDIUM_BYTES_MAX;
-        }
-        let store = self.store(meta).await;
-        let is_known = store.is_ok_and(|store| store.check_authenticated().is_ok());
-        match is_known.then(|| reads(method, message)) {
-            Some(Ok(reads)) => self.core.reads.measure(reads).await,
-            // The response will be an error.
-            _ => 0,
-        }
+pub(super) async fn response_bytes(
+    api: &Api,
+    method: Method,
+    message: Bytes,
+    meta: &Metadata,
+) -> usize {
+    // No index has these lists. One that turns out larger is read again.
+    if let Method::LeaseTimeToLive | Method::LeaseLeases = method {
+        return MEDIUM_BYTES_MAX;
+    }
+    let store = api.store(meta).await;
+    let is_known = store.is_ok_and(|store| store.check_authenticated().is_ok());
+    match is_known.then(|| reads(method, message)) {
+        Some(Ok(reads)) => api.core.reads.measure(reads).await,
+        // The response will be an error.
+        _ => 0,
     }
 }
 

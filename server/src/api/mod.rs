@@ -227,7 +227,7 @@ impl Service for Api {
     }
 
     async fn measure(&self, method: Method, message: Bytes, meta: &Metadata) -> usize {
-        self.response_bytes(method, message, meta).await
+        measure::response_bytes(self, method, message, meta).await
     }
 
     fn is_read_only(&self, method: Method, message: &[u8]) -> bool {

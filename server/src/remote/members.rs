@@ -9,9 +9,6 @@ use proto::etcdserverpb::ResponseHeader;
 use super::cluster::Remote;
 use crate::fatal::Exit;
 
-/// gRPC's status code.
-const DATA_LOSS: u32 = 15;
-
 /// One endpoint, and what it said when it was first called.
 pub struct Member {
     /// With only this endpoint.
@@ -30,7 +27,7 @@ impl Member {
         let remote = Remote::new(options.clone())?;
         let lost = |status: Status| match status.code {
             // This passes without a change of the options.
-            DATA_LOSS => Exit::Unavailable(status.message),
+            Status::DATA_LOSS => Exit::Unavailable(status.message),
             _ => remote.exit(&status),
         };
         // A member that is cut off would serve old data.

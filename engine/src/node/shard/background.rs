@@ -231,7 +231,11 @@ fn past_event<D: crate::env::Disk>(
     let key = Bytes::copy_from_slice(key);
     let main = version.revision.main;
     let delete = version.is_delete();
-    let is_bare = [wanted.no_put, wanted.no_delete][usize::from(delete)];
+    let is_bare = if delete {
+        wanted.no_delete
+    } else {
+        wanted.no_put
+    };
     let mut bytes = key.len() + usize::from(!is_bare) * version.value_len();
     let prev = if version.create_revision == main {
         Previous::Absent

@@ -15,7 +15,7 @@ pub enum Verdict {
     Same,
     Differs,
     Behind,
-    /// It can no longer tell.
+    /// It has compacted what the hash covers.
     Compacted,
 }
 

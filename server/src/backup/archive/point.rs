@@ -48,7 +48,7 @@ pub fn restore(args: &RestoreArgs, wanted: &Wanted) -> Result<String, Exit> {
         let what = format!("--compact-revision is above the revision to restore, {revision}");
         return Err(Exit::BadConfig(what));
     }
-    let mut warnings = wanted.check_latest(&directory, revision)?;
+    let mut warnings = wanted.check_latest(&directory, timeline, revision)?;
     warnings.extend(timelines::suspicion(&directory, timeline));
     let mut skipped = Vec::new();
     let serves = |it: &&Entry| it.timeline == timeline && wanted.may_use(it);
@@ -77,9 +77,14 @@ impl Wanted {
             && self.time.is_none_or(|it| it >= snapshot.time)
     }
 
-    /// If the latest state is wanted, which has `revision`: warns of the timelines that it has
-    /// replaced, and fails if one of them got further.
-    fn check_latest(&self, directory: &Directory, revision: i64) -> Result<Vec<String>, Exit> {
+    /// If the latest state is wanted, which is `revision` of timeline `latest`: warns of the
+    /// timelines that it has replaced, and fails if one of them got further.
+    fn check_latest(
+        &self,
+        directory: &Directory,
+        latest: u32,
+        revision: i64,
+    ) -> Result<Vec<String>, Exit> {
         if self.revision.is_some() || self.time.is_some() || self.timeline.is_some() {
             return Ok(Vec::new());
         }
@@ -90,11 +95,7 @@ impl Wanted {
             );
             match last > revision {
                 true => Err(Exit::BadConfig(format!(
-                    "{what}; for its later data, at revision {revision}, give --timeline {}",
-                    directory
-                        .snapshots()
-                        .next_back()
-                        .map_or(0, |it| it.timeline)
+                    "{what}; for its later data, at revision {revision}, give --timeline {latest}"
                 ))),
                 false => Ok(what),
             }
