@@ -192,7 +192,7 @@ impl<E: Env> Shard<E> {
                     .map_err(refused)?
                     .map_or(Outcome::Background, Outcome::now)
             }
-            ShardRequest::Measure(ask) => Outcome::now(read::measure(self, &ask)),
+            ShardRequest::Measure(ask) => Outcome::now(read::measure(self, ask)),
             ShardRequest::Weigh(WeighReads(reads)) => {
                 let store = self.store.borrow();
                 let costs = reads.iter().map(|read| ReadCost::of_range(&store, read));
