@@ -167,6 +167,9 @@ pub const QUOTA_BYTES_DEFAULT: u64 = 2 << 30;
 /// Maximum lease TTL.
 pub const LEASE_TTL_MAX_S: i64 = 9_000_000_000;
 
+/// The TTL of a lease that is known only from its keys.
+pub const UNKNOWN_LEASE_TTL_S: i64 = 60;
+
 /// Number of recent compaction hashes retained, as in etcd.
 pub const KEPT_HASHES_MAX: usize = 10;
 

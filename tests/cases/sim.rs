@@ -4,6 +4,7 @@
 
 mod cluster;
 mod full_disk;
+mod group;
 mod log_store;
 mod pace;
 

@@ -54,6 +54,15 @@ impl Signal {
         }
     }
 
+    /// Wakes `waker` at the next `notify`.
+    pub fn wake_next(&self, waker: &Waker) {
+        let mut waiting = self.waiting.borrow_mut();
+        if !waiting.iter().any(|(_, known)| known.will_wake(waker)) {
+            self.last_entry.update(|last| last + 1);
+            waiting.push((self.last_entry.get(), waker.clone()));
+        }
+    }
+
     /// Waits until `look` returns `Some`. Calls it immediately and after each `notify`.
     pub async fn until<T>(&self, mut look: impl FnMut() -> Option<T>) -> T {
         let mut waiting = Waiting {

@@ -16,6 +16,9 @@ use super::types::{Entry, LogId};
 use crate::env::raft_runtime::{Instant, spawn, spawn_boxed};
 use crate::error::Error;
 
+/// openraft keeps its answer to each heartbeat until the disk has caught up. It gets this many.
+const UNFLUSHED_HEARTBEATS_MAX: u32 = 256;
+
 /// A replica's state as a follower.
 #[derive(Default)]
 pub(super) struct Inbound {
@@ -28,6 +31,11 @@ pub(super) struct Inbound {
     heard_at: Cell<Option<Instant>>,
     /// When openraft last saw a heartbeat.
     passed_on_at: Cell<Instant>,
+    /// The last commit that openraft was told of that way.
+    passed_committed: Cell<Option<LogId>>,
+    /// A number of durable entries, and the heartbeats that openraft has seen while the disk has
+    /// stood there.
+    unflushed: Cell<(u64, u32)>,
     /// The leader that has just asked this node to take over.
     asked_by: Cell<Option<u64>>,
 }
@@ -81,8 +89,13 @@ impl Group {
             LogMessage::Commit(head) if self.may_follow(from, head) => self.pass_on(from, head),
             LogMessage::AskHeartbeat => self.send_heartbeats(),
             LogMessage::AskEnd { token } => {
-                let end = self.log_end();
-                self.0.owner.send(from, LogMessage::End { token, end });
+                // A member whose disk hangs can neither vote nor campaign, so it must not count.
+                let group = self.clone();
+                self.serve(from, async move {
+                    group.0.log.wait_stored().await;
+                    let end = group.log_end();
+                    Some(LogMessage::End { token, end })
+                });
             }
             _ if !self.0.owner.is_whole() => {}
             LogMessage::AskVote {
@@ -153,7 +166,7 @@ impl Group {
     /// Whether unapplied entries exceed their memory limit while some of them are committed.
     fn is_apply_backlog_full(&self) -> bool {
         let (state, most) = (&self.0, self.0.inbound.unapplied_bytes_max);
-        let (applied, entries) = (state.applied.get(), state.log.entries());
+        let (applied, entries) = (state.log.applied_len(), state.log.entries());
         applied < state.committed.get()
             && entries.cached_bytes() as u64 > most
             && entries.bytes_from(applied) as u64 > most
@@ -180,13 +193,27 @@ impl Group {
         state.owner.send(from, answer(Outcome::Accepted));
         inbound.asked_by.set(None);
         // openraft still needs some of them, for its lease and for the commit index.
-        let now = Instant::current();
-        if now - inbound.passed_on_at.get() >= state.timing.heartbeat() / 2
-            || LogId::len(head.committed) > state.committed.get()
-        {
+        let (now, committed) = (Instant::current(), head.committed.min(head.after));
+        let is_news = LogId::len(committed) > state.committed.get()
+            && inbound.passed_committed.replace(committed) != committed;
+        let is_due = now - inbound.passed_on_at.get() >= state.timing.heartbeat() / 2;
+        if is_news || (is_due && self.count_unflushed_heartbeat()) {
             inbound.passed_on_at.set(now);
             self.pass_on(from, head);
         }
+    }
+
+    /// Returns whether there is room for it.
+    fn count_unflushed_heartbeat(&self) -> bool {
+        let (log, unflushed) = (&self.0.log, &self.0.inbound.unflushed);
+        let durable = log.entries().durable_len();
+        let is_waiting = durable < LogId::len(log.last()) || log.is_voting();
+        let count = match unflushed.get() {
+            (before, count) if is_waiting && before == durable => count.saturating_add(1),
+            _ => 0,
+        };
+        unflushed.set((durable, count));
+        count < UNFLUSHED_HEARTBEATS_MAX
     }
 
     /// Gives openraft a request without entries, and ignores its answer.

@@ -1,11 +1,12 @@
 //! Stores one group's log in a WAL lane shared with other groups. Unapplied entries and a bounded
 //! cache of applied ones stay in memory. Older entries are read back from the lane.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::pending;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::channel::oneshot;
@@ -17,6 +18,7 @@ use super::lane_access::{Frame, LaneAccess, OnPlaced, Place};
 use super::raft::Ballot;
 use super::recovered::GroupLog;
 use super::types::{Entry, LogId, Members, Vote};
+use crate::env::raft_runtime::Instant;
 use crate::env::signal::Signal;
 use crate::ids::GroupId;
 use crate::wal::{Done, FrameHead, Lsn, WalError};
@@ -31,6 +33,7 @@ struct Shared {
     entries: Rc<RefCell<Entries>>,
     on_placed: OnPlaced,
     vote: RefCell<StoredVote>,
+    applied: Cell<Option<LogId>>,
     has_moved: bool,
     changed: Signal,
     advanced: Signal,
@@ -41,6 +44,8 @@ struct Shared {
 struct StoredVote {
     ballot: Option<Ballot>,
     is_being_written: bool,
+    /// How long the last one took to become durable.
+    took: Duration,
 }
 
 impl LogStore {
@@ -68,8 +73,9 @@ impl LogStore {
             on_placed: Rc::new(move |head, (lsn, at)| entries.borrow_mut().placed(head, lsn, at)),
             vote: RefCell::new(StoredVote {
                 ballot: vote.map(|vote| Ballot::new(vote.term, vote.member)),
-                is_being_written: false,
+                ..StoredVote::default()
             }),
+            applied: Cell::new(covered),
             changed: Signal::default(),
             advanced: Signal::default(),
             fail: Box::new(fail),
@@ -117,9 +123,20 @@ impl LogStore {
         self.entries().cached_bytes()
     }
 
-    /// Allows the entries up to `index` to leave the cache.
-    pub fn applied(&self, index: u64) {
-        self.0.entries.borrow_mut().evict_through(index);
+    /// The last entry that the shard has applied.
+    pub fn applied(&self) -> Option<LogId> {
+        self.0.applied.get()
+    }
+
+    pub(super) fn applied_len(&self) -> u64 {
+        LogId::len(self.applied())
+    }
+
+    /// Allows the entries through `last` to leave the cache.
+    pub fn set_applied(&self, last: LogId) {
+        let before = self.0.applied.replace(Some(last));
+        assert!(before < Some(last), "entries are applied in order");
+        self.0.entries.borrow_mut().evict_through(last.index);
     }
 
     /// The oldest LSN that this group still needs, given the lane's `next`. `None` while it has
@@ -152,6 +169,20 @@ impl LogStore {
         self.0.vote.borrow().is_being_written
     }
 
+    pub(super) fn vote_time(&self) -> Duration {
+        self.0.vote.borrow().took
+    }
+
+    /// Waits until the vote, and the entries that the log holds now, are durable.
+    pub(super) async fn wait_stored(&self) {
+        let len = LogId::len(self.last());
+        let has_voted = || (!self.is_voting()).then_some(());
+        self.0.changed.until(has_voted).await;
+        let kept = || len.min(LogId::len(self.last()));
+        let is_durable = || (self.entries().durable_len() >= kept()).then_some(());
+        self.0.advanced.until(is_durable).await;
+    }
+
     /// Records the vote, and resolves when it and all earlier frames are durable.
     pub(super) async fn vote(&self, ballot: Ballot) {
         // Record it before it is durable, so that `hard_state` never lags behind the frames.
@@ -164,13 +195,14 @@ impl LogStore {
         }
         self.0.vote.borrow_mut().is_being_written = true;
         let (head, payload) = codec::vote_frame(self.0.group, vote);
-        let (sender, durable) = oneshot::channel();
+        let ((sender, durable), began) = (oneshot::channel(), Instant::current());
         let done = self.when_durable(move |_| _ = sender.send(()));
         self.put(head, Bytes::copy_from_slice(&payload), Some(done));
         if durable.await.is_err() {
             pending::<()>().await;
         }
         self.0.vote.borrow_mut().is_being_written = false;
+        self.0.vote.borrow_mut().took = began.elapsed();
         self.0.changed.notify();
     }
 

@@ -16,6 +16,7 @@ mod pipeline;
 mod propose;
 pub mod raft;
 pub mod recovered;
+mod stall;
 mod storage;
 mod takeover;
 pub mod types;
@@ -40,6 +41,7 @@ use self::machine::Machine;
 use self::network::{Clients, Network};
 use self::raft::{Ballot, Types};
 use self::recovered::GroupLog;
+use self::stall::{Lengths, StallWatch};
 use self::takeover::Takeover;
 use self::types::{Entry, LogId, Members, Membership, Payload};
 use crate::env::Env;
@@ -49,6 +51,7 @@ use crate::ids::GroupId;
 use crate::wal::WalError;
 
 pub use owner::Owner;
+pub use stall::Stall;
 pub use types::Timing;
 
 /// Applying yields to other tasks after this many entries, or [`Start::apply_step_bytes`].
@@ -78,17 +81,19 @@ struct State {
     timing: Timing,
     /// Set while the group opens, and replaced only as `takeover` describes.
     raft: RefCell<Option<Raft<Types, Machine>>>,
+    /// How often openraft has been stopped on purpose.
+    raft_stops: Cell<u64>,
     log: LogStore,
     machine: Machine,
     network: Rc<Network>,
     owner: Rc<dyn Owner>,
-    /// Numbers of committed and of applied entries.
+    /// Number of committed entries.
     committed: Cell<u64>,
-    applied: Cell<u64>,
     is_applying: Cell<bool>,
     apply_step_bytes: usize,
     inbound: Inbound,
     takeover: Takeover,
+    stall: StallWatch,
 }
 
 /// Parameters for opening a group.
@@ -141,6 +146,7 @@ impl Group {
                 member: start.member,
                 timing: start.timing,
                 raft: RefCell::default(),
+                raft_stops: Cell::new(0),
                 machine: Machine::new(covered, start.members.as_deref(), on_commit),
                 network: Rc::new(Network {
                     owner: owner.clone(),
@@ -148,15 +154,17 @@ impl Group {
                     log: log.clone(),
                     sponsor: Cell::default(),
                     answered: RefCell::default(),
+                    voters_ends: RefCell::default(),
+                    refused_in: Cell::default(),
                 }),
                 log,
                 owner,
                 committed: Cell::new(LogId::len(covered)),
-                applied: Cell::new(LogId::len(covered)),
                 is_applying: Cell::new(false),
                 apply_step_bytes: start.apply_step_bytes,
                 inbound: Inbound::new(start.unapplied_bytes_max),
                 takeover: Takeover::default(),
+                stall: StallWatch::default(),
             }
         }));
         start.decreed.into_iter().for_each(|it| group.decree(it));
@@ -179,12 +187,34 @@ impl Group {
             let (clients, log) = (Clients(state.network.clone()), state.log.clone());
             let raft = Raft::new(state.member, config, clients, log, state.machine.clone()).await;
             let raft = raft.map_err(|error| GroupError::Open(state.id, error.to_string()))?;
+            self.watch_raft(&raft);
             state.raft.replace(Some(raft));
             Ok(())
         })
     }
 
-    fn raft(&self) -> Raft<Types, Machine> {
+    async fn stop_raft(&self) {
+        self.0.raft_stops.update(|stops| stops + 1);
+        let _ = self.raft().shutdown().await;
+    }
+
+    /// Stops the node if openraft ends by itself. This member would still answer heartbeats.
+    fn watch_raft(&self, raft: &Raft<Types, Machine>) {
+        let (state, stops) = (Rc::downgrade(&self.0), self.0.raft_stops.get());
+        let mut metrics = raft.server_metrics();
+        spawn(async move {
+            while metrics.changed().await.is_ok() {}
+            if let Some(state) = state.upgrade().filter(|it| it.raft_stops.get() == stops) {
+                let metrics = Self(state.clone()).raft().metrics();
+                let cause = metrics.borrow_watched().running_state.clone().err();
+                let cause = cause.map_or("its task has ended".to_owned(), |it| it.to_string());
+                let failure = format!("group {}: Raft has failed: {cause}", state.id);
+                state.owner.fail(Error::Internal(failure));
+            }
+        });
+    }
+
+    pub fn raft(&self) -> Raft<Types, Machine> {
         let raft = self.0.raft.borrow().clone();
         raft.expect("the group is open")
     }
@@ -201,6 +231,11 @@ impl Group {
     /// Whether that vote is not durable yet.
     pub fn is_voting(&self) -> bool {
         self.0.log.is_voting()
+    }
+
+    /// How long this member's last vote took to become durable.
+    pub fn vote_time(&self) -> Duration {
+        self.0.log.vote_time()
     }
 
     /// The term in which this node leads the group, if it does.
@@ -276,7 +311,7 @@ impl Group {
     pub fn progress(&self) -> BTreeMap<u64, u64> {
         let own = match self.led_term() {
             Some(_) => LogId::len(self.0.log.last()),
-            None => self.0.applied.get(),
+            None => self.0.log.applied_len(),
         };
         let others = self.matched().into_iter();
         let others = others.map(|(member, last)| (member, LogId::len(last)));
@@ -306,7 +341,7 @@ impl Group {
     /// Returns (last log index, last applied index). Each is 0 if there is no such entry.
     pub fn status(&self) -> (u64, u64) {
         let last = self.0.log.last().map_or(0, |last| last.index);
-        (last, self.0.applied.get().saturating_sub(1))
+        (last, self.0.log.applied_len().saturating_sub(1))
     }
 
     /// Describes the group's state for diagnostics.
@@ -318,7 +353,7 @@ impl Group {
             log.last(),
             log.purged(),
             state.committed.get(),
-            state.applied.get(),
+            state.log.applied_len(),
             self.membership().map(|it| it.logged.voters.clone()),
             self.matched()
         )
@@ -392,7 +427,7 @@ impl Group {
     /// there is no such entry or the shard cannot accept it yet.
     fn apply_next(&self) -> Result<Option<usize>, Error> {
         let state = &self.0;
-        let index = state.applied.get();
+        let index = state.log.applied_len();
         if index >= state.committed.get() {
             return Ok(None);
         }
@@ -407,15 +442,33 @@ impl Group {
             }
             Payload::Members(_) | Payload::Blank => state.owner.passed(entry.id),
         }
-        state.applied.set(index + 1);
-        state.log.applied(index);
+        state.log.set_applied(entry.id);
         Ok(Some(bytes))
     }
 
     /// Waits until the entry at `index` is applied.
     pub async fn wait_applied(&self, index: u64) {
-        let look = || (self.0.applied.get() > index).then_some(());
+        let look = || (self.0.log.applied_len() > index).then_some(());
         self.0.log.advanced().until(look).await;
+    }
+
+    /// Why this node, if it leads, holds the group's writes up. Call it once a tick, with whether
+    /// the shard has taken no write since the last although it has some.
+    pub fn stall(&self, is_blocked: bool) -> Option<Stall> {
+        let (state, leads) = (&self.0, self.led_term().is_some());
+        let log = Lengths {
+            logged: LogId::len(state.log.last()),
+            durable: state.log.entries().durable_len(),
+            committed: state.committed.get(),
+            applied: state.log.applied_len(),
+        };
+        let unreachable = || {
+            // Their answers tell a slow link or disk from a dead one.
+            self.send_heartbeats();
+            self.confirmed_at().map_or(Duration::MAX, Instant::elapsed)
+        };
+        let log = if leads { log } else { Lengths::default() };
+        (state.stall).tick(state.timing, log, leads && is_blocked, unreachable)
     }
 
     /// Repeats what may have been lost. Must be called every heartbeat interval, with the leader of

@@ -24,6 +24,7 @@ use super::message::{Head, LogMessage, Outcome, VoteKind};
 use super::owner::Owner;
 use super::pipeline::Pipeline;
 use super::raft::{Ballot, Types};
+use super::types::LogId;
 use crate::env::raft_runtime::Instant;
 
 /// What a group's connections to the other members share.
@@ -35,6 +36,24 @@ pub(super) struct Network {
     pub sponsor: Cell<Option<u64>>,
     /// For each member that has all its data, when the last heartbeat that it answered was sent.
     pub answered: RefCell<BTreeMap<u64, Instant>>,
+    /// The term in which each member last voted for this one, and the end of its log then.
+    pub voters_ends: RefCell<BTreeMap<u64, (u64, LogId)>>,
+    /// The last term in which a member refused its vote.
+    pub refused_in: Cell<u64>,
+}
+
+impl Network {
+    /// Whether `member` has the entry `id` of this log, by what it said with its vote in `term`.
+    /// Once the term's first entry is applied this knows nothing, because openraft would take the
+    /// answer for the member's own and might confirm a read with it.
+    pub fn has_shown_with_vote(&self, member: u64, term: u64, id: LogId) -> bool {
+        let is_starting = self.log.applied().is_none_or(|last| last.term < term);
+        let ends = self.voters_ends.borrow();
+        ends.get(&member).is_some_and(|&(voted_in, end)| {
+            let is_ours = || self.log.entries().id_at(end.index) == Some(end);
+            is_starting && voted_in == term && id <= end && is_ours()
+        })
+    }
 }
 
 /// openraft's connection to one member.
@@ -106,7 +125,7 @@ impl RaftNetworkV2<Types> for Client {
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let (head, sent_at) = (Head::of(&request), Instant::current());
+        let (head, sent_at) = (Head::of(&request, &self.network.log), Instant::current());
         let accept = |answer| match answer {
             LogMessage::Heard {
                 outcome, is_whole, ..
@@ -138,10 +157,7 @@ impl RaftNetworkV2<Types> for Client {
         if self.is_for_heartbeats {
             return stream_append_sequential(self, requests, option);
         }
-        let Network {
-            owner, calls, log, ..
-        } = &*self.network;
-        let pipeline = Pipeline::new(requests, self.to, calls.begin(), owner.clone(), log.clone());
+        let pipeline = Pipeline::new(requests, self.to, self.network.clone());
         Box::pin(async { Ok(Box::pin(pipeline) as BoxStream<'s, _>) })
     }
 
@@ -154,7 +170,15 @@ impl RaftNetworkV2<Types> for Client {
         let asked_in = request.leadership_transfer.then_some(asked_in);
         let sponsor = self.network.sponsor.get().or(asked_in);
         let kind = sponsor.map_or(VoteKind::Election, VoteKind::Transfer);
-        Ok(self.ask_vote(request, kind).await)
+        let (network, term) = (&self.network, request.vote.leader_id.term);
+        let response = self.ask_vote(request, kind).await;
+        if !response.vote_granted {
+            network.refused_in.update(|known| known.max(term));
+            network.log.changed().notify();
+        } else if let Some(end) = response.last_log_id {
+            (network.voters_ends.borrow_mut()).insert(self.to, (term, end.into()));
+        }
+        Ok(response)
     }
 
     async fn pre_vote(

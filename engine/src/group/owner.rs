@@ -25,9 +25,6 @@ pub trait Owner: 'static {
     /// This node's term in group 0.
     fn node_term(&self) -> u64;
 
-    /// Called when an entry is still not durable locally long after the others committed it.
-    fn on_slow_disk(&self);
-
     /// Called when `member` needs entries that were purged after a checkpoint.
     fn needs_checkpoint(&self, member: u64);
 

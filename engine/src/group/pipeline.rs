@@ -16,7 +16,7 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult
 use super::calls::{Call, Event};
 use super::log_store::LogStore;
 use super::message::{Head, LogMessage, Outcome};
-use super::owner::Owner;
+use super::network::Network;
 use super::raft::Types;
 use super::types::{Entry, LogId};
 
@@ -32,13 +32,16 @@ pub(super) struct Pipeline<S> {
     requests: Option<S>,
     to: u64,
     call: Call,
-    owner: Rc<dyn Owner>,
-    log: LogStore,
+    network: Rc<Network>,
     unanswered: VecDeque<Sent>,
     unanswered_bytes: usize,
     last_number: u64,
     /// The last entry that the member has acknowledged to this pipeline.
     matched: Option<LogId>,
+    /// The leader's term and last committed entry, and the last that the member was told of.
+    term: u64,
+    committed: Option<LogId>,
+    announced: Option<LogId>,
     /// No answer has come since the last tick.
     is_quiet: bool,
     /// `requests` had nothing when last polled, and so wakes this task for new entries.
@@ -54,27 +57,31 @@ struct Sent {
 }
 
 impl Head {
-    pub(super) fn of(request: &AppendEntriesRequest<Types>) -> Self {
+    /// Announces only what the leader has applied to `log`. Reads take their revision from the
+    /// leader, so no follower may show a later one.
+    pub(super) fn of(request: &AppendEntriesRequest<Types>, log: &LogStore) -> Self {
         Self {
             term: request.vote.leader_id.term,
             after: request.prev_log_id.map(Into::into),
-            committed: request.leader_commit.map(Into::into),
+            committed: request.leader_commit.map(Into::into).min(log.applied()),
         }
     }
 }
 
 impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
-    pub fn new(requests: S, to: u64, call: Call, owner: Rc<dyn Owner>, log: LogStore) -> Self {
+    pub fn new(requests: S, to: u64, network: Rc<Network>) -> Self {
         Self {
             requests: Some(requests),
             to,
-            call,
-            owner,
-            log,
+            call: network.calls.begin(),
+            network,
             unanswered: VecDeque::new(),
             unanswered_bytes: 0,
             last_number: 0,
             matched: None,
+            term: 0,
+            committed: None,
+            announced: None,
             is_quiet: false,
             is_drained: false,
         }
@@ -84,13 +91,13 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
         self.unanswered.is_empty()
             || (self.unanswered.len() < MESSAGES_MAX
                 && self.unanswered_bytes < BYTES_MAX
-                && !self.owner.is_congested(self.to))
+                && !self.network.owner.is_congested(self.to))
     }
 
     /// Whether the next request could only announce a commit, while an answer is due. The news can
     /// go with the next entries, or after that answer in a message that needs none.
     fn may_defer(&self) -> bool {
-        let has_sent_all = |sent: &Sent| sent.last == self.log.last();
+        let has_sent_all = |sent: &Sent| sent.last == self.network.log.last();
         self.is_drained && !self.is_quiet && self.unanswered.back().is_some_and(has_sent_all)
     }
 
@@ -103,15 +110,20 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
                 Poll::Ready(None) => return self.requests.take().and(None),
                 Poll::Pending => return None,
             };
-            let (head, entries) = (Head::of(&request), request.entries);
-            if entries.is_empty() && head.after < self.log.purged() {
+            self.committed = request.leader_commit.map(Into::into);
+            let (head, entries) = (Head::of(&request, &self.network.log), request.entries);
+            self.term = head.term;
+            if entries.is_empty() && head.after < self.network.log.purged() {
                 return Some(failure("the next entries are purged"));
             }
-            let is_in_step = self.unanswered.is_empty() && self.matched.is_some();
-            if entries.is_empty() && is_in_step && head.after == self.matched {
-                // If it is lost, the member asks for a heartbeat.
-                self.owner.send(self.to, LogMessage::Commit(head));
+            if entries.is_empty() && self.is_in_step() && head.after == self.matched {
                 continue;
+            }
+            // openraft's new leader bisects the member's log, at a round trip for each probe.
+            let last = entries.last().map(|entry| entry.id).or(head.after);
+            let is_shown = |id| self.network.has_shown_with_vote(self.to, head.term, id);
+            if self.unanswered.is_empty() && last.is_some_and(is_shown) {
+                return Some(Ok(Ok(last.map(Into::into))));
             }
             let bytes = entries.iter().map(Entry::batch_bytes).sum();
             self.last_number += 1;
@@ -120,12 +132,41 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
             self.unanswered.push_back(Sent {
                 number: self.last_number,
                 head,
-                last: entries.last().map(|entry| entry.id).or(head.after),
+                last,
                 bytes,
             });
+            self.announced = head.committed;
             self.send(head, entries);
         }
         None
+    }
+
+    fn is_in_step(&self) -> bool {
+        self.unanswered.is_empty() && self.matched.is_some()
+    }
+
+    /// Tells a member that has answered everything of further commits, as they are applied here.
+    fn announce(&mut self, cx: &Context<'_>) {
+        if !self.is_in_step() {
+            return;
+        }
+        let Network { log, owner, .. } = &*self.network;
+        let (term, after, committed) = (self.term, self.matched, self.committed.min(log.applied()));
+        if committed > self.announced {
+            self.announced = committed;
+            // If it is lost, the member asks for a heartbeat.
+            owner.send(
+                self.to,
+                LogMessage::Commit(Head {
+                    term,
+                    after,
+                    committed,
+                }),
+            );
+        }
+        if committed < self.committed {
+            log.advanced().wake_next(cx.waker());
+        }
     }
 
     fn send(&self, head: Head, entries: Vec<Entry>) {
@@ -135,21 +176,22 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
             head,
             entries,
         };
-        self.owner.send(self.to, append);
+        self.network.owner.send(self.to, append);
     }
 
     fn on_tick(&mut self) -> Option<Item> {
         let (first, last) = (self.unanswered.front()?, self.unanswered.back()?);
         // openraft purges nothing that a stream may need, and a member that hangs would need it
         // forever.
-        if first.head.after < self.log.purged() {
+        if first.head.after < self.network.log.purged() {
             return Some(failure("the unacknowledged entries are purged"));
         }
         let head = Head {
             after: last.last,
             ..last.head
         };
-        if std::mem::replace(&mut self.is_quiet, true) && !self.owner.is_congested(self.to) {
+        if std::mem::replace(&mut self.is_quiet, true) && !self.network.owner.is_congested(self.to)
+        {
             self.send(head, Vec::new());
         }
         None
@@ -160,6 +202,9 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
     fn on_answer(&mut self, number: u64, outcome: Outcome) -> Option<Item> {
         let sent = self.unanswered.iter().find(|sent| sent.number == number)?;
         self.is_quiet = false;
+        if outcome != Outcome::Accepted {
+            self.network.voters_ends.borrow_mut().remove(&self.to);
+        }
         let refusal = match outcome {
             Outcome::Accepted => return self.on_accepted(number),
             Outcome::Refused(ballot) => StreamAppendError::HigherVote(ballot),
@@ -198,9 +243,10 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Stream for Pipeline<
             let event = match self.call.poll(cx, self.unanswered.is_empty()) {
                 Poll::Ready(event) => event,
                 Poll::Pending => {
-                    if let Some(failure) = self.send_requests(cx) {
-                        return Poll::Ready(Some(failure));
+                    if let Some(item) = self.send_requests(cx) {
+                        return Poll::Ready(Some(item));
                     }
+                    self.announce(cx);
                     if self.requests.is_none() && self.unanswered.is_empty() {
                         return Poll::Ready(None);
                     }

@@ -2,7 +2,6 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{Either, LocalBoxFuture, select};
@@ -13,11 +12,7 @@ use openraft::raft::Precondition;
 use super::raft::{Batch, Types};
 use super::types::{LogId, Members, Payload};
 use super::{Group, GroupError};
-use crate::env::raft_runtime::{sleep, spawn, within};
-
-/// If the local disk lags a quorum's by this long, another member should lead. Well above the
-/// latency spikes of a healthy disk, and half of etcd's election timeout.
-const SLOW_DISK_AFTER: Duration = Duration::from_millis(500);
+use crate::env::raft_runtime::sleep;
 
 impl Group {
     /// Appends and replicates a batch as the leader of `term`. Resolves when the next one may be
@@ -38,17 +33,8 @@ impl Group {
             };
             let index = committed?.index;
             // Run ahead of the local disk only while the lane has space.
-            let group = self.clone();
-            match log.has_room() {
-                true => spawn(async move {
-                    if within(SLOW_DISK_AFTER, group.wait_durable(index))
-                        .await
-                        .is_none()
-                    {
-                        group.0.owner.on_slow_disk();
-                    }
-                }),
-                false => group.wait_durable(index).await,
+            if !log.has_room() {
+                self.wait_durable(index).await;
             }
             Ok(())
         })

@@ -18,6 +18,9 @@ use crate::ids::GroupId;
 /// The lease of a leader in the groups above 0, which have no heartbeats to renew it.
 const TEN_YEARS_MS: u64 = 10 * 365 * 86_400_000;
 
+/// Election timeouts for which a vote in a group above 0 is asked for.
+const VOTE_TIMEOUTS: u64 = 16;
+
 /// Requests that may wait for a group's main task.
 pub(super) const REQUESTS_MAX: usize = 1024;
 
@@ -59,11 +62,16 @@ pub(super) fn config(group: GroupId, timing: Timing) -> Arc<Config> {
         .election_ms
         .saturating_sub(timing.heartbeat_ms)
         .max(3);
+    // Other groups have no lease, and `takeover` decides how long it waits for a vote.
+    let (vote_limit, lease_limit) = match group.0 {
+        0 => (lease - 1, lease),
+        _ => (VOTE_TIMEOUTS * lease, TEN_YEARS_MS),
+    };
     Arc::new(Config {
         // With the timers off, these two limit how long a heartbeat and a vote may take.
         heartbeat_interval: lease - 2,
-        election_timeout_min: lease - 1,
-        election_timeout_max: if group.0 == 0 { lease } else { TEN_YEARS_MS },
+        election_timeout_min: vote_limit,
+        election_timeout_max: lease_limit,
         enable_tick: false,
         enable_heartbeat: false,
         enable_elect: false,

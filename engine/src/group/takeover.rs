@@ -16,19 +16,17 @@ use super::{Group, GroupError};
 use crate::env::raft_runtime::{Instant, spawn, within};
 use crate::error::Error;
 
-/// Election timeouts after which a takeover fails, and after which a leader whose entries do not
-/// commit gives up: if no quorum answers its heartbeats, and otherwise.
-const TAKEOVER_TIMEOUTS: u32 = 3;
-const UNREACHABLE_TIMEOUTS: u32 = 2;
-const STUCK_TIMEOUTS: u32 = 30;
+/// A takeover fails after this many times its patience.
+const ATTEMPTS: u32 = 7;
+
+/// Round trips that it takes to have another member elected, and to get its entries.
+const TRIPS_TO_CATCH_UP: u32 = 4;
 
 #[derive(Default)]
 pub(super) struct Takeover {
     /// The members that openraft was started with, for want of any in the log.
     assumed: RefCell<Option<Members>>,
     is_restarting: Cell<bool>,
-    /// While entries wait for their commit: how many are committed, and for how many ticks.
-    stall: Cell<(u64, u32)>,
 }
 
 impl Group {
@@ -45,33 +43,38 @@ impl Group {
         patience: Duration,
     ) -> Result<u64, GroupError> {
         let (state, began) = (&self.0, Instant::current());
-        let limit = match members.is_sole_voter(state.member) {
-            true => Duration::MAX,
-            false => patience + TAKEOVER_TIMEOUTS * state.timing.election(),
-        };
-        // Doubled for each attempt, so that a slow disk gets through one in the end.
-        let mut wait = state.timing.election() / 4;
+        let (timeout, is_sole) = (state.timing.election(), members.is_sole_voter(state.member));
+        // What the slowest survey says of the members' distance and disks.
+        let mut allowance = Duration::ZERO;
+        let mut wait = timeout;
         loop {
             if let Some(term) = self.led_term() {
                 return Ok(term);
             }
-            if began.elapsed() > limit {
-                return Err(GroupError::NotLeading(state.id));
-            }
-            let survey = self.find_best_log(members);
-            let Some((best, end)) = within(state.timing.election(), survey).await else {
-                continue;
+            let limit = ATTEMPTS * patience + allowance;
+            let left = || match is_sole {
+                true => ATTEMPTS * patience,
+                false => limit.saturating_sub(began.elapsed()),
             };
-            let done = if best == state.member {
-                within(wait, self.run_for_leader(reign, members)).await
-            } else if began.elapsed() < patience {
-                let left = patience.saturating_sub(began.elapsed());
-                within(wait.min(left), self.follow_best(reign, members, best, end)).await
+            let (asked, survey) = (Instant::current(), self.find_best_log(members));
+            let Some((best, end)) = within(left(), survey).await.filter(|_| !left().is_zero())
+            else {
+                return Err(GroupError::NotLeading(state.id));
+            };
+            allowance = allowance.max(TRIPS_TO_CATCH_UP * asked.elapsed());
+            if best == state.member {
+                within(
+                    left() + allowance,
+                    self.run_for_leader(reign, members, wait),
+                )
+                .await;
+                wait = limit.min(2 * wait);
+            } else if began.elapsed() < patience + allowance {
+                // This leaves time for another survey, in case that member's disk hangs.
+                let share = (patience + allowance).saturating_sub(timeout / 4);
+                within(share, self.follow_best(reign, members, best, end)).await;
             } else {
                 return Err(GroupError::Behind(state.id, best));
-            };
-            if done.is_none() {
-                wait = state.timing.election().min(2 * wait);
             }
         }
     }
@@ -124,19 +127,32 @@ impl Group {
         state.network.calls.begin().repeat(ask, choose).await
     }
 
-    /// Campaigns, and waits until that term has a leader or this node has voted for another.
-    async fn run_for_leader(&self, reign: u64, members: &Arc<Members>) {
+    /// Campaigns, and waits until that term has a leader or this node has voted for another. The
+    /// voters have `wait` from when they are asked, and a quarter of it after one has refused.
+    async fn run_for_leader(&self, reign: u64, members: &Arc<Members>, wait: Duration) {
+        let (state, changed) = (&self.0, self.0.log.changed());
+        changed.until(|| (!self.is_voting()).then_some(())).await;
         let before = self.ballot().leader_id.term;
         self.campaign(reign, before, members.clone());
+        let has_begun = || self.ballot().leader_id.term > before || self.led_term().is_some();
+        if within(wait, changed.until(|| has_begun().then_some(())))
+            .await
+            .is_none()
+        {
+            return;
+        }
+        changed.until(|| (!self.is_voting()).then_some(())).await;
         let is_over = || {
-            let Ballot {
-                leader_id: vote,
-                committed,
-            } = self.ballot();
-            let is_decided = vote.term > before && (committed || vote.member != self.0.member);
-            (is_decided || self.led_term().is_some()).then_some(())
+            let ballot = self.ballot();
+            (ballot.committed || ballot.leader_id.member != state.member).then_some(())
         };
-        self.0.log.changed().until(is_over).await;
+        let is_refused = || (state.network.refused_in.get() > before).then_some(());
+        if within(wait, changed.until(|| is_over().or_else(is_refused)))
+            .await
+            .is_some()
+        {
+            within(wait / 4, changed.until(is_over)).await;
+        }
     }
 
     /// Has `best` elected, and waits until this log has reached `end`.
@@ -193,7 +209,7 @@ impl Group {
         if !is_overruled && (own.is_some() || is_assumed) {
             return Ok(());
         }
-        let _ = self.raft().shutdown().await;
+        self.stop_raft().await;
         state.log.forget_leader();
         if is_overruled {
             let id = LogId {
@@ -237,25 +253,5 @@ impl Group {
             leadership_transfer: true,
         };
         spawn(async move { drop(raft.vote(request).await) });
-    }
-
-    /// Whether this node leads but has long been unable to commit. Call it once a tick.
-    pub fn is_stuck(&self) -> bool {
-        let (state, committed) = (&self.0, self.0.committed.get());
-        let waits = self.led_term().is_some() && committed < LogId::len(state.log.last());
-        let ticks = match state.takeover.stall.get() {
-            (before, ticks) if waits && before == committed => ticks + 1,
-            _ => 0,
-        };
-        state.takeover.stall.set((committed, ticks));
-        if ticks < 2 {
-            return false;
-        }
-        // Their answers tell a slow link or disk from a dead one.
-        self.send_heartbeats();
-        let (stalled, timeout) = (ticks * state.timing.heartbeat(), state.timing.election());
-        let unreachable = self.confirmed_at().map_or(stalled, Instant::elapsed);
-        stalled.min(unreachable) > UNREACHABLE_TIMEOUTS * timeout
-            || stalled > STUCK_TIMEOUTS * timeout
     }
 }

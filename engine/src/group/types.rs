@@ -31,6 +31,21 @@ impl Timing {
         Duration::from_millis(self.election_ms)
     }
 
+    /// After how long a question to another member is repeated.
+    pub fn retry(self) -> Duration {
+        self.election() / 2
+    }
+
+    /// etcd's limit for a request.
+    pub fn request(self) -> Duration {
+        Duration::from_secs(5) + 2 * self.election()
+    }
+
+    /// After how long a core or a shard that does nothing counts as hung.
+    pub fn hung(self) -> Duration {
+        10 * self.election()
+    }
+
     /// etcd's minimum lease TTL: 1.5 election timeouts, counted in whole heartbeats and rounded up
     /// to seconds.
     pub fn ttl_min_s(self) -> i64 {

@@ -47,6 +47,15 @@ impl Attachments {
             .map(|(_, key)| key)
     }
 
+    /// The leases that have keys, in ascending order.
+    pub fn leases(&self) -> impl Iterator<Item = LeaseId> {
+        let first_from =
+            |id: i64| Some(self.keys_of.range((LeaseId(id), Bytes::new())..).next()?.0);
+        std::iter::successors(first_from(i64::MIN), move |last| {
+            first_from(last.0.checked_add(1)?)
+        })
+    }
+
     pub fn len(&self) -> usize {
         self.lease_of.len()
     }

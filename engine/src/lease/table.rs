@@ -135,6 +135,12 @@ impl Table {
         self.leases.contains_key(&id)
     }
 
+    /// Whether this node leads, and the lease has run out by its clock.
+    pub fn is_expired(&self, id: LeaseId, now_ns: u64) -> bool {
+        let lease = self.leases.get(&id).filter(|_| self.leader);
+        lease.is_some_and(|lease| self.deadline_ns(id, lease) <= now_ns)
+    }
+
     /// Picks a random, positive, unused id for a grant that does not specify one.
     pub fn pick_id(&self, entropy: &(impl Entropy + ?Sized)) -> LeaseId {
         loop {

@@ -31,7 +31,7 @@ impl Layout {
     }
 
     /// The last of the cores that share `lane`. The first ones may have a shard more, and core 0
-    /// has the coordinator.
+    /// does the node-wide work.
     pub fn writer(self, lane: LaneId) -> CoreId {
         CoreId(self.owners - 1 - (self.owners - 1 - lane.0) % self.lanes)
     }

@@ -3,8 +3,8 @@
 //!
 //! - [`startup`] recovers from disk and starts the cores
 //! - [`core`](mod@core) takes clients' requests and routes them to the shards
-//! - [`coordinator`] does node-wide work on core 0: leadership, membership, multi-shard operations,
-//!   leases, alarms, compaction, checkpoints
+//! - `services` runs the node-wide work on core 0: `leadership`, which keeps the `reign` of a
+//!   leader, and `membership`, `checkpoints`, `compaction`, `hash_checks` and `permits`
 //! - `install` holds the files of a checkpoint that is copied from another member
 //! - [`shard`] evaluates one shard's writes, replicates them through its Raft group, applies them,
 //!   and does its background work
@@ -16,22 +16,31 @@
 //! The server starts a node with [`startup`] and then calls [`core::Core`].
 
 pub mod check;
+pub(crate) mod checkpoints;
+pub(crate) mod compaction;
 pub mod context;
-pub mod coordinator;
 pub mod core;
 pub mod cost;
 pub mod counts;
+pub(crate) mod hash_checks;
 pub(crate) mod hashes;
 pub(crate) mod install;
 pub mod layout;
+pub(crate) mod leadership;
 pub mod load;
+pub(crate) mod local_member;
 pub mod markers;
+pub(crate) mod membership;
 pub mod message;
 pub mod options;
 pub mod order;
+pub(crate) mod peer_requests;
+pub(crate) mod permits;
+pub(crate) mod reign;
 pub mod replies;
 pub mod request;
 pub mod route;
+pub(crate) mod services;
 pub mod shard;
 pub mod shards;
 pub mod shared;

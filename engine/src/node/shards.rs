@@ -1,5 +1,6 @@
 //! Sends requests from one core to any shard, or to all cores.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -13,7 +14,8 @@ use crate::keys::KeyRange;
 use crate::node::context::CoreContext;
 use crate::node::cost::ReadCost;
 use crate::node::message::{
-    Ask, CoreRequest, LeaseKeys, Reply, Request, Responder, ShardRequest, WeighReads,
+    Ask, AttachedLeases, CoreRequest, LeaseKeys, ReadProgress, Reply, Request, Responder,
+    ShardRequest, WeighReads,
 };
 use crate::node::request::{RangeRequest, TxnRequest};
 use crate::node::route::shard_of;
@@ -126,6 +128,25 @@ impl<E: Env> Shards<E> {
         Ok(keys)
     }
 
+    /// The leases that have keys.
+    pub(crate) async fn attached_leases(&self) -> Result<BTreeSet<i64>, Error> {
+        Ok(self
+            .ask_all(|| AttachedLeases)
+            .await?
+            .into_iter()
+            .flatten()
+            .collect())
+    }
+
+    /// Each member's entries, added up over all logs.
+    pub(crate) async fn progress(&self) -> Result<BTreeMap<u64, u64>, Error> {
+        let mut sums = BTreeMap::new();
+        for (member, len) in self.ask_all(|| ReadProgress).await?.into_iter().flatten() {
+            *sums.entry(member).or_default() += len;
+        }
+        Ok(sums)
+    }
+
     /// Estimates the cost of `reads` across all shards.
     ///
     /// # Errors
@@ -138,7 +159,7 @@ impl<E: Env> Shards<E> {
 
     /// Shards that a transaction may read or write, ascending.
     pub(crate) fn of_txn(&self, txn: &TxnRequest) -> Vec<ShardId> {
-        let mut shards = std::collections::BTreeSet::new();
+        let mut shards = BTreeSet::new();
         let all = txn.all_ranges(&mut |range| match range {
             KeyRange::One(key) => {
                 shards.insert(shard_of(key, self.context.shards));

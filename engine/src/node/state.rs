@@ -1,7 +1,7 @@
 //! The replicated state that has no revision: leases, alarms, users and the last compaction. Core 0
 //! keeps it, and applies changes only once they are committed.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::auth::Accounts;
@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::format::effects::Meta;
 use crate::ids::LeaseId;
 use crate::lease::Table;
-use crate::node::message::{HashKv, PendingMeta};
+use crate::node::message::PendingMeta;
 use crate::node::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE, ALARM_STANDBY};
 
 /// Store-wide state. One per node, on core 0.
@@ -19,14 +19,8 @@ pub struct NodeState {
     pub alarms: BTreeSet<(u64, u8)>,
     /// Revision of the last committed compaction, or -1.
     pub compacted: i64,
-    /// In-flight grants. Prevents granting an id twice.
-    pub granting: BTreeSet<i64>,
-    /// In-flight revokes. Prevents a second revoke, which could hit a new lease with the same id.
-    pub revoking: BTreeSet<i64>,
     /// Committed metas, ordered by the revision that must settle before they are applied.
     pub coming: VecDeque<PendingMeta>,
-    /// Hashes of the latest compactions by revision. Not persisted, as in etcd.
-    pub hashes: BTreeMap<i64, HashKv>,
     /// Users and roles.
     pub accounts: Arc<Accounts>,
     /// Number of logins so far.
@@ -40,10 +34,7 @@ impl NodeState {
             leases: Table::new(ttl_min_s),
             alarms: BTreeSet::new(),
             compacted: -1,
-            granting: BTreeSet::new(),
-            revoking: BTreeSet::new(),
             coming: VecDeque::new(),
-            hashes: BTreeMap::new(),
             accounts: Arc::default(),
             logins: 0,
         }
@@ -61,13 +52,11 @@ impl NodeState {
     pub fn commit(&mut self, meta: Meta, now_ns: u64) {
         match meta {
             Meta::Grant { id, ttl_s } => {
-                self.granting.remove(&id);
                 if let Err(error) = self.leases.grant(LeaseId(id), ttl_s, now_ns) {
                     tracing::debug!(lease = id, %error, "ignoring replayed lease grant");
                 }
             }
             Meta::Revoke { id } => {
-                self.revoking.remove(&id);
                 if let Err(error) = self.leases.revoke(LeaseId(id)) {
                     tracing::debug!(lease = id, %error, "ignoring replayed lease revoke");
                 }
@@ -152,10 +141,7 @@ impl NodeState {
             leases,
             alarms,
             compacted,
-            granting: BTreeSet::new(),
-            revoking: BTreeSet::new(),
             coming: VecDeque::new(),
-            hashes: BTreeMap::new(),
             accounts: Arc::new(accounts),
             logins,
         })

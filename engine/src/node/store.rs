@@ -85,6 +85,10 @@ impl<D: Disk> Store<D> {
         self.attachments.keys(LeaseId(lease)).cloned().collect()
     }
 
+    pub fn attached_leases(&self) -> Vec<i64> {
+        self.attachments.leases().map(|lease| lease.0).collect()
+    }
+
     /// Stages one change in the index and, if `event` is set, returns its watch event. The previous
     /// pair is [`Previous::Unknown`] if its page is not in memory.
     pub fn stage(&mut self, main: i64, change: &Change, event: Option<Wanted>) -> Option<Event> {

@@ -22,7 +22,7 @@ pub enum Wait {
     Permit,
     /// A write, to be evaluated and become durable on a quorum.
     Commit,
-    /// Any other work of the shards or the coordinator, such as reading keys.
+    /// Any other work of the shards or of core 0, such as reading keys.
     Store,
 }
 

@@ -40,7 +40,7 @@ fn open(lane: &Lane<MemoryDisk>, found: GroupLog) -> LogStore {
 }
 
 /// A disk whose operations complete at once, and a new lane on it that does not run yet.
-async fn new_lane() -> (MemoryDisk, Lane<MemoryDisk>) {
+pub(super) async fn new_lane() -> (MemoryDisk, Lane<MemoryDisk>) {
     let disk = MemoryDisk::new(1);
     disk.set_immediate(true);
     let (dir, lane) = ("wal".to_owned(), LaneId(0));
@@ -52,7 +52,7 @@ async fn new_lane() -> (MemoryDisk, Lane<MemoryDisk>) {
     (disk, lane.unwrap())
 }
 
-fn start(lane: &Lane<MemoryDisk>) {
+pub(super) fn start(lane: &Lane<MemoryDisk>) {
     let lane = lane.clone();
     drop(spawn(async move { lane.run().await }));
 }
@@ -177,7 +177,7 @@ fn recovered_entries_do_not_block_cache_eviction() {
             append(&mut store, vec![entry(1, index, 1 << 20)]).await;
             lane.flush().await.unwrap();
         }
-        store.applied(13);
+        store.set_applied(entry(1, 13, 0).id);
         assert!(store.cached_bytes() <= 4 << 20, "{}", store.cached_bytes());
         // All entries are still readable, and the cache accounting returns to zero.
         assert_eq!(indexes(&store, 0..14).await, (0..14).collect::<Vec<_>>());

@@ -3,11 +3,7 @@
 //! flight; reads that arrive meanwhile are batched into the next.
 
 use std::cell::{Cell, RefCell};
-use std::pin::pin;
 use std::rc::Rc;
-use std::time::Duration;
-
-use futures::future::{Either, select};
 
 use crate::env::Env;
 use crate::error::Error;
@@ -16,12 +12,6 @@ use crate::node::counts;
 use crate::node::message::{Answer, ReadLeaderRevision, Reply, Responder};
 use crate::node::replies::{Replies, Sender};
 use crate::node::wait::Wait;
-
-/// Timeout for a proposal's outcome after losing leadership. Two election timeouts are added.
-const OUTCOME_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Retry timeout of a request for the leader's revision.
-pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Reads that wait for a lookup of the leader's revision.
 pub(crate) struct LeaderRevision {
@@ -67,28 +57,6 @@ impl LeaderRevision {
 }
 
 impl CoreContext {
-    /// Waits for a change without a revision to commit. After losing leadership the wait is bounded
-    /// by etcd's timeout, because the outcome is unknown until there is a quorum again. A leader
-    /// keeps waiting even while a transfer has closed the order: if that fails, nobody but the
-    /// caller would finish the change.
-    ///
-    /// # Errors
-    /// Timed out. The change may or may not commit.
-    pub(crate) async fn committed<E: Env, T, X>(
-        &self,
-        mut change: impl Future<Output = Result<T, X>> + Unpin,
-    ) -> Result<Result<T, X>, Error> {
-        let patience = OUTCOME_TIMEOUT + 2 * Duration::from_millis(self.timing.election_ms);
-        let leads = || self.status.leader() == self.member && self.stopped().is_none();
-        loop {
-            match select(change, pin!(E::sleep(patience))).await {
-                Either::Left((ended, _)) => return Ok(ended),
-                Either::Right(((), waiting)) if leads() => change = waiting,
-                Either::Right(_) => return Err(Error::Timeout),
-            }
-        }
-    }
-
     /// Returns a locally settled revision that covers every change acknowledged by any member
     /// before the call.
     ///

@@ -7,7 +7,7 @@ use crate::auth::{Accounts, Record};
 use crate::error::{AuthError, Error};
 use crate::format::effects::Meta;
 use crate::node::context::CoreContext;
-use crate::node::message::{Message, NodeEvent, NoteCompaction, PendingMeta};
+use crate::node::message::{Message, NodeEvent, NoteCompaction, PendingMeta, PublishLeases};
 use crate::node::shared::alarms::{ALARM_NO_SPACE, ALARM_STANDBY};
 use crate::node::state::NodeState;
 
@@ -49,18 +49,19 @@ impl CoreContext {
 
     fn apply_meta(&self, pending: PendingMeta, state: &mut NodeState) {
         let PendingMeta { meta, done, .. } = pending;
-        let done = done.filter(|done| !done.is_canceled());
-        if let Meta::Compact { revision } = meta
-            && self.status.is_ready()
-        {
-            self.order.set_oldest_readable(revision);
-            for core in self.all_cores() {
-                self.notify_core(core, NoteCompaction(revision));
-            }
-            // A proposer that is still waiting passes its compaction on to the shards itself.
-            if done.is_none() {
+        match meta {
+            // Those that are replayed at the start are passed on all at once.
+            Meta::Compact { revision } if self.status.is_ready() || done.is_some() => {
+                self.order.set_oldest_readable(revision);
+                self.notify_cores(&NoteCompaction(revision));
                 self.send(self.core, Message::Node(NodeEvent::Compacted(revision)));
             }
+            // Only the leader evaluates puts, and a new one publishes all leases.
+            Meta::Grant { id, .. } if done.is_some() => {
+                let (leases, is_all) = (Arc::from([id]), false);
+                self.notify_cores(&PublishLeases { leases, is_all });
+            }
+            _ => {}
         }
         match meta {
             Meta::Auth(record) => self.auth_committed(&record, state),

@@ -16,7 +16,7 @@ use slab::Slab;
 use self::leader_revision::LeaderRevision;
 use crate::auth::{Guard, SharedAuth};
 use crate::env::signal::Signal;
-use crate::env::{Clock, Entropy, Mail, Peers};
+use crate::env::{Clock, Entropy, Env, Mail, Peers};
 use crate::error::Error;
 use crate::event::Event;
 use crate::group::Timing;
@@ -28,7 +28,7 @@ use crate::node::layout::Layout;
 use crate::node::load::{Load, LoadMax};
 use crate::node::message::{
     Answer, Ask, CoreRequest, LaneRequest, MakeCheckpoint, Message, NodeRequest, PeerMessage,
-    Reply, Request, Responder, ShardRequest, TransferLeadership,
+    Reply, Request, Responder, ShardRequest,
 };
 use crate::node::order::Order;
 use crate::node::replies::{self, Replies, Sender};
@@ -36,11 +36,15 @@ use crate::node::shared::Shared;
 use crate::node::shared::alarms::ActiveAlarms;
 use crate::node::shared::data_level::DataLevel;
 use crate::node::shared::status::MemberStatus;
+use crate::node::shared::vitals::Vitals;
 use crate::node::shared::watchers::{Interest, Watchers};
 use crate::node::space::{DiskSpace, Sizes};
 use crate::node::state::NodeState;
 use crate::node::steps::Steps;
 use crate::node::watching::Watching;
+
+/// A member counts as unhealthy once its log has waited for this many election timeouts.
+const HUNG_DISK_TIMEOUTS: u32 = 3;
 
 /// Receives the response to a request.
 pub type Receiver = replies::Receiver<Answer>;
@@ -60,6 +64,7 @@ pub struct CoreContext {
     pub alarms: Arc<ActiveAlarms>,
     pub data_level: Arc<DataLevel>,
     pub watchers: Arc<Watchers>,
+    pub(crate) vitals: Arc<Vitals>,
     pub auth: Arc<SharedAuth>,
     pub deadlines: Arc<Deadlines>,
     pub clock: Rc<dyn Clock>,
@@ -158,6 +163,7 @@ impl CoreContext {
             alarms: parts.shared.alarms,
             data_level: parts.shared.data_level,
             watchers: parts.shared.watchers,
+            vitals: parts.shared.vitals,
             auth: parts.shared.auth,
             deadlines: parts.shared.deadlines,
             clock: parts.clock,
@@ -259,10 +265,11 @@ impl CoreContext {
         self.send(core, Message::Tell { shard, request });
     }
 
-    /// Sends a one-way request to a core. Never rejected.
-    pub(crate) fn notify_core(&self, core: CoreId, request: impl Request<Erased = CoreRequest>) {
-        let request = request.erase();
-        self.send(core, Message::NotifyCore(request));
+    /// Sends a one-way request to every core. Never rejected.
+    pub(crate) fn notify_cores(&self, request: &(impl Request<Erased = CoreRequest> + Clone)) {
+        for core in self.all_cores() {
+            self.send(core, Message::NotifyCore(request.clone().erase()));
+        }
     }
 
     /// Admits a request for a shard on this core and creates its response channel.
@@ -293,6 +300,16 @@ impl CoreContext {
             }
             Responder::Nobody => {}
         }
+    }
+
+    /// Spawns `work` and sends its result to `responder`.
+    pub(crate) fn respond_later<E: Env, R: Reply>(
+        self: &Rc<Self>,
+        responder: Responder,
+        work: impl Future<Output = Result<R, Error>> + 'static,
+    ) {
+        let context = self.clone();
+        E::spawn(async move { context.respond(responder, work.await.map(Reply::erase)) });
     }
 
     /// Sends the response once `revision` is settled.
@@ -451,9 +468,20 @@ impl CoreContext {
         drop(self.ask(CoreId(0), Ask::Node(MakeCheckpoint.erase())));
     }
 
-    /// Requests a leadership transfer because this node's disk lags behind its followers'.
-    pub fn hand_over(&self) {
-        drop(self.ask(CoreId(0), Ask::Node(TransferLeadership { to: 0 }.erase())));
+    /// A core that has long done nothing, or one thing only.
+    pub fn hung_core(&self) -> Option<CoreId> {
+        self.vitals
+            .silent_core(self.timing.hung(), self.clock.now_ns())
+    }
+
+    /// Why this member cannot store writes, if a core or the disk hangs.
+    pub fn hang(&self) -> Option<String> {
+        let limit = HUNG_DISK_TIMEOUTS * self.timing.election();
+        let log = self.vitals.waiting_log(limit, self.clock.now_ns());
+        match (self.hung_core(), log) {
+            (Some(core), _) => Some(format!("core {core} does not respond")),
+            (None, log) => log.map(|_| "the disk does not complete writes to the log".to_owned()),
+        }
     }
 
     /// Records a shard's storage usage and publishes the core's totals.

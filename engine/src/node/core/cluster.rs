@@ -6,9 +6,9 @@ use crate::env::Env;
 use crate::error::Error;
 use crate::group::types::{Members, Membership};
 use crate::node::context::CoreContext;
-use crate::node::coordinator::Coordinator;
 use crate::node::markers;
 use crate::node::message::{ChangeMembers, ReadMembers, TransferLeadership};
+use crate::node::services::Services;
 use crate::node::transfers::Transfers;
 
 /// Runs the membership requests of a core's clients and peers.
@@ -16,19 +16,19 @@ pub struct Cluster<E: Env> {
     context: Rc<CoreContext>,
     disk: E::Disk,
     /// On core 0 only.
-    coordinator: Option<Rc<Coordinator<E>>>,
+    services: Option<Rc<Services<E>>>,
 }
 
 impl<E: Env> Cluster<E> {
     pub(super) fn new(
         context: Rc<CoreContext>,
         disk: E::Disk,
-        coordinator: Option<Rc<Coordinator<E>>>,
+        services: Option<Rc<Services<E>>>,
     ) -> Self {
         Self {
             context,
             disk,
-            coordinator,
+            services,
         }
     }
 
@@ -79,13 +79,13 @@ impl<E: Env> Cluster<E> {
     /// # Errors
     /// The node is stopping.
     pub async fn catch_up(&self) -> Result<(), Error> {
-        let coordinator = self.coordinator.as_ref().ok_or(Error::Stopped)?;
-        coordinator.catch_up_with_cluster().await
+        let services = self.services.as_ref().ok_or(Error::Stopped)?;
+        services.catch_up().await
     }
 
     /// The membership in group 0's log. `None` except on core 0.
     pub fn membership(&self) -> Option<Membership> {
-        self.coordinator.as_deref().map(Coordinator::membership)
+        self.services.as_deref().map(|it| it.local.membership())
     }
 
     /// Whether this member is alone by its flags, rather than by removals or by force.
@@ -96,15 +96,16 @@ impl<E: Env> Cluster<E> {
 
     /// Whether this member is about to begin an empty cluster with others. False except on core 0.
     pub fn is_founding(&self) -> bool {
-        let is_empty = |it: &Coordinator<E>| !it.group.has_had_leader() && !it.group.is_restored();
-        let founds = |it: &Coordinator<E>| !it.about.joins_existing && is_empty(it);
-        !self.context.status.is_recovered() && self.coordinator.as_deref().is_some_and(founds)
+        let is_empty =
+            |it: &Services<E>| !it.local.group.has_had_leader() && !it.local.group.is_restored();
+        let founds = |it: &Services<E>| !it.local.about.joins_existing && is_empty(it);
+        !self.context.status.is_recovered() && self.services.as_deref().is_some_and(founds)
     }
 
     /// Whether this member was restored and has had no leader since. False except on core 0.
     pub fn is_newly_restored(&self) -> bool {
-        let coordinator = self.coordinator.as_deref();
-        coordinator.is_some_and(|it| it.group.is_restored())
+        let services = self.services.as_deref();
+        services.is_some_and(|it| it.local.group.is_restored())
     }
 
     /// Whether [`Cluster::mark_restored`] was ever called for this data directory.
@@ -133,24 +134,24 @@ impl<E: Env> Cluster<E> {
     /// Whether this node has long been without a leader, so that all the members it knows may have
     /// been replaced. Always false except on core 0.
     pub fn wants_introductions(&self) -> bool {
-        self.coordinator
+        self.services
             .as_deref()
-            .is_some_and(Coordinator::is_lost)
+            .is_some_and(|it| it.roster.is_lost())
     }
 
     /// Handles the membership of a caller that this node does not know as a member. It is believed
     /// only if it has this node's [`Members::lineage`], or if this node joins without any data.
     pub fn receive_introduction(&self, members: Members) {
-        if let Some(coordinator) = &self.coordinator {
-            coordinator.on_introduction(members);
+        if let Some(services) = &self.services {
+            services.roster.on_introduction(members);
         }
     }
 
     /// The transfers of this member's checkpoint to its peers. Empty except on core 0.
     pub fn checkpoints_sent(&self) -> Transfers {
-        let coordinator = self.coordinator.as_ref();
-        coordinator
-            .map(|it| it.checkpoint_sends().clone())
+        let services = self.services.as_ref();
+        services
+            .map(|it| it.sender.transfers().clone())
             .unwrap_or_default()
     }
 }

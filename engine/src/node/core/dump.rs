@@ -2,12 +2,13 @@
 //! and the requesting core merges them.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeSet, BinaryHeap};
 use std::rc::Rc;
 
 use crate::env::Env;
 use crate::error::Error;
 use crate::ids::{Revision, ShardId};
+use crate::limits::UNKNOWN_LEASE_TTL_S;
 use crate::mvcc::dump::{DumpBatch, DumpHead};
 use crate::node::core::Core;
 pub use crate::node::message::NodeSnapshot;
@@ -55,9 +56,22 @@ impl<E: Env> Dump<E> {
         let id = dump.id;
         let opened = core.shards.ask_all(|| OpenDump(id)).await?;
         dump.compacted = opened.into_iter().fold(dump.compacted, i64::max);
+        let is_follower = !core.context.order.is_open();
+        let attached = async || match is_follower {
+            true => core.shards.attached_leases().await,
+            false => Ok(BTreeSet::new()),
+        };
+        let attached_before = attached().await?;
         // Read the revision and leases atomically on core 0, after sweeping is suspended. They are
         // consistent because a lease is removed only after the deletion of its keys has settled.
         dump.kept = *core.context.ask_node(ReadNodeState).await?;
+        // A follower may have a put, but not yet the grant of its lease, which is in another log.
+        // Restored without it, the key would never expire.
+        let mut lacking = &attached_before & &attached().await?;
+        for (id, _) in &dump.kept.leases {
+            lacking.remove(id);
+        }
+        (dump.kept.leases).extend(lacking.into_iter().map(|id| (id, UNKNOWN_LEASE_TTL_S)));
         let gather = GatherDump {
             id,
             at: dump.kept.revision,

@@ -12,9 +12,10 @@ use futures::future::{Either, select};
 use crate::env::Env;
 use crate::error::Error;
 use crate::node::context::CoreContext;
+use crate::node::message::WaitForProposals;
 use crate::node::wait::Wait;
 
-/// A call waits this long plus two election timeouts for a leader, as in etcd.
+/// A call that was sent to a lost leader waits this long for another, as in etcd.
 const LEADER_MAX: Duration = Duration::from_secs(5);
 
 /// The retry interval while no leader is reachable doubles between these. A leadership transfer
@@ -63,12 +64,13 @@ impl<E: Env> Leader<E> {
     }
 
     /// Confirms that a rejection based on this node's data is valid: waits until its leadership in
-    /// `epoch` is confirmed and all revisions it has assigned are settled.
+    /// `epoch` is confirmed and all that it has proposed has taken effect.
     ///
     /// # Errors
     /// This node lost leadership, and the next leader may decide differently.
     pub async fn confirm_refusal(&self, epoch: u64) -> Result<(), Error> {
         let last = self.context.order.last();
+        self.context.ask_node(WaitForProposals).await?;
         self.context.confirm_read::<E>(last, epoch).await
     }
 
@@ -90,7 +92,7 @@ impl<E: Env> Leader<E> {
     /// The call failed, no leader took it in time, or its leader was lost.
     pub async fn run<C: LeaderCall>(&self, call: C) -> Result<C::Reply, C::Failure> {
         let (order, status) = (&self.context.order, &self.context.status);
-        let mut late = pin!(E::sleep(LEADER_MAX + 2 * self.context.timing.election()));
+        let mut late = pin!(E::sleep(self.context.timing.request()));
         let mut interval = LOOK_AGAIN_MIN;
         let is_unled = |failure: &C::Failure| *failure == Error::NoLeader.into();
         loop {

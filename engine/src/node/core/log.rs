@@ -9,13 +9,12 @@ use std::time::Duration;
 use futures::future::select;
 
 use crate::env::Env;
-use crate::limits::BLOCK_BYTES;
 use crate::node::context::CoreContext;
 use crate::node::core::guests::Guests;
 use crate::node::message::{
     Answer, LaneRequest, LaneSurvey, ReadFrame, ReleaseLog, Reply, Responder, Restate,
 };
-use crate::node::space::reserve;
+use crate::node::space::log::{LogSpace, Stage};
 use crate::node::space::shortage::SpaceShortage;
 use crate::wal::{Lane, Lsn, WalError};
 
@@ -29,8 +28,9 @@ pub(super) struct Log<E: Env> {
     context: Rc<CoreContext>,
     pub lane: Lane<E::Disk>,
     pub guests: Guests<E::Disk>,
-    disk: E::Disk,
-    reserve_total_bytes: u64,
+    space: LogSpace<E>,
+    /// The last durable frame at the last poll, if later ones were waiting.
+    awaited: Cell<Option<Lsn>>,
     /// What is logged from here on counts toward the next checkpoint.
     released: Cell<Lsn>,
     /// Shortage of space for a segment.
@@ -48,9 +48,14 @@ impl<E: Env> Log<E> {
             context: context.clone(),
             guests: Guests::new(context.clone(), lane.clone()),
             released: Cell::new(lane.next()),
+            space: LogSpace {
+                lane: lane.clone(),
+                disk,
+                space: context.space.clone(),
+                reserve_total_bytes,
+            },
+            awaited: Cell::new(None),
             lane,
-            disk,
-            reserve_total_bytes,
             shortage: SpaceShortage::default(),
         }
     }
@@ -58,10 +63,8 @@ impl<E: Env> Log<E> {
     /// Spawns the lane's writer. If that fails, the node stops.
     pub fn run(&self) {
         let (lane, context) = (self.lane.clone(), self.context.clone());
-        let space = context.space.clone();
         lane.pace_fills::<E>();
-        lane.leave_free(move || space.kept_from_log_bytes());
-        lane.defer_spares(!self.may_grow());
+        self.space.begin(self.stage());
         E::spawn(async move {
             match lane.run().await {
                 Ok(()) | Err(WalError::Stopped) => {}
@@ -95,13 +98,9 @@ impl<E: Env> Log<E> {
                 kept_from: lane.start_of_last(self.context.kept_log_bytes),
                 has_excess: self.excess_bytes() > 0,
             }),
-            LaneRequest::Restate(Restate(frames)) => match lane.append_durably(&frames).await {
-                Err(WalError::NoSpace) => {
-                    lane.make_room().await;
-                    lane.append_durably(&frames).await.erase()
-                }
-                restated => restated.erase(),
-            },
+            LaneRequest::Restate(Restate(frames)) => {
+                self.space.append_for_checkpoint(&frames).await.erase()
+            }
             LaneRequest::Release(ReleaseLog(needed)) => {
                 self.release(needed).await;
                 ().erase()
@@ -140,41 +139,22 @@ impl<E: Env> Log<E> {
         self.context.space.set_log_bytes(self.context.core, bytes);
     }
 
-    /// A released reserve is meant for a checkpoint. But a member that started on a full disk makes
-    /// none before it has caught up, and for that its log has to grow.
-    fn may_grow(&self) -> bool {
-        let context = &self.context;
-        !context.status.is_ready() && !context.is_alone() || !context.space.is_reserve_released()
+    fn stage(&self) -> Stage {
+        match (self.context.status.is_ready(), self.context.is_alone()) {
+            (true, _) => Stage::Serving,
+            (false, true) => Stage::Electing,
+            (false, false) => Stage::CatchingUp,
+        }
     }
 
     /// Publishes the log's size and retries what ran out of space. To be called periodically.
-    pub fn poll(&self) {
+    /// Returns whether the disk has space, but has completed no write since the last call.
+    pub fn poll(&self) -> bool {
         self.publish_size();
-        let (context, lane) = (&self.context, &self.lane);
-        if lane.is_stalled() {
-            let (disk, space) = (self.disk.clone(), context.space.clone());
-            E::spawn(reserve::give_to_log(
-                lane.clone(),
-                disk,
-                space,
-                self.reserve_total_bytes,
-            ));
-        }
-        lane.defer_spares(!self.may_grow());
-        let is_starved = lane.is_starved();
-        context.record_space_check(&self.shortage, !is_starved, "a segment of the log");
-        if !is_starved {
-            return;
-        }
-        // Queued frames cannot wait for the checkpoint, which may be waiting for them.
-        if self.may_grow() || lane.is_stranded() {
-            lane.retry_space();
-        }
-        // A sole member needs only to log its election, and may use the reserve for that.
-        let is_electing = !context.status.is_ready() && context.is_alone();
-        if is_electing && lane.left_bytes() < BLOCK_BYTES as u64 {
-            let lane = lane.clone();
-            E::spawn(async move { lane.make_room().await });
-        }
+        let (lane, is_starved) = (&self.lane, self.lane.is_starved());
+        (self.context).record_space_check(&self.shortage, !is_starved, "a segment of the log");
+        self.space.poll(self.stage());
+        let awaited = Some(lane.durable()).filter(|durable| durable.0 + 1 < lane.next().0);
+        self.awaited.replace(awaited) == awaited && awaited.is_some() && !is_starved
     }
 }

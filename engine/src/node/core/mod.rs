@@ -32,20 +32,18 @@ use crate::env::Env;
 use crate::error::Error;
 use crate::ids::ShardId;
 use crate::node::context::CoreContext;
-use crate::node::coordinator::Coordinator;
 use crate::node::message::{
-    Ask, CoreRequest, DropVoid, EndLeadership, EnterEpoch, InterestBarrier, Message, NodeEvent,
+    Ask, CoreRequest, DropVoid, EndLeadership, EnterEpoch, InterestBarrier, Message,
     NoteCompaction, NoteLeader, PeerMessage, PublishCounts, PublishLeases, Reply, Responder,
-    UpdateMembers,
+    SkipVoid, UpdateMembers,
 };
 use crate::node::options::{About, Limits};
+use crate::node::services::Services;
 use crate::node::shard::Shard;
 use crate::node::shards::Shards;
+use crate::node::shared::vitals::REPORT_INTERVAL;
 use crate::node::store::KnownLeases;
 use crate::wal::Lane;
-
-/// How often a core publishes the size of its log and checks the disk space.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) struct CoreParts<E: Env> {
     pub limits: Limits,
@@ -54,7 +52,7 @@ pub(crate) struct CoreParts<E: Env> {
     pub leases: KnownLeases,
     pub lane: Option<Lane<E::Disk>>,
     pub disk: E::Disk,
-    pub coordinator: Option<Coordinator<E>>,
+    pub services: Option<Services<E>>,
 }
 
 /// Handle to one core, and the entry point for its clients' requests.
@@ -73,7 +71,7 @@ pub struct Core<E: Env> {
     /// `None` if the core writes no lane.
     log: Option<Rc<Log<E>>>,
     /// On core 0 only.
-    coordinator: Option<Rc<Coordinator<E>>>,
+    services: Option<Rc<Services<E>>>,
     known_leases: KnownLeases,
     report: RefCell<Option<Rc<dyn Fn()>>>,
 }
@@ -81,7 +79,7 @@ pub struct Core<E: Env> {
 impl<E: Env> Core<E> {
     pub(crate) fn new(parts: CoreParts<E>) -> Self {
         let (shards, limits, disk) = (parts.shards, parts.limits, parts.disk);
-        let (context, coordinator) = (shards.context.clone(), parts.coordinator.map(Rc::new));
+        let (context, services) = (shards.context.clone(), parts.services.map(Rc::new));
         let read_index = Rc::new(ReadIndex::new(&shards));
         let reads = Rc::new(Reads::new(&shards, read_index.clone()));
         let log = |lane| Log::new(&context, lane, disk.clone(), limits.reserve_total_bytes());
@@ -92,13 +90,13 @@ impl<E: Env> Core<E> {
             watches: Rc::new(Watches::new(&shards)),
             maintenance: Maintenance::new(&shards),
             log: parts.lane.map(log).map(Rc::new),
-            cluster: Cluster::new(context.clone(), disk, coordinator.clone()),
+            cluster: Cluster::new(context.clone(), disk, services.clone()),
             leader: Leader::new(context.clone()),
             context,
             about: parts.about,
             shards,
             read_index,
-            coordinator,
+            services,
             known_leases: parts.leases,
             report: RefCell::default(),
         }
@@ -115,17 +113,15 @@ impl<E: Env> Core<E> {
         }
         E::spawn(self.watches.clone().catch_up());
         E::spawn(self.watches.clone().notify_progress());
-        if self.owned().next().is_some() {
-            E::spawn(self.clone().watch_space());
-        }
+        E::spawn(self.clone().poll());
         E::spawn(self.clone().run_ticks());
-        self.coordinator.iter().for_each(Coordinator::run);
+        self.services.iter().for_each(|it| it.run());
     }
 
     /// Stops this core: fails all pending, queued and parked requests, and closes the log.
     pub async fn stop(&self) {
         self.context.stop(&Error::Stopped);
-        self.coordinator.iter().for_each(|it| it.drop_queued());
+        self.services.iter().for_each(|it| it.stop());
         for shard in self.owned() {
             shard.parked.borrow_mut().clear();
         }
@@ -141,8 +137,8 @@ impl<E: Env> Core<E> {
 
     /// The current and peak number of heavy requests on the node. Zero except on core 0.
     pub fn heavy_requests(&self) -> (usize, usize) {
-        let coordinator = self.coordinator.as_ref();
-        coordinator.map_or((0, 0), |it| it.permits.running())
+        let services = self.services.as_ref();
+        services.map_or((0, 0), |it| it.permits.running())
     }
 
     /// Resolves after `duration`.
@@ -204,8 +200,8 @@ impl<E: Env> Core<E> {
                         Some(log) => log.serve(request, responder),
                         None => self.context.respond(responder, Err(Error::Stopped)),
                     },
-                    Ask::Node(request) => match &self.coordinator {
-                        Some(coordinator) => coordinator.serve(request, responder),
+                    Ask::Node(request) => match &self.services {
+                        Some(services) => services.serve(request, responder),
                         None => self.context.respond(responder, Err(Error::Stopped)),
                     },
                 }
@@ -235,31 +231,24 @@ impl<E: Env> Core<E> {
             }
             Message::Settled => self.context.settle(),
             Message::Peer { from, message } => self.receive_peer(from, message),
-            Message::Node(event) => self.tell_coordinator(event),
+            Message::Node(event) => {
+                if let Some(services) = &self.services {
+                    services.on_event(event);
+                }
+            }
         }
     }
 
-    fn tell_coordinator(&self, event: NodeEvent) {
-        let Some(coordinator) = &self.coordinator else {
-            return;
-        };
-        match event {
-            NodeEvent::Reached { shard, epoch } => coordinator.reached_epoch(shard, epoch),
-            NodeEvent::GroupLost { shard, reign } => coordinator.on_group_lost(shard, reign),
-            NodeEvent::Compacted(revision) => coordinator.follow_compaction(revision),
-            NodeEvent::Abdicate => coordinator.abdicate(),
-        }
-    }
-
-    /// Task that retries the work that ran out of disk space.
-    async fn watch_space(self: Rc<Self>) {
-        let context = &self.context;
+    /// Task that reports this core's vitals, and retries the work that ran out of disk space.
+    async fn poll(self: Rc<Self>) {
+        let (context, mut is_log_waiting) = (&self.context, false);
         loop {
-            E::sleep(POLL_INTERVAL).await;
+            (context.vitals).report(context.core, is_log_waiting, context.clock.now_ns());
+            E::sleep(REPORT_INTERVAL).await;
             if context.stopped().is_some() {
                 return;
             }
-            self.log.iter().for_each(|log| log.poll());
+            is_log_waiting = self.log.as_ref().is_some_and(|log| log.poll());
             self.owned().for_each(|shard| shard.retry_upkeep());
             // Raise the alarm again if it was disarmed too early.
             if context.space.is_full() && !context.alarms.no_space() {
@@ -289,12 +278,12 @@ impl<E: Env> Core<E> {
             let owner = self.shards.owner(id);
             return self.context.send(owner, Message::Peer { from, message });
         };
-        match (message, &self.coordinator) {
+        match (message, &self.services) {
             (PeerMessage::Log(_, message), _) => {
                 shard.group().inspect(|group| group.receive(from, message));
             }
             (PeerMessage::Repair(_, token, it), _) => shard.receive_repair(from, token, it),
-            (message, Some(coordinator)) if id == ShardId(0) => coordinator.receive(from, message),
+            (message, Some(services)) if id == ShardId(0) => services.receive(from, message),
             (message, _) => self.read_index.receive(shard, from, &message),
         }
     }
@@ -314,8 +303,11 @@ impl<E: Env> Core<E> {
                 self.context.drop_void_metas();
                 self.context.fail_waiting();
             }
-            CoreRequest::EnterEpoch(EnterEpoch(epoch)) => {
-                self.owned().for_each(|shard| shard.enter(epoch));
+            CoreRequest::SkipVoid(SkipVoid(epoch)) => {
+                self.owned().for_each(|shard| shard.skip_void(epoch));
+            }
+            CoreRequest::EnterEpoch(EnterEpoch { epoch, settled }) => {
+                self.owned().for_each(|shard| shard.enter(epoch, settled));
             }
             CoreRequest::NoteLeader(NoteLeader) => self.context.leader_changed.notify(),
             CoreRequest::UpdateMembers(UpdateMembers(members)) => self.context.set_members(members),

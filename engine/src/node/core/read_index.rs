@@ -13,7 +13,7 @@ use crate::env::raft_runtime::within;
 use crate::error::Error;
 use crate::ids::CoreId;
 use crate::node::context::CoreContext;
-use crate::node::context::leader_revision::{LeaderRevision, RETRY_TIMEOUT};
+use crate::node::context::leader_revision::LeaderRevision;
 use crate::node::message::PeerMessage;
 use crate::node::shard::Shard;
 use crate::node::shards::Shards;
@@ -67,12 +67,15 @@ impl<E: Env> ReadIndex<E> {
     async fn look_up(&self) -> Result<i64, Error> {
         let context = &self.context;
         context.check_running()?;
-        let found = match (&self.shard, context.status.leader()) {
-            (None, _) | (_, 0) => None,
-            (Some(shard), leader) if leader == context.member => {
-                confirm(shard).await.map(|(revision, _)| (revision, 0))
-            }
-            (Some(shard), leader) => self.ask(shard, leader).await,
+        // Core 0 is asked too if the answer is late, and whichever comes first counts.
+        let own = pin!(self.look_up_here());
+        let late = pin!(async {
+            E::sleep(context.timing.retry()).await;
+            context.ask_leader_revision().await
+        });
+        let found = match select(own, late).await {
+            Either::Left((found, _)) => found,
+            Either::Right((revision, _)) => return revision,
         };
         match found {
             Some((revision, metas)) if metas <= self.metas_seen.get() => {
@@ -87,6 +90,15 @@ impl<E: Env> ReadIndex<E> {
         }
     }
 
+    async fn look_up_here(&self) -> Option<Found> {
+        let shard = self.shard.as_ref()?;
+        match self.context.status.leader() {
+            0 => None,
+            leader if leader != self.context.member => self.ask(shard, leader).await,
+            _ => confirm(shard).await.map(|(revision, _)| (revision, 0)),
+        }
+    }
+
     async fn ask(&self, shard: &Shard<E>, leader: u64) -> Option<Found> {
         let (context, (sender, answer)) = (&self.context, oneshot::channel());
         self.token.update(|token| token.wrapping_add(1));
@@ -96,7 +108,7 @@ impl<E: Env> ReadIndex<E> {
         context.peers.send(leader, question);
         let is_another = || (context.status.leader() != leader).then_some(());
         let another = pin!(context.leader_changed.until(is_another));
-        match within(RETRY_TIMEOUT, select(answer, another)).await? {
+        match select(answer, another).await {
             Either::Left((found, _)) => found.ok().filter(|(revision, _)| *revision > 0),
             Either::Right(_) => None,
         }
@@ -122,7 +134,8 @@ impl<E: Env> ReadIndex<E> {
 }
 
 async fn answer<E: Env>(shard: Rc<Shard<E>>, to: u64, token: u64) {
-    let (revision, index) = confirm(&shard).await.unwrap_or_default();
+    let found = within(shard.context.timing.election(), confirm(&shard)).await;
+    let (revision, index) = found.flatten().unwrap_or_default();
     let answer = PeerMessage::Revision {
         shard: shard.id,
         token,
@@ -138,6 +151,5 @@ async fn confirm<E: Env>(shard: &Shard<E>) -> Option<Found> {
     let found = order
         .is_open()
         .then(|| (order.settled(), status.last_meta()))?;
-    let is_confirmed = within(RETRY_TIMEOUT, shard.confirm_lead()).await?;
-    is_confirmed.then_some(found)
+    shard.confirm_lead().await.then_some(found)
 }

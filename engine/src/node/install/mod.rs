@@ -2,7 +2,7 @@
 //! no log retains:
 //!
 //! 1. The peer that no longer has the entries sends `PeerMessage::NeedsCheckpoint`.
-//! 2. The coordinator copies the peer's checkpoint file by file, next to the local one. The peer
+//! 2. Core 0 copies the peer's checkpoint file by file, next to the local one. The peer
 //!    keeps running and defers new checkpoints unless its log grows too long or it needs disk
 //!    space. If it does write one, only the difference is copied. Every file records its owner, so
 //!    `files` verifies and rewrites each. No file is needed if the local checkpoint has all the
@@ -16,7 +16,6 @@
 use std::time::Duration;
 
 pub(crate) mod adopt;
-pub(crate) mod attempts;
 pub(crate) mod error;
 pub(crate) mod files;
 pub(crate) mod merge;

@@ -19,6 +19,7 @@ use futures::channel::oneshot;
 use crate::error::Error;
 use crate::event::Event;
 use crate::format::effects::Meta;
+use crate::group::Stall;
 use crate::group::types::{LogId, Members};
 use crate::ids::{CoreId, Revision, ShardId};
 use crate::mvcc::dump::DumpBatch;
@@ -127,6 +128,7 @@ requests! {
     ReadDump(ReadDump) -> Box<DumpBatch>,
     CloseDump(CloseDump) -> (),
     LeaseKeys(LeaseKeys) -> Vec<Bytes>,
+    AttachedLeases(AttachedLeases) -> Vec<i64>,
     Compact(CompactShard) -> (),
     Defragment(DefragmentShard) -> (),
     WriteCheckpoint(WriteCheckpoint) -> Box<ShardPart>,
@@ -139,6 +141,7 @@ requests! {
     InterestBarrier(InterestBarrier) -> (),
     PublishLeases(PublishLeases) -> (),
     DropVoid(DropVoid) -> (),
+    SkipVoid(SkipVoid) -> (),
     EnterEpoch(EnterEpoch) -> (),
     EndLeadership(EndLeadership) -> (),
     NoteLeader(NoteLeader) -> (),
@@ -173,6 +176,7 @@ requests! {
     ListLeases(ListLeases) -> Vec<i64>,
     Compact(CompactHistory) -> i64,
     SetAlarm(SetAlarm) -> Alarms,
+    WaitForProposals(WaitForProposals) -> (),
     ListAlarms(ListAlarms) -> Alarms,
     GroupStatus(ReadGroupStatus) -> GroupStatus,
     HashOfCompaction(HashOfCompaction) -> Option<HashKv>,
@@ -315,14 +319,27 @@ pub enum Message {
 /// What core 0 has to know of.
 #[derive(Debug)]
 pub enum NodeEvent {
-    /// `shard` has applied all entries from epochs before `epoch`.
-    Reached { shard: ShardId, epoch: u64 },
-    /// This node, which leads group 0 in the term `reign`, cannot commit in the group of `shard`.
-    GroupLost { shard: ShardId, reign: u64 },
-    /// A compaction decided by another member has committed.
+    /// `shard` cannot apply its next entry yet.
+    Waits { shard: ShardId, wait: ShardWait },
+    /// This node, which leads group 0 in the term `reign`, holds up the writes of `shard`.
+    Stalled {
+        shard: ShardId,
+        reign: u64,
+        stall: Stall,
+    },
+    /// A compaction has committed.
     Compacted(i64),
     /// This node must stop, so transfer leadership rather than wait for an election timeout.
     Abdicate,
+}
+
+/// What a shard's next entry waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ShardWait {
+    /// For all shards to reach its epoch.
+    Epoch(u64),
+    /// For `revision` to settle, because its own are too far above the settled one.
+    Revision { epoch: u64, revision: i64 },
 }
 
 /// The destination of a response.

@@ -10,8 +10,8 @@ use crate::node::cost::ReadCost;
 use crate::node::request::{DeleteRequest, TxnRequest};
 use crate::node::shared::alarms::{ALARM_NO_SPACE, THIS_MEMBER};
 
-/// Barrier: after replying, the core has seen the other cores' watch interest and sends them
-/// events.
+/// Barrier: after replying, the core has handled the sender's earlier messages. It has also seen
+/// the other cores' watch interest, and sends them events.
 #[derive(Clone, Debug)]
 pub struct InterestBarrier;
 
@@ -28,9 +28,17 @@ pub struct PublishLeases {
 #[derive(Clone, Debug)]
 pub struct DropVoid(pub i64);
 
-/// Enters this epoch and resumes applying committed entries.
+/// No further revision of this epoch can settle, so the shards pass over the rest.
 #[derive(Clone, Debug)]
-pub struct EnterEpoch(pub u64);
+pub struct SkipVoid(pub u64);
+
+/// Enters an epoch and resumes applying committed entries.
+#[derive(Clone, Debug)]
+pub struct EnterEpoch {
+    pub epoch: u64,
+    /// The last revision of the earlier epochs.
+    pub settled: i64,
+}
 
 /// The leader has changed or was lost, or this node has started assigning revisions.
 #[derive(Clone, Debug)]
@@ -198,6 +206,10 @@ impl SetAlarm {
         on: true,
     };
 }
+
+/// Waits until the changes without a revision that the leader has proposed are applied.
+#[derive(Clone, Debug)]
+pub struct WaitForProposals;
 
 /// Lists the active alarms.
 #[derive(Clone, Debug)]

@@ -232,6 +232,10 @@ pub struct CloseDump(pub u64);
 #[derive(Clone, Debug)]
 pub struct LeaseKeys(pub i64);
 
+/// Lists the leases that have keys.
+#[derive(Clone, Debug)]
+pub struct AttachedLeases;
+
 /// Removes the history below a revision.
 #[derive(Clone, Debug)]
 pub struct CompactShard {

@@ -64,6 +64,7 @@ impl<E: Env> Shard<E> {
             let Some((before, request, responder)) = self.parked.borrow_mut().pop_front() else {
                 return;
             };
+            self.lead.has_admitted.set(true);
             left = left.saturating_sub(bytes(&request));
             self.submit_again(before, request, responder);
             changes += 1;

@@ -12,7 +12,7 @@ use crate::env::signal::Signal;
 use crate::error::Error;
 use crate::format::effects::BatchWriter;
 use crate::group::types::{LogId, Payload};
-use crate::group::{Group, GroupError};
+use crate::group::{Group, GroupError, Stall};
 use crate::ids::{CoreId, Epoch, ShardId};
 use crate::node::message::{Message, NodeEvent, SetGroupMembers, TakeLead};
 use crate::node::shard::Shard;
@@ -27,6 +27,8 @@ pub(super) struct Lead {
     /// The same, until the epoch ends: entries of that term were staged here, and may commit after
     /// the leadership has ended.
     staged_in: Cell<Option<u64>>,
+    /// A parked write has been evaluated since the last tick.
+    pub has_admitted: Cell<bool>,
 }
 
 impl Lead {
@@ -153,17 +155,18 @@ impl<E: Env> Shard<E> {
         let Some(group) = self.group() else { return };
         let leader = self.context.status.leader();
         group.tick(Some(leader).filter(|id| ![0, self.context.member].contains(id)));
-        let is_deposed = self
-            .lead
-            .term
-            .get()
-            .is_some_and(|it| group.led_term() != Some(it));
-        if let Some(reign) = self.lead.reign.get()
-            && (group.is_stuck() || is_deposed)
-        {
+        let is_deposed = (self.lead.term.get()).is_some_and(|it| group.led_term() != Some(it));
+        let is_blocked = !self.parked.borrow().is_empty() || self.upkeep.entries_wait.get();
+        let stall = group.stall(is_blocked && !self.lead.has_admitted.take());
+        let stall = is_deposed.then_some(Stall::Uncommitted).or(stall);
+        if let Some((reign, stall)) = self.lead.reign.get().zip(stall) {
             let shard = self.id;
-            let lost = NodeEvent::GroupLost { shard, reign };
-            self.context.send(CoreId(0), Message::Node(lost));
+            let stalled = NodeEvent::Stalled {
+                shard,
+                reign,
+                stall,
+            };
+            self.context.send(CoreId(0), Message::Node(stalled));
         }
     }
 

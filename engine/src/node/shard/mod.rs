@@ -32,7 +32,7 @@ use crate::node::cost::ReadCost;
 use crate::node::counts;
 use crate::node::message::{
     Changed, CloseDump, CommitParts, CompareInShard, HashKeeps, LeaseKeys, OpenDump, Permitted,
-    PlanOps, PlanRevoke, ReadProgress, Responder, ShardPlan, ShardRequest, WeighReads,
+    PlanOps, PlanRevoke, ReadProgress, Responder, ShardPlan, ShardRequest, ShardWait, WeighReads,
 };
 use crate::node::request::{DeleteRequest, PutReply, PutRequest, TxnRequest};
 use crate::node::shard::admission::planned_bytes;
@@ -70,11 +70,12 @@ pub struct Shard<E: Env> {
     pub(crate) group: RefCell<Option<Group>>,
     /// A large put that is being applied.
     pub(crate) large: RefCell<LargePut>,
-    /// Revision and epoch of the checkpoint that this node started from.
-    pub(crate) floor: (i64, u64),
+    /// A settled revision and an epoch. Nothing at or below the one, or from before the other, is
+    /// applied.
+    pub(crate) floor: Cell<(i64, u64)>,
     pub(crate) epoch: Cell<u64>,
-    /// The latest epoch reached in the log, possibly not entered yet.
-    pub(crate) reached: Cell<u64>,
+    /// What an entry last had to wait for.
+    pub(crate) waits_for: Cell<ShardWait>,
     lead: Lead,
     paused: Cell<bool>,
     /// Writes waiting on a pause or backpressure. Bounded by the cores' in-flight limits.
@@ -105,9 +106,9 @@ impl<E: Env> Shard<E> {
             head: RefCell::default(),
             group: RefCell::new(None),
             large: RefCell::default(),
-            floor,
+            floor: Cell::new(floor),
             epoch: Cell::new(floor.1),
-            reached: Cell::new(floor.1),
+            waits_for: Cell::new(ShardWait::Epoch(floor.1)),
             lead: Lead::default(),
             paused: Cell::new(false),
             parked: RefCell::default(),
@@ -124,10 +125,10 @@ impl<E: Env> Shard<E> {
     pub fn describe(&self) -> String {
         let group = self.group().map(|group| group.describe());
         format!(
-            "shard {}: epoch {}, reached {}, {}",
+            "shard {}: epoch {}, last wait {:?}, {}",
             self.id,
             self.epoch.get(),
-            self.reached.get(),
+            self.waits_for.get(),
             group.unwrap_or_default()
         )
     }
@@ -226,6 +227,7 @@ impl<E: Env> Shard<E> {
             ShardRequest::LeaseKeys(LeaseKeys(lease)) => {
                 Outcome::now(self.store.borrow().attached_keys(*lease))
             }
+            ShardRequest::AttachedLeases(_) => Outcome::now(self.store.borrow().attached_leases()),
             ShardRequest::OpenDump(OpenDump(id)) => {
                 Outcome::now(self.open_dump(*id).map_err(refused)?)
             }
@@ -377,7 +379,7 @@ impl<E: Env> Shard<E> {
         let (branch, flat) = program::decide(request.clone(), &verdicts);
         let order = &self.context.order;
         let (revision, parts, changed) = self.run(&flat, budget, |flat| {
-            crate::node::shard::read::check_revisions(flat, order.last(), order.compacted())
+            crate::node::shard::read::check_revisions(flat, order.last(), order.oldest_readable())
         })?;
         let grouped = program::group_parts(flat.len(), parts);
         let reply = program::assemble(&branch, &flat, grouped, &changed, revision);

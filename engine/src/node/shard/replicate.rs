@@ -6,6 +6,7 @@ use std::future::poll_fn;
 use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
+use futures::channel::oneshot;
 
 use crate::env::Env;
 use crate::error::Error;
@@ -16,7 +17,7 @@ use crate::group::message::LogMessage;
 use crate::group::types::LogId;
 use crate::ids::{CoreId, ShardId};
 use crate::node::counts;
-use crate::node::message::{Message, NodeEvent, PeerMessage, PendingMeta, Staged};
+use crate::node::message::{Message, NodeEvent, PeerMessage, PendingMeta, ShardWait, Staged};
 use crate::node::shard::Shard;
 
 /// After a batch of at least this many operations, the next waits `batch_delay` for more.
@@ -46,15 +47,6 @@ impl<E: Env> Owner for GroupOwner<E> {
     fn is_whole(&self) -> bool {
         let shard = self.0.upgrade();
         shard.is_some_and(|shard| shard.context.status.is_recovered())
-    }
-
-    fn on_slow_disk(&self) {
-        if let Some(shard) = self.0.upgrade()
-            && shard.context.order.is_open()
-        {
-            tracing::warn!("leader disk is slow; transferring leadership");
-            shard.context.hand_over();
-        }
     }
 
     fn needs_checkpoint(&self, member: u64) {
@@ -90,18 +82,13 @@ impl<E: Env> Owner for GroupOwner<E> {
 
 impl<E: Env> Shard<E> {
     /// Adds a change without a revision to group 0's next batch.
-    pub(crate) fn propose_meta(
-        &self,
-        after: i64,
-        meta: Meta,
-        done: Option<futures::channel::oneshot::Sender<()>>,
-    ) {
+    pub(crate) fn propose_meta(&self, after: i64, meta: Meta, done: oneshot::Sender<()>) {
         assert_eq!(
             self.id,
             ShardId(0),
             "only group 0 carries changes without a revision"
         );
-        self.head.borrow_mut().meta(after, meta, done);
+        self.head.borrow_mut().meta(after, meta, Some(done));
     }
 
     /// Proposes batches one at a time. Writes that arrive meanwhile accumulate in the next.
@@ -149,7 +136,7 @@ impl<E: Env> Shard<E> {
             return Err(Error::outdated(level, self.context.level));
         }
         if epoch > self.epoch.get() {
-            self.reach(epoch);
+            self.report_wait(ShardWait::Epoch(epoch));
             return Ok(false);
         }
         self.upkeep.note_level(at, level);
@@ -172,13 +159,15 @@ impl<E: Env> Shard<E> {
         self.follow(reader, at).map_err(broken)
     }
 
-    /// Reports that this shard has applied all earlier epochs. `epoch` starts once every shard has.
-    fn reach(&self, epoch: u64) {
-        if self.reached.replace(epoch) != epoch {
+    /// Tells core 0 what the next entry waits for. Returns whether that is news.
+    fn report_wait(&self, wait: ShardWait) -> bool {
+        let is_new = self.waits_for.replace(wait) != wait;
+        if is_new {
             let shard = self.id;
-            let reached = NodeEvent::Reached { shard, epoch };
-            self.context.send(CoreId(0), Message::Node(reached));
+            self.context
+                .send(CoreId(0), Message::Node(NodeEvent::Waits { shard, wait }));
         }
+        is_new
     }
 
     /// Publishes a committed batch that was staged locally.
@@ -201,7 +190,7 @@ impl<E: Env> Shard<E> {
                     self.context.status.set_last_meta(log_id.index);
                     self.context.meta_committed(pending);
                 }
-                None => {}
+                None => unreachable!("every record of a batch was staged"),
             }
         }
         let last = revisions.last().copied().max(after);
@@ -218,10 +207,10 @@ impl<E: Env> Shard<E> {
         while let Some(record) = reader.next_record()? {
             records.push(record);
         }
-        if !self.has_room(&records) {
+        let (floor, epoch) = self.floor.get();
+        if reader.epoch() >= epoch && !self.has_room(&records) {
             return Ok(false);
         }
-        let (floor, epoch) = self.floor;
         let mut last = None;
         let (mut events, mut parts) = (Vec::new(), Vec::new());
         for record in records {
@@ -285,12 +274,14 @@ impl<E: Env> Shard<E> {
         let Some(last) = last.filter(|last| !self.context.order.is_near(*last)) else {
             return true;
         };
-        let shard = self.clone();
-        E::spawn(async move {
-            let near = last - shard.context.order.window() + 1;
-            shard.context.wait_settled(near).await;
-            shard.apply();
-        });
+        let (epoch, revision) = (self.epoch.get(), last - self.context.order.window() + 1);
+        if self.report_wait(ShardWait::Revision { epoch, revision }) {
+            let shard = self.clone();
+            E::spawn(async move {
+                shard.context.wait_settled(revision).await;
+                shard.apply();
+            });
+        }
         false
     }
 
@@ -345,9 +336,18 @@ impl<E: Env> Shard<E> {
         self.account();
     }
 
-    /// Enters `epoch` once all shards have reached it.
-    pub(crate) fn enter(&self, epoch: u64) {
-        self.epoch.set(epoch);
+    /// Passes over the remaining revisions of `epoch`, which lie above a gap that no log can fill.
+    pub(crate) fn skip_void(&self, epoch: u64) {
+        self.floor
+            .update(|(settled, from)| (settled, from.max(epoch + 1)));
+        self.apply();
+    }
+
+    /// Enters `epoch` once all shards have reached it. After `--force-new-cluster` it may begin
+    /// below `settled`: the survivor's logs may complete a revision that its leader took for void.
+    pub(crate) fn enter(&self, epoch: u64, settled: i64) {
+        assert!(self.epoch.replace(epoch) < epoch, "epochs only rise");
+        self.floor.update(|(_, from)| (settled, from));
         self.lead.enter_epoch();
         self.apply();
     }

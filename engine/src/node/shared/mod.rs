@@ -4,6 +4,7 @@
 pub mod alarms;
 pub mod data_level;
 pub mod status;
+pub mod vitals;
 pub mod watchers;
 
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use self::alarms::ActiveAlarms;
 use self::data_level::DataLevel;
 use self::status::MemberStatus;
+use self::vitals::Vitals;
 use self::watchers::Watchers;
 use crate::auth::SharedAuth;
 use crate::lease::Deadlines;
@@ -27,6 +29,7 @@ pub struct Shared {
     pub alarms: Arc<ActiveAlarms>,
     pub data_level: Arc<DataLevel>,
     pub watchers: Arc<Watchers>,
+    pub vitals: Arc<Vitals>,
     pub auth: Arc<SharedAuth>,
     pub deadlines: Arc<Deadlines>,
 }
@@ -46,6 +49,7 @@ impl Shared {
             alarms: Arc::default(),
             data_level: Arc::default(),
             watchers: Arc::new(Watchers::new(cores)),
+            vitals: Arc::new(Vitals::new(cores)),
             auth: Arc::default(),
             deadlines: Arc::default(),
         }

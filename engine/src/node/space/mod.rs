@@ -6,6 +6,8 @@
 //! the files, that is the same on every member and for any number of shards.
 
 pub(crate) mod capacity;
+pub(crate) mod log;
+pub(crate) mod pace;
 pub mod reserve;
 pub(crate) mod shortage;
 

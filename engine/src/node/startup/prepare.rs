@@ -18,12 +18,13 @@ use crate::limits::{
     NODE_STAGED_BYTES, PAGE_HANDLES_MAX, PAGE_HANDLES_NODE, SEAL_BYTES, STAGED_BYTES_MIN,
 };
 use crate::mvcc::pages::PageOptions;
+use crate::node::checkpoints::CheckpointState;
 use crate::node::context::{ContextParts, CoreContext};
-use crate::node::coordinator::Coordinator;
-use crate::node::coordinator::checkpoints::Checkpoints;
 use crate::node::core::{Core, CoreParts};
 use crate::node::load::LoadMax;
+use crate::node::local_member::LocalMember;
 use crate::node::options::{About, WAL_DIR};
+use crate::node::services::Services;
 use crate::node::shard::Shard;
 use crate::node::shard::lane::ShardLane;
 use crate::node::shard::replicate::GroupOwner;
@@ -87,10 +88,10 @@ pub async fn prepare<E: Env>(
     }
     let shards = Rc::new(Shards::new(context, shards));
     let (about, limits) = (about(&superblock, options), options.limits.clone());
-    let checkpoints = Checkpoints::new(manifest.map(|manifest| manifest.generation), foreign);
-    let (own, contacts) = (shards.clone(), cluster.contacts);
+    let checkpoints = CheckpointState::new(manifest.map(|manifest| manifest.generation), foreign);
+    let local = LocalMember::new(shards.clone(), about.clone(), limits.clone());
     Ok(Rc::new(Core::new(CoreParts {
-        coordinator: Coordinator::new(own, about.clone(), limits.clone(), checkpoints, contacts),
+        services: local.map(|local| Services::new(local, checkpoints, cluster.contacts)),
         limits,
         about,
         shards,

@@ -1,4 +1,4 @@
-//! FIFO queue of multi-shard operations on core 0. While a shard applies backpressure, transactions
+//! FIFO queue of multi-shard operations. While a shard applies backpressure, transactions
 //! wait for page writes to catch up. Deletes and revokes overtake them because they free space.
 //! Transactions on different keys leave it together, and share their round trips between cores.
 
@@ -27,6 +27,8 @@ pub enum MultiShardOp {
     Delete(DeleteRequest),
     /// Revokes a lease and deletes its keys.
     Revoke(RevokeLease),
+    /// The same, if the lease with this id is still expired by then.
+    Expire(i64),
 }
 
 /// A queued operation.
@@ -62,9 +64,7 @@ impl Queue {
         };
         match waiting.op {
             MultiShardOp::Txn(_) => self.txns.push_back((place, waiting)),
-            MultiShardOp::Delete(_) | MultiShardOp::Revoke(_) => {
-                self.others.push_back((place, waiting))
-            }
+            _ => self.others.push_back((place, waiting)),
         }
     }
 
@@ -131,9 +131,9 @@ impl Queue {
         self.others.len()
     }
 
-    pub fn clear(&mut self) {
-        self.txns.clear();
-        self.others.clear();
+    pub fn drain(&mut self) -> impl Iterator<Item = Waiting> {
+        let all = self.txns.drain(..).chain(self.others.drain(..));
+        all.map(|(_, waiting)| waiting)
     }
 }
 

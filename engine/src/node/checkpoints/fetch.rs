@@ -1,6 +1,6 @@
-//! Fetches another member's checkpoint. Runs on core 0.
+//! Fetches another member's checkpoint.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::pin::pin;
@@ -21,21 +21,20 @@ use crate::ids::ShardId;
 use crate::limits::{BLOCK_BYTES, DOCUMENT_BYTES_MAX};
 use crate::mvcc::checkpoint::load_manifest;
 use crate::mvcc::pages;
-use crate::node::coordinator::Coordinator;
+use crate::node::checkpoints::Checkpoints;
 use crate::node::install::error::FetchError;
 use crate::node::install::files::{IncomingFile, IndexRewriter, PageRewriter, Rewriter};
 use crate::node::install::merge::{covered_len, merge};
 use crate::node::install::{PART_BYTES, adopt};
+use crate::node::local_member::LocalMember;
 use crate::node::message::{CheckpointFile, PeerMessage, ReadProgress};
+use crate::node::peer_requests::PeerRequests;
 use crate::node::transfers::Outcome;
 
 /// A part is asked for again after this long, and given up after this many requests in a row that
 /// got no word from the peer.
 const PART_TIMEOUT: Duration = Duration::from_secs(2);
 const TRIES: usize = 15;
-
-/// How long the restart waits for the sender to acknowledge a completed copy.
-const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Attempts when another member also offers a checkpoint. The unresponsive one may have left the
 /// cluster.
@@ -72,24 +71,57 @@ struct Source<'a> {
     copied: &'a Copied,
 }
 
-impl<E: Env> Coordinator<E> {
+pub(crate) struct Fetcher<E: Env> {
+    local: Rc<LocalMember<E>>,
+    checkpoints: Rc<Checkpoints<E>>,
+    requests: Rc<PeerRequests>,
+    is_running: Cell<bool>,
+    /// The last peer that sent `NeedsCheckpoint`.
+    next_source: Cell<Option<u64>>,
+    /// Consecutive attempts that failed for lack of disk space.
+    full_tries: Cell<u32>,
+    /// Replies to any request for a part. While they come, the peer is alive and the link moves.
+    replies: Cell<u64>,
+}
+
+impl<E: Env> Fetcher<E> {
+    pub fn new(
+        local: &Rc<LocalMember<E>>,
+        checkpoints: &Rc<Checkpoints<E>>,
+        requests: &Rc<PeerRequests>,
+    ) -> Self {
+        Self {
+            local: local.clone(),
+            checkpoints: checkpoints.clone(),
+            requests: requests.clone(),
+            is_running: Cell::new(false),
+            next_source: Cell::new(None),
+            full_tries: Cell::new(0),
+            replies: Cell::new(0),
+        }
+    }
+
+    pub fn note_reply(&self) {
+        self.replies.update(|count| count + 1);
+    }
+
     /// Starts fetching the checkpoint of `from`, whose log no longer has the entries this member
     /// needs.
-    pub(crate) fn fetch_checkpoint(self: &Rc<Self>, from: u64) {
-        self.fetch.next_source.set(Some(from));
-        if self.fetch.is_running.replace(true) {
+    pub fn start(self: &Rc<Self>, from: u64) {
+        self.next_source.set(Some(from));
+        if self.is_running.replace(true) {
             return;
         }
         let this = self.clone();
         E::spawn(async move {
-            let others = this.context.members().last_voters();
+            let others = this.local.context.members().last_voters();
             let others = others.into_iter();
-            let others = others.filter(|member| ![from, this.about.member].contains(member));
+            let others = others.filter(|member| ![from, this.local.about.member].contains(member));
             let mut is_full = false;
             for from in [from].into_iter().chain(others) {
                 let error = match this.copy_or_clear(from).await {
                     // `is_running` stays set, so no other fetch starts before the restart.
-                    Ok(()) => return this.context.stop(&Error::Replaced),
+                    Ok(()) => return this.local.context.stop(&Error::Replaced),
                     Err(error) => error,
                 };
                 let is_theirs = matches!(
@@ -102,7 +134,7 @@ impl<E: Env> Coordinator<E> {
                 }
                 match error.own_fault() {
                     Some(fault) if fault.class() == Class::Fatal => {
-                        return this.context.stop(&fault.clone().into());
+                        return this.local.context.stop(&fault.clone().into());
                     }
                     fault => is_full = fault.is_some(),
                 }
@@ -116,25 +148,25 @@ impl<E: Env> Coordinator<E> {
     /// attempt wastes the peer's I/O.
     async fn back_off_fetch(&self, is_full: bool) {
         let tries = match is_full {
-            true => (self.fetch.full_tries.get() + 1).min(FULL_TRIES_MAX),
+            true => (self.full_tries.get() + 1).min(FULL_TRIES_MAX),
             false => 0,
         };
-        self.fetch.full_tries.set(tries);
+        self.full_tries.set(tries);
         E::sleep(PART_TIMEOUT * (1 << tries)).await;
-        self.fetch.is_running.set(false);
+        self.is_running.set(false);
     }
 
     /// Fetches a member's checkpoint, removing the partial files on failure.
     async fn copy_or_clear(&self, from: u64) -> Result<(), FetchError> {
-        let (from_id, from_name) = (format!("{from:x}"), self.member_name(from));
+        let (from_id, from_name) = (format!("{from:x}"), self.local.member_name(from));
         tracing::warn!(
             from = from_id,
             from_name,
             "required log entries were purged; fetching checkpoint"
         );
-        self.context.counts.is_installing.set(true);
+        self.local.context.counts.is_installing.set(true);
         let copied = self.copy_and_count(from).await;
-        self.context.counts.is_installing.set(copied.is_ok());
+        self.local.context.counts.is_installing.set(copied.is_ok());
         match copied {
             Ok(settled) => {
                 tracing::warn!(settled, "checkpoint fetched; restarting to install it");
@@ -148,7 +180,8 @@ impl<E: Env> Coordinator<E> {
                     "failed to fetch checkpoint"
                 );
                 // Free the disk space.
-                if let Err(fault) = adopt::clear(&self.disk, self.context.shards).await {
+                if let Err(fault) = adopt::clear(&self.local.disk, self.local.context.shards).await
+                {
                     tracing::warn!(error = %fault, "failed to remove partial checkpoint");
                 }
                 Err(error)
@@ -158,8 +191,8 @@ impl<E: Env> Coordinator<E> {
 
     /// Fetches a member's checkpoint and records the outcome in the metrics of both members.
     async fn copy_and_count(&self, from: u64) -> Result<i64, FetchError> {
-        let clock = &self.context.clock;
-        let received = &self.context.counts.checkpoints_received;
+        let clock = &self.local.context.clock;
+        let received = &self.local.context.counts.checkpoints_received;
         received.borrow_mut().note_activity(from, clock.now_ns());
         let copied = self.copy_checkpoint(from).await;
         let outcome = match &copied {
@@ -171,9 +204,11 @@ impl<E: Env> Coordinator<E> {
         let report = |token: u64| PeerMessage::CheckpointEnded { token, outcome };
         if copied.is_ok() {
             // The restart would discard a report that is still queued.
-            self.ask_member(from, REPORT_TIMEOUT, report).await;
+            self.requests
+                .ask(from, (1, self.local.context.timing.retry()), report)
+                .await;
         } else {
-            self.context.peers.send(from, report(0));
+            self.local.context.peers.send(from, report(0));
         }
         copied
     }
@@ -181,7 +216,7 @@ impl<E: Env> Coordinator<E> {
     /// Fetches a member's checkpoint and returns the revision of the merged one. If the member
     /// writes a new one meanwhile, switches to it and fetches only the difference.
     async fn copy_checkpoint(&self, from: u64) -> Result<i64, FetchError> {
-        adopt::clear(&self.disk, self.context.shards).await?;
+        adopt::clear(&self.local.disk, self.local.context.shards).await?;
         let copied = Copied::default();
         let (mut gone, mut run) = (None, None);
         loop {
@@ -209,8 +244,8 @@ impl<E: Env> Coordinator<E> {
     ) -> Result<i64, FetchError> {
         let path = CheckpointFile::Manifest.path(version.generation);
         let mut theirs = Manifest::decode(&path, image)?;
-        let is_expected = theirs.cluster == self.about.cluster && theirs.member == from;
-        if !is_expected || theirs.shards.len() != usize::from(self.context.shards) {
+        let is_expected = theirs.cluster == self.local.about.cluster && theirs.member == from;
+        if !is_expected || theirs.shards.len() != usize::from(self.local.context.shards) {
             return Err(FetchError::Foreign);
         }
         if !self.lacks(&theirs).await {
@@ -220,11 +255,11 @@ impl<E: Env> Coordinator<E> {
         // A local checkpoint could purge entries that the merged one does not cover. The lock also
         // delays members that copy from this one, but those are at earlier revisions and this one
         // waits only for a later one, so no two wait for each other.
-        let mut state = self.checkpoints.lock().await;
-        let owner = Identity::new(self.about.cluster, self.about.member);
-        let merged = match load_manifest(&self.disk, owner).await? {
+        let mut state = self.checkpoints.state.lock().await;
+        let owner = Identity::new(self.local.about.cluster, self.local.about.member);
+        let merged = match load_manifest(&self.local.disk, owner).await? {
             Some(own) if own.settled >= theirs.settled => {
-                adopt::remove_parts(&self.disk, self.context.shards, |_| false).await?;
+                adopt::remove_parts(&self.local.disk, self.local.context.shards, |_| false).await?;
                 merge(own, theirs)
             }
             own => {
@@ -240,7 +275,7 @@ impl<E: Env> Coordinator<E> {
                 own.into_iter().fold(theirs, merge)
             }
         };
-        adopt::complete(&self.disk, &merged).await?;
+        adopt::complete(&self.local.disk, &merged).await?;
         state.is_install_pending = true;
         Ok(merged.settled)
     }
@@ -251,17 +286,17 @@ impl<E: Env> Coordinator<E> {
         source: &Source<'_>,
         manifest: &mut Manifest,
     ) -> Result<(), FetchError> {
-        let shards = self.context.shards;
+        let shards = self.local.context.shards;
         // Remove leftovers from an earlier attempt.
         let is_kept = |path: &str| source.copied.borrow().contains_key(path);
-        adopt::remove_parts(&self.disk, shards, is_kept).await?;
+        adopt::remove_parts(&self.local.disk, shards, is_kept).await?;
         let mut named = BTreeSet::new();
-        for shard in self.shards.all() {
+        for shard in self.local.shards.all() {
             let image = &mut manifest.shards[usize::from(shard.0)];
             image.index_checksum = self.fetch_shard(source, shard, *image, &mut named).await?;
         }
-        adopt::remove_parts(&self.disk, shards, |path| named.contains(path)).await?;
-        manifest.member = self.about.member;
+        adopt::remove_parts(&self.local.disk, shards, |path| named.contains(path)).await?;
+        manifest.member = self.local.about.member;
         // These positions refer to the peer's log.
         manifest.lanes.clear();
         Ok(())
@@ -270,18 +305,19 @@ impl<E: Env> Coordinator<E> {
     /// Whether the checkpoint covers entries of any log that this member has not applied.
     async fn lacks(&self, manifest: &Manifest) -> bool {
         let progress = self
+            .local
             .shards
             .ask_all(|| ReadProgress)
             .await
             .unwrap_or_default();
-        let own = |progress: &BTreeMap<u64, u64>| progress.get(&self.about.member).copied();
+        let own = |progress: &BTreeMap<u64, u64>| progress.get(&self.local.about.member).copied();
         let mut groups = progress.iter().map(own).zip(&manifest.groups);
         groups.any(|(own, group)| own.unwrap_or(0) < covered_len(group))
     }
 
     /// Whether a member other than `asked` has offered its checkpoint.
     fn has_other_source(&self, asked: u64) -> bool {
-        let next = self.fetch.next_source.get();
+        let next = self.next_source.get();
         next.is_some_and(|next| next != asked)
     }
 
@@ -321,7 +357,7 @@ impl<E: Env> Coordinator<E> {
         let file = CheckpointFile::Index(shard);
         let path = file.path(source.version.generation);
         let signer = IndexRewriter::new(head, source.owner, &path);
-        let mut index = IncomingFile::create(&self.disk, &path, signer).await?;
+        let mut index = IncomingFile::create(&self.local.disk, &path, signer).await?;
         self.fetch_parts(source, file, 0..image.index_bytes, &mut index)
             .await?;
         let signer = index.finish().await?;
@@ -367,7 +403,7 @@ impl<E: Env> Coordinator<E> {
             owner: source.owner,
             path: path.clone(),
         };
-        let mut incoming = IncomingFile::go_on(&self.disk, &path, signer, have).await?;
+        let mut incoming = IncomingFile::go_on(&self.local.disk, &path, signer, have).await?;
         let fetched = self.fetch_parts(source, file, have..bytes, &mut incoming);
         let fetched = match fetched.await {
             // The file's end is unknown after a failed write.
@@ -425,10 +461,10 @@ impl<E: Env> Coordinator<E> {
         file: CheckpointFile,
         offset: u64,
     ) -> Result<(Version, Bytes), FetchError> {
-        let (mut request, mut unanswered) = (self.begin_request(), 0);
+        let (mut request, mut unanswered) = (self.requests.begin(), 0);
         for tries in 0.. {
             let is_beside_another = tries >= TRIES_BESIDE_ANOTHER && self.has_other_source(from);
-            if unanswered == TRIES || is_beside_another || self.context.stopped().is_some() {
+            if unanswered == TRIES || is_beside_another || self.local.context.stopped().is_some() {
                 break;
             }
             let question = PeerMessage::ReadCheckpoint {
@@ -437,8 +473,8 @@ impl<E: Env> Coordinator<E> {
                 file,
                 offset,
             };
-            self.context.peers.send(from, question);
-            let replies = self.fetch.replies.get();
+            self.local.context.peers.send(from, question);
+            let replies = self.replies.get();
             match within(PART_TIMEOUT, &mut request.response).await {
                 Some(Ok(PeerMessage::CheckpointPart {
                     generation: generation @ 1..,
@@ -446,9 +482,9 @@ impl<E: Env> Coordinator<E> {
                     bytes,
                     ..
                 })) => return Ok((Version { generation, run }, bytes)),
-                Some(Ok(PeerMessage::CheckpointSent { .. })) => request = self.begin_request(),
+                Some(Ok(PeerMessage::CheckpointSent { .. })) => request = self.requests.begin(),
                 Some(_) => return Err(FetchError::Gone),
-                None if self.fetch.replies.get() > replies => unanswered = 0,
+                None if self.replies.get() > replies => unanswered = 0,
                 None => unanswered += 1,
             }
         }

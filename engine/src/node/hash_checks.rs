@@ -15,9 +15,10 @@ use crate::env::Env;
 use crate::env::raft_runtime::within;
 use crate::error::Error;
 use crate::group::types::Members;
-use crate::node::coordinator::Coordinator;
 use crate::node::counts;
+use crate::node::local_member::LocalMember;
 use crate::node::message::{Digest, DigestMessage, DigestShard, PeerMessage, ScrubShard, SetAlarm};
+use crate::node::peer_requests::PeerRequests;
 use crate::node::shard::upkeep::verify::DIGEST_RATE;
 use crate::node::shared::alarms::ALARM_CORRUPT;
 
@@ -44,18 +45,28 @@ const UNKNOWN_MEMBER: u64 = 0;
 
 type Digests = BTreeMap<u64, Digest>;
 
-#[derive(Default)]
-pub(super) struct HashChecks {
+pub(crate) struct HashChecks<E: Env> {
+    local: Rc<LocalMember<E>>,
+    requests: Rc<PeerRequests>,
     /// Held while this member compares.
     running: Mutex<()>,
     /// Each peer's last paced and unpaced check, and the reply to it.
     served: RefCell<BTreeMap<(u64, bool), (u64, DigestMessage)>>,
 }
 
-impl<E: Env> Coordinator<E> {
+impl<E: Env> HashChecks<E> {
+    pub fn new(local: &Rc<LocalMember<E>>, requests: &Rc<PeerRequests>) -> Self {
+        Self {
+            local: local.clone(),
+            requests: requests.clone(),
+            running: Mutex::default(),
+            served: RefCell::default(),
+        }
+    }
+
     /// Spawns the tasks of the checks that are enabled.
-    pub(super) fn run_checks(self: &Rc<Self>) {
-        let checks = self.limits.checks;
+    pub fn run(self: &Rc<Self>) {
+        let checks = self.local.limits.checks;
         if let Some(rate) = checks.scrub_rate {
             E::spawn(self.clone().scrub_every(checks.scrub_interval, rate));
         }
@@ -70,21 +81,27 @@ impl<E: Env> Coordinator<E> {
         E::sleep(interval.min(FIRST_SCRUB)).await;
         loop {
             // One after the other, since the rate is the node's.
-            for shard in self.shards.all() {
-                if self.shards.ask(shard, ScrubShard(rate)).await.is_err() {
+            for shard in self.local.shards.all() {
+                if self
+                    .local
+                    .shards
+                    .ask(shard, ScrubShard(rate))
+                    .await
+                    .is_err()
+                {
                     return;
                 }
             }
-            counts::add(&self.context.counts.checks.scrubs, 1);
+            counts::add(&self.local.context.counts.checks.scrubs, 1);
             E::sleep(interval.max(INTERVAL_MIN)).await;
         }
     }
 
     async fn compare_every(self: Rc<Self>, interval: Duration, needs_compaction: bool) {
-        let (context, mut checked) = (&self.context, 0);
+        let (context, mut checked) = (&self.local.context, 0);
         while context.stopped().is_none() {
             E::sleep(interval.max(INTERVAL_MIN)).await;
-            let _only = self.hash_checks.running.lock().await;
+            let _only = self.running.lock().await;
             let compacted = context.order.oldest_readable();
             let is_due = !needs_compaction || compacted > checked;
             // A check that began under the alarm could raise it again after the remedy.
@@ -98,7 +115,7 @@ impl<E: Env> Coordinator<E> {
             }
             for member in differing {
                 let (kind, on) = (ALARM_CORRUPT, true);
-                if let Err(error) = self.set_alarm(SetAlarm { member, kind, on }).await {
+                if let Err(error) = context.ask_node(SetAlarm { member, kind, on }).await {
                     tracing::warn!(%error, "failed to raise the CORRUPT alarm");
                 }
             }
@@ -109,15 +126,15 @@ impl<E: Env> Coordinator<E> {
     ///
     /// # Errors
     /// Its data differs from a peer's, and no majority agrees with it. The node stops.
-    pub(super) async fn check_before_serving(&self) -> Result<(), Error> {
-        if !self.limits.checks.is_initial || self.context.is_alone() {
+    pub async fn check_before_serving(&self) -> Result<(), Error> {
+        if !self.local.limits.checks.is_initial || self.local.context.is_alone() {
             return Ok(());
         }
         let differing = self.compare(false).await;
-        if differing.contains(&self.about.member) || differing.contains(&UNKNOWN_MEMBER) {
-            let member = self.about.member;
+        if differing.contains(&self.local.about.member) || differing.contains(&UNKNOWN_MEMBER) {
+            let member = self.local.about.member;
             let error = Error::Damaged(format!("{member:x} found data inconsistency with peers"));
-            self.context.stop(&error);
+            self.local.context.stop(&error);
             return Err(error);
         }
         Ok(())
@@ -126,7 +143,7 @@ impl<E: Env> Coordinator<E> {
     /// Compares all members at the settled revision, and returns those that differ. An unpaced
     /// check ends as soon as a majority agrees with this member.
     async fn compare(&self, is_paced: bool) -> Vec<u64> {
-        let context = &self.context;
+        let context = &self.local.context;
         let since = context.order.oldest_readable().max(0);
         let (revision, members) = (context.order.settled(), context.members());
         let ask = DigestShard {
@@ -141,7 +158,7 @@ impl<E: Env> Coordinator<E> {
             let mut asked: FuturesUnordered<_> = members.peers.keys().copied().map(of).collect();
             while !is_cleared && let Some(reply) = asked.next().await {
                 digests.extend(reply);
-                let own = digests.get(&self.about.member).filter(|_| !is_paced);
+                let own = digests.get(&self.local.about.member).filter(|_| !is_paced);
                 is_cleared = own.is_some() && members.has_majority(|it| digests.get(&it) == own);
             }
         };
@@ -170,26 +187,24 @@ impl<E: Env> Coordinator<E> {
     }
 
     async fn digest_of(&self, member: u64, ask: DigestShard) -> Option<Digest> {
-        if member == self.about.member {
+        if member == self.local.about.member {
             return self.own_digest(ask).await;
         }
-        let ask = DigestMessage::Ask(self.context.entropy.next_u64(), ask);
-        let (timeout, mut unanswered, mut delay) = (self.context.timing.election(), 0, POLL.0);
-        while unanswered < PATIENCE {
+        let ask = DigestMessage::Ask(self.local.context.entropy.next_u64(), ask);
+        let (patience, mut delay) = ((PATIENCE, self.local.context.timing.election()), POLL.0);
+        loop {
             let question = |token| PeerMessage::Digest(token, ask);
-            match self.ask_member(member, timeout, question).await {
-                Some(PeerMessage::Digest(_, DigestMessage::Done(digest))) => return digest,
-                Some(_) => unanswered = 0,
-                None => unanswered += 1,
+            let reply = self.requests.ask(member, patience, question).await?;
+            if let PeerMessage::Digest(_, DigestMessage::Done(digest)) = reply {
+                return digest;
             }
             E::sleep(delay).await;
             delay = POLL.1.min(2 * delay);
         }
-        None
     }
 
     async fn own_digest(&self, ask: DigestShard) -> Option<Digest> {
-        let context = &self.context;
+        let context = &self.local.context;
         // Until it is ready, a member may not know of a compaction that its checkpoint reflects.
         let caught_up = async {
             while !context.status.is_ready() || context.order.settled() < ask.revision {
@@ -198,17 +213,17 @@ impl<E: Env> Coordinator<E> {
         };
         within(PATIENCE * context.timing.election(), caught_up).await?;
         let mut sum = Digest::EMPTY;
-        for shard in self.shards.all() {
-            sum = sum.and(self.shards.ask(shard, ask).await.ok()?);
+        for shard in self.local.shards.all() {
+            sum = sum.and(self.local.shards.ask(shard, ask).await.ok()?);
         }
         Some(sum)
     }
 
-    pub(super) fn receive_digest(self: &Rc<Self>, from: u64, token: u64, message: DigestMessage) {
+    pub fn receive(self: &Rc<Self>, from: u64, token: u64, message: DigestMessage) {
         let DigestMessage::Ask(check, ask) = message else {
             return (self.requests).answer(token, PeerMessage::Digest(token, message));
         };
-        let (mut served, place) = (self.hash_checks.served.borrow_mut(), (from, ask.is_paced));
+        let (mut served, place) = (self.served.borrow_mut(), (from, ask.is_paced));
         let reply = match served.get(&place) {
             // A new check waits for an abandoned one, so that they cannot pile up.
             Some((last, reply)) if *last == check || *reply == DigestMessage::Pending => *reply,
@@ -217,12 +232,12 @@ impl<E: Env> Coordinator<E> {
                 let this = self.clone();
                 E::spawn(async move {
                     let done = (check, DigestMessage::Done(this.own_digest(ask).await));
-                    this.hash_checks.served.borrow_mut().insert(place, done);
+                    this.served.borrow_mut().insert(place, done);
                 });
                 DigestMessage::Pending
             }
         };
-        (self.context.peers).send(from, PeerMessage::Digest(token, reply));
+        (self.local.context.peers).send(from, PeerMessage::Digest(token, reply));
     }
 }
 

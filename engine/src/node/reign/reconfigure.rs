@@ -5,157 +5,207 @@
 //! quorum depend on a member that has yet to catch up. A new voter therefore stays pending until it
 //! has, and every voter change needs a response from a quorum of the new voters.
 
-use std::collections::BTreeSet;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use futures::lock::Mutex;
 
 use crate::env::Env;
 use crate::env::raft_runtime::within;
+use crate::env::signal::Signal;
 use crate::error::Error;
 use crate::group::types::{Members, Payload, Peer, majority};
-use crate::node::coordinator::Coordinator;
+use crate::node::membership::Roster;
 use crate::node::message::{ChangeMembers, ReadProgress, SetGroupMembers};
+use crate::node::reign::term::Term;
+use crate::node::reign::transfer::Transfer;
 
 /// A member must be connected this long to count as healthy, as in etcd.
 const STEADY: Duration = Duration::from_secs(5);
-
-/// How long a change waits for the previous one to reach every log. Matches etcd's request timeout.
-const PRIOR_CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// To be promoted, a learner needs at least [`READY_PARTS`] / `ALL_PARTS` of the leader's entries.
 const ALL_PARTS: u64 = 10;
 const READY_PARTS: u64 = 9;
 
-impl<E: Env> Coordinator<E> {
-    pub(super) async fn do_change_members(
-        self: &Rc<Self>,
-        change: ChangeMembers,
-    ) -> Result<Box<Members>, Error> {
-        // Serialize changes so that each starts from the previous one's result.
-        let _only = self.roster.changes.lock().await;
-        let is_promotion = matches!(change, ChangeMembers::Promote(_));
-        let made = self.make_change(change).await;
-        if is_promotion {
-            self.context.counts.promotion(made.as_ref().err());
+pub(crate) struct Reconfiguration<E: Env> {
+    term: Rc<Term<E>>,
+    roster: Rc<Roster<E>>,
+    transfer: Rc<Transfer<E>>,
+    /// Held during a change, so that each starts from the previous one's result.
+    turn: Mutex<()>,
+    /// The version of the membership that all groups have.
+    completed: Cell<Option<u64>>,
+    on_completed: Signal,
+    /// The attributes that each peer last published.
+    published: RefCell<BTreeMap<u64, Peer>>,
+}
+
+impl<E: Env> Reconfiguration<E> {
+    pub(super) fn new(
+        term: &Rc<Term<E>>,
+        roster: &Rc<Roster<E>>,
+        transfer: &Rc<Transfer<E>>,
+    ) -> Self {
+        Self {
+            term: term.clone(),
+            roster: roster.clone(),
+            transfer: transfer.clone(),
+            turn: Mutex::default(),
+            completed: Cell::new(None),
+            on_completed: Signal::default(),
+            published: RefCell::default(),
         }
-        made.map(|()| Box::new(self.known_members()))
     }
 
-    /// Logs the change in group 0, as a joint configuration if the voters change, and waits until
-    /// [`Coordinator::complete_changes`] has done the rest.
-    async fn make_change(self: &Rc<Self>, change: ChangeMembers) -> Result<(), Error> {
-        let term = self.own_term().filter(|_| self.context.order.is_open());
-        let term = term.ok_or(Error::NoLeader)?;
-        let prior = within(PRIOR_CHANGE_TIMEOUT, self.wait_complete(term)).await;
-        prior
-            .ok_or(Error::Unhealthy)?
-            .map_err(|_| Error::NoLeader)?;
-        let before = self.membership().committed;
-        self.check_ready(&before, &change).await?;
-        let mut after = changed(&before, &change, self.limits.learners_max)?;
-        if after == *before {
+    /// Handles attributes published by a peer. The latest report wins even if an earlier one is
+    /// still being committed: the peer may have restarted with another release.
+    pub fn on_published(self: &Rc<Self>, member: u64, peer: &Peer) {
+        self.published.borrow_mut().insert(member, peer.clone());
+        if self.term.known_members().peers.get(&member) == Some(peer) {
+            return;
+        }
+        let this = self.clone();
+        self.term.spawn(async move {
+            let said = || this.published.borrow().get(&member).cloned();
+            while let Some(peer) = said() {
+                // The peer retries on failure.
+                let _ = this
+                    .change(ChangeMembers::Describe(member, peer.clone()))
+                    .await;
+                if said().as_ref() == Some(&peer) {
+                    return;
+                }
+            }
+        });
+    }
+
+    pub(super) async fn change(&self, change: ChangeMembers) -> Result<Box<Members>, Error> {
+        let made = self.make_change(&change).await;
+        if matches!(change, ChangeMembers::Promote(_)) {
+            self.term.context.counts.promotion(made.as_ref().err());
+        }
+        made.map(|()| Box::new(self.term.known_members()))
+    }
+
+    /// Logs the change in group 0, and waits until [`Self::complete_changes`] has done the rest.
+    async fn make_change(&self, change: &ChangeMembers) -> Result<(), Error> {
+        let term = &self.term;
+        let _only = term.during(self.turn.lock()).await?;
+        let Some(members) = term.during(self.decide(change)).await?? else {
             return Ok(());
+        };
+        let made = term.during(async {
+            self.log_members(members).await?;
+            self.wait_complete().await;
+            Ok(())
+        });
+        made.await.unwrap_or(Err(Error::LeaderChanged))
+    }
+
+    /// Returns the membership to log, if any: a joint configuration if the voters change.
+    async fn decide(&self, change: &ChangeMembers) -> Result<Option<Members>, Error> {
+        let term = &self.term;
+        term.check_open()?;
+        let prior = within(term.context.timing.request(), self.wait_complete()).await;
+        prior.ok_or(Error::Unhealthy)?;
+        let before = term.membership().committed;
+        self.check_ready(&before, change).await?;
+        let mut after = changed(&before, change, term.limits.learners_max)?;
+        if after == *before {
+            return Ok(None);
         }
         after.version += 1;
         if after.lineage == 0 {
-            after.lineage = self.context.entropy.next_u64().max(1);
+            after.lineage = term.context.entropy.next_u64().max(1);
         }
         let voters = after.last_voters();
-        if voters != before.last_voters() {
-            let is_ready =
-                |answered: &BTreeSet<u64>| after.has_majority(|id| answered.contains(&id));
-            if !self.probe_members(term, is_ready).await? {
-                return Err(match change {
-                    ChangeMembers::Promote(_) => Error::LearnerNotReady,
-                    _ => Error::Unhealthy,
-                });
-            }
-            if !voters.contains(&self.about.member) {
-                // The leader does not remove itself; its successor does.
-                self.do_transfer(0).await?;
-                return Err(Error::NoLeader);
-            }
-            let mut joint = Members {
-                version: after.version,
-                voters: vec![before.last_voters(), voters],
-                pending_voters: after.pending_voters,
-                lineage: after.lineage,
-                ..Members::clone(&before)
-            };
-            joint.peers.extend(after.peers);
-            after = joint;
+        if voters == before.last_voters() {
+            return Ok(Some(after));
         }
-        self.log_members(term, after).await?;
-        self.wait_complete(term).await
+        let is_ready = |answered: &BTreeSet<u64>| after.has_majority(|id| answered.contains(&id));
+        if !term.probe_members(is_ready).await {
+            return Err(match change {
+                ChangeMembers::Promote(_) => Error::LearnerNotReady,
+                _ => Error::Unhealthy,
+            });
+        }
+        if !voters.contains(&term.about.member) {
+            // The leader does not remove itself; its successor does.
+            return self.transfer.to(0).await.and(Err(Error::NoLeader));
+        }
+        let mut joint = Members {
+            version: after.version,
+            voters: vec![before.last_voters(), voters],
+            pending_voters: after.pending_voters,
+            lineage: after.lineage,
+            ..Members::clone(&before)
+        };
+        joint.peers.extend(after.peers);
+        Ok(Some(joint))
     }
 
     /// Appends the membership to group 0's log and waits for it to commit.
-    async fn log_members(&self, term: u64, members: Members) -> Result<(), Error> {
-        let written = self.group.write(term, Payload::Members(Arc::new(members)));
-        let written = self.while_leading(term, written).await?;
-        written.map(drop).map_err(|_| Error::LeaderChanged)
+    async fn log_members(&self, members: Members) -> Result<(), Error> {
+        let (term, logged) = (&self.term, self.term.membership().logged);
+        assert!(members.version >= logged.version, "no change is undone");
+        let written = term
+            .group
+            .write(term.number, Payload::Members(Arc::new(members)));
+        written.await.map(drop).map_err(|_| Error::LeaderChanged)
     }
 
     /// Waits until every group and core has the newest membership, and that is not a joint one.
-    async fn wait_complete(&self, term: u64) -> Result<(), Error> {
-        let is_complete = || {
-            let newest = Some((term, self.membership().logged.version));
-            (self.roster.completed.get() == newest).then_some(())
-        };
-        self.while_leading(term, self.roster.changed.until(is_complete))
-            .await
+    async fn wait_complete(&self) {
+        let newest = || Some(self.term.membership().logged.version);
+        let is_complete = || (self.completed.get() == newest()).then_some(());
+        self.on_completed.until(is_complete).await;
     }
 
-    /// Task of the leader of `term` that carries each membership that commits in group 0 to the
-    /// other groups, whichever leader logged it. Group 0 leaves a joint configuration last, so its
-    /// winner has a quorum in every group, however far the change has come.
-    pub(super) async fn complete_changes(self: Rc<Self>, term: u64) {
+    /// Task that carries each membership that commits in group 0 to the other groups, whichever
+    /// leader logged it. Group 0 leaves a joint configuration last, so its winner has a quorum in
+    /// every group, however far the change has come.
+    pub(super) async fn complete_changes(self: Rc<Self>) {
         let is_due = || {
-            let members = self.membership().committed;
-            (self.roster.completed.get() != Some((term, members.version))).then_some(members)
+            let members = self.term.membership().committed;
+            (self.completed.get() != Some(members.version)).then_some(members)
         };
-        let completing = async {
-            loop {
-                let members = self.group.log().changed().until(is_due).await;
-                if self.complete(term, &members).await.is_err() {
-                    E::sleep(self.context.timing.heartbeat()).await;
-                }
+        loop {
+            let members = self.term.group.log().changed().until(is_due).await;
+            if self.complete(&members).await.is_err() {
+                E::sleep(self.term.context.timing.heartbeat()).await;
             }
-        };
-        let _ = self.while_leading::<()>(term, completing).await;
+        }
     }
 
-    async fn complete(self: &Rc<Self>, term: u64, members: &Members) -> Result<(), Error> {
+    async fn complete(&self, members: &Members) -> Result<(), Error> {
+        let (term, shards) = (&self.term, &self.term.shards);
         let goal = Arc::new(members.clone().completed().with_updated_level());
-        if !goal.is_full_voter(self.about.member) {
-            return self.do_transfer(0).await.and(Err(Error::NoLeader));
+        if !goal.is_full_voter(term.about.member) {
+            return self.transfer.to(0).await.and(Err(Error::NoLeader));
         }
         // Every core must leave single-member mode before another member can be part of a quorum.
-        self.wait_for_cores(&goal).await;
+        self.roster.wait_for_cores(&goal).await;
         let set = SetGroupMembers {
-            reign: term,
+            reign: term.number,
             members: goal.clone(),
         };
-        let others = self.shards.all().skip(1);
-        try_join_all(others.map(|shard| self.shards.ask(shard, set.clone()))).await?;
+        let others = shards.all().skip(1);
+        try_join_all(others.map(|shard| shards.ask(shard, set.clone()))).await?;
         if members.is_joint() {
-            return self.log_members(term, Members::clone(&goal)).await;
+            return self.log_members(Members::clone(&goal)).await;
         }
-        self.roster.completed.set(Some((term, members.version)));
-        self.roster.changed.notify();
+        self.completed.set(Some(members.version));
+        self.on_completed.notify();
         Ok(())
     }
 
     /// Checks that the cluster is healthy enough for `change`. Runs before the change itself is
     /// validated.
-    async fn check_ready(
-        self: &Rc<Self>,
-        before: &Members,
-        change: &ChangeMembers,
-    ) -> Result<(), Error> {
+    async fn check_ready(&self, before: &Members, change: &ChangeMembers) -> Result<(), Error> {
         if let ChangeMembers::Promote(member) = change {
             // Replication progress is irrelevant for a member that already votes.
             if before.listed_voters().contains(member) {
@@ -163,24 +213,26 @@ impl<E: Env> Coordinator<E> {
             }
             self.check_learner(*member).await?;
         }
-        if !self.limits.strict_reconfig {
+        if !self.term.limits.strict_reconfig {
             return Ok(());
         }
-        let (peers, voters) = (&self.context.peers, before.last_voters());
-        let mut heard: Vec<u64> = (&self.responsive_members() & &voters).into_iter().collect();
+        let (peers, voters) = (&self.term.context.peers, before.last_voters());
+        let mut heard: Vec<u64> = (&self.term.responsive_members() & &voters)
+            .into_iter()
+            .collect();
         // Treat a disconnected member as inactive so that it can be removed right after it exits.
         heard.retain(|id| !peers.connected_for(*id).is_zero());
         let steady = heard
             .iter()
             .filter(|id| peers.connected_for(**id) >= STEADY);
         let connected = 1 + steady.count();
-        check_health(before, self.about.member, &heard, connected, change)
+        check_health(before, self.term.about.member, &heard, connected, change)
     }
 
     async fn check_learner(&self, member: u64) -> Result<(), Error> {
         let (mut has, mut all) = (None, 0);
-        for progress in self.shards.ask_all(|| ReadProgress).await? {
-            all += progress.get(&self.about.member).copied().unwrap_or(0);
+        for progress in self.term.shards.ask_all(|| ReadProgress).await? {
+            all += progress.get(&self.term.about.member).copied().unwrap_or(0);
             if let Some(len) = progress.get(&member) {
                 *has.get_or_insert(0) += len;
             }

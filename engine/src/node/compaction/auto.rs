@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::env::Env;
 use crate::error::Error;
-use crate::node::coordinator::Coordinator;
+use crate::node::local_member::LocalMember;
 use crate::node::message::CompactHistory;
 use crate::node::options::AutoCompaction;
 
@@ -104,46 +104,44 @@ impl Compactor {
     }
 }
 
-impl<E: Env> Coordinator<E> {
-    /// Task that runs auto-compaction. Returns immediately if it is off.
-    pub(crate) async fn compact_when_due(self: Rc<Self>) {
-        let now = || self.context.clock.now_ns();
-        let order = &self.context.order;
-        let mode = self.limits.auto_compaction;
-        while mode != AutoCompaction::Off && !self.context.status.is_ready() {
-            if self.context.stopped().is_some() {
-                return;
-            }
-            E::sleep(READY_EVERY).await;
+/// Task that runs auto-compaction. Returns immediately if it is off.
+pub(crate) async fn run<E: Env>(local: Rc<LocalMember<E>>) {
+    let (context, mode) = (&local.context, local.limits.auto_compaction);
+    let (order, now) = (&context.order, || context.clock.now_ns());
+    while mode != AutoCompaction::Off && !context.status.is_ready() {
+        if context.stopped().is_some() {
+            return;
         }
-        let mut compactor = Compactor::new(mode, order.settled(), now());
-        while let Some(interval) = compactor.interval() {
-            E::sleep(interval).await;
-            if self.context.stopped().is_some() {
-                return;
-            }
-            // Only the leader compacts, but every member samples revisions so that a new leader can
-            // continue the schedule.
-            if order.is_open()
-                && !self.context.alarms.is_standby()
-                && let Some(at) = compactor.look(order.settled(), now())
-            {
-                match self.auto_compact(at).await {
-                    Ok(_) | Err(Error::Compacted) => {
-                        tracing::info!(revision = at, "auto compaction completed");
-                        compactor.done(at, now());
-                    }
-                    Err(error) => tracing::warn!(revision = at, %error, "auto compaction failed"),
-                }
-            }
-            compactor.note(order.settled());
-        }
+        E::sleep(READY_EVERY).await;
     }
-
-    async fn auto_compact(&self, revision: i64) -> Result<i64, Error> {
-        self.context.alarms.check_writable()?;
+    let compact = async |revision| {
+        context.alarms.check_writable()?;
         let physical = false;
-        self.do_compact(CompactHistory { revision, physical }).await
+        context
+            .ask_node(CompactHistory { revision, physical })
+            .await
+    };
+    let mut compactor = Compactor::new(mode, order.settled(), now());
+    while let Some(interval) = compactor.interval() {
+        E::sleep(interval).await;
+        if context.stopped().is_some() {
+            return;
+        }
+        // Only the leader compacts, but every member samples revisions so that a new leader can
+        // continue the schedule.
+        if order.is_open()
+            && !context.alarms.is_standby()
+            && let Some(at) = compactor.look(order.settled(), now())
+        {
+            match compact(at).await {
+                Ok(_) | Err(Error::Compacted) => {
+                    tracing::info!(revision = at, "auto compaction completed");
+                    compactor.done(at, now());
+                }
+                Err(error) => tracing::warn!(revision = at, %error, "auto compaction failed"),
+            }
+        }
+        compactor.note(order.settled());
     }
 }
 

@@ -1,0 +1,90 @@
+//! Carries out committed compactions, in the same way on every member.
+
+pub(crate) mod auto;
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+
+use crate::env::Env;
+use crate::env::signal::Signal;
+use crate::error::Error;
+use crate::limits::KEPT_HASHES_MAX;
+use crate::node::hashes;
+use crate::node::local_member::LocalMember;
+use crate::node::message::{CompactHistory, CompactShard, HashKv, NoteCompaction};
+
+pub(crate) struct Compactions<E: Env> {
+    local: Rc<LocalMember<E>>,
+    /// The first is in progress. They run in order because each hash depends on the result of the
+    /// previous ones.
+    queue: RefCell<VecDeque<i64>>,
+    propagated: Signal,
+    /// Hashes of the latest compactions by revision. Not persisted, as in etcd.
+    hashes: RefCell<BTreeMap<i64, HashKv>>,
+}
+
+impl<E: Env> Compactions<E> {
+    pub fn new(local: &Rc<LocalMember<E>>) -> Self {
+        Self {
+            local: local.clone(),
+            queue: RefCell::default(),
+            propagated: Signal::default(),
+            hashes: RefCell::default(),
+        }
+    }
+
+    pub fn hash(&self, revision: i64) -> Option<HashKv> {
+        self.hashes.borrow().get(&revision).copied()
+    }
+
+    pub fn on_commit(self: &Rc<Self>, revision: i64) {
+        self.queue.borrow_mut().push_back(revision);
+        if self.queue.borrow().len() == 1 {
+            E::spawn(self.clone().run_queue());
+        }
+    }
+
+    async fn run_queue(self: Rc<Self>) {
+        while let Some(revision) = { self.queue.borrow().front().copied() } {
+            if let Some(hash) = hashes::before_compaction(&self.local.shards, revision).await {
+                let mut hashes = self.hashes.borrow_mut();
+                hashes.insert(hash.hash_revision, hash);
+                if hashes.len() > KEPT_HASHES_MAX {
+                    hashes.pop_first();
+                }
+            }
+            if let Err(error) = self.propagate(revision).await {
+                tracing::debug!(%error, revision, "compaction failed");
+            }
+            self.queue.borrow_mut().pop_front();
+        }
+    }
+
+    /// Applies a committed compaction on all cores and shards.
+    pub async fn propagate(&self, revision: i64) -> Result<(), Error> {
+        let (order, shards) = (&self.local.context.order, &self.local.shards);
+        assert!(
+            revision <= order.settled(),
+            "only settled history is compacted"
+        );
+        order.set_compacted(revision);
+        self.propagated.notify();
+        shards.ask_cores(|| NoteCompaction(revision)).await?;
+        self.compact_shards(revision, false).await
+    }
+
+    /// Waits until all shards have begun a committed compaction or, if it is physical, ended it.
+    pub async fn wait_for(&self, compact: CompactHistory) -> Result<(), Error> {
+        let order = &self.local.context.order;
+        let is_hashed = || (order.compacted() >= compact.revision).then_some(());
+        self.propagated.until(is_hashed).await;
+        self.compact_shards(compact.revision, compact.physical)
+            .await
+    }
+
+    async fn compact_shards(&self, revision: i64, wait: bool) -> Result<(), Error> {
+        let compact = || CompactShard { revision, wait };
+        self.local.shards.ask_all(compact).await.map(drop)
+    }
+}

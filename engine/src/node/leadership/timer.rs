@@ -1,0 +1,110 @@
+//! Decides when a member without a leader campaigns.
+
+use std::time::Duration;
+
+use crate::env::raft_runtime::Instant;
+use crate::group::Timing;
+use crate::group::raft::Ballot;
+
+/// What restarts the timer when it changes.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Seen {
+    pub ballot: Ballot,
+    /// The ballot is not durable yet.
+    pub is_voting: bool,
+    /// The last word from a leader.
+    pub heard_at: Option<Instant>,
+}
+
+pub(super) struct ElectionTimer {
+    timing: Timing,
+    seen: Option<Seen>,
+    pub due: Instant,
+    /// The timer has waited a little longer after a stall of this core.
+    has_waited: bool,
+}
+
+impl ElectionTimer {
+    /// With `seen`, the timer has run out unless something changes.
+    pub fn new(timing: Timing, seen: Option<Seen>, now: Instant) -> Self {
+        Self {
+            timing,
+            seen,
+            due: now,
+            has_waited: false,
+        }
+    }
+
+    /// Returns whether to campaign now. `random` spreads the members' timeouts.
+    pub fn poll(&mut self, seen: Seen, now: Instant, random: u64) -> bool {
+        let (timeout, heartbeat) = (self.timing.election(), self.timing.heartbeat());
+        let jitter = Duration::from_micros(random % (timeout.as_micros() as u64 / 4).max(1));
+        let before = self.seen.replace(seen);
+        if before != Some(seen) {
+            let vote = |it: Seen| (it.ballot, it.is_voting);
+            let since = seen
+                .heard_at
+                .filter(|_| before.map(vote) == Some(vote(seen)));
+            self.due = since.unwrap_or(now) + timeout + jitter;
+            self.has_waited = false;
+        }
+        if now > self.due + heartbeat && !std::mem::replace(&mut self.has_waited, true) {
+            // This core was stalled, and heartbeats may be waiting to be read.
+            self.due = now + heartbeat;
+        } else if now >= self.due {
+            // Try again sooner, since there is no leader to disrupt.
+            self.due = now + timeout / 4 + jitter;
+            return true;
+        }
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(ms: u64) -> Instant {
+        Instant::default() + Duration::from_millis(ms)
+    }
+
+    fn following() -> (ElectionTimer, Seen) {
+        let timing = Timing {
+            heartbeat_ms: 100,
+            election_ms: 1000,
+        };
+        let seen = Seen {
+            ballot: Ballot::new_committed(1, 7),
+            is_voting: false,
+            heard_at: Some(at(0)),
+        };
+        let mut timer = ElectionTimer::new(timing, None, at(0));
+        assert!(!timer.poll(seen, at(0), 0));
+        (timer, seen)
+    }
+
+    #[test]
+    fn the_timeout_counts_from_the_last_heartbeat() {
+        let (mut timer, mut seen) = following();
+        seen.heard_at = Some(at(400));
+        assert!(!timer.poll(seen, at(1000), 0));
+        assert!(timer.poll(seen, at(1400), 0));
+    }
+
+    #[test]
+    fn a_vote_has_a_whole_timeout_once_it_is_durable() {
+        let (mut timer, mut seen) = following();
+        (seen.ballot, seen.is_voting) = (Ballot::new(2, 8), true);
+        assert!(!timer.poll(seen, at(900), 0));
+        seen.is_voting = false;
+        assert!(!timer.poll(seen, at(1700), 0));
+        assert_eq!(timer.due, at(2700));
+    }
+
+    #[test]
+    fn a_stalled_core_reads_its_messages_before_it_campaigns() {
+        let (mut timer, seen) = following();
+        assert!(!timer.poll(seen, at(5000), 0));
+        assert!(timer.poll(seen, at(5100), 0));
+    }
+}

@@ -1,0 +1,147 @@
+//! What all of core 0's services need of this member: its identity, its shards, group 0, and the
+//! state that group 0 replicates. Nothing here decides anything.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use crate::env::Env;
+use crate::env::raft_runtime::Instant;
+use crate::group::Group;
+use crate::group::types::{Members, Membership, Peer};
+use crate::ids::LeaseId;
+use crate::node::context::CoreContext;
+use crate::node::message::{GroupStatus, NodeSnapshot, NoteLeader, PeerMessage};
+use crate::node::options::{About, Limits};
+use crate::node::shard::Shard;
+use crate::node::shards::Shards;
+use crate::node::state::NodeState;
+
+pub(crate) struct LocalMember<E: Env> {
+    pub context: Rc<CoreContext>,
+    pub shards: Rc<Shards<E>>,
+    pub about: About,
+    pub disk: E::Disk,
+    pub limits: Limits,
+    /// Shard 0 and its group, which elects the node's leader and logs the membership.
+    pub shard: Rc<Shard<E>>,
+    pub group: Group,
+    /// Shared with the context, which applies shard 0's committed changes to it.
+    pub state: Rc<RefCell<NodeState>>,
+    /// A random number that tells this process from any other.
+    pub run: u64,
+}
+
+impl<E: Env> LocalMember<E> {
+    /// Returns `None` on a core other than 0.
+    pub fn new(shards: Rc<Shards<E>>, about: About, limits: Limits) -> Option<Self> {
+        let shard = shards.get(shards.all().next()?)?.clone();
+        let context = shard.context.clone();
+        Some(Self {
+            state: context.node_state.clone()?,
+            group: shard.group()?,
+            disk: shard.disk.clone(),
+            run: context.entropy.next_u64(),
+            context,
+            shards,
+            about,
+            limits,
+            shard,
+        })
+    }
+
+    pub fn membership(&self) -> Membership {
+        let membership = self.group.membership();
+        membership.expect("group 0 starts with a membership")
+    }
+
+    pub fn is_sole_voter(&self) -> bool {
+        self.membership().logged.is_sole_voter(self.about.member)
+    }
+
+    /// The members as clients see them.
+    pub fn known_members(&self) -> Members {
+        // A joint configuration that has committed always ends in the new one.
+        let mut members = Members::clone(&self.membership().committed).completed();
+        if let Some(own) = members.peers.get_mut(&self.about.member) {
+            own.name.clone_from(&self.about.peer.name);
+            own.client_urls.clone_from(&self.about.peer.client_urls);
+            own.level = self.about.peer.level;
+        }
+        members
+    }
+
+    pub fn own_member(&self) -> Peer {
+        let own = self.known_members().peers.remove(&self.about.member);
+        own.unwrap_or_default()
+    }
+
+    /// The name of `member`, or an empty string if it is not known.
+    pub fn member_name(&self, member: u64) -> String {
+        if member == self.about.member {
+            return self.about.peer.name.clone();
+        }
+        let members = self.context.members();
+        let name = members.peers.get(&member).map(|peer| peer.name.clone());
+        name.unwrap_or_default()
+    }
+
+    /// The other members that have caught up and have answered this one lately, as their leader.
+    pub fn responsive_members(&self) -> BTreeSet<u64> {
+        let since = Instant::current() - self.context.timing.election();
+        self.group.answered_since(since)
+    }
+
+    /// Whether this member was told to get its data from an existing cluster, not from a restore.
+    pub fn joins_empty(&self) -> bool {
+        self.about.joins_existing && !self.group.is_restored()
+    }
+
+    /// Sends `message` to every other member, and returns those.
+    pub fn send_to_others(&self, message: &PeerMessage) -> BTreeSet<u64> {
+        let mut others: BTreeSet<u64> = self.context.members().peers.keys().copied().collect();
+        others.remove(&self.about.member);
+        for other in &others {
+            self.context.peers.send(*other, message.clone());
+        }
+        others
+    }
+
+    /// Tells all cores that the leader has changed, or has begun to assign revisions.
+    pub fn notify_leader_change(&self) {
+        self.context.notify_cores(&NoteLeader);
+    }
+
+    pub fn has_lease(&self, id: i64) -> bool {
+        self.state.borrow().leases.contains(LeaseId(id))
+    }
+
+    pub fn lease_ids(&self) -> Vec<i64> {
+        let ids = self.state.borrow().leases.list();
+        ids.into_iter().map(|id| id.0).collect()
+    }
+
+    /// Captures the revision, leases and alarms atomically, without yielding.
+    pub fn snapshot(&self) -> NodeSnapshot {
+        let revision = self.context.take_metas();
+        let state = self.state.borrow();
+        let granted = |id| Some((id, state.leases.remaining(LeaseId(id), 0)?.granted_s));
+        NodeSnapshot {
+            revision,
+            leases: self.lease_ids().into_iter().filter_map(granted).collect(),
+            alarms: state.visible_alarms().collect(),
+            accounts: state.accounts.clone(),
+            group: self.group_status(),
+            member: self.own_member(),
+        }
+    }
+
+    pub fn group_status(&self) -> GroupStatus {
+        GroupStatus {
+            leader: self.context.status.leader(),
+            term: self.context.status.term(),
+            committed: self.group.committed_index(),
+            applied: self.group.status().1,
+        }
+    }
+}

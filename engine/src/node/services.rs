@@ -1,0 +1,266 @@
+//! The node-wide services, which only core 0 runs. This starts them and passes each request and
+//! message to the one that it is for.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::rc::Rc;
+
+use futures::future::{select, try_join_all};
+
+use crate::env::Env;
+use crate::error::Error;
+use crate::group::types::Peer;
+use crate::limits::UNKNOWN_LEASE_TTL_S;
+use crate::node::checkpoints::fetch::Fetcher;
+use crate::node::checkpoints::send::Sender;
+use crate::node::checkpoints::{CheckpointState, Checkpoints};
+use crate::node::compaction::{Compactions, auto};
+use crate::node::hash_checks::HashChecks;
+use crate::node::leadership::Leadership;
+use crate::node::leadership::epochs::Epochs;
+use crate::node::leadership::read_revision::ReadRevision;
+use crate::node::local_member::LocalMember;
+use crate::node::membership::Roster;
+use crate::node::membership::joining::Joining;
+use crate::node::message::{
+    Alarms, EndHeavy, GrantLease, HashOfCompaction, NodeEvent, NodeRequest, PeerMessage, Reply,
+    Responder,
+};
+use crate::node::peer_requests::PeerRequests;
+use crate::node::permits::Permits;
+
+pub(crate) struct Services<E: Env> {
+    pub local: Rc<LocalMember<E>>,
+    pub roster: Rc<Roster<E>>,
+    pub permits: Permits,
+    pub sender: Rc<Sender<E>>,
+    requests: Rc<PeerRequests>,
+    joining: Rc<Joining<E>>,
+    leadership: Rc<Leadership<E>>,
+    epochs: Rc<Epochs<E>>,
+    read_revision: Rc<ReadRevision<E>>,
+    compactions: Rc<Compactions<E>>,
+    checkpoints: Rc<Checkpoints<E>>,
+    fetcher: Rc<Fetcher<E>>,
+    hash_checks: Rc<HashChecks<E>>,
+}
+
+impl<E: Env> Services<E> {
+    /// `contacts` are the members at the time this one joined, if it has not caught up since.
+    pub fn new(
+        local: LocalMember<E>,
+        checkpoints: CheckpointState,
+        contacts: BTreeMap<u64, Peer>,
+    ) -> Self {
+        let local = Rc::new(local);
+        let requests = Rc::new(PeerRequests::new(local.context.peers.clone(), local.run));
+        let roster = Rc::new(Roster::new(&local, contacts));
+        let compactions = Rc::new(Compactions::new(&local));
+        let leadership = Rc::new(Leadership::new(&local, &roster, &compactions));
+        let checkpoints = Rc::new(Checkpoints::new(&local, checkpoints));
+        Self {
+            permits: Permits::new(local.context.clone()),
+            sender: Rc::new(Sender::new(&local, &checkpoints)),
+            joining: Rc::new(Joining::new(&local, &roster)),
+            epochs: Rc::new(Epochs::new(&local, &leadership)),
+            read_revision: Rc::new(ReadRevision::new(&local, &leadership, &requests)),
+            fetcher: Rc::new(Fetcher::new(&local, &checkpoints, &requests)),
+            hash_checks: Rc::new(HashChecks::new(&local, &requests)),
+            local,
+            roster,
+            requests,
+            leadership,
+            compactions,
+            checkpoints,
+        }
+    }
+
+    /// Spawns the node-wide tasks, which run until the node stops.
+    pub fn run(&self) {
+        E::spawn(self.leadership.clone().run());
+        E::spawn(self.joining.clone().run());
+        self.roster.run();
+        E::spawn(auto::run(self.local.clone()));
+        E::spawn(self.checkpoints.clone().run());
+        self.hash_checks.run();
+    }
+
+    /// Fails the requests that wait for the leader, once the node has stopped.
+    pub fn stop(&self) {
+        self.leadership.reign().inspect(|reign| reign.term.end());
+    }
+
+    /// Waits until this node has caught up with the cluster and can serve clients.
+    pub async fn catch_up(&self) -> Result<(), Error> {
+        let (local, context) = (&self.local, &self.local.context);
+        self.wait_for_leader().await?;
+        self.roster.wait_published().await?;
+        self.regrant_lost_leases().await?;
+        // Another compaction may commit meanwhile. After `set_ready`, each is passed on as it does.
+        let mut propagated = 0;
+        while let compacted = { local.state.borrow().compacted }
+            && compacted > propagated
+        {
+            self.compactions.propagate(compacted).await?;
+            propagated = compacted;
+        }
+        self.roster.log_membership();
+        context.alarms.publish(&local.state.borrow().alarms);
+        context.status.set_ready();
+        context.log_active_alarms();
+        self.checkpoints.prepare_for_clients().await;
+        self.hash_checks.check_before_serving().await
+    }
+
+    async fn wait_for_leader(&self) -> Result<(), Error> {
+        let context = &self.local.context;
+        while let Err(error) = context.leader_revision::<E>().await {
+            context.check_running()?;
+            if context.is_alone() {
+                let is_open = || context.order.is_open().then_some(());
+                let open = pin!(context.leader_changed.until(is_open));
+                // The single-member configuration may be stale after a restart, with another member
+                // now leading.
+                let has_others = || (!context.is_alone()).then_some(());
+                let others = pin!(context.members_changed.until(has_others));
+                select(select(open, others), pin!(context.wait_stopped())).await;
+            } else {
+                tracing::warn!(
+                    %error,
+                    peer_urls = ?self.local.about.peer.peer_urls,
+                    remedy = "start a majority of the voters and check that they reach \
+                              each other's peer URLs; members that lost their data \
+                              cannot vote, so if a majority did, use \
+                              --force-new-cluster or restore from a snapshot",
+                    "waiting for a quorum"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// A forced member may have a put, but not the grant of its lease, which is in another log. The
+    /// key would never expire.
+    async fn regrant_lost_leases(&self) -> Result<(), Error> {
+        let (local, context) = (&self.local, &self.local.context);
+        if !context.is_alone() || !context.members().was_forced() {
+            return Ok(());
+        }
+        let mut lost: BTreeSet<i64> = local.shards.attached_leases().await?;
+        lost.retain(|id| !local.has_lease(*id));
+        let reign = self.leadership.open_reign()?;
+        let ttl_s = UNKNOWN_LEASE_TTL_S;
+        let grant = |id: i64| {
+            tracing::warn!(
+                lease = format!("{id:x}"),
+                ttl_s,
+                "granting a lost lease again"
+            );
+            reign.leases.commit_grant(GrantLease { id, ttl_s })
+        };
+        if let Err(error) = try_join_all(lost.into_iter().map(grant)).await {
+            tracing::warn!(%error, "failed to grant the lost leases; the next start tries again");
+        }
+        context.check_running()
+    }
+
+    pub fn on_event(&self, event: NodeEvent) {
+        match event {
+            NodeEvent::Waits { shard, wait } => self.epochs.on_wait(shard, wait),
+            NodeEvent::Stalled {
+                shard,
+                reign,
+                stall,
+            } => {
+                let current = self.leadership.reign();
+                if let Some(reign) = current.filter(|it| it.term.number == reign) {
+                    reign.on_stall(shard, stall);
+                }
+            }
+            NodeEvent::Compacted(revision) => self.compactions.on_commit(revision),
+            NodeEvent::Abdicate => {
+                self.leadership.reign().inspect(|it| it.transfer.abdicate());
+            }
+        }
+    }
+
+    /// Handles a message from another member that is not for a group.
+    pub fn receive(&self, from: u64, message: PeerMessage) {
+        let reign = || self.leadership.open_reign().into_iter();
+        match message {
+            PeerMessage::AskBegun => self.joining.reply_to_query(from),
+            PeerMessage::Begun(reply) => self.joining.on_reply(from, reply),
+            PeerMessage::AskAdmission { run } => {
+                reign().for_each(|reign| reign.admissions.admit(from, run));
+            }
+            PeerMessage::Admission { run, barriers } => self.joining.on_admission(run, barriers),
+            PeerMessage::AskMembers => self.roster.send_members(from),
+            PeerMessage::Member(peer) => {
+                reign().for_each(|reign| reign.reconfiguration.on_published(from, &peer));
+            }
+            PeerMessage::Members(members) => self.roster.on_members_received(*members),
+            PeerMessage::ReadRevision { token, .. } => self.read_revision.answer(from, token),
+            PeerMessage::Revision { token, .. } => self.requests.answer(token, message),
+            PeerMessage::CheckpointPart { token, .. } | PeerMessage::CheckpointSent { token } => {
+                self.fetcher.note_reply();
+                self.requests.answer(token, message);
+            }
+            PeerMessage::CheckpointBusy => self.fetcher.note_reply(),
+            // A member with a new data directory must pass the join check before it copies data.
+            PeerMessage::NeedsCheckpoint if self.joining.may_follow() => self.fetcher.start(from),
+            PeerMessage::ReadCheckpoint {
+                token,
+                generation,
+                file,
+                offset,
+            } => self.sender.send(from, token, generation, file, offset),
+            PeerMessage::CheckpointEnded { token, outcome } => {
+                self.sender.end(from, token, outcome);
+            }
+            PeerMessage::Digest(token, message) => self.hash_checks.receive(from, token, message),
+            PeerMessage::NeedsCheckpoint | PeerMessage::Log(..) | PeerMessage::Repair(..) => {}
+        }
+    }
+
+    /// Handles a node-wide request and replies to `responder`.
+    pub fn serve(&self, request: NodeRequest, responder: Responder) {
+        let (local, context) = (&self.local, &self.local.context);
+        // The caller may have seen a revision that another core has only just settled.
+        context.take_metas();
+        let answer = match request {
+            NodeRequest::BeginHeavy(begin) => return self.permits.begin(begin.cost, responder),
+            NodeRequest::EndHeavy(EndHeavy(cost)) => return self.permits.end(cost),
+            NodeRequest::LeaderRevision(_) => {
+                let reader = self.read_revision.clone();
+                return context
+                    .respond_later::<E, _>(responder, async move { reader.find().await });
+            }
+            NodeRequest::Checkpoint(_) => {
+                let it = self.checkpoints.clone();
+                return context.respond_later::<E, _>(responder, async move { it.make().await });
+            }
+            NodeRequest::Defragment(_) => {
+                let it = self.checkpoints.clone();
+                let work = async move { it.defragment().await };
+                return context.respond_later::<E, _>(responder, work);
+            }
+            NodeRequest::ListLeases(_) => local.lease_ids().erase(),
+            NodeRequest::ListAlarms(_) => {
+                Alarms::from_iter(local.state.borrow().visible_alarms()).erase()
+            }
+            NodeRequest::GroupStatus(_) => local.group_status().erase(),
+            NodeRequest::HashOfCompaction(HashOfCompaction(at)) => {
+                self.compactions.hash(at).erase()
+            }
+            NodeRequest::Members(_) => Box::new(local.known_members()).erase(),
+            NodeRequest::Snapshot(_) => Box::new(local.snapshot()).erase(),
+            for_leader => {
+                return match self.leadership.reign() {
+                    Some(reign) => reign.serve(for_leader, responder),
+                    None => context.respond(responder, Err(Error::NoLeader)),
+                };
+            }
+        };
+        context.respond(responder, Ok(answer));
+    }
+}
