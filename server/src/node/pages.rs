@@ -106,6 +106,10 @@ impl Pages {
     }
 
     async fn read(&self, serializable: bool) -> Result<(), String> {
+        // The read touches one shard and no disk, so it could pass on a member that hangs.
+        if let Some(hang) = self.core.context().hang().filter(|_| !serializable) {
+            return Err(hang);
+        }
         let mut request = RangeRequest::all(KeyRange::One("health".into()));
         request.serializable = serializable;
         request.limit = 1;
