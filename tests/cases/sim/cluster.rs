@@ -40,6 +40,10 @@ fn cluster_invariants_hold_under_faults() {
     assert!(sum(|run| run.resized) > 0, "never other cores");
     assert!(sum(|run| run.recycled) > 0, "no segment was recycled");
     assert!(sum(|run| run.levels) > 0, "never another release");
+    assert!(sum(|run| run.outlasted) > 0, "no hang was outlasted");
+    assert!(sum(|run| run.renewed) > 0, "no renewal between transfers");
+    assert!(sum(|run| run.backlogs) > 0, "no leader had a backlog");
+    assert!(sum(|run| run.forced) > 0, "no survivor was forced");
     assert!(sum(|run| run.leaders) > count, "too few fail-overs");
     for run in &runs {
         assert!(run.requests >= 500 && run.faults() >= 3, "{run:?}");

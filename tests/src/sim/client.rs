@@ -180,7 +180,12 @@ async fn change(
             Ok(Some(revision))
         }
         Request::KeepAlive(id) => {
+            let term = book.with(|model| model.longest_term(id));
             let lease = core.leases.keep_alive(id).await?;
+            if lease.ttl_s <= 0 {
+                let now_ns = executor::current().now_ns();
+                book.check(book.with(|model| model.check_gone(id, term, now_ns)));
+            }
             book.with(|model| model.extended(id, lease.ttl_s, lease.revision, sent_ns));
             book.with(|model| model.refused(number));
             Ok(None)
@@ -209,14 +214,25 @@ async fn read(core: &SimCore, mut range: RangeRequest, book: &Recorder) {
             0
         };
     }
+    get(core, range, book).await;
+}
+
+/// Sends a read as it is, and records the outcome. Returns the revision of its response.
+pub async fn get(core: &SimCore, range: RangeRequest, book: &Recorder) -> Option<i64> {
+    let member = core.about().member;
+    // A lagging node may serve a stale serializable read.
+    let is_local = range.serializable && book.is_of_cluster();
+    let shown = book.with(|model| model.shown_before(member, is_local));
     let number = book.with(|model| model.begin(&Request::Range(range.clone())));
-    match core.reads.range(&range).await {
+    let answer = core.reads.range(&range).await;
+    let revision = answer.as_ref().map(|reply| reply.revision);
+    book.check(shown.check(range.revision, revision));
+    match answer {
         Ok(reply) => {
-            // A lagging node may serve a stale serializable read.
-            if !(range.serializable && book.is_of_cluster()) {
-                book.check(not_older(Some(reply.revision), newest));
-            }
+            let revision = reply.revision;
+            book.with(|model| model.member_showed(member, revision));
             book.with(|model| model.read(number, range, reply));
+            return Some(revision);
         }
         // Another client compacted concurrently.
         Err(Error::Compacted) => book.with(|model| model.refused(number)),
@@ -225,6 +241,7 @@ async fn read(core: &SimCore, mut range: RangeRequest, book: &Recorder) {
         }
         Err(error) => book.check(Err(format!("a read failed: {error}: {range:?}"))),
     }
+    None
 }
 
 /// Compacts at a revision that the observer has seen, so that the model needs nothing below it.
@@ -270,6 +287,7 @@ pub async fn observe(core: SimCore, book: Recorder) {
                 Kind::Events { batch, .. } => {
                     book.check(book.with(|model| model.show(batch.events())));
                     book.with(|model| model.shown_by(executor::current().now_ns()));
+                    note_shown(&core, batch.events(), &book);
                 }
                 Kind::Created | Kind::Progress => {}
                 other => {
@@ -313,7 +331,10 @@ pub async fn watch_some(core: SimCore, mut random: Random, book: Recorder) {
         };
         for response in responses {
             match response.kind {
-                Kind::Events { batch, .. } => take_events(&mut watched, batch.events()),
+                Kind::Events { batch, .. } => {
+                    take_events(&mut watched, batch.events());
+                    note_shown(&core, batch.events(), &book);
+                }
                 Kind::Progress => watched.through = watched.through.max(response.header_revision),
                 Kind::Created => {}
                 // Another client compacted past this watcher.
@@ -325,6 +346,12 @@ pub async fn watch_some(core: SimCore, mut random: Random, book: Recorder) {
         }
     }
     book.with(|model| model.watched(watched));
+}
+
+fn note_shown(core: &SimCore, events: &[Event], book: &Recorder) {
+    if let Some(last) = events.last() {
+        book.with(|model| model.member_showed(core.about().member, last.revision.main));
+    }
 }
 
 fn take_events(watched: &mut Watched, events: &[Event]) {

@@ -22,7 +22,8 @@ impl Env for SimEnv {
     }
 
     fn sleep(duration: Duration) -> impl Future<Output = ()> + 'static {
-        tasks::sleep(duration)
+        // Even the shortest sleep has to let other tasks run.
+        tasks::sleep(duration.max(Duration::from_nanos(1)))
     }
 
     fn now_ns() -> u64 {

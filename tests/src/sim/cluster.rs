@@ -1,7 +1,8 @@
 //! Simulated clusters: one disk per node, a network that delays, drops, duplicates and partitions,
 //! and seeded faults and membership changes. Clients read from any node and write to the leader or
 //! through any node. Finally all faults are healed, and every node must hold one history that
-//! explains all responses.
+//! explains all responses. Some runs put the healed cluster through a trial, or end by forcing one
+//! member.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -31,19 +32,28 @@ use crate::sim::node::{RESERVE_BYTES, Shape, SimCore};
 use crate::sim::stream::Stream;
 use crate::sim::tasks::{self, JoinHandle, spawn_in};
 
+mod backlog;
+mod expiries;
+mod forced;
+mod hangs;
 mod hosts;
 mod lives;
 mod load;
 mod members;
 mod plan;
+mod progress;
 mod releases;
+mod requests;
 #[cfg(test)]
 mod scenarios;
+mod settings;
 mod stalls;
 mod summary;
 mod through;
+mod trials;
 
-pub use plan::ClusterPlan;
+pub use plan::{ClusterPlan, Trial};
+use settings::Settings;
 pub use summary::{ClusterSummary, summarize};
 
 /// Spare nodes that can join later.
@@ -66,6 +76,7 @@ struct Cluster {
     net: Rc<Network>,
     book: Recorder,
     shape: Shape,
+    settings: Cell<Settings>,
     kept_log_bytes: Cell<u64>,
     checks: Cell<Checks>,
     checkpoints_leases: Cell<bool>,
@@ -80,6 +91,8 @@ struct Cluster {
     leaders: RefCell<Leaders>,
     logs: RefCell<Logs>,
     bursts: Rc<load::Bursts>,
+    /// Requests outside the clients' workloads that may not have ended yet.
+    requests: RefCell<Vec<JoinHandle<()>>>,
     /// The membership change in flight, if any.
     changing: RefCell<Option<Changing>>,
     /// Fault injection has ended.
@@ -105,7 +118,8 @@ impl Drop for Cluster {
 /// # Errors
 /// A description of the first failure.
 pub fn run(plan: &ClusterPlan) -> Result<ClusterSummary, String> {
-    let cluster = Cluster::new(plan);
+    let mut cluster = Cluster::new(plan);
+    cluster.draw_settings(plan);
     if plan.checks {
         cluster.checks.set(plan::frequent_checks());
     }
@@ -117,7 +131,7 @@ pub fn run(plan: &ClusterPlan) -> Result<ClusterSummary, String> {
         .for_each(|member| cluster.collect_counts(member));
     let mut summary = *cluster.summary.borrow();
     summary.trace = cluster.executor.trace();
-    summary.leaders = cluster.leaders.borrow().epochs();
+    summary.leaders += cluster.leaders.borrow().epochs();
     summary.requests = cluster.book.with(|model| model.requests());
     summary.answers = cluster.book.with(|model| model.answers());
     summary.revision = cluster.book.with(|model| model.shown_through());
@@ -144,6 +158,7 @@ impl Cluster {
             is_rotten: Cell::new(false),
             is_wiped: Cell::new(false),
             disk_hangs: Cell::new(false),
+            sync_time: Cell::default(),
             disk_fails: Cell::new(false),
             has_failed: Cell::new(false),
             needs_power_cycle: Cell::new(false),
@@ -173,6 +188,8 @@ impl Cluster {
                 random: RefCell::new(Stream::Network.of(plan.seed)),
                 cut: RefCell::default(),
                 starved: RefCell::default(),
+                stalled: RefCell::default(),
+                round_trip: Cell::default(),
                 drops: RefCell::default(),
                 is_traced: std::env::var_os("STOA_SIM_MESSAGES").is_some(),
                 loss: Cell::new([20, 200, 2000][fate.below(3) as usize]),
@@ -184,6 +201,7 @@ impl Cluster {
             }),
             book,
             shape,
+            settings: Cell::default(),
             kept_log_bytes: Cell::new([1 << 10, 1 << 30][fate.below(2) as usize]),
             learners: Cell::new(plan.learners),
             forces: Cell::new(false),
@@ -196,6 +214,7 @@ impl Cluster {
             leaders: RefCell::default(),
             logs: RefCell::default(),
             bursts: Rc::default(),
+            requests: RefCell::default(),
             changing: RefCell::default(),
             is_healed: Cell::new(false),
             level: Cell::new(level::FIRST),
@@ -213,6 +232,10 @@ impl Cluster {
             self.set_clocks();
         }
         self.start_all();
+        if plan.is_slow {
+            // Or most faults would be over before the cluster has begun.
+            self.await_members()?;
+        }
         let clients = self.start_load(plan);
         for round in 0.. {
             // Some rounds only end earlier faults.
@@ -226,6 +249,9 @@ impl Cluster {
                 self.fail_host();
             } else {
                 self.fault(plan);
+            }
+            if plan.parts_hang {
+                self.hang_any_part()?;
             }
             if plan.resizes {
                 self.resize_host();
@@ -246,19 +272,40 @@ impl Cluster {
                 self.jump_clock();
             }
         }
-        self.heal_and_audit(clients, plan.seed)
+        self.heal_and_settle(clients)?;
+        if let Some(trial) = plan.trial {
+            self.run_trial(trial, plan)?;
+        }
+        self.audit(plan.seed)?;
+        if plan.ends_forced {
+            self.force_any_survivor(plan.seed)?;
+        }
+        Ok(())
     }
 
-    fn heal_and_audit(&self, clients: Vec<JoinHandle<()>>, seed: u64) -> Result<(), String> {
+    /// Ends all faults, and waits for the membership and for every request.
+    fn heal_and_settle(&self, clients: Vec<JoinHandle<()>>) -> Result<(), String> {
         self.heal();
         self.start_all();
         self.settle_members()?;
         for client in clients {
             self.drive("a client", client)?;
         }
-        self.audit(seed)?;
-        let leader = self.net.choose(true);
-        leader.map_or(Ok(()), |(_, cores)| voters::check_quiet(&cores))
+        self.await_requests()
+    }
+
+    /// Waits until all members serve, and returns the leader.
+    fn await_members(&self) -> Result<&Member, String> {
+        self.drive_until("every member serves", || {
+            let all_serve = self.members().all(|it| it.serves.get());
+            all_serve.then(|| self.sole_leader())?
+        })
+    }
+
+    /// The member that assigns revisions, if exactly one does.
+    fn sole_leader(&self) -> Option<&Member> {
+        let mut leaders = self.members().filter(|it| it.leads());
+        leaders.next().filter(|_| leaders.next().is_none())
     }
 
     /// Puts requests, a watcher and perhaps a change of members or of the leader in flight.
@@ -297,9 +344,23 @@ impl Cluster {
         Ok(())
     }
 
+    /// Lets a random time pass: at most `most_ms`, or more if the cluster is slow.
     fn pass_up_to(&self, most_ms: u64) -> Result<(), String> {
         let time = self.fate.borrow_mut().between(1, most_ms);
-        self.pass(Duration::from_millis(time))
+        self.pass(Duration::from_millis(time) * self.settings.get().stretch())
+    }
+
+    /// Runs the simulation until `is_done`, for `limit` at most. Returns whether it is done.
+    fn pass_until(&self, limit: Duration, is_done: impl Fn() -> bool) -> Result<bool, String> {
+        let timer = spawn_in(OUTSIDE, tasks::sleep(limit));
+        self.drive_until("time", || match is_done() {
+            true => Some(true),
+            false => timer.take().map(|()| false),
+        })
+    }
+
+    fn deadline(&self) -> Deadline {
+        Deadline::stretched(&self.executor, self.settings.get().stretch())
     }
 
     fn heal(&self) {
@@ -322,7 +383,7 @@ impl Cluster {
 
     /// Runs the simulation until `look` finds something.
     fn drive_until<T>(&self, what: &str, look: impl Fn() -> Option<T>) -> Result<T, String> {
-        let deadline = Deadline::new(&self.executor);
+        let deadline = self.deadline();
         let step = || {
             let from = self.fate.borrow_mut().below(self.net.members.len() as u64) as usize;
             let (before, after) = self.net.members.split_at(from);
@@ -413,7 +474,8 @@ impl Cluster {
         for member in self.members() {
             while !self.audit_member(member, seed)? {}
         }
-        Ok(())
+        let leader = self.net.choose(true);
+        leader.map_or(Ok(()), |(_, cores)| voters::check_quiet(&cores))
     }
 
     /// Returns false if the member restarted during the audit, as it does to copy a checkpoint.

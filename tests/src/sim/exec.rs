@@ -203,7 +203,7 @@ pub fn check_range(request: &RangeRequest, got: &RangeReply, state: &State) -> R
 }
 
 /// Decodes the key-value pairs of a response.
-fn decode(reply: &RangeReply) -> Result<Vec<KeyValue>, String> {
+pub fn decode(reply: &RangeReply) -> Result<Vec<KeyValue>, String> {
     let mut pairs = Vec::new();
     let encoded: Vec<u8> = reply.kvs.concat();
     let mut rest = encoded.as_slice();

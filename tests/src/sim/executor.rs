@@ -1,5 +1,6 @@
 //! A single-threaded executor with seeded scheduling and virtual time. Each task belongs to a life,
-//! one process lifetime of a node, so that a crash drops exactly that life's tasks.
+//! one process lifetime of a node, so that a crash drops exactly that life's tasks, and to
+//! one of that life's cores, which can be stopped or slowed.
 //!
 //! The executor is thread-local because the engine spawns and sleeps without a handle. `tasks` and
 //! `clock` access it there; `world` steps it.
@@ -11,6 +12,7 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Wake, Waker};
+use std::time::Duration;
 
 use testkit::random::{Random, mix};
 
@@ -29,6 +31,9 @@ type Ready = Arc<Mutex<Vec<u64>>>;
 
 struct Task {
     life: u64,
+    core: usize,
+    /// It has waited for its turn on a slow core.
+    has_waited: bool,
     /// Taken out while it runs.
     job: Option<Job>,
     waker: Arc<TaskWaker>,
@@ -58,12 +63,16 @@ pub struct Inner {
     /// By id. Ids are not reused, since wakers outlive their tasks.
     tasks: RefCell<Vec<Option<Task>>>,
     life: Cell<u64>,
+    core: Cell<usize>,
     now_ns: Cell<u64>,
     timers: RefCell<BTreeMap<(u64, u64), Waker>>,
     next_timer: Cell<u64>,
-    /// Paused lives, and their runnable tasks.
+    /// Paused lives, stopped cores by (life, core), and their runnable tasks.
     paused: RefCell<BTreeSet<u64>>,
+    stopped: RefCell<BTreeSet<(u64, usize)>>,
     held: RefCell<Vec<u64>>,
+    /// How long a task waits for each of its turns, by (life, core).
+    slowed: RefCell<BTreeMap<(u64, usize), Duration>>,
     scheduling: RefCell<Random>,
     entropy: RefCell<Random>,
     trace: Cell<u64>,
@@ -93,11 +102,14 @@ impl Executor {
             ready: Ready::default(),
             tasks: RefCell::default(),
             life: Cell::new(0),
+            core: Cell::new(0),
             now_ns: Cell::new(START_NS),
             timers: RefCell::default(),
             next_timer: Cell::new(0),
             paused: RefCell::default(),
+            stopped: RefCell::default(),
             held: RefCell::default(),
+            slowed: RefCell::default(),
             scheduling: RefCell::new(Stream::Scheduling.of(seed)),
             entropy: RefCell::new(Stream::Entropy.of(seed)),
             trace: Cell::new(0),
@@ -152,16 +164,14 @@ impl Inner {
         self.life.set(life);
     }
 
-    /// Spawns a task in the current life.
+    /// Spawns a task in the current life, on the current core.
     pub fn spawn(&self, job: impl Future<Output = ()> + 'static) {
         let id = self.tasks.borrow().len() as u64;
-        let waker = Arc::new(TaskWaker {
-            id,
-            queued: AtomicBool::new(false),
-            ready: self.ready.clone(),
-        });
+        let waker = self.new_waker(id);
         let task = Task {
             life: self.life.get(),
+            core: self.core.get(),
+            has_waited: false,
             job: Some(Box::pin(job)),
             waker: waker.clone(),
         };
@@ -169,11 +179,27 @@ impl Inner {
         waker.wake();
     }
 
+    fn new_waker(&self, id: u64) -> Arc<TaskWaker> {
+        Arc::new(TaskWaker {
+            id,
+            queued: AtomicBool::new(false),
+            ready: self.ready.clone(),
+        })
+    }
+
     /// As [`Inner::spawn`], in the given life.
     pub fn spawn_in(&self, life: u64, job: impl Future<Output = ()> + 'static) {
         let outer = self.life.replace(life);
         self.spawn(job);
         self.life.set(outer);
+    }
+
+    /// Calls `work`, whose tasks are spawned on `core`.
+    pub fn on_core<T>(&self, core: usize, work: impl FnOnce() -> T) -> T {
+        let outer = self.core.replace(core);
+        let output = work();
+        self.core.set(outer);
+        output
     }
 
     /// Drops all tasks of a life, as a crash does.
@@ -186,9 +212,21 @@ impl Inner {
         self.paused.borrow_mut().insert(life);
     }
 
-    /// Resumes all paused lives.
+    /// As [`Inner::pause`], for one core.
+    pub fn stop_core(&self, life: u64, core: usize) {
+        self.stopped.borrow_mut().insert((life, core));
+    }
+
+    /// Makes a core's tasks wait for each turn, as behind other work, until [`Inner::resume`].
+    pub fn slow_core(&self, life: u64, core: usize, wait: Duration) {
+        self.slowed.borrow_mut().insert((life, core), wait);
+    }
+
+    /// Resumes all lives and cores, at full speed.
     pub fn resume(&self) {
         self.paused.borrow_mut().clear();
+        self.stopped.borrow_mut().clear();
+        self.slowed.borrow_mut().clear();
         let mut ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
         ready.append(&mut self.held.borrow_mut());
     }
@@ -267,20 +305,30 @@ impl Inner {
     }
 
     fn run(&self, id: u64) {
-        let (mut job, waker, life) = {
+        let (mut job, waker, (life, core)) = {
             let mut tasks = self.tasks.borrow_mut();
             // A dropped task may still be in the ready queue.
             let Some(task) = &mut tasks[id as usize] else {
                 return;
             };
-            if self.paused.borrow().contains(&task.life) {
+            let place = (task.life, task.core);
+            if self.paused.borrow().contains(&task.life) || self.stopped.borrow().contains(&place) {
                 return self.held.borrow_mut().push(id);
             }
+            if !std::mem::take(&mut task.has_waited)
+                && let Some(wait) = self.slowed.borrow().get(&place)
+            {
+                task.has_waited = true;
+                // Its own waker counts it as queued, and so cannot cut the wait short.
+                let turn_ns = self.now_ns() + wait.as_nanos() as u64;
+                self.add_timer(turn_ns, self.new_waker(id).into());
+                return;
+            }
             let Some(job) = task.job.take() else { return };
-            (job, task.waker.clone(), task.life)
+            (job, task.waker.clone(), place)
         };
         waker.queued.store(false, Ordering::Relaxed);
-        let outer = self.life.replace(life);
+        let outer = (self.life.replace(life), self.core.replace(core));
         let waker = Waker::from(waker);
         let done = job
             .as_mut()
@@ -297,7 +345,8 @@ impl Inner {
             }
         };
         drop(ended);
-        self.life.set(outer);
+        self.life.set(outer.0);
+        self.core.set(outer.1);
     }
 
     fn note(&self, what: u64) {

@@ -43,9 +43,18 @@ pub(super) struct Lease {
     /// The highest revision in a response that granted or renewed it.
     pub(super) alive_at: i64,
     pub(super) ttl_s: i64,
-    /// For the grant and each renewal: the response's revision, and the virtual time in nanoseconds
-    /// before which no later revision may expire the lease.
-    pub(super) terms: Vec<(i64, u64)>,
+    /// One for the grant and each renewal.
+    pub(super) terms: Vec<Term>,
+}
+
+/// What an acknowledged grant or renewal promises. Times are virtual.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Term {
+    /// The response's revision.
+    pub(super) revision: i64,
+    pub(super) sent_ns: u64,
+    /// No later revision may expire the lease before this.
+    pub(super) until_ns: u64,
 }
 
 /// What one watcher saw.
@@ -70,8 +79,10 @@ pub struct Model {
     pub(super) shown_through: i64,
     /// The virtual time, in nanoseconds, at which the observer had seen through a revision.
     pub(super) shown_at: BTreeMap<i64, u64>,
-    /// A clock has jumped, so leases may expire at any time.
-    pub(super) has_clock_jumped: bool,
+    /// The highest revision that each member has shown to a reader or a watcher.
+    pub(super) shown_on: BTreeMap<u64, i64>,
+    /// When a clock last jumped. Leases may expire early unless they were renewed since.
+    pub(super) jumped_ns: u64,
     pub(super) acked: BTreeMap<i64, (Request, Reply)>,
     pub(super) pending: BTreeMap<u64, Request>,
     next: u64,
@@ -79,7 +90,7 @@ pub struct Model {
     pub(super) watched: Vec<Watched>,
     pub(super) leases: BTreeMap<i64, Lease>,
     /// The highest revision in any answer or watch response.
-    promise: i64,
+    pub(super) promise: i64,
     compacted: i64,
     /// The highest requested compaction.
     pub(super) compacting: i64,

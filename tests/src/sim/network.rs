@@ -1,5 +1,5 @@
-//! The members of a simulated cluster and their network, which delays, drops, duplicates and
-//! partitions.
+//! The members of a simulated cluster and their network, which delays, drops, duplicates, stalls
+//! and partitions.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -42,6 +42,29 @@ pub struct Inbox {
 /// Selects messages by their receiver and contents.
 pub type Filter = Box<dyn Fn(u64, &PeerMessage) -> bool>;
 
+/// As in the server, each core has two connections to each other member, used in both directions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Connection {
+    /// The lower member ID first.
+    ends: (u64, u64),
+    core: CoreId,
+    /// It carries heartbeats, votes and reads rather than entries.
+    is_urgent: bool,
+}
+
+impl Connection {
+    pub fn new(one: u64, other: u64, core: CoreId, is_urgent: bool) -> Self {
+        Self {
+            ends: (one.min(other), one.max(other)),
+            core,
+            is_urgent,
+        }
+    }
+}
+
+/// A message in a stalled connection, after its sender and its receiver.
+type Held = (u64, u64, PeerMessage);
+
 pub struct Member {
     pub id: u64,
     /// The number of cores at its next start, and of those that write a log.
@@ -65,6 +88,8 @@ pub struct Member {
     pub is_outdated: Cell<bool>,
     /// The disk completes no operations.
     pub disk_hangs: Cell<bool>,
+    /// The least and the most time that a sync takes.
+    pub sync_time: Cell<(Duration, Duration)>,
     /// A disk failure is armed or has occurred; and whether it prevented startup.
     pub disk_fails: Cell<bool>,
     pub has_failed: Cell<bool>,
@@ -79,6 +104,20 @@ pub struct Member {
 }
 
 impl Member {
+    /// The number of cores that run.
+    pub fn core_count(&self) -> usize {
+        self.cores.borrow().as_ref().map_or(0, |cores| cores.len())
+    }
+
+    /// Whether it serves and assigns revisions.
+    pub fn leads(&self) -> bool {
+        let cores = self.cores.borrow();
+        self.serves.get()
+            && cores
+                .as_ref()
+                .is_some_and(|it| it[0].context().order.is_open())
+    }
+
     /// Whether any core has stopped. Called at every step.
     pub fn has_stopped(&self) -> bool {
         let cores = self.cores.borrow();
@@ -102,6 +141,10 @@ pub struct Network {
     /// Members that get no messages of one shard's log, as when one core's connection is stuck.
     /// Heartbeats and elections of log 0 still pass.
     pub starved: RefCell<BTreeSet<(u64, ShardId)>>,
+    /// Connections that deliver nothing, and what waits in them.
+    pub stalled: RefCell<BTreeMap<Connection, Vec<Held>>>,
+    /// What the distance between any two members adds to a round trip.
+    pub round_trip: Cell<Duration>,
     /// Further messages to drop, in a scripted run.
     pub drops: RefCell<Option<Filter>>,
     /// Print every message; set by `STOA_SIM_MESSAGES`.
@@ -135,36 +178,13 @@ pub struct SimPeers {
 }
 
 impl Peers<PeerMessage> for SimPeers {
-    #[allow(clippy::print_stderr)]
     fn send(&self, to: u64, message: PeerMessage) {
         let kept = self.net.votes.borrow_mut().sent(self.from, to, &message);
         self.net.book.check(kept);
-        let (copies, is_lost) = {
-            let mut random = self.net.random.borrow_mut();
-            let copies = 1 + usize::from(random.one_in(40));
-            (copies, random.one_in(self.net.loss.get()))
-        };
-        if is_lost || self.net.blocks(self.from, to, &message) {
-            return;
-        }
-        if self.net.is_traced {
-            let ms = executor::current().now_ns() / 1_000_000;
-            eprintln!("{ms} ms: {} to {to}: {message:?}", self.from);
-        }
-        let Some(member) = self.net.members.iter().find(|member| member.id == to) else {
-            return;
-        };
-        let mut inbox = member.inboxes[usize::from(self.core.0)].borrow_mut();
-        let executor = executor::current();
-        let queued_ns = self.net.enqueue(self.from, to, &message);
-        for message in std::iter::repeat_n(message, copies) {
-            let at =
-                executor.now_ns() + queued_ns + self.net.delay(self.from, to).as_nanos() as u64;
-            let place = inbox.messages.partition_point(|other| other.0 <= at);
-            inbox.messages.insert(place, (at, self.from, message));
-            if let Some(receiver) = &inbox.receiver {
-                executor.add_timer(at, receiver.clone());
-            }
+        let connection = Connection::new(self.from, to, self.core, message.is_urgent());
+        match self.net.stalled.borrow_mut().get_mut(&connection) {
+            Some(held) => held.push((self.from, to, message)),
+            None => self.net.transmit(self.from, self.core, to, message),
         }
     }
 
@@ -181,6 +201,45 @@ impl Peers<PeerMessage> for SimPeers {
 }
 
 impl Network {
+    /// Ends all stalls. What waits is delivered late, or else lost as by a reconnect.
+    pub fn resume_connections(&self, delivers: bool) {
+        for (connection, held) in self.stalled.take().into_iter().filter(|_| delivers) {
+            for (from, to, message) in held {
+                self.transmit(from, connection.core, to, message);
+            }
+        }
+    }
+
+    #[allow(clippy::print_stderr)]
+    fn transmit(&self, from: u64, core: CoreId, to: u64, message: PeerMessage) {
+        let (copies, is_lost) = {
+            let mut random = self.random.borrow_mut();
+            let copies = 1 + usize::from(random.one_in(40));
+            (copies, random.one_in(self.loss.get()))
+        };
+        if is_lost || self.blocks(from, to, &message) {
+            return;
+        }
+        if self.is_traced {
+            let ms = executor::current().now_ns() / 1_000_000;
+            eprintln!("{ms} ms: {from} to {to}: {message:?}");
+        }
+        let Some(member) = self.members.iter().find(|member| member.id == to) else {
+            return;
+        };
+        let mut inbox = member.inboxes[usize::from(core.0)].borrow_mut();
+        let executor = executor::current();
+        let queued_ns = self.enqueue(from, to, &message);
+        for message in std::iter::repeat_n(message, copies) {
+            let at = executor.now_ns() + queued_ns + self.delay(from, to).as_nanos() as u64;
+            let place = inbox.messages.partition_point(|other| other.0 <= at);
+            inbox.messages.insert(place, (at, from, message));
+            if let Some(receiver) = &inbox.receiver {
+                executor.add_timer(at, receiver.clone());
+            }
+        }
+    }
+
     /// Queues `message` for a link, and returns the nanoseconds until it has been sent.
     fn enqueue(&self, from: u64, to: u64, message: &PeerMessage) -> u64 {
         let Some(bytes_per_s) = self.bytes_per_s.get().filter(|_| !message.is_urgent()) else {
@@ -209,7 +268,8 @@ impl Network {
         let mut random = self.random.borrow_mut();
         let most = if random.one_in(100) { 60_000 } else { 800 };
         let now = executor::current().now_ns();
-        let mut at = now + 1000 * random.between(30, most);
+        let one_way_ns = self.round_trip.get().as_nanos() as u64 / 2;
+        let mut at = now + one_way_ns + 1000 * random.between(30, most);
         if !random.one_in(50) {
             let mut last = self.last.borrow_mut();
             let last = last.entry((from, to)).or_default();

@@ -12,6 +12,7 @@ use engine::format::identity::Identity;
 use engine::group::Timing;
 use engine::group::types::Peer;
 use engine::ids::CoreId;
+use engine::limits::UNSETTLED_MAX;
 use engine::node::core::Core;
 use engine::node::load::LoadMax;
 use engine::node::message::{Message, PeerMessage};
@@ -22,6 +23,7 @@ use engine::node::startup::{self, BootError, CoreEnv, NodeOptions};
 use engine::wal::LaneOptions;
 
 use crate::sim::clock::{SimClock, SimEntropy, SimEnv};
+use crate::sim::executor;
 use crate::sim::tasks::spawn;
 
 /// Disk reserve for tests that do not depend on it; small, so that it is quick to create.
@@ -164,25 +166,25 @@ pub fn options(shape: &Shape) -> NodeOptions {
 
 /// Boots a single-member node the way the server does.
 pub async fn boot(disk: MemoryDisk, shape: Shape) -> Result<Vec<SimCore>, BootError> {
-    let cores = start(disk, options(&shape), &SimClock::default(), |_| {
-        Rc::new(NoPeers)
-    })
-    .await?;
+    let (options, clock) = (options(&shape), SimClock::default());
+    let cores = start(disk, options, UNSETTLED_MAX, &clock, |_| Rc::new(NoPeers)).await?;
     cores[0].cluster.catch_up().await?;
     Ok(cores)
 }
 
-/// Starts a node's cores. `peers` creates each core's transport to the other members.
+/// Starts a node's cores, with room for `window` unsettled revisions. `peers` creates each core's
+/// transport to the other members.
 pub async fn start(
     disk: MemoryDisk,
     options: NodeOptions,
+    window: u64,
     clock: &SimClock,
     peers: impl Fn(CoreId) -> Rc<dyn Peers<PeerMessage>>,
 ) -> Result<Vec<SimCore>, BootError> {
     let options = Rc::new(options);
     let cores = options.cores;
     let image = startup::read_node(&disk, &options).await?;
-    let shared = Shared::new(cores, options.limits.quota_bytes);
+    let shared = Shared::with_window(cores, options.limits.quota_bytes, window);
     let row = || (0..cores).map(|_| Queue::default()).collect();
     let bags: Queues = Rc::new((0..cores).map(|_| row()).collect());
     let preparing: Vec<_> = image
@@ -200,8 +202,9 @@ pub async fn start(
                 clock: Rc::new(clock.clone()),
                 entropy: Rc::new(SimEntropy),
             };
-            let options = options.clone();
-            spawn(async move { prepare::<SimEnv>(image, place, &options).await })
+            let (options, core) = (options.clone(), usize::from(image.core.0));
+            let prepared = async move { prepare::<SimEnv>(image, place, &options).await };
+            executor::current().on_core(core, || spawn(prepared))
         })
         .collect();
     let mut nodes: Vec<SimCore> = Vec::new();
@@ -210,10 +213,12 @@ pub async fn start(
         nodes.push(prepared.await.map_err(gone)??);
     }
     for (to, core) in nodes.iter().enumerate() {
-        for from in 0..nodes.len() {
-            drop(spawn(deliver(bags.clone(), from, to, core.clone())));
-        }
-        core.run();
+        executor::current().on_core(to, || {
+            for from in 0..nodes.len() {
+                drop(spawn(deliver(bags.clone(), from, to, core.clone())));
+            }
+            core.run();
+        });
     }
     Ok(nodes)
 }

@@ -20,6 +20,10 @@ pub enum Stream {
     Network,
     /// Host clock offsets and jumps.
     Clocks,
+    /// Which rarer kinds of faults a cluster meets.
+    Plan,
+    /// A cluster's timing and limits.
+    Settings,
     /// An audit's sample points.
     Audit(u64),
 }
@@ -36,6 +40,8 @@ impl Stream {
             Stream::Audit(life) => (6, life, 0),
             Stream::Network => (7, 0, 0),
             Stream::Clocks => (8, 0, 0),
+            Stream::Plan => (9, 0, 0),
+            Stream::Settings => (10, 0, 0),
         };
         let mut state = mix(seed ^ mix(kind));
         state = mix(state ^ mix(a + 1));

@@ -155,14 +155,24 @@ where
     handle
 }
 
-/// Spawns a task in the given life.
+/// Spawns a task on core 0 of the given life.
 pub fn spawn_in<F>(life: u64, future: F) -> JoinHandle<F::Output>
 where
     F: Future + 'static,
     F::Output: 'static,
 {
+    spawn_on(life, 0, future)
+}
+
+/// Spawns a task on a core of the given life.
+pub fn spawn_on<F>(life: u64, core: usize, future: F) -> JoinHandle<F::Output>
+where
+    F: Future + 'static,
+    F::Output: 'static,
+{
     let (handle, task) = joined(future);
-    executor::current().spawn_in(life, task);
+    let executor = executor::current();
+    executor.on_core(core, || executor.spawn_in(life, task));
     handle
 }
 

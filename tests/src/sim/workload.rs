@@ -37,6 +37,16 @@ pub enum Request {
     Defragment,
 }
 
+impl Request {
+    /// Whether any member runs it by itself. The others are for the leader.
+    pub fn is_local(&self) -> bool {
+        matches!(
+            self,
+            Self::Range(_) | Self::ReadTxn(_) | Self::Checkpoint | Self::Defragment
+        )
+    }
+}
+
 /// One client's request generator.
 pub struct Workload {
     random: Random,

@@ -7,7 +7,6 @@ use engine::env::memory::OpKind;
 use engine::error::Error;
 
 use super::Cluster;
-use crate::sim::model::Model;
 use crate::sim::network::{CORES_MAX, Member};
 
 /// Disk operations that may fail.
@@ -54,6 +53,12 @@ impl Cluster {
             }
             _ => self.resume_hosts(),
         }
+    }
+
+    /// A random member other than `but`, if there is one.
+    pub(super) fn any_other(&self, but: &Member) -> Option<&Member> {
+        let others: Vec<&Member> = self.members().filter(|it| it.id != but.id).collect();
+        (!others.is_empty()).then(|| self.fate.borrow_mut().pick(&others))
     }
 
     pub(super) fn any_member(&self) -> &Member {
@@ -122,12 +127,16 @@ impl Cluster {
         let most_ms = [50, 1_500, 100_000][clocks.below(3) as usize];
         let ahead = Duration::from_millis(clocks.below(most_ms));
         self.net.members[member].clock.jump(ahead);
-        self.book.with(Model::clock_jumped);
+        let now_ns = self.executor.now_ns();
+        self.book.with(|model| model.clock_jumped(now_ns));
         self.summary.borrow_mut().jumps += 1;
     }
 
-    fn resume_hosts(&self) {
+    /// Ends every pause, hang and stall.
+    pub(super) fn resume_hosts(&self) {
         self.executor.resume();
+        self.net
+            .resume_connections(!self.executor.steps().is_multiple_of(4));
         for member in &self.net.members {
             member.disk_hangs.set(false);
         }

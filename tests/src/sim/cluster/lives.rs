@@ -10,10 +10,11 @@ use engine::ids::ShardId;
 use engine::node::message::PeerMessage;
 use engine::node::startup::BootError;
 
+use super::settings::delay_syncs;
 use super::{Cluster, ClusterPlan, logged_members};
 use crate::sim::network::{CORES_MAX, Member, SimPeers};
 use crate::sim::node::{self, SimCore};
-use crate::sim::tasks::spawn_in;
+use crate::sim::tasks::{spawn_in, spawn_on};
 
 impl Cluster {
     pub(super) fn start_all(&self) {
@@ -22,6 +23,7 @@ impl Cluster {
     }
 
     pub(super) fn start(&self, member: &Member) {
+        assert_eq!(member.life.get(), 0, "two processes would share a disk");
         self.lives.set(self.lives.get() + 1);
         let life = self.lives.get();
         member.life.set(life);
@@ -47,12 +49,15 @@ impl Cluster {
         options.limits.kept_log_bytes = self.kept_log_bytes.get();
         options.limits.checks = self.checks.get();
         options.limits.checkpoints_leases = self.checkpoints_leases.get();
+        let settings = self.settings.get();
+        settings.apply(&mut options);
+        delay_syncs(member);
         drop(spawn_in(life, async move {
             let peers = |core| -> Rc<dyn Peers<PeerMessage>> {
                 let (from, net) = (id, net.clone());
                 Rc::new(SimPeers { from, core, net })
             };
-            let started = node::start(disk, options, &clock, peers).await;
+            let started = node::start(disk, options, settings.window, &clock, peers).await;
             let member = net.members.iter().find(|member| member.id == id);
             let member = member.expect("it is a member");
             let cores = match started {
@@ -71,7 +76,8 @@ impl Cluster {
             };
             *member.cores.borrow_mut() = Some(cores.clone());
             for at in 0..CORES_MAX {
-                drop(spawn_in(life, net.clone().receive(cores.clone(), at)));
+                let receive = net.clone().receive(cores.clone(), at);
+                drop(spawn_on(life, at % cores.len(), receive));
             }
             match cores[0].cluster.catch_up().await {
                 Ok(()) => {

@@ -11,8 +11,8 @@ use super::{Cluster, ClusterPlan, through};
 use crate::sim::client::{self, Recorder};
 use crate::sim::network::{Network, OUTSIDE};
 use crate::sim::stream::Stream;
-use crate::sim::tasks::{self, JoinHandle, spawn_in};
-use crate::sim::workload::{Request, Workload};
+use crate::sim::tasks::{self, JoinHandle, spawn_in, spawn_on};
+use crate::sim::workload::Workload;
 
 /// Stretches a client's pauses so that its requests last about as long as the faults.
 const STEADY_STRETCH: u64 = 16;
@@ -25,7 +25,7 @@ pub(super) struct Bursts {
 }
 
 /// When a client sends its requests.
-enum Pace {
+pub(super) enum Pace {
     /// Throughout the run.
     Steady,
     /// An equal share in each burst.
@@ -39,17 +39,22 @@ impl Cluster {
             OUTSIDE,
             observe(self.net.clone(), self.book.clone()),
         ));
-        let start = |client| {
-            let random = Stream::Workload(1, client).of(plan.seed);
-            let work = Workload::new(random, client, 0, Vec::new(), 300);
-            let pace = match client {
-                0 => Pace::Steady,
-                _ => Pace::Bursts(self.bursts.clone()),
-            };
-            let asking = run_client(self.net.clone(), work, pace, self.book.clone(), *plan);
-            spawn_in(OUTSIDE, asking)
+        let start = |client| match client {
+            0 => self.start_client(client, Pace::Steady, plan),
+            _ => self.start_client(client, Pace::Bursts(self.bursts.clone()), plan),
         };
         (0..plan.clients).map(start).collect()
+    }
+
+    pub(super) fn start_client(
+        &self,
+        client: u64,
+        pace: Pace,
+        plan: &ClusterPlan,
+    ) -> JoinHandle<()> {
+        let (net, book) = (self.net.clone(), self.book.clone());
+        let work = workload(client, plan.seed);
+        spawn_in(OUTSIDE, run_client(net, work, pace, book, *plan))
     }
 
     /// Releases the next burst of requests and starts a watcher on a random node.
@@ -58,14 +63,17 @@ impl Cluster {
         self.bursts.begun.set(burst);
         self.bursts.changed.notify();
         if let Some((life, cores)) = self.net.choose(false) {
-            let core = cores[burst as usize % cores.len()].clone();
+            let at = burst as usize % cores.len();
             let random = Stream::Workload(2, burst).of(seed);
-            drop(spawn_in(
-                life,
-                client::watch_some(core, random, self.book.clone()),
-            ));
+            let watching = client::watch_some(cores[at].clone(), random, self.book.clone());
+            drop(spawn_on(life, at, watching));
         }
     }
+}
+
+pub(super) fn workload(client: u64, seed: u64) -> Workload {
+    let random = Stream::Workload(1, client).of(seed);
+    Workload::new(random, client, 0, Vec::new(), 300)
 }
 
 /// Runs the observer, moving it to another node when its node dies.
@@ -73,9 +81,9 @@ async fn observe(net: Rc<Network>, book: Recorder) {
     loop {
         match net.choose(false) {
             Some((life, cores)) => {
-                let core = cores[cores.len() - 1].clone();
-                let observed = spawn_in(life, client::observe(core, book.clone())).await;
-                if observed.is_ok() {
+                let at = cores.len() - 1;
+                let observing = client::observe(cores[at].clone(), book.clone());
+                if spawn_on(life, at, observing).await.is_ok() {
                     return;
                 }
             }
@@ -103,10 +111,7 @@ async fn run_client(
         }
         tasks::sleep(Duration::from_nanos(pause_ns)).await;
         let request = work.draw();
-        let is_read = matches!(
-            request,
-            Request::Range(_) | Request::ReadTxn(_) | Request::Checkpoint | Request::Defragment
-        );
+        let is_read = request.is_local();
         if plan.asks_any && !is_read {
             through::send_via_any(&net, request, &book).await;
             continue;
@@ -120,7 +125,7 @@ async fn run_client(
         let at = net.random.borrow_mut().below(cores.len() as u64) as usize;
         let book = book.clone();
         // If the node crashes meanwhile, the outcome is unknown.
-        let asked = spawn_in(life, async move {
+        let asked = spawn_on(life, at, async move {
             client::ask(&cores, at, request, &book).await;
         });
         let _ = pin!(asked).await;

@@ -8,7 +8,6 @@ use engine::group::types::Members;
 use engine::node::message::ChangeMembers;
 
 use super::{Cluster, logged_members};
-use crate::sim::invariants::healing::Deadline;
 use crate::sim::network::{Member, OUTSIDE};
 use crate::sim::node::SimCore;
 use crate::sim::tasks::{JoinHandle, spawn_in};
@@ -62,6 +61,15 @@ impl Cluster {
         }));
     }
 
+    /// Starts a transfer from `leader`, which has to serve, to `to`.
+    pub(super) fn transfer(&self, leader: &Member, to: &Member) -> JoinHandle<Result<(), Error>> {
+        let (cores, to) = (self.net.serving(leader.id).expect("it serves"), to.id);
+        self.summary.borrow_mut().transfers += 1;
+        spawn_in(leader.life.get(), async move {
+            cores[0].cluster.hand_over(to).await
+        })
+    }
+
     pub(super) fn begin_change(
         &self,
         (life, cores): (u64, Rc<Vec<SimCore>>),
@@ -92,8 +100,12 @@ impl Cluster {
         }
     }
 
-    /// Starts a newly added member.
+    /// Starts a newly added member, unless it was found in the member list before the response to
+    /// its addition came.
     pub(super) fn start_added(&self, member: &Member, members: &Members) {
+        if member.is_member.get() {
+            return;
+        }
         *member.named.borrow_mut() = Some(members.peers.keys().copied().collect());
         self.summary.borrow_mut().joined += 1;
         member.is_member.set(true);
@@ -104,7 +116,7 @@ impl Cluster {
     /// After healing, waits for stable membership. Starts members whose addition was never
     /// acknowledged.
     pub(super) fn settle_members(&self) -> Result<(), String> {
-        let deadline = Deadline::new(&self.executor);
+        let deadline = self.deadline();
         loop {
             if deadline.check(&self.executor).is_err() {
                 return Err(format!("the members do not settle\n{}", self.describe()));

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use engine::node::options::Checks;
 
+use crate::sim::stream::Stream;
+
 /// Every check, often enough to meet every fault.
 pub(super) fn frequent_checks() -> Checks {
     Checks {
@@ -14,6 +16,21 @@ pub(super) fn frequent_checks() -> Checks {
         scrub_rate: NonZeroU64::new(1 << 20),
         scrub_interval: Duration::from_secs(1),
     }
+}
+
+/// What a healed cluster is put through before its audit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trial {
+    /// One member's disk hangs, and the others must serve.
+    HungDisk,
+    /// Likewise for one core.
+    StoppedCore,
+    /// Likewise for one connection.
+    StalledConnection,
+    /// The leadership moves there and back while many leases expire and one is renewed.
+    Expiries,
+    /// A busy leader commits many entries at once while clients read.
+    Backlog,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -48,17 +65,41 @@ pub struct ClusterPlan {
     pub disks_rot: bool,
     /// Run the scrubber and the hash checks, which must find no difference.
     pub checks: bool,
+    /// Round trips or syncs are long, and the election timeout matches them.
+    pub is_slow: bool,
+    /// Lower the engine's limits until a short run reaches them.
+    pub has_small_limits: bool,
+    /// Hang single disks, cores and connections among the other faults.
+    pub parts_hang: bool,
+    pub trial: Option<Trial>,
+    /// Finally kill all members, and force one to form a new cluster.
+    pub ends_forced: bool,
 }
 
 impl ClusterPlan {
     pub fn new(seed: u64) -> Self {
+        let mut random = Stream::Plan.of(seed);
+        let is_slow = random.one_in(16);
+        let trial = match random.below(32) {
+            0..3 => Some(Trial::HungDisk),
+            3..5 => Some(Trial::StoppedCore),
+            5 => Some(Trial::StalledConnection),
+            6..8 => Some(Trial::Backlog),
+            8..11 => Some(Trial::Expiries),
+            _ => None,
+        };
+        let ends_forced = random.one_in(8);
+        // A full disk can leave an alarm, under which no write succeeds.
+        let disks_fill = matches!(seed % 17, 3 | 4 | 7);
+        let (trial, ends_forced) = (trial.filter(|_| !disks_fill), ends_forced && !disks_fill);
         Self {
             seed,
             nodes: match seed % 23 {
                 0..4 => 1,
                 _ => [3, 3, 3, 5][seed as usize % 4],
             },
-            faults: 8,
+            // All runs should cost about the same.
+            faults: if is_slow || trial.is_some() { 5 } else { 8 },
             clients: 4,
             requests: 130,
             reconfigures: seed % 8 >= 4,
@@ -70,9 +111,14 @@ impl ClusterPlan {
             asks_any: seed.is_multiple_of(6) || seed.is_multiple_of(13),
             logs_lag: seed % 29 % 3 == 1,
             resizes: seed % 31 % 3 == 1,
-            disks_fill: matches!(seed % 17, 3 | 4 | 7),
-            checks: seed % 37 % 2 == 1,
+            disks_fill,
+            checks: seed % 37 % 2 == 1 && !is_slow,
             disks_rot: seed % 8 < 4 && matches!(seed % 19, 1..=3),
+            is_slow,
+            has_small_limits: random.one_in(if ends_forced { 2 } else { 4 }),
+            parts_hang: random.one_in(6),
+            trial,
+            ends_forced,
         }
     }
 }

@@ -7,16 +7,18 @@ use engine::group::message::LogMessage;
 use engine::group::types::{Entry, Payload};
 use engine::node::message::{CheckpointFile, PeerMessage};
 use engine::node::request::PutRequest;
-use engine::node::route::shard_of;
 
 use super::*;
 use crate::sim::client;
 use crate::sim::network::is_replication;
 use crate::sim::workload::Request;
 
+mod allocations;
 mod bounds;
 mod checkpoints;
 mod damage;
+mod forced;
+mod hangs;
 mod lease_checkpoints;
 mod leases;
 mod liveness;
@@ -24,6 +26,7 @@ mod members;
 mod mistakes;
 mod reads;
 mod resizes;
+mod slowness;
 mod stalls;
 mod steps;
 mod transfers;
@@ -36,6 +39,14 @@ fn scenario(nodes: u64, script: impl Fn(&Cluster)) {
 
 /// One run of a scenario, with a chance to change the members' `shape` first.
 fn run_script(nodes: u64, seed: u64, shape: impl Fn(&mut Shape), script: impl Fn(&Cluster)) {
+    let cluster = scripted(nodes, seed, shape);
+    script(&cluster);
+    cluster.heal_and_settle(Vec::new()).unwrap();
+    cluster.audit(seed).unwrap();
+}
+
+/// A cluster without faults or clients.
+fn scripted(nodes: u64, seed: u64, shape: impl Fn(&mut Shape)) -> Cluster {
     let plan = ClusterPlan {
         nodes,
         clients: 0,
@@ -48,15 +59,12 @@ fn run_script(nodes: u64, seed: u64, shape: impl Fn(&mut Shape), script: impl Fn
     cluster.kept_log_bytes.set(1 << 10);
     cluster.net.loss.set(u64::MAX);
     cluster.net.bytes_per_s.set(None);
-    let clients = cluster.start_load(&plan);
-    script(&cluster);
-    cluster.heal_and_audit(clients, seed).unwrap();
+    cluster.start_load(&plan);
+    cluster
 }
 
 fn key_in(shard: u16) -> String {
-    let mut keys = (0..100).map(|number| format!("k{number:02}"));
-    keys.find(|key| shard_of(key.as_bytes(), 2).0 == shard)
-        .unwrap()
+    requests::key_in(shard, 2)
 }
 
 fn is_for_group(message: &PeerMessage) -> bool {

@@ -13,6 +13,16 @@ pub struct ClusterSummary {
     pub wiped: u64,
     /// Process pauses and disk stalls.
     pub pauses: u64,
+    /// Single disks, cores and connections that hung.
+    pub hangs: u64,
+    /// Hangs throughout which the healthy members had to serve.
+    pub outlasted: u64,
+    /// Renewals acknowledged between two transfers, while other leases expired.
+    pub renewed: u64,
+    /// Backlogs of entries that a busy leader committed while clients read.
+    pub backlogs: u64,
+    /// Survivors that were forced to form a new cluster.
+    pub forced: u64,
     /// Clocks that jumped.
     pub jumps: u64,
     /// Members that exited because their disk failed.
@@ -68,6 +78,11 @@ pub fn summarize(runs: &[ClusterSummary]) -> String {
         ("disks filled", |run| run.filled),
         ("bits flipped", |run| run.flipped),
         ("pauses", |run| run.pauses),
+        ("hangs", |run| run.hangs),
+        ("hangs outlasted", |run| run.outlasted),
+        ("renewals between transfers", |run| run.renewed),
+        ("backlogs", |run| run.backlogs),
+        ("survivors forced", |run| run.forced),
         ("clocks jumped", |run| run.jumps),
         ("checkpoints copied", |run| run.replaced),
         ("hosts resized", |run| run.resized),

@@ -14,12 +14,14 @@ use crate::sim::client::{self, Recorder};
 use crate::sim::invariants::linearizability::not_older;
 use crate::sim::network::Network;
 use crate::sim::node::SimCore;
-use crate::sim::tasks::{self, spawn_in};
+use crate::sim::tasks::{self, JoinHandle, spawn_on};
 use crate::sim::workload::Request;
 
-/// How often a client looks for a node that serves, and how long it waits for a response.
+/// How often a client looks for a node that serves.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
-const DEADLINE: Duration = Duration::from_secs(15);
+
+/// Election timeouts that a client waits for a response.
+const DEADLINE_TIMEOUTS: u32 = 15;
 
 /// A request on the node that took it.
 struct Call {
@@ -42,6 +44,18 @@ pub(super) async fn send_via_any(net: &Rc<Network>, request: Request, book: &Rec
         }
     };
     let at = net.random.borrow_mut().below(cores.len() as u64) as usize;
+    let deadline = DEADLINE_TIMEOUTS * cores[at].context().timing.election();
+    let _ = tasks::timeout(deadline, send_via(net, (life, cores), at, request, book)).await;
+}
+
+/// Sends a request through core `at` of a node.
+pub(super) fn send_via(
+    net: &Rc<Network>,
+    (life, cores): (u64, Rc<Vec<SimCore>>),
+    at: usize,
+    request: Request,
+    book: &Recorder,
+) -> JoinHandle<Outcome> {
     let call = Call {
         net: net.clone(),
         cores: cores.clone(),
@@ -50,8 +64,7 @@ pub(super) async fn send_via_any(net: &Rc<Network>, request: Request, book: &Rec
         book: book.clone(),
         may_have_run: Rc::default(),
     };
-    let answered = spawn_in(life, async move { cores[at].leader.run(call).await });
-    let _ = tasks::timeout(DEADLINE, answered).await;
+    spawn_on(life, at, async move { cores[at].leader.run(call).await })
 }
 
 impl Call {
@@ -97,7 +110,9 @@ impl LeaderCall for Call {
         }
         // A process that dies closes its connections.
         let outcome = match member.life.get() == life {
-            true => spawn_in(life, self.attempt(cores)).await.ok(),
+            true => spawn_on(life, self.at % cores.len(), self.attempt(cores))
+                .await
+                .ok(),
             false => None,
         };
         tasks::sleep(net.delay(leader, own)).await;

@@ -45,3 +45,20 @@ pub fn assert_violation(result: Result<(), String>, what: &str) {
     let error = result.unwrap_err();
     assert!(error.contains(what), "{error}");
 }
+
+/// Lease 5 of two seconds gets a key at revision 2, which is deleted at 3.
+pub fn with_deleted_key() -> Model {
+    let mut model = Model::new();
+    let number = model.begin(&Request::Grant { id: 5, ttl_s: 2 });
+    model.granted(number, 5);
+    let mut attached = put("a", "1");
+    attached.lease = 5;
+    model.begin(&Request::Put(attached));
+    let mut event = created("a", "1", 2, 0);
+    event.kv.lease = 5;
+    model.show(&[event]).unwrap();
+    let mut event = created("a", "", 3, 0);
+    (event.delete, event.kv.create_revision, event.kv.version) = (true, 0, 0);
+    model.show(&[event]).unwrap();
+    model
+}

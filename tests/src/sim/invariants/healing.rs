@@ -8,18 +8,28 @@ use crate::sim::executor::Executor;
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The virtual time, in nanoseconds, by which one stage of healing must end.
-pub struct Deadline(u64);
+pub struct Deadline {
+    at_ns: u64,
+    timeout: Duration,
+}
 
 impl Deadline {
     /// For a stage that begins now.
     pub fn new(executor: &Executor) -> Self {
-        Self(executor.now_ns() + TIMEOUT.as_nanos() as u64)
+        Self::stretched(executor, 1)
+    }
+
+    /// For a stage in which everything takes `times` as long as usual.
+    pub fn stretched(executor: &Executor, times: u32) -> Self {
+        let timeout = TIMEOUT * times;
+        let at_ns = executor.now_ns() + timeout.as_nanos() as u64;
+        Self { at_ns, timeout }
     }
 
     /// Fails once the deadline has passed.
     pub fn check(&self, executor: &Executor) -> Result<(), String> {
-        if executor.now_ns() > self.0 {
-            return Err(format!("no end in {} s", TIMEOUT.as_secs()));
+        if executor.now_ns() > self.at_ns {
+            return Err(format!("no end in {} s", self.timeout.as_secs()));
         }
         Ok(())
     }

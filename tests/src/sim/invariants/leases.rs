@@ -1,45 +1,14 @@
-//! A granted lease exists until it is revoked or expires, its keys never expire early, it ends
-//! together with them and never returns, and each has exactly the keys that were attached to it.
+//! A granted lease exists until it is revoked or expires, it ends together with its keys and never
+//! returns, and each has exactly the keys that were attached to it.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use engine::event::KeyValue;
 
-use crate::sim::model::{Lease, Model};
+use crate::sim::model::Model;
 
 impl Model {
-    /// Records a grant or renewal for `ttl_s`, sent at `sent_ns` and answered at `revision`.
-    pub fn extended(&mut self, id: i64, ttl_s: i64, revision: i64, sent_ns: u64) {
-        if let Some(lease) = self.leases.get_mut(&id) {
-            let until_ns = sent_ns + ttl_s as u64 * 1_000_000_000;
-            lease.terms.push((revision, until_ns));
-            if ttl_s > 0 {
-                lease.alive_at = lease.alive_at.max(revision);
-            }
-        }
-    }
-
-    /// Records that the observer has seen what it has by `now_ns`.
-    pub fn shown_by(&mut self, now_ns: u64) {
-        self.shown_at.entry(self.shown_through).or_insert(now_ns);
-    }
-
-    /// Stops checking when leases expire.
-    pub fn clock_jumped(&mut self) {
-        self.has_clock_jumped = true;
-    }
-
-    /// Whether `revision` may be the one that revoked or expired `lease`.
-    pub(super) fn may_end(&self, lease: &Lease, revision: i64) -> bool {
-        let shown = self.shown_at.range(revision..).next();
-        let is_early = |(at, until_ns): &(i64, u64)| {
-            *at < revision && shown.is_some_and(|(_, shown_ns)| shown_ns < until_ns)
-        };
-        let is_due = self.has_clock_jumped || !lease.terms.iter().any(is_early);
-        lease.may_be_gone || (lease.ttl_s < 1000 && is_due)
-    }
-
     /// Compares the node's leases and their attached keys with the recorded responses.
     pub fn check_leases(&mut self, found: &BTreeMap<i64, Vec<Bytes>>) -> Result<(), String> {
         for (id, lease) in &self.leases {
@@ -93,25 +62,8 @@ impl Model {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::invariants::examples::{assert_violation, created, put};
+    use crate::sim::invariants::examples::{assert_violation, with_deleted_key};
     use crate::sim::workload::Request;
-
-    /// Lease 5 of two seconds gets a key at revision 2, which is deleted at 3.
-    fn with_deleted_key() -> Model {
-        let mut model = Model::new();
-        let number = model.begin(&Request::Grant { id: 5, ttl_s: 2 });
-        model.granted(number, 5);
-        let mut attached = put("a", "1");
-        attached.lease = 5;
-        model.begin(&Request::Put(attached));
-        let mut event = created("a", "1", 2, 0);
-        event.kv.lease = 5;
-        model.show(&[event]).unwrap();
-        let mut event = created("a", "", 3, 0);
-        (event.delete, event.kv.create_revision, event.kv.version) = (true, 0, 0);
-        model.show(&[event]).unwrap();
-        model
-    }
 
     #[test]
     fn a_lease_that_outlives_its_keys_is_detected() {
@@ -122,19 +74,6 @@ mod tests {
         model.check_leases(&BTreeMap::new()).unwrap();
         model.extended(5, 2, 3, 0);
         assert_violation(model.check_leases(&BTreeMap::new()), "outlives its keys");
-    }
-
-    #[test]
-    fn keys_that_expire_before_the_renewed_deadline_are_detected() {
-        const SECOND_NS: u64 = 1_000_000_000;
-        let expire_at = |seconds| {
-            let mut model = with_deleted_key();
-            model.extended(5, 2, 2, 10 * SECOND_NS);
-            model.shown_by(seconds * SECOND_NS);
-            model.close(3)
-        };
-        expire_at(12).unwrap();
-        assert_violation(expire_at(11), "nobody asked");
     }
 
     #[test]

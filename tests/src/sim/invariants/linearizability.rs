@@ -129,6 +129,12 @@ impl Model {
             self.take(exec, revision);
             return Ok(());
         }
+        let mut leases = self.leases.keys();
+        if let Some(id) = leases.find(|id| fits(&Request::Revoke(**id)).is_some()) {
+            return Err(format!(
+                "lease {id} lost its keys before its TTL had passed"
+            ));
+        }
         let keys: Vec<_> = events
             .iter()
             .map(|event| (&event.kv.key, event.delete))

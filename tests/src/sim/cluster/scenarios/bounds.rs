@@ -60,3 +60,35 @@ fn entries_sent_to_hung_follower_are_bounded() {
         assert_eq!(bytes_after(270), bytes_after(30));
     });
 }
+
+#[test]
+#[ignore = "tests/run system"]
+fn follower_with_a_hung_disk_does_not_grow_with_reads() {
+    const READS: i64 = 1500;
+    let keeps_logs = |shape: &mut Shape| shape.checkpoint_bytes = 1 << 30;
+    run_script(3, 0, keeps_logs, |cluster| {
+        let [leader, follower] = cluster.started();
+        cluster.hang_disk(follower);
+        // More than the leader sends without an acknowledgement, so that the follower is behind.
+        for _ in 0..300 {
+            cluster.send(leader, cluster.put_to(0, 0));
+            cluster.await_requests().unwrap();
+        }
+        let live_after_reads = || {
+            let cores = cluster.net.serving(leader.id).unwrap();
+            let reads = spawn_in(leader.life.get(), async move {
+                let request = RangeRequest::all(KeyRange::One(key_in(0).into()));
+                for _ in 0..READS {
+                    cores[0].reads.range(&request).await.unwrap();
+                }
+            });
+            cluster.drive("the reads", reads).unwrap();
+            cluster.wait(1);
+            allocations::live()
+        };
+        // The first reads may fill a bounded queue.
+        let before = live_after_reads();
+        let grown = live_after_reads() - before;
+        assert!(grown < READS / 5, "{READS} reads left {grown} allocations");
+    });
+}

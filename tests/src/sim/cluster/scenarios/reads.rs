@@ -103,3 +103,21 @@ fn follower_refuses_a_revision_once_its_compaction_is_acknowledged() {
         }
     });
 }
+
+#[test]
+fn no_read_is_behind_a_follower_that_applies_faster_than_its_leader() {
+    for shard in [0, 1] {
+        scenario(3, |cluster| {
+            let apply_step_bytes = 1;
+            cluster.settings.update(|it| Settings {
+                apply_step_bytes,
+                ..it
+            });
+            let [leader, follower] = cluster.started();
+            cluster
+                .read_during_backlog(leader, follower, shard)
+                .unwrap();
+            assert_eq!(cluster.summary.borrow().backlogs, 1);
+        });
+    }
+}

@@ -3,14 +3,6 @@
 use super::*;
 
 impl Cluster {
-    /// Starts a transfer from `leader` to `to`.
-    pub(super) fn transfer(&self, leader: &Member, to: &Member) -> JoinHandle<Result<(), Error>> {
-        let (cores, to) = (self.net.serving(leader.id).unwrap(), to.id);
-        spawn_in(leader.life.get(), async move {
-            cores[0].cluster.hand_over(to).await
-        })
-    }
-
     /// Checks that `leader` keeps the order open throughout a transfer to `to`, which times out.
     fn assert_transfer_is_harmless(&self, leader: &Member, to: &Member) {
         let cores = self.net.serving(leader.id).unwrap();
