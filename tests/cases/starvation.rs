@@ -278,11 +278,8 @@ fn many_unread_watches_hold_back_no_other_call_and_take_bounded_memory() {
     });
 }
 
-/// Reads a list of 60 MB until the server is gone: fast enough not to count as stalled, and too
-/// slowly to finish.
-fn read_slowly(addr: SocketAddr) -> std::io::Result<()> {
-    let mut raw = Raw::connect(addr, &[])?;
-    let stream = raw.call(RANGE, &frame(&large(60)), true)?;
+/// Reads a response until the server is gone, at 200 kB/s: fast enough not to count as stalled.
+fn read_slowly(mut raw: Raw, stream: u32) -> std::io::Result<()> {
     loop {
         let frame = raw.read()?;
         if frame.kind == kind::DATA {
@@ -293,18 +290,23 @@ fn read_slowly(addr: SocketAddr) -> std::io::Result<()> {
     }
 }
 
+/// Seven lists use up the budget, and the readers free enough for one more every 45 s. So a call
+/// that queued behind the other lists would wait for a quarter of an hour, on any machine.
 #[test]
 #[ignore = "tests/run system"]
 fn slow_lists_that_use_up_the_budget_hold_back_no_small_call() {
     let target = server(60);
     let addr = target.addr();
-    for _ in 0..10 {
-        std::thread::spawn(move || read_slowly(addr));
+    for _ in 0..30 {
+        let mut raw = Raw::connect(addr, &[]).unwrap();
+        let stream = raw.call(RANGE, &frame(&large(60)), true).unwrap();
+        std::thread::spawn(move || read_slowly(raw, stream));
     }
     run(async {
         has_queued(addr, 384).await;
         let client = Client::connect(addr).await.unwrap();
-        small_calls_pass(&client).await;
+        let small = tokio::time::timeout(testkit::limit::WAIT_TIMEOUT, small_calls_pass(&client));
+        small.await.expect("a small call is held back");
     });
 }
 
