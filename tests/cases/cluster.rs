@@ -24,6 +24,7 @@ mod far_apart;
 mod faults;
 mod go_client;
 mod hand_over;
+mod hung;
 mod interrupted;
 mod late_network;
 mod leaderless;
@@ -44,6 +45,7 @@ mod secured;
 mod slow_disks;
 mod transport;
 mod unstarted;
+mod upgrade;
 
 /// Number of 1 MiB values that exceeds the maximum request size plus the peer send queue.
 const LARGE: usize = 130;
@@ -80,6 +82,15 @@ fn kinds_for_faults() -> impl Iterator<Item = Kind> {
 
 async fn connect(target: &Target) -> Client {
     Client::connect(target.addr()).await.unwrap()
+}
+
+/// Passes the leadership on until the member at `at` has it.
+async fn lead(targets: &[Target], at: usize) {
+    let deadline = Deadline::start();
+    while Target::leader(targets).await != at {
+        deadline.check();
+        Target::move_leader(targets).await.unwrap();
+    }
 }
 
 /// Retries on `UNAVAILABLE`. On a busy machine the leader may change at any time and lose a

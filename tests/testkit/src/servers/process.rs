@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
+use std::marker::PhantomData;
 use std::net::TcpListener;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -180,6 +181,23 @@ impl Process {
         Err(io::Error::last_os_error())
     }
 
+    /// Stops the thread called `name` until the result is dropped. A signal would stop all threads.
+    pub fn stop_thread(&self, name: &str) -> io::Result<StoppedThread<'_>> {
+        let is_named = |thread: &fs::DirEntry| {
+            fs::read_to_string(thread.path().join("comm")).is_ok_and(|it| it.trim_end() == name)
+        };
+        let threads = fs::read_dir(format!("/proc/{}/task", self.pid()))?;
+        let thread = threads.flatten().find(is_named);
+        let id = thread.and_then(|it| it.file_name().to_str()?.parse().ok());
+        let id = id.ok_or_else(|| io::Error::other(format!("no thread is called {name}")))?;
+        trace(id, Trace::Attach)
+            .map_err(|why| io::Error::other(format!("stopping a thread needs ptrace: {why}")))?;
+        let stopped = StoppedThread(id, PhantomData);
+        trace(id, Trace::Stop)?;
+        wait_for_thread(id);
+        Ok(stopped)
+    }
+
     /// Sends SIGKILL and reaps the process, so its ports and locks are free on return.
     pub fn kill(&mut self) {
         if self.ended.is_none() {
@@ -232,6 +250,46 @@ impl Drop for Process {
             eprintln!("{}", end_of_log(&self.log, &state));
         }
     }
+}
+
+/// Lets a thread of a [`Process`] run again on drop. Only the thread that stopped it can do that,
+/// so this is not `Send`.
+pub struct StoppedThread<'a>(libc::pid_t, PhantomData<(&'a Process, *const ())>);
+
+impl Drop for StoppedThread<'_> {
+    fn drop(&mut self) {
+        if trace(self.0, Trace::Detach).is_err() {
+            // The process has ended, and cannot be reaped before its traced thread is.
+            wait_for_thread(self.0);
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Trace {
+    Attach,
+    Stop,
+    Detach,
+}
+
+fn trace(thread: libc::pid_t, step: Trace) -> io::Result<()> {
+    // The C libraries disagree on the type of these.
+    let request = match step {
+        Trace::Attach => libc::PTRACE_SEIZE,
+        Trace::Stop => libc::PTRACE_INTERRUPT,
+        Trace::Detach => libc::PTRACE_DETACH,
+    };
+    // SAFETY: with an address and data of 0, these requests touch no memory.
+    match unsafe { libc::ptrace(request, thread, 0_usize, 0_usize) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+/// Waits until a traced thread has stopped or ended.
+fn wait_for_thread(thread: libc::pid_t) {
+    // SAFETY: the pointer to the status may be null.
+    unsafe { libc::waitpid(thread, std::ptr::null_mut(), libc::__WALL) };
 }
 
 /// Processor time and memory of the process named `who` (a pid or `self`).

@@ -1,11 +1,13 @@
 //! Dedicated volumes: a small tmpfs for disk-full tests, and a loop device that can be throttled
-//! separately. Mounting requires root.
+//! separately or frozen. Mounting requires root.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Read};
+use std::marker::PhantomData;
 use std::os::unix::fs::symlink;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 
 use crate::limit::Deadline;
 use crate::process::done;
@@ -129,11 +131,37 @@ impl LoopDisk {
         std::fs::remove_dir_all(dir)?;
         symlink(self.path(), dir)
     }
+
+    /// Makes every write to this disk hang until the result is dropped.
+    pub fn freeze(&self) -> io::Result<Frozen<'_>> {
+        // A process that waits for a frozen disk cannot be killed. So a shell thaws it when its
+        // input ends, which it also does if this process is killed or interrupted.
+        let script = r#"fsfreeze -f "$0" || exit; trap '' PIPE; echo; read -r _; fsfreeze -u "$0""#;
+        let mut shell = Command::new("sh");
+        shell.args(["-c", script]).arg(self.path()).process_group(0);
+        let mut shell = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let mut output = shell.stdout.take().expect("it is piped");
+        let frozen = Frozen(shell, PhantomData);
+        match output.read(&mut [0])? {
+            0 => Err(io::Error::other("fsfreeze of util-linux failed")),
+            _ => Ok(frozen),
+        }
+    }
 }
 
 impl Drop for LoopDisk {
     fn drop(&mut self) {
         unmount(&self.path());
+    }
+}
+
+/// Thaws a [`LoopDisk`] on drop. Drop it before the servers that use the disk.
+pub struct Frozen<'a>(Child, PhantomData<&'a LoopDisk>);
+
+impl Drop for Frozen<'_> {
+    fn drop(&mut self) {
+        // This closes the shell's input first.
+        let _ = self.0.wait();
     }
 }
 

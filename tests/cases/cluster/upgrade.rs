@@ -1,0 +1,161 @@
+//! A cluster of the released build, which `tests/peer/released` makes, is upgraded to this one a
+//! member at a time while clients use it.
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::time::Duration;
+
+use testkit::client::{Client, pair, pb, put_op, range_op, run, txn};
+use testkit::limit::Deadline;
+use testkit::peer;
+use testkit::target::{Kind, Launch, Target};
+use tests::clients::Clients;
+
+use super::{TIMEOUT, WRITERS, answered, connect, lead};
+
+const KIND: Kind = Kind::Stoa(4);
+
+const LEASE: i64 = 7;
+const TTL: i64 = 60;
+
+/// Enough values of 100 kB that a response with all of them does not fit one message of a peer.
+const LARGE_VALUES: usize = 8;
+
+fn released() -> PathBuf {
+    let given = std::env::var_os("STOA_RELEASED_BIN").map(PathBuf::from);
+    let path = given.unwrap_or_else(|| peer::built().unwrap().join("released/stoa"));
+    path.canonicalize().unwrap_or_else(|why| {
+        let remedy = "run tests/peer/released, or set STOA_RELEASED_BIN to the path of one";
+        panic!("no released Stoa at {}: {why}: {remedy}", path.display())
+    })
+}
+
+/// Grants the lease, and puts its key and the large values. The clients' check needs every value to
+/// be unique.
+async fn fill(client: &Client) {
+    let grant = pb::LeaseGrantRequest {
+        id: LEASE,
+        ttl: TTL,
+    };
+    client.lease_grant(&grant).await.unwrap();
+    let held = pb::PutRequest {
+        lease: LEASE,
+        ..pair("held", "by the lease")
+    };
+    client.put(&held).await.unwrap();
+    for n in 0..LARGE_VALUES {
+        let put = client.put_pair(format!("large/{n}"), n.to_string().repeat(100_000));
+        put.await.unwrap();
+    }
+}
+
+/// Renews the lease through one member. Returns whether it answered.
+async fn renew(addr: SocketAddr) -> bool {
+    let renewal = async {
+        let client = Client::connect(addr).await.ok()?;
+        let (mut requests, mut responses) = client.keep_alive().await.ok()?;
+        let request = pb::LeaseKeepAliveRequest { id: LEASE };
+        requests.send(&request).ok()?;
+        responses.next().await.ok()?
+    };
+    let Ok(Some(renewed)) = tokio::time::timeout(TIMEOUT, renewal).await else {
+        return false;
+    };
+    assert_eq!(renewed.ttl, TTL, "{addr} did not renew the lease");
+    true
+}
+
+/// Renews the lease through each member in turn, until the sender of `until` is dropped.
+fn keep_alive(addrs: &[SocketAddr], until: &Receiver<()>) {
+    for addr in addrs.iter().cycle() {
+        run(renew(*addr));
+        if until.recv_timeout(Duration::from_millis(100)) != Err(RecvTimeoutError::Timeout) {
+            return;
+        }
+    }
+}
+
+/// The background clients avoid a member that fails them, so this asks one member for what a
+/// follower passes on to the leader: a renewal, a lease's keys and a write with a large response.
+async fn serves(member: &Target) {
+    let (addr, deadline) = (member.addr(), Deadline::start());
+    while !renew(addr).await {
+        deadline.check();
+    }
+    let client = connect(member).await;
+    let question = pb::LeaseTimeToLiveRequest {
+        id: LEASE,
+        keys: true,
+    };
+    let lease = answered(async || client.lease_time_to_live(&question).await).await;
+    assert_eq!(lease.keys, ["held"], "{addr}");
+    let held = answered(async || client.get("held", "").await).await;
+    assert_eq!(held.kvs.first().map(|kv| kv.lease), Some(LEASE), "{addr}");
+
+    let large = pb::RangeRequest {
+        key: "large/".into(),
+        range_end: "large0".into(),
+        ..Default::default()
+    };
+    let write = async || {
+        let put = put_op(pair("asked", format!("{:x}", rand::random::<u128>())));
+        client.txn(&txn(vec![put, range_op(large.clone())])).await
+    };
+    let found = answered(write).await.responses.pop().unwrap().response;
+    let Some(pb::response_op::Response::ResponseRange(found)) = found else {
+        panic!("{addr} answered a range with {found:?}");
+    };
+    let sizes: Vec<usize> = found.kvs.iter().map(|kv| kv.value.len()).collect();
+    assert_eq!(sizes, [100_000; LARGE_VALUES], "{addr}");
+}
+
+/// Upgrades the members in their order. The last one leads at first, and `leader` after each step.
+fn upgrade_under(leader: usize) {
+    let launch = Launch {
+        program: Some(released()),
+        ..Launch::default()
+    };
+    // A long timeout prevents spurious elections on a busy machine.
+    let patient = ["--election-timeout", "5000"];
+    let mut targets = Target::cluster_as(&KIND, 3, &patient, &launch).unwrap();
+    run(async { fill(&connect(&targets[0]).await).await });
+    let addrs: Vec<SocketAddr> = targets.iter().map(Target::addr).collect();
+    let (keeps, until) = channel();
+    let keeper = std::thread::spawn(move || keep_alive(&addrs, &until));
+    let clients = Clients::start(&targets, WRITERS, TIMEOUT);
+    let all_serve_under = |targets: &[Target], leader| {
+        run(lead(targets, leader));
+        clients.more(200).unwrap();
+        targets.iter().for_each(|member| run(serves(member)));
+    };
+
+    all_serve_under(&targets, 2);
+    for at in 0..3 {
+        let ended = targets[at].stop().unwrap().unwrap();
+        assert!(ended.success(), "member {at} ended with {ended}");
+        // These need both other members, whatever their builds, and this one must catch up on them.
+        clients.more(100).unwrap();
+        targets[at].become_kind(KIND).unwrap();
+        targets[at].restart().unwrap();
+        all_serve_under(&targets, leader);
+    }
+
+    drop(keeps);
+    keeper.join().expect("the lease is kept");
+    let told = clients.end().unwrap();
+    run(told.check(&targets)).unwrap();
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn released_members_are_upgraded_under_an_old_leader() {
+    upgrade_under(2);
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn released_members_are_upgraded_under_a_new_leader() {
+    upgrade_under(0);
+}
