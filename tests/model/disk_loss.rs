@@ -195,7 +195,7 @@ impl DiskLoss {
         }
     }
 
-    /// Mirrors `Coordinator::admit`.
+    /// Mirrors `Admissions::admit`.
     fn admit(self, state: &mut State, leader: usize) -> Option<()> {
         let own = state.members[leader];
         state.admission = if self.keeps(Safeguard::Barrier) {

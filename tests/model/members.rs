@@ -289,7 +289,7 @@ impl Changes {
         }
     }
 
-    /// Mirrors `Coordinator::make_change` and `Coordinator::complete`.
+    /// Mirrors `Reconfiguration::make_change` and `Reconfiguration::complete`.
     fn change_steps(self, state: &State, leader: usize, now: Voters, steps: &mut Vec<Step>) {
         let (stage, is_joint) = (state.committed_stage, state.committed_stage % 2 == 1);
         let goal = match self.keeps(Safeguard::JointFirst) {
