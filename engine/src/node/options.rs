@@ -144,6 +144,8 @@ pub struct Limits {
     pub reserve_bytes: u64,
     /// Minimum space reserved for the next checkpoint, unless the store is much smaller.
     pub reserve_checkpoint_bytes: u64,
+    /// The size at which a batch is closed. A WAL segment must hold two.
+    pub batch_bytes_max: usize,
     /// Bytes of a log that are applied before other tasks get a turn.
     pub apply_step_bytes: usize,
     /// Expired leases that are revoked in one round.
@@ -176,6 +178,7 @@ impl Default for Limits {
             token_ttl: Duration::from_secs(300),
             reserve_bytes: limits::RESERVE_BYTES,
             reserve_checkpoint_bytes: limits::RESERVE_BYTES,
+            batch_bytes_max: limits::BATCH_BYTES_MAX,
             apply_step_bytes: limits::APPLY_STEP_BYTES,
             expire_max: limits::EXPIRE_MAX,
         }

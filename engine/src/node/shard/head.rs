@@ -18,14 +18,24 @@ const VALUE_PIECE_HEAD: usize = 64;
 const _: () = assert!(VALUE_PIECE_BYTES + 2 * VALUE_PIECE_HEAD <= BATCH_BYTES_MAX);
 
 /// The head of one shard.
-#[derive(Default)]
 pub struct Head {
+    /// A batch takes no further record beyond this size.
+    bytes_max: usize,
     batches: VecDeque<BatchWriter>,
     staged: VecDeque<Staged>,
     proposer: Option<Waker>,
 }
 
 impl Head {
+    pub fn new(bytes_max: usize) -> Self {
+        Self {
+            bytes_max,
+            batches: VecDeque::new(),
+            staged: VecDeque::new(),
+            proposer: None,
+        }
+    }
+
     /// Adds one part of a transaction. A large put takes consecutive parts starting at `part`.
     pub fn part(
         &mut self,
@@ -87,7 +97,7 @@ impl Head {
     /// The batch to write into: a new one when the last is full.
     fn batch(&mut self, bytes: usize) -> &mut BatchWriter {
         let full = |batch: &BatchWriter| {
-            batch.len() + bytes > BATCH_BYTES_MAX || batch.records() >= BATCH_OPS_MAX
+            batch.len() + bytes > self.bytes_max || batch.records() >= BATCH_OPS_MAX
         };
         if self
             .batches

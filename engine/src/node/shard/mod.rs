@@ -91,7 +91,7 @@ impl<E: Env> Shard<E> {
         context: Rc<CoreContext>,
         (disk, lane): (E::Disk, ShardLane),
         identity: Identity,
-        store: Store<E::Disk>,
+        (store, head): (Store<E::Disk>, Head),
         floor: (i64, u64),
     ) -> Self {
         Self {
@@ -103,7 +103,7 @@ impl<E: Env> Shard<E> {
             needed: Cell::new(None),
             store: RefCell::new(store),
             upkeep: Upkeep::default(),
-            head: RefCell::default(),
+            head: RefCell::new(head),
             group: RefCell::new(None),
             large: RefCell::default(),
             floor: Cell::new(floor),

@@ -26,6 +26,7 @@ use crate::node::local_member::LocalMember;
 use crate::node::options::{About, WAL_DIR};
 use crate::node::services::Services;
 use crate::node::shard::Shard;
+use crate::node::shard::head::Head;
 use crate::node::shard::lane::ShardLane;
 use crate::node::shard::replicate::GroupOwner;
 use crate::node::shards::Shards;
@@ -81,7 +82,8 @@ pub async fn prepare<E: Env>(
         let store = load::<E>(&disk, &superblock, manifest, id, &leases, options).await?;
         let floor = (base.settled, base.epoch);
         let lane = ShardLane::new(&context, id, lane.as_ref(), options.lane);
-        let shard = Shard::new(id, context.clone(), (disk, lane), identity, store, floor);
+        let data = (store, Head::new(options.limits.batch_bytes_max));
+        let shard = Shard::new(id, context.clone(), (disk, lane), identity, data, floor);
         let shard = Rc::new(shard);
         open_group(&shard, log, &cluster, base, options).await?;
         shards[id.0 as usize] = Some(shard);

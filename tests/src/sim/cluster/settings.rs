@@ -51,6 +51,8 @@ impl Settings {
             election_ms: self.election_ms,
         };
         options.ttl_min_s = options.timing.ttl_min_s();
+        let half_a_segment = options.lane.segment_bytes as usize / 2;
+        options.limits.batch_bytes_max = limits::BATCH_BYTES_MAX.min(half_a_segment);
         options.limits.apply_step_bytes = self.apply_step_bytes;
         options.limits.expire_max = self.expire_max;
     }
