@@ -157,6 +157,13 @@ impl Entries {
         slots.map(|slot| slot.bytes).sum()
     }
 
+    /// The size of the largest entry from `index` onward.
+    pub fn largest_from(&self, index: u64) -> Option<usize> {
+        let slots = self.slots.iter().rev();
+        let slots = slots.take_while(|slot| slot.id.index >= index);
+        slots.map(|slot| slot.bytes).max()
+    }
+
     /// Adds an entry with a payload of `bytes`. Without a `place`, its frame waits for space.
     pub fn push(
         &mut self,

@@ -51,7 +51,7 @@ use crate::ids::GroupId;
 use crate::wal::WalError;
 
 pub use owner::Owner;
-pub use stall::Stall;
+pub use stall::{Delivery, DeliveryWatch, Stall};
 pub use types::Timing;
 
 /// Applying yields to other tasks after this many entries, or [`Start::apply_step_bytes`].
@@ -452,10 +452,10 @@ impl Group {
         self.0.log.advanced().until(look).await;
     }
 
-    /// Why this node, if it leads, holds the group's writes up. Call it once a tick, with whether
+    /// Why this node holds the group's writes up, if it `reigns`. Call it once a tick, with whether
     /// the shard has taken no write since the last although it has some.
-    pub fn stall(&self, is_blocked: bool) -> Option<Stall> {
-        let (state, leads) = (&self.0, self.led_term().is_some());
+    pub fn stall(&self, reigns: bool, is_blocked: bool) -> Option<Stall> {
+        let (state, leads) = (&self.0, reigns && self.led_term().is_some());
         let log = Lengths {
             logged: LogId::len(state.log.last()),
             durable: state.log.entries().durable_len(),
@@ -469,6 +469,16 @@ impl Group {
         };
         let log = if leads { log } else { Lengths::default() };
         (state.stall).tick(state.timing, log, leads && is_blocked, unreachable)
+    }
+
+    pub fn delivery(&self) -> Delivery {
+        let (committed, entries) = (self.0.committed.get(), self.0.log.entries());
+        let waits = self.led_term().is_some() && committed < entries.durable_len();
+        let matched = waits.then(|| self.matched().into_values().map(LogId::len).sum());
+        Delivery {
+            progress: committed + matched.unwrap_or(0),
+            waiting_bytes: waits.then(|| entries.largest_from(committed)).flatten(),
+        }
     }
 
     /// Repeats what may have been lost. Must be called every heartbeat interval, with the leader of

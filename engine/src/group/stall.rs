@@ -15,11 +15,18 @@ const SLOW_DISK_MIN: Duration = Duration::from_millis(500);
 const UNREACHABLE_TIMEOUTS: u32 = 2;
 const UNCOMMITTED_TIMEOUTS: u32 = 30;
 
+/// Election timeouts for which a core's entries may go unacknowledged, and the bytes of the largest
+/// one that add another. The slowest usable link takes 30 for the largest batch.
+const UNACKNOWLEDGED_TIMEOUTS: u32 = 3;
+const BYTES_PER_TIMEOUT: usize = 160 << 10;
+
 /// Why another member should lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stall {
     /// No quorum stores the entries.
     Uncommitted,
+    /// No member acknowledges any entry of the core, although they may answer heartbeats.
+    Unacknowledged,
     /// The others have stored entries long before this member's disk has.
     SlowDisk,
     /// The shard takes no writes, and makes no headway with those it has.
@@ -89,9 +96,40 @@ impl StallWatch {
     }
 }
 
+/// How far a group's entries have reached the other members.
+#[derive(Clone, Copy, Default)]
+pub struct Delivery {
+    /// Changes with each commit and, while an entry waits, with each acknowledgement.
+    pub(super) progress: u64,
+    /// The size of the largest entry that only waits for them.
+    pub(super) waiting_bytes: Option<usize>,
+}
+
+/// Notices that a core's connections for entries are stalled. Its groups share them, so one group
+/// alone cannot tell that from waiting behind the others on a slow link.
+#[derive(Default)]
+pub struct DeliveryWatch(Standstill);
+
+impl DeliveryWatch {
+    pub fn tick(&self, timing: Timing, groups: impl Iterator<Item = Delivery>) -> Option<Stall> {
+        let all = groups.fold(Delivery::default(), |all, group| Delivery {
+            progress: all.progress + group.progress,
+            waiting_bytes: all.waiting_bytes.max(group.waiting_bytes),
+        });
+        let silence = timing.heartbeat() * self.0.tick(all.progress, all.waiting_bytes.is_some());
+        let timeouts = UNACKNOWLEDGED_TIMEOUTS + (all.waiting_bytes? / BYTES_PER_TIMEOUT) as u32;
+        (silence > timeouts * timing.election()).then_some(Stall::Unacknowledged)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const TIMING: Timing = Timing {
+        heartbeat_ms: 100,
+        election_ms: 1000,
+    };
 
     /// The first stall within 40 s, and its tick. `log` gives the logged, durable and committed
     /// entries at each tick.
@@ -100,10 +138,6 @@ mod tests {
         is_blocked: bool,
         unreachable: Duration,
     ) -> Option<(u64, Stall)> {
-        let timing = Timing {
-            heartbeat_ms: 100,
-            election_ms: 1000,
-        };
         let watch = StallWatch::default();
         (0..400).find_map(|tick| {
             let [logged, durable, committed] = log(tick);
@@ -113,7 +147,7 @@ mod tests {
                 committed,
                 applied: committed,
             };
-            Some((tick, watch.tick(timing, log, is_blocked, || unreachable)?))
+            Some((tick, watch.tick(TIMING, log, is_blocked, || unreachable)?))
         })
     }
 
@@ -130,6 +164,24 @@ mod tests {
         let stuck = |unreachable| first_stall(|_| [2, 2, 1], false, unreachable);
         assert_eq!(stuck(Duration::MAX), Some((21, Stall::Uncommitted)));
         assert_eq!(stuck(Duration::ZERO), Some((301, Stall::Uncommitted)));
+    }
+
+    #[test]
+    fn a_small_entry_may_wait_behind_another_groups_large_or_moving_ones() {
+        let first = |other: fn(u64) -> (u64, Option<usize>)| {
+            let watch = DeliveryWatch::default();
+            (0..400).find(|tick| {
+                let groups =
+                    [(0, Some(10)), other(*tick)].map(|(progress, waiting_bytes)| Delivery {
+                        progress,
+                        waiting_bytes,
+                    });
+                watch.tick(TIMING, groups.into_iter()).is_some()
+            })
+        };
+        assert_eq!(first(|_| (1, None)), Some(31));
+        assert_eq!(first(|_| (1, Some(4 << 20))), Some(281));
+        assert_eq!(first(|tick| (tick / 20, None)), None);
     }
 
     #[test]

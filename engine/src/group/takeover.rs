@@ -46,7 +46,8 @@ impl Group {
         let (timeout, is_sole) = (state.timing.election(), members.is_sole_voter(state.member));
         // What the slowest survey says of the members' distance and disks.
         let mut allowance = Duration::ZERO;
-        let mut wait = timeout;
+        // `silent` was asked for its entries, and sent none.
+        let (mut wait, mut silent) = (timeout, None);
         loop {
             if let Some(term) = self.led_term() {
                 return Ok(term);
@@ -56,23 +57,23 @@ impl Group {
                 true => ATTEMPTS * patience,
                 false => limit.saturating_sub(began.elapsed()),
             };
-            let (asked, survey) = (Instant::current(), self.find_best_log(members));
-            let Some((best, end)) = within(left(), survey).await.filter(|_| !left().is_zero())
-            else {
+            let survey = within(
+                left(),
+                self.survey(members, silent, (timeout + allowance) / 4),
+            );
+            let Some((best, end, took)) = survey.await.filter(|_| !left().is_zero()) else {
                 return Err(GroupError::NotLeading(state.id));
             };
-            allowance = allowance.max(TRIPS_TO_CATCH_UP * asked.elapsed());
+            allowance = allowance.max(TRIPS_TO_CATCH_UP * took);
             if best == state.member {
-                within(
-                    left() + allowance,
-                    self.run_for_leader(reign, members, wait),
-                )
-                .await;
+                let election = self.run_for_leader(reign, members, wait);
+                within(left() + allowance, election).await;
                 wait = limit.min(2 * wait);
             } else if began.elapsed() < patience + allowance {
-                // This leaves time for another survey, in case that member's disk hangs.
+                // This leaves time for another survey, in case that member's disk or link hangs.
                 let share = (patience + allowance).saturating_sub(timeout / 4);
-                within(share, self.follow_best(reign, members, best, end)).await;
+                let followed = within(share, self.follow_best(reign, members, best, end)).await;
+                silent = followed.is_none().then_some(best);
             } else {
                 return Err(GroupError::Behind(state.id, best));
             }
@@ -94,16 +95,36 @@ impl Group {
         }
     }
 
+    /// Finds the best log, for `wait` without that of `silent`, and says how long the answers took.
+    async fn survey(
+        &self,
+        members: &Members,
+        silent: Option<u64>,
+        wait: Duration,
+    ) -> (u64, LogEnd, Duration) {
+        if silent.is_some()
+            && let Some((best, end)) = within(wait, self.find_best_log(members, silent)).await
+        {
+            return (best, end, Duration::ZERO);
+        }
+        let asked = Instant::current();
+        let (best, end) = self.find_best_log(members, None).await;
+        (best, end, asked.elapsed())
+    }
+
     /// The member with the greatest log in the first majority to answer, which that majority would
-    /// elect. This node wins a tie.
-    async fn find_best_log(&self, members: &Members) -> (u64, LogEnd) {
+    /// elect. This node wins a tie, and `but` is not asked.
+    async fn find_best_log(&self, members: &Members, but: Option<u64>) -> (u64, LogEnd) {
         let (state, own) = (&self.0, self.0.member);
         if members.is_sole_voter(own) {
             return (own, self.log_end());
         }
         let ends = RefCell::new(BTreeMap::new());
         let ask = |token| {
-            let others = members.peers.keys().filter(|id| **id != own);
+            let others = members
+                .peers
+                .keys()
+                .filter(|id| **id != own && Some(**id) != but);
             for other in others.filter(|id| !ends.borrow().contains_key(*id)) {
                 state.owner.send(*other, LogMessage::AskEnd { token });
             }

@@ -30,6 +30,7 @@ use self::watches::Watches;
 use self::writes::Writes;
 use crate::env::Env;
 use crate::error::Error;
+use crate::group::DeliveryWatch;
 use crate::ids::ShardId;
 use crate::node::context::CoreContext;
 use crate::node::message::{
@@ -257,14 +258,16 @@ impl<E: Env> Core<E> {
         }
     }
 
-    /// Task that has this core's groups repeat what may have been lost.
+    /// Task that has this core's groups repeat what may have been lost, and notice stalls.
     async fn run_ticks(self: Rc<Self>) {
-        let context = &self.context;
+        let (context, deliveries) = (&self.context, DeliveryWatch::default());
         while context.stopped().is_none() {
             let has_others = || (!context.is_alone()).then_some(());
             context.members_changed.until(has_others).await;
             E::sleep(context.timing.heartbeat()).await;
-            self.owned().for_each(|shard| shard.tick());
+            let groups = self.owned().filter_map(|shard| shard.group());
+            let stall = deliveries.tick(context.timing, groups.map(|group| group.delivery()));
+            self.owned().for_each(|shard| shard.tick(stall));
         }
     }
 

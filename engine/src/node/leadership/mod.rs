@@ -23,6 +23,10 @@ use crate::node::membership::Roster;
 use crate::node::reign::term::{Resignation, Term};
 use crate::node::reign::{Reign, ReignParts};
 
+/// Election timeouts for which a leader that gave up leaves the election to the others. With the
+/// longest log it would often win again, and fail again.
+const STAND_BACK_TIMEOUTS: u32 = 4;
+
 pub(crate) struct Leadership<E: Env> {
     local: Rc<LocalMember<E>>,
     parts: ReignParts<E>,
@@ -87,7 +91,13 @@ impl<E: Env> Leadership<E> {
             if let Ok(ended) = term.during(select(lost, asked)).await
                 && let Some(resignation) = ended.factor_first().0
             {
+                let timeouts = match term.has_quorum_of_others() {
+                    true => STAND_BACK_TIMEOUTS,
+                    false => 1,
+                };
                 self.resign(term.clone(), resignation);
+                let due = Instant::current() + timeouts * context.timing.election();
+                timer.restart(self.seen(), due);
             }
         }
         // Stop heartbeats so that the node does not retain leadership during shutdown.

@@ -35,12 +35,20 @@ impl ElectionTimer {
         }
     }
 
+    /// Runs out at `due`, unless there is a candidate or a leader before.
+    pub fn restart(&mut self, seen: Seen, due: Instant) {
+        *self = Self::new(self.timing, Some(seen), due);
+    }
+
     /// Returns whether to campaign now. `random` spreads the members' timeouts.
     pub fn poll(&mut self, seen: Seen, now: Instant, random: u64) -> bool {
         let (timeout, heartbeat) = (self.timing.election(), self.timing.heartbeat());
         let jitter = Duration::from_micros(random % (timeout.as_micros() as u64 / 4).max(1));
         let before = self.seen.replace(seen);
-        if before != Some(seen) {
+        // A resigning leader votes for nobody, so there is no candidate to wait for.
+        let is_vacant = seen.ballot.leader_id.member == 0
+            && before.is_some_and(|before| before.heard_at == seen.heard_at);
+        if before != Some(seen) && !is_vacant {
             let vote = |it: Seen| (it.ballot, it.is_voting);
             let since = seen
                 .heard_at
@@ -99,6 +107,14 @@ mod tests {
         seen.is_voting = false;
         assert!(!timer.poll(seen, at(1700), 0));
         assert_eq!(timer.due, at(2700));
+    }
+
+    #[test]
+    fn a_term_without_a_candidate_delays_no_campaign() {
+        let (mut timer, mut seen) = following();
+        seen.ballot = Ballot::new(2, 0);
+        assert!(!timer.poll(seen, at(900), 0));
+        assert!(timer.poll(seen, at(1000), 0));
     }
 
     #[test]

@@ -128,6 +128,8 @@ impl<E: Env> Reign<E> {
     pub fn on_stall(&self, shard: ShardId, stall: Stall) {
         let why = match stall {
             Stall::Uncommitted => format!("cannot commit to the log of shard {shard}"),
+            Stall::Unacknowledged if !self.term.has_quorum_of_others() => return,
+            Stall::Unacknowledged => format!("no member receives the entries of shard {shard}"),
             _ if self.term.has_opened() => return self.transfer.leave_slow_disk(),
             Stall::Blocked => format!("the disk holds up shard {shard}"),
             Stall::SlowDisk => return,

@@ -258,7 +258,7 @@ impl<E: Env> Term<E> {
     }
 
     /// Whether the other responsive voters form a quorum without this member.
-    pub(super) fn has_quorum_of_others(&self) -> bool {
+    pub fn has_quorum_of_others(&self) -> bool {
         let (responsive, members) = (self.responsive_members(), self.membership().logged);
         members.has_majority(|member| responsive.contains(&member))
     }

@@ -150,15 +150,18 @@ impl<E: Env> Shard<E> {
         self.lead.write(|term| group.confirm(term).map(Ok)).await == Ok(true)
     }
 
-    /// Called every heartbeat interval.
-    pub(crate) fn tick(&self) {
+    /// Called every heartbeat interval, with a stall that affects all shards of the core.
+    pub(crate) fn tick(&self, of_core: Option<Stall>) {
         let Some(group) = self.group() else { return };
         let leader = self.context.status.leader();
         group.tick(Some(leader).filter(|id| ![0, self.context.member].contains(id)));
         let is_deposed = (self.lead.term.get()).is_some_and(|it| group.led_term() != Some(it));
         let is_blocked = !self.parked.borrow().is_empty() || self.upkeep.entries_wait.get();
-        let stall = group.stall(is_blocked && !self.lead.has_admitted.take());
-        let stall = is_deposed.then_some(Stall::Uncommitted).or(stall);
+        let stall = group.stall(self.leads(), is_blocked && !self.lead.has_admitted.take());
+        let stall = is_deposed
+            .then_some(Stall::Uncommitted)
+            .or(stall)
+            .or(of_core);
         if let Some((reign, stall)) = self.lead.reign.get().zip(stall) {
             let shard = self.id;
             let stalled = NodeEvent::Stalled {

@@ -86,6 +86,12 @@ impl Cluster {
         self.stall_connection(one, other, core, is_urgent);
     }
 
+    pub(super) fn stall_connections_of(&self, member: &Member, core: usize, is_urgent: bool) {
+        for other in self.members().filter(|other| other.id != member.id) {
+            self.stall_connection(member, other, core, is_urgent);
+        }
+    }
+
     pub(super) fn stall_connection(
         &self,
         one: &Member,

@@ -10,6 +10,9 @@ use crate::sim::network::Member;
 /// Election timeouts within which the others serve if a disk or a connection hangs.
 pub(super) const HANG_TIMEOUTS: u32 = 5;
 
+/// The same if a leader's connections to all followers stall, which it must tell from slow ones.
+pub(super) const CUT_OFF_TIMEOUTS: u32 = 8;
+
 /// The same for a core. It counts as hung after ten timeouts, and an election follows.
 pub(super) const CORE_TIMEOUTS: u32 = 15;
 

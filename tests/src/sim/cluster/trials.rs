@@ -2,7 +2,7 @@
 //! that overlap, this leaves a majority that has to serve throughout.
 
 use super::load::Pace;
-use super::progress::{CORE_TIMEOUTS, HANG_TIMEOUTS};
+use super::progress::{CORE_TIMEOUTS, CUT_OFF_TIMEOUTS, HANG_TIMEOUTS};
 use super::{Cluster, ClusterPlan, Trial, logged_members};
 use crate::sim::network::Member;
 
@@ -50,6 +50,11 @@ impl Cluster {
                 let core = self.any_core(faulty);
                 self.stop_core(faulty, core);
                 self.outlast(faulty, &format!("core {core}"), CORE_TIMEOUTS)?;
+            }
+            Trial::StalledConnection if faulty.id == leader.id => {
+                let is_urgent = self.fate.borrow_mut().one_in(3);
+                self.stall_connections_of(leader, self.any_core(leader), is_urgent);
+                self.outlast(leader, "a connection to each member", CUT_OFF_TIMEOUTS)?;
             }
             Trial::StalledConnection => {
                 // The leader still reaches a majority, so only the other end is excused.

@@ -1,7 +1,7 @@
 //! The other members serve while one part of a member hangs.
 
 use super::*;
-use crate::sim::cluster::progress::{CORE_TIMEOUTS, HANG_TIMEOUTS};
+use crate::sim::cluster::progress::{CORE_TIMEOUTS, CUT_OFF_TIMEOUTS, HANG_TIMEOUTS};
 use crate::sim::cluster::settings::SMALL_QUEUE_BYTES;
 
 /// Runs `script` on members with two cores that share a small lane, and that have one each.
@@ -42,4 +42,15 @@ fn leader_whose_core_0_stops_is_replaced() {
         cluster.stop_core(leader, 0);
         cluster.outlast(leader, "core 0", CORE_TIMEOUTS)
     });
+}
+
+#[test]
+fn leader_whose_entries_or_heartbeats_on_one_core_reach_nobody_is_outlasted() {
+    for (core, is_urgent) in [(1, false), (0, false), (1, true), (0, true)] {
+        with_either_layout(|cluster, [leader, ..]| {
+            cluster.stall_connections_of(leader, core, is_urgent);
+            let part = format!("connection {core}, urgent: {is_urgent},");
+            cluster.outlast(leader, &part, CUT_OFF_TIMEOUTS)
+        });
+    }
 }
