@@ -2,6 +2,7 @@
 //! a log in the WAL and a network, and passes committed entries to the shard.
 
 mod calls;
+mod client;
 pub mod codec;
 mod entries;
 mod inbound;
@@ -34,11 +35,12 @@ use openraft::{Raft, ReadPolicy};
 use thiserror::Error as ThisError;
 
 use self::calls::Calls;
+use self::client::Clients;
 use self::inbound::Inbound;
 use self::lane_access::LaneAccess;
 use self::log_store::LogStore;
 use self::machine::Machine;
-use self::network::{Clients, Network};
+use self::network::Network;
 use self::raft::{Ballot, Types};
 use self::recovered::GroupLog;
 use self::stall::{Lengths, StallWatch};
