@@ -156,7 +156,10 @@ impl Pages {
             return Some(format!("ALARM {name}"));
         }
         if !serializable && self.core.context().status.leader() == 0 {
-            return Some("RAFT NO LEADER".to_owned());
+            // A member whose disk hangs cannot record its successor's term.
+            let hang = self.core.context().hang();
+            let cause = hang.map_or(String::new(), |hang| format!(": {hang}"));
+            return Some(format!("RAFT NO LEADER{cause}"));
         }
         let error = self.read(serializable).await.err()?;
         Some(format!("RANGE ERROR:{error}"))
