@@ -43,6 +43,7 @@ pub struct Remote {
     /// The number of the endpoint to connect to next.
     next: Cell<usize>,
     cluster_id: Cell<Option<u64>>,
+    is_locked_out: Cell<bool>,
 }
 
 impl Remote {
@@ -57,6 +58,7 @@ impl Remote {
             link: RefCell::default(),
             next: Cell::new(0),
             cluster_id: Cell::new(None),
+            is_locked_out: Cell::new(false),
         }))
     }
 
@@ -70,11 +72,17 @@ impl Remote {
         self.next.get()
     }
 
+    /// Whether a call has failed because authentication is on, and this client lacks the root role.
+    pub fn is_locked_out(&self) -> bool {
+        self.is_locked_out.get()
+    }
+
     /// The exit for a call that failed.
     pub fn exit(&self, status: &Status) -> Exit {
-        let text = format!("{}: {}", self.options.endpoints.join(","), status.message);
         let needs_root = status.message.ends_with("user name is empty")
             || status.message.ends_with("permission denied");
+        self.is_locked_out.update(|was| was || needs_root);
+        let text = format!("{}: {}", self.options.endpoints.join(","), status.message);
         match (is_transient(status), needs_root) {
             (true, _) => Exit::Unavailable(text),
             (_, true) => Exit::BadConfig(format!(

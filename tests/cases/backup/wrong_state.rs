@@ -184,6 +184,20 @@ fn authentication_is_restored_as_it_was() {
     assert!(!is_open(&changed.restored("")));
 }
 
+#[test]
+#[ignore = "tests/run system"]
+fn backup_that_authentication_locks_out_restores_with_a_warning() {
+    let source = Target::start(Kind::Stoa(2), &["--bcrypt-cost=4"]).unwrap();
+    let mut backup = Backup::of(&[&source], &[]);
+    run(async { secure(&connect(&source).await).await });
+    until(|| backup.process().log_text().contains("with the root role"));
+    backup.kill();
+    assert_warns(&backup, "", "authentication ");
+    let said = summary(&backup, "");
+    let is_on = !is_open(&backup.restored(""));
+    assert!(is_on || said.contains("was on, but is OFF"), "{said}");
+}
+
 fn wipe(source: &mut Target) {
     source.kill();
     fs::remove_dir_all(source.data_dir()).unwrap();

@@ -242,7 +242,7 @@ impl Later {
             if batch.revision <= revision && time.is_none_or(|time| replay.time <= time) {
                 later.compacted = later.compacted.max(batch.compacted);
                 later.auth = vec![auth];
-            } else if is_behind || is_unseen {
+            } else if is_behind || is_unseen || (time.is_none() && batch.events.is_empty()) {
                 later.auth.push(auth);
             }
             let pairs = batch.events.iter().filter_map(|event| event.kv.as_ref());

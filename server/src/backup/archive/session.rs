@@ -104,6 +104,8 @@ pub struct Session<'a> {
     /// The cluster's, as last seen.
     compacted: i64,
     auth: Option<AuthState>,
+    /// The last batch that was written, without its events.
+    written: Option<Batch>,
     /// When a change of users may next cause a snapshot.
     early_from: Instant,
     /// The wait after the next failed snapshot.
@@ -121,6 +123,7 @@ impl<'a> Session<'a> {
             at,
             compacted: 0,
             auth: None,
+            written: None,
             early_from: Instant::now(),
             retry_after: SYNC_TIME,
         })
@@ -129,6 +132,11 @@ impl<'a> Session<'a> {
     pub async fn run(mut self) -> Result<Infallible, Exit> {
         let ended = self.follow().await;
         // The first error is the one to report.
+        if let Some(mut last) = self.written.filter(|_| self.remote.is_locked_out()) {
+            // A restore of the latest state must not turn authentication off in silence.
+            last.auth_enabled = Some(true);
+            let _ = self.segment.append(&last);
+        }
         let _ = self.segment.sync();
         ended
     }
@@ -149,6 +157,8 @@ impl<'a> Session<'a> {
             self.describe(&mut batch).await.map_err(lost)?;
             self.segment.append(&batch)?;
             let seen = (batch.revision, Moment(batch.time_ms));
+            (batch.events, batch.leases) = Default::default();
+            self.written = Some(batch);
             for (revision, time) in awaited.take().into_iter().chain([seen]) {
                 match revision <= self.at.revision {
                     true => complete = time,
