@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use engine::group::message::LogMessage;
-use engine::group::types::majority;
 use engine::node::message::PeerMessage;
 
 use super::{Cluster, logged_members};
@@ -51,8 +50,8 @@ impl Cluster {
                 PeerMessage::Log(shard, LogMessage::Append { .. }) => shard.0 == 0 && to != target,
                 it => matches!(it, PeerMessage::Log(_, LogMessage::TakeOver { .. })),
             })));
-        let hung = leader.disk_hangs.get();
-        leader.disk_hangs.set(hung || majority(voters.len()) <= 2);
+        // A leader that has stored the entry would give up when nobody else does.
+        let hung = leader.disk_hangs.replace(true);
         begin();
         self.pass(TRANSFER_AFTER)?;
         if leader.life.get() == life {
