@@ -63,7 +63,7 @@ pub struct Local {
     pub core: Rc<Core>,
     /// The random ID that this process chose at startup.
     pub run: u64,
-    /// See [`super::introduction::token_digest`].
+    /// See `token_digest` in `introduction.rs`.
     pub token: u64,
     pub home: Arc<Home>,
     pub tls: Option<Arc<Tls>>,
