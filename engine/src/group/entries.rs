@@ -150,18 +150,11 @@ impl Entries {
         last.map(|slot| slot.id)
     }
 
-    /// Total size of the entries from `index` onward.
-    pub fn bytes_from(&self, index: u64) -> usize {
+    /// The sizes of the entries from `index` onward, the last one first.
+    pub fn sizes_from(&self, index: u64) -> impl Iterator<Item = usize> {
         let slots = self.slots.iter().rev();
-        let slots = slots.take_while(|slot| slot.id.index >= index);
-        slots.map(|slot| slot.bytes).sum()
-    }
-
-    /// The size of the largest entry from `index` onward.
-    pub fn largest_from(&self, index: u64) -> Option<usize> {
-        let slots = self.slots.iter().rev();
-        let slots = slots.take_while(|slot| slot.id.index >= index);
-        slots.map(|slot| slot.bytes).max()
+        let slots = slots.take_while(move |slot| slot.id.index >= index);
+        slots.map(|slot| slot.bytes)
     }
 
     /// Adds an entry with a payload of `bytes`. Without a `place`, its frame waits for space.

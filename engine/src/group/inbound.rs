@@ -12,6 +12,7 @@ use openraft::raft::{
 use super::Group;
 use super::message::{Head, LogMessage, Outcome, VoteKind};
 use super::raft::{Ballot, REQUESTS_MAX, Types};
+use super::stall::Standstill;
 use super::types::{Entry, LogId};
 use crate::env::raft_runtime::{Instant, spawn, spawn_boxed};
 use crate::error::Error;
@@ -33,9 +34,8 @@ pub(super) struct Inbound {
     passed_on_at: Cell<Instant>,
     /// The last commit that openraft was told of that way.
     passed_committed: Cell<Option<LogId>>,
-    /// A number of durable entries, and the heartbeats that openraft has seen while the disk has
-    /// stood there.
-    unflushed: Cell<(u64, u32)>,
+    /// Counts the heartbeats that openraft has seen while the disk has stood still.
+    unflushed: Standstill,
     /// The leader that has just asked this node to take over.
     asked_by: Cell<Option<u64>>,
 }
@@ -169,7 +169,7 @@ impl Group {
         let (applied, entries) = (state.log.applied_len(), state.log.entries());
         applied < state.committed.get()
             && entries.cached_bytes() as u64 > most
-            && entries.bytes_from(applied) as u64 > most
+            && entries.sizes_from(applied).sum::<usize>() as u64 > most
     }
 
     /// openraft answers only once the entries before are durable, which would put every read behind
@@ -208,12 +208,7 @@ impl Group {
         let (log, unflushed) = (&self.0.log, &self.0.inbound.unflushed);
         let durable = log.entries().durable_len();
         let is_waiting = durable < LogId::len(log.last()) || log.is_voting();
-        let count = match unflushed.get() {
-            (before, count) if is_waiting && before == durable => count.saturating_add(1),
-            _ => 0,
-        };
-        unflushed.set((durable, count));
-        count < UNFLUSHED_HEARTBEATS_MAX
+        unflushed.tick(durable, is_waiting) < UNFLUSHED_HEARTBEATS_MAX
     }
 
     /// Gives openraft a request without entries, and ignores its answer.

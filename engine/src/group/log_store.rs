@@ -173,11 +173,16 @@ impl LogStore {
         self.0.vote.borrow().took
     }
 
+    /// Waits until the vote is durable.
+    pub(super) async fn wait_voted(&self) {
+        let has_voted = || (!self.is_voting()).then_some(());
+        self.0.changed.until(has_voted).await;
+    }
+
     /// Waits until the vote, and the entries that the log holds now, are durable.
     pub(super) async fn wait_stored(&self) {
         let len = LogId::len(self.last());
-        let has_voted = || (!self.is_voting()).then_some(());
-        self.0.changed.until(has_voted).await;
+        self.wait_voted().await;
         let kept = || len.min(LogId::len(self.last()));
         let is_durable = || (self.entries().durable_len() >= kept()).then_some(());
         self.0.advanced.until(is_durable).await;

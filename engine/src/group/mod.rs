@@ -479,7 +479,7 @@ impl Group {
         let matched = waits.then(|| self.matched().into_values().map(LogId::len).sum());
         Delivery {
             progress: committed + matched.unwrap_or(0),
-            waiting_bytes: waits.then(|| entries.largest_from(committed)).flatten(),
+            waiting_bytes: waits.then(|| entries.sizes_from(committed).max()).flatten(),
         }
     }
 

@@ -44,12 +44,12 @@ pub(super) struct Lengths {
 
 /// Counts the ticks for which a position has stood still although it should move.
 #[derive(Default)]
-struct Standstill(Cell<(u64, u32)>);
+pub(super) struct Standstill(Cell<(u64, u32)>);
 
 impl Standstill {
-    fn tick(&self, position: u64, should_move: bool) -> u32 {
+    pub fn tick(&self, position: u64, should_move: bool) -> u32 {
         let ticks = match self.0.get() {
-            (before, ticks) if should_move && before == position => ticks + 1,
+            (before, ticks) if should_move && before == position => ticks.saturating_add(1),
             _ => 0,
         };
         self.0.set((position, ticks));

@@ -152,7 +152,7 @@ impl Group {
     /// voters have `wait` from when they are asked, and a quarter of it after one has refused.
     async fn run_for_leader(&self, reign: u64, members: &Arc<Members>, wait: Duration) {
         let (state, changed) = (&self.0, self.0.log.changed());
-        changed.until(|| (!self.is_voting()).then_some(())).await;
+        state.log.wait_voted().await;
         let before = self.ballot().leader_id.term;
         self.campaign(reign, before, members.clone());
         let has_begun = || self.ballot().leader_id.term > before || self.led_term().is_some();
@@ -162,7 +162,7 @@ impl Group {
         {
             return;
         }
-        changed.until(|| (!self.is_voting()).then_some(())).await;
+        state.log.wait_voted().await;
         let is_over = || {
             let ballot = self.ballot();
             (ballot.committed || ballot.leader_id.member != state.member).then_some(())

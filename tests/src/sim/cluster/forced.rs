@@ -1,6 +1,6 @@
 //! Kills all members and starts one with `--force-new-cluster`. However its logs differ, it has to
 //! serve, and every key that it has with a lease has to have that lease. Acknowledged writes may be
-//! lost, so the model no longer applies.
+//! lost, so the model does not apply.
 
 use engine::error::Error;
 use engine::keys::KeyRange;
