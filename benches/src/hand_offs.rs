@@ -73,7 +73,9 @@ fn wake_ups(
     };
     let leader = wait(Target::leader(targets));
     let (before, mut puts) = (count()?, 0);
-    turn.ask(&[load], targets, &mut |_, sample| puts = sample.operations)?;
+    turn.ask(&[load], targets, None, &mut |_, sample| {
+        puts = sample.operations
+    })?;
     let each = |(after, before): (u64, u64)| after.saturating_sub(before) as f64 / puts as f64;
     let each = count()?.into_iter().zip(before).map(each);
     let mut cells: Vec<String> = each.map(|each| format!("{each:.2}")).collect();

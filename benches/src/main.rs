@@ -15,6 +15,7 @@ mod new_member;
 mod partitions;
 mod performance;
 mod profiles;
+mod requests;
 mod safeguards;
 mod scaling;
 mod shards;
@@ -28,6 +29,7 @@ use std::time::Duration;
 use clap::Parser;
 use loadgen::client::{Channel, Options, Status};
 use testkit::peer::{self, Tool};
+use testkit::target::Target;
 
 /// Errors are only printed, so they need no type.
 type Failure = Box<dyn std::error::Error>;
@@ -106,6 +108,12 @@ fn options(addrs: &[SocketAddr]) -> Options {
 
 async fn connect(addr: SocketAddr) -> Result<Channel, Status> {
     Channel::connect(&options(&[addr]), 0).await
+}
+
+/// The CPU time of all `members` so far.
+fn cpu_ns(members: &[Target]) -> std::io::Result<u64> {
+    let each = members.iter().map(|it| Ok(it.process().activity()?.cpu_ns));
+    each.sum()
 }
 
 /// The newest etcd that is installed.

@@ -91,7 +91,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             turn(&cluster).take(&loads, told, &mut Vec::new())?;
             let server = SlowLog::start(*shards, args.slow_writes)?;
             let target = std::slice::from_ref(&server.target);
-            turn(&alone).ask(&[puts], target, &mut into(&mut slow, *shards))?;
+            turn(&alone).ask(&[puts], target, None, &mut into(&mut slow, *shards))?;
         }
     }
     let interrupted = interruptions(args)?;

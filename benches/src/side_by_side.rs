@@ -11,7 +11,9 @@ mod kubernetes;
 pub mod markdown;
 pub mod results;
 pub mod run;
+mod script;
 pub mod show;
+mod tls;
 pub mod workload;
 
 use std::path::Path;

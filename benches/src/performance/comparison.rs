@@ -41,7 +41,7 @@ pub fn measure(args: &Args, is_headline: bool, stop: Stop) -> Result<String, Fai
     let (servers, host) = (show::names(&plan).join(" and "), Run::now(false).machine);
     let about = format!("{servers} on {}; {}.", machine(&host), show::disk(&plan));
     let chart = |title, figure| {
-        let bar = |it: &Measured<'_>| Some((name(it), it.ratio(figure, ETCD)?.median));
+        let bar = |it: &Measured<'_>| Some((name(it), it.ratio(figure, (STOA, ETCD))?.median));
         let (label, bars) = ("Stoa / etcd", measured.iter().filter_map(bar).collect());
         markdown::chart(&Chart { title, label, bars })
     };
@@ -66,7 +66,7 @@ fn table(plan: &Plan, measured: &[Measured<'_>]) -> Table {
             let mut row = vec![name(load)];
             row.extend(own.map(Option::unwrap_or_default));
             row.push(side.name.clone());
-            row.extend(COMPARED.map(|figure| markdown::spread(load.ratio(figure, to))));
+            row.extend(COMPARED.map(|figure| markdown::spread(load.ratio(figure, (STOA, to)))));
             rows.push(row);
         }
     }

@@ -9,6 +9,7 @@ use loadgen::span;
 use testkit::target::{Kind, disk_dir};
 use testkit::{node, peer};
 
+use super::results::{ETCD, STOA};
 use super::run::{Plan, Settings, Side};
 use super::workload::{Disk, chosen, named};
 
@@ -63,9 +64,20 @@ pub struct Args {
     /// One-way delay between members, added by a proxy
     #[arg(long, value_parser = span::parse)]
     pub peer_delay: Option<Duration>,
-    /// Number of Stoa shards, with one executor per CPU [default: Stoa's defaults for both]
-    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
-    pub shards: Option<u16>,
+    /// Numbers of Stoa shards, separated by commas; each is measured as a server of its own
+    /// [default: Stoa's]
+    #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..))]
+    pub shards: Vec<u16>,
+    /// Executors of each Stoa member: one number, or one for each of --shards [default: Stoa's,
+    /// but one per CPU with --shards]
+    #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..))]
+    pub executors: Vec<u16>,
+    /// Uses mutual TLS for clients and peers
+    #[arg(long)]
+    pub tls: bool,
+    /// Leaves etcd out; Stoas with other shards or executors are then divided by the first
+    #[arg(long, conflicts_with_all = ["etcd", "etcd_twice"])]
+    pub no_etcd: bool,
     /// Directory for data directories and background writes [default: STOA_TEST_DIR, else one next
     /// to this program]
     #[arg(long)]
@@ -91,6 +103,13 @@ pub struct Args {
     pub loop_beside: bool,
 }
 
+/// The executors and the shards of a Stoa, where they are given.
+type Layout = (Option<u16>, Option<u16>);
+
+fn joined(numbers: &[u16], by: &str) -> String {
+    Vec::from_iter(numbers.iter().map(u16::to_string)).join(by)
+}
+
 impl Args {
     pub fn plan(&self) -> Result<Plan, String> {
         if self.duration < Duration::from_millis(100) {
@@ -103,49 +122,16 @@ impl Args {
         if !dir.is_dir() {
             return Err(format!("--dir {} is not a directory", dir.display()));
         }
-        let etcd = match &self.etcd {
-            Some(path) => peer::etcd_at(path).map_err(|why| format!("--etcd {why}"))?,
-            None => crate::find_etcd()?,
-        };
-        let side = |name: &str| Side {
-            name: name.to_owned(),
-            kind: Kind::EtcdAt(etcd.path.clone()),
-            program: etcd.path.clone(),
-            version: etcd.version.clone(),
-            extra: Vec::new(),
-        };
-        // Validate the arguments before building anything.
-        let before = self.before.as_deref();
-        let before = before.map(|path| stoa("--before", Some(path), self.shards));
-        let before = before.transpose()?.map(|before| Side {
-            name: "before".to_owned(),
-            ..before
-        });
-        let first = if self.etcd_twice {
-            side("etcd(a)")
-        } else {
-            stoa("--stoa", self.stoa.as_deref(), self.shards)?
-        };
-        let mut sides = vec![first, side("etcd")];
-        sides.extend(before);
-        if self.runtimes {
-            let on = |runtime: &str| Side {
-                name: runtime.to_owned(),
-                extra: vec![format!("--runtime={runtime}")],
-                ..sides[0].clone()
-            };
-            let [uring, glommio, epoll] = ["uring", "glommio", "epoll"].map(on);
-            sides[0] = uring;
-            sides.extend([glommio, epoll]);
-        }
         let mut disks = Vec::new();
         for disk in &self.disk {
             if disks.iter().all(|(known, _)| known != disk) {
                 disks.push((*disk, chosen(*disk, &self.only)));
             }
         }
-        Ok(Plan {
-            sides,
+        let mut plan = Plan {
+            sides: Vec::new(),
+            has_etcd: !self.no_etcd,
+            ratios: Vec::new(),
             disks,
             settings: Settings {
                 rounds: self.rounds as usize,
@@ -158,7 +144,91 @@ impl Args {
                 nodes: usize::from(self.nodes),
                 leader_only: self.leader_only,
                 peer_delay: self.peer_delay,
+                tls: self.tls,
             },
+        };
+        self.add_sides(&mut plan)?;
+        Ok(plan)
+    }
+
+    fn add_sides(&self, plan: &mut Plan) -> Result<(), String> {
+        let Plan { sides, ratios, .. } = plan;
+        let mut add = |side| {
+            sides.push(side);
+            sides.len() - 1
+        };
+        let layouts = self.layouts()?;
+        let mut etcd = (!self.no_etcd).then(|| self.etcd()).transpose()?;
+        for (executors, shards) in layouts.iter().copied() {
+            let numbers: Vec<u16> = executors.into_iter().chain(shards).collect();
+            let named = |name: &str, side: Side| match layouts.len() {
+                1 => Side {
+                    name: name.to_owned(),
+                    ..side
+                },
+                _ => Side {
+                    name: format!("{name}-{}", joined(&numbers, "x")),
+                    ..side
+                },
+            };
+            let build = |flag, path| {
+                let extra = Vec::from_iter(executors.map(|it| format!("--cores={it}")));
+                stoa(flag, path, shards).map(|side| Side { extra, ..side })
+            };
+            // Validate the arguments before building anything.
+            let before = self.before.as_deref().map(|it| build("--before", Some(it)));
+            let mut others = Vec::from_iter(before.transpose()?.map(|it| named("before", it)));
+            let mut own = match self.etcd_twice {
+                true => named("etcd(a)", self.etcd()?),
+                false => named("stoa", build("--stoa", self.stoa.as_deref())?),
+            };
+            if self.runtimes {
+                let [uring, rest @ ..] = ["uring", "glommio", "epoll"].map(|runtime| {
+                    let mut side = named(runtime, own.clone());
+                    side.extra.push(format!("--runtime={runtime}"));
+                    side
+                });
+                own = uring;
+                others.extend(rest);
+            }
+            let own = add(own);
+            if let Some(etcd) = etcd.take() {
+                add(etcd);
+            }
+            let base = if self.no_etcd { STOA } else { ETCD };
+            ratios.extend((own != base).then_some((own, base)));
+            ratios.extend(others.into_iter().map(|other| (own, add(other))));
+        }
+        Ok(())
+    }
+
+    fn layouts(&self) -> Result<Vec<Layout>, String> {
+        let mut layouts = Vec::new();
+        for at in 0..self.executors.len().max(self.shards.len()).max(1) {
+            let pick = |numbers: &[u16]| match numbers.len() {
+                0 | 1 => Ok(numbers.first().copied()),
+                count if at < count => Ok(Some(numbers[at])),
+                _ => Err("--executors takes one number, or one for each of --shards"),
+            };
+            let layout = (pick(&self.executors)?, pick(&self.shards)?);
+            if !layouts.contains(&layout) {
+                layouts.push(layout);
+            }
+        }
+        Ok(layouts)
+    }
+
+    fn etcd(&self) -> Result<Side, String> {
+        let etcd = match &self.etcd {
+            Some(path) => peer::etcd_at(path).map_err(|why| format!("--etcd {why}"))?,
+            None => crate::find_etcd()?,
+        };
+        Ok(Side {
+            name: "etcd".to_owned(),
+            kind: Kind::EtcdAt(etcd.path.clone()),
+            program: etcd.path,
+            version: etcd.version,
+            extra: Vec::new(),
         })
     }
 
@@ -177,6 +247,8 @@ impl Args {
             span(self.warm_up)
         );
         let text = |is_given: bool, text: &str| is_given.then(|| text.to_owned());
+        let list =
+            |flag, all: &[u16]| text(!all.is_empty(), &format!(" {flag} {}", joined(all, ",")));
         let more = [
             (disks != ["plain"]).then(|| format!(" --disk {}", disks.join(","))),
             (self.throttle != 150).then(|| format!(" --throttle {}", self.throttle)),
@@ -185,7 +257,10 @@ impl Args {
             text(self.leader_only, " --leader-only"),
             self.peer_delay
                 .map(|delay| format!(" --peer-delay {}us", delay.as_micros())),
-            self.shards.map(|shards| format!(" --shards {shards}")),
+            list("--shards", &self.shards),
+            list("--executors", &self.executors),
+            text(self.tls, " --tls"),
+            text(self.no_etcd, " --no-etcd"),
             (self.seed != 1).then(|| format!(" --seed {}", self.seed)),
             text(self.etcd.is_some(), " --etcd PATH"),
             text(self.stoa.is_some(), " --stoa PATH"),

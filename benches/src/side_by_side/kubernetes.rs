@@ -1,9 +1,9 @@
 //! Plays Kubernetes with `stoa-loadgen`, and reads a sample from its report.
 
-use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use loadgen::client::Options;
 use loadgen::report::Latency;
 use serde::Deserialize;
 
@@ -27,12 +27,19 @@ struct Report {
     server_rss_bytes: Option<u64>,
 }
 
-pub fn play(addrs: &[SocketAddr], nodes: u32, duration: Duration) -> Result<Sample, Failure> {
-    let endpoints = crate::options(addrs).endpoints.join(",");
+pub fn play(options: &Options, nodes: u32, duration: Duration) -> Result<Sample, Failure> {
+    let endpoints = options.endpoints.join(",");
     let duration = format!("{}ms", duration.max(DURATION_MIN).as_millis());
+    let files = [
+        ("cacert", &options.cacert),
+        ("cert", &options.cert),
+        ("key", &options.key),
+    ];
+    let files = files.map(|(flag, file)| Some(format!("--{flag}={}", file.as_ref()?.display())));
     let output = Command::new(testkit::node::loadgen()?)
         .args(["kubernetes", "--endpoints", &endpoints, "--json", "-"])
         .args(["--nodes", &nodes.to_string(), "--duration", &duration])
+        .args(files.iter().flatten())
         .stdin(Stdio::null())
         .output()?;
     if !matches!(output.status.code(), Some(0 | MISSED)) {

@@ -39,12 +39,11 @@ impl Spread {
 
 /// Index of the Stoa under test among the sides.
 pub const STOA: usize = 0;
+/// Index of etcd, if it runs.
 pub const ETCD: usize = 1;
-/// Stoa, etcd, a baseline build and two further runtimes.
-pub const SIDES_MAX: usize = 5;
 
-/// One sample per side; `None` if the side was not measured in this round.
-pub type Round = [Option<Sample>; SIDES_MAX];
+/// The sample of each side that was measured in this round.
+pub type Round = BTreeMap<usize, Sample>;
 
 #[derive(Debug, Default)]
 pub struct Results {
@@ -78,8 +77,8 @@ impl Results {
         let number = ALL.iter().position(|w| w.name == workload.name);
         let number = number.expect("only workloads of the list are measured");
         let rounds = self.rounds.entry((disk, number)).or_default();
-        rounds.resize(rounds.len().max(round + 1), [None; SIDES_MAX]);
-        rounds[round][side] = Some(sample);
+        rounds.resize(rounds.len().max(round + 1), Round::new());
+        rounds[round].insert(side, sample);
     }
 
     /// All that was measured on `disk`, in the order of the workloads.
@@ -100,15 +99,14 @@ impl Results {
 
 impl Measured<'_> {
     pub fn side(&self, side: usize, figure: Figure) -> Option<Spread> {
-        let samples = self.rounds.iter().filter_map(|round| round[side].as_ref());
+        let samples = self.rounds.iter().filter_map(|round| round.get(&side));
         Spread::of(samples.filter_map(|sample| figure.of(sample)))
     }
 
-    /// Stoa's value divided by that of side `to`, computed per round so that machine noise cancels
-    /// out.
-    pub fn ratio(&self, figure: Figure, to: usize) -> Option<Spread> {
-        let of = |sample: &Option<Sample>| figure.of(sample.as_ref()?);
-        let ratio = |round: &Round| Some(of(&round[STOA])? / of(&round[to])?);
+    /// The value of side `of` divided by that of side `to`, computed per round so that machine
+    /// noise cancels out.
+    pub fn ratio(&self, figure: Figure, (of, to): (usize, usize)) -> Option<Spread> {
+        let ratio = |round: &Round| Some(figure.of(round.get(&of)?)? / figure.of(round.get(&to)?)?);
         Spread::of(self.rounds.iter().filter_map(ratio))
     }
 
@@ -118,7 +116,7 @@ impl Measured<'_> {
 
     pub fn judged(&self) -> impl Iterator<Item = Judged> + '_ {
         self.bars().map(|bar| {
-            let ratio = self.ratio(bar.1, ETCD);
+            let ratio = self.ratio(bar.1, (STOA, ETCD));
             let passes = |ratio: Spread| {
                 if bar.1.is_more_better() {
                     ratio.median >= bar.2

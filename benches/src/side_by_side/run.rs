@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use loadgen::bench::keys::{Keys, Space};
-use loadgen::bench::load::Operation;
 use loadgen::bench::run::{Outcome, run};
+use loadgen::client::Options;
 use loadgen::progress::{Progress, Stop};
 use loadgen::report::number;
 use proto::etcdserverpb as pb;
 use serde::Serialize;
+use testkit::page::of_each_core;
 use testkit::target::{Kind, Launch, Target, disk_dir};
 use testkit::throttle::Throttle;
 use tokio::runtime::Runtime;
@@ -20,12 +21,17 @@ use tokio::task::LocalSet;
 use super::beside::{BackgroundWriter, BusyCores, Wrote};
 use super::kubernetes;
 use super::results::{Results, Sample};
+use super::script::Script;
+use super::tls::Tls;
 use super::workload::{Disk, KEYS, RANGE_KEYS, Setup, Shape, VALUE_BYTES, Workload};
 use crate::{Failure, connect, options};
 
 /// Startup timeouts. Creating the files takes much longer on a throttled disk.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const SLOW_START_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// A fast server fills the default quota with large values in seconds.
+const LARGE_QUOTA: &str = "--quota-backend-bytes=8589934592";
 
 #[derive(Clone, Debug)]
 pub struct Side {
@@ -38,8 +44,11 @@ pub struct Side {
 
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Stoa, etcd and optionally other Stoas. Ratios divide the first by each of the others.
+    /// Stoa, then etcd if it runs, then any other Stoas.
     pub sides: Vec<Side>,
+    pub has_etcd: bool,
+    /// Which side is divided by which.
+    pub ratios: Vec<(usize, usize)>,
     /// Kinds of disk in their order, and what is measured on each.
     pub disks: Vec<(Disk, Vec<&'static Workload>)>,
     pub settings: Settings,
@@ -60,6 +69,8 @@ pub struct Settings {
     pub leader_only: bool,
     /// One-way delay between members.
     pub peer_delay: Option<Duration>,
+    /// Whether clients and peers use mutual TLS.
+    pub tls: bool,
 }
 
 impl Settings {
@@ -76,6 +87,7 @@ impl Settings {
             nodes,
             leader_only: false,
             peer_delay: None,
+            tls: false,
         }
     }
 
@@ -97,6 +109,9 @@ pub struct ServerRun {
     pub start_seconds: f64,
     pub seconds: f64,
     pub profile: Option<String>,
+    /// Of a member of Stoa, as its metrics report them.
+    pub executors: Option<usize>,
+    pub shards: Option<u64>,
     /// Disk writes issued; counted only on a throttled disk.
     pub disk_writes: Option<u64>,
     pub beside: Option<Wrote>,
@@ -132,6 +147,7 @@ fn failed(what: impl ToString) -> Early {
 pub fn all(plan: &Plan, stop: Stop) -> Ended {
     let mut ended = Ended::default();
     ended.results.setup = match (plan.settings.busy_cores, plan.settings.nodes) {
+        _ if !plan.has_etcd => Setup::WithoutEtcd,
         (0, 1) => Setup::OneNode,
         (0, _) => Setup::Cluster,
         _ => Setup::BusyHost,
@@ -224,14 +240,16 @@ impl Turn<'_> {
         let throttle = throttle.map(Arc::new);
         let begun = Instant::now();
         self.show_progress("starting");
-        let targets = self.start(throttle.clone())?;
+        let (targets, tls) = self.start(loads, throttle.clone())?;
         let started = begun.elapsed();
+        let stoa = targets.first().filter(|it| it.is_stoa());
+        let layout = stoa.and_then(|it| of_each_core(it.addr(), "stoa_core_shards").ok());
         let beside = match self.disk {
             Disk::Busy => Some(BackgroundWriter::start(&settings.dir).map_err(failed)?),
             Disk::Plain | Disk::Throttled => None,
         };
         let busy = BusyCores::start(settings.busy_cores).map_err(failed)?;
-        let asked = self.ask(loads, &targets, &mut on_sample);
+        let asked = self.ask(loads, &targets, tls.as_ref(), &mut on_sample);
         drop(busy);
         let beside = beside
             .map(BackgroundWriter::finish)
@@ -245,6 +263,8 @@ impl Turn<'_> {
             start_seconds: started.as_secs_f64(),
             seconds: begun.elapsed().as_secs_f64(),
             profile: targets.first().and_then(profile),
+            executors: layout.as_ref().map(Vec::len),
+            shards: layout.map(|it| it.iter().sum()),
             disk_writes: writes.map_err(failed)?,
             beside: beside.as_ref().copied().unwrap_or_default(),
         });
@@ -253,7 +273,11 @@ impl Turn<'_> {
     }
 
     /// Starts the nodes. Dropping them kills them and removes their data.
-    fn start(&self, throttle: Option<Arc<Throttle>>) -> Result<Vec<Target>, Early> {
+    fn start(
+        &self,
+        loads: &[&Workload],
+        throttle: Option<Arc<Throttle>>,
+    ) -> Result<(Vec<Target>, Option<Tls>), Early> {
         let side = self.side;
         let limit = match throttle {
             Some(_) => SLOW_START_TIMEOUT,
@@ -271,9 +295,17 @@ impl Turn<'_> {
             peers_secured: false,
             no_io_uring: None,
         };
-        let extra: Vec<&str> = side.extra.iter().map(String::as_str).collect();
-        match Target::cluster_as(&side.kind, self.settings.nodes, &extra, &launch) {
-            Ok(targets) => Ok(targets),
+        let mut extra: Vec<&str> = side.extra.iter().map(String::as_str).collect();
+        if loads.iter().any(|it| matches!(it.shape, Shape::Values(_))) {
+            extra.push(LARGE_QUOTA);
+        }
+        let (kind, nodes) = (&side.kind, self.settings.nodes);
+        let started = match self.settings.tls {
+            true => Tls::cluster(kind, nodes, &extra, launch).map(|(all, tls)| (all, Some(tls))),
+            false => Target::cluster_as(kind, nodes, &extra, &launch).map(|all| (all, None)),
+        };
+        match started {
+            Ok(started) => Ok(started),
             Err(_) if self.stop.is_set() => Err(Early::Stopped),
             Err(e) => Err(failed(format!("{} failed to start: {e}", side.name))),
         }
@@ -284,12 +316,13 @@ impl Turn<'_> {
         &self,
         loads: &[&'static Workload],
         targets: &[Target],
+        tls: Option<&Tls>,
         on_sample: &mut impl FnMut(&'static Workload, Sample),
     ) -> Result<(), Early> {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_all().build().map_err(failed)?;
         for load in loads {
-            let sample = self.one_load(load, targets, &runtime)?;
+            let sample = self.one_load(load, targets, tls, &runtime)?;
             self.show_progress(&format!(
                 "{:<10} {:>10}  p50 {:>8}  p99 {:>8}",
                 load.name,
@@ -306,6 +339,7 @@ impl Turn<'_> {
         &self,
         workload: &Workload,
         targets: &[Target],
+        tls: Option<&Tls>,
         runtime: &Runtime,
     ) -> Result<Sample, Early> {
         let settings = self.settings;
@@ -322,17 +356,25 @@ impl Turn<'_> {
         let total = u64::try_from(settings.duration.as_millis()).unwrap_or(u64::MAX);
         let progress = Progress::new(workload.name, total);
         let local = LocalSet::new();
-        let addrs = local.block_on(runtime, self.endpoints(targets));
-        let addrs = addrs.map_err(named)?;
+        let found = local.block_on(runtime, self.endpoints(targets, tls));
+        let (leader, options) = found.map_err(named)?;
+        if let Shape::Script(Script::Read(read)) = workload.shape {
+            let filled = local.block_on(runtime, read.stock().fill(targets));
+            filled.map_err(|why| named(why.to_string()))?;
+        }
         if let Shape::Kubernetes(nodes) = workload.shape {
-            let played = kubernetes::play(&addrs, nodes, settings.duration);
+            let played = kubernetes::play(&options, nodes, settings.duration);
             return match self.stop.is_set() {
                 true => Err(Early::Stopped),
                 false => played.map_err(|why| named(why.to_string())),
             };
         }
-        let options = options(&addrs);
-        let outcome = local.block_on(runtime, run(&load, &options, self.stop, &progress));
+        let outcome = local.block_on(runtime, async {
+            match workload.shape {
+                Shape::Script(script) => script.run(&load, &options, self.stop, &progress).await,
+                _ => run(&load, &options, self.stop, &progress).await,
+            }
+        });
         // Discard an interrupted sample: it is shorter than the others.
         if self.stop.is_set() {
             return Err(Early::Stopped);
@@ -340,24 +382,28 @@ impl Turn<'_> {
         let outcome = outcome.map_err(|status| named(status.to_string()))?;
         drop(progress);
         check_outcome(&outcome).map_err(named)?;
-        if matches!(workload.operation, Operation::Get | Operation::Range) {
-            let read = local.block_on(runtime, read_back(addrs[0]));
+        if workload.shape == Shape::Usual && load.needs_keys() {
+            let read = local.block_on(runtime, read_back(leader));
             read.map_err(named)?;
         }
         Ok(Sample::of(&outcome))
     }
 
-    /// Returns the addresses to load. A single client uses the first: the leader in round 0, then
-    /// the next member in each round.
-    async fn endpoints(&self, targets: &[Target]) -> Result<Vec<SocketAddr>, String> {
+    /// Returns the leader's address and the endpoints to load. A single client uses the first: the
+    /// leader in round 0, then the next member in each round.
+    async fn endpoints(
+        &self,
+        targets: &[Target],
+        tls: Option<&Tls>,
+    ) -> Result<(SocketAddr, Options), String> {
         let leader = tokio::time::timeout(START_TIMEOUT, Target::leader(targets)).await;
         let leader = leader.map_err(|_| "the cluster has no leader")?;
-        if self.settings.leader_only {
-            return Ok(vec![targets[leader].addr()]);
-        }
-        let mut addrs: Vec<SocketAddr> = targets.iter().map(Target::addr).collect();
-        addrs.rotate_left((leader + self.round) % targets.len());
-        Ok(addrs)
+        let mut members: Vec<usize> = (0..targets.len()).collect();
+        members.rotate_left((leader + self.round) % targets.len());
+        members.retain(|at| *at == leader || !self.settings.leader_only);
+        let addrs: Vec<_> = members.iter().map(|at| targets[*at].addr()).collect();
+        let options = tls.map_or_else(|| options(&addrs), |tls| tls.options(&members));
+        Ok((targets[leader].addr(), options))
     }
 
     /// Prints progress to stderr, since results may go to stdout.

@@ -7,7 +7,7 @@ use testkit::target::Kind;
 
 use super::results::{ETCD, Judged, Measured, Round, STOA, Spread};
 use super::run::{Early, Ended, Plan, ServerRun, Side};
-use super::workload::{Disk, Figure, KEYS, RANGE_KEYS, VALUE_BYTES};
+use super::workload::{Disk, Figure, KEYS, PUT_KEYS, VALUE_BYTES};
 use crate::markdown::spread as cell;
 
 /// Metrics whose ratios are plotted, with the plot titles.
@@ -23,14 +23,24 @@ const PLOTTED: [(Figure, &str); 4] = [
 
 pub fn report(plan: &Plan, ended: &Ended) -> Report {
     let mut parts: Vec<Part> = warnings(ended).into_iter().map(Part::Warning).collect();
-    parts.push(Part::Heading(format!("Ratios, {}", ratio_name(plan, ETCD))));
-    parts.push(Part::Text(
-        "Each marker is the median of the rounds' ratios. Its line spans the lowest to the \
-         highest round, and a short vertical line marks the target."
-            .to_owned(),
-    ));
+    if let Some(first) = plan.ratios.first() {
+        parts.push(Part::Heading(format!(
+            "Ratios, {}",
+            ratio_name(plan, *first)
+        )));
+        parts.push(Part::Text(
+            "Each marker is the median of the rounds' ratios. Its line spans the lowest to the \
+             highest round, and a short vertical line marks the target."
+                .to_owned(),
+        ));
+    }
     parts.extend(plots(plan, ended).into_iter().map(Part::Plot));
-    parts.extend(tables(plan, ended));
+    // A column for each of many servers would be too wide.
+    let is_wide = |table: &Table| table.columns[0] == "load" && plan.sides.len() > 3;
+    parts.extend(tables(plan, ended).into_iter().map(|part| match part {
+        Part::Table(table) if is_wide(&table) => Part::Table(pivot(&table)),
+        part => part,
+    }));
     parts.push(Part::Heading("Loads".to_owned()));
     parts.push(Part::Table(loads(plan)));
     Report {
@@ -48,12 +58,20 @@ pub fn names(plan: &Plan) -> Vec<String> {
     plan.sides.iter().map(shown).collect()
 }
 
-fn ratio_name(plan: &Plan, to: usize) -> String {
-    format!("{} / {}", plan.sides[STOA].name, plan.sides[to].name)
+fn ratio_name(plan: &Plan, (of, to): (usize, usize)) -> String {
+    format!("{} / {}", plan.sides[of].name, plan.sides[to].name)
 }
 
-fn others(plan: &Plan) -> std::ops::Range<usize> {
-    ETCD..plan.sides.len()
+fn ratios(plan: &Plan) -> impl Iterator<Item = (usize, usize)> {
+    plan.ratios.iter().copied()
+}
+
+/// Such as `1 executor and 8 shards`, if `server` is a Stoa.
+pub fn layout(ended: &Ended, server: &str) -> Option<String> {
+    let life = ended.lives.iter().find(|life| life.server == server)?;
+    let some = |count, what| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
+    let executors = some(life.executors? as u64, "executor");
+    Some(format!("{executors} and {}", some(life.shards?, "shard")))
 }
 
 pub(super) fn warnings(ended: &Ended) -> Vec<String> {
@@ -68,8 +86,8 @@ pub(super) fn warnings(ended: &Ended) -> Vec<String> {
 fn facts(plan: &Plan) -> Vec<(String, String)> {
     let mut facts = vec![("Disk".to_owned(), disk(plan))];
     let mut fact = |name: &str, value: String| facts.push((name.to_owned(), value));
-    if let Some(shards) = shards(plan) {
-        fact("Shards", shards.to_string());
+    if plan.settings.tls {
+        fact("TLS", "mutual, for clients and peers".to_owned());
     }
     if plan.settings.nodes > 1 {
         let asked = if plan.settings.leader_only {
@@ -91,10 +109,10 @@ fn facts(plan: &Plan) -> Vec<(String, String)> {
         "Measured",
         format!("{measured} of each load after {before}"),
     );
-    let (keys, range) = (number::count(KEYS), number::count(RANGE_KEYS));
+    let [keys, puts] = [KEYS, PUT_KEYS].map(number::count);
     fact(
-        "Keys",
-        format!("{keys} of 32 B with values of {VALUE_BYTES} B; a range has {range}"),
+        "Usual keys",
+        format!("{keys} of 32 B with values of {VALUE_BYTES} B; {puts} for puts"),
     );
     fact("Seed", plan.settings.seed.to_string());
     facts
@@ -112,8 +130,8 @@ pub fn disk(plan: &Plan) -> String {
     Device::behind(&plan.settings.dir).map_or("unknown".to_owned(), |device| device.summary())
 }
 
-/// Stoa's shard count, if set explicitly.
-pub(super) fn shards(plan: &Plan) -> Option<u16> {
+/// The first Stoa's shard count, if set explicitly.
+fn shards(plan: &Plan) -> Option<u16> {
     match plan.sides[STOA].kind {
         Kind::Stoa(shards) => Some(shards),
         Kind::Etcd | Kind::EtcdAt(_) | Kind::StoaByDefault => None,
@@ -143,14 +161,14 @@ fn figures(plan: &Plan, ended: &Ended, disk: Disk) -> Table {
     let row = |(measured, figure): (Measured<'_>, Figure)| {
         let mut cells = vec![measured.workload.name.to_owned(), figure.label().to_owned()];
         cells.extend((0..plan.sides.len()).map(|side| cell(measured.side(side, figure))));
-        cells.extend(others(plan).map(|to| cell(measured.ratio(figure, to))));
+        cells.extend(ratios(plan).map(|pair| cell(measured.ratio(figure, pair))));
         cells
     };
     let all = ended.results.on(disk);
     let all = all.flat_map(|measured| Figure::ALL.map(|figure| (measured, figure)));
     let mut columns = vec!["load".to_owned(), "figure".to_owned()];
     columns.extend(plan.sides.iter().map(|side| side.name.clone()));
-    columns.extend(others(plan).map(|to| ratio_name(plan, to)));
+    columns.extend(ratios(plan).map(|pair| ratio_name(plan, pair)));
     Table::new(
         "Median of the rounds (lowest–highest)",
         columns,
@@ -204,6 +222,7 @@ fn lives(ended: &Ended, disk: Disk) -> String {
         let of = || on_disk.iter().filter(|life| life.server == server);
         let starts = Spread::of(of().map(|life| life.start_seconds));
         let mut text = format!("{server} was ready {} s after its start", cell(starts));
+        text.extend(layout(ended, server).map(|layout| format!(" on {layout}")));
         let mut profiles: Vec<&str> = of().filter_map(|life| life.profile.as_deref()).collect();
         profiles.sort_unstable();
         profiles.dedup();
@@ -245,11 +264,11 @@ fn loads(plan: &Plan) -> Table {
 }
 
 fn plots(plan: &Plan, ended: &Ended) -> Vec<Plot> {
-    let plot = |to: usize, (figure, title): (Figure, &str)| {
+    let plot = |pair: (usize, usize), (figure, title): (Figure, &str)| {
         let spread = |measured: Measured<'_>| {
-            let ratio = measured.ratio(figure, to)?;
+            let ratio = measured.ratio(figure, pair)?;
             // Goals apply only to ratios against etcd.
-            let mut bars = measured.bars().filter(|_| to == ETCD);
+            let mut bars = measured.bars().filter(|_| pair.1 == ETCD);
             Some(report::Spread {
                 name: measured.workload.name.to_owned(),
                 lowest: ratio.lowest,
@@ -264,12 +283,12 @@ fn plots(plan: &Plan, ended: &Ended) -> Vec<Plot> {
         };
         Plot::Spreads {
             title: title.to_owned(),
-            label: ratio_name(plan, to),
+            label: ratio_name(plan, pair),
             series: plan.disks.iter().map(series).collect(),
         }
     };
-    others(plan)
-        .flat_map(|to| PLOTTED.map(|plotted| plot(to, plotted)))
+    ratios(plan)
+        .flat_map(|pair| PLOTTED.map(|plotted| plot(pair, plotted)))
         .collect()
 }
 
@@ -315,6 +334,7 @@ fn json(plan: &Plan, ended: &Ended) -> Value {
         "sides": plan.sides.iter().map(side).collect::<Vec<_>>(),
         "shards": shards(plan),
         "nodes": plan.settings.nodes,
+        "tls": plan.settings.tls,
         "device": Device::behind(&plan.settings.dir).ok(),
         "rounds": plan.settings.rounds,
         "duration_seconds": plan.settings.duration.as_secs_f64(),
@@ -333,7 +353,7 @@ fn load_json(plan: &Plan, measured: Measured<'_>) -> Value {
     let round = |(number, round): (usize, &Round)| {
         let mut told = json!({ "round": number + 1 });
         for (side, name) in sides() {
-            told[name] = json!(round[side]);
+            told[name] = json!(round.get(&side));
         }
         told
     };
@@ -342,12 +362,14 @@ fn load_json(plan: &Plan, measured: Measured<'_>) -> Value {
         for (side, name) in sides() {
             told[name] = json!(measured.side(side, figure));
         }
-        for to in others(plan) {
-            let key = match to {
-                ETCD => "ratio".to_owned(),
-                _ => format!("ratio_to_{}", plan.sides[to].name),
+        for pair in ratios(plan) {
+            let (of, to) = (&plan.sides[pair.0].name, &plan.sides[pair.1].name);
+            let key = match pair {
+                (STOA, ETCD) if plan.has_etcd => "ratio".to_owned(),
+                (STOA, _) => format!("ratio_to_{to}"),
+                _ => format!("ratio_of_{of}_to_{to}"),
             };
-            told[key] = json!(measured.ratio(figure, to));
+            told[key] = json!(measured.ratio(figure, pair));
         }
         told
     };
@@ -370,4 +392,36 @@ fn load_json(plan: &Plan, measured: Measured<'_>) -> Value {
         "figures": Figure::ALL.map(figure),
         "bars": measured.judged().map(bar).collect::<Vec<_>>(),
     })
+}
+
+/// Turns a table with a row per load and figure into one with a row per load and server.
+pub(super) fn pivot(table: &Table) -> Table {
+    let loads: Vec<_> = table.rows.chunk_by(|a, b| a[0] == b[0]).collect();
+    let figures = loads.iter().take(1).copied().flatten();
+    let mut columns = vec!["load".to_owned(), "server".to_owned()];
+    columns.extend(figures.map(|row| row[1].clone()));
+    let mut rows = Vec::new();
+    for load in loads {
+        for (at, server) in table.columns.iter().enumerate().skip(2) {
+            let mut row = vec![load[0][0].clone(), server.clone()];
+            row.extend(load.iter().map(|figure| figure[at].clone()));
+            rows.push(row);
+        }
+    }
+    Table::new("", columns, rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pivot_makes_a_row_per_load_and_server() {
+        let cells = |row: &str| row.split(' ').map(str::to_owned).collect::<Vec<_>>();
+        let by_figure = ["a p50 1 2", "a p99 3 4", "b p50 5 6", "b p99 7 8"].map(cells);
+        let table = pivot(&Table::new("", cells("load figure x y"), by_figure));
+        assert_eq!(table.columns, cells("load server p50 p99"));
+        let by_server = ["a x 1 3", "a y 2 4", "b x 5 7", "b y 6 8"].map(cells);
+        assert_eq!(table.rows, by_server);
+    }
 }

@@ -9,9 +9,13 @@ use loadgen::bench::load::{Load, Mix, Operation};
 use loadgen::bench::schedule::Schedule;
 
 use super::beside;
+use super::script::Script;
+use crate::requests::{Read, SWAP_BYTES};
 
 pub const VALUE_BYTES: usize = 256;
-/// Number of keys that puts and reads cycle through.
+/// Number of keys that puts pick from at random.
+pub const PUT_KEYS: u64 = 100_000;
+/// Number of keys that other loads cycle through.
 pub const KEYS: u64 = 10_000;
 pub const RANGE_KEYS: u64 = 1000;
 
@@ -36,6 +40,10 @@ pub enum Shape {
     Watchers(u64),
     /// `stoa-loadgen kubernetes` with this many nodes, at its own pace. Latency is that of writes.
     Kubernetes(u32),
+    /// Values of this many bytes.
+    Values(usize),
+    /// This runs in place of the operation, which only names its kind.
+    Script(Script),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,6 +134,7 @@ pub enum Setup {
     Cluster,
     /// Busy loops run alongside the servers.
     BusyHost,
+    WithoutEtcd,
 }
 
 pub const ALL: &[Workload] = &[
@@ -248,6 +257,70 @@ pub const ALL: &[Workload] = &[
             Goal(Disk::Plain, Figure::ServerCpu, 0.2),
         ],
     },
+    Workload {
+        name: "mutex",
+        about: "locks and unlocks of 64 clients, each with a mutex of its own",
+        operation: Operation::Lock,
+        shape: Shape::Script(Script::Mutex),
+        conns: 8,
+        clients: 64,
+        bars: &[],
+    },
+    Workload {
+        name: "lease-life",
+        about: "leases that 64 clients grant, put a key with, and revoke",
+        operation: Operation::LeaseGrant,
+        shape: Shape::Script(Script::LeaseLife),
+        conns: 8,
+        clients: 64,
+        bars: &[],
+    },
+    // The rest make the store large, which would show in the memory of any load after them.
+    Workload {
+        name: "get-2k",
+        about: "gets of 64 clients among 40,000 values of 2 KiB",
+        operation: Operation::Get,
+        shape: Shape::Script(Script::Read(Read::Get)),
+        conns: 8,
+        clients: 64,
+        bars: &[],
+    },
+    Workload {
+        name: "prefix-5",
+        about: "prefixes with 5 of 40,000 values of 2 KiB, read by 64 clients",
+        operation: Operation::Range,
+        shape: Shape::Script(Script::Read(Read::Prefix)),
+        conns: 8,
+        clients: 64,
+        bars: &[],
+    },
+    Workload {
+        name: "page-500",
+        about: "pages with 500 of 40,000 values of 2 KiB, read by 4 clients",
+        operation: Operation::Range,
+        shape: Shape::Script(Script::Read(Read::Page)),
+        conns: 4,
+        clients: 4,
+        bars: &[],
+    },
+    Workload {
+        name: "page-10000",
+        about: "pages with 10,000 of 150,000 values of 2,500 B, read by 1 client",
+        operation: Operation::Range,
+        shape: Shape::Script(Script::Read(Read::LargePage)),
+        conns: 1,
+        clients: 1,
+        bars: &[],
+    },
+    Workload {
+        name: "swap-2k",
+        about: "compare-and-put transactions of 64 clients with values of 2 KiB",
+        operation: Operation::CompareAndPut,
+        shape: Shape::Values(SWAP_BYTES),
+        conns: 8,
+        clients: 64,
+        bars: &[],
+    },
 ];
 
 impl Workload {
@@ -267,7 +340,7 @@ impl Workload {
                 own.map(|(_, goal)| *goal).collect()
             }
             (Setup::BusyHost, Operation::Put) => BUSY_HOST.to_vec(),
-            (Setup::BusyHost, _) => Vec::new(),
+            (Setup::BusyHost | Setup::WithoutEtcd, _) => Vec::new(),
         };
         bars.into_iter().filter(move |bar| bar.0 == disk)
     }
@@ -295,7 +368,11 @@ impl Workload {
     pub fn load(&self, nodes: usize, warmup: Duration, duration: Duration, seed: u64) -> Load {
         let (watchers, watches_per_stream) = match self.shape {
             Shape::Watchers(watchers) => (watchers, watchers / 100),
-            Shape::Usual | Shape::Kubernetes(_) => (64, 1),
+            _ => (64, 1),
+        };
+        let (keys, key_space) = match self.operation {
+            Operation::Put => (PUT_KEYS, Space::Uniform),
+            _ => (KEYS, Space::Sequential),
         };
         Load {
             mix: Mix(vec![(self.operation, 1)]),
@@ -304,10 +381,13 @@ impl Workload {
             conns: self.conns_to(nodes),
             duration,
             warmup,
-            value_size: VALUE_BYTES,
-            keys: KEYS,
+            value_size: match self.shape {
+                Shape::Values(bytes) => bytes,
+                _ => VALUE_BYTES,
+            },
+            keys,
             key_size: 32,
-            key_space: Space::Sequential,
+            key_space,
             range_keys: RANGE_KEYS,
             txn_keys: 4,
             watchers,

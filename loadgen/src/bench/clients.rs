@@ -47,18 +47,18 @@ pub(super) enum RunEnd {
     Aborted(Instant),
 }
 
-pub(crate) trait Source: 'static {
+pub trait Source: 'static {
     type Client: Caller + 'static;
 
     /// Creates client `number` (zero-based) on the connection in `slot`.
     fn client(self: &Rc<Self>, slot: &Rc<Slot>, number: u64) -> Self::Client;
 }
 
-pub(crate) trait Caller {
+pub trait Caller {
     fn call(&mut self, due: Instant) -> impl Future<Output = Called>;
 }
 
-pub(crate) struct Called {
+pub struct Called {
     pub name: &'static str,
     /// The start time for the latency, or `None` if the latency is recorded elsewhere.
     pub result: Result<Option<Instant>, Status>,

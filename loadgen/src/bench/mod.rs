@@ -11,15 +11,15 @@
 
 mod check;
 mod client;
-pub(crate) mod clients;
+pub mod clients;
 pub mod keys;
 pub mod load;
 pub mod record;
 pub mod run;
 pub mod schedule;
-pub(crate) mod session;
+pub mod session;
 mod show;
-pub(crate) mod slot;
+pub mod slot;
 mod watchers;
 
 use std::process::ExitCode;

@@ -14,18 +14,18 @@ use crate::progress::{Progress, Stop};
 use crate::server_process::{Usage, Watcher};
 
 /// Default timeout for draining responses after a load, and the maximum after an interrupt.
-pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Interval for sampling the server processes and polling for Ctrl-C.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(crate) struct Session<S> {
+pub struct Session<S> {
     source: Rc<S>,
     slots: Vec<Rc<Slot>>,
     processes: Watcher,
 }
 
-pub(crate) struct When<'a> {
+pub struct When<'a> {
     pub schedule: &'a Schedule,
     /// Number of clients in a closed loop.
     pub clients: usize,

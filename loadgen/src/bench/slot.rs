@@ -9,7 +9,7 @@ use tokio::sync::Mutex;
 use crate::client::{Channel, Options, Status};
 
 /// One connection of a run, shared by many clients.
-pub(crate) struct Slot {
+pub struct Slot {
     options: Rc<Options>,
     number: Cell<usize>,
     channel: RefCell<Option<Channel>>,

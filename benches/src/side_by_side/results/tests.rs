@@ -61,7 +61,7 @@ fn ratio_is_computed_per_round() {
     ];
     let results = put_64(Disk::Plain, &rounds);
     let measured = results.on(Disk::Plain).next().unwrap();
-    let spread = measured.ratio(Figure::Throughput, ETCD).unwrap();
+    let spread = measured.ratio(Figure::Throughput, (STOA, ETCD)).unwrap();
     assert_eq!(
         (spread.lowest, spread.median, spread.highest),
         (1.0, 2.0, 2.0)
@@ -112,7 +112,7 @@ fn baseline_build_has_separate_ratio() {
     let at = (Disk::Plain, workload("put-64"));
     results.add(at, 1, BEFORE, sample(400.0, 30.0));
     let measured = results.on(Disk::Plain).next().unwrap();
-    let ratio = |to| measured.ratio(Figure::Throughput, to).unwrap();
+    let ratio = |to| measured.ratio(Figure::Throughput, (STOA, to)).unwrap();
     assert_eq!((ratio(ETCD).median, ratio(BEFORE).median), (2.0, 0.5));
 }
 
@@ -125,7 +125,7 @@ fn missing_samples_meet_no_goal() {
     let measured = results.on(Disk::Plain).next().unwrap();
     assert_eq!(measured.rounds.len(), 3);
     assert_eq!(measured.judged().filter(|j| j.is_reached).count(), 0);
-    assert_eq!(measured.ratio(Figure::Throughput, ETCD), None);
+    assert_eq!(measured.ratio(Figure::Throughput, (STOA, ETCD)), None);
     // A missing measurement is not reported as zero.
     assert_eq!(measured.side(0, Figure::Memory), None);
 }

@@ -1,0 +1,131 @@
+//! Operations that `stoa-loadgen bench` does not have, run and recorded by its engine.
+
+use std::rc::Rc;
+use std::time::Instant;
+
+use bytes::BytesMut;
+use loadgen::bench::clients::{Called, Caller, Source};
+use loadgen::bench::load::Load;
+use loadgen::bench::record::Record;
+use loadgen::bench::session::{DRAIN_TIMEOUT, Outcome, Session, When};
+use loadgen::bench::slot::Slot;
+use loadgen::client::calls::{self, paths};
+use loadgen::client::{Options, Status, frame};
+use loadgen::progress::{Progress, Stop};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+
+use crate::requests::{self, Read};
+
+/// Outlasts a run, in seconds.
+const TTL: i64 = 86_400;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Script {
+    Read(Read),
+    /// Locks and unlocks a mutex that no other client wants.
+    Mutex,
+    /// Grants a lease, puts a key with it, and revokes it.
+    LeaseLife,
+}
+
+impl Script {
+    /// Runs in place of the operations of `load`. A read needs its stock filled.
+    pub async fn run(
+        self,
+        load: &Load,
+        options: &Options,
+        stop: Stop,
+        progress: &Progress,
+    ) -> Result<Outcome, Status> {
+        let shared = Rc::new(Shared {
+            script: self,
+            load: load.clone(),
+        });
+        let session = Session::open(options, load.conns, shared).await?;
+        let when = When {
+            schedule: &load.schedule,
+            clients: load.clients,
+            warmup: load.warmup,
+            duration: load.duration,
+            drain_timeout: DRAIN_TIMEOUT,
+            behind_max: None,
+        };
+        let record = Rc::new(Record::new());
+        let held = session.hold(&record, &when, "measuring", stop, progress);
+        held.await
+    }
+}
+
+struct Shared {
+    script: Script,
+    load: Load,
+}
+
+struct Client {
+    shared: Rc<Shared>,
+    slot: Rc<Slot>,
+    number: u64,
+    random: SmallRng,
+    buffer: BytesMut,
+    /// The lease behind its mutex.
+    session: Option<i64>,
+}
+
+impl Source for Shared {
+    type Client = Client;
+
+    fn client(self: &Rc<Self>, slot: &Rc<Slot>, number: u64) -> Client {
+        Client {
+            shared: self.clone(),
+            slot: slot.clone(),
+            number,
+            random: SmallRng::seed_from_u64(self.load.seed ^ (number << 32)),
+            buffer: BytesMut::with_capacity(4096),
+            session: None,
+        }
+    }
+}
+
+impl Caller for Client {
+    async fn call(&mut self, due: Instant) -> Called {
+        Called {
+            name: "script",
+            result: self.operate().await.map(|()| Some(due)),
+        }
+    }
+}
+
+impl Client {
+    async fn operate(&mut self) -> Result<(), Status> {
+        let channel = self.slot.channel().await?;
+        let check = |holds: bool, fault: &str| match holds {
+            true => Ok(()),
+            false => Err(Status::new(Status::ABORTED, fault)),
+        };
+        match self.shared.script {
+            Script::Read(read) => {
+                let request = frame(&mut self.buffer, &read.request(self.random.random()));
+                let bytes = channel.count(paths::RANGE, request).await?;
+                check(bytes > read.bytes(), "an answer lacks values")
+            }
+            Script::Mutex => {
+                let lease = match self.session {
+                    Some(lease) => lease,
+                    None => *self.session.insert(channel.grant(TTL).await?.id),
+                };
+                let (lock, unlock) = requests::mutex(self.number, lease);
+                check(channel.txn(&lock).await?.succeeded, "the mutex was held")?;
+                let deleted = channel.delete(&unlock).await?.deleted;
+                check(deleted == 1, "the mutex was lost")
+            }
+            Script::LeaseLife => {
+                let value = vec![b'v'; self.shared.load.value_size];
+                let mut put = calls::put(format!("/leased/{:024}", self.number), value);
+                put.lease = channel.grant(TTL).await?.id;
+                channel.put(&put).await?;
+                channel.revoke(put.lease).await
+            }
+        }
+    }
+}
