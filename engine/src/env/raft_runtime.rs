@@ -98,6 +98,16 @@ impl openraft::Instant for Instant {
     fn now() -> Self {
         Self::current()
     }
+
+    fn checked_add(&self, later: Duration) -> Option<Self> {
+        let later = later.as_nanos().try_into().ok()?;
+        self.0.checked_add(later).map(Self)
+    }
+
+    fn checked_sub(&self, earlier: Duration) -> Option<Self> {
+        let earlier = earlier.as_nanos().try_into().ok()?;
+        self.0.checked_sub(earlier).map(Self)
+    }
 }
 
 fn nanos(duration: Duration) -> u64 {

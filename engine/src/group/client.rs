@@ -10,17 +10,16 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{Backoff, RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, VoteRequest,
-    VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
 
 use super::message::{Head, LogMessage, Outcome, VoteKind};
-use super::network::Network;
+use super::network::{Network, failure};
 use super::pipeline::Pipeline;
 use super::raft::{Ballot, Types};
-use crate::env::raft_runtime::Instant;
+use crate::env::raft_runtime::{Instant, within};
 
 /// openraft's connection to one member.
 #[derive(Clone)]
@@ -62,7 +61,12 @@ impl Client {
         self.network.calls.begin().repeat(send, accept).await
     }
 
-    async fn ask_vote(&self, request: VoteRequest<Types>, kind: VoteKind) -> VoteResponse<Types> {
+    async fn ask_vote(
+        &self,
+        request: VoteRequest<Types>,
+        kind: VoteKind,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let request = |token| LogMessage::AskVote {
             token,
             kind,
@@ -78,8 +82,17 @@ impl Client {
             } => Some(VoteResponse::new(ballot, last.map(Into::into), is_granted)),
             _ => None,
         };
-        self.ask(request, accept).await
+        in_time(option, self.ask(request, accept)).await
     }
+}
+
+/// openraft gives up no request, so one to a dead member would be repeated forever.
+async fn in_time<T>(
+    option: RPCOption,
+    answer: impl Future<Output = T>,
+) -> Result<T, RPCError<Types>> {
+    let answer = within(option.hard_ttl(), answer).await;
+    answer.ok_or_else(|| failure("no answer"))
 }
 
 impl RaftNetworkV2<Types> for Client {
@@ -89,8 +102,8 @@ impl RaftNetworkV2<Types> for Client {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
-        _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        option: RPCOption,
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let (head, sent_at) = (Head::of(&request, &self.network.log), Instant::current());
         let accept = |answer| match answer {
             LogMessage::Heard {
@@ -99,16 +112,16 @@ impl RaftNetworkV2<Types> for Client {
             _ => None,
         };
         let heartbeat = |token| LogMessage::Heartbeat { token, head };
-        let (outcome, is_whole) = self.ask(heartbeat, accept).await;
+        let (outcome, is_whole) = in_time(option, self.ask(heartbeat, accept)).await?;
         let mut answered = self.network.answered.borrow_mut();
         match is_whole && outcome == Outcome::Accepted {
             true => answered.insert(self.to, sent_at),
             false => answered.remove(&self.to),
         };
-        Ok(match outcome {
-            Outcome::Lacks(_) if head.after.is_some() => AppendEntriesResponse::Conflict,
-            Outcome::Accepted | Outcome::Lacks(_) => AppendEntriesResponse::Success,
-            Outcome::Refused(ballot) => AppendEntriesResponse::HigherVote(ballot),
+        Ok(match (outcome, request.prev_log_id) {
+            (Outcome::Lacks(_), Some(log_id)) => Err(AppendError::Conflict { log_id, hint: None }),
+            (Outcome::Accepted | Outcome::Lacks(_), after) => Ok(after),
+            (Outcome::Refused(ballot), _) => Err(AppendError::HigherVote(ballot)),
         })
     }
 
@@ -130,14 +143,13 @@ impl RaftNetworkV2<Types> for Client {
     async fn vote(
         &mut self,
         request: VoteRequest<Types>,
-        _: RPCOption,
+        option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let asked_in = request.vote.leader_id.term.saturating_sub(1);
-        let asked_in = request.leadership_transfer.then_some(asked_in);
+        let asked_in = request.leadership_transfer_from.map(|it| it.leader_id.term);
         let sponsor = self.network.sponsor.get().or(asked_in);
         let kind = sponsor.map_or(VoteKind::Election, VoteKind::Transfer);
         let (network, term) = (&self.network, request.vote.leader_id.term);
-        let response = self.ask_vote(request, kind).await;
+        let response = self.ask_vote(request, kind, option).await?;
         if !response.vote_granted {
             network.refused_in.update(|known| known.max(term));
             network.log.changed().notify();
@@ -150,9 +162,9 @@ impl RaftNetworkV2<Types> for Client {
     async fn pre_vote(
         &mut self,
         request: VoteRequest<Types>,
-        _: RPCOption,
+        option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        Ok(self.ask_vote(request, VoteKind::PreVote).await)
+        self.ask_vote(request, VoteKind::PreVote, option).await
     }
 
     /// Sends no data: the member copies one checkpoint for all groups. This tells it to, until its
@@ -197,4 +209,4 @@ impl RaftNetworkV2<Types> for Client {
     }
 }
 
-type Acknowledged = Result<StreamAppendResult<Types>, RPCError<Types>>;
+type Acknowledged = Result<AppendResult<Types>, RPCError<Types>>;

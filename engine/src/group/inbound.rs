@@ -5,9 +5,7 @@
 use std::cell::Cell;
 
 use futures::FutureExt;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest};
 
 use super::Group;
 use super::message::{Head, LogMessage, Outcome, VoteKind};
@@ -17,7 +15,8 @@ use super::types::{Entry, LogId};
 use crate::env::raft_runtime::{Instant, spawn, spawn_boxed};
 use crate::error::Error;
 
-/// openraft keeps its answer to each heartbeat until the disk has caught up. It gets this many.
+/// openraft keeps its answers to heartbeats until the first entries from their leader are durable.
+/// While the disk stands still, it gets this many.
 const UNFLUSHED_HEARTBEATS_MAX: u32 = 256;
 
 /// A replica's state as a follower.
@@ -172,9 +171,8 @@ impl Group {
             && entries.sizes_from(applied).sum::<usize>() as u64 > most
     }
 
-    /// openraft answers only once the entries before are durable, which would put every read behind
-    /// a sync. All that a heartbeat asks is whether the vote still stands, and the log store learns
-    /// of a new vote before any candidate does.
+    /// Answers without openraft, which may wait for the disk. All that a heartbeat asks is whether
+    /// the vote still stands, and the log store learns of a new vote before any candidate does.
     fn on_heartbeat(&self, from: u64, token: u64, head: Head) {
         let (state, inbound) = (&self.0, &self.0.inbound);
         let (term, is_whole) = (head.term, state.owner.is_whole());
@@ -226,11 +224,14 @@ impl Group {
     ) {
         let raft = self.raft();
         self.serve(from, async move {
-            let outcome = match raft.append_entries(request(from, head, entries)).await {
-                Ok(AppendEntriesResponse::Success) => Outcome::Accepted,
-                Ok(AppendEntriesResponse::Conflict) => Outcome::Lacks(head.after?),
-                Ok(AppendEntriesResponse::HigherVote(ballot)) => Outcome::Refused(ballot),
-                Ok(AppendEntriesResponse::PartialSuccess(_)) | Err(_) => return None,
+            let outcome = match raft
+                .append_entries(request(from, head, entries))
+                .await
+                .ok()?
+            {
+                Ok(_) => Outcome::Accepted,
+                Err(AppendError::Conflict { .. }) => Outcome::Lacks(head.after?),
+                Err(AppendError::HigherVote(ballot)) => Outcome::Refused(ballot),
             };
             Some(answer(outcome))
         });
@@ -249,16 +250,25 @@ impl Group {
         if matches!(kind, VoteKind::Transfer(reign) if is_stale(reign)) {
             return;
         }
-        let request = VoteRequest {
+        let request = move |leadership_transfer_from| VoteRequest {
             vote,
             last_log_id: last.map(Into::into),
-            leadership_transfer: matches!(kind, VoteKind::Transfer(_)),
+            leadership_transfer_from,
         };
-        let raft = self.raft();
+        let (raft, mut own) = (self.raft(), self.ballot());
         self.serve(from, async move {
             let response = match kind {
-                VoteKind::PreVote => raft.pre_vote(request).await.ok()?,
-                VoteKind::Election | VoteKind::Transfer(_) => raft.vote(request).await.ok()?,
+                VoteKind::PreVote => raft.pre_vote(request(None)).await.ok()?,
+                VoteKind::Election => raft.vote(request(None)).await.ok()?,
+                // openraft waives only the lease of the leader that the request names, and an
+                // earlier request in its queue may bring another.
+                VoteKind::Transfer(_) => loop {
+                    let response = raft.vote(request(Some(own))).await.ok()?;
+                    if response.vote_granted || response.vote == own {
+                        break response;
+                    }
+                    own = response.vote;
+                },
             };
             Some(LogMessage::Voted {
                 token,

@@ -203,9 +203,10 @@ impl Group {
     /// Stops the node if openraft ends by itself. This member would still answer heartbeats.
     fn watch_raft(&self, raft: &Raft<Types, Machine>) {
         let (state, stops) = (Rc::downgrade(&self.0), self.0.raft_stops.get());
-        let mut metrics = raft.server_metrics();
+        // Of all that ends with openraft, this changes the least often.
+        let mut snapshots = raft.watch_snapshot_progress();
         spawn(async move {
-            while metrics.changed().await.is_ok() {}
+            while snapshots.changed().await.is_ok() {}
             if let Some(state) = state.upgrade().filter(|it| it.raft_stops.get() == stops) {
                 let metrics = Self(state.clone()).raft().metrics();
                 let cause = metrics.borrow_watched().running_state.clone().err();

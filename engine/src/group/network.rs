@@ -4,9 +4,14 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use openraft::AnyError;
+use openraft::errors::{RPCError, Unreachable};
+use openraft::raft::ConflictHint;
+
 use super::calls::Calls;
 use super::log_store::LogStore;
 use super::owner::Owner;
+use super::raft::Types;
 use super::types::LogId;
 use crate::env::raft_runtime::Instant;
 
@@ -25,15 +30,22 @@ pub(super) struct Network {
 }
 
 impl Network {
-    /// Whether `member` has the entry `id` of this log, by what it said with its vote in `term`.
-    /// Once the term's first entry is applied this knows nothing, because openraft would take the
-    /// answer for the member's own and might confirm a read with it.
-    pub fn has_shown_with_vote(&self, member: u64, term: u64, id: LogId) -> bool {
-        let is_starting = self.log.applied().is_none_or(|last| last.term < term);
-        let ends = self.voters_ends.borrow();
-        ends.get(&member).is_some_and(|&(voted_in, end)| {
-            let is_ours = || self.log.entries().id_at(end.index) == Some(end);
-            is_starting && voted_in == term && id <= end && is_ours()
-        })
+    /// Where the log of `member` ended when it voted in `term`, if that is before `id`. It is told
+    /// only once, since the log grows.
+    pub fn take_hint(&self, member: u64, term: u64, id: LogId) -> Option<ConflictHint<Types>> {
+        let mut ends = self.voters_ends.borrow_mut();
+        let (voted_in, end) = ends.remove(&member)?;
+        (voted_in == term && end < id).then(|| ConflictHint::new(vec![end.into()]))
     }
+
+    /// Whether this node, which has led in `term`, still does, and `member` still follows it.
+    pub fn leads(&self, member: u64, term: u64) -> bool {
+        let (ballot, entries) = (self.log.ballot(), self.log.entries());
+        ballot.is_some_and(|it| it.committed && it.leader_id.term == term)
+            && (entries.members_at(u64::MAX)).is_none_or(|it| it.peers.contains_key(&member))
+    }
+}
+
+pub(super) fn failure(why: &str) -> RPCError<Types> {
+    Unreachable::new(&AnyError::error(why)).into()
 }

@@ -9,14 +9,13 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
 use futures::{Stream, StreamExt};
-use openraft::AnyError;
-use openraft::errors::{RPCError, Unreachable};
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::errors::RPCError;
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 
 use super::calls::{Call, Event};
 use super::log_store::LogStore;
 use super::message::{Head, LogMessage, Outcome};
-use super::network::Network;
+use super::network::{Network, failure};
 use super::raft::Types;
 use super::types::{Entry, LogId};
 
@@ -24,7 +23,7 @@ use super::types::{Entry, LogId};
 const MESSAGES_MAX: usize = 256;
 const BYTES_MAX: usize = 16 << 20;
 
-type Item = Result<StreamAppendResult<Types>, RPCError<Types>>;
+type Item = Result<AppendResult<Types>, RPCError<Types>>;
 
 /// Takes openraft's requests and yields the member's answers.
 pub(super) struct Pipeline<S> {
@@ -114,17 +113,15 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
             let (head, entries) = (Head::of(&request, &self.network.log), request.entries);
             self.term = head.term;
             if entries.is_empty() && head.after < self.network.log.purged() {
-                return Some(failure("the next entries are purged"));
+                return Some(Err(failure("the next entries are purged")));
             }
             if entries.is_empty() && self.is_in_step() && head.after == self.matched {
                 continue;
             }
-            // openraft's new leader bisects the member's log, at a round trip for each probe.
-            let last = entries.last().map(|entry| entry.id).or(head.after);
-            let is_shown = |id| self.network.has_shown_with_vote(self.to, head.term, id);
-            if self.unanswered.is_empty() && last.is_some_and(is_shown) {
-                return Some(Ok(Ok(last.map(Into::into))));
+            if let Some(conflict) = self.foresee_conflict(head) {
+                return Some(Ok(Err(conflict)));
             }
+            let last = entries.last().map(|entry| entry.id).or(head.after);
             let bytes = entries.iter().map(Entry::batch_bytes).sum();
             self.last_number += 1;
             self.unanswered_bytes += bytes;
@@ -139,6 +136,19 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
             self.send(head, entries);
         }
         None
+    }
+
+    /// Saves a new leader the round trip of a probe that the member's vote has answered. Not once
+    /// the term's first entry is applied, because openraft takes this for a sign of life.
+    fn foresee_conflict(&self, head: Head) -> Option<AppendError<Types>> {
+        let is_starting = (self.network.log.applied()).is_none_or(|last| last.term < head.term);
+        let after = head
+            .after
+            .filter(|_| is_starting && self.last_number == 0)?;
+        Some(AppendError::Conflict {
+            log_id: after.into(),
+            hint: Some(self.network.take_hint(self.to, head.term, after)?),
+        })
     }
 
     fn is_in_step(&self) -> bool {
@@ -181,10 +191,14 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
 
     fn on_tick(&mut self) -> Option<Item> {
         let (first, last) = (self.unanswered.front()?, self.unanswered.back()?);
+        // openraft waits for the answers even to a stream that it has closed.
+        if !self.network.leads(self.to, self.term) {
+            return Some(Err(failure("the stream is closed")));
+        }
         // openraft purges nothing that a stream may need, and a member that hangs would need it
         // forever.
         if first.head.after < self.network.log.purged() {
-            return Some(failure("the unacknowledged entries are purged"));
+            return Some(Err(failure("the unacknowledged entries are purged")));
         }
         let head = Head {
             after: last.last,
@@ -197,41 +211,29 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
         None
     }
 
-    /// openraft takes an answer as proof of leadership for the time of the latest request that it
-    /// could be for. So that a late answer confirms no read, it gets none that is ambiguous.
     fn on_answer(&mut self, number: u64, outcome: Outcome) -> Option<Item> {
         let sent = self.unanswered.iter().find(|sent| sent.number == number)?;
         self.is_quiet = false;
-        if outcome != Outcome::Accepted {
-            self.network.voters_ends.borrow_mut().remove(&self.to);
-        }
         let refusal = match outcome {
             Outcome::Accepted => return self.on_accepted(number),
-            Outcome::Refused(ballot) => StreamAppendError::HigherVote(ballot),
-            Outcome::Lacks(id) if sent.head.after == Some(id) => {
-                StreamAppendError::Conflict(id.into())
-            }
-            Outcome::Lacks(_) => return Some(failure("entries were lost")),
+            Outcome::Refused(ballot) => AppendError::HigherVote(ballot),
+            Outcome::Lacks(id) if sent.head.after == Some(id) => AppendError::Conflict {
+                log_id: id.into(),
+                hint: self.network.take_hint(self.to, self.term, id),
+            },
+            Outcome::Lacks(_) => return Some(Err(failure("entries were lost"))),
         };
         Some(Ok(Err(refusal)))
     }
 
     fn on_accepted(&mut self, number: u64) -> Option<Item> {
-        let mut matched = None;
+        self.network.voters_ends.borrow_mut().remove(&self.to);
         while let Some(sent) = self.unanswered.pop_front_if(|sent| sent.number <= number) {
             self.unanswered_bytes -= sent.bytes;
-            let next = self.unanswered.front();
-            if next.is_none_or(|next| next.last != sent.last) {
-                matched = Some(sent.last);
-            }
+            self.matched = sent.last;
         }
-        self.matched = matched.unwrap_or(self.matched);
-        matched.map(|last| Ok(Ok(last.map(Into::into))))
+        Some(Ok(Ok(self.matched.map(Into::into))))
     }
-}
-
-fn failure(why: &str) -> Item {
-    Err(Unreachable::new(&AnyError::error(why)).into())
 }
 
 impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Stream for Pipeline<S> {
@@ -239,7 +241,6 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Stream for Pipeline<
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Item>> {
         loop {
-            // Answers go first, before a request with the same last entry could hold them back.
             let event = match self.call.poll(cx, self.unanswered.is_empty()) {
                 Poll::Ready(event) => event,
                 Poll::Pending => {
@@ -263,6 +264,11 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Stream for Pipeline<
                 ) if from == self.to => self.on_answer(number, outcome),
                 Event::Answer(..) => None,
             };
+            if matches!(item, Some(Err(_) | Ok(Err(_)))) {
+                self.requests = None;
+                self.matched = None;
+                self.unanswered.clear();
+            }
             if item.is_some() {
                 return Poll::Ready(item);
             }

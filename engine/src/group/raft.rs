@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use openraft::entry::{RaftEntry, RaftPayload};
-use openraft::impls::{BoxedErrorSource, InlineBatch, OneshotResponder};
+use openraft::impls::{BoxedErrorSource, ChangeMembers, InlineBatch, OneshotResponder};
 use openraft::vote::{LeaderIdCompare, RaftLeaderId};
 use openraft::{Config, RaftTypeConfig, SnapshotPolicy, StepDownPolicy};
 
@@ -36,6 +36,8 @@ impl RaftTypeConfig for Types {
     type Term = u64;
     type LeaderId = Vote;
     type Vote = Ballot;
+    type Membership = RaftMembership;
+    type MembershipEdit = ChangeMembers<u64, ()>;
     type Payload = Payload;
     type Entry = Entry;
     type AsyncRuntime = RaftRuntime;
@@ -75,7 +77,7 @@ pub(super) fn config(group: GroupId, timing: Timing) -> Arc<Config> {
         enable_tick: false,
         enable_heartbeat: false,
         enable_elect: false,
-        // A leader that resumed its term could overwrite entries that only its followers stored.
+        // A restarted leader would campaign at once, in every group.
         enable_leader_restore: Some(false),
         // A follower may come back with less than it had. Rule 12 makes that safe.
         allow_log_reversion: Some(true),
@@ -151,8 +153,7 @@ impl PartialOrd<u64> for Vote {
 
 impl RaftPayload for Payload {
     type D = Batch;
-    type NodeId = u64;
-    type Node = ();
+    type Membership = RaftMembership;
 
     fn blank() -> Self {
         Self::Blank
@@ -194,10 +195,6 @@ impl RaftEntry for Entry {
 
     fn log_id_parts(&self) -> (&u64, u64) {
         (&self.id.term, self.id.index)
-    }
-
-    fn set_log_id(&mut self, id: RaftLogId) {
-        self.id = id.into();
     }
 
     fn get_membership(&self) -> Option<RaftMembership> {

@@ -267,11 +267,12 @@ impl Group {
     /// Ends this node's leadership in `term`. openraft's leaders step down only for a later term,
     /// so this votes for nobody in the next one. Whoever wins that term is followed all the same.
     pub fn resign(&self, term: u64) {
+        let leader = Ballot::new_committed(term, self.0.member);
         let (raft, term) = (self.raft(), term + 1);
         let request = VoteRequest {
             vote: Ballot::new(term, 0),
             last_log_id: Some(LogId { term, index: 0 }.into()),
-            leadership_transfer: true,
+            leadership_transfer_from: Some(leader),
         };
         spawn(async move { drop(raft.vote(request).await) });
     }

@@ -170,7 +170,7 @@ impl<T> Drop for MpscSender<T> {
 impl<T> mpsc::MpscWeakSender<LocalMpsc, T> for MpscWeakSender<T> {
     fn upgrade(&self) -> Option<MpscSender<T>> {
         let queue = self.0.upgrade()?;
-        if queue.senders.get() == 0 || !queue.open.get() {
+        if queue.senders.get() == 0 {
             return None;
         }
         queue.senders.set(queue.senders.get() + 1);

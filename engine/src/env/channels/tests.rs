@@ -71,7 +71,7 @@ fn dropping_receiver_drops_queue_and_fails_sends() {
     drop(rx);
     assert_eq!(poll(&mut waits), Poll::Ready(Err(SenderDropped)));
     assert!(matches!(poll(&mut late), Poll::Ready(Err(_))));
-    assert!(tx.downgrade().upgrade().is_none());
+    assert!(now(tx.downgrade().upgrade().unwrap().send(None)).is_err());
 }
 
 #[test]
