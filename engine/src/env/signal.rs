@@ -45,13 +45,23 @@ impl Drop for Waiting<'_> {
     }
 }
 
+/// Empties a list of waiters and keeps its memory. It is not borrowed meanwhile, because waking may
+/// drop a task that owns other waiters.
+pub(super) fn drain_each<T>(list: &RefCell<Vec<T>>, wake: impl FnMut(T)) {
+    if list.borrow().is_empty() {
+        return;
+    }
+    let mut taken = list.take();
+    taken.drain(..).for_each(wake);
+    if list.borrow().is_empty() {
+        list.replace(taken);
+    }
+}
+
 impl Signal {
     /// Wakes all waiters so that they recheck their conditions. Call it after changing the state.
     pub fn notify(&self) {
-        let waiting = std::mem::take(&mut *self.waiting.borrow_mut());
-        for (_, waker) in waiting {
-            waker.wake();
-        }
+        drain_each(&self.waiting, |(_, waker)| waker.wake());
     }
 
     /// Wakes `waker` at the next `notify`.

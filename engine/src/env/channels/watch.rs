@@ -7,7 +7,7 @@ use std::task::{Poll, Waker};
 
 use openraft_rt::watch::{self, RecvError, SendError};
 
-use super::turns::keep_waker;
+use crate::env::signal::drain_each;
 
 /// The watched value as openraft names it.
 pub struct LocalWatch;
@@ -29,7 +29,7 @@ struct Watched<T> {
     receivers: Cell<usize>,
     next_id: Cell<u64>,
     /// Waiting receivers, in the order they began to wait.
-    waiting: RefCell<Vec<(u64, Option<Waker>)>>,
+    waiting: RefCell<Vec<(u64, Waker)>>,
 }
 
 impl watch::Watch for LocalWatch {
@@ -69,11 +69,7 @@ impl<T> Watched<T> {
     }
 
     fn wake_all(&self) {
-        for (_, waker) in self.waiting.take() {
-            if let Some(waker) = waker {
-                waker.wake();
-            }
-        }
+        drain_each(&self.waiting, |(_, waker)| waker.wake());
     }
 }
 
@@ -138,8 +134,8 @@ impl<T> watch::WatchReceiver<LocalWatch, T> for WatchReceiver<T> {
             }
             let mut waiting = self.watched.waiting.borrow_mut();
             match waiting.iter_mut().find(|(id, _)| *id == self.id) {
-                Some((_, waker)) => keep_waker(waker, cx),
-                None => waiting.push((self.id, Some(cx.waker().clone()))),
+                Some((_, waker)) => waker.clone_from(cx.waker()),
+                None => waiting.push((self.id, cx.waker().clone())),
             }
             Poll::Pending
         })
