@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::codec;
-use super::types::{Entry, LogId, Members, Membership};
+use super::types::{Entry, LogId, Members, Membership, Payload};
 use crate::wal::{FrameHead, FrameLocation, Lsn};
 
 /// Size of a group's entry cache above which applied entries are evicted.
@@ -90,10 +90,9 @@ impl Entries {
         self.durable
     }
 
-    /// Whether the last batch that was appended is at `index` or later, and durable.
-    pub fn has_durable_batch_from(&self, index: u64) -> bool {
-        self.last_batch
-            .is_some_and(|at| (index..self.durable).contains(&at))
+    /// Whether the last batch that was appended is in `range`.
+    pub fn has_last_batch_in(&self, range: Range<u64>) -> bool {
+        self.last_batch.is_some_and(|at| range.contains(&at))
     }
 
     pub fn cached_bytes(&self) -> usize {
@@ -107,6 +106,21 @@ impl Entries {
 
     pub fn cached(&self, index: u64) -> Option<Entry> {
         self.slot(index)?.entry.clone()
+    }
+
+    /// The entries in `range`, with blanks in the place of batches.
+    pub fn outline(&self, range: &Range<u64>) -> Vec<Entry> {
+        let outline = |&Slot { id, .. }: &Slot| {
+            let members = self.memberships.iter().find(|it| it.0 == id.index);
+            let payload = members.map_or(Payload::Blank, |it| Payload::Members(it.1.clone()));
+            Entry { id, payload }
+        };
+        self.slots_in(range).map(outline).collect()
+    }
+
+    fn slots_in(&self, range: &Range<u64>) -> impl Iterator<Item = &Slot> {
+        let at = |index| self.position(index).unwrap_or(0).min(self.slots.len());
+        (self.slots).range(at(range.start.min(range.end))..at(range.end))
     }
 
     fn slot(&self, index: u64) -> Option<&Slot> {
@@ -253,12 +267,8 @@ impl Entries {
 
     /// The entries in `range`, or their locations, until they have `bytes`.
     pub fn look_up(&self, range: &Range<u64>, mut bytes: usize) -> Vec<Found> {
-        let at = |index| self.position(index).unwrap_or(0).min(self.slots.len());
         let mut found = Vec::new();
-        for slot in self
-            .slots
-            .range(at(range.start.min(range.end))..at(range.end))
-        {
+        for slot in self.slots_in(range) {
             let size = slot.entry.as_ref().map_or(slot.bytes, Entry::batch_bytes);
             if size > bytes && !found.is_empty() {
                 break;

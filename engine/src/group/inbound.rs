@@ -85,7 +85,7 @@ impl Group {
             LogMessage::Heartbeat { token, head } if self.may_follow(from, head) => {
                 self.on_heartbeat(from, token, head);
             }
-            LogMessage::Commit(head) if self.may_follow(from, head) => self.pass_on(from, head),
+            LogMessage::Commit(head) if self.may_follow(from, head) => self.on_commit(from, head),
             LogMessage::AskHeartbeat => self.send_heartbeats(),
             LogMessage::AskEnd { token } => {
                 // A member whose disk hangs can neither vote nor campaign, so it must not count.
@@ -147,10 +147,25 @@ impl Group {
         true
     }
 
-    fn on_append(&self, from: u64, (token, number): (u64, u64), head: Head, entries: Vec<Entry>) {
+    fn on_commit(&self, from: u64, head: Head) {
+        if !self.take_commit(from, head) {
+            self.pass_on(from, head);
+        }
+    }
+
+    fn on_append(
+        &self,
+        from: u64,
+        (token, number): (u64, u64),
+        mut head: Head,
+        entries: Vec<Entry>,
+    ) {
         // Backpressure: the leader finds out that the entries were dropped, and sends them again.
         if !entries.is_empty() && self.is_apply_backlog_full() {
             return;
+        }
+        if self.take_commit(from, head) {
+            head.committed = None;
         }
         let term = head.term;
         let answer = move |outcome| LogMessage::Appended {
@@ -193,6 +208,7 @@ impl Group {
         // openraft still needs some of them, for its lease and for the commit index.
         let (now, committed) = (Instant::current(), head.committed.min(head.after));
         let is_news = LogId::len(committed) > state.committed.get()
+            && !self.take_commit(from, Head { committed, ..head })
             && inbound.passed_committed.replace(committed) != committed;
         let is_due = now - inbound.passed_on_at.get() >= state.timing.heartbeat() / 2;
         if is_news || (is_due && self.count_unflushed_heartbeat()) {
@@ -210,7 +226,7 @@ impl Group {
     }
 
     /// Gives openraft a request without entries, and ignores its answer.
-    fn pass_on(&self, from: u64, head: Head) {
+    pub(super) fn pass_on(&self, from: u64, head: Head) {
         let request = request(from, head, Vec::new());
         self.raft().append_entries(request).now_or_never();
     }

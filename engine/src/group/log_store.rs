@@ -1,7 +1,7 @@
 //! Stores one group's log in a WAL lane shared with other groups. Unapplied entries and a bounded
 //! cache of applied ones stay in memory. Older entries are read back from the lane.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::future::pending;
 use std::ops::Range;
 use std::rc::Rc;
@@ -34,6 +34,12 @@ struct Shared {
     on_placed: OnPlaced,
     vote: RefCell<StoredVote>,
     applied: Cell<Option<LogId>>,
+    /// The last entry that openraft has found committed.
+    decided: Cell<Option<LogId>>,
+    on_decided: OnceCell<Box<dyn Fn(LogId)>>,
+    /// The first entry that openraft's state machine may not read yet.
+    held_from: Cell<Option<u64>>,
+    released: Signal,
     has_moved: bool,
     changed: Signal,
     advanced: Signal,
@@ -76,6 +82,10 @@ impl LogStore {
                 ..StoredVote::default()
             }),
             applied: Cell::new(covered),
+            decided: Cell::default(),
+            on_decided: OnceCell::new(),
+            held_from: Cell::default(),
+            released: Signal::default(),
             changed: Signal::default(),
             advanced: Signal::default(),
             fail: Box::new(fail),
@@ -137,6 +147,35 @@ impl LogStore {
         let before = self.0.applied.replace(Some(last));
         assert!(before < Some(last), "entries are applied in order");
         self.0.entries.borrow_mut().evict_through(last.index);
+    }
+
+    /// Has `then` called with each commit that openraft finds.
+    pub(super) fn on_decided(&self, then: impl Fn(LogId) + 'static) {
+        self.0.on_decided.get_or_init(|| Box::new(then));
+    }
+
+    pub(super) fn decide(&self, last: LogId) {
+        self.0.decided.set(Some(last));
+        self.0.on_decided.get().inspect(|then| then(last));
+    }
+
+    pub(super) fn decided(&self) -> Option<LogId> {
+        self.0.decided.get()
+    }
+
+    /// Keeps openraft's state machine from the entries at `index` and later, until released.
+    pub(super) fn hold_machine(&self, index: u64) {
+        self.0.held_from.update(|from| from.or(Some(index)));
+    }
+
+    pub(super) fn release_machine(&self) {
+        self.0.held_from.set(None);
+        self.0.released.notify();
+    }
+
+    pub(super) async fn wait_released(&self, index: u64) {
+        let is_free = || self.0.held_from.get().is_none_or(|from| index < from);
+        self.0.released.until(|| is_free().then_some(())).await;
     }
 
     /// The oldest LSN that this group still needs, given the lane's `next`. `None` while it has
@@ -308,6 +347,12 @@ impl LogStore {
     /// Reads entries in `range` until they have `bytes`, those on the disk all at once. The result
     /// is contiguous, but may lack a prefix that was purged before or during the call.
     pub(super) async fn read(&self, range: Range<u64>, bytes: usize) -> Vec<Entry> {
+        // A follower that keeps up needs just the newest one.
+        if range.end.checked_sub(range.start) == Some(1)
+            && let Some(entry) = self.cached(range.start)
+        {
+            return vec![entry];
+        }
         let found = self.entries().look_up(&range, bytes);
         let lane = &self.0.lane;
         let places = found.iter().filter_map(|found| match found {

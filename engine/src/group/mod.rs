@@ -4,6 +4,7 @@
 mod calls;
 mod client;
 pub mod codec;
+mod commits;
 mod entries;
 mod inbound;
 pub mod lane_access;
@@ -91,6 +92,8 @@ struct State {
     owner: Rc<dyn Owner>,
     /// Number of committed entries.
     committed: Cell<u64>,
+    /// Has a clone for each [`Group::write`], which waits for the state machine.
+    writers: Rc<()>,
     is_applying: Cell<bool>,
     apply_step_bytes: usize,
     inbound: Inbound,
@@ -141,8 +144,12 @@ impl Group {
         let log = LogStore::new(id, start.lane, start.log, checkpoint, fail);
         let group = Self(Rc::new_cyclic(|state: &Weak<State>| {
             let state = state.clone();
-            let on_commit =
-                move |_: &Machine| state.upgrade().into_iter().for_each(Self::on_commit);
+            let group = move || state.upgrade().map(Self);
+            let decider = group.clone();
+            log.on_decided(move |last| decider().iter().for_each(|it| it.on_decided(last)));
+            let on_commit = move |machine: &Machine| {
+                group().inspect(|it| it.commit_through(machine.committed()));
+            };
             State {
                 id,
                 member: start.member,
@@ -162,6 +169,7 @@ impl Group {
                 log,
                 owner,
                 committed: Cell::new(LogId::len(covered)),
+                writers: Rc::default(),
                 is_applying: Cell::new(false),
                 apply_step_bytes: start.apply_step_bytes,
                 inbound: Inbound::new(start.unapplied_bytes_max),
@@ -198,6 +206,7 @@ impl Group {
     async fn stop_raft(&self) {
         self.0.raft_stops.update(|stops| stops + 1);
         let _ = self.raft().shutdown().await;
+        self.0.log.release_machine();
     }
 
     /// Stops the node if openraft ends by itself. This member would still answer heartbeats.
@@ -365,6 +374,11 @@ impl Group {
     /// Records a durable checkpoint that covers the log through `covered`, and purges the entries
     /// through `purge`. They are gone at once, without waiting for openraft to agree.
     pub fn checkpointed(&self, covered: LogId, purge: Option<LogId>) {
+        // openraft has yet to read what its state machine has not seen.
+        let Some(covered) = self.0.machine.committed().min(Some(covered)) else {
+            return;
+        };
+        let purge = purge.min(Some(covered));
         let members = self.members_at(Some(covered));
         self.0.machine.set_checkpoint(covered, members.as_deref());
         let Some(purge) = purge else { return };
@@ -377,15 +391,6 @@ impl Group {
             let _ = snapshot.wait_until_ge(&wanted).await;
             let _ = raft.trigger().purge_log(purge.index).await;
         });
-    }
-
-    fn on_commit(state: Rc<State>) {
-        let committed = LogId::len(state.machine.committed());
-        let newly = state.committed.replace(committed)..committed;
-        if state.log.entries().has_newest_members_in(newly) {
-            state.log.changed().notify();
-        }
-        Self(state).apply();
     }
 
     /// Applies committed entries for as long as the shard accepts them.
@@ -488,6 +493,11 @@ impl Group {
     /// group 0 if that is another member.
     pub fn tick(&self, leader: Option<u64>) {
         self.0.network.calls.tick();
+        match self.0.id.0 {
+            // Heartbeats bring its followers' openraft up to date.
+            0 => self.0.log.release_machine(),
+            _ => self.flush_commits(),
+        }
         self.ask_heartbeat_if_behind(leader);
     }
 }

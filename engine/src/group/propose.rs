@@ -24,17 +24,24 @@ impl Group {
         Box::pin(async move {
             let log = &self.0.log;
             let index = LogId::len(log.last());
-            // Other entries may come before it, but no other batch.
-            let is_durable = || log.entries().has_durable_batch_from(index).then_some(());
-            let durable = pin!(log.advanced().until(is_durable));
-            let committed = pin!(self.commit(term, Payload::Batch(batch)));
-            let Either::Right((committed, _)) = select(durable, committed).await else {
-                return Ok(());
+            let may_go_on = || {
+                // Run ahead of the local disk only while the lane has space.
+                let committed = if log.has_room() {
+                    self.0.committed.get()
+                } else {
+                    0
+                };
+                let end = committed.max(log.entries().durable_len());
+                // Other entries may come before it, but no other batch.
+                log.entries().has_last_batch_in(index..end).then_some(())
             };
-            let index = committed?.index;
-            // Run ahead of the local disk only while the lane has space.
-            if !log.has_room() {
-                self.wait_durable(index).await;
+            let stored = pin!(log.advanced().until(may_go_on));
+            let written = pin!(self.commit(term, Payload::Batch(batch)));
+            if let Either::Right((written, _)) = select(stored, written).await {
+                let index = written?.index;
+                if !log.has_room() {
+                    self.wait_durable(index).await;
+                }
             }
             Ok(())
         })
@@ -56,7 +63,10 @@ impl Group {
         term: u64,
         payload: Payload,
     ) -> LocalBoxFuture<'_, Result<LogId, GroupError>> {
-        Box::pin(self.commit(term, payload))
+        Box::pin(async move {
+            let _writer = self.0.writers.clone();
+            self.commit(term, payload).await
+        })
     }
 
     async fn commit(&self, term: u64, payload: Payload) -> Result<LogId, GroupError> {

@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 
+use futures::{Stream, stream};
 use openraft::RaftLogReader;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 
@@ -34,6 +35,16 @@ impl RaftLogReader<Types> for LogStore {
         range: R,
     ) -> io::Result<Vec<Entry>> {
         Ok(self.read(indexes(&range), usize::MAX).await)
+    }
+
+    /// Feeds the state machine, which has no use for batches.
+    async fn entries_stream<R: RangeBounds<u64> + Clone + Debug>(
+        &mut self,
+        range: R,
+    ) -> impl Stream<Item = io::Result<Entry>> {
+        let range = indexes(&range);
+        self.wait_released(range.start).await;
+        stream::iter(self.entries().outline(&range).into_iter().map(Ok))
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Ballot>> {
@@ -68,6 +79,12 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn save_vote(&mut self, ballot: &Ballot) -> io::Result<()> {
         self.vote(*ballot).await;
+        Ok(())
+    }
+
+    /// Stores nothing: a restarted member learns it from the leader.
+    async fn save_committed(&mut self, last: Option<RaftLogId>) -> io::Result<()> {
+        last.into_iter().for_each(|last| self.decide(last.into()));
         Ok(())
     }
 

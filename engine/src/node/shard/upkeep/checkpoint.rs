@@ -29,7 +29,9 @@ impl<E: Env> Shard<E> {
     ) -> Result<ShardPart, Error> {
         self.upkeep.begun.set(generation);
         let last = self.upkeep.covered(settled, epoch);
-        let members = self.group().ok_or(Error::Stopped)?.members_at(last);
+        let group = self.group().ok_or(Error::Stopped)?;
+        group.flush_commits();
+        let members = group.members_at(last);
         let encode = |members: &Members| codec::put_checkpointed(self.id.group(), members);
         if let Err(error) = self.seal_all(settled).await {
             return Err(self.page_error(&error));
