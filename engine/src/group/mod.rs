@@ -164,6 +164,7 @@ impl Group {
                     sponsor: Cell::default(),
                     answered: RefCell::default(),
                     voters_ends: RefCell::default(),
+                    withheld: RefCell::default(),
                     refused_in: Cell::default(),
                 }),
                 log,
@@ -313,9 +314,14 @@ impl Group {
     /// The last entry that each other member has acknowledged. Empty unless this node leads.
     fn matched(&self) -> BTreeMap<u64, Option<LogId>> {
         let metrics = self.raft().data_metrics();
-        let all = metrics.borrow_watched().replication.clone();
-        let others = all.into_iter().flatten().filter(|it| it.0 != self.0.member);
-        others.map(|(id, at)| (id, at.map(Into::into))).collect()
+        let (metrics, withheld) = (metrics.borrow_watched(), self.0.network.withheld.borrow());
+        let mut matched = BTreeMap::new();
+        for (id, at) in metrics.replication.iter().flatten() {
+            let later = withheld.get(id).copied().flatten();
+            matched.insert(*id, at.and_then(|at| later.max(Some(at.into()))));
+        }
+        matched.remove(&self.0.member);
+        matched
     }
 
     /// On a leader, the number of entries that each member has. Otherwise only the number that

@@ -25,6 +25,8 @@ pub(super) struct Network {
     pub answered: RefCell<BTreeMap<u64, Instant>>,
     /// The term in which each member last voted for this one, and the end of its log then.
     pub voters_ends: RefCell<BTreeMap<u64, (u64, LogId)>>,
+    /// The acknowledgements that openraft has not been given yet, by member.
+    pub withheld: RefCell<BTreeMap<u64, Option<LogId>>>,
     /// The last term in which a member refused its vote.
     pub refused_in: Cell<u64>,
 }
@@ -38,10 +40,15 @@ impl Network {
         (voted_in == term && end < id).then(|| ConflictHint::new(vec![end.into()]))
     }
 
-    /// Whether this node, which has led in `term`, still does, and `member` still follows it.
+    /// Whether this node, which has led in `term`, still does.
+    pub fn is_leading(&self, term: u64) -> bool {
+        (self.log.ballot()).is_some_and(|it| it.committed && it.leader_id.term == term)
+    }
+
+    /// Whether `member` also still follows it.
     pub fn leads(&self, member: u64, term: u64) -> bool {
-        let (ballot, entries) = (self.log.ballot(), self.log.entries());
-        ballot.is_some_and(|it| it.committed && it.leader_id.term == term)
+        let entries = self.log.entries();
+        self.is_leading(term)
             && (entries.members_at(u64::MAX)).is_none_or(|it| it.peers.contains_key(&member))
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! Nothing is sent again because it is late, which would clog a slow link. A quiet member gets a
 //! probe behind the entries instead, and its answer shows whether they were lost.
+//!
+//! What can neither send nor commit an entry is kept from openraft until the next tick.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -37,14 +39,17 @@ pub(super) struct Pipeline<S> {
     last_number: u64,
     /// The last entry that the member has acknowledged to this pipeline.
     matched: Option<LogId>,
-    /// The leader's term and last committed entry, and the last that the member was told of.
+    /// openraft does not know of that yet.
+    is_withheld: bool,
+    /// The leader's term, and the last commit that the member was told of.
     term: u64,
-    committed: Option<LogId>,
     announced: Option<LogId>,
     /// No answer has come since the last tick.
     is_quiet: bool,
     /// `requests` had nothing when last polled, and so wakes this task for new entries.
     is_drained: bool,
+    /// `requests` was not polled, although it may have ended.
+    is_deferred: bool,
 }
 
 struct Sent {
@@ -53,6 +58,14 @@ struct Sent {
     /// The last entry that the member has once it accepts the message.
     last: Option<LogId>,
     bytes: usize,
+}
+
+impl<S> Drop for Pipeline<S> {
+    fn drop(&mut self) {
+        if self.is_withheld {
+            self.network.withheld.borrow_mut().remove(&self.to);
+        }
+    }
 }
 
 impl Head {
@@ -79,10 +92,11 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
             last_number: 0,
             matched: None,
             term: 0,
-            committed: None,
+            is_withheld: false,
             announced: None,
             is_quiet: false,
             is_drained: false,
+            is_deferred: false,
         }
     }
 
@@ -93,15 +107,27 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
                 && !self.network.owner.is_congested(self.to))
     }
 
-    /// Whether the next request could only announce a commit, while an answer is due. The news can
-    /// go with the next entries, or after that answer in a message that needs none.
+    /// Whether the next request could only announce a commit. That goes with the next entries, or
+    /// after the last answer in a message that needs none.
     fn may_defer(&self) -> bool {
-        let has_sent_all = |sent: &Sent| sent.last == self.network.log.last();
-        self.is_drained && !self.is_quiet && self.unanswered.back().is_some_and(has_sent_all)
+        let sent = self
+            .unanswered
+            .back()
+            .map_or(self.matched, |sent| sent.last);
+        self.is_drained && !self.is_quiet && sent == self.network.log.last()
+    }
+
+    /// Whether a tick would find nothing to do.
+    fn is_idle(&self) -> bool {
+        self.unanswered.is_empty() && !self.is_deferred && !self.is_withheld
     }
 
     fn send_requests(&mut self, cx: &mut Context<'_>) -> Option<Item> {
-        while self.has_room() && !self.may_defer() {
+        while self.has_room() {
+            self.is_deferred = self.may_defer();
+            if self.is_deferred {
+                break;
+            }
             let polled = self.requests.as_mut()?.poll_next_unpin(cx);
             self.is_drained = polled.is_pending();
             let request = match polled {
@@ -109,7 +135,6 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
                 Poll::Ready(None) => return self.requests.take().and(None),
                 Poll::Pending => return None,
             };
-            self.committed = request.leader_commit.map(Into::into);
             let (head, entries) = (Head::of(&request, &self.network.log), request.entries);
             self.term = head.term;
             if entries.is_empty() && head.after < self.network.log.purged() {
@@ -157,11 +182,12 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
 
     /// Tells a member that has answered everything of further commits, as they are applied here.
     fn announce(&mut self, cx: &Context<'_>) {
-        if !self.is_in_step() {
+        // The log of a deposed leader may hold other entries than it has sent.
+        if !self.is_in_step() || !self.network.is_leading(self.term) {
             return;
         }
         let Network { log, owner, .. } = &*self.network;
-        let (term, after, committed) = (self.term, self.matched, self.committed.min(log.applied()));
+        let (term, after, committed) = (self.term, self.matched, log.decided().min(log.applied()));
         if committed > self.announced {
             self.announced = committed;
             // If it is lost, the member asks for a heartbeat.
@@ -174,7 +200,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
                 }),
             );
         }
-        if committed < self.committed {
+        if committed < after {
             log.advanced().wake_next(cx.waker());
         }
     }
@@ -190,6 +216,18 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
     }
 
     fn on_tick(&mut self) -> Option<Item> {
+        self.is_drained = false;
+        self.probe_if_quiet().or_else(|| self.take_withheld())
+    }
+
+    fn take_withheld(&mut self) -> Option<Item> {
+        std::mem::take(&mut self.is_withheld).then(|| {
+            self.network.withheld.borrow_mut().remove(&self.to);
+            Ok(Ok(self.matched.map(Into::into)))
+        })
+    }
+
+    fn probe_if_quiet(&mut self) -> Option<Item> {
         let (first, last) = (self.unanswered.front()?, self.unanswered.back()?);
         // openraft waits for the answers even to a stream that it has closed.
         if !self.network.leads(self.to, self.term) {
@@ -232,7 +270,12 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
             self.unanswered_bytes -= sent.bytes;
             self.matched = sent.last;
         }
-        Some(Ok(Ok(self.matched.map(Into::into))))
+        self.is_withheld = true;
+        if self.is_drained && self.matched <= self.network.log.decided() {
+            (self.network.withheld.borrow_mut()).insert(self.to, self.matched);
+            return None;
+        }
+        self.take_withheld()
     }
 }
 
@@ -241,7 +284,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Stream for Pipeline<
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Item>> {
         loop {
-            let event = match self.call.poll(cx, self.unanswered.is_empty()) {
+            let event = match self.call.poll(cx, self.is_idle()) {
                 Poll::Ready(event) => event,
                 Poll::Pending => {
                     if let Some(item) = self.send_requests(cx) {
@@ -249,9 +292,9 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Stream for Pipeline<
                     }
                     self.announce(cx);
                     if self.requests.is_none() && self.unanswered.is_empty() {
-                        return Poll::Ready(None);
+                        return Poll::Ready(self.take_withheld());
                     }
-                    ready!(self.call.poll(cx, self.unanswered.is_empty()))
+                    ready!(self.call.poll(cx, self.is_idle()))
                 }
             };
             let item = match event {
