@@ -5,6 +5,7 @@ mod calls;
 mod client;
 pub mod codec;
 mod commits;
+mod confirm;
 mod entries;
 mod inbound;
 pub mod lane_access;
@@ -31,12 +32,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
+use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::{Raft, ReadPolicy};
 use thiserror::Error as ThisError;
 
 use self::calls::Calls;
 use self::client::Clients;
+use self::confirm::Rounds;
 use self::inbound::Inbound;
 use self::lane_access::LaneAccess;
 use self::log_store::LogStore;
@@ -97,6 +99,7 @@ struct State {
     is_applying: Cell<bool>,
     apply_step_bytes: usize,
     inbound: Inbound,
+    rounds: Rounds,
     takeover: Takeover,
     stall: StallWatch,
 }
@@ -174,6 +177,7 @@ impl Group {
                 is_applying: Cell::new(false),
                 apply_step_bytes: start.apply_step_bytes,
                 inbound: Inbound::new(start.unapplied_bytes_max),
+                rounds: Rounds::default(),
                 takeover: Takeover::default(),
                 stall: StallWatch::default(),
             }
@@ -287,14 +291,6 @@ impl Group {
         let raft = self.raft();
         // This ends at once unless the queue of requests is full, and then it may be dropped.
         futures::FutureExt::now_or_never(raft.trigger().heartbeat());
-    }
-
-    /// Whether a quorum confirms, after the call, that this node leads in `term`.
-    pub fn confirm(&self, term: u64) -> LocalBoxFuture<'_, bool> {
-        Box::pin(async move {
-            let read = self.raft().get_read_linearizer(ReadPolicy::ReadIndex).await;
-            read.is_ok() && self.led_term() == Some(term)
-        })
     }
 
     /// The latest time at which a quorum has confirmed this node's leadership.
