@@ -6,20 +6,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::error::Error;
-use engine::group::message::LogMessage;
+use engine::group::message::{Head, LogMessage, Outcome};
 use engine::group::outgoing::Outgoing;
+use engine::group::raft::Ballot;
 use engine::group::recovered::GroupLog;
-use engine::group::types::LogId;
+use engine::group::types::{Entry, LogId, Members, Payload, Peer};
 use engine::group::{Group, Owner, Start, Timing};
 use engine::ids::GroupId;
+use futures::FutureExt;
 use tests::sim::clock::SimEnv;
 use tests::sim::tasks;
 
 use super::log_store::{new_lane, start};
 
-/// A shard that only records why its node must stop.
+/// A shard that only records why its node must stop, and what it sends.
 #[derive(Default)]
-struct Witness(RefCell<Option<Error>>);
+struct Witness(RefCell<Option<Error>>, RefCell<Vec<(u64, LogMessage)>>);
 
 impl Owner for Witness {
     fn apply(&self, _: LogId, _: Bytes) -> Result<bool, Error> {
@@ -33,7 +35,9 @@ impl Owner for Witness {
         0
     }
     fn needs_checkpoint(&self, _: u64) {}
-    fn send(&self, _: u64, _: LogMessage) {}
+    fn send(&self, to: u64, message: LogMessage) {
+        self.1.borrow_mut().push((to, message));
+    }
     fn is_congested(&self, _: u64) -> bool {
         false
     }
@@ -42,30 +46,154 @@ impl Owner for Witness {
     }
 }
 
+/// Opens member 9 of a group with 1 and 2.
+async fn open() -> (Group, Rc<Witness>) {
+    let peers = [1, 2, 9].map(|id| (id, Peer::default()));
+    let payload = Payload::Members(Members::first(peers.into(), &[].into()).into());
+    let (_disk, lane) = new_lane().await;
+    start(&lane);
+    let witness = Rc::new(Witness::default());
+    let group = Group::open::<SimEnv>(Start {
+        id: GroupId(1),
+        member: 9,
+        timing: Timing {
+            heartbeat_ms: 100,
+            election_ms: 1000,
+        },
+        lane: Rc::new(Outgoing::new(lane)),
+        log: GroupLog::default(),
+        covered: None,
+        members: None,
+        decreed: Some(Entry {
+            id: LogId::default(),
+            payload,
+        }),
+        unapplied_bytes_max: 1 << 20,
+        apply_step_bytes: 1 << 20,
+        seed: 1,
+        owner: witness.clone(),
+    });
+    (group.await.unwrap(), witness)
+}
+
+async fn settle() {
+    tasks::sleep(Duration::from_millis(50)).await;
+}
+
+/// Has member 1 agree to each vote and heartbeat that was sent, and returns the answers.
+fn answers(witness: &Witness) -> Vec<LogMessage> {
+    let answer = |sent| match sent {
+        (
+            1,
+            LogMessage::AskVote {
+                token,
+                kind,
+                term,
+                last,
+            },
+        ) => Some(LogMessage::Voted {
+            token,
+            kind,
+            is_granted: true,
+            ballot: Ballot::new(term, 9),
+            last,
+        }),
+        (1, LogMessage::Heartbeat { token, head }) => Some(LogMessage::Heard {
+            token,
+            term: head.term,
+            outcome: Outcome::Accepted,
+            is_whole: true,
+        }),
+        _ => None,
+    };
+    witness.1.take().into_iter().filter_map(answer).collect()
+}
+
+async fn elect(group: &Group, witness: &Witness) -> u64 {
+    group.stand_for_election();
+    for _ in 0..3 {
+        settle().await;
+        answers(witness)
+            .into_iter()
+            .for_each(|it| group.receive(1, it));
+    }
+    group.led_term().unwrap()
+}
+
+#[test]
+fn only_a_heartbeat_sent_after_a_read_confirms_it() {
+    tasks::run(async {
+        let (group, witness) = open().await;
+        let term = elect(&group, &witness).await;
+        let (mut first, mut second) = (group.confirm(term), group.confirm(term));
+        assert_eq!((&mut first).now_or_never(), None);
+        let early = answers(&witness).remove(0);
+        assert_eq!((&mut second).now_or_never(), None);
+        group.receive(1, early.clone());
+        assert_eq!(first.now_or_never(), Some(true));
+        assert_eq!((&mut second).now_or_never(), None);
+        group.receive(1, early);
+        assert_eq!((&mut second).now_or_never(), None);
+        group.receive(1, answers(&witness).remove(0));
+        assert_eq!(second.now_or_never(), Some(true));
+    });
+}
+
+#[test]
+fn former_leader_stops_asking_silent_members() {
+    tasks::run(async {
+        let (group, witness) = open().await;
+        let term = elect(&group, &witness).await;
+        group.send_heartbeats();
+        group.resign(term);
+        for _ in 0..400 {
+            witness.1.take();
+            group.tick(None);
+            settle().await;
+        }
+        assert_eq!(witness.1.take(), []);
+    });
+}
+
+#[test]
+fn follower_purges_what_it_applied_ahead_of_openraft() {
+    tasks::run(async {
+        let (group, witness) = open().await;
+        let id = |index| LogId { term: 1, index };
+        let head = |after, index| Head {
+            term: 1,
+            after: Some(after),
+            committed: Some(id(index)),
+        };
+        let entry = |index| Entry {
+            id: id(index),
+            payload: Payload::Blank,
+        };
+        let append = LogMessage::Append {
+            token: 1,
+            number: 1,
+            head: head(LogId::default(), 1),
+            entries: (1..=4).map(entry).collect(),
+        };
+        group.receive(1, append);
+        settle().await;
+        group.receive(1, LogMessage::Commit(head(id(4), 3)));
+        assert_eq!(group.status(), (4, 3));
+        group.checkpointed(id(3), Some(id(3)));
+        assert_eq!(group.log().purged(), Some(id(1)));
+        group.flush_commits();
+        settle().await;
+        group.checkpointed(id(3), Some(id(3)));
+        settle().await;
+        assert_eq!(group.log().purged(), Some(id(3)));
+        assert_eq!(witness.0.take(), None);
+    });
+}
+
 #[test]
 fn node_stops_when_openraft_ends() {
     tasks::run(async {
-        let (_disk, lane) = new_lane().await;
-        start(&lane);
-        let witness = Rc::new(Witness::default());
-        let group = Group::open::<SimEnv>(Start {
-            id: GroupId(1),
-            member: 9,
-            timing: Timing {
-                heartbeat_ms: 100,
-                election_ms: 1000,
-            },
-            lane: Rc::new(Outgoing::new(lane)),
-            log: GroupLog::default(),
-            covered: None,
-            members: None,
-            decreed: None,
-            unapplied_bytes_max: 1 << 20,
-            apply_step_bytes: 1 << 20,
-            seed: 1,
-            owner: witness.clone(),
-        });
-        let group = group.await.unwrap();
+        let (group, witness) = open().await;
         tasks::sleep(Duration::from_secs(1)).await;
         assert_eq!(witness.0.take(), None);
 
