@@ -1,6 +1,6 @@
-//! Shows how a single node scales with its executors. It times the real server under a light
-//! `load` on as many executors as there are CPUs, counts instructions and messages on more than
-//! that, and makes a `projection` from the counts.
+//! Shows how a lone member or a cluster scales with its executors. It times the real server under a
+//! light `load` on as many executors as there are CPUs, counts instructions and messages on more
+//! than that, and makes a `projection` from the counts.
 
 mod callgrind;
 mod connection;
@@ -8,25 +8,28 @@ mod load;
 mod projection;
 mod show;
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::value_parser;
+use testkit::client::run as wait;
 use testkit::limit::Deadline;
-use testkit::node;
-use testkit::page::{of_each_core, samples};
+use testkit::page::of_each_core;
 use testkit::target::{Kind, Launch, Target};
+use tokio::task::LocalSet;
 
 use self::callgrind::Callgrind;
+use self::connection::Connection;
 use self::load::{CONNECTIONS_PER_CORE, Client, Load};
-use crate::Failure;
+use crate::side_by_side::args::stoa;
+use crate::{Failure, cpu_ns};
 
 /// One thread sends the load of this many executors.
 const CORES_PER_SENDER: usize = 8;
 
-/// Times and counts the work of one node by its number of executors, and prints Markdown.
+/// Times and counts the work of a member by its number of executors, and prints Markdown.
 #[derive(clap::Args)]
 pub struct Args {
     /// Numbers of executors to time, separated by commas [default: powers of two up to the CPUs]
@@ -36,6 +39,26 @@ pub struct Args {
     #[arg(long, value_delimiter = ',', default_value = "1,2,4,8,16,32",
           value_parser = value_parser!(u16).range(1..=64))]
     counted: Vec<u16>,
+    /// Number of shards [default: as many as executors]
+    #[arg(long, value_parser = value_parser!(u16).range(1..=1024))]
+    shards: Option<u16>,
+    /// Loads, separated by commas
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "put,get,transaction,keep-alive,mutex,watched-put"
+    )]
+    loads: Vec<Load>,
+    /// Cluster size; clients connect to every member, and the leader and a follower are counted
+    #[arg(long, value_name = "N", default_value_t = 1,
+          value_parser = value_parser!(u16).range(1..=5))]
+    nodes: u16,
+    /// Connects clients only to the leader
+    #[arg(long)]
+    leader_only: bool,
+    /// Stoa binary to use instead of the one built from these sources
+    #[arg(long, value_name = "PATH")]
+    stoa: Option<PathBuf>,
     /// Runs one of the two parts
     #[arg(long)]
     only: Option<Part>,
@@ -66,17 +89,20 @@ struct Timed {
     cpu_us: f64,
 }
 
-/// What each core did, divided by the operations of the whole node.
+/// What each core did, divided by the operations of all members.
 struct Counted {
     instructions: Vec<f64>,
     messages: Vec<f64>,
 }
 
 /// By load and number of executors.
+type ByRun<T> = BTreeMap<(Load, u16), T>;
+
 #[derive(Default)]
 struct Results {
-    timed: BTreeMap<(Load, u16), Vec<Timed>>,
-    counted: BTreeMap<(Load, u16), Counted>,
+    timed: ByRun<Vec<Timed>>,
+    /// Of the leader, and of a follower if there is one.
+    counted: [ByRun<Counted>; 2],
 }
 
 pub fn run(args: &Args) -> Result<(), Failure> {
@@ -88,6 +114,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     if runs(Part::Counted) {
         Callgrind::check_installed()?;
     }
+    let program = stoa("--stoa", args.stoa.as_deref(), None)?.program;
     let mut timed = args.timed.clone();
     if timed.is_empty() {
         let cpus = thread::available_parallelism()?.get().clamp(2, 256);
@@ -96,27 +123,28 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     for round in (1..=args.rounds).filter(|_| runs(Part::Timed)) {
         for cores in &timed {
             eprintln!("round {round} of {}: timing {cores} executors", args.rounds);
-            time(args, *cores, &mut results)?;
+            time(args, &program, *cores, &mut results)?;
         }
         timed.reverse();
     }
     for cores in args.counted.iter().filter(|_| runs(Part::Counted)) {
         eprintln!("counting on {cores} executors");
-        count(args, *cores, &mut results)?;
+        count(args, &program, *cores, &mut results)?;
     }
-    print!("{}", show::markdown(&results, args.brief));
+    print!("{}", show::markdown(&results, args));
     Ok(())
 }
 
-fn time(args: &Args, cores: u16, results: &mut Results) -> Result<(), Failure> {
-    let (target, mut clients) = start(args, cores, node::stoa()?)?;
-    for load in Load::ALL {
-        clients.iter_mut().try_for_each(|it| it.prepare(load))?;
-        let (before, began) = (target.process().activity()?, Instant::now());
+fn time(args: &Args, program: &Path, cores: u16, results: &mut Results) -> Result<(), Failure> {
+    let (members, mut clients) = start(args, cores, program)?;
+    for &load in BTreeSet::from_iter(&args.loads) {
+        fill(load, &members)?;
+        load::prepare(&mut clients, load)?;
+        let (before, began) = (cpu_ns(&members)?, Instant::now());
         let is_over = |round| round > 0 && began.elapsed() >= args.duration;
         let operations: usize = thread::scope(|scope| {
             let shares = clients.chunks_mut(CORES_PER_SENDER * CONNECTIONS_PER_CORE);
-            let senders = shares.map(|share| scope.spawn(move || load::run(share, is_over)));
+            let senders = shares.map(|share| scope.spawn(move || load::run(share, load, is_over)));
             let senders: Vec<_> = senders.collect();
             let ended = senders
                 .into_iter()
@@ -124,52 +152,75 @@ fn time(args: &Args, cores: u16, results: &mut Results) -> Result<(), Failure> {
             ended.sum::<Result<_, _>>()
         })?;
         let seconds = began.elapsed().as_secs_f64();
-        let cpu_ns = target
-            .process()
-            .activity()?
-            .cpu_ns
-            .saturating_sub(before.cpu_ns);
+        let cpu_ns = cpu_ns(&members)?.saturating_sub(before);
         results.timed.entry((load, cores)).or_default().push(Timed {
             per_second: operations as f64 / seconds,
             cpu_us: cpu_ns as f64 / 1e3 / operations as f64,
         });
     }
-    check_events(&target)
+    Ok(())
 }
 
-fn count(args: &Args, cores: u16, results: &mut Results) -> Result<(), Failure> {
-    let callgrind = Callgrind::of(&node::stoa()?)?;
-    let (target, mut clients) = start(args, cores, callgrind.program())?;
-    let (pid, addr) = (target.process().pid(), target.addr());
-    callgrind.instrument(pid)?;
-    let mail = || of_each_core(addr, "stoa_core_mail_sent_total");
-    for load in Load::ALL {
-        clients.iter_mut().try_for_each(|it| it.prepare(load))?;
+fn count(args: &Args, program: &Path, cores: u16, results: &mut Results) -> Result<(), Failure> {
+    let callgrind = Callgrind::of(program)?;
+    let (members, mut clients) = start(args, cores, &callgrind.program())?;
+    let counted = &members[..members.len().min(2)];
+    let pids: Vec<_> = counted.iter().map(|it| it.process().pid()).collect();
+    let follower = members.get(1).map(|it| Connection::open(it.addr()));
+    let (mut follower, mut stock) = (follower.transpose()?, None);
+    let mut catch_up = || follower.as_mut().map_or(Ok(()), load::catch_up);
+    let mail = || -> std::io::Result<Vec<_>> {
+        let of = |it: &Target| of_each_core(it.addr(), "stoa_core_mail_sent_total");
+        counted.iter().map(of).collect()
+    };
+    for &load in BTreeSet::from_iter(&args.loads) {
+        if let Some(read) = load.read()
+            && stock.replace(read.stock()) != Some(read.stock())
+        {
+            callgrind.instrument(&pids, false)?;
+            fill(load, &members)?;
+        }
+        callgrind.instrument(&pids, true)?;
+        load::prepare(&mut clients, load)?;
+        catch_up()?;
         // A scrape sends messages too. Two in a row show how many.
         let (first, before) = (mail()?, mail()?);
-        let work = || load::run(&mut clients, |round| round == 1);
-        let (operations, instructions) = callgrind.count((pid, cores), work)?;
+        let (operations, instructions) = callgrind.count((&pids, cores), || {
+            let mut operations = 0;
+            while operations < load.enough() {
+                operations += load::run(&mut clients, load, |round| round == 1)?;
+            }
+            catch_up().map(|()| operations)
+        })?;
         let (operations, after) = (operations? as f64, mail()?);
-        let scrape = (before.iter().sum::<u64>() - first.iter().sum::<u64>()) / u64::from(cores);
-        let sent = after.iter().zip(&before);
-        let sent = sent.map(|(after, before)| (after - before).saturating_sub(scrape));
         let each = |count: u64| count as f64 / operations;
-        let counted = Counted {
-            instructions: instructions.into_iter().map(each).collect(),
-            messages: sent.map(each).collect(),
-        };
-        results.counted.insert((load, cores), counted);
+        for (at, instructions) in instructions.into_iter().enumerate() {
+            let scrape = before[at].iter().sum::<u64>() - first[at].iter().sum::<u64>();
+            let sent = after[at]
+                .iter()
+                .zip(&before[at])
+                .map(|(now, then)| now - then);
+            let sent = sent.map(|it| it.saturating_sub(scrape / u64::from(cores)));
+            let counted = Counted {
+                instructions: instructions.into_iter().map(each).collect(),
+                messages: sent.map(each).collect(),
+            };
+            results.counted[at].insert((load, cores), counted);
+        }
+        if wait(Target::leader(&members)) != 0 {
+            return Err("the leader changed during the count; the machine is too busy".into());
+        }
     }
-    check_events(&target)
+    Ok(())
 }
 
-/// Starts a server with a shard on each core, and waits until it has prepared its WAL.
-fn start(args: &Args, cores: u16, program: PathBuf) -> Result<(Target, Vec<Client>), Failure> {
+/// Starts the members, and waits until they have prepared their WALs. The first one leads.
+fn start(args: &Args, cores: u16, program: &Path) -> Result<(Vec<Target>, Vec<Client>), Failure> {
     let launch = Launch {
-        program: Some(program),
+        program: Some(program.to_owned()),
         ..Launch::bound()
     };
-    let count = cores.to_string();
+    let (count, shards) = (cores.to_string(), args.shards.unwrap_or(cores));
     let flags = [
         "--cores",
         &count,
@@ -177,16 +228,29 @@ fn start(args: &Args, cores: u16, program: PathBuf) -> Result<(Target, Vec<Clien
         &args.profile,
         "--quota-backend-bytes=-1",
     ];
-    let mut target = Target::prepare_as(Kind::StoaByDefault, &flags, launch)?;
-    target.restart()?;
-    let clients = load::connect(target.addr(), cores)?;
-    let (deadline, mut quiet) = (Deadline::start(), 0);
-    while quiet < 3 {
-        deadline.check();
-        thread::sleep(Duration::from_millis(50));
-        quiet = if is_filling(&target)? { 0 } else { quiet + 1 };
+    let mut members = Target::cluster_as(&Kind::Stoa(shards), args.nodes.into(), &flags, &launch)?;
+    let leader = wait(Target::leader(&members));
+    members.swap(0, leader);
+    let asked = if args.leader_only { 1 } else { members.len() };
+    let addrs: Vec<_> = members[..asked].iter().map(Target::addr).collect();
+    let clients = load::connect(&addrs, cores, shards)?;
+    for member in &members {
+        let (deadline, mut quiet) = (Deadline::start(), 0);
+        while quiet < 3 {
+            deadline.check();
+            thread::sleep(Duration::from_millis(50));
+            quiet = if is_filling(member)? { 0 } else { quiet + 1 };
+        }
     }
-    Ok((target, clients))
+    Ok((members, clients))
+}
+
+/// Fills the stock that `load` reads, if any.
+fn fill(load: Load, members: &[Target]) -> Result<(), Failure> {
+    match load.read() {
+        Some(read) => wait(LocalSet::new().run_until(read.stock().fill(members))),
+        None => Ok(()),
+    }
 }
 
 /// Whether a WAL lane is creating a spare segment.
@@ -199,12 +263,4 @@ fn is_filling(target: &Target) -> Result<bool, Failure> {
         }
     }
     Ok(false)
-}
-
-/// The load does not look at the events, so this checks that there were some.
-fn check_events(target: &Target) -> Result<(), Failure> {
-    match samples(target.addr()).get("etcd_debugging_mvcc_events_total") {
-        Some(events) if *events > 0.0 => Ok(()),
-        _ => Err("the watchers got no events".into()),
-    }
 }

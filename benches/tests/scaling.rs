@@ -1,31 +1,58 @@
-//! Smoke test of `scaling`: it times and counts every load, and sees the messages between cores.
+//! Smoke tests of `scaling`: it times and counts its loads, and sees the messages between cores.
 #![allow(clippy::unwrap_used)]
 
 use std::process::Command;
 
-#[test]
-#[ignore = "tests/run release"]
-fn scaling_bench_times_and_counts_every_load() {
-    let output = Command::new(env!("CARGO_BIN_EXE_benches"))
-        .args(["scaling", "--timed", "1,2", "--counted", "2"])
-        .args(["--rounds", "1", "--duration", "100ms"])
+fn scaling(flags: &str) -> String {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_benches"));
+    let output = command
+        .arg("scaling")
+        .args(flags.split(' '))
         .output()
         .unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{said}");
-    let shown = String::from_utf8_lossy(&output.stdout);
-    // The numbers in the row that begins with `name`.
-    let row = |name: &str| -> Vec<f64> {
-        let start = format!("| {name} |");
-        let line = shown.lines().find_map(|it| it.strip_prefix(&start));
-        let cells = line
-            .unwrap_or_else(|| panic!("no {name}: {shown}"))
-            .split('|');
-        cells
-            .filter_map(|it| it.trim().replace(',', "").parse().ok())
-            .collect()
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// The numbers in the first row that begins with `name`.
+fn row(shown: &str, name: &str) -> Vec<f64> {
+    let start = format!("| {name} |");
+    let line = shown.lines().find_map(|it| it.strip_prefix(&start));
+    let cells = line
+        .unwrap_or_else(|| panic!("no {name}: {shown}"))
+        .split('|');
+    cells
+        .filter_map(|it| it.trim().replace(',', "").parse().ok())
+        .collect()
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn scaling_bench_counts_a_leader_and_a_follower() {
+    let shown = scaling("--only counted --nodes 3 --counted 1 --leader-only --loads put,get");
+    let count = |role: &str, load: &str| {
+        let (_, table) = shown.split_once(&format!("each core of {role}")).unwrap();
+        row(table, &format!("{load} on 1"))[1]
     };
-    for load in ["put", "get", "transaction", "keep-alive", "watched put"] {
+    // A follower stores every put, and has no part in the leader's gets.
+    assert!(count("a follower", "put") > 1000.0, "{shown}");
+    assert!(
+        count("a follower", "get") < count("the leader", "get"),
+        "{shown}"
+    );
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn scaling_bench_times_and_counts_a_lone_member() {
+    let loads =
+        "put,put-1,get,transaction,keep-alive,mutex,lease-life,swap-2k,watched-put,page-500";
+    let shown = scaling(&format!(
+        "--timed 1,2 --counted 2 --rounds 1 --duration 100ms --loads {loads}"
+    ));
+    let row = |name: &str| row(&shown, name);
+    for load in loads.split(',') {
         assert!(row(load)[1] > 0.0, "{load} has no rate: {shown}");
         assert!(row(&format!("{load} on 2"))[1] > 100.0, "{load}: {shown}");
     }

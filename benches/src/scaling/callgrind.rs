@@ -11,13 +11,14 @@ use tempfile::TempDir;
 use crate::Failure;
 
 /// Runs the `stoa` beside it. Callgrind does not follow io_uring's shared memory, would count each
-/// byte of a `rep movsb`, and makes every request slow enough to be logged.
+/// byte of a `rep movsb`, and makes requests slow enough to be logged or to cause an election.
 const SCRIPT: &str = r#"#!/bin/sh
 here=$(dirname "$0")
 rep=glibc.cpu.x86_rep
 export GLIBC_TUNABLES=${rep}_movsb_threshold=0x40000000:${rep}_stosb_threshold=0x40000000
 exec valgrind --quiet --tool=callgrind --fair-sched=yes --separate-threads=yes --instr-atstart=no \
     --callgrind-out-file="$here/counts" "$here/stoa" --runtime=epoll \
+    --heartbeat-interval=1000 --election-timeout=8000 \
     --warning-apply-duration=1h --warning-unary-request-duration=1h "$@"
 "#;
 
@@ -43,21 +44,30 @@ impl Callgrind {
         self.0.path().join("run")
     }
 
-    /// Turns counting on. The server runs much slower from then on.
-    pub fn instrument(&self, pid: u32) -> Result<(), Failure> {
-        monitor(pid, "instrumentation on").map(drop)
+    /// Turns counting on or off. A server runs much slower while it is on.
+    pub fn instrument(&self, pids: &[u32], is_on: bool) -> Result<(), Failure> {
+        let command = format!("instrumentation {}", if is_on { "on" } else { "off" });
+        pids.iter()
+            .try_for_each(|it| monitor(*it, &command).map(drop))
     }
 
-    /// Runs `work`, and returns its result and the instructions of each of `cores` meanwhile.
+    /// Runs `work`, and returns its result and the instructions meanwhile, by process and core.
     pub fn count<T>(
         &self,
-        (pid, cores): (u32, u16),
+        (pids, cores): (&[u32], u16),
         work: impl FnOnce() -> T,
-    ) -> Result<(T, Vec<u64>), Failure> {
-        let threads = threads(pid)?;
-        monitor(pid, "zero")?;
+    ) -> Result<(T, Vec<Vec<u64>>), Failure> {
+        for pid in pids {
+            monitor(*pid, "zero")?;
+        }
         let result = work();
+        let counts = pids.iter().map(|pid| self.dump(*pid, cores));
+        Ok((result, counts.collect::<Result<_, _>>()?))
+    }
+
+    fn dump(&self, pid: u32, cores: u16) -> Result<Vec<u64>, Failure> {
         monitor(pid, "dump")?;
+        let threads = threads(pid)?;
         let mut counts = vec![None; usize::from(cores)];
         for entry in fs::read_dir(self.0.path())? {
             let path = entry?.path();
@@ -74,10 +84,7 @@ impl Callgrind {
             fs::remove_file(path)?;
         }
         let counts: Option<Vec<u64>> = counts.into_iter().collect();
-        Ok((
-            result,
-            counts.ok_or("callgrind reported no count for a core")?,
-        ))
+        Ok(counts.ok_or("callgrind reported no count for a core")?)
     }
 }
 

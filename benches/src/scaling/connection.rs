@@ -1,9 +1,11 @@
 //! A gRPC connection that sends bursts of requests encoded beforehand and only counts the answers,
 //! so that the server gets nearly all of the CPUs.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
+use prost::Message;
 use testkit::limit::WAIT_TIMEOUT;
 use testkit::raw::{ACK, END_HEADERS, END_STREAM, PREFACE, frame, head, kind, setting};
 
@@ -13,6 +15,26 @@ const WINDOW_BYTES: u32 = 1 << 30;
 
 /// [`head`] by its HPACK indexes, once its last four fields are the newest in the dynamic table.
 const INDEXED_HEAD: [u8; 6] = [0x83, 0x86, 0xc1, 0xc0, 0xbf, 0xbe];
+
+/// [`head`] with its last four fields as literals that enter the dynamic table.
+fn literal_head(path: &str) -> Vec<u8> {
+    let mut block = INDEXED_HEAD[..2].to_vec();
+    for (name, value) in &head(path)[2..] {
+        block.push(0x40);
+        for text in [name, value] {
+            block.push(text.len() as u8);
+            block.extend(text.bytes());
+        }
+    }
+    block
+}
+
+/// A `WatchResponse`, as far as it takes to count its events.
+#[derive(Message)]
+struct Events {
+    #[prost(message, repeated, tag = "11")]
+    events: Vec<()>,
+}
 
 /// Requests as they go on the wire, except for their stream ids.
 #[derive(Default)]
@@ -24,11 +46,12 @@ pub struct Burst {
 }
 
 impl Burst {
-    /// A call for each of `messages`.
-    pub fn of_calls(messages: impl IntoIterator<Item = Vec<u8>>) -> Self {
+    /// A call for each of `messages`, to `path` or else to that of the call before.
+    pub fn of_calls(mut path: Option<&str>, messages: impl IntoIterator<Item = Vec<u8>>) -> Self {
         let mut burst = Self::default();
         for message in messages {
-            burst.push(kind::HEADERS, END_HEADERS, &INDEXED_HEAD);
+            let head = path.take().map_or(INDEXED_HEAD.to_vec(), literal_head);
+            burst.push(kind::HEADERS, END_HEADERS, &head);
             burst.push(kind::DATA, END_STREAM, &message);
         }
         burst
@@ -57,12 +80,12 @@ pub struct Connection {
     /// Received bytes, of which the first `filled` are not parsed yet.
     input: Box<[u8]>,
     filled: usize,
-    /// Answers that have not arrived in full.
+    /// Answers and events that have not arrived in full.
     awaited: usize,
-    /// The start of an answer that the next frame continues.
-    partial: Vec<u8>,
-    /// The stream whose messages are no answers.
-    ignored: u32,
+    /// By stream, the start of a message that its next frame continues.
+    partial: BTreeMap<u32, Vec<u8>>,
+    /// The stream whose messages carry events.
+    watch: u32,
     /// Bytes received since the last window update.
     unacknowledged: u32,
 }
@@ -89,8 +112,8 @@ impl Connection {
             input: vec![0; 256 << 10].into(),
             filled: 0,
             awaited: 0,
-            partial: Vec::new(),
-            ignored: 0,
+            partial: BTreeMap::new(),
+            watch: 0,
             unacknowledged: 0,
         })
     }
@@ -98,25 +121,21 @@ impl Connection {
     /// Sends `message` on a new stream to `path` and waits for an answer. The calls of later bursts
     /// go to the same path. Unless `is_unary`, the stream stays open.
     pub fn call(&mut self, path: &str, message: &[u8], is_unary: bool) -> io::Result<()> {
-        let mut block = INDEXED_HEAD[..2].to_vec();
-        for (name, value) in &head(path)[2..] {
-            // A literal field that enters the dynamic table.
-            block.push(0x40);
-            for text in [name, value] {
-                block.push(text.len() as u8);
-                block.extend(text.bytes());
-            }
-        }
         let mut burst = Burst::default();
-        burst.push(kind::HEADERS, END_HEADERS, &block);
+        burst.push(kind::HEADERS, END_HEADERS, &literal_head(path));
         burst.push(kind::DATA, if is_unary { END_STREAM } else { 0 }, message);
         self.send(&mut burst)?;
         self.wait()
     }
 
-    /// Discards the further messages of the latest stream, such as a watch's events.
-    pub fn ignore_stream(&mut self) {
-        self.ignored = self.stream;
+    /// Takes the latest stream as a watch.
+    pub fn set_watch(&mut self) {
+        self.watch = self.stream;
+    }
+
+    /// Has the next wait include `count` events.
+    pub fn expect_events(&mut self, count: usize) {
+        self.awaited += count;
     }
 
     /// Returns the number of requests sent.
@@ -171,16 +190,23 @@ impl Connection {
     }
 
     fn take_data(&mut self, stream: u32, payload: &[u8]) -> io::Result<()> {
-        if stream != self.ignored {
-            self.partial.extend_from_slice(payload);
-            let mut rest = &self.partial[..];
-            while let Some(([_, len @ ..], more)) = rest.split_first_chunk::<MESSAGE_HEAD_BYTES>()
-                && let Some(after) = more.get(u32::from_be_bytes(*len) as usize..)
-            {
-                self.awaited = self.awaited.saturating_sub(1);
-                rest = after;
-            }
-            self.partial.drain(..self.partial.len() - rest.len());
+        let mut partial = self.partial.remove(&stream).unwrap_or_default();
+        partial.extend_from_slice(payload);
+        let mut rest = &partial[..];
+        while let Some(([_, len @ ..], more)) = rest.split_first_chunk::<MESSAGE_HEAD_BYTES>()
+            && let Some((message, after)) = more.split_at_checked(u32::from_be_bytes(*len) as usize)
+        {
+            let arrived = match stream == self.watch {
+                true => Events::decode(message)?.events.len(),
+                false => 1,
+            };
+            let surplus = || io::Error::other("the server sent more than was asked for");
+            self.awaited = self.awaited.checked_sub(arrived).ok_or_else(surplus)?;
+            rest = after;
+        }
+        if !rest.is_empty() {
+            partial.drain(..partial.len() - rest.len());
+            self.partial.insert(stream, partial);
         }
         self.unacknowledged += payload.len() as u32;
         if self.unacknowledged < WINDOW_BYTES / 2 {

@@ -1,45 +1,63 @@
 //! The results of `scaling` as Markdown.
 
+use std::collections::BTreeSet;
+
 use loadgen::report::{Table, number};
 
 use super::load::Load;
 use super::projection::Fit;
-use super::{Counted, Results, Timed};
+use super::{Args, ByRun, Counted, Results, Timed};
 use crate::markdown::{self, Chart};
 use crate::side_by_side::results::Spread;
 
 /// The core counts for which a rate is projected.
 const PROJECTED: [u16; 2] = [16, 64];
 
-pub(super) fn markdown(results: &Results, is_brief: bool) -> String {
-    let mut parts = Vec::new();
+pub(super) fn markdown(results: &Results, args: &Args) -> String {
+    let roles: &[&str] = match args.nodes {
+        1 => &["the lone member"],
+        _ => &["the leader", "a follower"],
+    };
+    let counts = || {
+        roles
+            .iter()
+            .zip(&results.counted)
+            .filter(|it| !it.1.is_empty())
+    };
+    let shards = args
+        .shards
+        .map_or("as many as executors".to_owned(), |it| it.to_string());
+    let mut parts = vec![format!("Members: {}. Shards: {shards}.\n\n", args.nodes)];
     if !results.timed.is_empty() {
         parts.push("Timed, with ratios to the fewest executors:\n\n".to_owned());
         parts.push(markdown::table(&timed(results)));
     }
-    if !results.counted.is_empty() {
-        let caption = "Counted for each operation of the node: instructions of all executors / of \
-                       the busiest / messages between them.";
-        parts.push(markdown::paragraph(caption));
-        parts.push(markdown::table(&counted(results)));
+    for (role, counts) in counts() {
+        parts.push(markdown::paragraph(&format!(
+            "Counted on {role}, for each operation: instructions of all executors / of the \
+             busiest / messages between them."
+        )));
+        parts.push(markdown::table(&counted(counts)));
     }
-    let projected: Vec<_> = Load::ALL
-        .iter()
-        .filter_map(|it| project(results, *it))
-        .collect();
+    // A load that does not grow with the cores cannot keep more of them busy.
+    let loads = BTreeSet::from_iter(args.loads.iter().filter(|it| it.fixed_depth().is_none()));
+    let projected = Vec::from_iter(loads.into_iter().filter_map(|it| project(results, *it)));
     if !projected.is_empty() {
-        parts.push("**Projected** from those counts, not measured:\n\n".to_owned());
+        parts.push(format!(
+            "**Projected** from the counts of {}, not measured:\n\n",
+            roles[0]
+        ));
         parts.push(markdown::table(&projections(&projected)));
-        let bar = |it: &Projected| (it.load.name().to_owned(), it.speed_ups[0]);
+        let bar = |it: &Projected| Some((it.load.name(), it.speed_ups[0]?));
         parts.push(markdown::chart(&Chart {
             title: &format!("Projected rate on {} cores", PROJECTED[0]),
             label: "times that on one",
-            bars: projected.iter().map(bar).collect(),
+            bars: projected.iter().filter_map(bar).collect(),
         }));
     }
-    if !is_brief && !results.counted.is_empty() {
-        parts.push("Counted on each core:\n\n".to_owned());
-        parts.push(markdown::table(&each_core(results)));
+    for (role, counts) in counts().filter(|_| !args.brief) {
+        parts.push(format!("Counted on each core of {role}:\n\n"));
+        parts.push(markdown::table(&each_core(counts)));
     }
     parts.concat()
 }
@@ -54,7 +72,7 @@ fn timed(results: &Results) -> Table {
         };
         let (rate, cpu) = (|it: &Timed| it.per_second, |it: &Timed| it.cpu_us);
         let cells = [own(rate), ratio(rate), own(cpu), ratio(cpu)].map(markdown::spread);
-        [&[load.name().to_owned(), cores.to_string()][..], &cells].concat()
+        [&[load.name(), cores.to_string()][..], &cells].concat()
     };
     let columns = [
         "load",
@@ -71,7 +89,7 @@ fn busiest(counted: &Counted) -> f64 {
     counted.instructions.iter().copied().fold(0.0, f64::max)
 }
 
-fn counted(results: &Results) -> Table {
+fn counted(counts: &ByRun<Counted>) -> Table {
     let cell = |counted: &Counted| {
         let all = number::plain(counted.instructions.iter().sum());
         let messages: f64 = counted.messages.iter().sum();
@@ -80,56 +98,60 @@ fn counted(results: &Results) -> Table {
             number::plain(busiest(counted))
         )
     };
+    let (loads, cores): (BTreeSet<_>, BTreeSet<_>) = counts.keys().copied().unzip();
     let row = |cores: u16| {
-        let of = |load| results.counted.get(&(load, cores)).map(cell);
-        let cells = Load::ALL.map(|load| of(load).unwrap_or_default());
-        [&[cores.to_string()][..], &cells].concat()
+        let cells = loads.iter().map(|load| cell(&counts[&(*load, cores)]));
+        Vec::from_iter([cores.to_string()].into_iter().chain(cells))
     };
-    let cores = results.counted.keys().filter(|key| key.0 == Load::Put);
-    let columns = std::iter::once("executors").chain(Load::ALL.map(Load::name));
-    Table::new("", columns, cores.map(|key| row(key.1)))
+    let names = loads.iter().map(|it| it.name());
+    let columns = ["executors".to_owned()].into_iter().chain(names);
+    Table::new("", columns, cores.into_iter().map(row))
 }
 
 struct Projected {
     load: Load,
-    serial_share: f64,
-    speed_ups: [f64; 2],
+    serial_share: Option<f64>,
+    speed_ups: [Option<f64>; 2],
     /// The timed rate of one executor.
     per_second: Option<f64>,
 }
 
-/// One executor sends no messages, so it is the baseline but no part of the fit.
+/// One executor sends no messages, so it is the baseline but no part of the fit. A number of
+/// cores that was counted needs no fit.
 fn project(results: &Results, load: Load) -> Option<Projected> {
-    let alone = busiest(results.counted.get(&(load, 1))?);
-    let several = results.counted.range((load, 2)..=(load, u16::MAX));
+    let counted = |cores| results.counted[0].get(&(load, cores)).map(busiest);
+    let several = results.counted[0].range((load, 2)..=(load, u16::MAX));
     let points: Vec<_> = several.map(|(key, it)| (key.1, busiest(it))).collect();
-    let fit = Fit::of(&points)?;
+    let fit = Fit::of(&points);
+    let on = |cores| counted(cores).or(fit.map(|fit| fit.busiest(cores)));
+    let speed_ups = PROJECTED.map(|cores| Some(counted(1)? / on(cores)?));
     let rates = results.timed.get(&(load, 1)).into_iter().flatten();
-    Some(Projected {
+    speed_ups[0].map(|_| Projected {
         load,
-        serial_share: fit.serial_share(),
-        speed_ups: PROJECTED.map(|cores| alone / fit.busiest(cores)),
+        serial_share: fit.map(Fit::serial_share),
+        speed_ups,
         per_second: Spread::of(rates.map(|it| it.per_second)).map(|it| it.median),
     })
 }
 
 fn projections(projected: &[Projected]) -> Table {
     let row = |it: &Projected| {
-        let share = format!("{:.1}%", 100.0 * it.serial_share);
-        let rates = it.speed_ups.map(|times| match it.per_second {
+        let share = it.serial_share.map(|it| format!("{:.1}%", 100.0 * it));
+        let rate = |times: f64| match it.per_second {
             Some(rate) => format!("{times:.1} ({:.2} million a second)", times * rate / 1e6),
             None => format!("{times:.1}"),
-        });
-        [[it.load.name().to_owned(), share], rates].concat()
+        };
+        let [few, many] = it.speed_ups.map(|times| times.map(rate));
+        [Some(it.load.name()), share, few, many].map(|it| it.unwrap_or("–".to_owned()))
     };
     let rates = PROJECTED.map(|cores| format!("{cores} cores, times the rate of one"));
     let columns = ["load", "serial share", &rates[0], &rates[1]];
     Table::new("", columns, projected.iter().map(row))
 }
 
-fn each_core(results: &Results) -> Table {
+fn each_core(all: &ByRun<Counted>) -> Table {
     let mut rows = Vec::new();
-    for ((load, cores), counted) in &results.counted {
+    for ((load, cores), counted) in all {
         let counts = counted.instructions.iter().zip(&counted.messages);
         rows.extend(counts.enumerate().map(|(core, (instructions, messages))| {
             let name = format!("{} on {cores}", load.name());
