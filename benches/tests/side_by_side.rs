@@ -203,6 +203,42 @@ fn measures_three_node_clusters() {
 
 #[test]
 #[ignore = "tests/run release"]
+fn measures_lists_and_mutexes_over_mutual_tls() {
+    let loads = "mutex,lease-life,get-2k,prefix-5,page-500,swap-2k";
+    let (json, _) = one_round(&["--nodes=3", "--tls", "--executors=1", "--only", loads]);
+    assert_eq!(json["tls"], true);
+    let measured = json["disks"][0]["loads"].as_array().unwrap();
+    for name in loads.split(',') {
+        let load = measured.iter().find(|it| it["load"] == name).unwrap();
+        for side in ["stoa", "etcd"] {
+            let sample = &load["rounds"][0][side];
+            assert!(sample["operations"].as_u64().unwrap() > 0, "{load:#}");
+            assert!(
+                sample["server_cpu_us_per_operation"].is_number(),
+                "{load:#}"
+            );
+        }
+    }
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn compares_layouts_without_etcd() {
+    // These shards come after the one that all tests give.
+    let (json, shown) = one_round(&["--shards=5", "--executors=1,2", "--no-etcd"]);
+    let lives = json["lives"].as_array().unwrap().iter();
+    let ran = lives.map(|it| format!("{}x{}", it["executors"], it["shards"]));
+    assert_eq!(Vec::from_iter(ran), ["1x1", "2x5"]);
+    assert!(shown.contains("stoa-2x5 / stoa-1x1"), "{shown}");
+    let load = load(&json, "plain");
+    let median = |of: &str| load["figures"][0][of]["median"].as_f64().unwrap();
+    let ratio = median("stoa-2x5") / median("stoa-1x1");
+    assert!((median("ratio_of_stoa-2x5_to_stoa-1x1") - ratio).abs() < 1e-9);
+    assert!(load["bars"].as_array().unwrap().is_empty());
+}
+
+#[test]
+#[ignore = "tests/run release"]
 fn interrupt_reports_results_and_cleans_up() {
     let home = tempfile::tempdir_in(disk_dir()).unwrap();
     let dir = home.path().join("data");
@@ -251,6 +287,7 @@ fn bad_arguments_give_one_line_error() {
         (&["--etcd", "/bin/true"][..], "prints no version"),
         (&["--stoa", "/bin/true"][..], "is not a Stoa binary"),
         (&["--before", "/nowhere/at/all"][..], "--before /nowhere"),
+        (&["--shards=1,2,3", "--executors=1,2"][..], "one for each"),
         (&["--html", "-"][..], "--html takes a file"),
         (&["--json", "-", "--markdown", "-"][..], "only one of"),
         (&["--json", "/nowhere/at/all"][..], "/nowhere/at/all"),
