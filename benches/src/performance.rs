@@ -10,6 +10,7 @@ use std::process::{self, Stdio};
 use clap::{Parser, ValueEnum};
 use loadgen::progress::Stop;
 
+use self::comparison::Form;
 use crate::{Command, Failure};
 
 const END: &str = "<!-- end -->";
@@ -27,20 +28,29 @@ pub struct Args {
         default_value = "docs/reference/performance.md"
     )]
     page: PathBuf,
-    /// Rounds of each comparison [default: 6; some parts have 3, 4 or 10]
+    /// Rounds of each comparison [default: 3 to 10, by part]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: Option<u32>,
-    /// Measured time of each load in each round, and of idling [default: 1s, 2s or 20s]
+    /// Measured time of each load in each round, and of idling [default: 1s to 20s, by part]
     #[arg(long, value_parser = crate::measured_time)]
     duration: Option<std::time::Duration>,
+    /// Stoa binary to use instead of the one built from these sources
+    #[arg(long, value_name = "PATH")]
+    stoa: Option<PathBuf>,
+    /// Executors of each member in three-nodes and shards; all members share this machine
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
+    executors: u16,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Part {
-    OneNode,
-    Kubernetes,
     ThreeNodes,
+    Shards,
+    OneNode,
+    Executors,
+    Kubernetes,
     LargeStore,
+    ClusterScaling,
     Scaling,
     Runtimes,
     FailOver,
@@ -65,20 +75,37 @@ impl Args {
                 self.rounds.unwrap_or(rounds)
             )
         };
-        let compare = |rounds, flags: &str| {
+        let compare_for = |rounds, millis, flags: &str| {
             format!(
                 "side_by_side {} --warm-up 300ms {flags}",
-                time(rounds, 1000)
+                time(rounds, millis)
             )
         };
+        let compare = |rounds, flags: &str| compare_for(rounds, 1000, flags);
+        let cluster = format!("--nodes 3 --executors {}", self.executors);
+        let sharded = "--only put-64,put-512,mutex,prefix-5,page-500";
+        let mixed = format!("{sharded},put-1,get-2k,swap-2k");
         let loads = "--only put-1,put-64,put-512,get-64";
         let more = "txn-64,range-1000,watch-64,watch-10000,keep-alive-64";
         match part {
-            Part::OneNode => compare(6, &format!("{loads},{more}")),
+            Part::ThreeNodes => {
+                compare_for(3, 5000, &format!("{cluster} --shards 8 --tls {mixed}"))
+            }
+            Part::Shards => {
+                compare_for(3, 1500, &format!("{cluster} --shards 1,4,16,64 {sharded}"))
+            }
+            Part::Executors => {
+                let layouts = "--executors 1,2,2 --shards 1,2,16";
+                compare(3, &format!("{layouts} {mixed},lease-life,page-10000"))
+            }
+            Part::OneNode => compare(4, &format!("{loads},{more}")),
             Part::Kubernetes => compare(4, "--only kubernetes"),
-            Part::ThreeNodes => compare(6, &format!("{loads},txn-4-keys --nodes 3")),
             Part::LargeStore => format!("large_store {}", time(3, 2000)),
-            Part::Scaling => format!("scaling {} --brief", time(6, 1000)),
+            Part::ClusterScaling => {
+                let loads = "--loads put,transaction,mutex,watched-put";
+                format!("scaling --nodes 3 --only counted --counted 1,4,16 {loads} --brief")
+            }
+            Part::Scaling => format!("scaling {} --counted 1,4,16 --brief", time(3, 1000)),
             Part::Runtimes => compare(6, &format!("{loads} --runtimes")),
             Part::FailOver => format!("fail_over --rounds {}", self.rounds.unwrap_or(10)),
             Part::Idle => {
@@ -111,21 +138,29 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         .try_for_each(|part| with(*part, "").map(drop))?;
     for part in parts {
         let line = args.line(*part);
-        let measured = measure(&line, *part, stop).map_err(|why| format!("{line}: {why}"))?;
+        let measured = measure(args, &line, *part, stop).map_err(|why| format!("{line}: {why}"))?;
         let text = format!("\n    {line}\n\n{}\n\n", measured.trim());
         fs::write(&args.page, with(*part, &text)?).map_err(|e| in_page(e.to_string()))?;
     }
     Ok(())
 }
 
-fn measure(line: &str, part: Part, stop: Stop) -> Result<String, Failure> {
-    if let Command::SideBySide(args) = parse(line)? {
-        return comparison::measure(&args, matches!(part, Part::OneNode), stop);
+fn measure(args: &Args, line: &str, part: Part, stop: Stop) -> Result<String, Failure> {
+    if let Command::SideBySide(mut compared) = parse(line)? {
+        compared.stoa.clone_from(&args.stoa);
+        let form = match part {
+            Part::ThreeNodes => Form::Headline,
+            Part::Shards => Form::ByShards,
+            Part::Executors => Form::Layouts,
+            _ => Form::Table,
+        };
+        return comparison::measure(&compared, form, stop);
     }
     // The others print Markdown.
     let mut command = process::Command::new(std::env::current_exe()?);
     let output = command
         .args(line.split(' '))
+        .envs(args.stoa.iter().map(|path| ("STOA_BIN", path)))
         .stderr(Stdio::inherit())
         .output()?;
     match output.status.success() && !stop.is_set() {
