@@ -25,6 +25,7 @@ pub mod remote;
 mod resolver;
 pub mod rpc;
 pub mod shutdown;
+mod sizing;
 mod store_dir;
 mod subcommand;
 pub mod tls;

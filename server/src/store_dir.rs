@@ -1,13 +1,15 @@
 //! The store's location in the data directory. It is under `member`, like all of etcd's data,
 //! because that is the directory that scripts copy, move and remove.
 
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use engine::format::superblock;
+use engine::format::superblock::{self, Superblock};
 use engine::node::options::WAL_DIR;
 
 const STORE: &str = "member/stoa";
+
+const SUPERBLOCK_BYTES_MAX: u64 = 1 << 20;
 
 /// The database in etcd's data directory.
 pub const ETCD_DATABASE: &str = "member/snap/db";
@@ -36,6 +38,17 @@ pub fn is_default_wal(dir: &Path, wal_dir: &Path) -> bool {
 pub fn has_store(dir: &Path) -> io::Result<bool> {
     let here = dir.join(superblock::NAME).try_exists()?;
     Ok(here || of(dir).join(superblock::NAME).try_exists()?)
+}
+
+/// The shard count of the store in `dir`. `None` if there is none, or for any fault, which the
+/// node reports when it opens the store.
+pub fn shards(dir: &Path) -> Option<u16> {
+    let file = std::fs::File::open(of(dir).join(superblock::NAME)).ok()?;
+    let mut image = Vec::new();
+    file.take(SUPERBLOCK_BYTES_MAX)
+        .read_to_end(&mut image)
+        .ok()?;
+    Some(Superblock::decode(superblock::NAME, &image).ok()?.shards)
 }
 
 /// Whether `dir` contains an etcd database. Returns true if the check fails, since mistaking a used

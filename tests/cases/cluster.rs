@@ -22,6 +22,7 @@ mod divergence;
 mod etcdctl;
 mod far_apart;
 mod faults;
+mod founders;
 mod go_client;
 mod hand_over;
 mod hung;

@@ -1,10 +1,12 @@
 //! Every core works: shards are spread under every disk profile, and keep-alives stay where they
-//! arrive.
+//! arrive. More cores take no more disk.
 #![allow(clippy::unwrap_used)]
 
 use testkit::client::{Client, pb, run};
+use testkit::limit::Deadline;
 use testkit::page::{of_each_core, samples};
 use testkit::target::{Kind, Target};
+use tests::damage::files;
 use tuning::Profile;
 
 #[test]
@@ -12,7 +14,7 @@ use tuning::Profile;
 fn every_executor_owns_a_shard_under_every_profile() {
     for name in Profile::built_in_names() {
         let flags = ["--cores", "3", "--tuning-profile", name];
-        let mut target = Target::start(Kind::StoaByDefault, &flags).unwrap();
+        let mut target = Target::start(Kind::Stoa(3), &flags).unwrap();
         run(async {
             let client = Client::connect(target.addr()).await.unwrap();
             for n in 0..30 {
@@ -62,4 +64,46 @@ fn keep_alives_do_not_cross_cores() {
     // The start, the grant and the scrape send a few. A hop would add two for most renewals.
     let mail = samples["stoa_core_mail_sent_total"];
     assert!(mail < renewed / 4.0, "{mail} messages");
+}
+
+/// The size of a store after four starts with a few puts each.
+fn small_store_bytes(cores: &str, profile: &str) -> u64 {
+    let flags = ["--cores", cores, "--tuning-profile", profile];
+    let mut target = Target::prepare(Kind::StoaByDefault, &flags).unwrap();
+    for _ in 0..4 {
+        target.restart().unwrap();
+        run(async {
+            let client = Client::connect(target.addr()).await.unwrap();
+            for n in 0..100 {
+                client.put_pair(format!("k{n}"), "v").await.unwrap();
+            }
+        });
+    }
+    // Each lane has a segment for each start, and fills two spares.
+    let deadline = Deadline::start();
+    for lane in std::fs::read_dir(target.store_dir().join("wal")).unwrap() {
+        let lane = lane.unwrap().path();
+        while files(&lane, |name| name.ends_with(".seg")).unwrap().len() < 6 {
+            deadline.check();
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
+    }
+    target.kill();
+    let all = files(&target.store_dir(), |_| true).unwrap();
+    all.iter().map(|it| it.metadata().unwrap().len()).sum()
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn small_store_takes_no_more_disk_with_more_cores() {
+    for profile in ["virtio", "nvme-plp"] {
+        let one = small_store_bytes("1", profile);
+        for cores in ["8", "32"] {
+            let many = small_store_bytes(cores, profile);
+            assert!(
+                many <= one + one / 10,
+                "{profile}: {many} bytes on {cores} cores, {one} on 1"
+            );
+        }
+    }
 }

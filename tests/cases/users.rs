@@ -160,7 +160,7 @@ async fn check(targets: &[Target]) {
 #[ignore = "tests/run system"]
 fn auth_state_is_replicated_and_survives_crashes() {
     let cheap = ["--bcrypt-cost", "4"];
-    let mut targets = Target::cluster(&Kind::StoaByDefault, 3, &cheap).unwrap();
+    let mut targets = Target::cluster(&Kind::Stoa(4), 3, &cheap).unwrap();
     run(async {
         secure(&connect(&targets[0]).await).await;
         check(&targets).await;
@@ -188,7 +188,7 @@ fn permission_change_applies_locally_once_acknowledged() {
         peer_delay: Some(Duration::from_millis(10)),
         ..Default::default()
     };
-    let targets = Target::cluster_as(&Kind::StoaByDefault, 3, &cheap, &launch).unwrap();
+    let targets = Target::cluster_as(&Kind::Stoa(4), 3, &cheap, &launch).unwrap();
     run(async {
         secure(&connect(&targets[0]).await).await;
         for target in &targets {

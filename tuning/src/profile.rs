@@ -58,7 +58,7 @@ pub struct Wal {
     pub durable_writes: DurableWrites,
     /// Microseconds a batch waits for more operations; at most 20,000.
     pub group_commit_delay_us: u32,
-    /// Segment size: a multiple of 1 MiB, from 32 MiB to 2 GiB.
+    /// Segment size, which the lanes divide: a multiple of 1 MiB, from 32 MiB to 2 GiB.
     pub segment_bytes: u64,
     /// WAL bytes between checkpoints: 64 KiB to 64 GiB. `None` uses the server's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -83,7 +83,7 @@ pub struct Runtime {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Lanes {
-    /// One for each core.
+    /// One for each core that owns shards, as far as the segment size can be divided.
     Core,
     /// One for each device, shared by its cores.
     Device,
@@ -96,7 +96,7 @@ impl Lanes {
     /// Maximum cores that share a lane under `Auto`. Sharing has not been measured with more.
     pub const SHARE_MAX: u16 = 2;
 
-    /// The number of lanes for `cores` cores.
+    /// The most lanes for `cores` cores that own shards.
     pub fn count(self, cores: u16) -> u16 {
         match self {
             Self::Device => 1,

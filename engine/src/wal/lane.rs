@@ -333,7 +333,7 @@ impl<D: Disk> Lane<D> {
     /// Disk space taken by unreleased segments, counting each at its full size.
     pub fn held_bytes(&self) -> u64 {
         let state = self.0.state.borrow();
-        state.segments.len() as u64 * state.options.segment_bytes
+        state.segments.iter().map(|segment| segment.bytes).sum()
     }
 
     pub fn segment_bytes(&self) -> u64 {

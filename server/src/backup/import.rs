@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io;
 use std::time::Instant;
 
-use crate::store_dir;
+use crate::{sizing, store_dir};
 use bytes::Buf;
 use engine::group::types::{Members, Peer};
 use engine::node::startup::restore::RestoreEnd;
@@ -102,8 +102,11 @@ fn import_database(config: &Config, tls: Option<&Tls>, found: &EtcdDir<'_>) -> R
         1 => log.cluster,
         _ => shared_id(&file, &log, &members, &end)?,
     };
+    let pin = sizing::pin_cores(&config.flags, config.tuning.as_ref());
+    let usual = sizing::restored_shards(sizing::executors(config.flags.cores, pin), count);
+    let shards = config.flags.shards.unwrap_or(usual);
     let start = Start {
-        superblock: records::superblock((cluster, log.member), config.flags.shards, count),
+        superblock: records::superblock((cluster, log.member), shards),
         members,
         end,
         bump_revision: 0,

@@ -23,7 +23,7 @@ use runtime::local::Executor;
 
 use super::file::{Progress, SnapshotFile};
 use super::{accounts, etcd};
-use crate::config::{CLUSTER_SHARDS, version};
+use crate::config::version;
 use crate::fatal::{Exit, boot};
 use crate::store_dir;
 
@@ -47,16 +47,11 @@ pub struct Start {
 }
 
 /// The superblock for cluster `ids.0`, member `ids.1`. All members must shard the records alike.
-pub fn superblock(ids: (u64, u64), shards: Option<u16>, members: usize) -> Superblock {
-    let cores = || std::thread::available_parallelism().map_or(1, |n| n.get().min(1024) as u16);
-    let usual = || match members {
-        1 => cores(),
-        _ => CLUSTER_SHARDS,
-    };
+pub fn superblock(ids: (u64, u64), shards: u16) -> Superblock {
     Superblock {
         cluster: ids.0,
         member: ids.1,
-        shards: shards.unwrap_or_else(usual),
+        shards,
         shard_hash: route::HASH_NAME.to_owned(),
         shard_hash_version: 1,
         created_by: version::OWN.to_owned(),

@@ -19,9 +19,10 @@ use super::records::{self, Start};
 use super::relocate::settle;
 use super::{etcd, term};
 use crate::config::number::parse_bool;
-use crate::config::{InitialCluster, Url, identity, urls};
+use crate::config::{InitialCluster, PinCores, Url, identity, urls};
 use crate::fatal::Exit;
 use crate::fatal::lock::{self, DataDirLock};
+use crate::sizing;
 
 const LOST_AND_FOUND: &str = "lost+found";
 
@@ -62,8 +63,8 @@ pub struct RestoreArgs {
     /// Accepted for etcd compatibility and ignored; no file is memory-mapped.
     #[arg(long, hide = true)]
     pub initial_memory_map_size: Option<u64>,
-    /// Number of shards, 1 to 1024; must be the same on all members [default: the CPUs available to
-    /// this process, or 4 with several members]
+    /// Number of shards, 1 to 1024; must be the same on all members [default: half this host's
+    /// default executors, or 4 with several members]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub shards: Option<u16>,
 }
@@ -263,7 +264,8 @@ fn superblock(args: &RestoreArgs) -> Result<(Superblock, Members), Exit> {
     let token = &args.initial_cluster_token;
     let id = cluster.cluster_id(token).0;
     let own = identity::member_id(advertised, token).0;
-    let superblock = records::superblock((id, own), args.shards, cluster.members());
+    let usual = sizing::restored_shards(sizing::executors(None, PinCores::Auto), cluster.members());
+    let superblock = records::superblock((id, own), args.shards.unwrap_or(usual));
     let peer = |(id, name, urls): (MemberId, &str, &[Url])| {
         let peer = Peer {
             name: name.to_owned(),

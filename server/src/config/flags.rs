@@ -230,11 +230,12 @@ pub struct Flags {
     /// keep them) and compress. Rotated file names use UTC.
     #[arg(long, value_name = "JSON", default_value = ROTATION)]
     pub log_rotation_config_json: String,
-    /// Shards in a new cluster, 1 to 1024 [default: the number of cores, or 4 with several members]
+    /// Shards in a new cluster, 1 to 1024 [default: half the executors of its smallest founder, at
+    /// most 16]
     #[arg(long, value_name = "N", value_parser = up_to_1024)]
     pub shards: Option<u16>,
-    /// Executor threads, 1 to 1024 [default: the CPUs available to this process, minus one if it
-    /// has the whole host]
+    /// Executor threads, 1 to 1024 [default: the physical cores available to this process, minus
+    /// one if it has the whole host; at most 32]
     #[arg(long, value_name = "N", value_parser = up_to_1024)]
     pub cores: Option<u16>,
     /// Pin each executor thread to a CPU: auto (if the CPUs are exclusive to this process), always

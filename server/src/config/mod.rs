@@ -36,10 +36,6 @@ pub use gates::Gates;
 pub use identity::InitialCluster;
 pub use urls::{Destination, Url};
 
-/// Default shard count of a new multi-member cluster. It is fixed because all members must agree on
-/// it, regardless of their core counts.
-pub const CLUSTER_SHARDS: u16 = 4;
-
 #[derive(Debug)]
 pub enum Parsed {
     /// Print this text and exit, for `--help`.

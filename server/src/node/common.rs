@@ -14,6 +14,7 @@ use crate::config::{Config, Destination};
 use crate::metrics::Metrics;
 use crate::net::slots::NodeSlots;
 use crate::peer::accept::Accepted;
+use crate::peer::founders::Founder;
 use crate::peer::home::Home;
 use crate::tls::Tls;
 
@@ -28,6 +29,9 @@ pub(super) struct Common {
     pub home: OnceLock<Arc<Home>>,
     pub config: Config,
     pub tuning: Profile,
+    /// The shard count that the store has or will get.
+    pub shards: u16,
+    pub founder: Founder,
     pub places: Endpoints,
     pub tls: Option<Arc<Tls>>,
     pub auth: Arc<Authenticator>,

@@ -41,6 +41,7 @@ use crate::net::endpoint;
 use crate::peer::accept::{self as members, Accepted};
 use crate::peer::backup_heartbeat::{self, Others};
 use crate::peer::dial::Links;
+use crate::peer::founders::Founder;
 use crate::peer::home::Home;
 use crate::peer::link::Local;
 use crate::peer::split;
@@ -83,7 +84,7 @@ pub(super) async fn run(id: CoreId, input: Input) {
     drop(spawn_scheduled(pulse.run()));
     let (outbox, inbox) = mailbox.open();
     let cores = config.flags.cores.unwrap_or(1);
-    let options = options::node_options(config, &common.tuning, cores);
+    let options = options::node_options(config, &common.tuning, cores, common.shards);
     let started = async {
         let disk = open_disk(config, &common.tuning).await?;
         let outside = Outside {
@@ -194,6 +195,7 @@ fn connect(
         tls: common.peer_tls.clone(),
         metrics: metrics.cloned().unwrap_or_default(),
         calls: forwarded::server(core.clone(), request_bytes_max, common.auth.clone()),
+        founder: common.founder,
         mismatched: Default::default(),
     });
     drop(spawn_scheduled(links.clone().keep(local.clone())));
@@ -213,7 +215,7 @@ async fn start(
     handle: &CoreHandle,
 ) -> Result<(Rc<Core>, Serving), BootError> {
     if let Some(coordinator) = &handle.coordinator {
-        distribute_shares(coordinator, &disk, options).await?;
+        distribute_shares(coordinator, &disk, options, common.founder).await?;
     }
     let StartupMessage::Share(share) = handle.next().await else {
         unreachable!("the first startup message is always a share");
@@ -274,6 +276,7 @@ async fn open_to_members(core: &Rc<Core>, common: &Common) {
         options::expects_members(&common.config),
         addresses.collect(),
         common.to_cores.clone().into(),
+        common.founder,
     );
     drop(spawn_scheduled(listening));
     let limit = match options::expects_members(&common.config) {
@@ -290,13 +293,14 @@ async fn listen_to_members(
     expects_members: bool,
     addresses: Vec<(Destination, Option<Arc<Tls>>)>,
     to_cores: Rc<[flume::Sender<Accepted>]>,
+    founder: Founder,
 ) {
     let context = core.context();
     let has_others = || !context.is_alone() || !context.members().removed.is_empty();
     let has_others = || has_others().then_some(());
     let was_alone = has_others().is_none() && !expects_members;
     let listen = |listener, addr: Destination, tls| {
-        let listening = members::listen(listener, to_cores.clone(), core.clone(), tls);
+        let listening = members::listen(listener, to_cores.clone(), core.clone(), tls, founder);
         drop(spawn_scheduled(listening));
         tracing::info!(address = %addr, "serving peer traffic");
     };
@@ -341,22 +345,18 @@ async fn distribute_shares(
     coordinator: &Coordinator,
     disk: &DirectDisk,
     options: &NodeOptions,
+    founder: Founder,
 ) -> Result<(), BootError> {
-    let image = startup::read_node(disk, options).await?;
+    let mut image = startup::read_node(disk, options).await?;
+    if let Some(shards) = founder.shards() {
+        image.reshard_if_unused(disk, shards).await?;
+    }
     tracing::info!(
         shards = image.superblock.shards,
         cluster_id = format!("{:x}", image.superblock.cluster),
         member_id = format!("{:x}", image.superblock.member),
         "loaded data directory"
     );
-    if image.superblock.shards < options.cores {
-        tracing::info!(
-            shards = image.superblock.shards,
-            cores = options.cores,
-            remedy = "restore a snapshot with a higher --shards",
-            "some cores own no shard and only serve connections"
-        );
-    }
     let shares = image.split(options);
     for (messages, share) in coordinator.messages.iter().zip(shares) {
         let _ = messages.send(StartupMessage::Share(Box::new(share)));

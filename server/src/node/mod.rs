@@ -3,7 +3,6 @@
 
 mod common;
 mod core_main;
-mod cpus;
 mod credentials;
 mod descriptors;
 mod endpoints;
@@ -38,16 +37,17 @@ use tuning::Profile;
 
 use crate::backup::relocate::settle;
 use crate::backup::{etcd, import, upgrade};
-use crate::config::{ClusterState, Config, PinCores};
-use crate::discovery;
+use crate::config::{ClusterState, Config};
 use crate::fatal::lock::Locks;
 use crate::fatal::{self, Exit};
 use crate::log::READY;
 use crate::metrics::Metrics;
 use crate::net::slots::NodeSlots;
+use crate::peer::founders::Founder;
 use crate::peer::{accept, join, split};
 use crate::shutdown::{self, Signals};
 use crate::tls::Tls;
+use crate::{discovery, sizing, store_dir};
 
 const STOP_GRACE: Duration = Duration::from_secs(15);
 
@@ -65,16 +65,14 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     let places = Endpoints::new(&config)?;
     let peer_addresses = endpoints::of_members(&config)?;
     let _etcd = import::run(&config, peer_tls.as_deref(), &signals)?;
+    let founder = Founder::new(&config);
     join_cluster(&mut config, peer_tls.as_ref(), &signals)?;
     place_store(&config, &signals)?;
     locks.keep()?;
-    let log_dir = config.wal_dir.as_deref();
-    volume::guard_if_filled(&config.data_dir, log_dir);
-    let tuned = tuned::find(&config.data_dir, log_dir, config.tuning.as_ref())?;
-    let tuning = tuned.profile;
-    let pin = pin_cores(&config, &tuning);
-    let cores = *config.flags.cores.get_or_insert_with(|| cpus::count(pin));
-    let (executors, slots) = fit_to_host(&config, cores, &tuning, &tuned.why)?;
+    volume::guard_if_filled(&config.data_dir, config.wal_dir.as_deref());
+    let (tuning, why) = find_profile(&config)?;
+    let (cores, shards) = size(&mut config, &tuning, founder);
+    let (executors, slots) = fit_to_host(&config, (cores, shards), &tuning, &why)?;
     let (watchdog, pulses, stalls) =
         watchdog::watch(WatchdogConfig::default(), cores, exit_on_stall)
             .map_err(|error| Exit::ExecutorsFailed(error.to_string()))?;
@@ -92,6 +90,8 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
         metrics,
         config,
         tuning,
+        shards,
+        founder,
         places,
         tls,
         auth,
@@ -249,24 +249,26 @@ fn exit_on_stall(core: CoreId, checks: u32) {
 /// Chooses CPU pinning and connection limits for this host, and logs the effective settings.
 fn fit_to_host(
     config: &Config,
-    cores: u16,
+    (cores, shards): (u16, u16),
     tuning: &Profile,
     profile_reason: &str,
 ) -> Result<(ExecutorConfig, NodeSlots), Exit> {
-    let connections_max = connections_max(config, cores, tuning)?;
-    let cpus = cpus::choose(pin_cores(config, tuning), cores);
+    let lanes = sizing::lanes(&tuning.wal, cores, shards);
+    let connections_max = connections_max(config, cores, shards, tuning)?;
+    let cpus = sizing::pinning(sizing::pin_cores(&config.flags, Some(tuning)), cores);
     let (timing, runtime) = (options::timing(config), config.flags.runtime);
     let in_use = runtime_in_use(runtime);
     tracing::info!(
         cores,
-        shards = config.flags.shards.map_or_else(|| "as stored".to_owned(), |n| n.to_string()),
+        shards,
+        lanes = lanes.count,
         data_dir = %config.data_dir.display(),
         runtime = in_use.name(),
         profile = tuning.name,
         profile_reason,
         cpus = cpus.why,
         durable_writes = tuned::durable(tuning),
-        segment_bytes = tuning.wal.segment_bytes,
+        segment_bytes = lanes.segment_bytes,
         segments = tuning.wal.segment_count,
         group_commit_delay_us = tuning.wal.group_commit_delay_us,
         spin_before_park_us = tuning.runtime.spin_before_park_us,
@@ -286,21 +288,35 @@ fn fit_to_host(
     Ok((executors, NodeSlots::new(connections_max)))
 }
 
-fn pin_cores(config: &Config, tuning: &Profile) -> PinCores {
-    match (config.flags.pin_cores, tuning.runtime.pin_cores) {
-        (PinCores::Auto, Some(true)) => PinCores::Always,
-        (PinCores::Auto, Some(false)) => PinCores::Never,
-        (asked, _) => asked,
-    }
+/// The tuning profile, and why it was chosen.
+fn find_profile(config: &Config) -> Result<(Profile, String), Exit> {
+    let log_dir = config.wal_dir.as_deref();
+    let tuned = tuned::find(&config.data_dir, log_dir, config.tuning.as_ref())?;
+    Ok((tuned.profile, tuned.why))
+}
+
+/// Settles the numbers of executors and shards.
+fn size(config: &mut Config, tuning: &Profile, founder: Founder) -> (u16, u16) {
+    let flags = &mut config.flags;
+    let cores = sizing::executors(flags.cores, sizing::pin_cores(flags, Some(tuning)));
+    flags.cores = Some(cores);
+    let given = flags.shards.or(founder.shards());
+    let known = given.or_else(|| store_dir::shards(&config.data_dir));
+    (cores, known.unwrap_or(sizing::shards(cores)))
 }
 
 /// Raises the open file limit and returns the number of client connections it allows.
-fn connections_max(config: &Config, cores: u16, tuning: &Profile) -> Result<usize, Exit> {
+fn connections_max(
+    config: &Config,
+    cores: u16,
+    shards: u16,
+    tuning: &Profile,
+) -> Result<usize, Exit> {
     let needs = descriptors::Needs {
         cores,
-        lanes: tuning.wal.lanes.count(cores),
+        lanes: sizing::lanes(&tuning.wal, cores, shards).count,
         segments: tuning.wal.segment_count,
-        shards: config.flags.shards.unwrap_or(cores),
+        shards,
         pages: !config.listen_metrics_urls.is_empty(),
         quota_bytes: config.quota_bytes,
     };

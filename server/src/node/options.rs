@@ -13,9 +13,10 @@ use engine::watch::Settings;
 use tuning::{DurableWrites, Profile};
 
 use crate::config::flags::PEER_URL;
-use crate::config::{AutoCompaction, CLUSTER_SHARDS, ClusterState, Config, version};
+use crate::config::{AutoCompaction, ClusterState, Config, version};
 use crate::grpc::limits::MESSAGE_OVERHEAD_BYTES;
 use crate::node::memory;
+use crate::sizing;
 
 /// The page cache defaults to 1/N of the memory. The rest is for the index, requests and other
 /// processes.
@@ -44,13 +45,15 @@ pub(super) fn own_peer(config: &Config) -> Peer {
     }
 }
 
-pub(super) fn node_options(config: &Config, profile: &Profile, cores: u16) -> NodeOptions {
+pub(super) fn node_options(
+    config: &Config,
+    profile: &Profile,
+    cores: u16,
+    shards: u16,
+) -> NodeOptions {
     let flags = &config.flags;
     let memory = memory::usable();
-    let new_shards = match is_cluster(config) {
-        true => CLUSTER_SHARDS,
-        false => cores,
-    };
+    let lanes = sizing::lanes(&profile.wal, cores, shards);
     NodeOptions {
         identity: Identity::new(config.cluster_id.0, config.member_id.0),
         peer: own_peer(config),
@@ -60,16 +63,17 @@ pub(super) fn node_options(config: &Config, profile: &Profile, cores: u16) -> No
         is_reduced: flags.force_new_cluster && !crate::reexec::has_happened(),
         reduced_term: crate::backup::term::above_all_earlier(),
         shards: flags.shards,
-        new_shards,
+        new_shards: shards,
         cores,
-        lanes: profile.wal.lanes.count(cores),
+        lanes: lanes.count,
         created_by: version::OWN.to_owned(),
         limits: Limits {
             txn_ops_max: flags.max_txn_ops as usize,
             quota_bytes: config.quota_bytes.unwrap_or(0),
             checkpoint_bytes: profile.wal.checkpoint_bytes.unwrap_or(CHECKPOINT_WAL_BYTES),
             seal_bytes: SEAL_BYTES as u64,
-            staged_bytes_max: staged_bytes_max(flags.shards.unwrap_or(new_shards), memory),
+            staged_bytes_max: staged_bytes_max(shards, memory),
+            kept_log_bytes: lanes.kept_bytes,
             load_max: Some(load_max(cores, memory, flags.max_request_bytes)),
             strict_reconfig: flags.strict_reconfig_check,
             learners_max: flags.max_learners as usize,
@@ -86,7 +90,7 @@ pub(super) fn node_options(config: &Config, profile: &Profile, cores: u16) -> No
         timing: timing(config),
         ttl_min_s: ttl_min_s(config),
         lane: LaneOptions {
-            segment_bytes: profile.wal.segment_bytes,
+            segment_bytes: lanes.segment_bytes,
             durable_writes: profile.wal.durable_writes != DurableWrites::WriteSync,
             keep_segments: profile.wal.segment_count as usize,
             ..LaneOptions::default()
@@ -223,7 +227,7 @@ mod tests {
     fn minimum_lease_ttl_matches_etcd() {
         for profile in Profile::built_in_names() {
             let profile = Profile::built_in(profile).expect("built in");
-            let of = |flags: &str| node_options(&config(flags), &profile, 1).ttl_min_s;
+            let of = |flags: &str| node_options(&config(flags), &profile, 1, 1).ttl_min_s;
             // The TTLs that etcd 3.7.3 returns for a one-second grant.
             assert_eq!(of(""), 2, "{}", profile.name);
             assert_eq!(of("--election-timeout 1350"), 2);
@@ -237,7 +241,7 @@ mod tests {
     fn raft_timers_ignore_tuning_profile() {
         let spinning = Profile::built_in("spinning").expect("built in");
         let of = |flags: &str| {
-            let found = node_options(&config(flags), &spinning, 1).timing;
+            let found = node_options(&config(flags), &spinning, 1, 1).timing;
             (found.heartbeat_ms, found.election_ms)
         };
         assert_eq!(of(""), (100, 1000));

@@ -21,6 +21,7 @@ use rustls::ServerConnection;
 use super::callers::Caller;
 use super::connection::Connection;
 use super::dial::Links;
+use super::founders::Founder;
 use super::frame::{self, Kind};
 use super::greeting::{Greeting, Wire, greet, reject_connection};
 use super::hello::{self, Hello, Lane, Welcome};
@@ -65,6 +66,7 @@ pub async fn listen(
     cores: Rc<[Sender<Accepted>]>,
     own: Rc<Core>,
     tls: Option<Arc<Tls>>,
+    founder: Founder,
 ) {
     let silent = Silent::new(SILENT_MAX);
     loop {
@@ -75,7 +77,7 @@ pub async fn listen(
         let (cores, own, silent) = (cores.clone(), own.clone(), silent.clone());
         let tls = tls.clone();
         drop(spawn_scheduled(async move {
-            let greeting = receive(io, &own, tls.as_deref());
+            let greeting = receive(io, &own, tls.as_deref(), founder);
             let timeout = Sleep::new(GREETING_MAX);
             match silent.enter().hear(greeting, timeout, pending()).await {
                 Ok(None | Some(None)) => {}
@@ -95,11 +97,15 @@ async fn receive(
     io: CoalescedStream,
     own: &Core,
     tls: Option<&Tls>,
+    founder: Founder,
 ) -> io::Result<Option<Accepted>> {
     let (mut wire, greeting) = greet(io, tls).await?;
     let (hello, version) = match greeting {
         Greeting::Member(hello, version) => (hello, version),
-        Greeting::Page(path) => return pages::answer(wire.io(), &path, own).await.map(|()| None),
+        Greeting::Page(path) => {
+            pages::answer(wire.io(), &path, own, founder.standing(own)).await?;
+            return Ok(None);
+        }
         Greeting::Incompatible(_) => return Ok(None),
     };
     let (io, tls) = match wire {

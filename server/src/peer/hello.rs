@@ -260,8 +260,8 @@ impl Hello {
         }
         if self.shards != own.shards {
             return refused(format!(
-                "member {:x} has {} shards, and member {:x} has {}; delete the new member's data \
-                 and start it with the cluster's --shards",
+                "member {:x} has {} shards, and member {:x} has {}; if this persists, delete the \
+                 new member's data and start it with the cluster's --shards",
                 self.from, self.shards, own.from, own.shards
             ));
         }

@@ -14,7 +14,7 @@ use serde::Deserialize;
 
 use super::callers::{Caller, Callers};
 use super::pages::{CLUSTER_HEADER, LEVEL_HEADER, PROTOCOL_HEADER, SHARDS_HEADER, STALE_HEADER};
-use super::{hello, stream};
+use super::{hello, pages, stream};
 use crate::config::{Config, Destination, Url, version};
 use crate::fatal::{Exit, UNAVAILABLE_AFTER};
 use crate::tls::Tls;
@@ -244,11 +244,7 @@ pub fn read_answer(answer: &[u8]) -> Result<Cluster, String> {
     let (httparse::Status::Complete(len), Some(200)) = (parsed, head.code) else {
         return Err("response is not a member list".to_owned());
     };
-    let field = |name: &str| {
-        let mut headers = head.headers.iter();
-        let found = headers.find(|header| header.name.eq_ignore_ascii_case(name))?;
-        std::str::from_utf8(found.value).ok()
-    };
+    let field = |name| pages::field(&head, name);
     let id = field(CLUSTER_HEADER).and_then(|id| u64::from_str_radix(id, 16).ok());
     let number = |name| field(name).and_then(|number| number.parse().ok());
     let (shards, level) = (number(SHARDS_HEADER), number(LEVEL_HEADER));

@@ -21,6 +21,7 @@ use futures::future::{Either, select};
 use runtime::timer::Sleep;
 
 use super::connection::Connection;
+use super::founders::Founder;
 use super::frame::{self, Frame, Kind};
 use super::hello::{self, Hello, Lane};
 use super::home::Home;
@@ -66,6 +67,7 @@ pub struct Local {
     /// See `token_digest` in `introduction.rs`.
     pub token: u64,
     pub home: Arc<Home>,
+    pub founder: Founder,
     pub tls: Option<Arc<Tls>>,
     pub metrics: Arc<CoreMetrics>,
     pub calls: CallServer,

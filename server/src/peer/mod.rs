@@ -9,6 +9,7 @@ pub mod call_head;
 mod callers;
 mod connection;
 pub mod dial;
+pub mod founders;
 pub mod frame;
 mod greeting;
 pub mod hello;

@@ -20,6 +20,9 @@ pub const CLUSTER_HEADER: &str = "X-Etcd-Cluster-ID";
 /// Carries the shard count, which a joining member needs.
 pub const SHARDS_HEADER: &str = "X-Stoa-Shards";
 
+/// Carries how firm that count is ([`super::founders`]).
+pub const STANDING_HEADER: &str = "X-Stoa-Shards-Standing";
+
 /// Carries the cluster's level ([`engine::level`]). Releases below it cannot join.
 pub const LEVEL_HEADER: &str = "X-Stoa-Level";
 
@@ -32,8 +35,15 @@ pub const STALE_HEADER: &str = "X-Stoa-Stale";
 /// Timeout for confirming the membership with the leader.
 const NEWEST_MAX: Duration = Duration::from_secs(1);
 
+/// The value of the header `name` in a peer's response.
+pub fn field<'a>(response: &httparse::Response<'_, 'a>, name: &str) -> Option<&'a str> {
+    let mut headers = response.headers.iter();
+    let found = headers.find(|header| header.name.eq_ignore_ascii_case(name))?;
+    std::str::from_utf8(found.value).ok()
+}
+
 /// Serves one request and closes the connection.
-pub async fn answer(io: &mut dyn Duplex, path: &str, core: &Core) -> io::Result<()> {
+pub async fn answer(io: &mut dyn Duplex, path: &str, core: &Core, standing: u8) -> io::Result<()> {
     let mut is_stale = false;
     let found = match path {
         "/members" => {
@@ -56,20 +66,20 @@ pub async fn answer(io: &mut dyn Duplex, path: &str, core: &Core) -> io::Result<
         _ => None,
     };
     let (cluster, context) = (core.about().cluster, core.context());
-    let about = (cluster, context.shards, context.members().level());
+    let about = (cluster, context.shards, standing, context.members().level());
     respond(io, found, about, is_stale).await
 }
 
 /// Like [`answer`], for a member without data: it is Stoa, and knows no members.
 pub async fn answer_without_data(io: &mut dyn Duplex, path: &str) -> io::Result<()> {
     let found = (path == "/members").then(|| json!([]));
-    respond(io, found, (0, 0, 0), true).await
+    respond(io, found, (0, 0, 0, 0), true).await
 }
 
 async fn respond(
     io: &mut dyn Duplex,
     found: Option<Value>,
-    (cluster, shards, level): (u64, u16, u16),
+    (cluster, shards, standing, level): (u64, u16, u8, u16),
     is_stale: bool,
 ) -> io::Result<()> {
     let stale = is_stale.then(|| format!("{STALE_HEADER}: true\r\n"));
@@ -85,6 +95,7 @@ async fn respond(
     let answer = format!(
         "HTTP/1.1 {status}\r\nContent-Type: application/json\r\nConnection: close\r\n\
          Content-Length: {}\r\n{CLUSTER_HEADER}: {cluster:x}\r\n{SHARDS_HEADER}: {shards}\r\n\
+         {STANDING_HEADER}: {standing}\r\n\
          {LEVEL_HEADER}: {level}\r\n{PROTOCOL_HEADER}: {NEWEST}\r\n{}\r\n{text}\n",
         text.len() + 1,
         stale.unwrap_or_default(),

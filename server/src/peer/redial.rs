@@ -159,14 +159,19 @@ impl Dialer<'_> {
             io.write_all(&hello.encode()).await?;
             io.flush().await?;
             let mut received = BytesMut::new();
-            let welcome = self.read_welcome(&mut io, &mut received).await?;
+            let welcome = self.read_welcome(place, &mut io, &mut received).await?;
             let connection = Connection::new(&hello, welcome.run, true, link.counters.clone());
             Ok(((connection, io, received), welcome))
         };
         within(self.patience.get(), opening).await
     }
 
-    async fn read_welcome(&self, io: &mut Stream, received: &mut BytesMut) -> io::Result<Welcome> {
+    async fn read_welcome(
+        &self,
+        place: &Place,
+        io: &mut Stream,
+        received: &mut BytesMut,
+    ) -> io::Result<Welcome> {
         let mut answer = loop {
             if let Some(answer) = frame::take(received, false)? {
                 break answer;
@@ -187,6 +192,8 @@ impl Dialer<'_> {
             // The refusal is the error worth logging.
             let _ = introduction::send(&local.core, local.token, io).await;
         }
+        let tls = local.tls.as_deref();
+        local.founder.reconsider(&local.core, place, tls).await;
         Err(io::Error::other(refusal.message))
     }
 

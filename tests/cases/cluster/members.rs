@@ -210,12 +210,11 @@ fn cluster_grows_and_shrinks_under_load() {
     }
 }
 
-/// The new member inherits the first one's shard count, which differs from the default for a new
-/// multi-member cluster.
+/// The new member inherits the first one's shard count, which differs from its own default.
 #[test]
 #[ignore = "tests/run system"]
 fn added_member_restarts_with_original_flags() {
-    let flags = ["--cores", "1"];
+    let flags = ["--cores", "1", "--shards", "17"];
     let first = Target::start(Kind::StoaByDefault, &flags).unwrap();
     let newcomer = Target::newcomer(&first).unwrap();
     let mut targets = [first, newcomer];
@@ -262,7 +261,7 @@ fn replace_oldest(targets: &mut Vec<Target>, is_lost: bool) {
 #[test]
 #[ignore = "tests/run system"]
 fn every_member_can_be_replaced() {
-    for kind in with_etcd_in_long_runs(Kind::StoaByDefault) {
+    for kind in with_etcd_in_long_runs(Kind::Stoa(4)) {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         for _ in 0..number("STOA_CLUSTER_ROUNDS", 1) {
             for is_lost in [true, true, false] {
@@ -380,8 +379,8 @@ fn a_member_answers_the_call_that_removes_it() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn cluster_grown_from_one_member_has_a_shard_for_each_of_its_cores() {
-    let flags = ["--cores", "3", "--tuning-profile", "cloud-volume"];
+fn cluster_grown_from_one_member_has_a_shard_for_two_of_its_cores() {
+    let flags = ["--cores", "5", "--tuning-profile", "cloud-volume"];
     let first = Target::start(Kind::StoaByDefault, &flags).unwrap();
     let mut second = Target::newcomer(&first).unwrap();
     second.set_extra(&["--cores", "2", "--initial-cluster-state", "existing"]);
@@ -389,5 +388,5 @@ fn cluster_grown_from_one_member_has_a_shard_for_each_of_its_cores() {
     admit(&mut targets, 1);
     run(async { put(&connect(&targets[1]).await, "k", "v").await });
     let shards = targets.map(|it| of_each_core(it.addr(), "stoa_core_shards").unwrap());
-    assert_eq!(shards, [vec![1, 1, 1], vec![2, 1]]);
+    assert_eq!(shards, [vec![1, 1, 1, 0, 0], vec![2, 1]]);
 }

@@ -135,7 +135,7 @@ fn a_mistyped_peer_url_can_be_corrected_in_a_cluster_of_two() {
 #[test]
 #[ignore = "tests/run system"]
 fn a_copy_of_a_data_directory_has_no_vote() {
-    let mut targets = Target::cluster(&Kind::StoaByDefault, 3, &[]).unwrap();
+    let mut targets = Target::cluster(&Kind::Stoa(4), 3, &[]).unwrap();
     run(async { put(&connect(&targets[1]).await, "k", "v").await });
     let copy = copy_data(&mut targets[1]);
     has_to_end(&targets, 1, |dir| std::fs::rename(&copy, dir).unwrap());
@@ -144,7 +144,7 @@ fn a_copy_of_a_data_directory_has_no_vote() {
 #[test]
 #[ignore = "tests/run system"]
 fn a_second_member_of_the_same_name_has_no_vote() {
-    for kind in with_etcd_in_long_runs(Kind::StoaByDefault) {
+    for kind in with_etcd_in_long_runs(Kind::Stoa(4)) {
         let targets = Target::cluster(&kind, 3, &[]).unwrap();
         has_to_end(&targets, 2, |_| {});
     }
@@ -155,7 +155,7 @@ fn a_second_member_of_the_same_name_has_no_vote() {
 #[test]
 #[ignore = "tests/run system"]
 fn empty_members_do_not_bootstrap_again() {
-    let mut targets = Target::prepare_cluster(&Kind::StoaByDefault, 3).unwrap();
+    let mut targets = Target::prepare_cluster(&Kind::Stoa(4), 3).unwrap();
     Target::restart_all(&mut targets[..2]).unwrap();
     run(async { put(&connect(&targets[0]).await, "k", "v").await });
     targets[..2].iter_mut().for_each(Target::kill);

@@ -159,3 +159,20 @@ fn released_members_are_upgraded_under_an_old_leader() {
 fn released_members_are_upgraded_under_a_new_leader() {
     upgrade_under(0);
 }
+
+#[test]
+#[ignore = "tests/run release"]
+fn founders_take_the_shard_count_of_a_released_one() {
+    let launch = Launch {
+        program: Some(released()),
+        ..Launch::default()
+    };
+    let kind = Kind::StoaByDefault;
+    let mut targets = Target::prepare_cluster_as(&kind, 3, &["--cores=1"], &launch).unwrap();
+    for target in &mut targets[1..] {
+        target.become_kind(kind.clone()).unwrap();
+    }
+    Target::restart_all(&mut targets[..2]).unwrap();
+    targets[2].restart().unwrap();
+    super::founders::all_serve_with(&targets, 4);
+}

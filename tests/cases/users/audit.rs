@@ -100,7 +100,7 @@ fn wait_for(target: &Target, said: &[(&str, &str)]) {
 fn audit_log_has_user_action_and_address() {
     // A member is added right after the start.
     let flags = ["--bcrypt-cost", "4", "--strict-reconfig-check=false"];
-    let targets = Target::cluster(&Kind::StoaByDefault, 3, &flags).unwrap();
+    let targets = Target::cluster(&Kind::Stoa(4), 3, &flags).unwrap();
     let follows = run(async {
         let follows = (Target::leader(&targets).await + 1) % 3;
         secure(&connect(&targets[follows]).await).await;

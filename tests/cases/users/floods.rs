@@ -24,7 +24,7 @@ async fn guess(client: Client) -> Result<pb::AuthenticateResponse, Status> {
 #[ignore = "tests/run system"]
 fn login_flood_does_not_affect_other_members() {
     let cheap = ["--bcrypt-cost", "7"];
-    let targets = Target::cluster(&Kind::StoaByDefault, 3, &cheap).unwrap();
+    let targets = Target::cluster(&Kind::Stoa(4), 3, &cheap).unwrap();
     run(async {
         let leader = Target::leader(&targets).await;
         secure(&connect(&targets[leader]).await).await;

@@ -102,6 +102,12 @@ impl<E: Env> Cluster<E> {
         !self.context.status.is_recovered() && self.services.as_deref().is_some_and(founds)
     }
 
+    /// Whether this member has an entry of any leader. False except on core 0.
+    pub fn has_had_leader(&self) -> bool {
+        let services = self.services.as_deref();
+        services.is_some_and(|it| it.local.group.has_had_leader())
+    }
+
     /// Whether this member was restored and has had no leader since. False except on core 0.
     pub fn is_newly_restored(&self) -> bool {
         let services = self.services.as_deref();

@@ -376,6 +376,23 @@ async fn check_checkpoint<D: Disk>(
 }
 
 impl NodeImage {
+    /// Changes the shard count, unless the store has a checkpoint or anything from a leader. Up to
+    /// then only the superblock depends on the count, and it is replaced atomically.
+    ///
+    /// # Errors
+    /// The disk is full or failed.
+    pub async fn reshard_if_unused<D: Disk>(&mut self, disk: &D, shards: u16) -> Result<(), Fault> {
+        let is_unused = self.manifest.is_none()
+            && self.logs[0].last().is_none_or(|last| last.term == 0)
+            && self.logs[1..].iter().all(|log| log.lanes.is_empty());
+        if is_unused && shards != self.superblock.shards {
+            self.superblock.shards = shards;
+            self.logs.resize_with(shards.into(), GroupLog::default);
+            put_superblock(disk, &self.superblock).await?;
+        }
+        Ok(())
+    }
+
     /// Splits the image among the cores.
     pub fn split(self, options: &NodeOptions) -> Vec<CoreImage> {
         let (cores, layout) = (options.cores, options.layout(self.superblock.shards));

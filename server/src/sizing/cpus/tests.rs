@@ -16,7 +16,7 @@ fn host(files: &[(&str, &str)]) -> tempfile::TempDir {
 /// Whether two cores on CPUs 2 and 3 are pinned.
 fn is_pinned(files: &[(&str, &str)], groups: &str) -> bool {
     let host = host(files);
-    let chosen = decide(PinCores::Auto, 2, &[2, 3], groups, host.path());
+    let chosen = decide(PinCores::Auto, 2, 32, &[2, 3], groups, host.path());
     match chosen.pinning {
         Pinning::Cpus(cpus) => {
             assert_eq!(cpus, [2, 3]);
@@ -61,7 +61,7 @@ fn exclusive_cpus_are_pinned() {
 #[test]
 fn explicit_pin_setting_is_honoured() {
     let host = host(&[(ISOLATED, "0-7\n")]);
-    let of = |asked, cores| decide(asked, cores, &[2, 3], "", host.path()).pinning;
+    let of = |asked, cores| decide(asked, cores, 32, &[2, 3], "", host.path()).pinning;
     assert_eq!(of(PinCores::Never, 2), Pinning::Unbound);
     assert_eq!(of(PinCores::Always, 1), Pinning::Cpus(vec![2]));
     // With more cores than CPUs, executor startup fails and reports both numbers.
@@ -73,7 +73,16 @@ fn executors_are_spread_over_isolated_cpus() {
     let partition = ("fs/cgroup/a/cpuset.cpus.partition", "isolated\n");
     for file in [(ISOLATED, "2-4\n"), partition] {
         let host = host(&[file]);
-        let of = |cores| decide(PinCores::Auto, cores, &[2, 3, 4], "0::/a\n", host.path());
+        let of = |cores| {
+            decide(
+                PinCores::Auto,
+                cores,
+                32,
+                &[2, 3, 4],
+                "0::/a\n",
+                host.path(),
+            )
+        };
         assert_eq!(of(2).pinning, Pinning::Cpus(vec![2, 3]));
         assert_eq!(of(4).pinning, Pinning::Cpus(vec![2, 3, 4, 2]));
         // Several nodes with one executor each must not all pin to the first CPU.
@@ -104,4 +113,30 @@ fn whole_host_leaves_one_cpu_free() {
     let within = |quota| count_on(PinCores::Auto, &[0, 1, 2, 3], quota, "", host.path());
     assert_eq!([0, 1, 2, 4].map(within), [1, 1, 2, 3]);
     assert_eq!(of(PinCores::Auto, &[], &[]), 1);
+}
+
+#[test]
+fn smt_siblings_count_once_and_are_pinned_last() {
+    let path = |cpu| format!("devices/system/cpu/cpu{cpu}/topology/thread_siblings_list");
+    let all = [0, 1, 2, 3, 4, 5];
+    let paths = all.map(path);
+    let siblings = ["0-1\n", "0-1\n", "2,4\n", "3,5\n", "2,4\n", "3,5\n"];
+    let mut files: Vec<_> = paths.iter().map(String::as_str).zip(siblings).collect();
+    files.push((ONLINE, "0-5\n"));
+    files.push(("fs/cgroup/a/cpuset.cpus.partition", "root\n"));
+    let host = host(&files);
+    let count = |asked, allowed: &[usize], quota| count_on(asked, allowed, quota, "", host.path());
+    assert_eq!(count(PinCores::Auto, &all, 6), 2);
+    assert_eq!(count(PinCores::Always, &all, 6), 3);
+    assert_eq!(count(PinCores::Always, &all, 2), 2);
+    assert_eq!(count(PinCores::Auto, &[1, 2, 4], 3), 2);
+    let pins = |asked, cores, most| decide(asked, cores, most, &all, "0::/a", host.path()).pinning;
+    assert_eq!(
+        pins(PinCores::Always, 4, 32),
+        Pinning::Cpus(vec![0, 2, 3, 1])
+    );
+    // The default count is pinned in an exclusive cpuset, also where it is capped.
+    assert_eq!(pins(PinCores::Auto, 3, 32), Pinning::Cpus(vec![0, 2, 3]));
+    assert_eq!(pins(PinCores::Auto, 2, 2), Pinning::Cpus(vec![0, 2]));
+    assert_eq!(pins(PinCores::Auto, 2, 32), Pinning::Unbound);
 }

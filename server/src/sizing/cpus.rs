@@ -1,4 +1,4 @@
-//! Chooses the number of executors and their CPU pinning at startup.
+//! Counts the physical cores that executors may use, and chooses their CPU pinning.
 //!
 //! A pinned thread waits while another process uses its CPU, even if other CPUs are idle. So
 //! threads are pinned only on isolated CPUs (`isolcpus=`), in an exclusive cpuset, or if the flag
@@ -22,46 +22,69 @@ const ISOLATED: &str = "devices/system/cpu/isolated";
 
 const ONLINE: &str = "devices/system/cpu/online";
 
-const CORES_MAX: u16 = 1024;
-
 /// The cgroup mount point, relative to `/sys`.
 const GROUPS: &str = "fs/cgroup";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Chosen {
+pub struct Chosen {
     pub pinning: Pinning,
     pub why: String,
 }
 
-/// The default number of executors: one per CPU that is assigned or exclusive to this process, or
-/// one fewer if it shares the whole host. Capped by the container's CPU quota, since additional
-/// executors would only be throttled.
-pub(super) fn count(asked: PinCores) -> u16 {
+/// The physical cores that are assigned or exclusive to this process, or one fewer if it shares the
+/// whole host. Capped by `most`, and by the container's CPU quota, since additional executors would
+/// only be throttled.
+pub(super) fn count(asked: PinCores, most: u16) -> u16 {
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let quota = thread::available_parallelism().map_or(usize::MAX, NonZero::get);
-    count_on(asked, &allowed(), quota, &groups, Path::new("/sys"))
+    count_on(asked, &allowed(), quota, &groups, Path::new("/sys")).min(most)
 }
 
 fn count_on(asked: PinCores, allowed: &[usize], quota: usize, groups: &str, sys: &Path) -> u16 {
     let has_own = are_isolated(allowed, sys) || is_exclusive(groups, sys);
     let online = fs::read_to_string(sys.join(ONLINE)).unwrap_or_default();
     let is_part = allowed.len() < list(&online).len();
+    let (_, physical) = by_core(allowed, sys);
     let count = match asked == PinCores::Always || has_own || is_part {
-        true => allowed.len(),
-        false => allowed.len().saturating_sub(1),
+        true => physical,
+        false => physical.saturating_sub(1),
     };
-    let count = u16::try_from(count.min(quota)).unwrap_or(u16::MAX);
-    count.clamp(1, CORES_MAX)
+    u16::try_from(count.min(quota).max(1)).unwrap_or(u16::MAX)
 }
 
-pub(super) fn choose(asked: PinCores, cores: u16) -> Chosen {
+/// Returns `cpus` with one of each physical core first, and the number of those cores. A CPU whose
+/// SMT siblings are not reported counts as a core.
+fn by_core(cpus: &[usize], sys: &Path) -> (Vec<usize>, usize) {
+    let ranked = |cpu: &usize| {
+        let file = format!("devices/system/cpu/cpu{cpu}/topology/thread_siblings_list");
+        let siblings = list(&fs::read_to_string(sys.join(file)).unwrap_or_default());
+        let before = siblings.iter().filter(|it| *it < cpu && cpus.contains(it));
+        (before.count(), *cpu)
+    };
+    let mut cpus: Vec<_> = cpus.iter().map(ranked).collect();
+    cpus.sort_unstable();
+    let cores = cpus.partition_point(|(rank, _)| *rank == 0);
+    (cpus.into_iter().map(|(_, cpu)| cpu).collect(), cores)
+}
+
+/// `most` is the cap on the default number of executors.
+pub(super) fn choose(asked: PinCores, cores: u16, most: u16) -> Chosen {
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    decide(asked, cores, &allowed(), &groups, Path::new("/sys"))
+    decide(asked, cores, most, &allowed(), &groups, Path::new("/sys"))
 }
 
 /// `allowed` are the CPUs this process may use, `groups` is `/proc/self/cgroup`, `sys` is `/sys`.
-fn decide(asked: PinCores, cores: u16, allowed: &[usize], groups: &str, sys: &Path) -> Chosen {
+fn decide(
+    asked: PinCores,
+    cores: u16,
+    most: u16,
+    allowed: &[usize],
+    groups: &str,
+    sys: &Path,
+) -> Chosen {
     let count = usize::from(cores);
+    let (allowed, physical) = &by_core(allowed, sys);
+    let fills_cpus = [allowed.len(), *physical, usize::from(most).min(*physical)].contains(&count);
     let pin = |why: &str| Chosen {
         pinning: Pinning::Cpus(allowed[..count.min(allowed.len())].to_vec()),
         why: why.to_owned(),
@@ -80,7 +103,7 @@ fn decide(asked: PinCores, cores: u16, allowed: &[usize], groups: &str, sys: &Pa
             pinning: Pinning::Cpus(allowed.iter().copied().cycle().take(count).collect()),
             why: "pinned: these CPUs are isolated".to_owned(),
         },
-        PinCores::Auto if allowed.len() != count => {
+        PinCores::Auto if !fills_cpus => {
             leave("not pinned: the number of CPUs differs from --cores")
         }
         PinCores::Auto if is_exclusive(groups, sys) => {
