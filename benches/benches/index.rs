@@ -7,10 +7,10 @@ use std::hint::black_box;
 
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use engine::ids::Revision;
+use engine::ids::{Revision, ShardId};
 use engine::keys::KeyRange;
-use engine::mvcc::read::{self, Ask, Filter};
-use engine::mvcc::{Index, PageSlot, Value, Version};
+use engine::mvcc::read::{Filter, Picker, Picks, Search, Sort};
+use engine::mvcc::{Index, Value, Version};
 
 const KEYS: i64 = 200_000;
 const RUN_KEYS: usize = 500;
@@ -54,19 +54,21 @@ fn index(c: &mut Criterion) {
     c.bench_function("index/count", |b| {
         b.iter(|| index.count(black_box(&all), KEYS));
     });
-    let mut group = c.benchmark_group("index/run");
+    let mut group = c.benchmark_group("index/pick");
     group.throughput(Throughput::Elements(RUN_KEYS as u64));
     group.bench_function("staged", |b| {
-        let mut fetch = |_: &PageSlot| None::<&[u8]>;
+        let search = Search {
+            range: all.clone(),
+            rev: KEYS,
+            filter: Filter::default(),
+            sort: Sort::BY_KEY,
+            quota: RUN_KEYS,
+            keys_only: false,
+        };
         b.iter(|| {
-            let ask = Ask {
-                rev: KEYS,
-                limit: RUN_KEYS,
-                keys_only: false,
-                filter: Filter::default(),
-            };
-            let mut missing = Vec::new();
-            read::run(&index, &all, ask, &mut fetch, &mut missing).expect("not compacted")
+            let (mut picks, mut budget) = (Picks::default(), usize::MAX);
+            let done = Picker::new(&search, ShardId(0)).step(&index, &mut budget, &mut picks);
+            (done, picks.into_order().count())
         });
     });
     group.finish();

@@ -79,3 +79,23 @@ impl Revision {
         Self { main, sub }
     }
 }
+
+/// A set of shards, with one bit for each. Beyond 64 shards several share a bit, so that the set
+/// may hold more than were added.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ShardMask(pub u64);
+
+impl ShardMask {
+    pub const ALL: Self = Self(u64::MAX);
+
+    pub fn of(shard: ShardId) -> Self {
+        Self(1 << (shard.0 % 64))
+    }
+
+    /// Its members in a cluster of `shards`, ascending.
+    pub fn among(self, shards: u16) -> impl Iterator<Item = ShardId> {
+        (0..shards)
+            .map(ShardId)
+            .filter(move |shard| self.0 & Self::of(*shard).0 != 0)
+    }
+}

@@ -2,6 +2,7 @@
 
 pub mod by_page;
 pub mod checkpoint;
+pub mod directories;
 pub mod dump;
 pub mod hash;
 mod history;

@@ -16,8 +16,8 @@ use crate::node::store::Store;
 /// Approximate memory per pair, excluding its key and value.
 const PAIR_BYTES: u64 = 96;
 
-/// Sort state per scanned key.
-const SCANNED_KEY_BYTES: u64 = 16;
+/// Memory for each candidate of a range.
+const PICK_BYTES: u64 = 40;
 
 /// The memory that a read needs, or is allowed. Sums saturate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,13 +40,18 @@ impl ReadCost {
         Self(PAIR_BYTES + key_bytes + value_bytes)
     }
 
-    /// Estimates a range on one shard, including the cross-shard merge: sort state for each scanned
-    /// key, plus twice the response.
-    pub(crate) fn of_range<D: Disk>(store: &Store<D>, request: &RangeRequest) -> Self {
+    /// Estimates a range on one of the `shards` that have its keys: the picks, plus twice its part
+    /// of the response.
+    pub(crate) fn of_range<D: Disk>(
+        store: &Store<D>,
+        request: &RangeRequest,
+        shards: usize,
+    ) -> Self {
         let keys = store.index.count_at_most(&request.range);
-        let wanted = match usize::try_from(request.limit) {
-            Ok(limit) if limit > 0 => keys.min(limit as u64),
-            _ => keys,
+        let wanted = keys.min(request.pairs_max().div_ceil(shards) as u64);
+        let picks = match request.way() {
+            ReadStrategy::Sorted(_) => keys,
+            ReadStrategy::ByKey | ReadStrategy::Cut(_) => wanted,
         };
         let value = match request.is_keys_only() || request.count_only {
             true => 0,
@@ -54,14 +59,14 @@ impl ReadCost {
         };
         let kept = match request.way() {
             _ if request.count_only => 0,
-            // `Reading::prune` lets this many accumulate, whatever the limit.
+            // The sort lets this many accumulate, whatever the limit.
             ReadStrategy::Sorted(sort) if sort.target == SortTarget::Value => {
                 keys.min(2 * (wanted + READ_TURN_KEYS as u64))
             }
             _ => wanted,
         };
         let pair = Self::of_pair(store.index.mean_key_bytes(), value);
-        Self(keys * SCANNED_KEY_BYTES + kept * 2 * pair.0)
+        Self(picks * PICK_BYTES + kept * 2 * pair.0)
     }
 
     /// Estimates HashKV over `live_bytes` of data, which needs a record of a few bytes per version.

@@ -45,6 +45,8 @@ pub struct CheckCounts {
 pub struct Counts {
     /// Keys put.
     pub puts: Cell<u64>,
+    /// Values that were loaded for ranges.
+    pub values_read: Cell<u64>,
     /// Keys deleted.
     pub deletes: Cell<u64>,
     /// Bytes of keys and values put.

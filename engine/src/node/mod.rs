@@ -6,6 +6,7 @@
 //! - `services` runs the node-wide work on core 0: `leadership`, which keeps the `reign` of a
 //!   leader, and `membership`, `checkpoints`, `compaction`, `hash_checks` and `permits`
 //! - `install` holds the files of a checkpoint that is copied from another member
+//! - `read` reads a range from the shards that may have its keys
 //! - [`shard`] evaluates one shard's writes, replicates them through its Raft group, applies them,
 //!   and does its background work
 //! - [`context`] holds responses and watch events until their revision is settled
@@ -36,6 +37,7 @@ pub mod options;
 pub mod order;
 pub(crate) mod peer_requests;
 pub(crate) mod permits;
+pub(crate) mod read;
 pub(crate) mod reign;
 pub mod replies;
 pub mod request;

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::error::Error;
 use crate::event::KeyValue;
 use crate::keys::KeyRange;
-use crate::mvcc::read::{Filter, Sort};
+use crate::mvcc::read::{Filter, Search, Sort};
 
 pub use crate::mvcc::read::{Order, SortTarget};
 
@@ -93,6 +93,26 @@ impl RangeRequest {
     /// The limit, or 0 for none.
     pub(crate) fn limit(&self) -> usize {
         usize::try_from(self.limit).unwrap_or(0)
+    }
+
+    /// The search for each shard's first `quota` pairs at `rev`.
+    pub(crate) fn search(&self, rev: i64, sort: Sort, quota: usize) -> Search {
+        Search {
+            range: self.range.clone(),
+            rev,
+            filter: self.filter(),
+            sort,
+            quota,
+            keys_only: self.is_keys_only(),
+        }
+    }
+
+    /// The most pairs that the response can hold.
+    pub(crate) fn pairs_max(&self) -> usize {
+        match self.limit() {
+            0 => usize::MAX,
+            limit => limit,
+        }
     }
 
     pub(crate) fn filter(&self) -> Filter {

@@ -1,7 +1,12 @@
 //! Maps keys to shards. The hash and its name are part of the on-disk format and must never change
 //! for an existing cluster.
 
+use smallvec::SmallVec;
+
 use crate::ids::ShardId;
+
+/// Different shards, ascending.
+pub type ShardList = SmallVec<[ShardId; 8]>;
 
 /// Name of the hash, stored in the superblock.
 pub const HASH_NAME: &str = "fnv1a-64";

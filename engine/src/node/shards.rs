@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use smallvec::{SmallVec, smallvec};
 
 use crate::env::Env;
 use crate::error::Error;
@@ -18,7 +18,7 @@ use crate::node::message::{
     ShardRequest, WeighReads,
 };
 use crate::node::request::{RangeRequest, TxnRequest};
-use crate::node::route::shard_of;
+use crate::node::route::{ShardList, shard_of};
 use crate::node::shard::Shard;
 
 /// The node's shards as one core reaches them: its own directly, the others by mail.
@@ -57,6 +57,49 @@ impl<E: Env> Shards<E> {
         self.own.get(usize::from(shard.0))?.as_ref()
     }
 
+    /// A shard that this core is known to own.
+    pub(crate) fn own(&self, shard: ShardId) -> &Rc<Shard<E>> {
+        self.get(shard).expect("requests go to the shard's owner")
+    }
+
+    /// The shards that may have versions of keys in `range` now.
+    pub(crate) fn holders(&self, range: &KeyRange) -> ShardList {
+        let context = &self.context;
+        match range {
+            KeyRange::One(key) => smallvec![shard_of(key, context.shards)],
+            _ if context.shards == 1 => smallvec![ShardId(0)],
+            _ => context
+                .directories
+                .holders(range)
+                .among(context.shards)
+                .collect(),
+        }
+    }
+
+    pub(crate) fn holders_of_any<'a>(
+        &self,
+        ranges: impl Iterator<Item = &'a KeyRange>,
+    ) -> ShardList {
+        let mut all = ShardList::new();
+        ranges.for_each(|range| all.extend_from_slice(&self.holders(range)));
+        all.sort_unstable();
+        all.dedup();
+        all
+    }
+
+    /// Groups `shards` by their owners, ascending.
+    pub(crate) fn by_core(&self, shards: &[ShardId]) -> SmallVec<[(CoreId, ShardList); 4]> {
+        let mut groups: SmallVec<[(CoreId, ShardList); 4]> = SmallVec::new();
+        for shard in shards {
+            let core = self.owner(*shard);
+            match groups.binary_search_by_key(&core, |group| group.0) {
+                Ok(at) => groups[at].1.push(*shard),
+                Err(at) => groups.insert(at, (core, smallvec![*shard])),
+            }
+        }
+        groups
+    }
+
     /// Sends a request to a shard on any core and waits for the reply.
     ///
     /// # Errors
@@ -89,7 +132,16 @@ impl<E: Env> Shards<E> {
         &self,
         request: impl Fn() -> R,
     ) -> Result<Vec<R::Reply>, Error> {
-        let all = self.all().map(|shard| self.ask(shard, request()));
+        self.ask_each(self.all().collect(), request).await
+    }
+
+    /// The same for some shards.
+    pub(crate) async fn ask_each<R: Request<Erased = ShardRequest>>(
+        &self,
+        shards: ShardList,
+        request: impl Fn() -> R,
+    ) -> Result<Vec<R::Reply>, Error> {
+        let all = shards.into_iter().map(|shard| self.ask(shard, request()));
         join_all(all).await.into_iter().collect()
     }
 
@@ -110,10 +162,10 @@ impl<E: Env> Shards<E> {
         &self,
         request: impl Fn() -> R,
     ) -> Result<Vec<R::Reply>, Error> {
-        let asked = self.context.all_cores().map(|core| {
-            let receiver = self.context.ask(core, Ask::Core(request().erase()));
-            async { R::Reply::restore(receiver?.await?) }
-        });
+        let asked = self
+            .context
+            .all_cores()
+            .map(|core| self.context.ask_core(core, request()));
         join_all(asked).await.into_iter().collect()
     }
 
@@ -152,8 +204,12 @@ impl<E: Env> Shards<E> {
     /// # Errors
     /// Too many requests are in flight, or the node is stopping.
     pub(crate) async fn weigh(&self, reads: Vec<RangeRequest>) -> Result<ReadCost, Error> {
-        let reads: Arc<[RangeRequest]> = reads.into();
-        let costs = self.ask_all(|| WeighReads(reads.clone())).await?;
+        let holders = self.holders_of_any(reads.iter().map(|read| &read.range));
+        let weigh = WeighReads {
+            reads: reads.into(),
+            shards: holders.len(),
+        };
+        let costs = self.ask_each(holders, || weigh.clone()).await?;
         Ok(costs.into_iter().sum())
     }
 

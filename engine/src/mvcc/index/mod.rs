@@ -22,8 +22,10 @@ use self::tree::Tree;
 use super::history::{Change, History};
 use super::key_lifetimes::KeyLifetimes;
 use super::{Key, Value, Version};
+use crate::error::Error;
 use crate::format::page;
 use crate::ids::Revision;
+use crate::mvcc::directories::Listing;
 
 pub use self::build::Builder;
 pub use self::range::Counter;
@@ -52,6 +54,7 @@ pub struct Index {
     quota_bytes: u64,
     /// Upper bound on the revisions in the index.
     newest: Revision,
+    listing: Option<Listing>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -108,6 +111,7 @@ impl Index {
             record_bytes: 0,
             quota_bytes: 0,
             newest: Revision::default(),
+            listing: None,
         }
     }
 
@@ -139,6 +143,7 @@ impl Index {
             }
             None => {
                 self.key_bytes += key.len() as u64;
+                self.list(key);
                 let id = self.slab.add(Key::from(key), vec![version]);
                 self.tree.insert(&self.slab, id);
                 (id, lives)
@@ -153,6 +158,33 @@ impl Index {
             self.staging.bytes += bytes;
             self.staging.changes.push_back(change);
         }
+    }
+
+    /// Lists all keys in `listing`, and keeps it up to date.
+    pub fn list_in(&mut self, mut listing: Listing) {
+        self.seek_entries(None, usize::MAX, |_, entry| listing.add(entry.key()));
+        self.listing = Some(listing);
+    }
+
+    /// Lists `key`, whether or not it is in the index, until [`Index::unlist`].
+    pub fn list(&mut self, key: &[u8]) {
+        self.listing.iter_mut().for_each(|it| it.add(key));
+    }
+
+    pub fn unlist(&mut self, key: &[u8]) {
+        self.listing.iter_mut().for_each(|it| it.remove(key));
+    }
+
+    /// The pair that a read at `rev` has picked as `id`.
+    ///
+    /// # Errors
+    /// A compaction above `rev` has started since, so that `id` may be another key's.
+    pub fn picked(&self, id: u32, rev: i64) -> Result<(&Key, &Version), Error> {
+        if rev < self.compacted {
+            return Err(Error::Compacted);
+        }
+        let entry = &self.slab[id];
+        Ok((entry.key(), entry.at(rev).ok_or(Error::Compacted)?))
     }
 
     /// Average key length; 0 for an empty index.
@@ -289,6 +321,9 @@ impl Index {
     /// Removes an entry that has no versions. Its live bit in the tree must not have been updated.
     pub(super) fn remove_entry(&mut self, id: u32) {
         self.key_bytes -= self.slab.key(id).len() as u64;
+        if let Some(listing) = &mut self.listing {
+            listing.remove(self.slab.key(id));
+        }
         self.tree.remove(&self.slab, id);
         self.slab.remove(id);
     }

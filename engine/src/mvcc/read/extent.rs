@@ -2,8 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use super::Ask;
-use crate::keys::KeyRange;
+use super::Search;
 use crate::mvcc::Index;
 
 /// Approximate encoded size of a pair without its key and value.
@@ -17,15 +16,16 @@ pub struct Extent {
 }
 
 impl Extent {
-    /// Examines at most `keys_max` keys, and takes the rest of `range` to be like them.
-    pub fn of(index: &Index, range: &KeyRange, ask: Ask, keys_max: usize) -> Self {
+    /// Examines at most `keys_max` keys, and takes the rest of the range to be like them.
+    pub fn of(index: &Index, ask: &Search, keys_max: usize) -> Self {
+        let range = &ask.range;
         let (mut pairs, mut bytes) = (0, 0);
         let looked = index.scan_upto(range, ask.rev, keys_max as u64, |key, version| {
             if ask.filter.admits(version) {
                 pairs += 1;
                 bytes += PAIR_BYTES + key.len() + usize::from(!ask.keys_only) * version.value_len();
             }
-            match ask.limit > 0 && pairs == ask.limit {
+            match pairs == ask.quota {
                 true => ControlFlow::Break(()),
                 false => ControlFlow::Continue(()),
             }

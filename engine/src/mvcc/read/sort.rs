@@ -106,20 +106,13 @@ impl PartialOrd for Rank<'_> {
 #[derive(Clone, Copy, Debug)]
 pub struct Ordered<'a> {
     pub run: &'a Run,
-    /// Entry indexes in sorted order; `None` if the run itself is sorted.
-    pub places: Option<&'a [u32]>,
+    /// Entry indexes in sorted order.
+    pub places: &'a [u32],
 }
 
 impl<'a> Ordered<'a> {
     fn entry(self, at: usize) -> Option<&'a [u8]> {
-        match self.places {
-            None => self.run.entry(at),
-            Some(places) => self.run.entry(*places.get(at)? as usize),
-        }
-    }
-
-    fn len(self) -> usize {
-        self.places.map_or(self.run.len(), <[u32]>::len)
+        self.run.entry(*self.places.get(at)? as usize)
     }
 }
 
@@ -138,19 +131,15 @@ pub struct Joining<'a> {
 impl<'a> Joining<'a> {
     /// Merges at most `limit` entries (0 for no limit). Strips the values if `is_bare`.
     pub fn new(parts: Vec<Ordered<'a>>, sort: Sort, limit: usize, is_bare: bool) -> Self {
-        let entries: usize = parts.iter().map(|part| part.len()).sum();
         let limit = if limit == 0 { usize::MAX } else { limit };
-        let more = entries > limit || parts.iter().any(|part| part.run.more);
+
         let mut joining = Self {
             sort,
             limit,
             is_bare,
             next: BinaryHeap::with_capacity(parts.len()),
             parts,
-            joined: Run {
-                more,
-                ..Run::default()
-            },
+            joined: Run::default(),
         };
         for part in 0..joining.parts.len() {
             joining.enqueue_entry(part, 0);

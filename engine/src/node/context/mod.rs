@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use slab::Slab;
 
 use self::leader_revision::LeaderRevision;
@@ -23,9 +24,10 @@ use crate::group::Timing;
 use crate::group::types::Members;
 use crate::ids::{CoreId, LaneId, ShardId};
 use crate::lease::Deadlines;
+use crate::mvcc::directories::Directories;
 use crate::node::counts::{self, Counts};
 use crate::node::layout::Layout;
-use crate::node::load::{Load, LoadMax};
+use crate::node::load::{Load, LoadMax, LoadReservation};
 use crate::node::message::{
     Answer, Ask, CoreRequest, LaneRequest, MakeCheckpoint, Message, NodeRequest, PeerMessage,
     Reply, Request, Responder, ShardRequest,
@@ -67,6 +69,7 @@ pub struct CoreContext {
     pub(crate) vitals: Arc<Vitals>,
     pub auth: Arc<SharedAuth>,
     pub deadlines: Arc<Deadlines>,
+    pub(crate) directories: Arc<Directories>,
     pub clock: Rc<dyn Clock>,
     pub entropy: Rc<dyn Entropy>,
     /// How long a batch waits for more operations before it is proposed.
@@ -166,6 +169,7 @@ impl CoreContext {
             vitals: parts.shared.vitals,
             auth: parts.shared.auth,
             deadlines: parts.shared.deadlines,
+            directories: parts.shared.directories,
             clock: parts.clock,
             entropy: parts.entropy,
             batch_delay: parts.batch_delay,
@@ -232,6 +236,25 @@ impl CoreContext {
         let (from, token) = (self.core, self.asked.borrow_mut().insert(sender));
         self.send(core, Message::Ask { from, token, ask });
         Ok(receiver)
+    }
+
+    /// Admits a request of `bytes` that this core runs itself.
+    ///
+    /// # Errors
+    /// Too many requests are in flight, or the node is stopping.
+    pub(crate) fn hold(&self, bytes: usize) -> Result<Option<LoadReservation>, Error> {
+        self.check_running()?;
+        self.load.hold(Some(bytes))
+    }
+
+    /// Sends a request to `core` at once, and returns its reply.
+    pub(crate) fn ask_core<R: Request<Erased = CoreRequest>>(
+        &self,
+        core: CoreId,
+        request: R,
+    ) -> impl Future<Output = Result<R::Reply, Error>> + use<R> {
+        let receiver = self.ask(core, Ask::Core(request.erase()));
+        async { R::Reply::restore(receiver?.await?) }
     }
 
     /// Sends a node-wide request to core 0 and waits for the reply.
@@ -310,6 +333,19 @@ impl CoreContext {
     ) {
         let context = self.clone();
         E::spawn(async move { context.respond(responder, work.await.map(Reply::erase)) });
+    }
+
+    /// The same, but begins `work` at once, and spawns it only if it has to wait.
+    pub(crate) fn respond_soon<E: Env, R: Reply>(
+        self: &Rc<Self>,
+        responder: Responder,
+        work: impl Future<Output = Result<R, Error>> + 'static,
+    ) {
+        let mut work = Box::pin(work);
+        match work.as_mut().now_or_never() {
+            Some(done) => self.respond(responder, done.map(Reply::erase)),
+            None => self.respond_later::<E, R>(responder, work),
+        }
     }
 
     /// Sends the response once `revision` is settled.

@@ -39,6 +39,7 @@ use crate::node::message::{
     SkipVoid, UpdateMembers,
 };
 use crate::node::options::{About, Limits};
+use crate::node::read::own;
 use crate::node::services::Services;
 use crate::node::shard::Shard;
 use crate::node::shards::Shards;
@@ -293,6 +294,16 @@ impl<E: Env> Core<E> {
 
     fn serve(self: &Rc<Self>, request: CoreRequest, responder: Responder) {
         match request {
+            CoreRequest::Pick(ask) => {
+                let shards = self.shards.clone();
+                let work = async move { own::pick(&shards, &ask).await };
+                return self.context.respond_soon::<E, _>(responder, work);
+            }
+            CoreRequest::Encode(ask) => {
+                let shards = self.shards.clone();
+                let work = async move { own::encode(&shards, &ask).await };
+                return self.context.respond_soon::<E, _>(responder, work);
+            }
             CoreRequest::InterestBarrier(InterestBarrier) => {}
             CoreRequest::PublishLeases(PublishLeases { leases, is_all }) => {
                 let mut known = self.known_leases.borrow_mut();

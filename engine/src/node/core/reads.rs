@@ -9,15 +9,16 @@ use crate::event::KeyValue;
 use crate::format::kv_wire::KvFields;
 use crate::ids::ShardId;
 use crate::keys::KeyRange;
-use crate::limits::{READ_TURN_BYTES, READ_TURN_KEYS};
-use crate::mvcc::read::{Extent, Ordered, Run, Sort, merge};
+use crate::limits::READ_TURN_KEYS;
+use crate::mvcc::read::{Extent, Run};
 use crate::node::check;
 use crate::node::context::CoreContext;
 use crate::node::core::heavy::with_permit;
 use crate::node::core::read_index::ReadIndex;
 use crate::node::cost::{ReadCost, large_reads_of_txn};
 use crate::node::counts;
-use crate::node::message::{MeasureReads, Permitted, RangeInShard, ShardRun, size};
+use crate::node::message::{GetInShard, MeasureReads, size};
+use crate::node::read::{Pairs, RangeRead};
 use crate::node::request::{
     Compare, CompareTarget, Op, OpReply, RangeReply, RangeRequest, ReadStrategy, TxnReply,
     TxnRequest,
@@ -54,15 +55,8 @@ impl<E: Env> Reads<E> {
     pub async fn range(self: &Rc<Self>, request: &RangeRequest) -> Result<RangeReply, Error> {
         check::range(request)?;
         counts::add(&self.context.counts.ranges, 1);
-        if let Some(reply) = self.range_fast_path(request) {
-            return Ok(reply);
-        }
-        if let (KeyRange::One(key), ReadStrategy::ByKey) = (&request.range, request.way())
-            && let Some(reply) = self
-                .get(shard_of(key, self.context.shards), request)
-                .await?
-        {
-            return Ok(reply);
+        if let (KeyRange::One(key), ReadStrategy::ByKey) = (&request.range, request.way()) {
+            return self.get(shard_of(key, self.context.shards), request).await;
         }
         let bytes = |request: &RangeRequest| size::alone(&request.range);
         let read = async |reads: &Self, request: &_, permit: Option<ReadCost>| {
@@ -78,11 +72,15 @@ impl<E: Env> Reads<E> {
         if reads.len() > READ_TURN_KEYS {
             return usize::MAX;
         }
+        let holders = self
+            .shards
+            .holders_of_any(reads.iter().map(|read| &read.range));
         let ask = MeasureReads {
+            shards: holders.len(),
             reads: reads.into(),
             current: self.context.order.settled(),
         };
-        let Ok(shards) = self.shards.ask_all(|| ask.clone()).await else {
+        let Ok(shards) = self.shards.ask_each(holders, || ask.clone()).await else {
             return usize::MAX;
         };
         let bytes = ask.reads.iter().enumerate().map(|(at, read)| {
@@ -92,46 +90,27 @@ impl<E: Env> Reads<E> {
         bytes.fold(0, usize::saturating_add)
     }
 
-    /// Synchronous fast path for a small read from one local shard. Returns `None` if the read
-    /// needs the slow path, which also reports any error.
-    fn range_fast_path(&self, request: &RangeRequest) -> Option<RangeReply> {
-        let context = &self.context;
-        context.check_running().ok()?;
-        // A sole member needs no leadership confirmation.
-        let leads = context.is_alone() && context.order.is_open();
-        if !leads && !request.serializable || request.way() != ReadStrategy::ByKey {
-            return None;
-        }
-        let shard = match &request.range {
-            KeyRange::One(key) => shard_of(key, context.shards),
-            _ if context.shards == 1 && !request.range.is_empty() => ShardId(0),
-            _ => return None,
-        };
-        let (shard, current) = (self.shards.get(shard)?, context.order.settled());
-        let at = self.read_revision(request, current).ok()?;
-        match read::range(shard, request, at) {
-            Ok(Some(Permitted::Done(found))) => reply_of_one(current, found).ok(),
-            _ => None,
-        }
-    }
-
-    /// Reads one key from any core's shard, and allocates nothing but the reply. Returns `None` if
-    /// the read has to be repeated on the slow path.
-    async fn get(
-        &self,
-        shard: ShardId,
-        request: &RangeRequest,
-    ) -> Result<Option<RangeReply>, Error> {
-        let current = self.newest(request.serializable).await?;
-        let read = RangeInShard {
-            at: self.read_revision(request, current)?,
-            request: request.clone(),
-            is_heavy: false,
-        };
-        match self.shards.ask(shard, read).await {
-            Ok(Permitted::Done(found)) => reply_of_one(current, found).map(Some),
-            Ok(Permitted::Heavy(_)) | Err(Error::Compacted) => Ok(None),
-            Err(error) => Err(error),
+    /// Reads one key from any core's shard, and allocates nothing but the reply.
+    async fn get(&self, shard: ShardId, request: &RangeRequest) -> Result<RangeReply, Error> {
+        loop {
+            self.context.check_running()?;
+            let current = self.newest(request.serializable).await?;
+            let at = self.read_revision(request, current)?;
+            let found = match self
+                .shards
+                .get(shard)
+                .map(|own| read::get(own, request, at))
+            {
+                Some(Ok(found)) => Ok(found),
+                _ => {
+                    let request = request.clone();
+                    self.shards.ask(shard, GetInShard { request, at }).await
+                }
+            };
+            match found {
+                Err(Error::Compacted) if request.revision <= 0 => {}
+                found => return found.map(|it| reply(current, [it.run], false, it.count)),
+            }
         }
     }
 
@@ -195,7 +174,8 @@ impl<E: Env> Reads<E> {
 
     /// The revision for a read of the latest state.
     async fn newest(&self, is_serializable: bool) -> Result<i64, Error> {
-        match is_serializable {
+        // A sole member needs no leadership confirmation.
+        match is_serializable || self.context.is_alone() && self.context.order.is_open() {
             true => Ok(self.context.order.settled()),
             false => self.read_index.revision().await,
         }
@@ -208,78 +188,25 @@ impl<E: Env> Reads<E> {
         current: i64,
         is_heavy: bool,
     ) -> Result<Found<RangeReply>, Error> {
-        let (runs, count) = match self.runs(request, at, is_heavy).await? {
-            Ok(found) => found,
-            Err(cost) => return Ok(Err(cost)),
-        };
-        // With a limit, each shard has read what the whole response may hold.
-        if request.limit() == 0 {
-            check_response_size(runs.iter().map(|run| run.bytes.len() as u64).sum())?;
-        }
-        let run = self.join(request, runs).await;
-        reply_of_one(current, ShardRun { run, count }).map(Ok)
+        let found = self.pairs(request, at, is_heavy).await?;
+        Ok(found.map(|it| reply(current, it.runs, it.more, it.count)))
     }
 
-    /// Merges the shards' runs, applying the sort order and limit.
-    async fn join(&self, request: &RangeRequest, mut runs: Vec<Run>) -> Run {
-        let steps = &self.context.steps;
-        let limit = request.limit();
-        match request.way() {
-            ReadStrategy::ByKey => self.merge_by_key(runs, limit).await,
-            ReadStrategy::Cut(sort) => {
-                let cut = self.merge_by_key(runs, limit.saturating_add(1)).await;
-                let bare = request.drops_values();
-                read::sorted::<E>(steps, &cut, sort, limit, bare).await
-            }
-            ReadStrategy::Sorted(_) if runs.len() == 1 && !request.drops_values() => {
-                runs.pop().unwrap_or_default()
-            }
-            ReadStrategy::Sorted(sort) => {
-                let parts = runs.iter().map(whole).collect();
-                read::joined::<E>(steps, parts, sort, limit, request.drops_values()).await
-            }
-        }
-    }
-
-    /// Merges at once if that fits one turn, otherwise in steps.
-    async fn merge_by_key(&self, runs: Vec<Run>, limit: usize) -> Run {
-        let entries: usize = runs.iter().map(Run::len).sum();
-        let bytes: usize = runs.iter().map(|run| run.bytes.len()).sum();
-        if runs.len() <= 1 || entries <= READ_TURN_KEYS && bytes <= READ_TURN_BYTES {
-            return merge(runs, limit);
-        }
-        let parts = runs.iter().map(whole).collect();
-        read::joined::<E>(&self.context.steps, parts, Sort::BY_KEY, limit, false).await
-    }
-
-    async fn runs(
+    async fn pairs(
         &self,
         request: &RangeRequest,
         at: i64,
         is_heavy: bool,
-    ) -> Result<Found<(Vec<Run>, i64)>, Error> {
-        let read = || RangeInShard {
-            request: request.clone(),
+    ) -> Result<Found<Pairs>, Error> {
+        let shards = &*self.shards;
+        RangeRead {
+            shards,
+            request,
             at,
             is_heavy,
-        };
-        let found = match &request.range {
-            KeyRange::One(key) => {
-                vec![
-                    self.shards
-                        .ask(shard_of(key, self.context.shards), read())
-                        .await?,
-                ]
-            }
-            _ if request.range.is_empty() => Vec::new(),
-            _ if self.context.shards == 1 => vec![self.shards.ask(ShardId(0), read()).await?],
-            _ => self.shards.ask_all(read).await?,
-        };
-        Ok(Permitted::all(found).map(|found| {
-            let count = found.iter().map(|found| found.count).sum();
-            let runs = found.into_iter().map(|found| found.run).collect();
-            (runs, count)
-        }))
+        }
+        .run()
+        .await
     }
 
     /// Runs a read-only transaction, with all compares and reads at one settled revision.
@@ -299,7 +226,7 @@ impl<E: Env> Reads<E> {
             let is_serializable = program::is_serializable(request);
             let current = self.newest(is_serializable).await?;
             match self.read_txn_at(request, current, permit).await {
-                Err(Error::Compacted) if current < self.context.order.compacted() => {}
+                Err(Error::Compacted) if current < self.context.order.oldest_readable() => {}
                 done => return done,
             }
         }
@@ -369,8 +296,8 @@ impl<E: Env> Reads<E> {
         at: i64,
         is_heavy: bool,
     ) -> Result<Found<bool>, Error> {
-        let found = self.runs(&read_of(compare), at, is_heavy).await?;
-        Ok(found.map(|(runs, _)| {
+        let found = self.pairs(&read_of(compare), at, is_heavy).await?;
+        Ok(found.map(|Pairs { runs, .. }| {
             let pairs = runs.iter().flat_map(Run::fields).map(pair);
             evaluate::conclude_pairs(compare, pairs)
         }))
@@ -387,18 +314,13 @@ pub fn read_of(compare: &Compare) -> RangeRequest {
     }
 }
 
-/// The reply with a run that is in order and within the limit.
-fn reply_of_one(revision: i64, found: ShardRun) -> Result<RangeReply, Error> {
-    check_response_size(found.run.bytes.len() as u64)?;
-    Ok(reply(revision, found.run, found.count))
-}
-
-fn reply(revision: i64, run: Run, count: i64) -> RangeReply {
-    let (len, more) = (run.len(), run.more);
-    let kvs = match len {
-        0 => Vec::new(),
-        _ => vec![run.bytes.into()],
-    };
+fn reply(revision: i64, runs: impl IntoIterator<Item = Run>, more: bool, count: i64) -> RangeReply {
+    let mut len = 0;
+    let runs = runs.into_iter().filter(|run| !run.is_empty());
+    let kvs = runs
+        .inspect(|run| len += run.len())
+        .map(|run| run.bytes.into())
+        .collect();
     RangeReply {
         revision,
         kvs,
@@ -406,10 +328,6 @@ fn reply(revision: i64, run: Run, count: i64) -> RangeReply {
         more,
         count,
     }
-}
-
-fn whole(run: &Run) -> Ordered<'_> {
-    Ordered { run, places: None }
 }
 
 fn pair(fields: KvFields<'_>) -> KeyValue {

@@ -9,8 +9,8 @@ use crate::keys::KeyRange;
 use crate::limits::{CORE_REQUEST_BYTES_MIN, NODE_REQUEST_BYTES};
 use crate::node::cost::ReadCost;
 use crate::node::message::{
-    Ask, BeginHeavy, DeleteAcrossShards, DeleteInShard, InterestBarrier, LeaseKeys, MakeCheckpoint,
-    NoteCompaction, PauseShard, RangeInShard, Request, ResumeShard, ShardRequest,
+    Ask, BeginHeavy, DeleteAcrossShards, DeleteInShard, GetInShard, InterestBarrier, LeaseKeys,
+    MakeCheckpoint, NoteCompaction, PauseShard, Request, ResumeShard, ShardRequest,
     TransferLeadership, TxnAcrossShards, TxnInShard,
 };
 use crate::node::request::{
@@ -131,10 +131,9 @@ fn key_bytes_count_and_small_deletes_bypass_puts() {
             txn(vec![deletes(len)], vec![]),
             txn(vec![Op::Range(*reads(len))], vec![]),
             txn(vec![], vec![compare(len)]),
-            of(RangeInShard {
+            of(GetInShard {
                 request: *reads(len),
                 at: 1,
-                is_heavy: false,
             }),
         ]
     };

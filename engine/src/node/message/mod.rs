@@ -8,6 +8,7 @@ pub mod peer_wire;
 pub(crate) mod size;
 mod to_lane;
 mod to_node;
+mod to_owner;
 mod to_peer;
 mod to_shard;
 
@@ -23,7 +24,7 @@ use crate::group::Stall;
 use crate::group::types::{LogId, Members};
 use crate::ids::{CoreId, Revision, ShardId};
 use crate::mvcc::dump::DumpBatch;
-use crate::mvcc::read::Extent;
+use crate::mvcc::read::{Extent, Run};
 use crate::node::cost::ReadCost;
 use crate::node::replies::Sender;
 use crate::node::request::{
@@ -34,6 +35,7 @@ use crate::wal::WalError;
 pub use checks::*;
 pub use to_lane::*;
 pub use to_node::*;
+pub use to_owner::*;
 pub use to_peer::{CheckpointFile, JoinReply, PeerMessage};
 pub use to_shard::*;
 
@@ -103,7 +105,7 @@ requests! {
     Put(PutRequest) -> PutReply,
     Delete(DeleteInShard) -> Changed<DeleteRequest, DeleteReply>,
     Txn(TxnInShard) -> Changed<Box<TxnRequest>, Box<TxnReply>>,
-    Range(RangeInShard) -> Permitted<ShardRun>,
+    Get(GetInShard) -> ShardRun,
     Weigh(WeighReads) -> ReadCost,
     Measure(MeasureReads) -> Vec<Extent>,
     TakeLead(TakeLead) -> Option<u64>,
@@ -138,6 +140,8 @@ requests! {
 requests! {
     /// A request that any core handles.
     CoreRequest:
+    Pick(Box<PickPairs>) -> Option<Box<Picked>>,
+    Encode(EncodePairs) -> Run,
     InterestBarrier(InterestBarrier) -> (),
     PublishLeases(PublishLeases) -> (),
     DropVoid(DropVoid) -> (),
@@ -200,7 +204,9 @@ replies! {
     Put(PutReply),
     Delete(Changed<DeleteRequest, DeleteReply>),
     Txn(Changed<Box<TxnRequest>, Box<TxnReply>>),
-    Run(Permitted<ShardRun>),
+    Pair(ShardRun),
+    Picked(Option<Box<Picked>>),
+    Run(Run),
     Verdicts(Permitted<Verdicts>),
     Plan(Permitted<ShardPlan>),
     History(PastEvents),

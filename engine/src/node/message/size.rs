@@ -21,7 +21,9 @@ impl Ask {
     pub fn reserved_bytes(&self) -> Option<usize> {
         match self {
             Self::Shard(_, request) => request.reserved_bytes(),
-            Self::Core(CoreRequest::PublishCounts(_)) => Some(0),
+            Self::Core(
+                CoreRequest::Pick(_) | CoreRequest::Encode(_) | CoreRequest::PublishCounts(_),
+            ) => Some(0),
             Self::Core(_) | Self::Lane(_) => None,
             Self::Node(request) => request.reserved_bytes(),
         }
@@ -52,7 +54,7 @@ impl ShardRequest {
             Self::Put(request) => Some(check::put_cost(request) as usize),
             Self::Txn(txn) => Some(check::txn_bytes(&txn.request)),
             Self::Delete(delete) => Some(of_delete(&delete.request)),
-            Self::Range(read) => Some(alone(&read.request.range)),
+            Self::Get(read) => Some(alone(&read.request.range)),
             Self::History(history) => Some(alone(&history.range)),
             _ => Some(0),
         }

@@ -33,17 +33,15 @@ pub struct TxnInShard {
     pub budget: ReadCost,
 }
 
-/// A read at a settled revision.
+/// A read of one key at a settled revision.
 #[derive(Clone, Debug)]
-pub struct RangeInShard {
+pub struct GetInShard {
     pub request: RangeRequest,
     /// The revision to read at.
     pub at: i64,
-    /// Whether the caller holds a permit for heavy work.
-    pub is_heavy: bool,
 }
 
-/// One shard's result for a range read.
+/// The result of a [`GetInShard`].
 #[derive(Debug)]
 pub struct ShardRun {
     /// The key-value pairs.
@@ -54,13 +52,19 @@ pub struct ShardRun {
 
 /// Estimates the cost of these reads.
 #[derive(Clone, Debug)]
-pub struct WeighReads(pub Arc<[RangeRequest]>);
+pub struct WeighReads {
+    pub reads: Arc<[RangeRequest]>,
+    /// How many shards are asked.
+    pub shards: usize,
+}
 
 /// Estimates what each of these reads returns, at `current` unless it names a revision.
 #[derive(Clone, Debug)]
 pub struct MeasureReads {
     pub reads: Arc<[RangeRequest]>,
     pub current: i64,
+    /// How many shards are asked.
+    pub shards: usize,
 }
 
 /// Holds back the shard's own writes until [`ResumeShard`] arrives.

@@ -31,7 +31,6 @@ use crate::node::request::{Compare, DeleteReply, DeleteRequest, TxnReply, TxnReq
 use crate::node::route::shard_of;
 use crate::node::shard::admission::{admit_to_node, planned_bytes};
 use crate::node::shard::head::{self, Cut};
-use crate::node::shard::read;
 use crate::node::txn::evaluate;
 use crate::node::txn::program::{self, FlatOp, Plan};
 use crate::node::txn::range_reply::Part;
@@ -343,7 +342,7 @@ impl<E: Env> MultiShard<E> {
             }
         }
         let order = &self.term.context.order;
-        refused.extend(read::check_revisions(
+        refused.extend(program::check_revisions(
             ops,
             order.last(),
             order.oldest_readable(),

@@ -1,4 +1,4 @@
-//! Shard requests that run as background tasks: long ranges, watch history and hashes.
+//! Shard requests that run as background tasks: watch history and hashes.
 
 use std::rc::Rc;
 
@@ -14,8 +14,8 @@ use crate::mvcc::pages::Pinned;
 use crate::mvcc::read::Step;
 use crate::mvcc::{PageId, Version};
 use crate::node::message::{
-    Answer, CompactShard, DefragmentShard, HashShard, HashShare, History, PastEvents, RangeInShard,
-    ReadDump, Rejoin, ReleaseCheckpoint, Reply, RewindDump, ShardRequest, WriteBarrier,
+    Answer, CompactShard, DefragmentShard, HashShard, HashShare, History, PastEvents, ReadDump,
+    Rejoin, ReleaseCheckpoint, Reply, RewindDump, ShardRequest, WriteBarrier,
 };
 use crate::node::shard::Shard;
 use crate::node::shard::read;
@@ -28,15 +28,6 @@ impl<E: Env> Shard<E> {
     /// Depends on the request.
     pub(crate) async fn slow(self: &Rc<Self>, request: ShardRequest) -> Result<Answer, Error> {
         Ok(match request {
-            ShardRequest::Range(read) => {
-                let RangeInShard {
-                    request,
-                    at,
-                    is_heavy,
-                } = read;
-                let found = read::range_in_steps(self, &request, at, is_heavy).await?;
-                found.erase()
-            }
             ShardRequest::History(wanted) => self.history(&wanted).await?.erase(),
             ShardRequest::HashShare(HashShard { at, keep_any }) => {
                 Box::new(self.hash(at, keep_any).await?).erase()
@@ -155,7 +146,8 @@ impl<E: Env> Shard<E> {
         }
     }
 
-    async fn load(&self, missing: &[PageId]) -> Result<Option<Pinned>, Error> {
+    /// See [`read::load`].
+    pub(crate) async fn load(&self, missing: &[PageId]) -> Result<Option<Pinned>, Error> {
         let pages = self.store.borrow().pages.clone();
         read::load(&pages, missing).await
     }

@@ -187,16 +187,13 @@ impl<E: Env> Shard<E> {
             ShardRequest::Put(request) => return self.put(request),
             ShardRequest::Delete(delete) => return self.delete(&delete.request, delete.budget),
             ShardRequest::Txn(txn) => return self.txn(&txn.request, txn.budget, before),
-            ShardRequest::Range(read) if !read.is_heavy => {
-                let found = read::range(self, &read.request, read.at);
-                found
-                    .map_err(refused)?
-                    .map_or(Outcome::Background, Outcome::now)
-            }
+            ShardRequest::Get(get) => Outcome::now(read::get(self, &get.request, get.at)?),
             ShardRequest::Measure(ask) => Outcome::now(read::measure(self, ask)),
-            ShardRequest::Weigh(WeighReads(reads)) => {
+            ShardRequest::Weigh(WeighReads { reads, shards }) => {
                 let store = self.store.borrow();
-                let costs = reads.iter().map(|read| ReadCost::of_range(&store, read));
+                let costs = reads
+                    .iter()
+                    .map(|read| ReadCost::of_range(&store, read, *shards));
                 Outcome::now(costs.sum::<ReadCost>())
             }
             ShardRequest::Pause(_) | ShardRequest::Resume(_) => {
@@ -379,7 +376,7 @@ impl<E: Env> Shard<E> {
         let (branch, flat) = program::decide(request.clone(), &verdicts);
         let order = &self.context.order;
         let (revision, parts, changed) = self.run(&flat, budget, |flat| {
-            crate::node::shard::read::check_revisions(flat, order.last(), order.oldest_readable())
+            program::check_revisions(flat, order.last(), order.oldest_readable())
         })?;
         let grouped = program::group_parts(flat.len(), parts);
         let reply = program::assemble(&branch, &flat, grouped, &changed, revision);

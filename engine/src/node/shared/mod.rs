@@ -17,6 +17,7 @@ use self::watchers::Watchers;
 use crate::auth::SharedAuth;
 use crate::lease::Deadlines;
 use crate::limits::UNSETTLED_MAX;
+use crate::mvcc::directories::Directories;
 use crate::node::order::Order;
 use crate::node::space::DiskSpace;
 
@@ -32,6 +33,7 @@ pub struct Shared {
     pub vitals: Arc<Vitals>,
     pub auth: Arc<SharedAuth>,
     pub deadlines: Arc<Deadlines>,
+    pub directories: Arc<Directories>,
 }
 
 impl Shared {
@@ -52,6 +54,7 @@ impl Shared {
             vitals: Arc::new(Vitals::new(cores)),
             auth: Arc::default(),
             deadlines: Arc::default(),
+            directories: Arc::default(),
         }
     }
 }

@@ -17,6 +17,7 @@ use crate::ids::{CoreId, LaneId, ShardId};
 use crate::limits::{
     NODE_STAGED_BYTES, PAGE_HANDLES_MAX, PAGE_HANDLES_NODE, SEAL_BYTES, STAGED_BYTES_MIN,
 };
+use crate::mvcc::directories::Listing;
 use crate::mvcc::pages::PageOptions;
 use crate::node::checkpoints::CheckpointState;
 use crate::node::context::{ContextParts, CoreContext};
@@ -79,7 +80,11 @@ pub async fn prepare<E: Env>(
     for (id, log) in logs {
         let base = Base::of(manifest, id);
         let disk = outside.disk.clone();
-        let store = load::<E>(&disk, &superblock, manifest, id, &leases, options).await?;
+        let mut store = load::<E>(&disk, &superblock, manifest, id, &leases, options).await?;
+        if context.shards > 1 {
+            let listing = Listing::new(context.directories.clone(), id, context.shards);
+            store.index.list_in(listing);
+        }
         let floor = (base.settled, base.epoch);
         let lane = ShardLane::new(&context, id, lane.as_ref(), options.lane);
         let data = (store, Head::new(options.limits.batch_bytes_max));

@@ -2,6 +2,7 @@
 //! reassembles the nested response. Independent of sharding, and used for both single-shard and
 //! multi-shard transactions.
 
+use crate::error::Error;
 use crate::format::effects::Change;
 use crate::node::cost::ReadCost;
 use crate::node::request::{
@@ -235,4 +236,22 @@ pub fn group_parts(ops: usize, parts: Vec<(usize, Part)>) -> Vec<Vec<Part>> {
         grouped[op].push(part);
     }
     grouped
+}
+
+/// Checks the read revisions in a write transaction against the state before it, as etcd does.
+/// Returns the index and error of the first rejected operation.
+pub(crate) fn check_revisions(
+    flat: &[FlatOp],
+    current: i64,
+    compacted: i64,
+) -> Option<(usize, Error)> {
+    let refusal = |op: &FlatOp| match op {
+        FlatOp::Range(request) if request.revision > current => Some(Error::FutureRevision),
+        FlatOp::Range(request) if request.revision != 0 && request.revision < compacted => {
+            Some(Error::Compacted)
+        }
+        FlatOp::Range(_) | FlatOp::Put(_) | FlatOp::Delete(_) => None,
+    };
+    let mut numbered = flat.iter().enumerate();
+    numbered.find_map(|(number, op)| Some((number, refusal(op)?)))
 }

@@ -3,7 +3,6 @@
 use std::hint::black_box;
 
 use super::*;
-use crate::mvcc::read::{Ask, Budget, Reader, Run, merge};
 
 const KEYS: usize = 1_000_000;
 
@@ -127,44 +126,6 @@ fn points(index: &Index, names: &[String], top: i64) {
                 }
             },
         );
-    });
-    let value = vec![b'v'; 256];
-    let read = |from: &[u8], limit: usize| -> Run {
-        let range = KeyRange::From(Bytes::copy_from_slice(from));
-        let mut reader = Reader::new(
-            range,
-            Ask {
-                rev: top,
-                limit,
-                ..Ask::default()
-            },
-        );
-        reader
-            .step(index, Budget::NONE, &mut |_| Some(&value), &mut Vec::new())
-            .unwrap();
-        reader.finish()
-    };
-    time("run of 1000 keys of 256 B, cold", 1000, |n| {
-        black_box(read(names[n * 104_729 % KEYS].as_bytes(), 1000));
-    });
-    time("run of 1000 keys of 256 B, warm", 1000, |_| {
-        black_box(read(b"/registry/pods/ns-100", 1000));
-    });
-    let runs = || -> Vec<Run> {
-        let whole = read(b"/registry/pods/ns-100", 1000);
-        let mut parts: Vec<Run> = (0..8).map(|_| Run::default()).collect();
-        for n in 0..whole.len() {
-            parts[n % 8]
-                .bytes
-                .extend_from_slice(whole.entry(n).unwrap());
-            let end = parts[n % 8].bytes.len();
-            parts[n % 8].ends.push(end);
-        }
-        parts
-    };
-    let mut made: Vec<Vec<Run>> = (0..200).map(|_| runs()).collect();
-    time("merge 8 runs to 1000 entries", 200, |_| {
-        black_box(merge(made.pop().unwrap(), 0));
     });
 }
 

@@ -57,11 +57,7 @@ fn runs_merge_by_value_with_ties_by_key() {
             .collect();
         let parts = || {
             let both = runs.iter().zip(&places);
-            both.map(|(run, places)| Ordered {
-                run,
-                places: Some(places),
-            })
-            .collect()
+            both.map(|(run, places)| Ordered { run, places }).collect()
         };
         for limit in 0..=6 {
             let mut joining = Joining::new(parts(), sort, limit, false);
@@ -69,7 +65,6 @@ fn runs_merge_by_value_with_ties_by_key() {
             let joined = joining.finish();
             let most = if limit == 0 { 5 } else { limit.min(5) };
             assert_eq!(told(&joined), pairs(&want[..most]));
-            assert_eq!(joined.more, (1..5).contains(&limit));
         }
         let mut bare = Joining::new(parts(), sort, 1, true);
         assert!(!bare.step(2, usize::MAX));
@@ -82,7 +77,7 @@ fn merge_step_respects_budget() {
     let whole = run(&[("a", 1, "1"), ("b", 2, "2"), ("c", 3, "3")]);
     let parts = vec![Ordered {
         run: &whole,
-        places: None,
+        places: &[0, 1, 2],
     }];
     let mut joining = Joining::new(parts, Sort::BY_KEY, 0, false);
     assert!(joining.step(usize::MAX, 1));

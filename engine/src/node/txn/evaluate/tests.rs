@@ -296,7 +296,7 @@ fn sort_by_value_is_charged_for_all_values() {
             ..RangeRequest::all(all())
         };
         assert!(
-            ReadCost::of_range(&store, &request).bytes() >= 100 * 10_000,
+            ReadCost::of_range(&store, &request, 1).bytes() >= 100 * 10_000,
             "{request:?}"
         );
     }
