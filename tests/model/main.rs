@@ -5,6 +5,7 @@
 //! `STOA_MODEL=full` uses larger bounds. `--nocapture` shows state counts and counterexamples.
 #![allow(clippy::print_stdout)]
 
+mod claims;
 mod disk_loss;
 mod levels;
 mod members;
