@@ -10,17 +10,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use engine::keys::KeyRange;
-use engine::node::cost::ReadCost;
-use engine::node::message::{DeleteInShard, Request, Responder, ShardRequest, TxnInShard};
 use engine::node::request::{
     Compare, CompareResult, CompareTarget, DeleteRequest, Op, PutRequest, TxnRequest,
 };
+use futures::FutureExt;
 use tests::sim::node::{RESERVE_BYTES, Shape, SimCore};
 use tests::sim::world::World;
 
 const KEYS: usize = 100_000;
-/// Bytes a change may use without a permit.
-const BUDGET: ReadCost = ReadCost::from_bytes(1 << 20);
 
 /// Changes evaluated before they are committed together.
 const BATCH: usize = 64;
@@ -77,20 +74,26 @@ impl Filled {
         };
         for from in (0..KEYS).step_by(BATCH) {
             let keys: Vec<usize> = (from..KEYS.min(from + BATCH)).collect();
-            filled.run(&keys, |n| put(n).erase());
+            filled.run(&keys, |n| Op::Put(put(n)));
         }
         filled
     }
 
     /// Evaluates one change per key, then commits them. Returns the evaluation time only.
-    fn run(&self, keys: &[usize], ask: impl Fn(usize) -> ShardRequest) -> Duration {
-        let asks: Vec<ShardRequest> = keys.iter().map(|n| ask(*n)).collect();
-        let shard = self.core.owned().next().expect("a shard").clone();
+    fn run(&self, keys: &[usize], ask: impl Fn(usize) -> Op) -> Duration {
+        let asks: Vec<Op> = keys.iter().map(|n| ask(*n)).collect();
+        let writes = &self.core.writes;
         let order = &self.core.context().order;
         let before = order.last();
         let began = Instant::now();
         for ask in asks {
-            shard.submit(ask, Responder::Nobody);
+            // The first poll stages the change.
+            match ask {
+                Op::Put(request) => drop(writes.put(&request).now_or_never()),
+                Op::Delete { request, .. } => drop(writes.delete(request).now_or_never()),
+                Op::Txn(request) => drop(writes.txn(*request).now_or_never()),
+                Op::Range(_) | Op::Refused(_) => unreachable!("only changes are measured"),
+            }
         }
         let took = began.elapsed();
         assert_eq!(
@@ -119,12 +122,7 @@ impl Filled {
     }
 
     /// Times `count` changes in batches. `after` undoes each batch and is not timed.
-    fn measure(
-        &self,
-        count: u64,
-        ask: impl Fn(usize) -> ShardRequest,
-        after: impl Fn(&[usize]),
-    ) -> Duration {
+    fn measure(&self, count: u64, ask: impl Fn(usize) -> Op, after: impl Fn(&[usize])) -> Duration {
         let mut took = Duration::ZERO;
         let mut left = count as usize;
         while left > 0 {
@@ -137,7 +135,7 @@ impl Filled {
     }
 
     /// A put conditional on the key's last known mod revision.
-    fn compare_and_put(&self, n: usize) -> ShardRequest {
+    fn compare_and_put(&self, n: usize) -> Op {
         let compare = Compare {
             range: KeyRange::One(key(n)),
             result: CompareResult::Equal,
@@ -149,25 +147,20 @@ impl Filled {
             failure: Vec::new(),
             stamp: 0,
         };
-        let txn = TxnInShard {
-            request: Box::new(request),
-            budget: BUDGET,
-        };
-        txn.erase()
+        Op::Txn(Box::new(request))
     }
 }
 
-fn delete(n: usize) -> ShardRequest {
+fn delete(n: usize) -> Op {
     let request = DeleteRequest {
         range: KeyRange::One(key(n)),
         prev_kv: false,
         stamp: 0,
     };
-    let delete = DeleteInShard {
+    Op::Delete {
         request,
-        budget: BUDGET,
-    };
-    delete.erase()
+        raw_end: Bytes::new(),
+    }
 }
 
 fn head(c: &mut Criterion) {
@@ -179,14 +172,14 @@ fn head(c: &mut Criterion) {
     group.measurement_time(Duration::from_millis(500));
     group.throughput(Throughput::Elements(1));
     group.bench_function("put", |b| {
-        b.iter_custom(|count| filled.measure(count, |n| put(n).erase(), |_| {}));
+        b.iter_custom(|count| filled.measure(count, |n| Op::Put(put(n)), |_| {}));
     });
     group.bench_function("compare and put", |b| {
         b.iter_custom(|count| filled.measure(count, |n| filled.compare_and_put(n), |_| {}));
     });
     group.bench_function("delete", |b| {
         let again = |keys: &[usize]| {
-            filled.run(keys, |n| put(n).erase());
+            filled.run(keys, |n| Op::Put(put(n)));
         };
         b.iter_custom(|count| filled.measure(count, delete, again));
     });

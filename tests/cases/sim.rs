@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod cluster;
+mod costs;
 mod full_disk;
 mod group;
 mod log_store;

@@ -133,6 +133,7 @@ struct World {
     capacity: Option<u64>,
     ignored: Option<SyncFilter>,
     delay: Option<SyncDelay>,
+    slow_path: Option<(String, SyncDelay)>,
     faults: Vec<(String, OpKind, ErrorKind)>,
 }
 
@@ -245,6 +246,11 @@ impl MemoryDisk {
         self.world.borrow_mut().delay = delay;
     }
 
+    /// Makes each later operation on a path that begins with `prefix` wait for `delay` first.
+    pub fn delay_path(&self, prefix: &str, delay: SyncDelay) {
+        self.world.borrow_mut().slow_path = Some((prefix.to_owned(), delay));
+    }
+
     /// A hash of all operations and their results so far, for checking determinism.
     pub fn trace(&self) -> u64 {
         self.world.borrow().trace
@@ -270,6 +276,10 @@ impl MemoryDisk {
         );
         let delay = self.world.borrow().delay.clone();
         if let Some(delay) = delay.filter(|_| is_sync) {
+            delay().await;
+        }
+        let slow = self.world.borrow().slow_path.clone();
+        if let Some((_, delay)) = slow.filter(|(prefix, _)| path.starts_with(prefix)) {
             delay().await;
         }
         let slot = Rc::new(Slot::default());

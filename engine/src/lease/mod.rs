@@ -8,6 +8,8 @@ mod attachments;
 mod checkpoint;
 mod deadlines;
 mod expiry;
+mod holders;
+mod stripes;
 mod table;
 
 #[cfg(test)]
@@ -15,4 +17,5 @@ mod tests;
 
 pub use attachments::Attachments;
 pub use deadlines::Deadlines;
+pub use holders::Holders;
 pub use table::{Remaining, Renewal, Table};

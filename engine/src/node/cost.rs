@@ -139,7 +139,7 @@ fn gather(request: &TxnRequest, reads: &mut Vec<RangeRequest>) {
 }
 
 /// The read implied by a delete's `prev_kv`, if it may be large.
-pub(crate) fn large_read_of_delete(request: &DeleteRequest) -> Option<RangeRequest> {
+fn large_read_of_delete(request: &DeleteRequest) -> Option<RangeRequest> {
     let all = RangeRequest::all(request.range.clone());
     (request.prev_kv && may_be_large(&all)).then_some(all)
 }

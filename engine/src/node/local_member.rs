@@ -16,10 +16,12 @@ use crate::node::options::{About, Limits};
 use crate::node::shard::Shard;
 use crate::node::shards::Shards;
 use crate::node::state::NodeState;
+use crate::node::write::participant::Participant;
 
 pub(crate) struct LocalMember<E: Env> {
     pub context: Rc<CoreContext>,
     pub shards: Rc<Shards<E>>,
+    pub participant: Rc<Participant<E>>,
     pub about: About,
     pub disk: E::Disk,
     pub limits: Limits,
@@ -34,7 +36,8 @@ pub(crate) struct LocalMember<E: Env> {
 
 impl<E: Env> LocalMember<E> {
     /// Returns `None` on a core other than 0.
-    pub fn new(shards: Rc<Shards<E>>, about: About, limits: Limits) -> Option<Self> {
+    pub fn new(participant: Rc<Participant<E>>, about: About, limits: Limits) -> Option<Self> {
+        let shards = participant.shards.clone();
         let shard = shards.get(shards.all().next()?)?.clone();
         let context = shard.context.clone();
         Some(Self {
@@ -44,6 +47,7 @@ impl<E: Env> LocalMember<E> {
             run: context.entropy.next_u64(),
             context,
             shards,
+            participant,
             about,
             limits,
             shard,

@@ -6,8 +6,8 @@
 //! - `services` runs the node-wide work on core 0: `leadership`, which keeps the `reign` of a
 //!   leader, and `membership`, `checkpoints`, `compaction`, `hash_checks` and `permits`
 //! - `install` holds the files of a checkpoint that is copied from another member
-//! - `read` reads a range from the shards that may have its keys
-//! - [`shard`] evaluates one shard's writes, replicates them through its Raft group, applies them,
+//! - `read` and `write` run ranges and transactions on the shards that may have their keys
+//! - [`shard`] stages one shard's writes, replicates them through its Raft group, applies them,
 //!   and does its background work
 //! - [`context`] holds responses and watch events until their revision is settled
 //! - [`message`] has what cores and members send each other
@@ -18,6 +18,7 @@
 
 pub mod check;
 pub(crate) mod checkpoints;
+pub(crate) mod claims;
 pub(crate) mod compaction;
 pub mod context;
 pub mod core;
@@ -56,3 +57,4 @@ pub mod transfers;
 pub(crate) mod txn;
 pub mod wait;
 pub(crate) mod watching;
+pub(crate) mod write;

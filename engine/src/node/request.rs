@@ -297,15 +297,19 @@ pub enum OpReply {
 }
 
 impl TxnRequest {
-    /// Whether `holds` is true of every range that either branch compares, reads or writes.
-    pub(crate) fn all_ranges(&self, holds: &mut impl FnMut(&KeyRange) -> bool) -> bool {
-        self.compare.iter().all(|compare| holds(&compare.range))
-            && self.success.iter().chain(&self.failure).all(|op| match op {
-                Op::Range(request) => holds(&request.range),
-                Op::Put(request) => holds(&KeyRange::One(request.key.clone())),
-                Op::Delete { request, .. } => holds(&request.range),
-                Op::Txn(inner) => inner.all_ranges(holds),
-                Op::Refused(_) => true,
-            })
+    /// Visits every range that either branch compares, reads or writes.
+    pub(crate) fn each_range(&self, visit: &mut impl FnMut(&KeyRange)) {
+        self.compare
+            .iter()
+            .for_each(|compare| visit(&compare.range));
+        for op in self.success.iter().chain(&self.failure) {
+            match op {
+                Op::Range(request) => visit(&request.range),
+                Op::Put(request) => visit(&KeyRange::One(request.key.clone())),
+                Op::Delete { request, .. } => visit(&request.range),
+                Op::Txn(inner) => inner.each_range(visit),
+                Op::Refused(_) => {}
+            }
+        }
     }
 }

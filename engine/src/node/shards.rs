@@ -9,17 +9,20 @@ use smallvec::{SmallVec, smallvec};
 
 use crate::env::Env;
 use crate::error::Error;
-use crate::ids::{CoreId, ShardId};
+use crate::ids::{CoreId, LeaseId, ShardId, ShardMask};
 use crate::keys::KeyRange;
 use crate::node::context::CoreContext;
 use crate::node::cost::ReadCost;
 use crate::node::message::{
-    Ask, AttachedLeases, CoreRequest, LeaseKeys, ReadProgress, Reply, Request, Responder,
-    ShardRequest, WeighReads,
+    Ask, AttachedLeases, CoreRequest, LeaseKeys, ReadProgress, Reply, Request, ShardRequest,
+    WeighReads,
 };
 use crate::node::request::{RangeRequest, TxnRequest};
 use crate::node::route::{ShardList, shard_of};
 use crate::node::shard::Shard;
+
+/// Shards by their owners, ascending.
+pub(crate) type ByCore = SmallVec<[(CoreId, ShardList); 4]>;
 
 /// The node's shards as one core reaches them: its own directly, the others by mail.
 pub struct Shards<E: Env> {
@@ -80,16 +83,11 @@ impl<E: Env> Shards<E> {
         &self,
         ranges: impl Iterator<Item = &'a KeyRange>,
     ) -> ShardList {
-        let mut all = ShardList::new();
-        ranges.for_each(|range| all.extend_from_slice(&self.holders(range)));
-        all.sort_unstable();
-        all.dedup();
-        all
+        distinct(ranges.flat_map(|range| self.holders(range)).collect())
     }
 
-    /// Groups `shards` by their owners, ascending.
-    pub(crate) fn by_core(&self, shards: &[ShardId]) -> SmallVec<[(CoreId, ShardList); 4]> {
-        let mut groups: SmallVec<[(CoreId, ShardList); 4]> = SmallVec::new();
+    pub(crate) fn by_core(&self, shards: &[ShardId]) -> ByCore {
+        let mut groups: ByCore = SmallVec::new();
         for shard in shards {
             let core = self.owner(*shard);
             match groups.binary_search_by_key(&core, |group| group.0) {
@@ -112,7 +110,7 @@ impl<E: Env> Shards<E> {
         let request = request.erase();
         let receiver = match self.get(shard) {
             Some(own) => {
-                let (responder, receiver) = self.context.local(&request)?;
+                let (responder, receiver) = self.context.local(request.reserved_bytes())?;
                 own.submit(request, responder);
                 receiver
             }
@@ -145,15 +143,6 @@ impl<E: Env> Shards<E> {
         join_all(all).await.into_iter().collect()
     }
 
-    /// Sends a one-way request to a shard. Never rejected.
-    pub(crate) fn tell(&self, shard: ShardId, request: impl Request<Erased = ShardRequest>) {
-        let request = request.erase();
-        match self.get(shard) {
-            Some(own) => own.submit(request, Responder::Nobody),
-            None => self.context.tell(self.owner(shard), shard, request),
-        }
-    }
-
     /// Sends a request to every core, including this one, and collects the replies.
     ///
     /// # Errors
@@ -174,7 +163,13 @@ impl<E: Env> Shards<E> {
     /// # Errors
     /// Too many requests are in flight, or the node is stopping.
     pub(crate) async fn lease_keys(&self, id: i64) -> Result<Vec<Bytes>, Error> {
-        let keys = self.ask_all(|| LeaseKeys(id)).await?;
+        // Only a leader knows the holders.
+        let holders = match self.context.order.is_open() {
+            true => self.context.writes.leases.shards(LeaseId(id)),
+            false => ShardMask::ALL,
+        };
+        let holders = holders.among(self.context.shards).collect();
+        let keys = self.ask_each(holders, || LeaseKeys(id)).await?;
         let mut keys: Vec<Bytes> = keys.into_iter().flatten().collect();
         keys.sort();
         Ok(keys)
@@ -214,19 +209,15 @@ impl<E: Env> Shards<E> {
     }
 
     /// Shards that a transaction may read or write, ascending.
-    pub(crate) fn of_txn(&self, txn: &TxnRequest) -> Vec<ShardId> {
-        let mut shards = BTreeSet::new();
-        let all = txn.all_ranges(&mut |range| match range {
-            KeyRange::One(key) => {
-                shards.insert(shard_of(key, self.context.shards));
-                true
-            }
-            KeyRange::Span(..) | KeyRange::From(_) => false,
-        });
-        if all {
-            shards.into_iter().collect()
-        } else {
-            self.all().collect()
-        }
+    pub(crate) fn of_txn(&self, txn: &TxnRequest) -> ShardList {
+        let mut all = ShardList::new();
+        txn.each_range(&mut |range| all.extend_from_slice(&self.holders(range)));
+        distinct(all)
     }
+}
+
+fn distinct(mut shards: ShardList) -> ShardList {
+    shards.sort_unstable();
+    shards.dedup();
+    shards
 }

@@ -1,22 +1,18 @@
 //! One shard's data: key index, value pages and lease attachments. Owned by the shard and read by
 //! evaluation and background work.
 
-use std::cell::RefCell;
-use std::collections::BTreeSet;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::env::Disk;
 use crate::event::{Event, KeyValue, Previous};
 use crate::format::effects::Change;
-use crate::ids::{LeaseId, Revision};
+use crate::ids::{LeaseId, Revision, ShardId};
 use crate::lease::Attachments;
 use crate::mvcc::pages::Pages;
 use crate::mvcc::{Index, PageId, Value, Version};
-
-/// Committed leases that puts may use. Shared by all shards of a core.
-pub type KnownLeases = Rc<RefCell<BTreeSet<i64>>>;
+use crate::node::shared::writes::SharedWrites;
 
 /// Values up to this length are copied out of the request when they are staged: a slice of it
 /// would keep the whole network buffer alive until the value is sealed.
@@ -29,17 +25,17 @@ pub struct Store<D: Disk> {
     /// Values that were sealed.
     pub pages: Pages<D>,
     attachments: Attachments,
-    leases: KnownLeases,
+    writes: Arc<SharedWrites>,
 }
 
 impl<D: Disk> Store<D> {
-    /// A store over an index that recovery loaded; `leases` are those of the core.
-    pub fn new(index: Index, pages: Pages<D>, leases: KnownLeases) -> Self {
+    /// A store over an index that recovery loaded.
+    pub fn new(index: Index, pages: Pages<D>, writes: Arc<SharedWrites>) -> Self {
         Self {
             index,
             pages,
             attachments: Attachments::default(),
-            leases,
+            writes,
         }
     }
 
@@ -70,14 +66,9 @@ impl<D: Disk> Store<D> {
         bytes / stats.versions.max(1)
     }
 
-    /// Whether puts may use the lease.
-    pub fn lease_exists(&self, lease: i64) -> bool {
-        self.leases.borrow().contains(&lease)
-    }
-
-    /// Makes a revoked lease unavailable to puts.
-    pub fn forget_lease(&mut self, lease: i64) {
-        self.leases.borrow_mut().remove(&lease);
+    /// Whether a put on this store, which is that of `shard`, may use `lease`. 0 stands for none.
+    pub fn admit_lease(&self, lease: i64, shard: ShardId) -> bool {
+        lease == 0 || self.writes.leases.admit(LeaseId(lease), shard)
     }
 
     /// Keys of a lease, in order.

@@ -4,10 +4,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use engine::error::Error;
-use engine::keys::KeyRange;
 use engine::node::load::LoadMax;
-use engine::node::message::RevokeLease;
-use engine::node::request::{DeleteRequest, Op, PutRequest, TxnRequest};
+use engine::node::request::{Op, PutRequest, TxnRequest};
 use tests::sim::node::{self, Shape};
 use tests::sim::tasks::spawn;
 use tests::sim::world::World;
@@ -141,47 +139,4 @@ fn overload_rejects_whole_requests_only() {
         "{refused} refused, {taken} taken"
     );
     assert_eq!(refused + taken, answers.len(), "{answers:?}");
-}
-
-/// Under shard backpressure, multi-shard transactions wait for page writes. They used to block
-/// everything queued behind them, including the deletes and revokes that free space.
-#[test]
-fn deletes_bypass_throttled_txns() {
-    let mut world = World::new(1);
-    let core = world.boot(two_cores()).unwrap()[0].clone();
-    let status = core.context().status.clone();
-    let done = Rc::new(RefCell::new(Vec::new()));
-    status.note_behind(true);
-    let (waits, tells) = (core.clone(), done.clone());
-    drop(spawn(async move {
-        let put = |key: usize| {
-            Op::Put(PutRequest {
-                key: key.to_string().into(),
-                ..PutRequest::default()
-            })
-        };
-        let txn = TxnRequest {
-            success: (0..32).map(put).collect(),
-            ..TxnRequest::default()
-        };
-        waits.writes.txn(txn).await.unwrap();
-        tells.borrow_mut().push("put");
-    }));
-    let (passes, tells) = (core, done.clone());
-    drop(spawn(async move {
-        let lease = passes.leases.grant(7, 100).await.unwrap();
-        let delete = DeleteRequest {
-            range: KeyRange::From("a".into()),
-            prev_kv: false,
-            stamp: 0,
-        };
-        passes.writes.delete(delete).await.unwrap();
-        let revoke = RevokeLease::by_node(lease.id);
-        passes.leases.revoke(revoke).await.unwrap();
-        tells.borrow_mut().push("deleted");
-    }));
-    step_until(&mut world, || !done.borrow().is_empty());
-    assert_eq!(*done.borrow(), ["deleted"]);
-    status.note_behind(false);
-    step_until(&mut world, || done.borrow().len() == 2);
 }

@@ -18,7 +18,7 @@ use crate::sim::invariants::linearizability::not_older;
 use crate::sim::model::{Model, Reply, Watched};
 use crate::sim::node::SimCore;
 use crate::sim::tasks;
-use crate::sim::workload::{Request, Workload};
+use crate::sim::workload::{KEYS, Request, Workload, directory, key};
 
 /// A shared handle to the model and the first failure.
 #[derive(Clone, Default)]
@@ -84,6 +84,7 @@ pub async fn run_client(
         if pause > 0 {
             tasks::sleep(Duration::from_nanos(pause)).await;
         }
+        work.share_lease(&book.with(|model| model.leases()));
         let request = work.draw();
         ask(&cores, at, request, &book).await;
         if book.failure().is_some() {
@@ -304,10 +305,11 @@ pub async fn watch_some(core: SimCore, mut random: Random, book: Recorder) {
     let stream = core.watches.open(0);
     let (oldest, newest) = book.with(|model| (model.compaction().1.max(1), model.promise()));
     let start = random.between(oldest as u64, newest.max(oldest) as u64 + 2) as i64;
-    let range = match random.below(3) {
+    let range = match random.below(4) {
         0 => KeyRange::From("\0".into()),
-        1 => KeyRange::One(format!("k{:02}", random.below(24)).into()),
-        _ => KeyRange::Span("k04".into(), "k16".into()),
+        1 => KeyRange::One(key(random.below(KEYS))),
+        2 => directory(random.below(KEYS)),
+        _ => KeyRange::Span(key(4), key(16)),
     };
     let mut request = CreateRequest::new(range.clone(), start);
     request.prev_kv = random.one_in(2);

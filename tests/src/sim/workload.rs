@@ -9,8 +9,12 @@ use engine::node::request::{
 };
 use testkit::random::Random;
 
-/// Keys in use: `k00` to `k23`.
-const KEYS: u64 = 24;
+/// Keys in use, in directories so small that most leave out some shard.
+pub const KEYS: u64 = 24;
+const DIRECTORY_KEYS: u64 = 3;
+
+/// Each client has this many lease ids. Those of scripted trials lie outside.
+const LEASES_EACH: i64 = 1_000_000;
 
 /// One request of a client.
 #[derive(Clone, Debug)]
@@ -54,13 +58,25 @@ pub struct Workload {
     value_bytes: u64,
     /// Leases that may exist.
     leases: Vec<i64>,
+    shared: Option<i64>,
     /// Number of the next request, over all lives.
     next: u64,
     client: u64,
 }
 
-fn key(number: u64) -> Bytes {
-    format!("k{number:02}").into()
+pub fn key(number: u64) -> Bytes {
+    format!(
+        "k{:02}/{}",
+        number / DIRECTORY_KEYS,
+        number % DIRECTORY_KEYS
+    )
+    .into()
+}
+
+/// The directory of a key.
+pub fn directory(key: u64) -> KeyRange {
+    let name = key / DIRECTORY_KEYS;
+    KeyRange::Span(format!("k{name:02}/").into(), format!("k{name:02}0").into())
 }
 
 impl Workload {
@@ -76,6 +92,7 @@ impl Workload {
             random,
             value_bytes,
             leases,
+            shared: None,
             next: first,
             client,
         }
@@ -90,10 +107,20 @@ impl Workload {
         }
     }
 
+    /// Lets this client use and revoke the newest of all clients' `alive` leases.
+    pub fn share_lease(&mut self, alive: &[i64]) {
+        self.shared = alive
+            .iter()
+            .copied()
+            .filter(|id| (LEASES_EACH..100 * LEASES_EACH).contains(id))
+            .max_by_key(|id| id % LEASES_EACH);
+    }
+
     pub fn draw(&mut self) -> Request {
         self.next += 1;
         match self.random.below(100) {
-            0..38 => {
+            0..5 => Request::Txn(self.lock()),
+            5..38 => {
                 let key = self.key();
                 Request::Put(self.put(key))
             }
@@ -134,6 +161,9 @@ impl Workload {
     }
 
     fn lease(&mut self) -> i64 {
+        if let Some(shared) = self.shared.filter(|_| self.random.one_in(2)) {
+            return shared;
+        }
         match self.leases.len() as u64 {
             0 => 0,
             n => self.leases[self.random.below(n) as usize],
@@ -141,7 +171,7 @@ impl Workload {
     }
 
     fn grant(&mut self) -> Request {
-        let id = (self.client as i64 + 1) * 1_000_000 + self.next as i64;
+        let id = (self.client as i64 + 1) * LEASES_EACH + self.next as i64;
         self.leases.push(id);
         let ttl_s = if self.random.one_in(3) { 2 } else { 100_000 };
         Request::Grant { id, ttl_s }
@@ -172,8 +202,9 @@ impl Workload {
     fn span(&mut self) -> KeyRange {
         let from = self.random.below(KEYS);
         let len = self.random.between(1, KEYS / 2);
-        match self.random.below(4) {
+        match self.random.below(6) {
             0 => KeyRange::From(key(from)),
+            1..3 => directory(from),
             _ => KeyRange::Span(key(from), key(from + len)),
         }
     }
@@ -251,6 +282,32 @@ impl Workload {
             range,
             result,
             target,
+        }
+    }
+
+    /// Creates a key and reads its directory, as a lock does, or else empties that.
+    fn lock(&mut self) -> TxnRequest {
+        let number = self.random.below(2 * DIRECTORY_KEYS);
+        let is_new = Compare {
+            range: KeyRange::One(key(number)),
+            result: CompareResult::Equal,
+            target: CompareTarget::Create(0),
+        };
+        let range = directory(number);
+        let holder = RangeRequest {
+            limit: 1,
+            ..RangeRequest::all(range.clone())
+        };
+        let raw_end = range.end().cloned().unwrap_or_default();
+        let request = DeleteRequest {
+            range,
+            ..self.delete()
+        };
+        TxnRequest {
+            compare: vec![is_new],
+            success: vec![TxnOp::Put(self.put(key(number))), TxnOp::Range(holder)],
+            failure: vec![TxnOp::Delete { request, raw_end }],
+            stamp: 0,
         }
     }
 

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use crate::auth::{Accounts, Record};
 use crate::error::{AuthError, Error};
 use crate::format::effects::Meta;
+use crate::ids::LeaseId;
 use crate::node::context::CoreContext;
-use crate::node::message::{Message, NodeEvent, NoteCompaction, PendingMeta, PublishLeases};
+use crate::node::message::{Message, NodeEvent, NoteCompaction, PendingMeta};
 use crate::node::shared::alarms::{ALARM_NO_SPACE, ALARM_STANDBY};
 use crate::node::state::NodeState;
 
@@ -57,10 +58,7 @@ impl CoreContext {
                 self.send(self.core, Message::Node(NodeEvent::Compacted(revision)));
             }
             // Only the leader evaluates puts, and a new one publishes all leases.
-            Meta::Grant { id, .. } if done.is_some() => {
-                let (leases, is_all) = (Arc::from([id]), false);
-                self.notify_cores(&PublishLeases { leases, is_all });
-            }
+            Meta::Grant { id, .. } if done.is_some() => self.writes.leases.grant(LeaseId(id)),
             _ => {}
         }
         match meta {

@@ -11,7 +11,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
 use slab::Slab;
 
 use self::leader_revision::LeaderRevision;
@@ -25,6 +24,7 @@ use crate::group::types::Members;
 use crate::ids::{CoreId, LaneId, ShardId};
 use crate::lease::Deadlines;
 use crate::mvcc::directories::Directories;
+use crate::node::claims::Claims;
 use crate::node::counts::{self, Counts};
 use crate::node::layout::Layout;
 use crate::node::load::{Load, LoadMax, LoadReservation};
@@ -40,9 +40,11 @@ use crate::node::shared::data_level::DataLevel;
 use crate::node::shared::status::MemberStatus;
 use crate::node::shared::vitals::Vitals;
 use crate::node::shared::watchers::{Interest, Watchers};
+use crate::node::shared::writes::SharedWrites;
 use crate::node::space::{DiskSpace, Sizes};
 use crate::node::state::NodeState;
 use crate::node::steps::Steps;
+use crate::node::task::start;
 use crate::node::watching::Watching;
 
 /// A member counts as unhealthy once its log has waited for this many election timeouts.
@@ -69,6 +71,9 @@ pub struct CoreContext {
     pub(crate) vitals: Arc<Vitals>,
     pub auth: Arc<SharedAuth>,
     pub deadlines: Arc<Deadlines>,
+    pub(crate) writes: Arc<SharedWrites>,
+    /// This core's lock table.
+    pub(crate) claims: Claims,
     pub(crate) directories: Arc<Directories>,
     pub clock: Rc<dyn Clock>,
     pub entropy: Rc<dyn Entropy>,
@@ -169,6 +174,8 @@ impl CoreContext {
             vitals: parts.shared.vitals,
             auth: parts.shared.auth,
             deadlines: parts.shared.deadlines,
+            writes: parts.shared.writes,
+            claims: Claims::default(),
             directories: parts.shared.directories,
             clock: parts.clock,
             entropy: parts.entropy,
@@ -282,12 +289,6 @@ impl CoreContext {
         R::Reply::restore(receiver.await?)
     }
 
-    /// Sends a one-way request to a shard on another core. Never rejected: it belongs to work that
-    /// was already admitted, and dropping it would stall the shard.
-    pub fn tell(&self, core: CoreId, shard: ShardId, request: ShardRequest) {
-        self.send(core, Message::Tell { shard, request });
-    }
-
     /// Sends a one-way request to every core. Never rejected.
     pub(crate) fn notify_cores(&self, request: &(impl Request<Erased = CoreRequest> + Clone)) {
         for core in self.all_cores() {
@@ -295,13 +296,13 @@ impl CoreContext {
         }
     }
 
-    /// Admits a request for a shard on this core and creates its response channel.
+    /// Admits a request of `bytes` for this core and creates its response channel.
     ///
     /// # Errors
     /// Too many requests are in flight, or the node is stopping.
-    pub fn local(&self, request: &ShardRequest) -> Result<(Responder, Receiver), Error> {
+    pub fn local(&self, bytes: Option<usize>) -> Result<(Responder, Receiver), Error> {
         self.check_running()?;
-        let held = self.load.hold(request.reserved_bytes())?;
+        let held = self.load.hold(bytes)?;
         let (sender, receiver) = self.replies.open(held);
         Ok((Responder::Local(sender), receiver))
     }
@@ -341,11 +342,8 @@ impl CoreContext {
         responder: Responder,
         work: impl Future<Output = Result<R, Error>> + 'static,
     ) {
-        let mut work = Box::pin(work);
-        match work.as_mut().now_or_never() {
-            Some(done) => self.respond(responder, done.map(Reply::erase)),
-            None => self.respond_later::<E, R>(responder, work),
-        }
+        let context = self.clone();
+        start::<E>(async move { context.respond(responder, work.await.map(Reply::erase)) });
     }
 
     /// Sends the response once `revision` is settled.
@@ -534,6 +532,7 @@ impl CoreContext {
             .get_or_insert_with(|| error.clone());
         self.on_stop.notify();
         self.order.end();
+        self.claims.refuse_waiting();
         for waiter in std::mem::take(&mut *self.waiters.borrow_mut()) {
             self.respond(waiter.responder, Err(error.clone()));
         }

@@ -35,7 +35,7 @@ use crate::ids::ShardId;
 use crate::node::context::CoreContext;
 use crate::node::message::{
     Ask, CoreRequest, DropVoid, EndLeadership, EnterEpoch, InterestBarrier, Message,
-    NoteCompaction, NoteLeader, PeerMessage, PublishCounts, PublishLeases, Reply, Responder,
+    NoteCompaction, NoteLeader, PeerMessage, PublishCounts, ReleaseClaim, Reply, Responder,
     SkipVoid, UpdateMembers,
 };
 use crate::node::options::{About, Limits};
@@ -44,14 +44,15 @@ use crate::node::services::Services;
 use crate::node::shard::Shard;
 use crate::node::shards::Shards;
 use crate::node::shared::vitals::REPORT_INTERVAL;
-use crate::node::store::KnownLeases;
+use crate::node::write::here;
+use crate::node::write::participant::Participant;
 use crate::wal::Lane;
 
 pub(crate) struct CoreParts<E: Env> {
     pub limits: Limits,
     pub about: About,
     pub shards: Rc<Shards<E>>,
-    pub leases: KnownLeases,
+    pub participant: Rc<Participant<E>>,
     pub lane: Option<Lane<E::Disk>>,
     pub disk: E::Disk,
     pub services: Option<Services<E>>,
@@ -74,7 +75,7 @@ pub struct Core<E: Env> {
     log: Option<Rc<Log<E>>>,
     /// On core 0 only.
     services: Option<Rc<Services<E>>>,
-    known_leases: KnownLeases,
+    participant: Rc<Participant<E>>,
     report: RefCell<Option<Rc<dyn Fn()>>>,
 }
 
@@ -86,7 +87,7 @@ impl<E: Env> Core<E> {
         let reads = Rc::new(Reads::new(&shards, read_index.clone()));
         let log = |lane| Log::new(&context, lane, disk.clone(), limits.reserve_total_bytes());
         Self {
-            writes: Writes::new(&shards, reads.clone(), limits.txn_ops_max),
+            writes: Writes::new(&parts.participant, reads.clone(), limits.txn_ops_max),
             reads,
             leases: Leases::new(&shards, read_index.clone()),
             watches: Rc::new(Watches::new(&shards)),
@@ -99,7 +100,7 @@ impl<E: Env> Core<E> {
             shards,
             read_index,
             services,
-            known_leases: parts.leases,
+            participant: parts.participant,
             report: RefCell::default(),
         }
     }
@@ -208,11 +209,6 @@ impl<E: Env> Core<E> {
                     },
                 }
             }
-            Message::Tell { shard, request } => {
-                if let Some(own) = self.shards.get(shard) {
-                    own.submit(request, Responder::Nobody);
-                }
-            }
             Message::NotifyCore(request) => self.serve(request, Responder::Nobody),
             Message::Answer { token, answer } => self.context.answered(token, answer),
             Message::Events {
@@ -305,14 +301,18 @@ impl<E: Env> Core<E> {
                 return self.context.respond_soon::<E, _>(responder, work);
             }
             CoreRequest::InterestBarrier(InterestBarrier) => {}
-            CoreRequest::PublishLeases(PublishLeases { leases, is_all }) => {
-                let mut known = self.known_leases.borrow_mut();
-                if is_all {
-                    known.clear();
-                }
-                known.extend(leases.iter());
+            CoreRequest::Txn(txn) => return here::serve(self.shards.clone(), txn, responder),
+            CoreRequest::Step(step) => {
+                let participant = self.participant.clone();
+                let work = async move { Ok(participant.evaluate(&step).await) };
+                return self.context.respond_soon::<E, _>(responder, work);
             }
+            CoreRequest::Release(ReleaseClaim(write)) => self.participant.release(write),
             CoreRequest::DropVoid(DropVoid(settled)) => {
+                self.context
+                    .writes
+                    .parts
+                    .take(self.context.core, |_, _| true);
                 self.owned().for_each(|shard| shard.drop_void(settled));
                 self.context.drop_void_metas();
                 self.context.fail_waiting();
@@ -327,6 +327,7 @@ impl<E: Env> Core<E> {
             CoreRequest::UpdateMembers(UpdateMembers(members)) => self.context.set_members(members),
             CoreRequest::EndLeadership(EndLeadership) => {
                 self.owned().for_each(|shard| shard.stop_leading());
+                self.context.claims.refuse_waiting();
                 self.context.fail_waiting();
             }
             CoreRequest::NoteCompaction(NoteCompaction(revision)) => {

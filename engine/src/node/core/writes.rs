@@ -1,42 +1,53 @@
-//! Client writes. Validates each request, estimates its cost, and routes it to the shard that owns
-//! all its keys, or to core 0 if it spans shards. A request that turns out to need a large response
-//! or many pages is returned unapplied and retried with a permit, like a large read (see `heavy`).
+//! Client writes. Validates each request, estimates its cost, and runs it on the shards that
+//! may have its keys. An attempt that halts has changed nothing, and is repeated: with a permit like a
+//! large read (see `heavy`), when a shard has room, or on all shards.
 
 use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
 
 use crate::env::Env;
 use crate::error::Error;
-use crate::ids::ShardId;
 use crate::keys::KeyRange;
 use crate::node::check;
 use crate::node::context::CoreContext;
 use crate::node::core::heavy::with_permit;
 use crate::node::core::quota;
 use crate::node::core::reads::Reads;
-use crate::node::cost::{ReadCost, large_read_of_delete, large_reads_of_txn};
+use crate::node::cost::{ReadCost, large_reads_of_txn};
 use crate::node::counts;
-use crate::node::message::{
-    Changed, DeleteAcrossShards, DeleteInShard, TxnAcrossShards, TxnInShard, size,
-};
+use crate::node::message::{Reply, RunTxn, WaitForRoom, Written, size};
 use crate::node::request::{
-    DeleteReply, DeleteRequest, PutReply, PutRequest, RangeRequest, TxnReply, TxnRequest,
+    DeleteReply, DeleteRequest, Op, OpReply, PutReply, PutRequest, RangeRequest, TxnReply,
+    TxnRequest,
 };
-use crate::node::route::shard_of;
+use crate::node::route::{ShardList, shard_of};
 use crate::node::shards::Shards;
+use crate::node::txn::job::{Halt, Terms};
 use crate::node::txn::program;
 use crate::node::wait::Wait;
+use crate::node::write::participant::Participant;
+use crate::node::write::{across, here};
 
 /// Runs the puts, deletes and transactions of a core's clients.
 pub struct Writes<E: Env> {
     context: Rc<CoreContext>,
     shards: Rc<Shards<E>>,
+    participant: Rc<Participant<E>>,
     reads: Rc<Reads<E>>,
     txn_ops_max: usize,
 }
 
 impl<E: Env> Writes<E> {
-    pub(super) fn new(shards: &Rc<Shards<E>>, reads: Rc<Reads<E>>, txn_ops_max: usize) -> Self {
+    pub(super) fn new(
+        participant: &Rc<Participant<E>>,
+        reads: Rc<Reads<E>>,
+        txn_ops_max: usize,
+    ) -> Self {
+        let shards = &participant.shards;
         Self {
+            participant: participant.clone(),
             context: shards.context.clone(),
             shards: shards.clone(),
             reads,
@@ -86,10 +97,21 @@ impl<E: Env> Writes<E> {
     pub async fn delete(&self, request: DeleteRequest) -> Result<DeleteReply, Error> {
         check::delete(&request)?;
         self.context.alarms.check_writable()?;
-        let reads = large_read_of_delete(&request).into_iter().collect();
-        let cost = self.cost_of(reads).await?;
-        self.change(request, cost, size::of_delete, Self::delete_now)
-            .await
+        let (bytes, stamp) = (size::alone(&request.range), request.stamp);
+        let yields = matches!(request.range, KeyRange::One(_)) || self.context.shards == 1;
+        let success = vec![Op::Delete {
+            request,
+            raw_end: Bytes::new(),
+        }];
+        let txn = TxnRequest {
+            success,
+            stamp,
+            ..TxnRequest::default()
+        };
+        match self.change(txn, bytes, yields).await?.responses.pop() {
+            Some(OpReply::Delete(reply)) => Ok(reply),
+            other => Err(Error::Internal(format!("a delete ended in {other:?}"))),
+        }
     }
 
     /// Runs a transaction.
@@ -116,12 +138,8 @@ impl<E: Env> Writes<E> {
         if cost > 0 && self.context.alarms.no_space() {
             return Err(Error::NoSpace);
         }
-        let cost = self.cost_of(large_reads_of_txn(&request)).await?;
-        let request = Box::new(request);
-        let reply = self
-            .change(request, cost, |txn| check::txn_bytes(txn), Self::txn_now)
-            .await?;
-        Ok(*reply)
+        let bytes = check::txn_bytes(&request);
+        self.change(request, bytes, true).await
     }
 
     /// Estimates the cost of the reads within a write request.
@@ -134,74 +152,69 @@ impl<E: Env> Writes<E> {
         Ok(cost)
     }
 
-    /// Runs a write whose response is estimated at `cost`, acquiring a permit if necessary. `bytes`
-    /// returns the memory that the request holds meanwhile.
-    async fn change<Q: 'static, R: 'static, F>(
+    /// Runs a write that holds `bytes` of memory. `yields` is as in [`Terms`].
+    async fn change(
         &self,
-        mut request: Q,
-        mut cost: ReadCost,
-        bytes: impl Fn(&Q) -> usize,
-        run: fn(Rc<Shards<E>>, Q, ReadCost) -> F,
-    ) -> Result<R, Error>
-    where
-        F: Future<Output = Result<Changed<Q, R>, Error>> + 'static,
-    {
+        request: TxnRequest,
+        bytes: usize,
+        yields: bool,
+    ) -> Result<TxnReply, Error> {
+        let mut cost = self.cost_of(large_reads_of_txn(&request)).await?;
+        let (request, mut is_outrun) = (Arc::new(request), false);
         loop {
-            let shards = self.shards.clone();
-            let changed = match cost.needs_permit() {
-                false => {
-                    let _waiting = Wait::Commit.begin();
-                    run(shards, request, ReadCost::TURN).await?
-                }
-                true => {
-                    let request_bytes = bytes(&request);
-                    let work = async move || run(shards, request, cost).await;
-                    with_permit::<E, _>(&self.context, cost, request_bytes, work).await?
-                }
+            let shards: ShardList = match is_outrun {
+                true => self.shards.all().collect(),
+                false => self.shards.of_txn(&request),
             };
-            match changed {
-                Changed::Done(reply) => return Ok(reply),
+            let terms = Terms {
+                budget: cost.max(ReadCost::TURN),
+                yields,
+                defers_values: shards.len() > 1,
+            };
+            let txn = RunTxn {
+                request: request.clone(),
+                shards,
+                terms,
+                bytes,
+            };
+            let written = if cost.needs_permit() {
+                let own = self.participant.clone();
+                let work = async move || attempt(&own, txn).await;
+                Box::pin(with_permit::<E, _>(&self.context, cost, bytes, work)).await?
+            } else {
+                let _waiting = Wait::Commit.begin();
+                attempt(&self.participant, txn).await?
+            };
+            match written {
+                Ok(reply) => return Ok(*reply),
                 // Evaluation stopped early, so `least` is only a lower bound.
-                Changed::NeedsPermit(again, least) => {
-                    (request, cost) = (again, least.max(cost).max(ReadCost::TURN).doubled());
+                Err(Halt::Heavy(least)) => cost = least.max(terms.budget).doubled(),
+                Err(Halt::Behind(shard)) => {
+                    let _waiting = Wait::Commit.begin();
+                    self.shards.ask(shard, WaitForRoom(bytes)).await?;
                 }
+                Err(Halt::Outrun) => is_outrun = true,
+                Err(Halt::Failed(error)) => return Err(error),
+                Err(Halt::Missing) => unreachable!("a core loads its own pages"),
             }
         }
     }
+}
 
-    async fn txn_now(
-        shards: Rc<Shards<E>>,
-        request: Box<TxnRequest>,
-        budget: ReadCost,
-    ) -> Result<Changed<Box<TxnRequest>, Box<TxnReply>>, Error> {
-        let shard = match shards.of_txn(&request).as_slice() {
-            [] => ShardId(0),
-            [shard] => *shard,
-            _ => {
-                return shards
-                    .context
-                    .ask_node(TxnAcrossShards { request, budget })
-                    .await;
-            }
-        };
-        shards.ask(shard, TxnInShard { request, budget }).await
+async fn attempt<E: Env>(own: &Participant<E>, txn: RunTxn) -> Result<Written, Error> {
+    let (shards, context) = (&own.shards, &own.shards.context);
+    let core = txn
+        .shards
+        .first()
+        .map_or(context.core, |it| shards.owner(*it));
+    let is_on_one_core = txn.shards.iter().all(|it| shards.owner(*it) == core);
+    if is_on_one_core && core != context.core {
+        return context.ask_core(core, txn).await;
     }
-
-    async fn delete_now(
-        shards: Rc<Shards<E>>,
-        request: DeleteRequest,
-        budget: ReadCost,
-    ) -> Result<Changed<DeleteRequest, DeleteReply>, Error> {
-        let shard = match &request.range {
-            KeyRange::One(key) => shard_of(key, shards.context.shards),
-            _ if shards.context.shards == 1 => ShardId(0),
-            _ => {
-                return shards
-                    .context
-                    .ask_node(DeleteAcrossShards { request, budget })
-                    .await;
-            }
-        };
-        shards.ask(shard, DeleteInShard { request, budget }).await
+    let (responder, written) = context.local(Some(txn.bytes))?;
+    match is_on_one_core {
+        true => here::serve(shards.clone(), txn, responder),
+        false => Box::pin(across::serve(own, &txn, responder)).await,
     }
+    Written::restore(written.await?)
 }

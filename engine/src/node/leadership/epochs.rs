@@ -11,7 +11,7 @@ use crate::ids::ShardId;
 use crate::node::counts;
 use crate::node::leadership::Leadership;
 use crate::node::local_member::LocalMember;
-use crate::node::message::{DropVoid, EnterEpoch, ShardWait, SkipVoid};
+use crate::node::message::{DropVoid, EnterEpoch, InterestBarrier, ShardWait, SkipVoid};
 
 /// What each shard last reported that it waits for.
 struct Waits(Vec<ShardWait>);
@@ -86,6 +86,8 @@ impl<E: Env> Epochs<E> {
         let (context, shards) = (&self.local.context, &self.local.shards);
         let (order, settled) = (&context.order, context.order.settled());
         assert!(!order.is_open(), "no revision is assigned between epochs");
+        // A core that saw the order open may still be in the turn in which it takes a revision.
+        shards.ask_cores(|| InterestBarrier).await?;
         counts::add(&context.counts.voided, order.last().abs_diff(settled));
         order.restart(settled);
         // Every shard must drop its void changes before any shard resumes.

@@ -7,11 +7,11 @@ use super::{Load, LoadMax};
 use crate::error::Error;
 use crate::keys::KeyRange;
 use crate::limits::{CORE_REQUEST_BYTES_MIN, NODE_REQUEST_BYTES};
+use crate::node::check::txn_bytes;
 use crate::node::cost::ReadCost;
 use crate::node::message::{
-    Ask, BeginHeavy, DeleteAcrossShards, DeleteInShard, GetInShard, InterestBarrier, LeaseKeys,
-    MakeCheckpoint, NoteCompaction, PauseShard, Request, ResumeShard, ShardRequest,
-    TransferLeadership, TxnAcrossShards, TxnInShard,
+    Ask, AttachedLeases, BeginHeavy, GetInShard, InterestBarrier, LeaseKeys, MakeCheckpoint,
+    NoteCompaction, Request, ShardRequest, TransferLeadership, size,
 };
 use crate::node::request::{
     Compare, CompareResult, CompareTarget, DeleteRequest, Op, PutRequest, RangeRequest, TxnRequest,
@@ -66,18 +66,10 @@ fn txn_size_includes_all_branches() {
         }))],
         ..TxnRequest::default()
     };
-    let across = TxnAcrossShards {
-        request: Box::new(txn(4000)),
-        budget: ReadCost::TURN,
-    };
-    let held = load.hold(Ask::Node(across.erase()).reserved_bytes());
-    let inside = || TxnInShard {
-        request: Box::new(txn(800)),
-        budget: ReadCost::TURN,
-    };
-    assert!(load.hold(of(inside())).is_err());
+    let held = load.hold(Some(txn_bytes(&txn(4000))));
+    assert!(load.hold(Some(txn_bytes(&txn(800)))).is_err());
     drop(held);
-    assert!(load.hold(of(inside())).is_ok());
+    assert!(load.hold(Some(txn_bytes(&txn(800)))).is_ok());
 }
 
 /// Regression test: deletes with megabyte keys that waited for pages were bounded only by count.
@@ -93,14 +85,6 @@ fn key_bytes_count_and_small_deletes_bypass_puts() {
         prev_kv: false,
         stamp: 0,
     };
-    let delete_in_shard = |len| DeleteInShard {
-        request: delete(len),
-        budget: ReadCost::TURN,
-    };
-    let delete_across_shards = |len| DeleteAcrossShards {
-        request: delete(len),
-        budget: ReadCost::TURN,
-    };
     let raw_end = || Bytes::from_static(b"b");
     let compare = |len| Compare {
         range: range(len),
@@ -113,11 +97,7 @@ fn key_bytes_count_and_small_deletes_bypass_puts() {
             compare,
             ..TxnRequest::default()
         };
-        let request = Box::new(txn);
-        of(TxnInShard {
-            request,
-            budget: ReadCost::TURN,
-        })
+        Some(txn_bytes(&txn))
     };
     let deletes = |len| Op::Delete {
         request: delete(len),
@@ -126,8 +106,7 @@ fn key_bytes_count_and_small_deletes_bypass_puts() {
     let reads = |len| Box::new(RangeRequest::all(range(len)));
     let asks = |len| {
         [
-            of(delete_in_shard(len)),
-            Ask::Node(delete_across_shards(len).erase()).reserved_bytes(),
+            Some(size::alone(&range(len))),
             txn(vec![deletes(len)], vec![]),
             txn(vec![Op::Range(*reads(len))], vec![]),
             txn(vec![], vec![compare(len)]),
@@ -153,7 +132,7 @@ fn key_bytes_count_and_small_deletes_bypass_puts() {
     assert!(load.hold(waits(4000)).is_ok());
     let _more = load.hold(of(put(1300))).unwrap();
     assert!(load.hold(of(put(1))).is_err());
-    assert!(load.hold(of(delete_in_shard(100))).is_ok());
+    assert!(load.hold(Some(size::alone(&range(100)))).is_ok());
 }
 
 #[test]
@@ -164,8 +143,7 @@ fn internal_requests_are_never_rejected() {
     });
     assert!(load.hold(of(LeaseKeys(1))).is_err());
     for room in [
-        of(PauseShard),
-        of(ResumeShard),
+        of(AttachedLeases),
         Ask::Core(InterestBarrier.erase()).reserved_bytes(),
         Ask::Core(NoteCompaction(1).erase()).reserved_bytes(),
     ] {

@@ -27,9 +27,7 @@ use crate::mvcc::dump::DumpBatch;
 use crate::mvcc::read::{Extent, Run};
 use crate::node::cost::ReadCost;
 use crate::node::replies::Sender;
-use crate::node::request::{
-    DeleteReply, DeleteRequest, PutReply, PutRequest, TxnReply, TxnRequest,
-};
+use crate::node::request::{PutReply, PutRequest};
 use crate::wal::WalError;
 
 pub use checks::*;
@@ -103,8 +101,7 @@ requests! {
     /// A request to a shard.
     ShardRequest:
     Put(PutRequest) -> PutReply,
-    Delete(DeleteInShard) -> Changed<DeleteRequest, DeleteReply>,
-    Txn(TxnInShard) -> Changed<Box<TxnRequest>, Box<TxnReply>>,
+    WaitForRoom(WaitForRoom) -> (),
     Get(GetInShard) -> ShardRun,
     Weigh(WeighReads) -> ReadCost,
     Measure(MeasureReads) -> Vec<Extent>,
@@ -113,12 +110,6 @@ requests! {
     SetGroupMembers(SetGroupMembers) -> (),
     WriteBarrier(WriteBarrier) -> LogId,
     Rejoin(Rejoin) -> (),
-    Pause(PauseShard) -> (),
-    Compare(CompareInShard) -> Permitted<Verdicts>,
-    Plan(PlanOps) -> Permitted<ShardPlan>,
-    PlanRevoke(PlanRevoke) -> Permitted<ShardPlan>,
-    CommitParts(Box<CommitParts>) -> (),
-    Resume(ResumeShard) -> (),
     History(History) -> PastEvents,
     HashKeeps(HashKeeps) -> bool,
     HashShare(HashShard) -> Box<HashShare>,
@@ -142,8 +133,10 @@ requests! {
     CoreRequest:
     Pick(Box<PickPairs>) -> Option<Box<Picked>>,
     Encode(EncodePairs) -> Run,
+    Txn(RunTxn) -> Written,
+    Step(EvaluateStep) -> StepResult,
+    Release(ReleaseClaim) -> (),
     InterestBarrier(InterestBarrier) -> (),
-    PublishLeases(PublishLeases) -> (),
     DropVoid(DropVoid) -> (),
     SkipVoid(SkipVoid) -> (),
     EnterEpoch(EnterEpoch) -> (),
@@ -168,8 +161,6 @@ requests! {
     NodeRequest:
     BeginHeavy(BeginHeavy) -> (),
     EndHeavy(EndHeavy) -> (),
-    Txn(TxnAcrossShards) -> Changed<Box<TxnRequest>, Box<TxnReply>>,
-    Delete(DeleteAcrossShards) -> Changed<DeleteRequest, DeleteReply>,
     LeaderRevision(ReadLeaderRevision) -> i64,
     RevokeLease(RevokeLease) -> i64,
     ChangeAccounts(ChangeAccounts) -> (),
@@ -202,13 +193,11 @@ replies! {
     Cost(ReadCost),
     Extents(Vec<Extent>),
     Put(PutReply),
-    Delete(Changed<DeleteRequest, DeleteReply>),
-    Txn(Changed<Box<TxnRequest>, Box<TxnReply>>),
+    Written(Written),
+    Step(StepResult),
     Pair(ShardRun),
     Picked(Option<Box<Picked>>),
     Run(Run),
-    Verdicts(Permitted<Verdicts>),
-    Plan(Permitted<ShardPlan>),
     History(PastEvents),
     HashShare(Box<HashShare>),
     Digest(Digest),
@@ -229,39 +218,6 @@ replies! {
     Progress(BTreeMap<u64, u64>),
     Snapshot(Box<NodeSnapshot>),
     Standby(migration::StandbyState),
-}
-
-/// The reply to a write.
-#[derive(Clone, Debug)]
-pub enum Changed<Q, R> {
-    /// The request was executed.
-    Done(R),
-    /// Nothing changed. Retry the request with a heavy permit for at least this cost.
-    NeedsPermit(Q, ReadCost),
-}
-
-/// The reply to a request that may turn out to be heavy.
-#[derive(Clone, Debug)]
-pub enum Permitted<T> {
-    /// The request was executed.
-    Done(T),
-    /// Not executed. The request needs a permit for about this cost.
-    Heavy(ReadCost),
-}
-
-impl<T> Permitted<T> {
-    /// Collects the shards' replies. If any needs a permit, returns `Err` with the total cost.
-    pub fn all(replies: Vec<Self>) -> Result<Vec<T>, ReadCost> {
-        let mut heavy = None;
-        let mut done = Vec::with_capacity(replies.len());
-        for reply in replies {
-            match reply {
-                Self::Done(found) => done.push(found),
-                Self::Heavy(cost) => heavy = Some(cost + heavy.unwrap_or_default()),
-            }
-        }
-        heavy.map_or(Ok(done), Err)
-    }
 }
 
 /// A request and its recipient.
@@ -285,11 +241,6 @@ pub enum Message {
         /// Chosen by the sender and echoed in the reply.
         token: usize,
         ask: Ask,
-    },
-    /// A one-way request to a shard. Never rejected.
-    Tell {
-        shard: ShardId,
-        request: ShardRequest,
     },
     /// A one-way request to a core. Never rejected.
     NotifyCore(CoreRequest),

@@ -2,7 +2,6 @@
 
 use crate::keys::KeyRange;
 use crate::node::check;
-use crate::node::request::DeleteRequest;
 use crate::node::shared::alarms::THIS_MEMBER;
 
 use super::{
@@ -24,6 +23,7 @@ impl Ask {
             Self::Core(
                 CoreRequest::Pick(_) | CoreRequest::Encode(_) | CoreRequest::PublishCounts(_),
             ) => Some(0),
+            Self::Core(CoreRequest::Txn(txn)) => Some(txn.bytes),
             Self::Core(_) | Self::Lane(_) => None,
             Self::Node(request) => request.reserved_bytes(),
         }
@@ -39,12 +39,7 @@ impl ShardRequest {
             | Self::SetGroupMembers(_)
             | Self::WriteBarrier(_)
             | Self::Rejoin(_)
-            | Self::Pause(_)
-            | Self::Compare(_)
-            | Self::Plan(_)
-            | Self::PlanRevoke(_)
-            | Self::CommitParts(_)
-            | Self::Resume(_)
+            | Self::AttachedLeases(_)
             | Self::Compact(_)
             | Self::Digest(_)
             | Self::Scrub(_)
@@ -52,8 +47,7 @@ impl ShardRequest {
             | Self::ReleaseCheckpoint(_)
             | Self::CloseDump(_) => None,
             Self::Put(request) => Some(check::put_cost(request) as usize),
-            Self::Txn(txn) => Some(check::txn_bytes(&txn.request)),
-            Self::Delete(delete) => Some(of_delete(&delete.request)),
+            Self::WaitForRoom(wait) => Some(wait.0),
             Self::Get(read) => Some(alone(&read.request.range)),
             Self::History(history) => Some(alone(&history.range)),
             _ => Some(0),
@@ -70,8 +64,6 @@ impl NodeRequest {
             })
             | Self::Checkpoint(_)
             | Self::TransferLeadership(TransferLeadership { to: 0 }) => None,
-            Self::Txn(txn) => Some(check::txn_bytes(&txn.request)),
-            Self::Delete(delete) => Some(of_delete(&delete.request)),
             Self::Migrate(piece) => Some(piece.bytes.len()),
             Self::BeginHeavy(BeginHeavy { request_bytes, .. })
                 if *request_bytes > WAITING_SHORT_BYTES =>
@@ -81,11 +73,6 @@ impl NodeRequest {
             _ => Some(0),
         }
     }
-}
-
-/// Bytes that a delete reserves.
-pub fn of_delete(request: &DeleteRequest) -> usize {
-    alone(&request.range)
 }
 
 /// Bytes that a standalone read or delete reserves. Small ones are limited only by the request

@@ -7,22 +7,12 @@ use bytes::Bytes;
 use crate::auth::{Accounts, Change};
 use crate::group::types::{Members, Peer};
 use crate::node::cost::ReadCost;
-use crate::node::request::{DeleteRequest, TxnRequest};
 use crate::node::shared::alarms::{ALARM_NO_SPACE, THIS_MEMBER};
 
 /// Barrier: after replying, the core has handled the sender's earlier messages. It has also seen
 /// the other cores' watch interest, and sends them events.
 #[derive(Clone, Debug)]
 pub struct InterestBarrier;
-
-/// Makes leases available to puts on the core.
-#[derive(Clone, Debug)]
-pub struct PublishLeases {
-    /// Lease ids.
-    pub leases: Arc<[i64]>,
-    /// Replace the known set rather than extend it.
-    pub is_all: bool,
-}
 
 /// Drops the void changes above this revision at the end of an epoch. Nothing commits meanwhile.
 #[derive(Clone, Debug)]
@@ -75,22 +65,6 @@ pub struct BeginHeavy {
 /// Releases a permit of this cost.
 #[derive(Clone, Debug)]
 pub struct EndHeavy(pub ReadCost);
-
-/// A transaction over several shards.
-#[derive(Clone, Debug)]
-pub struct TxnAcrossShards {
-    pub request: Box<TxnRequest>,
-    /// Memory budget per shard.
-    pub budget: ReadCost,
-}
-
-/// A delete over several shards.
-#[derive(Clone, Debug)]
-pub struct DeleteAcrossShards {
-    pub request: DeleteRequest,
-    /// Memory budget per shard.
-    pub budget: ReadCost,
-}
 
 /// Revokes a lease and deletes its keys. Replies with the revision of the deletion.
 #[derive(Clone, Debug)]

@@ -1,7 +1,11 @@
 //! Requests to a core for several of its shards at once, and their replies.
 
+use std::sync::Arc;
+
 use crate::mvcc::read::{Picks, Place, Run, Search};
+use crate::node::request::{TxnReply, TxnRequest};
 use crate::node::route::ShardList;
+use crate::node::txn::job::{Evaluated, Halt, Job, Terms};
 
 /// Picks the candidates for a range. The reply is `None` if that needs a permit.
 #[derive(Clone, Debug)]
@@ -28,3 +32,30 @@ pub struct EncodePairs {
     pub rev: i64,
     pub keys_only: bool,
 }
+
+/// One attempt at a transaction. As a request, it goes to the core that owns all of `shards`.
+#[derive(Clone, Debug)]
+pub struct RunTxn {
+    pub request: Arc<TxnRequest>,
+    /// Those that may have its keys.
+    pub shards: ShardList,
+    pub terms: Terms,
+    /// The memory that the request holds.
+    pub bytes: usize,
+}
+
+pub type Written = Result<Box<TxnReply>, Halt>;
+
+/// Evaluates a step of a write that spans cores, once its claim is granted.
+#[derive(Clone, Debug)]
+pub struct EvaluateStep {
+    pub write: i64,
+    pub shards: ShardList,
+    pub job: Arc<Job>,
+}
+
+pub type StepResult = Result<Vec<Evaluated>, Halt>;
+
+/// Ends such a write, whether or not it has taken a revision.
+#[derive(Clone, Debug)]
+pub struct ReleaseClaim(pub i64);

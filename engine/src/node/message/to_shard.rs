@@ -3,35 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::error::Error;
 use crate::event::Event;
 use crate::format::checkpoint::{GroupImage, LogEnd, ShardImage};
-use crate::format::effects::Change;
 use crate::group::types::{LogId, Members};
 use crate::keys::KeyRange;
 use crate::mvcc::hash::HashRecord;
 use crate::mvcc::read::Run;
-use crate::node::cost::ReadCost;
-use crate::node::request::{Compare, DeleteRequest, RangeRequest, TxnRequest};
-use crate::node::txn::evaluate::Verdict;
-use crate::node::txn::program::{FlatOp, Plan};
+use crate::node::request::RangeRequest;
 use crate::wal::Lsn;
 
-/// A delete whose keys are all in the shard.
+/// Waits in line with the puts that backpressure holds back, for a write of this many bytes.
 #[derive(Clone, Debug)]
-pub struct DeleteInShard {
-    pub request: DeleteRequest,
-    /// Memory budget.
-    pub budget: ReadCost,
-}
-
-/// A transaction whose keys are all in the shard.
-#[derive(Clone, Debug)]
-pub struct TxnInShard {
-    pub request: Box<TxnRequest>,
-    /// Memory budget.
-    pub budget: ReadCost,
-}
+pub struct WaitForRoom(pub usize);
 
 /// A read of one key at a settled revision.
 #[derive(Clone, Debug)]
@@ -67,50 +50,6 @@ pub struct MeasureReads {
     pub shards: usize,
 }
 
-/// Holds back the shard's own writes until [`ResumeShard`] arrives.
-#[derive(Clone, Debug)]
-pub struct PauseShard;
-
-/// Evaluates compares on a paused shard.
-#[derive(Clone, Debug)]
-pub struct CompareInShard {
-    /// The compares of a transaction over several shards.
-    pub compares: Arc<[Compare]>,
-    /// Memory budget.
-    pub budget: ReadCost,
-}
-
-/// One shard's result for each compare.
-pub type Verdicts = Vec<Verdict>;
-
-/// Plans the effects of operations on a paused shard without applying them.
-#[derive(Clone, Debug)]
-pub struct PlanOps {
-    pub ops: Arc<[FlatOp]>,
-    /// Memory budget.
-    pub budget: ReadCost,
-}
-
-/// Plans the effects of revoking this lease on a paused shard.
-#[derive(Clone, Debug)]
-pub struct PlanRevoke(pub i64);
-
-/// A shard's plan, or the index and error of the rejected operation.
-pub type ShardPlan = Result<Plan, (usize, Error)>;
-
-/// Stages a shard's parts of a multi-shard operation.
-#[derive(Clone, Debug)]
-pub struct CommitParts {
-    /// The operation's revision.
-    pub revision: i64,
-    /// Total number of parts across all shards.
-    pub parts: u32,
-    /// This shard's parts, each with its number.
-    pub pieces: Vec<(u32, Vec<Change>)>,
-    /// The lease that the operation revokes, if any.
-    pub revoked: Option<i64>,
-}
-
 /// Makes this node the leader of the shard's group, and commits its fence. Replies `None` once the
 /// shard has applied that, or with the member whose entries did not come in time.
 #[derive(Clone, Debug)]
@@ -143,10 +82,6 @@ pub struct Rejoin(pub LogId);
 /// count.
 #[derive(Clone, Debug)]
 pub struct ReadProgress;
-
-/// Lets a paused shard evaluate its own writes again.
-#[derive(Clone, Debug)]
-pub struct ResumeShard;
 
 /// Reads historical watch events.
 #[derive(Clone, Debug)]

@@ -75,11 +75,23 @@ impl Revisions {
     /// Assigns the next revision to a transaction of `parts` parts. The caller must have checked
     /// [`Revisions::has_room`] with no await in between.
     pub fn take(&self, parts: u32) -> i64 {
+        self.open_slot(self.next.0.fetch_add(1, SeqCst), parts)
+    }
+
+    /// The same, if `last` is still the last revision.
+    pub fn take_after(&self, last: i64, parts: u32) -> Option<i64> {
+        let taken = self
+            .next
+            .0
+            .compare_exchange(last + 1, last + 2, SeqCst, SeqCst);
+        Some(self.open_slot(taken.ok()?, parts))
+    }
+
+    fn open_slot(&self, revision: i64, parts: u32) -> i64 {
         assert!(
             (1..=PARTS_MAX).contains(&parts),
             "a transaction has 1..={PARTS_MAX} parts"
         );
-        let revision = self.next.0.fetch_add(1, SeqCst);
         self.slot(revision)
             .store(tag(revision) | u64::from(parts), SeqCst);
         revision

@@ -1,5 +1,5 @@
 //! Lease grants, renewals, TTL queries and checkpoints. Revocation and expiry delete keys on
-//! several shards and are in `multi_shard`. Deadlines are kept in `lease/table.rs`.
+//! several shards and are in `revokes`. Deadlines are kept in `lease/table.rs`.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::ids::LeaseId;
 use crate::lease::Renewal;
 use crate::limits::STEP_KEYS;
 use crate::node::counts;
-use crate::node::message::{GrantLease, InterestBarrier, Lease};
+use crate::node::message::{GrantLease, Lease};
 use crate::node::reign::proposals::{InFlight, Proposal};
 use crate::node::reign::term::Term;
 
@@ -55,8 +55,6 @@ impl<E: Env> Leases<E> {
         self.outcome(id, proposal).await?;
         counts::add(&context.counts.leases_granted, 1);
         (context.counts).sample(counts::Sample::LeaseTtl, ttl_s.unsigned_abs());
-        // This follows the news of the grant, which was sent when it was applied.
-        term.shards.ask_cores(|| InterestBarrier).await?;
         Ok(Lease::new(context.order.settled(), id, ttl_s, ttl_s))
     }
 

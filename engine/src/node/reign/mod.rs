@@ -6,10 +6,9 @@ mod accounts;
 mod admissions;
 mod alarms;
 mod leases;
-mod multi_shard;
 mod proposals;
-mod queue;
 mod reconfigure;
+mod revokes;
 mod scope;
 mod standby;
 mod takeover;
@@ -23,9 +22,8 @@ use self::accounts::AccountChanges;
 use self::admissions::Admissions;
 use self::alarms::AlarmChanges;
 use self::leases::Leases;
-use self::multi_shard::MultiShard;
-use self::queue::MultiShardOp;
 use self::reconfigure::Reconfiguration;
+use self::revokes::Revokes;
 use self::standby::Standby;
 use self::term::Term;
 use self::transfer::Transfer;
@@ -36,7 +34,6 @@ use crate::format::effects::Meta;
 use crate::group::Stall;
 use crate::ids::ShardId;
 use crate::node::compaction::Compactions;
-use crate::node::cost::ReadCost;
 use crate::node::local_member::LocalMember;
 use crate::node::membership::Roster;
 use crate::node::message::{
@@ -57,7 +54,7 @@ pub(crate) struct Reign<E: Env> {
     pub leases: Rc<Leases<E>>,
     pub reconfiguration: Rc<Reconfiguration<E>>,
     pub admissions: Rc<Admissions<E>>,
-    multi_shard: Rc<MultiShard<E>>,
+    revokes: Rc<Revokes<E>>,
     accounts: AccountChanges<E>,
     alarms: AlarmChanges<E>,
     standby: Standby<E>,
@@ -77,18 +74,18 @@ impl<E: Env> Reign<E> {
         local.context.status.set_reign(Some(number));
         let term = Rc::new(Term::new(local, number));
         let (transfer, leases) = (Rc::new(Transfer::new(&term)), Rc::new(Leases::new(&term)));
-        let multi_shard = Rc::new(MultiShard::new(&term, &leases));
+        let revokes = Rc::new(Revokes::new(&term, &leases));
         let reign = Rc::new(Self {
             reconfiguration: Rc::new(Reconfiguration::new(&term, &parts.roster, &transfer)),
             admissions: Rc::new(Admissions::new(&term)),
             accounts: AccountChanges::new(&term),
             alarms: AlarmChanges::new(&term, &transfer, &parts.keeps_lead_until_ns),
-            standby: Standby::new(&term, &multi_shard),
+            standby: Standby::new(&term),
             compactions: parts.compactions.clone(),
             term,
             transfer,
             leases,
-            multi_shard,
+            revokes,
         });
         reign.term.spawn(reign.clone().take_over(failed, led_until));
         reign
@@ -108,9 +105,7 @@ impl<E: Env> Reign<E> {
 
     fn run(&self) {
         let term = &self.term;
-        // It answers what is still queued when the term ends.
-        E::spawn(self.multi_shard.clone().run());
-        term.spawn(self.multi_shard.clone().expire_leases());
+        term.spawn(self.revokes.clone().expire_leases());
         term.spawn(self.leases.clone().log_checkpoints());
         term.spawn(self.reconfiguration.clone().complete_changes());
     }
@@ -145,18 +140,10 @@ impl<E: Env> Reign<E> {
         if self.term.has_ended() || is_early && !self.term.has_opened() {
             return context.respond(responder, Err(self.term.ended()));
         }
-        let (op, budget) = match request {
-            NodeRequest::Txn(it) => (MultiShardOp::Txn(it.request), it.budget),
-            NodeRequest::Delete(it) => (MultiShardOp::Delete(it.request), it.budget),
-            NodeRequest::RevokeLease(it) => (MultiShardOp::Revoke(it), ReadCost::TURN),
-            request => {
-                return E::spawn(async move {
-                    let answer = self.answer(request).await;
-                    context.respond(responder, answer);
-                });
-            }
-        };
-        self.multi_shard.push(op, budget, responder);
+        E::spawn(async move {
+            let answer = self.answer(request).await;
+            context.respond(responder, answer);
+        });
     }
 
     /// A request that may have proposed something outlasts the term, to learn the outcome. The
@@ -167,6 +154,7 @@ impl<E: Env> Reign<E> {
             NodeRequest::ChangeAccounts(it) => self.accounts.change(it).await?.erase(),
             NodeRequest::LogIn(login) => self.accounts.log_in(login).await?.erase(),
             NodeRequest::GrantLease(grant) => leases.grant(grant).await?.erase(),
+            NodeRequest::RevokeLease(it) => self.revokes.revoke(it).await?.erase(),
             NodeRequest::RenewLease(RenewLease(id)) => {
                 term.during(leases.renew(id)).await??.erase()
             }

@@ -14,12 +14,17 @@ use crate::env::Env;
 use crate::error::Error;
 use crate::format::effects::Meta;
 use crate::ids::LeaseId;
-use crate::limits::{UNKNOWN_LEASE_TTL_S, VALUE_PIECE_BYTES};
+use crate::keys::KeyRange;
+use crate::limits::{HEAVY_BYTES, UNKNOWN_LEASE_TTL_S, VALUE_PIECE_BYTES};
+use crate::node::claims::{Access, Footprint};
+use crate::node::cost::ReadCost;
+use crate::node::message::CompactHistory;
 use crate::node::message::migration::{Action, CopiedRevision, Piece, StandbyState, Step};
-use crate::node::message::{CompactHistory, InterestBarrier};
-use crate::node::reign::multi_shard::MultiShard;
 use crate::node::reign::term::Term;
 use crate::node::shared::alarms::{ALARM_CORRUPT, ALARM_STANDBY};
+use crate::node::txn::job::Work;
+use crate::node::write::across::Claimed;
+use crate::node::write::commit::Parts;
 
 /// Limits on the steps whose last piece has not arrived. The oldest is dropped for a new one.
 const UNFINISHED_MAX: usize = 4;
@@ -30,7 +35,6 @@ const TURN_REVISIONS: usize = 128;
 
 pub(super) struct Standby<E: Env> {
     term: Rc<Term<E>>,
-    multi_shard: Rc<MultiShard<E>>,
     unfinished: RefCell<VecDeque<(u64, AlignedVec)>>,
     /// Held while a step runs.
     turn: Mutex<()>,
@@ -39,10 +43,9 @@ pub(super) struct Standby<E: Env> {
 }
 
 impl<E: Env> Standby<E> {
-    pub fn new(term: &Rc<Term<E>>, multi_shard: &Rc<MultiShard<E>>) -> Self {
+    pub fn new(term: &Rc<Term<E>>) -> Self {
         Self {
             term: term.clone(),
-            multi_shard: multi_shard.clone(),
             unfinished: RefCell::default(),
             turn: Mutex::default(),
             cutting: Cell::new(0),
@@ -149,10 +152,36 @@ impl<E: Env> Standby<E> {
         }
         for turn in revisions.chunks(TURN_REVISIONS) {
             for copy in turn {
-                self.multi_shard.stage_copy(copy).await?;
+                self.stage_copy(copy).await?;
             }
             self.term.context.steps.next::<E>().await;
         }
+        Ok(())
+    }
+
+    /// Stages the next revision, unless it would turn out otherwise than in the source.
+    async fn stage_copy(&self, copy: &CopiedRevision) -> Result<(), Error> {
+        let (term, context) = (&self.term, &self.term.context);
+        let keys: Vec<_> = copy
+            .changes
+            .iter()
+            .map(|it| KeyRange::One(it.key.clone().into()))
+            .collect();
+        let footprint = Footprint(keys.iter().map(|key| (key.into(), Access::Write)).collect());
+        let claimed = Claimed::new(
+            &term.participant,
+            &term.shards.holders_of_any(keys.iter()),
+            footprint,
+        );
+        let work = Work::Plan(Vec::new(), copy.changes.iter().map(|it| it.op()).collect());
+        let mut plans = claimed
+            .plan(work, ReadCost::from_bytes(HEAVY_BYTES))
+            .await?;
+        term.check_open()?;
+        if copy.number != context.order.last() + 1 || !copy.matches(&plans) {
+            return Err(Error::CopyDiffers(copy.number));
+        }
+        Parts::of(context, &mut plans)?.send(context);
         Ok(())
     }
 
@@ -177,13 +206,7 @@ impl<E: Env> Standby<E> {
                 ttl_s: ttl_s.max(1),
             }));
         }
-        self.log_all(metas).await?;
-        // This follows the news of the grants.
-        self.term
-            .shards
-            .ask_cores(|| InterestBarrier)
-            .await
-            .map(drop)
+        self.log_all(metas).await
     }
 
     async fn copy_accounts(&self, copy: &[u8]) -> Result<(), Error> {

@@ -5,7 +5,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -17,8 +16,9 @@ use crate::env::signal::Signal;
 use crate::error::Error;
 use crate::format::effects::Meta;
 use crate::ids::Epoch;
+use crate::ids::LeaseId;
 use crate::node::local_member::LocalMember;
-use crate::node::message::PublishLeases;
+use crate::node::message::AttachedLeases;
 use crate::node::reign::proposals::Proposal;
 use crate::node::reign::scope::Scope;
 
@@ -196,14 +196,20 @@ impl<E: Env> Term<E> {
         self.wait_for(last).await
     }
 
-    /// Makes the leases in the table the only ones that puts may use.
+    /// Makes the leases in the table the only ones that puts may use. No put may run meanwhile.
     pub(super) async fn publish_leases(&self) -> Result<(), Error> {
-        let (leases, is_all): (Arc<[i64]>, _) = (self.lease_ids().into(), true);
-        let publish = || PublishLeases {
-            leases: leases.clone(),
-            is_all,
-        };
-        self.shards.ask_cores(publish).await.map(drop)
+        let attached = self.shards.ask_all(|| AttachedLeases).await?;
+        let holders = &self.context.writes.leases;
+        holders.clear();
+        for id in self.lease_ids() {
+            holders.grant(LeaseId(id));
+        }
+        for (shard, ids) in self.shards.all().zip(attached) {
+            for id in ids {
+                holders.add(LeaseId(id), shard);
+            }
+        }
+        Ok(())
     }
 
     /// Asks for the step-down, in favor of `to` or else of the best member.

@@ -77,10 +77,13 @@ impl<E: Env> Shard<E> {
         Ok(())
     }
 
-    /// Admits this shard's share of a multi-shard write. Errors use operation index `usize::MAX`,
+    /// Admits this shard's share of a planned write. Errors use operation index `usize::MAX`,
     /// so that all others take precedence.
-    pub(crate) fn admit_plan(&self, plan: Plan) -> Result<Plan, Stop> {
+    pub(crate) fn admit_plan(&self, plan: Plan, yields: bool) -> Result<Plan, Stop> {
         if !plan.changes.is_empty() {
+            if yields && self.upkeep.has_backpressure() {
+                return Err(Stop::Behind);
+            }
             self.admit_length(&plan)
                 .map_err(|error| Stop::Refused(usize::MAX, error))?;
             let admitted = self.admit(planned_bytes(&plan));
@@ -90,7 +93,7 @@ impl<E: Env> Shard<E> {
     }
 
     /// Rejects a plan that is too large for a log that cannot grow, where it would wait forever.
-    pub(crate) fn admit_length(&self, plan: &Plan) -> Result<(), Error> {
+    fn admit_length(&self, plan: &Plan) -> Result<(), Error> {
         let logged = |planned: &Planned| change_bytes(&planned.change) as u64;
         let is_short = |left| plan.changes.iter().map(logged).sum::<u64>() > left / 2;
         if self.lane.room.left_bytes().is_some_and(is_short) {

@@ -46,7 +46,6 @@ impl<E: Env> Shard<E> {
         let is_short = (self.log_is_short() || space.is_free_overstated()) && !space.is_full();
         let behind = self.is_much(staged) || is_short;
         if upkeep.behind.replace(behind) != behind {
-            self.context.status.note_behind(behind);
             if behind && is_short {
                 self.context.ask_checkpoint();
             }
@@ -55,18 +54,18 @@ impl<E: Env> Shard<E> {
         }
     }
 
-    /// Evaluates parked writes in FIFO order until the shard pauses or falls behind again. Works in
+    /// Evaluates parked writes in FIFO order until the shard falls behind again. Works in
     /// bounded rounds so that a burst does not overload it.
     pub(crate) fn admit_parked(self: &Rc<Self>) {
         let mut left = self.upkeep.staged_bytes_max.get() / PARTS;
         let mut changes = 0;
-        while !self.is_paused() && !self.upkeep.has_backpressure() {
-            let Some((before, request, responder)) = self.parked.borrow_mut().pop_front() else {
+        while !self.upkeep.has_backpressure() {
+            let Some((request, responder)) = self.parked.borrow_mut().pop_front() else {
                 return;
             };
             self.lead.has_admitted.set(true);
             left = left.saturating_sub(bytes(&request));
-            self.submit_again(before, request, responder);
+            self.submit(request, responder);
             changes += 1;
             if left == 0 || changes == ADMIT_MAX {
                 return self.admit_parked_soon();
@@ -91,7 +90,7 @@ impl<E: Env> Shard<E> {
 fn bytes(request: &ShardRequest) -> u64 {
     match request {
         ShardRequest::Put(request) => check::put_cost(request),
-        ShardRequest::Txn(txn) => check::txn_cost(&txn.request),
+        ShardRequest::WaitForRoom(wait) => wait.0 as u64,
         _ => 0,
     }
 }

@@ -180,14 +180,6 @@ pub struct Cut {
     pub parts: u32,
 }
 
-impl Cut {
-    /// A part without changes. Its revision settles only once this shard's log has reached it.
-    pub const EMPTY_PART: Self = Self {
-        changes: 0,
-        parts: 1,
-    };
-}
-
 /// Splits `changes` into runs that each fit a batch, with an oversized change in a run of its own.
 /// Assigning revisions afterwards does not affect the split.
 pub fn cuts<'a>(changes: impl Iterator<Item = &'a Change>) -> Vec<Cut> {

@@ -132,7 +132,7 @@ impl<E: Env> Shard<E> {
     pub(crate) fn stop_leading(&self) {
         self.lead.set_reign(None);
         let parked = std::mem::take(&mut *self.parked.borrow_mut());
-        for (_, _, responder) in parked {
+        for (_, responder) in parked {
             self.context.respond(responder, Err(Error::NoLeader));
         }
     }

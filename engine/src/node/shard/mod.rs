@@ -1,4 +1,4 @@
-//! One shard: its data, head and Raft group. It evaluates requests, takes revisions, stages the
+//! One shard: its data, head and Raft group. It evaluates puts, takes revisions, stages the
 //! changes, proposes them in batches and publishes them on commit.
 
 pub(crate) mod admission;
@@ -8,7 +8,6 @@ pub(crate) mod head;
 pub(crate) mod lane;
 pub(crate) mod large;
 mod lead;
-mod outcome;
 pub(crate) mod read;
 pub(crate) mod replicate;
 pub mod upkeep;
@@ -21,36 +20,49 @@ use bytes::Bytes;
 
 use crate::env::Env;
 use crate::error::Error;
+use crate::event::KeyValue;
 use crate::format::effects::{Change, Put};
 use crate::format::identity::Identity;
 use crate::group::Group;
 use crate::ids::ShardId;
 use crate::mvcc::PageId;
 use crate::mvcc::hash::keeps_any;
+use crate::mvcc::pages::Pinned;
+use crate::node::claims::Footprint;
 use crate::node::context::CoreContext;
 use crate::node::cost::ReadCost;
 use crate::node::counts;
 use crate::node::message::{
-    Changed, CloseDump, CommitParts, CompareInShard, HashKeeps, LeaseKeys, OpenDump, Permitted,
-    PlanOps, PlanRevoke, ReadProgress, Responder, ShardPlan, ShardRequest, ShardWait, WeighReads,
+    Answer, CloseDump, HashKeeps, LeaseKeys, OpenDump, ReadProgress, Reply, Responder,
+    ShardRequest, ShardWait, WeighReads,
 };
-use crate::node::request::{DeleteRequest, PutReply, PutRequest, TxnRequest};
-use crate::node::shard::admission::planned_bytes;
+use crate::node::request::{PutReply, PutRequest};
 use crate::node::shard::head::Head;
 use crate::node::shard::lane::ShardLane;
 use crate::node::shard::large::LargePut;
 use crate::node::shard::lead::Lead;
-use crate::node::shard::outcome::{needs_permit, refusal};
 use crate::node::shard::upkeep::state::Upkeep;
 use crate::node::shared::watchers::Interest;
+use crate::node::shared::writes::SentPart;
 use crate::node::store::{Store, Wanted, pair};
-use crate::node::txn::effort::{Attempts, Stop};
-use crate::node::txn::evaluate::Evaluation;
-use crate::node::txn::program::{self, FlatOp};
-use crate::node::txn::range_reply::Part;
+use crate::node::txn::effort::Stop;
+use crate::node::txn::range_reply::PENDING;
 use crate::wal::Lsn;
 
-pub(crate) use crate::node::shard::outcome::Outcome;
+/// When to respond after an attempt.
+enum Outcome {
+    /// Once this revision is settled.
+    At(i64, Answer),
+    Now(Answer),
+    /// The request must run in a background task.
+    Background,
+}
+
+impl Outcome {
+    fn now(reply: impl Reply) -> Self {
+        Self::Now(reply.erase())
+    }
+}
 
 /// One shard of this core.
 pub struct Shard<E: Env> {
@@ -77,9 +89,8 @@ pub struct Shard<E: Env> {
     /// What an entry last had to wait for.
     pub(crate) waits_for: Cell<ShardWait>,
     lead: Lead,
-    paused: Cell<bool>,
-    /// Writes waiting on a pause or backpressure. Bounded by the cores' in-flight limits.
-    pub(crate) parked: RefCell<VecDeque<(Attempts, ShardRequest, Responder)>>,
+    /// Writes waiting on backpressure. Bounded by the cores' in-flight limits.
+    pub(crate) parked: RefCell<VecDeque<(ShardRequest, Responder)>>,
     /// Another round of `admit_parked` is scheduled.
     pub(crate) admits_soon: Cell<bool>,
 }
@@ -110,7 +121,6 @@ impl<E: Env> Shard<E> {
             epoch: Cell::new(floor.1),
             waits_for: Cell::new(ShardWait::Epoch(floor.1)),
             lead: Lead::default(),
-            paused: Cell::new(false),
             parked: RefCell::default(),
             admits_soon: Cell::new(false),
         }
@@ -135,58 +145,64 @@ impl<E: Env> Shard<E> {
 
     /// Handles a request and replies to `responder`, possibly later.
     pub fn submit(self: &Rc<Self>, request: ShardRequest, responder: Responder) {
-        self.submit_again(Attempts::default(), request, responder);
+        self.submit_with(None, request, responder);
     }
 
-    /// Like `submit`, with the state of earlier attempts in `before`.
-    pub(crate) fn submit_again(
+    /// The same, and keeps the page that an earlier attempt lacked.
+    fn submit_with(
         self: &Rc<Self>,
-        mut before: Attempts,
+        page: Option<Pinned>,
         request: ShardRequest,
         responder: Responder,
     ) {
-        let evaluates = matches!(
-            request,
-            ShardRequest::Put(_) | ShardRequest::Delete(_) | ShardRequest::Txn(_)
-        );
-        if evaluates && (self.paused.get() || self.upkeep.has_backpressure()) {
-            let mut parked = self.parked.borrow_mut();
-            parked.push_back((before, request, responder));
-            return;
+        let claim = match &request {
+            ShardRequest::Put(put) => self
+                .context
+                .claims
+                .claim_if_taken(|| Footprint::of_put(put)),
+            _ => None,
+        };
+        let Some(claim) = claim else {
+            return self.run(request, responder);
+        };
+        if !self.context.order.is_open() {
+            return self.context.respond(responder, Err(Error::NoLeader));
         }
-        match self.attempt(&request, &mut before) {
-            Ok(Outcome::At(revision, answer)) => {
-                self.context.respond_at(revision, responder, answer);
+        let shard = self.clone();
+        E::spawn(async move {
+            match claim.granted().await {
+                Ok(()) => shard.run(request, responder),
+                Err(error) => shard.context.respond(responder, Err(error)),
             }
-            Ok(Outcome::Unchanged(revision, answer)) => {
-                self.context
-                    .respond_unchanged::<E>(revision, responder, answer);
+            drop(page);
+        });
+    }
+
+    fn run(self: &Rc<Self>, request: ShardRequest, responder: Responder) {
+        match self.attempt(&request) {
+            Ok(Outcome::At(revision, answer)) => {
+                self.context.respond_at(revision, responder, answer)
             }
             Ok(Outcome::Now(answer)) => self.context.respond(responder, Ok(answer)),
             Ok(Outcome::Background) => self.background(request, responder),
-            Err(Stop::Refused(op, error)) => {
-                let answer = refusal(&request, op, error);
-                self.context.respond(responder, answer);
-            }
-            Err(Stop::Heavy(cost)) => {
-                let answer = needs_permit(request, cost);
-                self.context.respond(responder, answer);
-            }
-            Err(Stop::Missing(pages)) => self.load_and_retry(pages, before, request, responder),
+            Err(Stop::Refused(_, error)) => self.context.respond(responder, Err(error)),
+            Err(Stop::Behind) => self.parked.borrow_mut().push_back((request, responder)),
+            Err(Stop::Missing(pages)) => self.load_and_retry(pages, request, responder),
+            Err(Stop::Heavy(_)) => unreachable!("one key needs no permit"),
         }
     }
 
     /// Tries to complete a request synchronously.
-    fn attempt(
-        self: &Rc<Self>,
-        request: &ShardRequest,
-        before: &mut Attempts,
-    ) -> Result<Outcome, Stop> {
+    fn attempt(self: &Rc<Self>, request: &ShardRequest) -> Result<Outcome, Stop> {
         let refused = |why| Stop::Refused(0, why);
         Ok(match request {
+            ShardRequest::Put(_) | ShardRequest::WaitForRoom(_)
+                if self.upkeep.has_backpressure() =>
+            {
+                return Err(Stop::Behind);
+            }
             ShardRequest::Put(request) => return self.put(request),
-            ShardRequest::Delete(delete) => return self.delete(&delete.request, delete.budget),
-            ShardRequest::Txn(txn) => return self.txn(&txn.request, txn.budget, before),
+            ShardRequest::WaitForRoom(_) => Outcome::now(()),
             ShardRequest::Get(get) => Outcome::now(read::get(self, &get.request, get.at)?),
             ShardRequest::Measure(ask) => Outcome::now(read::measure(self, ask)),
             ShardRequest::Weigh(WeighReads { reads, shards }) => {
@@ -195,31 +211,6 @@ impl<E: Env> Shard<E> {
                     .iter()
                     .map(|read| ReadCost::of_range(&store, read, *shards));
                 Outcome::now(costs.sum::<ReadCost>())
-            }
-            ShardRequest::Pause(_) | ShardRequest::Resume(_) => {
-                self.paused.set(matches!(request, ShardRequest::Pause(_)));
-                self.admit_parked();
-                Outcome::now(())
-            }
-            ShardRequest::Compare(CompareInShard { compares, budget }) => {
-                let store = self.store.borrow();
-                let verdicts = self.evaluation(&store, *budget).compare(compares, before)?;
-                Outcome::now(Permitted::Done(verdicts))
-            }
-            ShardRequest::Plan(PlanOps { ops, budget }) => {
-                let plan = self.evaluation(&self.store.borrow(), *budget).plan(ops)?;
-                Outcome::now(Permitted::<ShardPlan>::Done(Ok(self.admit_plan(plan)?)))
-            }
-            ShardRequest::PlanRevoke(PlanRevoke(lease)) => {
-                let store = self.store.borrow();
-                let plan = self
-                    .evaluation(&store, ReadCost::TURN)
-                    .plan_revoke(*lease)?;
-                Outcome::now(Permitted::<ShardPlan>::Done(Ok(self.admit_plan(plan)?)))
-            }
-            ShardRequest::CommitParts(commit) => {
-                self.commit_parts(commit);
-                Outcome::now(())
             }
             ShardRequest::LeaseKeys(LeaseKeys(lease)) => {
                 Outcome::now(self.store.borrow().attached_keys(*lease))
@@ -245,18 +236,13 @@ impl<E: Env> Shard<E> {
     fn load_and_retry(
         self: &Rc<Self>,
         pages: Vec<PageId>,
-        mut before: Attempts,
         request: ShardRequest,
         responder: Responder,
     ) {
         let shard = self.clone();
         E::spawn(async move {
-            let store = shard.store.borrow().pages.clone();
-            match read::load(&store, &pages).await {
-                Ok(pinned) => {
-                    before.hold(pinned);
-                    shard.submit_again(before, request, responder);
-                }
+            match shard.load(&pages).await {
+                Ok(page) => shard.submit_with(page, request, responder),
                 Err(error) => {
                     tracing::error!(%error, "failed to read page");
                     shard.context.respond(responder, Err(error));
@@ -273,21 +259,40 @@ impl<E: Env> Shard<E> {
         });
     }
 
-    fn evaluation<'a>(
-        &self,
-        store: &'a Store<E::Disk>,
-        budget: ReadCost,
-    ) -> Evaluation<'a, E::Disk> {
-        let previous = self.context.watchers.interest_of_any() == Interest::Previous;
-        Evaluation::new(store, self.id, self.context.shards, previous, budget)
-    }
-
     /// The hot path: no list of operations is built.
     fn put(&self, request: &PutRequest) -> Result<Outcome, Stop> {
-        let mut store = self.store.borrow_mut();
+        let (context, key) = (&self.context, &request.key);
+        let (put, prev) = self.plan_put(request)?;
+        let (parts, creates) = (
+            head::parts_of_put(key.len(), put.value.len()),
+            put.version == 1,
+        );
+        if creates {
+            self.store.borrow_mut().index.list(key);
+        }
+        let revision = context.order.take(parts);
+        let is_earlier = |sent, part: &SentPart| part.shard == self.id && sent < revision;
+        for (earlier, part) in context.writes.parts.take(context.core, is_earlier) {
+            self.stage_part(earlier, part);
+        }
+        let change = Change {
+            sub: 0,
+            key: key.clone(),
+            put: Some(put),
+        };
+        self.stage(revision, 0, parts, &mut [change]);
+        if creates {
+            self.store.borrow_mut().index.unlist(key);
+        }
+        Ok(Outcome::At(revision, PutReply { revision, prev }.erase()))
+    }
+
+    /// Checks a put. Returns the key's next state, and its last one if that is asked for.
+    fn plan_put(&self, request: &PutRequest) -> Result<(Put, Option<KeyValue>), Stop> {
+        let store = self.store.borrow();
         let refuse = |error| Stop::Refused(0, error);
         self.context.check_stamp(request.stamp).map_err(refuse)?;
-        if request.lease != 0 && !store.lease_exists(request.lease) {
+        if !store.admit_lease(request.lease, self.id) {
             return Err(refuse(Error::LeaseNotFound));
         }
         let previous = self.context.watchers.interest_of_any() == Interest::Previous;
@@ -316,15 +321,14 @@ impl<E: Env> Shard<E> {
             _ => None,
         };
         let kept_lease = before.map_or(0, |version| version.lease);
-        let (create, version) = before.map_or((0, 1), |v| (v.create_revision, v.version + 1));
+        let (create, version) = before.map_or((PENDING, 1), |v| (v.create_revision, v.version + 1));
         let value = match request.ignore_value {
             true => value,
             false => request.value.clone(),
         };
-        let parts = head::parts_of_put(request.key.len(), value.len());
-        let revision = self.context.order.take(parts);
+
         let put = Put {
-            create_revision: if version == 1 { revision } else { create },
+            create_revision: create,
             version,
             lease: if request.ignore_lease {
                 kept_lease
@@ -333,108 +337,20 @@ impl<E: Env> Shard<E> {
             },
             value,
         };
-        let change = Change {
-            sub: 0,
-            key: request.key.clone(),
-            put: Some(put),
-        };
-        self.stage(&mut store, revision, 0, parts, &[change]);
-        Ok(Outcome::at(revision, PutReply { revision, prev }))
+        Ok((put, prev))
     }
 
-    fn delete(&self, request: &DeleteRequest, budget: ReadCost) -> Result<Outcome, Stop> {
-        let permitted = self.context.check_stamp(request.stamp);
-        permitted.map_err(|error| Stop::Refused(0, error))?;
-        let ops = [FlatOp::Delete(request.clone())];
-        let (revision, parts, changed) = self.run(&ops, budget, |_| None)?;
-        let is_changed = !changed.is_empty();
-        let parts = parts.into_iter().map(|(_, part)| part).collect();
-        let reply = program::delete_reply(parts, revision, revision);
-        let reply = Changed::<DeleteRequest, _>::Done(reply);
-        Ok(Outcome::of(is_changed, revision, reply))
+    pub(crate) fn stage_part(&self, revision: i64, mut sent: SentPart) {
+        self.stage(revision, sent.part, sent.parts, &mut sent.changes);
     }
 
-    fn txn(
-        &self,
-        request: &TxnRequest,
-        budget: ReadCost,
-        before: &mut Attempts,
-    ) -> Result<Outcome, Stop> {
-        let permitted = self.context.check_stamp(request.stamp);
-        permitted.map_err(|error| Stop::Refused(0, error))?;
-        let compares = program::compares(request);
-        let verdicts = self
-            .evaluation(&self.store.borrow(), budget)
-            .compare(&compares, before)?;
-        let verdicts: Vec<bool> = compares
-            .iter()
-            .zip(verdicts)
-            .map(|(compare, verdict)| {
-                crate::node::txn::evaluate::conclude(compare, [verdict].into_iter())
-            })
-            .collect();
-        let (branch, flat) = program::decide(request.clone(), &verdicts);
-        let order = &self.context.order;
-        let (revision, parts, changed) = self.run(&flat, budget, |flat| {
-            program::check_revisions(flat, order.last(), order.oldest_readable())
-        })?;
-        let grouped = program::group_parts(flat.len(), parts);
-        let reply = program::assemble(&branch, &flat, grouped, &changed, revision);
-        let reply = Changed::<Box<TxnRequest>, _>::Done(Box::new(reply));
-        Ok(Outcome::of(!changed.is_empty(), revision, reply))
-    }
-
-    /// Plans `flat` and, if it changes anything, takes a revision and stages it. Returns the
-    /// response's revision, the results, and the indexes of the operations that wrote.
-    #[allow(clippy::type_complexity)]
-    fn run(
-        &self,
-        flat: &[FlatOp],
-        budget: ReadCost,
-        check: impl FnOnce(&[FlatOp]) -> Option<(usize, Error)>,
-    ) -> Result<(i64, Vec<(usize, Part)>, Vec<usize>), Stop> {
-        let mut store = self.store.borrow_mut();
-        let plan = self.evaluation(&store, budget).plan(flat);
-        // etcd checks operations in order, so the earliest failure wins.
-        let mut plan = match (plan, check(flat)) {
-            (Err(Stop::Refused(first, why)), Some((op, _))) if first < op => {
-                return Err(Stop::Refused(first, why));
+    fn stage(&self, revision: i64, part: u32, parts: u32, changes: &mut [Change]) {
+        for put in changes.iter_mut().filter_map(|change| change.put.as_mut()) {
+            if put.create_revision == PENDING {
+                put.create_revision = revision;
             }
-            (_, Some((op, why))) => return Err(Stop::Refused(op, why)),
-            (plan, None) => plan?,
-        };
-        let changed: Vec<usize> = plan.changes.iter().map(|planned| planned.op).collect();
-        if plan.changes.is_empty() {
-            return Ok((self.context.order.last(), plan.parts, changed));
         }
-        let bytes = planned_bytes(&plan);
-        let admitted = self.admit_length(&plan).and_then(|()| self.admit(bytes));
-        admitted.map_err(|error| Stop::Refused(0, error))?;
-        // The number of parts must be known when the revision is taken.
-        let cuts = head::cuts(plan.changes.iter().map(|planned| &planned.change));
-        let count = cuts.iter().map(|cut| cut.parts).sum();
-        let revision = self.context.order.take(count);
-        program::number(&mut [&mut plan], revision);
-        let changes: Vec<Change> = plan.changes.into_iter().map(|p| p.change).collect();
-        let mut rest = &changes[..];
-        let mut part = 0;
-        for cut in cuts {
-            let (piece, more) = rest.split_at(cut.changes);
-            self.stage(&mut store, revision, part, count, piece);
-            part += cut.parts;
-            rest = more;
-        }
-        Ok((revision, plan.parts, changed))
-    }
-
-    fn stage(
-        &self,
-        store: &mut Store<E::Disk>,
-        revision: i64,
-        part: u32,
-        parts: u32,
-        changes: &[Change],
-    ) {
+        let mut store = self.store.borrow_mut();
         let wanted = self.wanted_events();
         self.context.counts.changes(changes);
         if part == 0 && parts > 1 {
@@ -456,20 +372,5 @@ impl<E: Env> Shard<E> {
             Interest::Events => Some(Wanted::Event),
             Interest::Previous => Some(Wanted::Previous),
         }
-    }
-
-    fn commit_parts(&self, commit: &CommitParts) {
-        let mut store = self.store.borrow_mut();
-        for (part, piece) in &commit.pieces {
-            self.stage(&mut store, commit.revision, *part, commit.parts, piece);
-        }
-        if let Some(lease) = commit.revoked {
-            store.forget_lease(lease);
-        }
-    }
-
-    /// Whether a multi-shard operation has paused this shard.
-    pub(crate) fn is_paused(&self) -> bool {
-        self.paused.get()
     }
 }

@@ -1,11 +1,13 @@
 //! What all cores of a node read without sending a message. Each part has one subject and lies on
-//! cache lines of its own; only `auth` and `deadlines` take locks.
+//! cache lines of its own; only `auth`, `deadlines` and `writes` take locks.
 
 pub mod alarms;
 pub mod data_level;
+mod multicast;
 pub mod status;
 pub mod vitals;
 pub mod watchers;
+pub mod writes;
 
 use std::sync::Arc;
 
@@ -19,6 +21,7 @@ use crate::lease::Deadlines;
 use crate::limits::UNSETTLED_MAX;
 use crate::mvcc::directories::Directories;
 use crate::node::order::Order;
+use crate::node::shared::writes::SharedWrites;
 use crate::node::space::DiskSpace;
 
 /// Handles to the node-wide state. Create one per node and clone it for each core.
@@ -33,6 +36,7 @@ pub struct Shared {
     pub vitals: Arc<Vitals>,
     pub auth: Arc<SharedAuth>,
     pub deadlines: Arc<Deadlines>,
+    pub writes: Arc<SharedWrites>,
     pub directories: Arc<Directories>,
 }
 
@@ -54,6 +58,7 @@ impl Shared {
             vitals: Arc::new(Vitals::new(cores)),
             auth: Arc::default(),
             deadlines: Arc::default(),
+            writes: Arc::new(SharedWrites::new(cores)),
             directories: Arc::default(),
         }
     }

@@ -17,8 +17,6 @@ pub struct MemberStatus {
     led_term: AtomicU64,
     beats: AtomicU64,
     last_meta: AtomicU64,
-    /// Shards that apply backpressure.
-    behind: AtomicU64,
 }
 
 impl MemberStatus {
@@ -103,18 +101,5 @@ impl MemberStatus {
 
     pub(crate) fn set_last_meta(&self, index: u64) {
         self.last_meta.store(index, SeqCst);
-    }
-
-    /// Whether any shard is applying backpressure to writes.
-    pub fn is_behind(&self) -> bool {
-        self.behind.load(SeqCst) > 0
-    }
-
-    /// Records that a shard started (`on`) or stopped applying backpressure.
-    pub fn note_behind(&self, on: bool) {
-        match on {
-            true => self.behind.fetch_add(1, SeqCst),
-            false => self.behind.fetch_sub(1, SeqCst),
-        };
     }
 }

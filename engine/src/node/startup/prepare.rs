@@ -35,8 +35,9 @@ use crate::node::space::capacity::DiskCapacity;
 use crate::node::startup::cluster::Cluster;
 use crate::node::startup::{BootError, CoreEnv, CoreImage, NodeOptions, stored_index};
 use crate::node::state::NodeState;
-use crate::node::store::{KnownLeases, Store};
+use crate::node::store::Store;
 use crate::node::task::yield_now;
+use crate::node::write::participant::Participant;
 use crate::wal::{Lane, LaneTail, sync_lane};
 
 /// Opens this core's lane, if it has one, and its shards with their groups.
@@ -74,13 +75,12 @@ pub async fn prepare<E: Env>(
     let context = context(core, &superblock, manifest, &cluster, &outside, options)?;
     let context = Rc::new(context);
 
-    let leases: KnownLeases = Rc::default();
     let mut shards = Vec::new();
     shards.resize_with(superblock.shards as usize, || None);
     for (id, log) in logs {
         let base = Base::of(manifest, id);
         let disk = outside.disk.clone();
-        let mut store = load::<E>(&disk, &superblock, manifest, id, &leases, options).await?;
+        let mut store = load::<E>(&disk, &superblock, manifest, id, &context, options).await?;
         if context.shards > 1 {
             let listing = Listing::new(context.directories.clone(), id, context.shards);
             store.index.list_in(listing);
@@ -96,13 +96,14 @@ pub async fn prepare<E: Env>(
     let shards = Rc::new(Shards::new(context, shards));
     let (about, limits) = (about(&superblock, options), options.limits.clone());
     let checkpoints = CheckpointState::new(manifest.map(|manifest| manifest.generation), foreign);
-    let local = LocalMember::new(shards.clone(), about.clone(), limits.clone());
+    let participant = Rc::new(Participant::new(&shards));
+    let local = LocalMember::new(participant.clone(), about.clone(), limits.clone());
     Ok(Rc::new(Core::new(CoreParts {
         services: local.map(|local| Services::new(local, checkpoints, cluster.contacts)),
         limits,
         about,
         shards,
-        leases,
+        participant,
         lane,
         disk: outside.disk,
     })))
@@ -249,7 +250,7 @@ async fn load<E: Env>(
     superblock: &Superblock,
     manifest: Option<&Manifest>,
     id: ShardId,
-    leases: &KnownLeases,
+    context: &CoreContext,
     options: &NodeOptions,
 ) -> Result<Store<E::Disk>, BootError> {
     let identity = superblock.identity();
@@ -263,7 +264,7 @@ async fn load<E: Env>(
     page_options.handles_max = handles.clamp(1, PAGE_HANDLES_MAX);
     let pause = async || yield_now::<E>().await;
     let (index, pages, attached) = stored_index::load(disk, page_options, manifest, pause).await?;
-    let mut store = Store::new(index, pages, leases.clone());
+    let mut store = Store::new(index, pages, context.writes.clone());
     for (key, lease) in attached {
         store.attach(&key, lease);
     }

@@ -23,6 +23,8 @@ pub enum Stop {
     Missing(Vec<PageId>),
     /// The request needs a heavy permit for at least this cost.
     Heavy(ReadCost),
+    /// The shard applies backpressure.
+    Behind,
     /// The request fails with this operation index and error.
     Refused(usize, Error),
 }

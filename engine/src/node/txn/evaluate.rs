@@ -92,6 +92,8 @@ pub struct Evaluation<'a, D: Disk> {
     own: BTreeMap<Bytes, Option<Put>>,
     /// Watchers need previous values, so load their pages, up to a limit, before changing anything.
     previous: bool,
+    /// Limited ranges leave their values unread.
+    defers_values: bool,
 }
 
 impl<'a, D: Disk> Evaluation<'a, D> {
@@ -111,6 +113,14 @@ impl<'a, D: Disk> Evaluation<'a, D> {
             effort: Effort::new(budget),
             own: BTreeMap::new(),
             previous,
+            defers_values: false,
+        }
+    }
+
+    pub fn deferring_values(self, defers_values: bool) -> Self {
+        Self {
+            defers_values,
+            ..self
         }
     }
 
@@ -127,6 +137,7 @@ impl<'a, D: Disk> Evaluation<'a, D> {
         let most = attempts.compared_most();
         let numbered = compares.iter().enumerate();
         let verdicts = numbered.map(|(number, compare)| match compare.target {
+            _ if !self.concerns(&compare.range) => Ok(Verdict::Absent),
             CompareTarget::Value(_) => {
                 let seen = attempts.seen.entry(number).or_default();
                 self.verdict_on_values(compare, seen, most)
@@ -210,7 +221,7 @@ impl<'a, D: Disk> Evaluation<'a, D> {
     /// Pages are missing, a permit is needed, too many keys were scanned, or an operation is
     /// rejected.
     pub fn plan(mut self, ops: &[FlatOp]) -> Result<Plan, Stop> {
-        let mut plan = Plan::default();
+        let mut plan = self.empty_plan();
         for (number, op) in ops.iter().enumerate() {
             if let FlatOp::Put(put) = op {
                 self.check_put(number, put)?;
@@ -219,7 +230,7 @@ impl<'a, D: Disk> Evaluation<'a, D> {
         for (number, op) in ops.iter().enumerate() {
             match op {
                 FlatOp::Range(request) if self.concerns(&request.range) => {
-                    let part = self.range(request)?;
+                    let part = self.range(request, &mut plan)?;
                     plan.parts.push((number, part));
                 }
                 FlatOp::Put(request) if self.owns(&request.key) => {
@@ -237,7 +248,7 @@ impl<'a, D: Disk> Evaluation<'a, D> {
 
     /// Plans the deletion of a lease's keys, in key order, as one operation.
     pub fn plan_revoke(mut self, lease: i64) -> Result<Plan, Stop> {
-        let mut plan = Plan::default();
+        let mut plan = self.empty_plan();
         for key in self.store.attached_keys(lease) {
             self.note_previous(&key);
             let change = Change {
@@ -248,6 +259,28 @@ impl<'a, D: Disk> Evaluation<'a, D> {
             plan.changes.push(Planned { op: 0, change });
         }
         self.effort.finish(plan)
+    }
+
+    /// Reads this shard's part of `Work::Values`.
+    pub fn values(mut self, pairs: &[(ShardId, Bytes, i64)]) -> Result<Plan, Stop> {
+        let mut plan = self.empty_plan();
+        let own = pairs[pairs.partition_point(|it| it.0 < self.shard)..].iter();
+        for (_, key, revision) in own.take_while(|it| it.0 == self.shard) {
+            let version = self.store.index.at(key, *revision);
+            let version = version.ok_or(Stop::Refused(usize::MAX, Error::Compacted))?;
+            self.effort.charge(0, version.value_len());
+            plan.values.push(self.effort.value(self.store, version));
+        }
+        self.effort.done(0)?;
+        plan.response_cost = self.effort.response_cost();
+        self.effort.finish(plan)
+    }
+
+    fn empty_plan(&self) -> Plan {
+        Plan {
+            shard: self.shard,
+            ..Plan::default()
+        }
     }
 
     fn owns(&self, key: &[u8]) -> bool {
@@ -267,7 +300,7 @@ impl<'a, D: Disk> Evaluation<'a, D> {
         if !self.owns(&put.key) {
             return Ok(());
         }
-        if put.lease != 0 && !self.store.lease_exists(put.lease) {
+        if !self.store.admit_lease(put.lease, self.shard) {
             return Err(Stop::Refused(number, Error::LeaseNotFound));
         }
         let keeps = put.ignore_value || put.ignore_lease;

@@ -4,5 +4,7 @@
 pub(crate) mod deletes;
 pub(crate) mod effort;
 pub(crate) mod evaluate;
+pub mod job;
 pub(crate) mod program;
 pub(crate) mod range_reply;
+pub mod unread;

@@ -2,14 +2,18 @@
 //! reassembles the nested response. Independent of sharding, and used for both single-shard and
 //! multi-shard transactions.
 
+use bytes::Bytes;
+use smallvec::SmallVec;
+
 use crate::error::Error;
 use crate::format::effects::Change;
+use crate::ids::ShardId;
 use crate::node::cost::ReadCost;
 use crate::node::request::{
     Compare, DeleteReply, DeleteRequest, Op, OpReply, PutReply, PutRequest, RangeRequest, TxnReply,
     TxnRequest,
 };
-use crate::node::txn::range_reply::{self, PENDING, Part, settle};
+use crate::node::txn::range_reply::{self, Part, settle};
 
 /// One operation of the chosen branch, with nested transactions flattened.
 #[derive(Clone, Debug)]
@@ -24,19 +28,35 @@ pub enum FlatOp {
 pub struct Planned {
     /// Index of the flat operation.
     pub op: usize,
-    /// `number` later assigns its `sub` and replaces a create revision of [`PENDING`].
+    /// `number` later assigns its `sub`. A new key's create revision is `PENDING` until it is staged.
     pub change: Change,
 }
 
 /// The planned results and changes of the operations on one shard.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
+    pub shard: ShardId,
     /// Results, tagged by operation index.
     pub parts: Vec<(usize, Part)>,
     /// Ordered by operation, then by key.
     pub changes: Vec<Planned>,
     /// The cost of the response.
     pub response_cost: ReadCost,
+    /// Pairs whose values were left out, by their index in `parts` and in that part.
+    pub unread: Vec<(usize, usize)>,
+    /// Such values, in a later plan.
+    pub values: Vec<Bytes>,
+}
+
+impl Plan {
+    /// How many values were loaded for ranges.
+    pub fn values_read(&self) -> u64 {
+        let of_part = |(_, part): &(usize, Part)| match part {
+            Part::Range { kvs, .. } => kvs.iter().filter(|kv| !kv.value.is_empty()).count(),
+            Part::Put { .. } | Part::Delete { .. } => 0,
+        };
+        (self.parts.iter().map(of_part).sum::<usize>() + self.values.len()) as u64
+    }
 }
 
 /// The chosen branch, as a tree with the shape of the response.
@@ -69,15 +89,15 @@ pub fn compares(txn: &TxnRequest) -> Vec<Compare> {
 
 /// Chooses the branches from the verdicts on [`compares`], which are all evaluated before any
 /// operation runs.
-pub fn decide(txn: TxnRequest, verdicts: &[bool]) -> (Branch, Vec<FlatOp>) {
+pub fn decide(txn: &TxnRequest, mut verdicts: impl Iterator<Item = bool>) -> (Branch, Vec<FlatOp>) {
     let mut flat = Vec::new();
-    let mut verdicts = verdicts.iter().copied();
+
     let branch = walk(txn, &mut verdicts, Some(&mut flat));
     (branch, flat)
 }
 
 fn walk(
-    txn: TxnRequest,
+    txn: &TxnRequest,
     verdicts: &mut impl Iterator<Item = bool>,
     mut flat: Option<&mut Vec<FlatOp>>,
 ) -> Branch {
@@ -86,17 +106,17 @@ fn walk(
         succeeded &= verdicts.next().unwrap_or(false);
     }
     let mut steps = Vec::new();
-    for (ops, runs) in [(txn.success, succeeded), (txn.failure, !succeeded)] {
+    for (ops, runs) in [(&txn.success, succeeded), (&txn.failure, !succeeded)] {
         for op in ops {
             let mut flat = if runs { flat.as_deref_mut() } else { None };
             if let Op::Txn(inner) = op {
                 // Walk branches that do not run too, to consume their verdicts.
-                let branch = walk(*inner, verdicts, flat);
+                let branch = walk(inner, verdicts, flat);
                 if runs {
                     steps.push(Step::Txn(branch));
                 }
             } else if let Some(flat) = flat.as_mut()
-                && let Some(op) = flatten(op)
+                && let Some(op) = flatten(op.clone())
             {
                 steps.push(Step::Flat(flat.len()));
                 flat.push(op);
@@ -130,22 +150,20 @@ pub fn is_serializable(txn: &TxnRequest) -> bool {
 }
 
 /// Builds the response. `parts` holds all shards' results by operation. `revision` is the
-/// transaction's, or the store's if nothing changed.
+/// transaction's, or the store's if nothing changed. `first` is the first operation that wrote.
 pub fn assemble(
     branch: &Branch,
     flat: &[FlatOp],
     parts: Vec<Vec<Part>>,
-    changes: &[usize],
+    first: Option<usize>,
     revision: i64,
 ) -> TxnReply {
-    let changed = !changes.is_empty();
-    let first = changes.iter().min();
-    let begin = if changed { revision - 1 } else { revision };
+    let begin = revision - i64::from(first.is_some());
     let mut replies: Vec<Option<OpReply>> = Vec::with_capacity(flat.len());
     for (number, (op, parts)) in flat.iter().zip(parts).enumerate() {
         // An operation's header has the new revision only if it or an earlier operation wrote.
-        let before = first.is_some_and(|op| *op < number);
-        let so_far = first.is_some_and(|op| *op <= number);
+        let before = first.is_some_and(|op| op < number);
+        let so_far = first.is_some_and(|op| op <= number);
         let at = |changed: bool| begin + i64::from(changed);
         replies.push(Some(match op {
             FlatOp::Range(request) => {
@@ -179,7 +197,7 @@ fn shape(branch: &Branch, replies: &mut [Option<OpReply>]) -> TxnReply {
 }
 
 /// Builds a put response from its shard's result.
-pub fn put_reply(parts: Vec<Part>, revision: i64, pending: i64) -> PutReply {
+fn put_reply(parts: Vec<Part>, revision: i64, pending: i64) -> PutReply {
     let prev = parts.into_iter().find_map(|part| match part {
         Part::Put { prev } => prev,
         Part::Range { .. } | Part::Delete { .. } => None,
@@ -191,7 +209,7 @@ pub fn put_reply(parts: Vec<Part>, revision: i64, pending: i64) -> PutReply {
 }
 
 /// Builds a delete response from the shards' results.
-pub fn delete_reply(parts: Vec<Part>, revision: i64, pending: i64) -> DeleteReply {
+fn delete_reply(parts: Vec<Part>, revision: i64, pending: i64) -> DeleteReply {
     let mut reply = DeleteReply {
         revision,
         ..DeleteReply::default()
@@ -209,28 +227,20 @@ pub fn delete_reply(parts: Vec<Part>, revision: i64, pending: i64) -> DeleteRepl
 }
 
 /// Assigns sub-revisions across all shards in etcd's order: by operation, then by key within a
-/// delete. Also fills in pending create revisions.
-pub fn number(plans: &mut [&mut Plan], revision: i64) {
-    let mut all: Vec<(usize, bytes::Bytes, usize, usize)> = Vec::new();
-    for (shard, plan) in plans.iter().enumerate() {
-        for (at, planned) in plan.changes.iter().enumerate() {
-            all.push((planned.op, planned.change.key.clone(), shard, at));
-        }
-    }
-    all.sort();
-    for (sub, (_, _, shard, at)) in all.into_iter().enumerate() {
-        let change = &mut plans[shard].changes[at].change;
-        change.sub = sub as u32;
-        if let Some(put) = &mut change.put
-            && put.create_revision == PENDING
-        {
-            put.create_revision = revision;
-        }
+/// delete.
+pub fn number(plans: &mut [Plan]) {
+    let mut all: SmallVec<[_; 8]> = plans
+        .iter_mut()
+        .flat_map(|plan| &mut plan.changes)
+        .collect();
+    all.sort_by(|a, b| (a.op, &a.change.key).cmp(&(b.op, &b.change.key)));
+    for (sub, planned) in (0..).zip(all) {
+        planned.change.sub = sub;
     }
 }
 
 /// Groups results by operation index.
-pub fn group_parts(ops: usize, parts: Vec<(usize, Part)>) -> Vec<Vec<Part>> {
+pub fn group_parts(ops: usize, parts: impl Iterator<Item = (usize, Part)>) -> Vec<Vec<Part>> {
     let mut grouped: Vec<Vec<Part>> = (0..ops).map(|_| Vec::new()).collect();
     for (op, part) in parts {
         grouped[op].push(part);

@@ -1,6 +1,8 @@
 //! Builds range responses: filters, sorts and truncates as etcd does (`server/etcdserver/txn`),
 //! then encodes them.
 
+use std::cmp::Ordering;
+
 use bytes::Bytes;
 
 use crate::event::KeyValue;
@@ -92,7 +94,7 @@ pub fn finish(
         kvs.truncate(limit);
     }
     filter(request, &mut kvs);
-    sort(request, &mut kvs);
+    kvs.sort_by(|a, b| order(request, a, b));
     if request.limit > 0 && kvs.len() as u64 > request.limit as u64 {
         kvs.truncate(request.limit as usize);
         reply.more = true;
@@ -120,22 +122,18 @@ fn filter(request: &RangeRequest, kvs: &mut Vec<KeyValue>) {
     }
 }
 
-fn sort(request: &RangeRequest, kvs: &mut [KeyValue]) {
-    let order = match (request.order, request.target) {
-        (None, SortTarget::Key) => return,
-        (None, _) => Order::Ascend,
-        (Some(order), _) => order,
-    };
-    let compare = |a: &KeyValue, b: &KeyValue| match request.target {
+/// The order of the response. A stable sort by it leaves ties in key order.
+pub fn order(request: &RangeRequest, a: &KeyValue, b: &KeyValue) -> Ordering {
+    let ascending = match request.target {
         SortTarget::Key => a.key.cmp(&b.key),
         SortTarget::Version => a.version.cmp(&b.version),
         SortTarget::Create => a.create_revision.cmp(&b.create_revision),
         SortTarget::Mod => a.mod_revision.cmp(&b.mod_revision),
         SortTarget::Value => a.value.cmp(&b.value),
     };
-    match order {
-        Order::Ascend => kvs.sort_by(compare),
-        Order::Descend => kvs.sort_by(|a, b| compare(b, a)),
+    match request.order {
+        Some(Order::Descend) => ascending.reverse(),
+        Some(Order::Ascend) | None => ascending,
     }
 }
 

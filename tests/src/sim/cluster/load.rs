@@ -110,6 +110,7 @@ async fn run_client(
             }
         }
         tasks::sleep(Duration::from_nanos(pause_ns)).await;
+        work.share_lease(&book.with(|model| model.leases()));
         let request = work.draw();
         let is_read = request.is_local();
         if plan.asks_any && !is_read {

@@ -17,19 +17,21 @@ use crate::node::store::Store;
 use crate::node::store::pair;
 use crate::node::txn::effort::Effort;
 use crate::node::txn::effort::Stop;
-use crate::node::txn::range_reply::Part;
+use crate::node::txn::program::Plan;
+use crate::node::txn::range_reply::{PENDING, Part};
 
 /// Extra candidates buffered before the top-k selection prunes them.
 const SLACK: usize = 1024;
 
 impl<D: Disk> Evaluation<'_, D> {
-    pub(super) fn range(&mut self, request: &RangeRequest) -> Result<Part, Stop> {
+    /// The part that `plan` gets next.
+    pub(super) fn range(&mut self, request: &RangeRequest, plan: &mut Plan) -> Result<Part, Stop> {
         let at = match request.revision {
             revision if revision > 0 => revision,
             _ => HEAD,
         };
         let count = self.count(&request.range, at)?;
-        if request.count_only {
+        if request.count_only || count == 0 {
             self.effort.done(0)?;
             let kvs = Vec::new();
             return Ok(Part::Range { kvs, count });
@@ -38,20 +40,25 @@ impl<D: Disk> Evaluation<'_, D> {
             0 => usize::MAX,
             limit => limit.saturating_add(1),
         };
-        let with_value = !request.is_keys_only();
+        let is_by_value =
+            matches!(request.way(), ReadStrategy::Sorted(it) if it.target == SortTarget::Value);
+        let is_cut = self.defers_values && most < usize::MAX && count > 1 && !is_by_value;
+        let with_value = !is_cut && !request.is_keys_only();
         let by_value =
             |store: &Store<D>, effort: &mut Effort, version: &Version| effort.value(store, version);
         let kvs = match request.way() {
             ReadStrategy::Sorted(sort) if most < usize::MAX => match (sort.target, sort.descends) {
                 (SortTarget::Value, false) => {
-                    self.best(request, at, |store, effort, _, version| {
+                    self.best(request, at, with_value, |store, effort, _, version| {
                         by_value(store, effort, version)
                     })
                 }
-                (SortTarget::Value, true) => self.best(request, at, |store, effort, _, version| {
-                    Reverse(by_value(store, effort, version))
-                }),
-                _ => self.best(request, at, |_, _, place, version| {
+                (SortTarget::Value, true) => {
+                    self.best(request, at, with_value, |store, effort, _, version| {
+                        Reverse(by_value(store, effort, version))
+                    })
+                }
+                _ => self.best(request, at, with_value, |_, _, place, version| {
                     sort.number(place, version)
                 }),
             },
@@ -64,6 +71,17 @@ impl<D: Disk> Evaluation<'_, D> {
             ),
         };
         let kvs = kvs?;
+        if is_cut && !request.is_keys_only() {
+            let stored = |kv: &KeyValue| {
+                self.store
+                    .index
+                    .at(&kv.key, at)
+                    .map_or(0, Version::value_len)
+            };
+            let unread = (0..kvs.len())
+                .filter(|at| kvs[*at].mod_revision != PENDING && stored(&kvs[*at]) > 0);
+            plan.unread.extend(unread.map(|at| (plan.parts.len(), at)));
+        }
         self.effort.done(0)?;
         Ok(Part::Range { kvs, count })
     }
@@ -75,6 +93,7 @@ impl<D: Disk> Evaluation<'_, D> {
         &mut self,
         request: &RangeRequest,
         at: i64,
+        with_value: bool,
         mut rank: impl FnMut(&Store<D>, &mut Effort, i64, &Version) -> R,
     ) -> Result<Vec<KeyValue>, Stop> {
         let keep = request.limit().saturating_add(1);
@@ -99,7 +118,6 @@ impl<D: Disk> Evaluation<'_, D> {
         best.sort_unstable_by(|a, b| (&a.0, a.1).cmp(&(&b.0, b.1)));
         best.truncate(keep);
         best.sort_unstable_by_key(|found| found.1);
-        let with_value = !request.is_keys_only();
         let mut found = Vec::with_capacity(best.len());
         for (_, _, key, version) in best {
             found.push(read(store, effort, key, version, with_value));

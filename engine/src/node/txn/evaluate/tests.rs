@@ -1,8 +1,6 @@
 //! Pages loaded and keys scanned by an evaluation with a cold page cache.
 #![allow(clippy::unwrap_used)]
 
-use std::rc::Rc;
-
 use bytes::Bytes;
 
 use super::{Evaluation, Stop, Verdict};
@@ -20,6 +18,7 @@ use crate::node::request::{
     Compare, CompareResult, CompareTarget, DeleteRequest, Order, PutRequest, RangeRequest,
     SortTarget,
 };
+use crate::node::shared::writes::SharedWrites;
 use crate::node::store::Store;
 use crate::node::txn::effort::Attempts;
 use crate::node::txn::program::FlatOp;
@@ -69,7 +68,7 @@ fn cold(keys: i64, value_bytes: usize) -> (MemoryDisk, Store<MemoryDisk>) {
     let (index, _) = builder.finish().unwrap();
     (
         disk,
-        Store::new(index, pages.unwrap().unwrap(), Rc::default()),
+        Store::new(index, pages.unwrap().unwrap(), SharedWrites::new(1).into()),
     )
 }
 

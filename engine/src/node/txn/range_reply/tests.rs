@@ -25,7 +25,7 @@ fn sorted(order: Option<Order>, target: SortTarget) -> Vec<KeyValue> {
         target,
         ..RangeRequest::all(all)
     };
-    sort(&request, &mut kvs);
+    kvs.sort_by(|a, b| super::order(&request, a, b));
     kvs
 }
 

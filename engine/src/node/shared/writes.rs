@@ -1,0 +1,36 @@
+//! What the cores of a leader share to run writes side by side (protocol.md, rule 3).
+
+use crate::format::effects::Change;
+use crate::ids::ShardId;
+use crate::lease::Holders;
+use crate::node::claims::Footprint;
+use crate::node::shared::multicast::Multicast;
+
+#[derive(Debug)]
+pub struct SharedWrites {
+    /// Numbered by their write. Their order is the same on all cores, which rules out a deadlock.
+    pub(crate) claims: Multicast<Footprint>,
+    /// Numbered by their revision, which is taken as they are sent. So a shard that takes a later
+    /// one finds them here, and stages them first.
+    pub(crate) parts: Multicast<SentPart>,
+    pub(crate) leases: Holders,
+}
+
+/// Part `part` of the `parts` of a revision, on its way to its shard.
+#[derive(Debug)]
+pub(crate) struct SentPart {
+    pub shard: ShardId,
+    pub part: u32,
+    pub parts: u32,
+    pub changes: Vec<Change>,
+}
+
+impl SharedWrites {
+    pub(crate) fn new(cores: u16) -> Self {
+        Self {
+            claims: Multicast::new(cores),
+            parts: Multicast::new(cores),
+            leases: Holders::default(),
+        }
+    }
+}

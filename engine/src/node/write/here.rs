@@ -1,0 +1,62 @@
+//! A write whose shards are all on this core. It is evaluated and staged without yielding, so it
+//! holds nobody up: if it lacks a page, it loads that and begins again.
+
+use std::rc::Rc;
+
+use futures::FutureExt;
+
+use crate::env::Env;
+use crate::node::claims::Footprint;
+use crate::node::message::{Responder, RunTxn};
+use crate::node::shards::Shards;
+use crate::node::task::start;
+use crate::node::txn::job::Halt;
+use crate::node::write::commit::{Mandate, stage_sent};
+use crate::node::write::evaluate::Evaluator;
+use crate::node::write::steps::{Committed, Prepared, respond};
+
+pub(crate) fn serve<E: Env>(shards: Rc<Shards<E>>, txn: RunTxn, responder: Responder) {
+    start::<E>(async move {
+        let ended = run(&shards, &txn).await;
+        respond::<E>(&shards.context, responder, ended);
+    });
+}
+
+async fn run<E: Env>(shards: &Shards<E>, txn: &RunTxn) -> Result<Committed, Halt> {
+    let context = &shards.context;
+    let mut evaluator = Evaluator::new(shards, &txn.shards);
+    loop {
+        let mandate = Mandate::begin(context, txn.request.stamp)?;
+        let claim = context
+            .claims
+            .claim_if_taken(|| Footprint::of_txn(&txn.request));
+        if let Some(claim) = &claim {
+            claim.granted().await?;
+        }
+        match attempt(shards, txn, &mut evaluator, mandate) {
+            Err(Halt::Missing) => drop(claim),
+            ended => return ended,
+        }
+        evaluator.load().await?;
+    }
+}
+
+fn attempt<E: Env>(
+    shards: &Shards<E>,
+    txn: &RunTxn,
+    evaluator: &mut Evaluator<'_, E>,
+    mandate: Mandate,
+) -> Result<Committed, Halt> {
+    let prepared = Prepared::new(&shards.context, txn, async |job| evaluator.run(job));
+    let prepared = prepared.now_or_never().expect("no step waits")?;
+    let created: Vec<_> = prepared.created().collect();
+    for (shard, key) in &created {
+        shards.own(*shard).store.borrow_mut().index.list(key);
+    }
+    let committed = prepared.commit(&shards.context, mandate);
+    stage_sent(shards);
+    for (shard, key) in &created {
+        shards.own(*shard).store.borrow_mut().index.unlist(key);
+    }
+    committed
+}
