@@ -79,6 +79,18 @@ impl<E: Env> Shards<E> {
         }
     }
 
+    /// The same for a read of revision `from` or later ones.
+    ///
+    /// # Errors
+    /// That is compacted. A shard that has swept its keys is no holder, and so could not say so.
+    pub(crate) fn holders_since(&self, range: &KeyRange, from: i64) -> Result<ShardList, Error> {
+        let holders = self.holders(range);
+        match from < self.context.order.compacted() {
+            true => Err(Error::Compacted),
+            false => Ok(holders),
+        }
+    }
+
     pub(crate) fn holders_of_any<'a>(
         &self,
         ranges: impl Iterator<Item = &'a KeyRange>,

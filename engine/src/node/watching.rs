@@ -1,31 +1,36 @@
-//! One core's watchers. Events arrive from all shards before they settle and are delivered to the
+//! One core's watchers. Events of their keys arrive before they settle and are delivered to the
 //! hub in revision order afterwards. Watch stream tasks wait here for responses.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::task::{Poll, Waker};
+
+use smallvec::SmallVec;
 
 use crate::event::Event;
 use crate::ids::CoreId;
 use crate::limits::WATCH_DRAIN_BYTES;
 use crate::node::order::Order;
-use crate::node::shared::watchers::Watchers;
-use crate::watch::{CatchUp, CreateRequest, Hub, Response, Settings, StreamId};
+use crate::node::shared::Shared;
+use crate::node::shared::watchers::{Interest, Watchers};
+use crate::watch::{
+    CatchUp, CreateRequest, EventBatch, Hub, Part, Response, Router, Settings, StreamId,
+};
 
 /// A core's hub with its inbox.
 pub struct Watching {
     hub: RefCell<Hub>,
-    /// Events not yet settled, by revision, and the epoch in which they were committed.
-    inbox: RefCell<BTreeMap<i64, (u64, Vec<Event>)>>,
+    core: CoreId,
+    order: Arc<Order>,
+    watchers: Arc<Watchers>,
+    /// Events not yet settled, by revision.
+    inbox: RefCell<BTreeMap<i64, SmallVec<[Part; 1]>>>,
     /// All shards are sending events to this core, so deliveries are complete.
     open: Cell<bool>,
     /// Number of watchers being created. They keep the event feed open.
     coming: Cell<usize>,
-    /// Event batches received, by sending core.
-    event_batches: RefCell<Vec<u64>>,
-    /// A settled revision whose delivery is waiting for `event_batches` to reach these counts.
-    due: RefCell<Option<(i64, Vec<u64>)>>,
     streams: RefCell<HashMap<StreamId, Option<Waker>, FixedState>>,
     catcher: RefCell<Option<Waker>>,
 }
@@ -43,15 +48,16 @@ impl Drop for PendingWatcher<'_> {
 type FixedState = std::hash::BuildHasherDefault<std::hash::DefaultHasher>;
 
 impl Watching {
-    /// Creates a closed, empty hub for a node with `cores` cores.
-    pub fn new(settings: Settings, cores: u16) -> Self {
+    /// Creates a closed, empty hub.
+    pub fn new(settings: Settings, core: CoreId, shared: &Shared) -> Self {
         Self {
+            core,
+            order: shared.order.clone(),
+            watchers: shared.watchers.clone(),
             hub: RefCell::new(Hub::new(settings, 1, 0)),
             inbox: RefCell::default(),
             open: Cell::new(false),
             coming: Cell::new(0),
-            event_batches: RefCell::new(vec![0; usize::from(cores)]),
-            due: RefCell::default(),
             streams: RefCell::default(),
             catcher: RefCell::default(),
         }
@@ -82,105 +88,86 @@ impl Watching {
         if idle {
             self.open.set(false);
             self.inbox.borrow_mut().clear();
-            self.due.borrow_mut().take();
         }
         idle
     }
 
-    /// Buffers events committed in `epoch`, which arrive in order per shard. Events for the same
-    /// revision from an earlier epoch are void and are discarded.
-    pub fn take_events(&self, epoch: u64, events: Vec<Event>) {
+    /// Passes on events that this core has committed, and calls `wake` with the other cores that have
+    /// to call [`Watching::deliver`].
+    pub fn route(&self, parts: Vec<Part>, mut wake: impl FnMut(CoreId)) {
+        match &self.watchers.router {
+            Some(router) => {
+                router.route(self.core, parts.into_iter(), |core| {
+                    if core != self.core {
+                        wake(core)
+                    }
+                });
+                self.collect();
+            }
+            None if self.watchers.interest(self.core) == Interest::None => {}
+            None => self.buffer(parts),
+        }
+    }
+
+    /// Returns a settled revision, through which all events are in the inbox.
+    fn collect(&self) -> i64 {
+        let settled = self.order.settled();
+        if let Some(router) = &self.watchers.router {
+            self.buffer(router.take(self.core, settled));
+        }
+        settled
+    }
+
+    fn buffer(&self, parts: impl IntoIterator<Item = Part>) {
         let mut inbox = self.inbox.borrow_mut();
-        for event in events {
-            let found = inbox.entry(event.revision.main).or_default();
-            if found.0 < epoch {
-                *found = (epoch, Vec::new());
-            }
-            if found.0 == epoch {
-                found.1.push(event);
+        for part in parts {
+            let known = inbox.entry(part.revision()).or_default();
+            if !known.iter().any(|known| Arc::ptr_eq(known, &part)) {
+                known.push(part);
             }
         }
     }
 
-    /// Counts an event batch received from another core.
-    pub fn count_event_batch(&self, from: CoreId) {
-        if let Some(count) = self.event_batches.borrow_mut().get_mut(from.0 as usize) {
-            *count += 1;
-        }
+    /// Drops the events of void revisions. Called between epochs.
+    pub fn drop_void(&self) {
+        self.watchers.router.iter().for_each(Router::end_epoch);
+        let settled = self.collect();
+        self.inbox.borrow_mut().split_off(&(settled + 1));
     }
 
-    /// The lowest buffered revision waiting to settle. `None` while delivery is waiting for event
-    /// batches, since their arrival triggers it.
+    /// The lowest buffered revision waiting to settle.
     pub fn next_unsettled(&self) -> Option<i64> {
         // Nothing is delivered while closed, so a wake-up would be useless.
-        if !self.open.get() || self.due.borrow().is_some() {
-            return None;
-        }
-        self.inbox
-            .borrow()
-            .first_key_value()
-            .map(|(revision, _)| *revision)
+        let first = self.inbox.borrow().keys().next().copied();
+        first.filter(|_| self.open.get())
     }
 
-    /// Delivers all settled events. A revision can settle while another core's events for it are
-    /// still in the mailbox, so delivery waits for every batch sent before it settled.
-    pub fn deliver(&self, order: &Order, watchers: &Watchers, core: CoreId) {
-        while self.open.get() {
-            let due = self.due.borrow_mut().take();
-            let (settled, event_batches) = match due {
-                Some(due) => due,
-                None => {
-                    let settled = order.settled();
-                    if watchers.event_batches_to(core).eq(self
-                        .event_batches
-                        .borrow()
-                        .iter()
-                        .copied())
-                    {
-                        (settled, Vec::new())
-                    } else {
-                        (settled, watchers.event_batches_to(core).collect())
-                    }
-                }
-            };
-            let taken = self.event_batches.borrow();
-            if event_batches
-                .iter()
-                .zip(taken.iter())
-                .any(|(sent, taken)| taken < sent)
-            {
-                *self.due.borrow_mut() = Some((settled, event_batches));
-                return;
-            }
-            drop(taken);
-            self.deliver_through(settled);
-            if order.settled() == settled {
-                return;
-            }
+    /// Delivers all settled events.
+    pub fn deliver(&self) {
+        if self.open.get() {
+            self.with(|_| ());
         }
     }
 
-    fn deliver_through(&self, settled: i64) {
-        {
-            let mut hub = self.hub.borrow_mut();
-            loop {
-                let mut inbox = self.inbox.borrow_mut();
-                let Some(first) = inbox.first_entry().filter(|first| *first.key() <= settled)
-                else {
-                    break;
-                };
-                let (_, mut events) = first.remove();
-                events.sort_by_key(|event| event.revision);
-                hub.deliver(events, settled);
+    /// Runs `work` on the hub, then wakes the streams that gained output. The hub is brought up to date
+    /// first, since nothing wakes this core for revisions that it does not watch.
+    pub fn with<T>(&self, work: impl FnOnce(&mut Hub) -> T) -> T {
+        let (settled, mut hub) = (self.collect(), self.hub.borrow_mut());
+        if self.open.get() {
+            let mut inbox = self.inbox.borrow_mut();
+            while let Some(first) = inbox.first_entry().filter(|it| *it.key() <= settled) {
+                hub.deliver_batch(join(first.remove()), settled);
             }
             hub.advance(settled);
         }
-        self.wake();
-    }
-
-    /// Runs `work` on the hub, then wakes the streams that gained output.
-    pub fn with<T>(&self, work: impl FnOnce(&mut Hub) -> T) -> T {
-        let result = work(&mut self.hub.borrow_mut());
+        let result = work(&mut hub);
+        for range in hub.take_unwatched() {
+            self.watchers
+                .router
+                .iter()
+                .for_each(|it| it.unsubscribe(self.core, &range));
+        }
+        drop(hub);
         self.wake();
         result
     }
@@ -214,18 +201,19 @@ impl Watching {
         self.streams.borrow_mut().remove(&stream);
     }
 
-    /// Adds a watcher and queues the response on the stream. `elsewhere` is the bytes held by
-    /// watchers on other cores.
-    pub fn create(
-        &self,
-        stream: StreamId,
-        request: &CreateRequest,
-        settled: i64,
-        elsewhere: usize,
-    ) {
+    /// Adds a watcher and queues the response on the stream. The inbox may gain unsettled events.
+    pub fn create(&self, stream: StreamId, request: &CreateRequest) {
+        let (range, router) = (&request.range, self.watchers.router.as_ref());
+        let subscribes =
+            router.filter(|_| !range.is_empty() && !self.hub.borrow().has_range(range));
+        subscribes.inspect(|router| router.subscribe(self.core, range));
         self.with(|hub| {
-            hub.set_held_elsewhere(elsewhere);
-            hub.create(stream, request, settled)
+            router.inspect(|_| hub.note_gaps());
+            hub.set_held_elsewhere(self.watchers.held_elsewhere(self.core));
+            hub.create(stream, request, hub.delivered());
+            if !hub.has_range(range) {
+                subscribes.inspect(|router| router.unsubscribe(self.core, range));
+            }
         });
     }
 
@@ -272,4 +260,14 @@ impl Watching {
         })
         .await
     }
+}
+
+/// All events of a revision, in order.
+fn join(mut parts: SmallVec<[Part; 1]>) -> Part {
+    if parts.len() == 1 {
+        return parts.remove(0);
+    }
+    let mut events: Vec<Event> = parts.iter().flat_map(|it| it.events()).cloned().collect();
+    events.sort_by_key(|event| event.revision);
+    Arc::new(EventBatch::new(events))
 }

@@ -48,6 +48,11 @@ impl EventBatch {
         Self::new(self.events.iter().map(bare).collect::<Vec<_>>())
     }
 
+    /// The revision of the first event.
+    pub fn revision(&self) -> i64 {
+        self.events[0].revision.main
+    }
+
     pub fn events(&self) -> &[Event] {
         &self.events
     }

@@ -20,7 +20,11 @@ impl Hub {
     /// or below the delivered one is ignored, so no watcher receives it twice. Returns whether the
     /// events were delivered.
     pub fn deliver(&mut self, events: impl Into<Arc<[Event]>>, settled: i64) -> bool {
-        let batch = Arc::new(EventBatch::new(events));
+        self.deliver_batch(Arc::new(EventBatch::new(events)), settled)
+    }
+
+    /// The same for events that other hubs may have too.
+    pub fn deliver_batch(&mut self, batch: Arc<EventBatch>, settled: i64) -> bool {
         let Some(revision) = batch.events().first().map(|event| event.revision.main) else {
             return false;
         };
@@ -48,6 +52,11 @@ impl Hub {
             self.skipped = through;
             self.settled = self.settled.max(through);
         }
+    }
+
+    /// Notes that the revisions so far may lack events of keys that nobody watched.
+    pub fn note_gaps(&mut self) {
+        self.skipped = self.delivered;
     }
 
     /// Whether any watcher, live or behind, watches `key`.

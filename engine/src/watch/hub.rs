@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use slab::Slab;
 
 use crate::error::Error;
+use crate::keys::KeyRange;
 use crate::watch::Settings;
 use crate::watch::budget::{self, Budget};
 use crate::watch::queue::{BehindQueue, State, WatcherKey};
@@ -58,6 +59,7 @@ pub struct Hub {
     budget: Budget,
     prev_kv_watchers: usize,
     ready: Vec<StreamId>,
+    unwatched: Vec<KeyRange>,
     last_serial: u32,
 }
 
@@ -107,6 +109,7 @@ impl Hub {
             budget: Budget::new(settings.watchers_bytes, settings.connection_bytes),
             prev_kv_watchers: 0,
             ready: Vec::new(),
+            unwatched: Vec::new(),
             last_serial: 0,
         }
     }
@@ -242,6 +245,16 @@ impl Hub {
             None => false,
         });
         ready
+    }
+
+    /// Whether a watcher has exactly this range.
+    pub fn has_range(&self, range: &KeyRange) -> bool {
+        self.ranges.find(range).is_some()
+    }
+
+    /// The ranges that have lost their last watcher since the last call.
+    pub fn take_unwatched(&mut self) -> Vec<KeyRange> {
+        std::mem::take(&mut self.unwatched)
     }
 
     /// Takes the next response of a stream.
@@ -409,6 +422,10 @@ impl Hub {
     fn remove_watcher(&mut self, watcher: u32) {
         self.place(watcher, self.watcher(watcher).next, State::Live);
         let gone = self.watchers.remove(watcher as usize);
+        if let [_] = self.ranges.watchers(gone.place.slot) {
+            self.unwatched
+                .push(self.ranges.range(gone.place.slot).clone());
+        }
         if let Some(moved) = self.ranges.remove(gone.place) {
             self.watchers[moved as usize].place.at = gone.place.at;
         }

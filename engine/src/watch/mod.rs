@@ -27,6 +27,7 @@ mod queue;
 mod ranges;
 mod recent;
 mod response;
+mod router;
 mod stream;
 
 use crate::limits;
@@ -36,6 +37,7 @@ pub use catch_up::{CatchUp, Job, JobId};
 pub use hub::{Counts, Hub};
 pub use merge::Merge;
 pub use response::{CreateRequest, Filters, Kind, Response};
+pub use router::{Part, Router};
 pub use stream::StreamId;
 
 /// A hub's limits. The server derives them from its flags; the defaults are in `limits`.

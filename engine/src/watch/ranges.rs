@@ -82,7 +82,7 @@ impl Ranges {
         self.spans.holding(key, found);
     }
 
-    fn find(&self, range: &KeyRange) -> Option<u32> {
+    pub(super) fn find(&self, range: &KeyRange) -> Option<u32> {
         match range {
             KeyRange::One(key) => self.singles.get(key).copied(),
             _ => self

@@ -18,7 +18,6 @@ use crate::auth::{Guard, SharedAuth};
 use crate::env::signal::Signal;
 use crate::env::{Clock, Entropy, Env, Mail, Peers};
 use crate::error::Error;
-use crate::event::Event;
 use crate::group::Timing;
 use crate::group::types::Members;
 use crate::ids::{CoreId, LaneId, ShardId};
@@ -30,7 +29,7 @@ use crate::node::layout::Layout;
 use crate::node::load::{Load, LoadMax, LoadReservation};
 use crate::node::message::{
     Answer, Ask, CoreRequest, LaneRequest, MakeCheckpoint, Message, NodeRequest, PeerMessage,
-    Reply, Request, Responder, ShardRequest,
+    Reply, Request, Responder,
 };
 use crate::node::order::Order;
 use crate::node::replies::{self, Replies, Sender};
@@ -46,6 +45,7 @@ use crate::node::state::NodeState;
 use crate::node::steps::Steps;
 use crate::node::task::start;
 use crate::node::watching::Watching;
+use crate::watch::Part;
 
 /// A member counts as unhealthy once its log has waited for this many election timeouts.
 const HUNG_DISK_TIMEOUTS: u32 = 3;
@@ -163,7 +163,7 @@ impl CoreContext {
             cores: parts.cores,
             layout: parts.layout,
             shards: parts.shards,
-            watching: Watching::new(parts.watch, parts.cores),
+            watching: Watching::new(parts.watch, parts.core, &parts.shared),
             guard: Guard::new(parts.shared.auth.clone()),
             order: parts.shared.order,
             status: parts.shared.status,
@@ -404,21 +404,13 @@ impl CoreContext {
         }
     }
 
-    /// Handles a batch of watch events from another core.
-    pub fn take_event_batch(&self, from: CoreId, epoch: u64, events: Vec<Event>) {
-        self.watching.take_events(epoch, events);
-        self.watching.count_event_batch(from);
-        self.settle();
-    }
-
     /// Processes this core's metas, responses and watch events up to the settled revision.
     pub fn settle(&self) {
         loop {
             let settled = self.order.settled();
             self.take_metas();
             self.release(settled);
-            self.watching
-                .deliver(&self.order, &self.watchers, self.core);
+            self.watching.deliver();
             self.publish();
             if self.order.settled() == settled {
                 return;
@@ -471,27 +463,11 @@ impl CoreContext {
         self.watchers.interest(self.core)
     }
 
-    /// Sends events of this core's shards, committed in `epoch`, to every core that has watchers.
-    pub fn send_events(&self, epoch: u64, events: Vec<Event>) {
-        if events.is_empty() {
-            return;
-        }
-        for core in self.all_cores() {
-            if core != self.core && self.watchers.interest(core) != Interest::None {
-                self.watchers.event_batch(self.core, core);
-                let (from, events) = (self.core, events.clone());
-                self.send(
-                    core,
-                    Message::Events {
-                        from,
-                        epoch,
-                        events,
-                    },
-                );
-            }
-        }
-        if self.interest() != Interest::None {
-            self.watching.take_events(epoch, events);
+    /// Sends events that this core's shards have committed to the cores that watch their keys.
+    pub fn send_events(&self, parts: Vec<Part>) {
+        if !parts.is_empty() {
+            self.watching
+                .route(parts, |core| self.send(core, Message::Settled));
             // Another core may settle them with a part that has no events.
             self.publish();
         }

@@ -211,11 +211,6 @@ impl<E: Env> Core<E> {
             }
             Message::NotifyCore(request) => self.serve(request, Responder::Nobody),
             Message::Answer { token, answer } => self.context.answered(token, answer),
-            Message::Events {
-                from,
-                epoch,
-                events,
-            } => self.context.take_event_batch(from, epoch, events),
             Message::Append(append) => {
                 if let Some(log) = &self.log {
                     log.guests.append(append);
@@ -314,6 +309,7 @@ impl<E: Env> Core<E> {
                     .parts
                     .take(self.context.core, |_, _| true);
                 self.owned().for_each(|shard| shard.drop_void(settled));
+                self.context.watching.drop_void();
                 self.context.drop_void_metas();
                 self.context.fail_waiting();
             }

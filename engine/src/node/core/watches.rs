@@ -9,12 +9,9 @@ use futures::future::join_all;
 use crate::env::Env;
 use crate::error::Error;
 use crate::event::Event;
-use crate::ids::ShardId;
-use crate::keys::KeyRange;
 use crate::node::context::CoreContext;
 use crate::node::counts;
 use crate::node::message::{History, InterestBarrier, PastEvents};
-use crate::node::route::shard_of;
 use crate::node::shards::Shards;
 use crate::node::shared::watchers::Interest;
 use crate::node::task::yield_now;
@@ -129,10 +126,10 @@ impl<E: Env> Watches<E> {
     /// Reads one response's worth of history, and the revision through which it is complete. Each
     /// shard is asked for its share, and again while it is the one that is furthest behind.
     async fn history(&self, job: &Job) -> Result<(Vec<Event>, i64), Error> {
-        let shards: Vec<ShardId> = match &job.range {
-            KeyRange::One(key) => vec![shard_of(key, self.context.shards)],
-            _ => self.shards.all().collect(),
-        };
+        let shards = self.shards.holders_since(&job.range, job.from)?;
+        if shards.is_empty() {
+            return Ok((Vec::new(), job.through));
+        }
         // Half as much again, so that evenly spread keys seldom need a second round.
         let share = |all: usize| all.min((all + all / 2).div_ceil(shards.len()));
         let mut merge = Merge::new(job, shards.len());
@@ -193,15 +190,8 @@ impl<E: Env> WatchStream<E> {
     pub async fn create(&self, request: &CreateRequest) -> Result<(), Error> {
         let _coming = self.watches.context.watching.coming();
         self.watches.want_events(request.prev_kv).await?;
-        let settled = self.watches.context.order.settled();
-        let CoreContext {
-            watching,
-            watchers,
-            core,
-            ..
-        } = &*self.watches.context;
-        let elsewhere = watchers.held_elsewhere(*core);
-        watching.create(self.id, request, settled, elsewhere);
+        self.watches.context.watching.create(self.id, request);
+        self.watches.context.settle();
         self.note_held();
         Ok(())
     }

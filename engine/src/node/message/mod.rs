@@ -18,7 +18,6 @@ use bytes::Bytes;
 use futures::channel::oneshot;
 
 use crate::error::Error;
-use crate::event::Event;
 use crate::format::effects::Meta;
 use crate::group::Stall;
 use crate::group::types::{LogId, Members};
@@ -29,6 +28,7 @@ use crate::node::cost::ReadCost;
 use crate::node::replies::Sender;
 use crate::node::request::{PutReply, PutRequest};
 use crate::wal::WalError;
+use crate::watch::Part;
 
 pub use checks::*;
 pub use to_lane::*;
@@ -250,13 +250,6 @@ pub enum Message {
         token: usize,
         answer: Result<Answer, Error>,
     },
-    /// Events of one shard, sent before their revisions settle.
-    Events {
-        from: CoreId,
-        /// The epoch in which the events were committed.
-        epoch: u64,
-        events: Vec<Event>,
-    },
     /// To the core that writes a shard's lane.
     Append(Append),
     /// From that core.
@@ -269,7 +262,7 @@ pub enum Message {
     },
     /// To core 0.
     Node(NodeEvent),
-    /// A revision that the receiving core is waiting for has settled.
+    /// A revision that the receiving core is waiting for has settled, or it has been routed events.
     Settled,
 }
 
@@ -321,7 +314,7 @@ pub enum Staged {
     Part {
         revision: Revision,
         /// Events to deliver to watchers.
-        events: Vec<Event>,
+        events: Option<Part>,
     },
     /// A change without a revision.
     Meta(PendingMeta),

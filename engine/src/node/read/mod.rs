@@ -104,11 +104,7 @@ impl<E: Env> RangeRead<'_, E> {
     /// Finds the first `len` pairs, and one more if there is one. `None` if that is heavy.
     async fn pick(&self, sort: Sort, len: usize) -> Result<Option<(Picks, Encoded)>, Error> {
         let request = self.request;
-        let holders = self.shards.holders(&request.range);
-        // A shard that has swept the keys is no holder, and so cannot report the compaction.
-        if self.at < self.shards.context.order.oldest_readable() {
-            return Err(Error::Compacted);
-        }
+        let holders = self.shards.holders_since(&request.range, self.at)?;
         let wanted = if request.count_only {
             0
         } else {

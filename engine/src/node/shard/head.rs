@@ -6,11 +6,11 @@ use std::task::{Context, Poll, Waker};
 
 use futures::channel::oneshot;
 
-use crate::event::Event;
 use crate::format::effects::{BatchWriter, Change, Meta, Put, change_bytes, put_bytes};
 use crate::ids::Revision;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, VALUE_PIECE_BYTES};
 use crate::node::message::{PendingMeta, Staged};
+use crate::watch::Part;
 
 /// Upper bound on the encoding overhead of one piece of a large value, in bytes.
 const VALUE_PIECE_HEAD: usize = 64;
@@ -43,7 +43,7 @@ impl Head {
         part: u32,
         parts: u32,
         changes: &[Change],
-        events: Vec<Event>,
+        events: Option<Part>,
     ) {
         if let [change] = changes
             && let Some(put) = large(change)
@@ -68,7 +68,7 @@ impl Head {
         (part, parts): (u32, u32),
         change: &Change,
         put: &Put,
-        events: Vec<Event>,
+        events: Option<Part>,
     ) {
         let staged = |events| Staged::Part {
             revision: Revision::new(revision, 0),
@@ -81,7 +81,7 @@ impl Head {
         for (part, piece) in (part + 1..).zip(put.value.chunks(VALUE_PIECE_BYTES)) {
             self.batch(piece.len() + VALUE_PIECE_HEAD)
                 .value(revision, (part, parts), piece);
-            self.staged.push_back(staged(Vec::new()));
+            self.staged.push_back(staged(None));
         }
         self.wake();
     }

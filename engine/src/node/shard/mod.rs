@@ -48,6 +48,7 @@ use crate::node::store::{Store, Wanted, pair};
 use crate::node::txn::effort::Stop;
 use crate::node::txn::range_reply::PENDING;
 use crate::wal::Lsn;
+use crate::watch::{EventBatch, Part};
 
 /// When to respond after an attempt.
 enum Outcome {
@@ -350,23 +351,29 @@ impl<E: Env> Shard<E> {
                 put.create_revision = revision;
             }
         }
-        let mut store = self.store.borrow_mut();
-        let wanted = self.wanted_events();
-        self.context.counts.changes(changes);
+
         if part == 0 && parts > 1 {
             counts::add(&self.context.counts.multi_part, 1);
         }
-        let events = changes
-            .iter()
-            .filter_map(|change| store.stage(revision, change, wanted))
-            .collect();
+        let events = self.add_to_store(revision, changes);
         self.head
             .borrow_mut()
             .part(revision, part, parts, changes, events);
     }
 
+    /// Stages the changes of one part, and returns their events if anybody watches.
+    fn add_to_store(&self, revision: i64, changes: &[Change]) -> Option<Part> {
+        self.context.counts.changes(changes);
+        let (mut store, wanted) = (self.store.borrow_mut(), self.wanted_events());
+        let events: Vec<_> = changes
+            .iter()
+            .filter_map(|change| store.stage(revision, change, wanted))
+            .collect();
+        (!events.is_empty()).then(|| EventBatch::new(events).into())
+    }
+
     /// The level of event detail that watchers on any core need.
-    pub(crate) fn wanted_events(&self) -> Option<Wanted> {
+    fn wanted_events(&self) -> Option<Wanted> {
         match self.context.watchers.interest_of_any() {
             Interest::None => None,
             Interest::Events => Some(Wanted::Event),

@@ -10,8 +10,7 @@ use futures::channel::oneshot;
 
 use crate::env::Env;
 use crate::error::Error;
-use crate::event::Event;
-use crate::format::effects::{BatchReader, Broken, Change, Meta, Record};
+use crate::format::effects::{BatchReader, Broken, Meta, Record};
 use crate::group::Owner;
 use crate::group::message::LogMessage;
 use crate::group::types::LogId;
@@ -19,6 +18,7 @@ use crate::ids::{CoreId, ShardId};
 use crate::node::counts;
 use crate::node::message::{Message, NodeEvent, PeerMessage, PendingMeta, ShardWait, Staged};
 use crate::node::shard::Shard;
+use crate::watch::Part;
 
 /// After a batch of at least this many operations, the next waits `batch_delay` for more.
 const GROUP_COMMIT_MIN_OPS: usize = 4;
@@ -180,9 +180,9 @@ impl<E: Env> Shard<E> {
             match staged {
                 Some(Staged::Part {
                     revision,
-                    events: mut shown,
+                    events: shown,
                 }) => {
-                    events.append(&mut shown);
+                    events.extend(shown);
                     revisions.push(revision.main);
                 }
                 Some(Staged::Meta(pending)) => {
@@ -252,7 +252,7 @@ impl<E: Env> Shard<E> {
             // Skip records that are in the checkpoint or void (protocol.md, rule 10).
             if revision > floor && reader.epoch() >= epoch {
                 last = last.max(Some(revision));
-                self.stage_followed(revision, &changes, &mut events);
+                events.extend(self.add_to_store(revision, &changes));
                 parts.push((revision, count));
             }
         }
@@ -285,21 +285,11 @@ impl<E: Env> Shard<E> {
         false
     }
 
-    fn stage_followed(&self, revision: i64, changes: &[Change], events: &mut Vec<Event>) {
-        let wanted = self.wanted_events();
-        self.context.counts.changes(changes);
-        let mut store = self.store.borrow_mut();
-        let staged = changes
-            .iter()
-            .filter_map(|change| store.stage(revision, change, wanted));
-        events.extend(staged);
-    }
-
     /// Records committed parts and releases the responses and events that settle as a result.
-    fn settle<P>(&self, events: Vec<Event>, parts: Vec<P>, count: impl Fn(&P) -> bool) {
+    fn settle<P>(&self, events: Vec<Part>, parts: Vec<P>, count: impl Fn(&P) -> bool) {
         // Send the events before their revision can settle, so that a core that sees it settled is
         // sure to receive them.
-        self.context.send_events(self.epoch.get(), events);
+        self.context.send_events(events);
         let mut moved = false;
         for part in &parts {
             moved |= count(part);

@@ -1,5 +1,5 @@
 //! What all cores of a node read without sending a message. Each part has one subject and lies on
-//! cache lines of its own; only `auth`, `deadlines` and `writes` take locks.
+//! cache lines of its own; only `watchers`, `auth`, `deadlines` and `writes` take locks.
 
 pub mod alarms;
 pub mod data_level;

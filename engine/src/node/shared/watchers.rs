@@ -1,10 +1,10 @@
-//! What each core publishes about its watchers: the events they need, the event batches sent to
-//! them, and the memory they hold.
+//! What each core publishes about its watchers: the events they need and the memory they hold.
 
-use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering::SeqCst};
 
 use crate::ids::CoreId;
 use crate::node::order::Padded;
+use crate::watch::Router;
 
 /// Which watch events a core needs from the shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,12 +20,12 @@ pub enum Interest {
 /// Indexed by core.
 #[derive(Debug)]
 pub struct Watchers {
+    /// `None` on a node with one core, whose hub gets all events.
+    pub(crate) router: Option<Router>,
     interest: Box<[Padded<AtomicU8>]>,
     /// How many cores need at least events, and how many previous values too. Every put reads them.
     interested: Padded<[AtomicUsize; 2]>,
     held_bytes: Box<[Padded<AtomicUsize>]>,
-    /// Indexed by `sender * cores + receiver`.
-    event_batches: Box<[Padded<AtomicU64>]>,
 }
 
 impl Watchers {
@@ -33,12 +33,13 @@ impl Watchers {
         fn zeros<T: Default>(len: usize) -> Box<[Padded<T>]> {
             (0..len).map(|_| Padded(T::default())).collect()
         }
+        let router = (cores > 1).then(|| Router::new(cores));
         let cores = usize::from(cores);
         Self {
             interest: zeros(cores),
             interested: Padded(Default::default()),
             held_bytes: zeros(cores),
-            event_batches: zeros(cores * cores),
+            router,
         }
     }
 
@@ -73,21 +74,6 @@ impl Watchers {
         }
         let number = interest as u8;
         self.interest[core.0 as usize].0.store(number, SeqCst);
-    }
-
-    /// Counts an event batch sent from `from` to `to`. Must be called before the events' revisions
-    /// can settle.
-    pub(crate) fn event_batch(&self, from: CoreId, to: CoreId) {
-        let at = from.0 as usize * self.interest.len() + to.0 as usize;
-        self.event_batches[at].0.fetch_add(1, SeqCst);
-    }
-
-    /// Event batches sent to `to`, by sender. If loaded after the settled revision, the counts
-    /// include every batch with events up to that revision.
-    pub(crate) fn event_batches_to(&self, to: CoreId) -> impl Iterator<Item = u64> {
-        let column = self.event_batches.iter().skip(to.0 as usize);
-        let column = column.step_by(self.interest.len());
-        column.map(|count| count.0.load(SeqCst))
     }
 
     /// Publishes the bytes held by the watchers of `core`.
