@@ -67,8 +67,6 @@ pub struct IndexStats {
     /// Bytes of values in memory, not yet in a page.
     pub staged_bytes: u64,
     pub changes: u64,
-    /// Approximate memory usage, excluding staged values.
-    pub memory_bytes: u64,
     /// Approximate size of the keys and versions in a checkpoint.
     pub stored_bytes: u64,
     /// Size of all versions as records in pages, whether they are sealed yet or not.
@@ -277,7 +275,7 @@ impl Index {
         keys
     }
 
-    /// Size statistics. Cheap enough to call once a second.
+    /// Size statistics. Cheap enough to call for every batch.
     pub fn stats(&self) -> IndexStats {
         let counts = self.tree.counts();
         IndexStats {
@@ -286,14 +284,14 @@ impl Index {
             versions: self.versions,
             staged_bytes: self.staging.bytes,
             changes: self.history.len() as u64,
-            memory_bytes: self.memory_bytes(),
             stored_bytes: self.key_bytes + self.versions * VERSION_BYTES,
             record_bytes: self.record_bytes,
             quota_bytes: self.quota_bytes,
         }
     }
 
-    fn memory_bytes(&self) -> u64 {
+    /// Approximate memory usage, excluding staged values. It walks the tree.
+    pub fn memory_bytes(&self) -> u64 {
         let keys = self.slab.len() as u64;
         // Each key is one allocation with two reference counts and a word of allocator overhead.
         let key_heap = self.key_bytes + keys * 24;

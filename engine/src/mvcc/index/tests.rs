@@ -146,13 +146,7 @@ fn drop_above_discards_void_revisions() {
     delete(&mut index, 8, "b");
     index.drop_above(5);
     index.check().unwrap();
-    assert_eq!(
-        index.stats(),
-        IndexStats {
-            memory_bytes: index.stats().memory_bytes,
-            ..before
-        }
-    );
+    assert_eq!(index.stats(), before);
     assert_eq!(index.newest(b"d"), None);
     assert!(index.newest(b"a").unwrap().is_delete());
     assert_eq!(unsealed(&index, i64::MAX, usize::MAX).len(), 3);

@@ -6,7 +6,7 @@ pub(crate) mod leader_revision;
 mod metas;
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::env::{Clock, Entropy, Env, Mail, Peers};
 use crate::error::Error;
 use crate::group::Timing;
 use crate::group::types::Members;
-use crate::ids::{CoreId, LaneId, ShardId};
+use crate::ids::{CoreId, LaneId};
 use crate::lease::Deadlines;
 use crate::mvcc::directories::Directories;
 use crate::node::claims::Claims;
@@ -40,7 +40,7 @@ use crate::node::shared::status::MemberStatus;
 use crate::node::shared::vitals::Vitals;
 use crate::node::shared::watchers::{Interest, Watchers};
 use crate::node::shared::writes::SharedWrites;
-use crate::node::space::{DiskSpace, Sizes};
+use crate::node::space::DiskSpace;
 use crate::node::state::NodeState;
 use crate::node::steps::Steps;
 use crate::node::task::start;
@@ -113,7 +113,6 @@ pub struct CoreContext {
     load: Rc<Load>,
     stopped: RefCell<Option<Error>>,
     on_stop: Signal,
-    sizes: RefCell<BTreeMap<ShardId, Sizes>>,
 }
 
 struct Waiter {
@@ -200,7 +199,6 @@ impl CoreContext {
             load: Load::new(parts.load_max),
             stopped: RefCell::default(),
             on_stop: Signal::default(),
-            sizes: RefCell::default(),
         }
     }
 
@@ -492,13 +490,6 @@ impl CoreContext {
             (Some(core), _) => Some(format!("core {core} does not respond")),
             (None, log) => log.map(|_| "the disk does not complete writes to the log".to_owned()),
         }
-    }
-
-    /// Records a shard's storage usage and publishes the core's totals.
-    pub(crate) fn account(&self, shard: ShardId, size: Sizes) {
-        let mut sizes = self.sizes.borrow_mut();
-        sizes.insert(shard, size);
-        self.space.publish(self.core, sizes.values().copied());
     }
 
     /// Stops permanently, failing all pending requests with `error`.

@@ -25,7 +25,7 @@ use crate::wal::Room;
 /// Garbage of up to 1/N of the quota is not worth collecting early.
 const SLACK_PARTS: u64 = 8;
 
-/// Storage usage of a shard, or of a core's shards.
+/// Storage usage of a shard.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Sizes {
     /// Bytes on disk or about to be written.
@@ -43,7 +43,6 @@ pub(crate) struct Sizes {
 #[repr(align(128))]
 struct CoreSizes {
     used: AtomicU64,
-    live: AtomicU64,
     unwritten: AtomicU64,
     obsolete: AtomicU64,
     log: AtomicU64,
@@ -84,21 +83,17 @@ impl DiskSpace {
         &self.rooms[usize::from(lane.0)]
     }
 
-    /// Publishes the total of `shards`, which are those of `core`.
-    pub(crate) fn publish(&self, core: CoreId, shards: impl Iterator<Item = Sizes>) {
-        let mut all = Sizes::default();
-        for shard in shards {
-            all.used += shard.used;
-            all.live += shard.live;
-            all.unwritten += shard.unwritten;
-            all.obsolete += shard.obsolete;
-        }
+    /// Publishes that the usage of a shard of `core` has changed.
+    pub(crate) fn publish(&self, core: CoreId, before: Sizes, now: Sizes) {
         let core = &self.cores[core.0 as usize];
-        core.used.store(all.used, SeqCst);
-        let growth = all.live.wrapping_sub(core.live.swap(all.live, SeqCst));
-        self.live.0.fetch_add(growth, SeqCst);
-        core.unwritten.store(all.unwritten, SeqCst);
-        core.obsolete.store(all.obsolete, SeqCst);
+        for (sum, before, now) in [
+            (&core.used, before.used, now.used),
+            (&self.live.0, before.live, now.live),
+            (&core.unwritten, before.unwritten, now.unwritten),
+            (&core.obsolete, before.obsolete, now.obsolete),
+        ] {
+            sum.fetch_add(now.wrapping_sub(before), SeqCst);
+        }
     }
 
     /// Publishes the bytes `core` has logged since the last checkpoint.

@@ -58,11 +58,10 @@ fn speed() {
         index.stage(names[n].as_bytes(), sealed(n as i64 + 2))
     });
     let key_cost = |what: &str, index: &Index| {
-        let stats = index.stats();
         let real = resident() - before;
         eprintln!(
             "{what}: {} B a key by its own account",
-            stats.memory_bytes as usize / KEYS
+            index.memory_bytes() as usize / KEYS
         );
         eprintln!("{what}: {} B a key resident", real / KEYS);
     };

@@ -67,7 +67,8 @@ impl<E: Env> Shard<E> {
             unwritten: index.staged_bytes.min(SEALED_SOON_BYTES) + index_bytes,
             obsolete: pages.retired_bytes,
         };
-        self.context.account(self.id, size);
+        let before = self.upkeep.sizes.replace(size);
+        self.context.space.publish(self.context.core, before, size);
     }
 
     /// Background task that seals, sweeps and rewrites on demand. Returns if the disk fails.

@@ -12,6 +12,7 @@ use crate::error::Error;
 use crate::group::types::LogId;
 use crate::mvcc::dump::DumpWalk;
 use crate::node::message::Values;
+use crate::node::space::Sizes;
 use crate::node::space::shortage::SpaceShortage;
 use crate::wal::Lsn;
 
@@ -21,6 +22,8 @@ pub(crate) type Dumps = RefCell<BTreeMap<u64, Rc<RefCell<DumpWalk>>>>;
 /// State of the background work on one shard.
 #[derive(Default)]
 pub struct Upkeep {
+    /// As last published.
+    pub(super) sizes: Cell<Sizes>,
     /// Entries applied since the last checkpoint, the epoch then, and the last revision in each.
     logged: RefCell<VecDeque<(LogId, u64, Option<i64>)>>,
     /// The newest entry that a checkpoint may cover.
