@@ -11,6 +11,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::pin::{Pin, pin};
@@ -110,6 +111,8 @@ pub(super) struct Local {
     pub(super) driver: Rc<Driver>,
     pub(super) timers: TimerQueue,
     ready: RefCell<VecDeque<Runnable>>,
+    /// The tasks in [`lull`].
+    lulled: RefCell<Vec<Waker>>,
     /// Wakers of all unfinished tasks, so that shutdown can drop them.
     tasks: RefCell<Slab<Waker>>,
     gate: Arc<Remote>,
@@ -133,6 +136,23 @@ pub(super) fn try_current() -> Option<Rc<Local>> {
         .try_with(|current| current.borrow().clone())
         .ok()
         .flatten()
+}
+
+/// Yields until the executor is about to enter the kernel, so that one send can carry what all ready
+/// tasks have to say. glommio has no such moment, and there this yields once.
+pub async fn lull() {
+    let mut has_waited = false;
+    poll_fn(|cx| {
+        if std::mem::replace(&mut has_waited, true) {
+            return Poll::Ready(());
+        }
+        match try_current() {
+            Some(local) => local.lulled.borrow_mut().push(cx.waker().clone()),
+            None => cx.waker().wake_by_ref(),
+        }
+        Poll::Pending
+    })
+    .await;
 }
 
 impl Local {
@@ -187,6 +207,10 @@ impl Local {
             let idle = || self.ready.borrow().is_empty() && !main_waker.woken.load(SeqCst);
             if turns < TURNS && !self.look.get() && !idle() {
                 continue;
+            }
+            if !self.lulled.borrow().is_empty() {
+                self.lulled.borrow_mut().drain(..).for_each(Waker::wake);
+                self.turn();
             }
             turns = 0;
             self.look.set(false);
@@ -317,6 +341,7 @@ impl Executor {
             driver,
             timers: TimerQueue::default(),
             ready: RefCell::default(),
+            lulled: RefCell::default(),
             tasks: RefCell::default(),
             gate: Arc::new(gate),
             look: Cell::new(false),

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use engine::env::signal::Notify;
 use futures::future::{Either, select};
-use runtime::tcp::READ_BYTES;
+use runtime::local::lull;
+use runtime::tcp::{GATHER_BYTES, READ_BYTES};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 
 use super::frame::{self, Frame, Kind};
@@ -159,25 +160,39 @@ pub async fn run(
 
 async fn write(mut io: WriteHalf<Stream>, outbox: &Outbox) -> io::Error {
     loop {
+        if let Err(error) = write_queued(&mut io, outbox).await {
+            return error;
+        }
+        outbox.wanted.notified().await;
+        lull().await;
+    }
+}
+
+/// Joins small pieces, because TLS makes a record of each write.
+async fn write_queued(io: &mut WriteHalf<Stream>, outbox: &Outbox) -> io::Result<()> {
+    let mut joined = Vec::with_capacity(outbox.bytes().min(GATHER_BYTES));
+    loop {
         outbox.queue_part();
         let frames = outbox.frames.borrow().len();
+        if frames == 0 {
+            io.write_all(&joined).await?;
+            return io.flush().await;
+        }
         for frame in std::iter::from_fn(|| outbox.next()).take(frames) {
             let bytes = frame.iter().map(Bytes::len).sum::<usize>();
             for piece in frame {
-                if let Err(error) = io.write_all(&piece).await {
-                    return error;
+                if joined.len() + piece.len() > GATHER_BYTES {
+                    io.write_all(&joined).await?;
+                    joined.clear();
+                }
+                match piece.len() > GATHER_BYTES {
+                    true => io.write_all(&piece).await?,
+                    false => joined.extend_from_slice(&piece),
                 }
             }
             outbox.bytes.set(outbox.bytes.get().saturating_sub(bytes));
             outbox.counters.sent_bytes.add(bytes as u64);
         }
-        if frames > 0 {
-            continue;
-        }
-        if let Err(error) = io.flush().await {
-            return error;
-        }
-        outbox.wanted.notified().await;
     }
 }
 
