@@ -119,6 +119,21 @@ impl Head {
         Poll::Ready(self.batches.len() == 1)
     }
 
+    /// The first revision of the next batch, if that can still grow and has one.
+    pub fn growing(&self) -> Option<i64> {
+        let records = self
+            .batches
+            .front()
+            .filter(|_| self.batches.len() == 1)?
+            .records();
+        self.staged
+            .range(self.staged.len() - records..)
+            .find_map(|staged| match staged {
+                Staged::Part { revision, .. } => Some(revision.main),
+                Staged::Meta(_) => None,
+            })
+    }
+
     /// The next batch to propose.
     pub fn poll_batch(&mut self, cx: &mut Context<'_>) -> Poll<BatchWriter> {
         match self.batches.pop_front() {

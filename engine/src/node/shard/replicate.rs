@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::channel::oneshot;
 
 use crate::env::Env;
+use crate::env::raft_runtime::within;
 use crate::error::Error;
 use crate::format::effects::{BatchReader, Broken, Meta, Record};
 use crate::group::Owner;
@@ -104,6 +105,7 @@ impl<E: Env> Shard<E> {
             {
                 E::sleep(self.context.batch_delay).await;
             }
+            self.wait_for_round().await;
             let mut batch = poll_fn(|cx| self.head.borrow_mut().poll_batch(cx)).await;
             was_large = batch.records() >= GROUP_COMMIT_MIN_OPS;
             counts::add(&self.context.counts.batches, 1);
@@ -118,6 +120,29 @@ impl<E: Env> Shard<E> {
             {
                 // The staged changes are void and are dropped when the next epoch starts.
                 counts::add(&self.context.counts.failed, 1);
+            }
+        }
+    }
+
+    async fn wait_for_round(&self) {
+        poll_fn(|cx| self.head.borrow_mut().poll_begun(cx)).await;
+        let (context, order, rounds) = (
+            &self.context,
+            &self.context.order,
+            &self.context.writes.rounds,
+        );
+        while let Some(first) = { self.head.borrow().growing() }.filter(|_| order.is_open())
+            && let unsettled = (order.settled(), order.last())
+            && let Some(hold) =
+                rounds.hold(first, unsettled, context.shards, context.clock.now_ns())
+        {
+            match hold.until {
+                Some(revision) => {
+                    if let Some(Err(_)) = within(hold.time, context.settled(revision)).await {
+                        return;
+                    }
+                }
+                None => E::sleep(hold.time).await,
             }
         }
     }

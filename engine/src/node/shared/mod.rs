@@ -4,6 +4,7 @@
 pub mod alarms;
 pub mod data_level;
 mod multicast;
+pub(crate) mod rounds;
 pub mod status;
 pub mod vitals;
 pub mod watchers;

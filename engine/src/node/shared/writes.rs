@@ -1,10 +1,11 @@
-//! What the cores of a leader share to run writes side by side (protocol.md, rule 3).
+//! What the cores of a leader share to run writes side by side (protocol.md, rules 2 and 3).
 
 use crate::format::effects::Change;
 use crate::ids::ShardId;
 use crate::lease::Holders;
 use crate::node::claims::Footprint;
 use crate::node::shared::multicast::Multicast;
+use crate::node::shared::rounds::Rounds;
 
 #[derive(Debug)]
 pub struct SharedWrites {
@@ -14,6 +15,7 @@ pub struct SharedWrites {
     /// one finds them here, and stages them first.
     pub(crate) parts: Multicast<SentPart>,
     pub(crate) leases: Holders,
+    pub(crate) rounds: Rounds,
 }
 
 /// Part `part` of the `parts` of a revision, on its way to its shard.
@@ -31,6 +33,7 @@ impl SharedWrites {
             claims: Multicast::new(cores),
             parts: Multicast::new(cores),
             leases: Holders::default(),
+            rounds: Rounds::default(),
         }
     }
 }
