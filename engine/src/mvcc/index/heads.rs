@@ -4,10 +4,14 @@
 /// Maximum number of keys in a node.
 pub(super) const CAP: usize = 64;
 
+/// Of the shared prefix, this much is kept in the node. Reading it from a key takes two cache misses.
+const PREFIX_BYTES: usize = 48;
+
 #[derive(Debug)]
 pub(super) struct Heads {
     /// Length of a prefix that all keys share (not always the longest).
     shared: usize,
+    prefix: [u8; PREFIX_BYTES],
     len: usize,
     heads: [u64; CAP],
 }
@@ -16,6 +20,7 @@ impl Heads {
     pub fn new() -> Self {
         Self {
             shared: 0,
+            prefix: [0; PREFIX_BYTES],
             len: 0,
             heads: [0; CAP],
         }
@@ -46,7 +51,7 @@ impl Heads {
             1 => new.len(),
             _ => shared_len(new, key(usize::from(place == 0))).min(self.shared),
         };
-        if shared == self.shared {
+        if shared == self.shared && self.len > 1 {
             self.heads[place] = head(new, shared);
         } else {
             self.shared = shared;
@@ -68,7 +73,7 @@ impl Heads {
         if self.len == 0 {
             return Err(0);
         }
-        let prefix = &key(0)[..self.shared];
+        let prefix = self.prefix.get(..self.shared).unwrap_or_else(|| key(0));
         let common = self.shared.min(wanted.len());
         match wanted[..common].cmp(&prefix[..common]) {
             std::cmp::Ordering::Less => return Err(0),
@@ -119,6 +124,9 @@ impl Heads {
     }
 
     fn refill<'a>(&mut self, key: impl Fn(usize) -> &'a [u8]) {
+        if let Some(prefix) = self.prefix.get_mut(..self.shared) {
+            prefix.copy_from_slice(&key(0)[..self.shared]);
+        }
         for place in 0..self.len {
             self.heads[place] = head(key(place), self.shared);
         }
@@ -129,6 +137,13 @@ impl Heads {
         for place in 0..self.len {
             if key(place).get(..self.shared) != key(0).get(..self.shared) {
                 return Err(format!("key {place} does not share {} bytes", self.shared));
+            }
+            if self
+                .prefix
+                .get(..self.shared)
+                .is_some_and(|it| !key(place).starts_with(it))
+            {
+                return Err(format!("key {place} lacks the stored prefix"));
             }
             if self.heads[place] != head(key(place), self.shared) {
                 return Err(format!("head {place} is stale"));

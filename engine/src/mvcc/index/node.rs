@@ -338,12 +338,15 @@ impl Node {
                     Some((Ok(place), inside)) => place + usize::from(!inside),
                     Some((Err(place), _)) => place,
                 };
-                leaf.ids()[first..]
-                    .chunks(PREFETCH_ENTRIES)
-                    .try_for_each(|ids| {
-                        slab.prefetch(ids);
-                        ids.iter().try_for_each(|&id| f(id))
-                    })
+                // On one of many shards, most walks end at their first entries.
+                let (mut rest, mut len) =
+                    (&leaf.ids()[first..], from.map_or(PREFETCH_ENTRIES, |_| 1));
+                while let Some(ids @ [_, ..]) = rest.split_off(..len.min(rest.len())) {
+                    slab.prefetch(ids);
+                    ids.iter().try_for_each(|&id| f(id))?;
+                    len = PREFETCH_ENTRIES.min(3 * len);
+                }
+                ControlFlow::Continue(())
             }
             Self::Inner(inner) => {
                 let first = from.map_or(0, |(key, _)| inner.child(key));

@@ -116,15 +116,18 @@ impl<E: Env> RangeRead<'_, E> {
             wanted
         };
         let mut search = request.search(self.at, sort, quota);
-        let found = self.search(&holders, &search, !self.is_heavy).await?;
-        if found
-            .as_ref()
-            .is_none_or(|(picks, _)| picks.has_first(wanted))
-        {
-            return Ok(found);
+        let mut is_eager = !self.is_heavy;
+        loop {
+            match self
+                .search(&holders, &search, std::mem::take(&mut is_eager))
+                .await?
+            {
+                Some((picks, _)) if !picks.has_first(wanted) => {
+                    search.quota = wanted.min(2 * search.quota)
+                }
+                found => return Ok(found),
+            }
         }
-        search.quota = wanted;
-        self.search(&holders, &search, false).await
     }
 
     /// With `is_eager`, other cores encode a few pairs unasked, which saves a round trip.

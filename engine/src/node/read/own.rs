@@ -29,6 +29,8 @@ const PAGES_AHEAD: usize = 64;
 /// misses overlap.
 const PREFETCH_BATCH: usize = 16;
 
+/// The CPU fetches the rest of a longer value by itself.
+const PREFETCH_LINES: usize = 6;
 const CACHE_LINE_BYTES: usize = 64;
 
 /// See [`PickPairs`].
@@ -102,7 +104,8 @@ fn encode_batch<E: Env>(
         pairs.push((key, version, value));
     }
     let values = pairs.iter().filter_map(|pair| pair.2);
-    let lines = values.flat_map(|value| value.iter().step_by(CACHE_LINE_BYTES));
+    let lines =
+        values.flat_map(|value| value.iter().step_by(CACHE_LINE_BYTES).take(PREFETCH_LINES));
     std::hint::black_box(lines.fold(0, |touched, byte| touched ^ byte));
     for (key, version, value) in &pairs {
         run.push(key, version, *value);
