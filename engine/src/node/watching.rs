@@ -92,8 +92,8 @@ impl Watching {
         idle
     }
 
-    /// Passes on events that this core has committed, and calls `wake` with the other cores that have
-    /// to call [`Watching::deliver`].
+    /// Passes on events that this core has committed, and calls `wake` with the other cores that
+    /// have to call [`Watching::deliver`].
     pub fn route(&self, parts: Vec<Part>, mut wake: impl FnMut(CoreId)) {
         match &self.watchers.router {
             Some(router) => {
@@ -149,8 +149,8 @@ impl Watching {
         }
     }
 
-    /// Runs `work` on the hub, then wakes the streams that gained output. The hub is brought up to date
-    /// first, since nothing wakes this core for revisions that it does not watch.
+    /// Runs `work` on the hub, then wakes the streams that gained output. The hub is brought up to
+    /// date first, since nothing wakes this core for revisions that it does not watch.
     pub fn with<T>(&self, work: impl FnOnce(&mut Hub) -> T) -> T {
         let (settled, mut hub) = (self.collect(), self.hub.borrow_mut());
         if self.open.get() {

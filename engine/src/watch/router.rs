@@ -36,7 +36,8 @@ impl Router {
         }
     }
 
-    /// Routes what core `from` has committed, and calls `wake` with each core whose inbox was empty.
+    /// Routes what core `from` has committed, and calls `wake` with each core whose inbox was
+    /// empty.
     pub fn route(
         &self,
         from: CoreId,

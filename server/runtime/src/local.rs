@@ -138,8 +138,8 @@ pub(super) fn try_current() -> Option<Rc<Local>> {
         .flatten()
 }
 
-/// Yields until the executor is about to enter the kernel, so that one send can carry what all ready
-/// tasks have to say. glommio has no such moment, and there this yields once.
+/// Yields until the executor is about to enter the kernel, so that one send can carry what all
+/// ready tasks have to say. glommio has no such moment, and there this yields once.
 pub async fn lull() {
     let mut has_waited = false;
     poll_fn(|cx| {

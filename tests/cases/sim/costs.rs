@@ -1,5 +1,5 @@
-//! A request costs what it touches: a range reads the values that it returns, and a write waits only
-//! for those that it conflicts with. Times are the simulator's.
+//! A request costs what it touches: a range reads the values that it returns, and a write waits
+//! only for those that it conflicts with. Times are the simulator's.
 
 use std::cell::Cell;
 use std::pin::pin;

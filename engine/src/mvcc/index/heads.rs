@@ -4,7 +4,8 @@
 /// Maximum number of keys in a node.
 pub(super) const CAP: usize = 64;
 
-/// Of the shared prefix, this much is kept in the node. Reading it from a key takes two cache misses.
+/// Of the shared prefix, this much is kept in the node. Reading it from a key takes two cache
+/// misses.
 const PREFIX_BYTES: usize = 48;
 
 #[derive(Debug)]

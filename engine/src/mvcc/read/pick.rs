@@ -148,7 +148,8 @@ impl<'a> Picker<'a> {
         }
     }
 
-    /// Adds to `picks`, and takes each key that it examines off `budget`. Returns whether it is done.
+    /// Adds to `picks`, and takes each key that it examines off `budget`. Returns whether it is
+    /// done.
     ///
     /// # Errors
     /// A compaction above the revision has started.

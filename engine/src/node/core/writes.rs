@@ -1,6 +1,6 @@
 //! Client writes. Validates each request, estimates its cost, and runs it on the shards that
-//! may have its keys. An attempt that halts has changed nothing, and is repeated: with a permit like a
-//! large read (see `heavy`), when a shard has room, or on all shards.
+//! may have its keys. An attempt that halts has changed nothing, and is repeated: with a permit
+//! like a large read (see `heavy`), when a shard has room, or on all shards.
 
 use std::rc::Rc;
 use std::sync::Arc;

@@ -106,8 +106,8 @@ impl<E: Env> Revokes<E> {
         }
     }
 
-    /// Proposes the revoke if it `is_due` by then. It claims the keys that the lease has now, and all
-    /// keys if the lease gains one meanwhile.
+    /// Proposes the revoke if it `is_due` by then. It claims the keys that the lease has now, and
+    /// all keys if the lease gains one meanwhile.
     async fn propose(
         &self,
         revoke: &RevokeLease,

@@ -20,8 +20,8 @@ impl<T> Multicast<T> {
         Self((0..cores).map(|_| Padded(Mutex::default())).collect())
     }
 
-    /// Queues all `items` under the number that `draw` returns, or none if it returns none. To their
-    /// receivers, `draw` and the queueing are one step.
+    /// Queues all `items` under the number that `draw` returns, or none if it returns none. To
+    /// their receivers, `draw` and the queueing are one step.
     pub(crate) fn send(
         &self,
         mut items: Vec<(CoreId, T)>,

@@ -28,7 +28,8 @@ pub enum FlatOp {
 pub struct Planned {
     /// Index of the flat operation.
     pub op: usize,
-    /// `number` later assigns its `sub`. A new key's create revision is `PENDING` until it is staged.
+    /// `number` later assigns its `sub`. A new key's create revision is `PENDING` until it is
+    /// staged.
     pub change: Change,
 }
 

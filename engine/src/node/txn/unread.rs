@@ -9,7 +9,8 @@ use crate::node::request::ReadStrategy;
 use crate::node::txn::program::{FlatOp, Plan};
 use crate::node::txn::range_reply::{self, Part};
 
-/// Keeps the unread pairs that the response may hold, and returns them as `Work::Values` takes them.
+/// Keeps the unread pairs that the response may hold, and returns them as `Work::Values` takes
+/// them.
 pub fn choose(ops: &[FlatOp], plans: &mut [Plan]) -> Vec<(ShardId, Bytes, i64)> {
     let mut all = Vec::new();
     for (at, plan) in plans.iter_mut().enumerate() {
