@@ -173,7 +173,8 @@ fn snapshots_carry_large_values() {
     let hashed = run(hash(&target));
     let stoa = testkit::node::stoa().unwrap();
     let mut restored = Target::prepare(Kind::Stoa(2), ALLOWED).unwrap();
-    snapshots::said(snapshots::restore_command(&restored, &stoa, &file, &[])).unwrap();
+    let restore = snapshots::restore_command(&restored, &stoa, &file, &["--shards", "2"]);
+    snapshots::said(restore).unwrap();
     restored.restart().unwrap();
     assert_eq!(run(hash(&restored)), hashed);
     run(async {
