@@ -1,7 +1,6 @@
 //! Changes sent to any node, which gets them to the leader with the server's own code.
 
 use std::cell::Cell;
-use std::future::pending;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -22,6 +21,9 @@ const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 /// Election timeouts that a client waits for a response.
 const DEADLINE_TIMEOUTS: u32 = 15;
+
+/// A call that was lost in a cut ends when its connection does, even if the leader stays.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A request on the node that took it.
 struct Call {
@@ -91,6 +93,11 @@ impl Call {
 /// The revision of a change that has one.
 type Outcome = Result<Option<i64>, Error>;
 
+async fn lost() -> Outcome {
+    tasks::sleep(CONNECTION_TIMEOUT).await;
+    Err(Error::LeaderChanged)
+}
+
 impl LeaderCall for Call {
     type Reply = Option<i64>;
     type Failure = Error;
@@ -106,7 +113,7 @@ impl LeaderCall for Call {
         let is_cut = |from, to| net.cut.borrow().contains(&(from, to));
         tasks::sleep(net.delay(own, leader)).await;
         if is_cut(own, leader) {
-            return pending().await;
+            return Some(lost().await);
         }
         // A process that dies closes its connections.
         let outcome = match member.life.get() == life {
@@ -117,7 +124,7 @@ impl LeaderCall for Call {
         };
         tasks::sleep(net.delay(leader, own)).await;
         if is_cut(leader, own) {
-            return pending().await;
+            return Some(lost().await);
         }
         Some(outcome.unwrap_or(Err(Error::LeaderChanged)))
     }
