@@ -48,10 +48,7 @@ pub fn run<T>(
 
 fn on_one_thread<T>(measure: impl AsyncFnOnce(Stop) -> Result<T, String>) -> Result<T, String> {
     let stop = Stop::listen().map_err(|e| format!("cannot install signal handlers: {e}"))?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|e| format!("cannot start: {e}"))?;
+    let runtime = crate::threads::runtime().map_err(|e| format!("cannot start: {e}"))?;
     tokio::task::LocalSet::new().block_on(&runtime, measure(stop))
 }
 

@@ -21,5 +21,6 @@ pub mod progress;
 pub mod report;
 pub mod server_process;
 mod shape;
+pub mod threads;
 
 pub use ::client::span;

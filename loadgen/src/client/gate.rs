@@ -78,8 +78,10 @@ impl Gate {
     pub(super) async fn admit(&self, bytes: usize) -> Result<Permit<'_>, Status> {
         let cost = cost(bytes);
         while !self.is_closed.load(Relaxed) {
-            if self.admitted.load(Relaxed) + cost <= self.budget.load(Relaxed) {
-                self.admitted.fetch_add(cost, Relaxed);
+            // In one step, or several threads could take the same room.
+            let budget = self.budget.load(Relaxed);
+            let take = |admitted: u64| Some(admitted + cost).filter(|sum| *sum <= budget);
+            if self.admitted.fetch_update(Relaxed, Relaxed, take).is_ok() {
                 return Ok(Permit {
                     gate: self,
                     cost,
