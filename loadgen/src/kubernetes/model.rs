@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-/// An object type. Each apiserver has a separate list, watch and connection per type.
+/// An object type that the model writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Resource {
     Leases,
@@ -38,6 +38,11 @@ impl Resource {
             Resource::ReplicaSets => "replicasets",
             Resource::Deployments => "deployments",
         }
+    }
+
+    /// Whether an apiserver lists, watches and caches it.
+    pub fn is_cached(self) -> bool {
+        self != Resource::Events
     }
 
     /// The key prefix. Nodes are still stored under their historical name, `minions`.
@@ -139,13 +144,13 @@ impl Default for Sizes {
 impl Sizes {
     pub fn of(self, resource: Resource) -> usize {
         match resource {
-            Resource::Leases => 300,
+            Resource::Leases => 477,
             Resource::Nodes => self.node,
             Resource::Pods => self.pod,
-            Resource::Events => 800,
-            Resource::Slices => 400 + PODS_PER_APP * 150,
-            Resource::ReplicaSets => 1800,
-            Resource::Deployments => 2200,
+            Resource::Events => 620,
+            Resource::Slices => 470 + PODS_PER_APP * 150,
+            Resource::ReplicaSets => 1980,
+            Resource::Deployments => 2180,
         }
     }
 }
@@ -176,7 +181,7 @@ impl Model {
         self.pods.div_ceil(PODS_PER_APP)
     }
 
-    /// Initial number of objects of a type. There are no events at first.
+    /// Number of objects of a type, other than events, which depend on the cluster's age.
     pub fn objects(&self, resource: Resource) -> usize {
         match resource {
             Resource::Leases | Resource::Nodes => self.nodes,
