@@ -12,12 +12,6 @@ use tests::clients::Clients;
 use crate::Failure;
 use crate::side_by_side::results::Spread;
 
-/// Number of writing clients in the benches of faults.
-pub const CLIENTS: u64 = 12;
-
-/// Writes that prove progress: many more than can be in flight when a fault begins.
-pub const PROGRESS_WRITES: usize = 10 * CLIENTS as usize;
-
 /// Times how long writes are interrupted when the leader of a cluster is killed, stopped or moved.
 #[derive(clap::Args)]
 pub struct Args {
@@ -76,22 +70,6 @@ pub fn sides() -> Result<[(String, Kind); 2], Failure> {
     ])
 }
 
-/// Measures `what` on both `sides` in turns, `rounds` times. Returns each side's results.
-pub fn alternate<T>(
-    sides: &[(String, Kind); 2],
-    rounds: u32,
-    what: &str,
-    measure: impl Fn(&Kind) -> Result<T, Failure>,
-) -> Result<[Vec<T>; 2], Failure> {
-    let mut runs = [Vec::new(), Vec::new()];
-    for _ in 0..rounds {
-        for ((name, kind), runs) in sides.iter().zip(&mut runs) {
-            runs.push(measure(kind).map_err(|why| format!("{name}, {what}: {why}"))?);
-        }
-    }
-    Ok(runs)
-}
-
 pub fn run(args: &Args) -> Result<(), Failure> {
     let sides = sides()?;
     println!(
@@ -109,18 +87,6 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         }
     }
     Ok(())
-}
-
-/// Kills the leader of a three-member cluster `rounds` times and returns each write outage.
-pub fn kills(kind: &Kind, rounds: u32) -> Result<Vec<Duration>, Failure> {
-    let args = Args {
-        ways: vec![Way::Kill],
-        rounds,
-        clients: CLIENTS as u16,
-        patience: Duration::from_millis(100),
-    };
-    let (outages, _) = one_cluster(&args, kind, Way::Kill)?;
-    Ok(outages.iter().map(|outage| outage.without).collect())
 }
 
 /// Formats the median and the maximum as two table cells.
@@ -171,11 +137,4 @@ async fn catch_up(target: &Target) -> Result<(), Failure> {
     let client = Client::connect(target.addr()).await?;
     client.get("w/", "").await?;
     Ok(())
-}
-
-/// Waits for all members to catch up after a fault.
-pub fn catch_up_all(members: &[Target]) -> Result<(), Failure> {
-    // The first read on a deposed leader may fail with `leader changed`.
-    let twice = |member| wait(catch_up(member)).or_else(|_| wait(catch_up(member)));
-    members.iter().try_for_each(twice)
 }

@@ -2,25 +2,16 @@
 //! stoa-benches -- side_by_side --disk plain,throttled,busy`.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
-mod abuse;
-mod bad_disks;
 mod fail_over;
-mod hand_offs;
 mod idle;
 mod large_store;
-mod listing;
 mod markdown;
 mod migration;
-mod new_member;
-mod partitions;
 mod performance;
-mod profiles;
 mod requests;
 mod safeguards;
 mod scaling;
-mod shards;
 mod side_by_side;
-mod storm;
 
 use std::net::SocketAddr;
 use std::process::ExitCode;
@@ -38,51 +29,30 @@ type Failure = Box<dyn std::error::Error>;
 #[derive(Parser)]
 #[command(name = "benches", rename_all = "snake_case")]
 enum Command {
-    Abuse(abuse::Args),
-    BadDisks(bad_disks::Args),
     FailOver(fail_over::Args),
-    HandOffs(hand_offs::Args),
     Idle(idle::Args),
     LargeStore(large_store::Args),
-    Listing(listing::Args),
     Migration(migration::Args),
-    NewMember(new_member::Args),
-    Partitions(partitions::Args),
     Performance(performance::Args),
-    Profiles(profiles::Args),
     Safeguards(safeguards::Args),
     Scaling(scaling::Args),
-    Shards(shards::Args),
     SideBySide(Box<side_by_side::args::Args>),
-    Storm(storm::Args),
 }
 
 /// Runs a benchmark. Returns its name and its result.
 fn dispatch(command: Command) -> (&'static str, Result<(), Failure>) {
     match command {
-        Command::Abuse(args) => ("abuse", abuse::run(&args)),
-        Command::BadDisks(args) => ("bad_disks", bad_disks::run(&args)),
         Command::FailOver(args) => ("fail_over", fail_over::run(&args)),
-        Command::HandOffs(args) => ("hand_offs", hand_offs::run(&args)),
         Command::Idle(args) => ("idle", idle::run(&args)),
         Command::LargeStore(args) => ("large_store", large_store::run(&args)),
-        Command::Listing(args) => ("listing", listing::run(&args)),
         Command::Migration(args) => ("migration", migration::run(&args)),
-        Command::NewMember(args) => ("new_member", new_member::run(&args)),
-        Command::Partitions(args) => ("partitions", partitions::run(&args)),
         Command::Performance(args) => ("performance", performance::run(&args)),
-        Command::Profiles(args) => {
-            let tables = profiles::run(&args).map(|text| print!("{text}"));
-            ("profiles", tables.map_err(Failure::from))
-        }
         Command::Safeguards(args) => ("safeguards", safeguards::run(&args)),
         Command::Scaling(args) => ("scaling", scaling::run(&args)),
-        Command::Shards(args) => ("shards", shards::run(&args)),
         Command::SideBySide(args) => {
             let ended = side_by_side::run(&args);
             ("side_by_side", ended.map_err(Failure::from))
         }
-        Command::Storm(args) => ("storm", storm::run(&args)),
     }
 }
 

@@ -1,5 +1,4 @@
-//! Smoke tests of the cluster benchmarks on both servers: fail-overs interrupt writes but lose
-//! none, and new members catch up.
+//! Smoke test of `fail_over` on both servers: fail-overs interrupt writes but lose none.
 #![allow(clippy::unwrap_used)]
 
 use std::process::Command;
@@ -32,24 +31,4 @@ fn fail_over_bench_runs_on_both_servers() {
         // No write succeeds without a leader, so the outage is not zero.
         assert!(row[4].parse::<f64>().unwrap() > 0.0, "{shown}");
     }
-}
-
-#[test]
-#[ignore = "tests/run release"]
-fn new_member_bench_runs_on_both_servers() {
-    let output = Command::new(env!("CARGO_BIN_EXE_benches"))
-        .args(["new_member", "--rounds", "1", "--mib", "8", "--rate", "50"])
-        .output()
-        .unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}");
-    let shown = String::from_utf8_lossy(&output.stdout);
-    let rows = shown
-        .lines()
-        .skip(2)
-        .map(|line| line.split('|').map(str::trim));
-    let servers: Vec<&str> = rows.filter_map(|mut row| row.nth(1)).collect();
-    assert_eq!(servers.len(), 2, "{shown}");
-    assert_eq!(servers[0], "stoa");
-    assert!(servers[1].starts_with("etcd"), "{shown}");
 }
