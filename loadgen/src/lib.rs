@@ -4,6 +4,7 @@
 //! Each command builds a [`report::Report`], which `report` renders as terminal text, JSON and
 //! HTML. `machine` describes the host, `measured` has the shared histogram and error helpers, and
 //! `progress` draws progress bars and handles Ctrl-C. `guard` keeps a run from harming the server.
+//! `session` is the load engine, which runs on `threads`.
 
 #![allow(missing_docs)]
 
@@ -17,9 +18,11 @@ mod guard;
 pub mod kubernetes;
 pub mod machine;
 pub mod measured;
+mod objective;
 pub mod progress;
 pub mod report;
 pub mod server_process;
+pub mod session;
 mod shape;
 pub mod threads;
 

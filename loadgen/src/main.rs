@@ -6,6 +6,10 @@ use std::sync::LazyLock;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 
+/// Every request allocates small buffers.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 static VERSION: LazyLock<String> =
     LazyLock::new(|| format!("{} ({})", env!("CARGO_PKG_VERSION"), commit::hash!()));
 
@@ -31,6 +35,8 @@ enum Command {
     Kubernetes(loadgen::kubernetes::Args),
     /// Puts the JSON reports of two runs side by side
     Compare(loadgen::compare::Args),
+    /// Adds up the JSON reports of generators that ran bench together
+    Merge(loadgen::bench::merge::Args),
 }
 
 fn main() -> ExitCode {
@@ -49,5 +55,6 @@ fn main() -> ExitCode {
         Command::Capacity(args) => loadgen::capacity::main(&args),
         Command::Kubernetes(args) => loadgen::kubernetes::main(&args),
         Command::Compare(args) => loadgen::compare::main(&args),
+        Command::Merge(args) => loadgen::bench::merge::main(&args),
     }
 }

@@ -13,7 +13,7 @@ const TICK_US: u64 = 10_000;
 /// Interval between searches for a server that has exited. Each search scans all processes.
 const FIND_EVERY: Duration = Duration::from_secs(1);
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct Usage {
     /// User plus system time since the process started.
     pub cpu_us: u64,

@@ -2,12 +2,12 @@
 
 use bytes::BytesMut;
 use proto::etcdserverpb as pb;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::client::{Channel, Options, Status, frame, metrics, within};
 use crate::report::{self, Report};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Product {
     Stoa,
@@ -15,12 +15,14 @@ pub enum Product {
 }
 
 /// The JSON key `server`. What the server does not tell is `None`.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Shape {
     pub product: Option<Product>,
     pub version: Option<String>,
     /// The version in `Status`, which for Stoa is that of the etcd API.
     pub api_version: Option<String>,
+    /// In hexadecimal.
+    pub cluster_id: Option<String>,
     /// Voting members.
     pub members: Option<usize>,
     pub learners: Option<usize>,
@@ -63,7 +65,9 @@ impl Shape {
             let all = members.as_ref().ok()?.iter();
             Some(all.filter(|one| one.is_learner == is_learner).count())
         };
+        let header = status.as_ref().ok().and_then(|status| status.header);
         let mut shape = Shape {
+            cluster_id: header.map(|header| format!("{:x}", header.cluster_id)),
             api_version: status.ok().map(|status| status.version),
             members: count(false),
             learners: count(true),
@@ -86,6 +90,14 @@ impl Shape {
             shape.shards = Some(1);
         }
         shape
+    }
+
+    /// A default number of connections, the same on each of `threads`. Stoa serves a connection on
+    /// one core, which the kernel picks by chance, so it takes several for each to reach them all.
+    pub fn connections(&self, least: usize, threads: usize) -> usize {
+        least
+            .max(4 * self.cores.unwrap_or(0).min(256))
+            .next_multiple_of(threads)
     }
 
     pub fn add_to(&self, mut report: Report) -> Report {

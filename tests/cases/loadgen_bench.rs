@@ -14,6 +14,8 @@ use testkit::limit::Deadline;
 use testkit::node::loadgen;
 use testkit::target::{Kind, Target};
 
+use crate::loadgen_guard::{keys_at, status};
+
 fn bench(endpoints: &str, words: &str, json: Option<&Path>) -> Command {
     let mut command = Command::new(loadgen().unwrap());
     command.args(["bench", "--endpoints", endpoints]);
@@ -70,7 +72,7 @@ fn every_workload_passes_check_on_stoa_and_etcd() {
         ] {
             let words = format!(
                 "--workload {workload} --clients 4 --conns 2 --keys 200 --duration 300ms --warmup \
-                 0s --lease-ttl 1 --watchers 3 --check"
+                 0s --lease-ttl 1 --watchers 3 --threads 2 --check"
             );
             let (output, json) = run(target.addr(), &words);
             assert_eq!(output.status.code(), Some(0), "{workload}: {json:#}");
@@ -90,12 +92,11 @@ fn reported_figures_are_consistent() {
         let (_, json) = run(
             target.addr(),
             "--mix put=1,get=3 --rate 500 --duration 2s --warmup 500ms --keys 100 --seed 7 \
-             --key-space zipfian",
+             --key-space zipfian --threads 3",
         );
         // Open loop: the schedule fixes the count, whatever the server does.
         assert_eq!(number(&json, "/operations"), 1000.0);
         assert_eq!(number(&json, "/errors"), 0.0);
-        assert_eq!(number(&json, "/operations_per_second"), 500.0);
         let puts = number(&json, "/latency_us_by_operation/put/count");
         let gets = number(&json, "/latency_us_by_operation/get/count");
         assert!(puts + gets == 1000.0 && puts > 150.0 && gets > 600.0);
@@ -109,11 +110,13 @@ fn reported_figures_are_consistent() {
         let pieces = json["course"]["pieces"].as_array().unwrap();
         let seen: f64 = pieces.iter().map(|p| number(p, "/operations")).sum();
         assert_eq!(seen, number(&json, "/operations_in_time"));
+        assert_eq!(number(&json, "/operations_per_second"), seen / 2.0);
         // An operation is in no interval only if it completed after the end. One is due every 2 ms,
-        // so the reported latencies bound how many did, however slow the machine is.
+        // so the reported latencies bound how many did, however slow the machine is. Those of the
+        // warm-up that were late count too.
         for (key, count) in [("p50", 500.0), ("p99", 990.0), ("max", 1000.0)] {
             let late = (number(&json, &format!("/latency_us/{key}")) / 2000.0).ceil() + 1.0;
-            assert!((count - late..=1000.0).contains(&seen), "{key}: {json:#}");
+            assert!((count - late..=1250.0).contains(&seen), "{key}: {json:#}");
         }
     }
 }
@@ -190,7 +193,7 @@ fn fan_out_delivers_every_put_to_every_watcher() {
     for (target, per_stream) in servers.iter().flat_map(|t| [(t, 1), (t, 3)]) {
         let words = format!(
             "--workload watch-fanout --watchers 7 --watches-per-stream {per_stream} --conns 2 \
-             --rate 300 --duration 1s --warmup 200ms --keys 5 --check"
+             --rate 300 --duration 1s --warmup 200ms --keys 5 --threads 2 --check"
         );
         let (_, json) = run(target.addr(), &words);
         assert_eq!(number(&json, "/operations"), 2100.0, "{json:#}");
@@ -200,6 +203,76 @@ fn fan_out_delivers_every_put_to_every_watcher() {
             "a put's own time: {json:#}"
         );
     }
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn only_real_deletions_count() {
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
+    let words = "--workload delete --keys 2 --rate 100 --duration 1s --warmup 0s --keep-keys";
+    assert_eq!(run(target.addr(), words).1["operations"], 100);
+    let newest = status(&target).header.unwrap().revision;
+    let counts: Vec<usize> = (1..=newest).map(|at| keys_at(&target, at).len()).collect();
+    assert_eq!(
+        counts.windows(2).filter(|pair| pair[1] < pair[0]).count(),
+        100
+    );
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn overload_does_not_rank_as_speed() {
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
+    // Each takes a lease's lifetime, so none ends within the run.
+    let words = "--workload lease-expiry --rate 100 --duration 500ms --warmup 0s";
+    let (output, json) = run(target.addr(), words);
+    assert_eq!(json["operations"], 50);
+    assert_eq!(json["operations_per_second"], 0.0);
+    let said = String::from_utf8_lossy(&output.stdout);
+    let row = said.lines().find(|line| line.contains("lease-expiry  "));
+    assert!(row.unwrap().contains(" 0/s"), "{said}");
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn objective_decides_the_exit_code() {
+    let target = Target::start(Kind::Stoa(1), &["--max-request-bytes=10000"]).unwrap();
+    let failing = "--mix put=1,txn=3 --value-size 6000";
+    for (load, objective, code, says) in [
+        (
+            "--workload put",
+            "p90<1m,errors=0",
+            0,
+            "met p90<1m,errors=0",
+        ),
+        ("--workload put", "p90<1us,errors=0", 3, "missed p90<1us"),
+        ("--workload put", "p999<1m", 5, "takes 1000 operations"),
+        (failing, "p90<1m,errors<1%", 3, "missed errors<1%"),
+        (failing, "p90<1m", 3, "missed p90<1m"),
+        (
+            "--workload lease-grant --check",
+            "errors=0",
+            0,
+            "no writes to verify",
+        ),
+    ] {
+        let words = format!("{load} --rate 200 --duration 500ms --warmup 0s");
+        let (output, json) = run(target.addr(), &format!("{words} --objective {objective}"));
+        let verdict = json["summary"]["verdict"].as_str().unwrap();
+        assert!(verdict.contains(says), "{objective}: {verdict}");
+        assert_eq!(output.status.code(), Some(code), "{objective}: {verdict}");
+    }
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn default_connections_grow_with_the_servers_cores() {
+    let target = Target::start(Kind::Stoa(1), &["--cores", "3"]).unwrap();
+    let (_, json) = run(
+        target.addr(),
+        "--workload put --rate 10 --duration 100ms --warmup 0s",
+    );
+    assert_eq!(json["connections"], 12);
 }
 
 fn signal(pid: u32, signal: &str) {
@@ -338,6 +411,7 @@ fn ctrl_c_reports_partial_results() {
     let json: Value = serde_json::from_str(&std::fs::read_to_string(json).unwrap()).unwrap();
     assert!(number(&json, "/operations") >= 10.0);
     assert!(number(&json, "/measured_seconds") < 600.0);
+    assert_eq!(json["summary"]["tone"], "fair");
 }
 
 /// A proxy that replaces `from` with `to` in the server's responses.
@@ -399,31 +473,27 @@ fn check_detects_corrupted_values() {
 #[ignore = "tests/run system"]
 fn bad_arguments_give_clear_errors() {
     let (_socket, gone) = crate::loadgen_guard::closed_endpoint();
-    for (endpoints, words, wanted) in [
-        (gone.as_str(), "--workload put", "cannot connect to"),
-        ("ftp://127.0.0.1", "--workload put", "invalid endpoint"),
-        (gone.as_str(), "--workload nothing", "invalid value"),
-        (gone.as_str(), "--mix put=0", "weight above 0"),
-        (gone.as_str(), "", "--workload"),
-        (gone.as_str(), "--workload put --rate 0", "invalid rate"),
+    for (words, wanted) in [
+        ("--workload put", "cannot connect to"),
         (
-            gone.as_str(),
-            "--workload put --rate 5 --steps 1,2",
-            "cannot be used with",
+            "--mix put=1 --endpoints ftp://127.0.0.1",
+            "invalid endpoint",
         ),
-        (gone.as_str(), "--workload put --clients 0", "at least 1"),
-        (
-            gone.as_str(),
-            "--workload watch-fanout --value-size 4",
-            "at least 8",
-        ),
-        (
-            gone.as_str(),
-            "--workload put --duration 5",
-            "invalid duration",
-        ),
+        ("--workload nothing", "invalid value"),
+        ("--mix put=0", "weight above 0"),
+        ("", "--workload"),
+        ("--workload put --rate 0", "invalid rate"),
+        ("--workload put --rate 5 --steps 1,2", "cannot be used with"),
+        ("--workload put --clients 0", "at least 1"),
+        ("--workload watch-fanout --value-size 4", "at least 8"),
+        ("--workload put --duration 5", "invalid duration"),
+        ("--workload put --share 0/2", "1/N to N/N"),
+        ("--workload put --share 1/2", "--start-at"),
+        ("--start-at 2020-01-01T10:00:00+02:00", "has passed"),
+        ("--start-at 2999-01-01T10:00:00Z", "an hour ahead"),
+        ("--start-at 14:30", "with its zone"),
     ] {
-        let output = bench(endpoints, words, None).output().unwrap();
+        let output = bench(&gone, words, None).output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success(), "{words}");
         assert!(said.contains(wanted), "{words}: {said}");

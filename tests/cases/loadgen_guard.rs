@@ -13,9 +13,9 @@ use testkit::peer;
 use testkit::process::Process;
 use testkit::target::{Kind, Target};
 
-const QUOTA: i64 = 16 << 20;
+pub const QUOTA: i64 = 16 << 20;
 
-const BENCH: &str = "bench --warmup 0s --clients 4 --conns 2 --keys 20";
+const BENCH: &str = "bench --warmup 0s --clients 4 --conns 2 --threads 2 --keys 20";
 const CAPACITY: &str = "capacity --keys 20 --objective p50<20s";
 const KUBERNETES: &str = "kubernetes --nodes 2 --pods-per-node 15 --changes 20";
 
@@ -42,7 +42,7 @@ fn start(target: &Target, words: &str) -> Process {
 }
 
 /// Waits for a run. Returns its exit code and output.
-fn end(mut process: Process) -> (Option<i32>, String) {
+pub fn end(mut process: Process) -> (Option<i32>, String) {
     let code = process.wait_exit(WAIT_TIMEOUT).unwrap().code();
     (code, process.log_text())
 }
@@ -56,12 +56,12 @@ fn ask<T>(target: &Target, call: impl AsyncFnOnce(Client) -> T) -> T {
 }
 
 /// Puts a key and returns the revision.
-fn put(target: &Target, key: &str) -> i64 {
+pub fn put(target: &Target, key: &str) -> i64 {
     let answer = ask(target, async |client| client.put_pair(key, "theirs").await);
     answer.unwrap().header.unwrap().revision
 }
 
-fn keys_at(target: &Target, revision: i64) -> Vec<String> {
+pub fn keys_at(target: &Target, revision: i64) -> Vec<String> {
     let request = pb::RangeRequest {
         key: "\0".into(),
         range_end: "\0".into(),
@@ -75,7 +75,7 @@ fn keys_at(target: &Target, revision: i64) -> Vec<String> {
         .collect()
 }
 
-fn keys(target: &Target) -> Vec<String> {
+pub fn keys(target: &Target) -> Vec<String> {
     keys_at(target, 0)
 }
 
@@ -85,11 +85,11 @@ fn leases(target: &Target) -> usize {
     answer.unwrap().leases.len()
 }
 
-fn status(target: &Target) -> pb::StatusResponse {
+pub fn status(target: &Target) -> pb::StatusResponse {
     run(target.status()).unwrap()
 }
 
-fn wait_until(process: &mut Process, is_so: impl Fn() -> bool) {
+pub fn wait_until(process: &mut Process, is_so: impl Fn() -> bool) {
     let began = Instant::now();
     while !is_so() {
         let is_running = process.try_wait().unwrap().is_none();
@@ -215,7 +215,7 @@ fn greedy_runs() -> [String; 4] {
     ]
 }
 
-fn with_small_quota(kind: Kind) -> Target {
+pub fn with_small_quota(kind: Kind) -> Target {
     Target::start(kind, &["--quota-backend-bytes", &QUOTA.to_string()]).unwrap()
 }
 

@@ -31,6 +31,7 @@ mod loadgen_client;
 mod loadgen_compare;
 mod loadgen_guard;
 mod loadgen_kubernetes;
+mod loadgen_merge;
 mod loadgen_plan;
 mod loadgen_report;
 mod locking;

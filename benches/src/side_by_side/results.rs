@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use loadgen::bench::run::Outcome;
 use loadgen::report::Latency;
+use loadgen::session::Outcome;
 use serde::Serialize;
 
 use super::workload::{ALL, Disk, Figure, Goal, Setup, Workload};
@@ -147,14 +147,14 @@ pub struct Sample {
 
 impl Sample {
     pub fn of(outcome: &Outcome) -> Sample {
-        let server = outcome.server;
+        let (server, results) = (outcome.server, &outcome.results);
         Sample {
-            operations: outcome.operations(),
-            seconds: outcome.measured.as_secs_f64(),
-            operations_per_second: outcome.per_second(),
-            latency_us: Latency::from(&outcome.record.all()),
-            server_cpu_us_per_operation: server.map(|s| outcome.each(s.cpu_us)),
-            client_cpu_us_per_operation: outcome.each(outcome.client_cpu_us),
+            operations: results.operations(),
+            seconds: results.measured.as_secs_f64(),
+            operations_per_second: results.per_second(),
+            latency_us: Latency::from(&results.latencies()),
+            server_cpu_us_per_operation: server.map(|s| results.each(s.cpu_us)),
+            client_cpu_us_per_operation: results.each(outcome.client_cpu_us),
             server_rss_bytes: server.map(|s| s.rss_bytes),
         }
     }

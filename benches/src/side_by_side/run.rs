@@ -6,14 +6,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use loadgen::bench::keys::{Keys, Space};
-use loadgen::bench::run::{Outcome, run};
+use loadgen::bench::run::run;
 use loadgen::client::Options;
 use loadgen::progress::{Progress, Stop};
 use loadgen::report::number;
+use loadgen::session::Outcome;
+use loadgen::threads::Share;
 use proto::etcdserverpb as pb;
 use serde::Serialize;
 use testkit::page::of_each_core;
-use testkit::target::{Kind, Launch, Target, disk_dir};
+use testkit::target::{Kind, Launch, Target};
 use testkit::throttle::Throttle;
 use tokio::runtime::Runtime;
 use tokio::task::LocalSet;
@@ -74,23 +76,6 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// One round on an otherwise idle machine, with requests to all of `nodes` members.
-    pub fn plain(nodes: usize, duration: Duration, warm_up: Duration) -> Self {
-        Self {
-            rounds: 1,
-            duration,
-            warm_up,
-            seed: 1,
-            dir: disk_dir(),
-            throttle: u32::MAX,
-            busy_cores: 0,
-            nodes,
-            leader_only: false,
-            peer_delay: None,
-            tls: false,
-        }
-    }
-
     /// Number of members that receive requests.
     pub fn asked(&self) -> usize {
         match self.leader_only {
@@ -319,8 +304,7 @@ impl Turn<'_> {
         tls: Option<&Tls>,
         on_sample: &mut impl FnMut(&'static Workload, Sample),
     ) -> Result<(), Early> {
-        let mut builder = tokio::runtime::Builder::new_current_thread();
-        let runtime = builder.enable_all().build().map_err(failed)?;
+        let runtime = loadgen::threads::runtime().map_err(failed)?;
         for load in loads {
             let sample = self.one_load(load, targets, tls, &runtime)?;
             self.show_progress(&format!(
@@ -372,14 +356,14 @@ impl Turn<'_> {
         let outcome = local.block_on(runtime, async {
             match workload.shape {
                 Shape::Script(script) => script.run(&load, &options, self.stop, &progress).await,
-                _ => run(&load, &options, self.stop, &progress).await,
+                _ => Ok(run(&load, &options, self.stop, &progress).await?.outcome),
             }
         });
         // Discard an interrupted sample: it is shorter than the others.
         if self.stop.is_set() {
             return Err(Early::Stopped);
         }
-        let outcome = outcome.map_err(|status| named(status.to_string()))?;
+        let outcome = outcome.map_err(named)?;
         drop(progress);
         check_outcome(&outcome).map_err(named)?;
         if workload.shape == Shape::Usual && load.needs_keys() {
@@ -416,10 +400,9 @@ impl Turn<'_> {
 
 /// Rejects a measurement with errors or without responses.
 fn check_outcome(outcome: &Outcome) -> Result<(), String> {
-    let (errors, operations) = (outcome.record.errors_total(), outcome.operations());
+    let (errors, operations) = (outcome.results.errors_total(), outcome.results.completed());
     if errors > 0 {
-        let all = outcome.record.errors.borrow();
-        let last = all.iter().next();
+        let last = outcome.results.errors.iter().next();
         let last = last.map_or(String::new(), |(code, (_, text))| format!("{code}: {text}"));
         return Err(format!("{errors} errors, such as {last}"));
     }
@@ -432,7 +415,7 @@ fn check_outcome(outcome: &Outcome) -> Result<(), String> {
 /// Verifies that a range's keys and values exist, since the read loads look only at response
 /// lengths.
 async fn read_back(addr: SocketAddr) -> Result<(), String> {
-    let keys = Keys::new(Space::Sequential, KEYS, 32, 0);
+    let keys = Keys::new(Space::Sequential, KEYS, 32, Share::WHOLE);
     let request = pb::RangeRequest {
         key: keys.key(0),
         range_end: keys.key(RANGE_KEYS),

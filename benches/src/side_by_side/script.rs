@@ -1,17 +1,15 @@
 //! Operations that `stoa-loadgen bench` does not have, run and recorded by its engine.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::BytesMut;
-use loadgen::bench::clients::{Called, Caller, Source};
 use loadgen::bench::load::Load;
-use loadgen::bench::record::Record;
-use loadgen::bench::session::{DRAIN_TIMEOUT, Outcome, Session, When};
-use loadgen::bench::slot::Slot;
 use loadgen::client::calls::{self, paths};
 use loadgen::client::{Options, Status, frame};
 use loadgen::progress::{Progress, Stop};
+use loadgen::session::{Called, Caller, Outcome, Session, Slot, Source};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
@@ -37,23 +35,18 @@ impl Script {
         options: &Options,
         stop: Stop,
         progress: &Progress,
-    ) -> Result<Outcome, Status> {
-        let shared = Rc::new(Shared {
+    ) -> Result<Outcome, String> {
+        let shared = Arc::new(Shared {
             script: self,
             load: load.clone(),
         });
-        let session = Session::open(options, load.conns, shared).await?;
-        let when = When {
-            schedule: &load.schedule,
-            clients: load.clients,
-            warmup: load.warmup,
-            duration: load.duration,
-            drain_timeout: DRAIN_TIMEOUT,
-            behind_max: None,
+        let held = async {
+            let session = Session::open(options, load.threads, load.conns, shared).await?;
+            session
+                .hold(&load.when(), "measuring", stop, progress)
+                .await
         };
-        let record = Rc::new(Record::new());
-        let held = session.hold(&record, &when, "measuring", stop, progress);
-        held.await
+        held.await.map_err(|status| status.to_string())
     }
 }
 
@@ -63,7 +56,7 @@ struct Shared {
 }
 
 struct Client {
-    shared: Rc<Shared>,
+    shared: Arc<Shared>,
     slot: Rc<Slot>,
     number: u64,
     random: SmallRng,
@@ -75,7 +68,7 @@ struct Client {
 impl Source for Shared {
     type Client = Client;
 
-    fn client(self: &Rc<Self>, slot: &Rc<Slot>, number: u64) -> Client {
+    fn client(self: &Arc<Self>, slot: &Rc<Slot>, number: u64) -> Client {
         Client {
             shared: self.clone(),
             slot: slot.clone(),

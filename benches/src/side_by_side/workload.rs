@@ -6,7 +6,8 @@ use std::time::Duration;
 use clap::ValueEnum;
 use loadgen::bench::keys::Space;
 use loadgen::bench::load::{Load, Mix, Operation};
-use loadgen::bench::schedule::Schedule;
+use loadgen::session::Schedule;
+use loadgen::threads::Share;
 
 use super::beside;
 use super::script::Script;
@@ -324,13 +325,6 @@ pub const ALL: &[Workload] = &[
 ];
 
 impl Workload {
-    /// # Panics
-    /// If `name` is not in [`ALL`].
-    pub fn named(name: &str) -> &'static Self {
-        let found = ALL.iter().find(|load| load.name == name);
-        found.expect("only built-in workloads are named")
-    }
-
     /// The goals on `disk`.
     pub fn bars_on(&self, disk: Disk, setup: Setup) -> impl Iterator<Item = Goal> + '_ {
         let bars = match (setup, self.operation) {
@@ -395,6 +389,10 @@ impl Workload {
             lease_ttl: 2,
             seed,
             check: false,
+            threads: 1,
+            objective: None,
+            share: Share::WHOLE,
+            start_at: None,
         }
     }
 }

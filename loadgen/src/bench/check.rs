@@ -1,14 +1,16 @@
 //! Verifies that acknowledged writes can be read back and that watchers received every event
 //! exactly once, in order.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Mutex;
 
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
 
 use crate::client::{Channel, Status, calls};
+use crate::threads::lock;
 
 const REPORTED_FAULTS_MAX: usize = 20;
 
@@ -22,15 +24,31 @@ struct Known {
     unknown: Vec<Option<Bytes>>,
 }
 
+/// The JSON key `check`.
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
+pub struct Checked {
+    pub compared: u64,
+    pub faults: u64,
+    pub first_faults: Vec<String>,
+}
+
+impl Checked {
+    pub fn add(&mut self, other: &Checked) {
+        self.compared += other.compared;
+        self.faults += other.faults;
+        self.first_faults.extend_from_slice(&other.first_faults);
+        self.first_faults.truncate(REPORTED_FAULTS_MAX);
+    }
+}
+
+/// Shared by all threads.
 #[derive(Default)]
 pub(super) struct Check {
     on: bool,
-    keys: RefCell<HashMap<Bytes, Known>>,
-    faults: RefCell<Vec<String>>,
-    count: Cell<u64>,
-    checked: Cell<u64>,
+    keys: Mutex<HashMap<Bytes, Known>>,
+    found: Mutex<Checked>,
     /// Number of acknowledged changes per revision. Watchers must receive an event for each.
-    revisions: RefCell<BTreeMap<i64, u32>>,
+    revisions: Mutex<BTreeMap<i64, u32>>,
 }
 
 impl Check {
@@ -46,25 +64,23 @@ impl Check {
     }
 
     pub fn fault(&self, text: String) {
-        self.count.set(self.count.get() + 1);
-        let mut faults = self.faults.borrow_mut();
-        if faults.len() < REPORTED_FAULTS_MAX {
-            faults.push(text);
-        }
+        lock(&self.found).add(&Checked {
+            compared: 0,
+            faults: 1,
+            first_faults: vec![text],
+        });
     }
 
-    /// Returns the fault count, the first fault messages and the number of items checked.
-    pub fn found(&self) -> (u64, Vec<String>, u64) {
-        let received = self.faults.borrow().clone();
-        (self.count.get(), received, self.checked.get())
+    pub fn found(&self) -> Checked {
+        lock(&self.found).clone()
     }
 
     pub fn acknowledged(&self, key: &Bytes, value: Option<&Bytes>, revision: i64) {
         if !self.on {
             return;
         }
-        *self.revisions.borrow_mut().entry(revision).or_default() += 1;
-        let mut keys = self.keys.borrow_mut();
+        *lock(&self.revisions).entry(revision).or_default() += 1;
+        let mut keys = lock(&self.keys);
         let known = keys.entry(key.clone()).or_default();
         if let Some((before, _)) = &known.acknowledged
             && *before >= revision
@@ -82,7 +98,7 @@ impl Check {
     /// Records a write to `key` whose outcome is unknown.
     pub fn unknown(&self, key: &Bytes, value: Option<&Bytes>) {
         if self.on {
-            let mut keys = self.keys.borrow_mut();
+            let mut keys = lock(&self.keys);
             let known = keys.entry(key.clone()).or_default();
             known.unknown.push(value.cloned());
         }
@@ -98,7 +114,7 @@ impl Check {
     }
 
     pub async fn read_back(&self, channel: &Channel) -> Result<(), Status> {
-        let all: Vec<(Bytes, Known)> = self.keys.borrow().clone().into_iter().collect();
+        let all: Vec<(Bytes, Known)> = lock(&self.keys).clone().into_iter().collect();
         for some in all.chunks(READ_AT_ONCE) {
             let read = |key: &Bytes| calls::op(Request::RequestRange(calls::read(key.clone())));
             let txn = pb::TxnRequest {
@@ -119,7 +135,7 @@ impl Check {
     }
 
     fn compare(&self, key: &Bytes, known: &Known, stored: Option<&proto::mvccpb::KeyValue>) {
-        self.checked.set(self.checked.get() + 1);
+        lock(&self.found).compared += 1;
         let may = |value: Option<&Bytes>| known.unknown.iter().any(|u| u.as_ref() == value);
         let fault = match (&known.acknowledged, stored) {
             (Some((at, _)), Some(kv)) if kv.mod_revision < *at => {
@@ -154,8 +170,8 @@ impl Check {
         for revision in received {
             *counts.entry(*revision).or_default() += 1;
         }
-        for (revision, changes) in self.revisions.borrow().range(from..) {
-            self.checked.set(self.checked.get() + 1);
+        for (revision, changes) in lock(&self.revisions).range(from..) {
+            lock(&self.found).compared += 1;
             let times = counts.get(revision).copied().unwrap_or(0);
             if times < *changes {
                 self.fault(format!(
@@ -168,7 +184,7 @@ impl Check {
         let twice = counts
             .iter()
             .filter(|(revision, times)| {
-                let known = self.revisions.borrow().get(*revision).copied();
+                let known = lock(&self.revisions).get(*revision).copied();
                 known.is_some_and(|changes| **times > changes)
             })
             .count();
@@ -178,7 +194,7 @@ impl Check {
     }
 
     pub fn newest(&self) -> i64 {
-        let revisions = self.revisions.borrow();
+        let revisions = lock(&self.revisions);
         revisions
             .last_key_value()
             .map_or(0, |(revision, _)| *revision)

@@ -3,7 +3,9 @@
 mod leases;
 
 use std::cell::Cell;
+use std::collections::HashSet;
 use std::rc::Rc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
@@ -13,12 +15,12 @@ use rand::rngs::SmallRng;
 use rand::{Rng, RngExt, SeedableRng};
 
 use super::check::Check;
-use super::clients::{Called, Caller, Source};
 use super::keys::{Keys, Space};
 use super::load::{Load, Operation};
-use super::slot::Slot;
 use crate::client::calls::{self, paths};
 use crate::client::{Channel, Status, Stream, frame};
+use crate::session::{Called, Caller, Slot, Source};
+use crate::threads::lock;
 
 /// Length of the prefix that makes each value unique within a run.
 const MARK_BYTES: usize = 16;
@@ -26,12 +28,12 @@ const MARK_BYTES: usize = 16;
 pub(super) struct Shared {
     pub load: Load,
     pub check: Check,
-    pub noise: Bytes,
-    made: Cell<u64>,
+    pub keys: Keys,
+    noise: Bytes,
+    /// The keys that a client is deleting or putting back.
+    deleting: Mutex<HashSet<u64>>,
     /// Origin of the timestamps embedded in fan-out values.
     zero: Instant,
-    /// Due time of the latest fan-out put.
-    last_due: Cell<Option<Instant>>,
 }
 
 impl Shared {
@@ -42,9 +44,9 @@ impl Shared {
         Shared {
             check: Check::new(load.check),
             noise: noise.into(),
-            made: Cell::new(0),
+            keys: load.own_keys(),
+            deleting: Mutex::default(),
             zero: Instant::now(),
-            last_due: Cell::default(),
             load,
         }
     }
@@ -61,18 +63,11 @@ impl Shared {
             .checked_add(Duration::from_nanos(u64::from_be_bytes(*due)))
     }
 
-    pub fn last_due(&self) -> Option<Instant> {
-        self.last_due.get()
-    }
-
-    /// Builds an incompressible value that is unique within the run. In a fan-out it embeds `due`
-    /// instead of a counter and is only unique per operation.
-    pub fn value(&self, due: Instant) -> Bytes {
-        let (size, number) = (self.load.value_size, self.made.get());
-        self.made.set(number + 1);
-        let mut first = number;
+    /// Builds an incompressible value that no other `number` gives. In a fan-out it embeds `due`
+    /// instead, and is only unique per operation.
+    pub fn value(&self, number: u64, due: Instant) -> Bytes {
+        let (size, mut first) = (self.load.value_size, number);
         if self.load.is_fanout() {
-            self.last_due.set(Some(due));
             let since = due.saturating_duration_since(self.zero);
             first = u64::try_from(since.as_nanos()).unwrap_or(u64::MAX);
         }
@@ -90,7 +85,7 @@ impl Shared {
 impl Source for Shared {
     type Client = Client;
 
-    fn client(self: &Rc<Self>, slot: &Rc<Slot>, number: u64) -> Client {
+    fn client(self: &Arc<Self>, slot: &Rc<Slot>, number: u64) -> Client {
         Client::new(self, slot, number)
     }
 }
@@ -104,13 +99,29 @@ impl Caller for Client {
             result: self.make(operation).await,
         }
     }
+
+    async fn restore(&mut self) -> bool {
+        let Some(number) = self.deleted.take() else {
+            return false;
+        };
+        // If this fails, the next delete of the key puts it first.
+        let put = async { self.put_key(&self.slot.channel().await?, number).await };
+        let _ = Box::pin(put).await;
+        lock(&self.shared.deleting).remove(&number);
+        true
+    }
 }
 
 pub(super) struct Client {
-    shared: Rc<Shared>,
+    shared: Arc<Shared>,
     slot: Rc<Slot>,
     random: SmallRng,
-    keys: Keys,
+    /// The next key of a sequential space.
+    next_key: u64,
+    /// The number of its last value. Each client has a range of its own.
+    last_value: u64,
+    /// The key to put back.
+    deleted: Option<u64>,
     buffer: BytesMut,
     number: u64,
     /// Last known mod revision of this client's compare-and-put key.
@@ -125,16 +136,17 @@ pub(super) struct Client {
 }
 
 impl Client {
-    fn new(shared: &Rc<Shared>, slot: &Rc<Slot>, number: u64) -> Client {
+    fn new(shared: &Arc<Shared>, slot: &Rc<Slot>, number: u64) -> Client {
         let load = &shared.load;
         let seed = load.seed ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let first = load.keys / (load.clients as u64).max(1) * number;
         Client {
-            keys: Keys::new(load.key_space, load.keys, load.key_size, first),
+            next_key: shared.keys.count() / (load.clients as u64).max(1) * number,
+            last_value: (number + 1) << 40,
+            deleted: None,
             shared: shared.clone(),
             slot: slot.clone(),
             random: SmallRng::seed_from_u64(seed),
-            buffer: BytesMut::with_capacity(4096),
+            buffer: BytesMut::new(),
             number,
             own: None,
             lease: None,
@@ -174,7 +186,10 @@ impl Client {
         channel: &Channel,
     ) -> Result<(), Status> {
         match operation {
-            Operation::Put | Operation::WatchFanout => self.put(channel).await,
+            Operation::Put | Operation::WatchFanout => {
+                let number = self.draw();
+                self.put_key(channel, number).await
+            }
             Operation::Get => self.get(channel, false).await,
             Operation::SerializableGet => self.get(channel, true).await,
             Operation::Range => self.range(channel, paths::RANGE).await,
@@ -195,9 +210,17 @@ impl Client {
         frame(&mut self.buffer, request)
     }
 
-    async fn put(&mut self, channel: &Channel) -> Result<(), Status> {
-        let number = self.keys.draw(&mut self.random);
-        let request = calls::put(self.keys.key(number), self.shared.value(self.due));
+    fn draw(&mut self) -> u64 {
+        self.shared.keys.draw(&mut self.random, &mut self.next_key)
+    }
+
+    fn value(&mut self) -> Bytes {
+        self.last_value += 1;
+        self.shared.value(self.last_value, self.due)
+    }
+
+    async fn put_key(&mut self, channel: &Channel, number: u64) -> Result<(), Status> {
+        let request = calls::put(self.shared.keys.key(number), self.value());
         let asked = self.ask(&request);
         if !self.shared.check.is_on() {
             return channel.count(paths::PUT, asked).await.map(drop);
@@ -228,10 +251,10 @@ impl Client {
     }
 
     async fn get(&mut self, channel: &Channel, serializable: bool) -> Result<(), Status> {
-        let number = self.keys.draw(&mut self.random);
+        let number = self.draw();
         let request = pb::RangeRequest {
             serializable,
-            ..calls::read(self.keys.key(number))
+            ..calls::read(self.shared.keys.key(number))
         };
         let asked = self.ask(&request);
         if !self.shared.check.is_on() || serializable {
@@ -247,17 +270,17 @@ impl Client {
     /// after the last one, because servers count all keys in the range beyond the limit.
     fn some(&mut self) -> pb::RangeRequest {
         let wanted = self.shared.load.range_keys;
-        let number = self.keys.draw(&mut self.random);
+        let number = self.draw();
         // Start early enough to get a full result.
-        let number = number.min(self.keys.count().saturating_sub(wanted));
+        let number = number.min(self.shared.keys.count().saturating_sub(wanted));
         let range_end = match self.shared.load.key_space {
-            Space::Kubernetes => self.keys.whole().1,
-            _ => self.keys.key(number + wanted),
+            Space::Kubernetes => self.shared.keys.whole().1,
+            _ => self.shared.keys.key(number + wanted),
         };
         pb::RangeRequest {
             range_end,
             limit: i64::try_from(wanted).unwrap_or(i64::MAX),
-            ..calls::read(self.keys.key(number))
+            ..calls::read(self.shared.keys.key(number))
         }
     }
 
@@ -270,13 +293,17 @@ impl Client {
     /// A key private to this client and operation type, so that in a mix one type does not mistake
     /// another's write for interference by another client.
     fn own_key(&self, operation: Operation) -> Bytes {
+        self.shared.keys.key(self.own_number(operation))
+    }
+
+    fn own_number(&self, operation: Operation) -> u64 {
         let kind = match operation {
             Operation::WatchChurn => 1,
             Operation::LeaseExpiry => 2,
+            Operation::Delete => 3,
             _ => 0,
         };
-        let own = self.number * OWN_KINDS + kind;
-        self.keys.key(self.keys.count() + own)
+        self.shared.keys.count() + self.number * OWN_KINDS + kind
     }
 
     async fn compare_and_put(&mut self, channel: &Channel) -> Result<(), Status> {
@@ -288,7 +315,7 @@ impl Client {
                 there.kvs.first().map_or(0, |kv| kv.mod_revision)
             }
         };
-        let value = self.shared.value(self.due);
+        let value = self.value();
         let put = calls::put(key.clone(), value.clone());
         let request = pb::TxnRequest {
             compare: vec![calls::unchanged(&key, known)],
@@ -310,27 +337,39 @@ impl Client {
         Ok(())
     }
 
+    /// Succeeds only if the server has deleted a key.
     async fn delete(&mut self, channel: &Channel) -> Result<(), Status> {
-        let number = self.keys.draw(&mut self.random);
-        let key = self.keys.key(number);
+        let drawn = self.draw();
+        let number = match lock(&self.shared.deleting).insert(drawn) {
+            true => drawn,
+            false => self.own_number(Operation::Delete),
+        };
+        self.deleted = Some(number);
         let request = pb::DeleteRangeRequest {
-            key: key.clone(),
+            key: self.shared.keys.key(number),
             ..Default::default()
         };
-        match channel.delete(&request).await {
-            // The key did not exist, so there is no change to record.
-            Ok(answer) if answer.deleted == 0 => Ok(()),
-            answer => self.changed(&key, None, answer.map(|a| a.header)),
+        let mut answer = channel.delete(&request).await;
+        if answer.as_ref().is_ok_and(|answer| answer.deleted == 0) {
+            self.put_key(channel, number).await?;
+            answer = channel.delete(&request).await;
+        }
+        match answer {
+            Ok(answer) if answer.deleted == 0 => Err(Status::new(
+                Status::ABORTED,
+                "another writer deleted this client's key",
+            )),
+            answer => self.changed(&request.key, None, answer.map(|a| a.header)),
         }
     }
 
     async fn txn(&mut self, channel: &Channel) -> Result<(), Status> {
         let mut pairs: Vec<(Bytes, Bytes)> = Vec::new();
         for _ in 0..self.shared.load.txn_keys {
-            let number = self.keys.draw(&mut self.random);
-            let key = self.keys.key(number);
+            let number = self.draw();
+            let key = self.shared.keys.key(number);
             if pairs.iter().all(|(other, _)| *other != key) {
-                pairs.push((key, self.shared.value(self.due)));
+                pairs.push((key, self.value()));
             }
         }
         let put = |(key, value): &(Bytes, Bytes)| {
@@ -363,7 +402,7 @@ impl Client {
         if !created.created || created.canceled {
             return Err(Status::new(Status::ABORTED, created.cancel_reason));
         }
-        let put = calls::put(key, self.shared.value(self.due));
+        let put = calls::put(key, self.value());
         let revision = channel.put(&put).await?.header.unwrap_or_default().revision;
         loop {
             let response = told(stream.next().await?)?;
@@ -384,7 +423,7 @@ impl Client {
 }
 
 /// Number of operation types that use a per-client key.
-const OWN_KINDS: u64 = 3;
+const OWN_KINDS: u64 = 4;
 
 fn told<A>(answer: Option<A>) -> Result<A, Status> {
     answer.ok_or_else(|| Status::unavailable("the server ended the stream"))

@@ -6,9 +6,10 @@ use rand::rngs::SmallRng;
 use rand::{Rng, RngExt};
 
 use crate::client::calls::prefix_end;
+use crate::threads::Share;
 
 /// Key distribution and naming scheme.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, serde::Serialize, serde::Deserialize)]
 pub enum Space {
     /// All keys are equally likely.
     Uniform,
@@ -20,8 +21,16 @@ pub enum Space {
     Kubernetes,
 }
 
-pub const PREFIX: &str = "stoa-loadgen/";
-pub const KUBERNETES_PREFIX: &str = "/registry/pods/stoa-loadgen-";
+impl Space {
+    /// Covers the keys of all generators.
+    pub fn prefix(self) -> &'static str {
+        match self {
+            Space::Kubernetes => "/registry/pods/stoa-loadgen-",
+            _ => "stoa-loadgen/",
+        }
+    }
+}
+
 /// Names of the lock and the election that all clients compete for.
 pub const LOCK: &str = "stoa-loadgen-lock";
 pub const ELECTION: &str = "stoa-loadgen-election";
@@ -34,8 +43,9 @@ const THETA: f64 = 0.99;
 pub struct Keys {
     space: Space,
     count: u64,
-    key_size: usize,
-    next: u64,
+    prefix: String,
+    /// The least width of a key's number.
+    digits: usize,
     zipf: Option<Zipf>,
 }
 
@@ -46,6 +56,8 @@ struct Zipf {
     alpha: f64,
     zeta: f64,
     eta: f64,
+    /// Spreads the hot keys over the key space.
+    stride: u64,
 }
 
 /// The sum of `i^-THETA` for `i` in `1..=n`. An open loop creates clients while it measures, so
@@ -63,6 +75,7 @@ impl Zipf {
         Zipf {
             alpha: 1.0 / (1.0 - THETA),
             zeta: all,
+            stride: coprime(count),
             eta,
         }
     }
@@ -82,15 +95,21 @@ impl Zipf {
 }
 
 impl Keys {
-    /// Creates a space of `count` keys (at least one), padded to `key_size` bytes if the naming
-    /// scheme allows. A sequential space starts at index `first`.
-    pub fn new(space: Space, count: u64, key_size: usize, first: u64) -> Keys {
-        let count = count.max(1);
+    /// A generator's `share` of `count` keys, padded to `key_size` bytes if the naming scheme
+    /// allows.
+    pub fn new(space: Space, count: u64, key_size: usize, share: Share) -> Keys {
+        let count = share.of(count as usize).len() as u64;
+        assert!(count > 0, "every generator has a key");
+        let mut prefix = space.prefix().to_owned();
+        if share != Share::WHOLE {
+            // The guard expects hexadecimal digits, and no key's number begins with this one.
+            prefix += &format!("f{:04}", share.index() + 1);
+        }
         Keys {
             space,
             count,
-            key_size,
-            next: first % count,
+            digits: key_size.saturating_sub(prefix.len()).max(8),
+            prefix,
             zipf: (space == Space::Zipfian).then(|| Zipf::new(count)),
         }
     }
@@ -99,44 +118,55 @@ impl Keys {
         self.count
     }
 
-    pub fn draw(&mut self, random: &mut SmallRng) -> u64 {
-        match (&self.zipf, self.space) {
-            // Spread the hot keys over the key space.
-            (Some(zipf), _) => scatter(zipf.draw(random, self.count), self.count),
-            (None, Space::Sequential) => {
-                let number = self.next;
-                self.next = (self.next + 1) % self.count;
-                number
-            }
-            _ => random.next_u64() % self.count,
-        }
+    pub fn prefix(&self) -> &str {
+        &self.prefix
+    }
+
+    /// Picks a key's number. A sequential space goes on at `next`.
+    pub fn draw(&self, random: &mut SmallRng, next: &mut u64) -> u64 {
+        let number = match (&self.zipf, self.space) {
+            (Some(zipf), _) => zipf.draw(random, self.count) * zipf.stride,
+            (None, Space::Sequential) => std::mem::replace(next, *next + 1),
+            _ => random.next_u64(),
+        };
+        number % self.count
     }
 
     pub fn key(&self, number: u64) -> Bytes {
+        let mut key = Vec::with_capacity(self.prefix.len() + self.digits);
+        key.extend_from_slice(self.prefix.as_bytes());
         if self.space == Space::Kubernetes {
-            let namespace = number % NAMESPACES;
-            return format!("{KUBERNETES_PREFIX}{namespace:02}/pod-{number:08}").into();
+            push_number(&mut key, number % NAMESPACES, 2);
+            key.extend_from_slice(b"/pod-");
+            push_number(&mut key, number, 8);
+        } else {
+            push_number(&mut key, number, self.digits);
         }
-        let digits = self.key_size.saturating_sub(PREFIX.len()).max(8);
-        format!("{PREFIX}{number:0digits$}").into()
+        key.into()
     }
 
     pub fn whole(&self) -> (Bytes, Bytes) {
-        let prefix = match self.space {
-            Space::Kubernetes => KUBERNETES_PREFIX,
-            _ => PREFIX,
-        };
-        (Bytes::from_static(prefix.as_bytes()), prefix_end(prefix))
+        (self.prefix.clone().into(), prefix_end(&self.prefix))
     }
 }
 
-fn scatter(rank: u64, count: u64) -> u64 {
-    // A step coprime with `count` makes this a permutation.
-    let mut step = (count as f64 * 0.618) as u64 | 1;
-    while gcd(step, count) != 1 {
-        step += 2;
+/// Appends `number`, padded with zeros to `width`. `format!` would pad byte by byte.
+fn push_number(key: &mut Vec<u8>, mut number: u64, width: usize) {
+    let digits = number.checked_ilog10().map_or(0, |log| log as usize + 1);
+    key.resize(key.len() + width.max(digits), b'0');
+    for digit in key.iter_mut().rev().take(digits) {
+        *digit += (number % 10) as u8;
+        number /= 10;
     }
-    (u128::from(rank) * u128::from(step) % u128::from(count)) as u64
+}
+
+/// A large stride whose multiples reach every number below `count`.
+fn coprime(count: u64) -> u64 {
+    let mut stride = (count as f64 * 0.618) as u64 | 1;
+    while gcd(stride, count) != 1 {
+        stride += 2;
+    }
+    stride
 }
 
 fn gcd(a: u64, b: u64) -> u64 {

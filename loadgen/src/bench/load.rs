@@ -1,18 +1,21 @@
 //! Workload parameters: operations, rate and duration.
 
 use std::fmt;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
 
-use super::clients::IN_FLIGHT_MAX;
-use super::keys::{self, Space};
-use super::schedule::Schedule;
-use crate::guard::{REGISTRY, Scope};
+use super::keys::{self, Keys, Space};
+use super::start;
+use crate::guard::{Part, REGISTRY, Scope};
+use crate::objective::Objective;
+use crate::session::{DRAIN_TIMEOUT, IN_FLIGHT_MAX, Schedule, When};
 use crate::span;
+use crate::threads::Share;
 
 /// One kind of operation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
 pub enum Operation {
     /// Puts a key
     Put,
@@ -26,7 +29,7 @@ pub enum Operation {
     RangeStream,
     /// Updates a per-client key if its revision is unchanged
     CompareAndPut,
-    /// Deletes a key
+    /// Deletes a key; it is then put back, which is not counted
     Delete,
     /// Puts --txn-keys keys in one transaction
     Txn,
@@ -79,7 +82,7 @@ impl fmt::Display for Operation {
     }
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mix(pub Vec<(Operation, u32)>);
 
 impl Mix {
@@ -119,7 +122,7 @@ impl Mix {
 }
 
 // All run parameters except the server. Not a doc comment: clap would use it as the command's help.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args, Serialize, Deserialize)]
 pub struct Load {
     #[arg(skip)]
     pub mix: Mix,
@@ -130,6 +133,8 @@ pub struct Load {
     pub clients: usize,
     #[arg(skip)]
     pub conns: usize,
+    #[arg(skip)]
+    pub threads: usize,
     /// Measurement duration
     #[arg(long, default_value = "10s", value_parser = span::parse)]
     pub duration: Duration,
@@ -169,6 +174,18 @@ pub struct Load {
     /// Verifies that acknowledged writes can be read back and reach a watch exactly once, in order
     #[arg(long)]
     pub check: bool,
+    /// Exits with 3 unless these limits hold, such as p99<10ms,errors=0: p50, p90, p99, p999 or max
+    /// below a duration; errors=0 or errors<1%
+    #[arg(long, value_parser = Objective::parse)]
+    pub objective: Option<Objective>,
+    /// This generator's part of --keys, such as 2/3 on the second of three machines; merge adds up
+    /// their reports
+    #[arg(long, value_name = "I/N", default_value = "1/1", value_parser = Share::parse,
+          requires = "start_at")]
+    pub share: Share,
+    /// Fills the keys and waits for this time, such as 2027-01-31T14:30:00Z or seconds since 1970
+    #[arg(long, value_name = "TIME", value_parser = start::parse)]
+    pub start_at: Option<SystemTime>,
 }
 
 /// Larger than any request a server accepts, however it is configured.
@@ -194,17 +211,22 @@ pub(super) fn at_least_one(text: &str) -> Result<u64, String> {
 impl Load {
     /// The part of the store that the load uses.
     pub(super) fn scope(&self) -> Scope {
-        let (reserved, written) = match self.key_space {
-            Space::Kubernetes => (REGISTRY, keys::KUBERNETES_PREFIX),
-            _ => (keys::PREFIX, keys::PREFIX),
+        let (written, generators) = (self.key_space.prefix(), self.share.count() as u64);
+        let reserved = match self.key_space {
+            Space::Kubernetes => REGISTRY,
+            _ => written,
         };
         let mut scope = Scope {
             reserved: vec![reserved.to_owned()],
             written: vec![written.to_owned()],
             needs_empty: false,
             compacts: false,
+            part: (generators > 1).then(|| Part {
+                prefix: self.own_keys().prefix().to_owned(),
+                generators,
+            }),
             // A client may have a key of its own.
-            keys: self.keys + self.clients.max(IN_FLIGHT_MAX) as u64,
+            keys: self.keys + self.clients.max(IN_FLIGHT_MAX) as u64 * generators,
             key_bytes: self.key_size.max(written.len() + 16) as u64,
             value_bytes: self.value_size as u64,
         };
@@ -218,14 +240,36 @@ impl Load {
         scope
     }
 
+    /// The keys of this generator.
+    pub fn own_keys(&self) -> Keys {
+        Keys::new(self.key_space, self.keys, self.key_size, self.share)
+    }
+
+    /// The load's timing, if it begins at once.
+    pub fn when(&self) -> When {
+        let expiry = self.lease_ttl.unsigned_abs() * u64::from(self.has(Operation::LeaseExpiry));
+        When {
+            schedule: self.schedule.clone(),
+            clients: self.clients,
+            begin: None,
+            warmup: self.warmup,
+            duration: self.duration,
+            drain_timeout: DRAIN_TIMEOUT.max(Duration::from_secs(expiry * 3)),
+            behind_max: None,
+        }
+    }
+
+    pub fn has(&self, operation: Operation) -> bool {
+        self.mix.operations().any(|op| op == operation)
+    }
+
     pub fn needs_keys(&self) -> bool {
         self.mix.operations().any(Operation::needs_keys)
     }
 
     /// Whether the run counts watch events instead of puts.
     pub fn is_fanout(&self) -> bool {
-        let mut operations = self.mix.operations();
-        operations.any(|op| op == Operation::WatchFanout)
+        self.has(Operation::WatchFanout)
     }
 }
 

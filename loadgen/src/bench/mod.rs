@@ -1,25 +1,18 @@
 //! `stoa-loadgen bench`: generates load on any etcd v3 server.
 //!
-//! A [`load::Load`] describes the workload and [`run::run`] executes it.
-//!
-//! The engine is shared with `capacity`: a `session` runs successive loads over reconnecting
-//! connections (`slot`), `clients` issues operations in a closed loop or on a `schedule`, and
-//! `record` collects the results.
-//!
-//! The rest is specific to `bench`: `client` implements the operations, `watchers` consumes events,
-//! `check` verifies acknowledged writes and `show` builds the report.
+//! A `load` describes the workload, and `run` executes it in a session. `client` implements the
+//! operations, `watchers` consumes events and `check` verifies acknowledged writes. `verdict` and
+//! `show` make the report. Several generators `start` together, and `merge` adds up their reports.
 
 mod check;
 mod client;
-pub mod clients;
 pub mod keys;
 pub mod load;
-pub mod record;
+pub mod merge;
 pub mod run;
-pub mod schedule;
-pub mod session;
 mod show;
-pub mod slot;
+mod start;
+mod verdict;
 mod watchers;
 
 use std::process::ExitCode;
@@ -32,12 +25,10 @@ use crate::command;
 use crate::guard::Safety;
 use crate::progress::Progress;
 use crate::report::Outputs;
+use crate::session::schedule::{self, Schedule};
+use crate::threads::ThreadCount;
 use load::{Load, Mix, Operation, at_least_one};
-use schedule::Schedule;
-
-const EXIT_FAULT: u8 = 2;
-/// No operation succeeded.
-const EXIT_SILENT: u8 = 3;
+use verdict::Verdict;
 
 /// Options of `stoa-loadgen bench`.
 #[derive(Debug, clap::Args)]
@@ -55,9 +46,12 @@ pub struct Args {
     /// Number of clients, each with one operation in flight
     #[arg(long, default_value_t = 64, value_parser = at_least_one)]
     clients: u64,
-    /// Number of connections shared by the clients
-    #[arg(long, default_value_t = 8, value_parser = at_least_one)]
-    conns: u64,
+    /// Number of connections shared by the clients [default: 4 for each of the server's cores, at
+    /// least 8]
+    #[arg(long, value_parser = at_least_one)]
+    conns: Option<u64>,
+    #[command(flatten)]
+    threads: ThreadCount,
     /// Operations per second, sent without waiting for responses; latency is measured from the
     /// scheduled time [default: closed loop]
     #[arg(long, value_parser = schedule::rate)]
@@ -92,7 +86,8 @@ impl Args {
             mix,
             schedule,
             clients: self.clients as usize,
-            conns: self.conns.min(self.clients) as usize,
+            conns: self.conns.unwrap_or(1).min(self.clients) as usize,
+            threads: self.threads.threads.into(),
             ..self.load.clone()
         };
         if load.is_fanout() && load.value_size < 8 {
@@ -107,14 +102,17 @@ impl Args {
         if load.clients > 100_000 || load.conns > 10_000 {
             return Err("at most 100000 --clients and 10000 --conns".to_owned());
         }
+        if load.keys < load.share.count() as u64 {
+            return Err(format!("--keys is too few for --share {}", load.share));
+        }
         Ok(load)
     }
 }
 
-/// Runs the command. Exits with 1 if it could not run, 2 if the check found a fault, and 3 if no
-/// operation succeeded.
+/// Runs the command. Exits with 1 if it could not run, 2 if the check found a fault, 3 if no
+/// operation succeeded or the objective was missed, and 5 if there is no verdict on that.
 pub fn main(args: &Args) -> ExitCode {
-    let load = match args.load() {
+    let mut load = match args.load() {
         Ok(load) => load,
         Err(why) => return command::refuse("bench", &why),
     };
@@ -125,14 +123,18 @@ pub fn main(args: &Args) -> ExitCode {
         async |guard, stop| {
             let total = u64::try_from(load.duration.as_millis()).unwrap_or(u64::MAX);
             let progress = Progress::new("connecting", total);
-            let outcome = run::run(&load, &guard.options, stop, &progress).await;
-            outcome.map_err(|status| status.to_string())
+            if args.conns.is_none() {
+                load.conns = guard.shape.connections(8, load.threads).min(load.clients);
+            }
+            run::run(&load, &guard.options, stop, &progress).await
         },
-        |outcome| show::report(&load, &args.server, outcome),
-        |outcome| match &outcome.check {
-            Some(check) if check.faults > 0 => EXIT_FAULT,
-            _ if outcome.operations() == 0 => EXIT_SILENT,
-            _ => 0,
+        |run| {
+            let mut report = show::report(run);
+            if run.load.start_at.is_some() {
+                report.json["mergeable"] = serde_json::json!(run);
+            }
+            report
         },
+        |run| Verdict::of(run).exit_code,
     )
 }

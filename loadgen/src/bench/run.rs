@@ -1,124 +1,121 @@
 //! Drives a run: connect, prefill, measure, verify.
 
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::check::Check;
+use futures::{StreamExt, TryStreamExt, stream};
+use serde::{Deserialize, Serialize};
+
+use super::check::Checked;
 use super::client::Shared;
-use super::keys::Keys;
-use super::load::{Load, Operation};
-use super::record::Record;
-pub use super::session::{Checked, Outcome};
-use super::session::{DRAIN_TIMEOUT, Session, When};
-use super::slot::Slot;
+use super::load::Load;
+use super::start;
 use super::watchers::Watchers;
 use crate::client::{Options, Status, calls, within};
+use crate::measured;
 use crate::progress::{Progress, Stop};
+use crate::session::{Outcome, Session, When, Worker};
 
-const READ_LIMIT: Duration = Duration::from_secs(120);
+/// Limits each put of the prefill, and the whole check.
+const CALL_LIMIT: Duration = Duration::from_secs(120);
 
-/// Concurrent puts during the prefill.
-const FILLERS: u64 = 64;
+/// Concurrent puts of each thread during the prefill.
+const FILLERS: usize = 64;
 
-/// Runs a load on the current `LocalSet`.
+/// A finished run of one generator, or the sum of several.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Run {
+    pub load: Load,
+    pub endpoints: Vec<String>,
+    pub outcome: Outcome,
+    pub check: Option<Checked>,
+    /// Why a part of the load did not run, if so.
+    pub gaps: Vec<String>,
+}
+
+/// Runs a load. The caller's `LocalSet` is its first thread.
 ///
 /// # Errors
-/// The server is unreachable at startup or rejects a setup request.
+/// The server is unreachable at startup or rejects a setup request, or the start time has passed.
 pub async fn run(
     load: &Load,
     options: &Options,
     stop: Stop,
     progress: &Progress,
-) -> Result<Outcome, Status> {
-    let (shared, record) = (Rc::new(Shared::new(load.clone())), Rc::new(Record::new()));
-    let session = Session::open(options, load.conns, shared.clone()).await?;
-    let slots = session.slots();
-    let watchers = Watchers::start(&shared, &record, slots).await?;
-    if load.needs_keys() {
-        progress.say("filling the keys");
-        let filled = fill(&shared, slots, stop).await;
-        // A stop cancels the puts that are held back, which is no error.
-        if !stop.is_set() {
-            filled?;
+) -> Result<Run, String> {
+    let shared = Arc::new(Shared::new(load.clone()));
+    let prepare = async {
+        let session = Session::open(options, load.threads, load.conns, shared.clone()).await?;
+        let watchers = Watchers::start(&session).await?;
+        if load.needs_keys() {
+            progress.say("filling the keys");
+            let fill = session.each(async |worker, shared| fill(&worker, &shared).await);
+            tokio::select! {
+                biased;
+                () = stop.wait() => {}
+                filled = fill => drop(filled?),
+            }
         }
-    }
-    let when = When {
-        schedule: &load.schedule,
-        clients: load.clients,
-        warmup: load.warmup,
-        duration: load.duration,
-        drain_timeout: drain_timeout(load),
-        behind_max: None,
+        Ok::<_, Status>((session, watchers))
     };
-    let outcome = session.hold(&record, &when, "measuring", stop, progress);
-    let outcome = outcome.await?;
+    let (session, watchers) = prepare.await.map_err(|status| status.to_string())?;
+    progress.say("waiting for the start");
+    let when = When {
+        begin: load.start_at.map(start::instant).transpose()?,
+        ..load.when()
+    };
+    let mut behind = Vec::new();
+    let settle = async { behind = watchers.finish(session.slot(), &shared).await };
+    let outcome = session
+        .hold_then(&when, "measuring", stop, progress, settle)
+        .await;
+    let mut outcome = outcome.map_err(|status| status.to_string())?;
+    for status in behind.iter().filter(|_| load.is_fanout()) {
+        measured::failed(&mut outcome.results.errors, status);
+    }
     progress.say("checking");
-    let check = finish_check(&shared, &record, watchers, slots).await;
-    Ok(Outcome { check, ..outcome })
+    let is_cut = outcome.results.measured < load.duration;
+    Ok(Run {
+        load: load.clone(),
+        endpoints: options.endpoints.clone(),
+        outcome,
+        check: finish_check(&session).await,
+        gaps: Vec::from_iter(is_cut.then(|| "the run was interrupted".to_owned())),
+    })
 }
 
-/// The drain timeout, extended if the workload waits for leases to expire.
-fn drain_timeout(load: &Load) -> Duration {
-    let expires = load.mix.operations().any(|op| op == Operation::LeaseExpiry);
-    let ttl = u64::try_from(load.lease_ttl).unwrap_or_default();
-    if expires {
-        DRAIN_TIMEOUT.max(Duration::from_secs(ttl * 3))
-    } else {
-        DRAIN_TIMEOUT
-    }
-}
-
-async fn finish_check(
-    shared: &Shared,
-    record: &Record,
-    watchers: Watchers,
-    slots: &[Rc<Slot>],
-) -> Option<Checked> {
-    let check: &Check = &shared.check;
-    watchers.finish(shared, record).await;
-    if !check.is_on() {
-        return None;
-    }
-    let read = async { check.read_back(&slots[0].channel().await?.ungated()).await };
+async fn finish_check(session: &Session<Shared>) -> Option<Checked> {
+    let check = Some(&session.source().check).filter(|check| check.is_on())?;
+    let read = async {
+        check
+            .read_back(&session.slot().channel().await?.ungated())
+            .await
+    };
     // Keep the measurements even if the server has since gone down.
-    if let Err(status) = within(READ_LIMIT, read).await {
+    if let Err(status) = within(CALL_LIMIT, read).await {
         check.fault(format!(
             "cannot read back the acknowledged writes: {status}"
         ));
     }
-    let (faults, told, compared) = check.found();
-    Some(Checked {
-        compared,
-        faults,
-        told,
-    })
+    Some(check.found())
 }
 
-async fn fill(shared: &Rc<Shared>, slots: &[Rc<Slot>], stop: Stop) -> Result<(), Status> {
-    let load = &shared.load;
-    let mut tasks = tokio::task::JoinSet::new();
-    for part in 0..FILLERS {
-        let slot = slots[part as usize % slots.len()].clone();
-        let (shared, keys) = (shared.clone(), load.keys);
-        let names = Keys::new(load.key_space, keys, load.key_size, 0);
-        tasks.spawn_local(async move {
-            let channel = slot.channel().await?;
-            for number in (part..keys).step_by(FILLERS as usize) {
-                if stop.is_set() {
-                    break;
-                }
-                let put = calls::put(names.key(number), shared.value(Instant::now()));
-                let header = channel.put(&put).await?.header;
-                let revision = header.unwrap_or_default().revision;
-                shared
-                    .check
-                    .acknowledged(&put.key, Some(&put.value), revision);
-            }
-            Ok::<(), Status>(())
-        });
-    }
-    while let Some(result) = tasks.join_next().await {
-        result.map_err(|e| Status::new(Status::INTERNAL, e.to_string()))??;
-    }
-    Ok(())
+async fn fill(worker: &Worker, shared: &Shared) -> Result<(), Status> {
+    let put = async |(place, number): (usize, usize)| {
+        let channel = worker.slots[place % worker.slots.len()].channel().await?;
+        let value = shared.value(number as u64, Instant::now());
+        let put = calls::put(shared.keys.key(number as u64), value);
+        let header = within(CALL_LIMIT, channel.put(&put)).await?.header;
+        let revision = header.unwrap_or_default().revision;
+        shared
+            .check
+            .acknowledged(&put.key, Some(&put.value), revision);
+        Ok(())
+    };
+    let numbers = worker.share.of(shared.keys.count() as usize).enumerate();
+    stream::iter(numbers)
+        .map(put)
+        .buffer_unordered(FILLERS)
+        .try_collect()
+        .await
 }

@@ -5,83 +5,42 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::load::Load;
-use super::run::Outcome;
-use super::schedule::Schedule;
-use crate::client::Options;
-use crate::measured::errors_json;
-use crate::report::{self, Latency, Part, Plot, Report, Table, Tone, number};
+use super::load::{Load, Operation};
+use super::run::Run;
+use super::verdict::Verdict;
+use crate::measured::{errors_json, nanos};
+use crate::report::{self, Latency, Part, Plot, Report, Table, number};
+use crate::session::results::{Interval, Results, Stall, Step};
+use crate::session::{Outcome, Schedule};
+use crate::threads::Share;
 
-/// Utilization of one CPU above which the generator may be the bottleneck.
-const BUSY: f64 = 0.9;
-
-/// A p99 send delay above this triggers a warning.
-const LATE_NS: u64 = 1_000_000;
-
-/// An open loop has kept up if this fraction of its operations completed within the window.
-const KEPT_UP: f64 = 0.95;
 const MARKS_MAX: usize = 50;
 
-pub(super) fn report(load: &Load, server: &Options, outcome: &Outcome) -> Report {
-    let mut parts = warnings(load, outcome);
+pub(super) fn report(run: &Run) -> Report {
+    let (results, verdict) = (&run.outcome.results, Verdict::of(run));
+    let mut parts: Vec<Part> = warnings(run).into_iter().map(Part::Warning).collect();
     parts.push(Part::Heading("Latency".to_owned()));
-    parts.push(Part::Table(latencies(outcome)));
-    parts.push(Part::Plot(percentiles(outcome)));
-    parts.extend(steps_parts(outcome));
-    parts.extend(errors(outcome));
+    parts.push(Part::Table(latencies(results)));
+    parts.push(Part::Plot(percentiles(results)));
+    parts.extend(steps_parts(&steps(run)));
+    parts.extend(errors(results));
     parts.push(Part::Heading("Over time".to_owned()));
-    parts.extend(course(outcome).map(Part::Plot));
+    parts.extend(timelines(results).map(Part::Plot));
     parts.push(Part::Heading("Costs".to_owned()));
-    parts.push(Part::Table(costs(outcome)));
+    parts.push(Part::Table(costs(&run.outcome)));
     Report {
         command: "bench",
-        title: format!("{} against {}", named(load), server.endpoints.join(", ")),
-        verdict: Some(verdict(load, outcome)),
-        facts: facts(load, outcome),
+        title: format!("{} against {}", named(&run.load), run.endpoints.join(", ")),
+        json: json(run, &verdict),
+        verdict: Some((verdict.tone, verdict.text)),
+        facts: facts(&run.load, &run.outcome),
         parts,
-        json: json(load, server, outcome),
     }
 }
 
 fn named(load: &Load) -> String {
     let names: Vec<&str> = load.mix.operations().map(|op| op.name()).collect();
     names.join(" + ")
-}
-
-/// Whether responses fell behind the open-loop schedule.
-fn is_behind(load: &Load, outcome: &Outcome) -> bool {
-    let (asked, in_time) = (outcome.operations(), in_time(outcome));
-    load.schedule != Schedule::Closed && (in_time as f64) < asked as f64 * KEPT_UP
-}
-
-fn verdict(load: &Load, outcome: &Outcome) -> (Tone, String) {
-    let is_behind = is_behind(load, outcome);
-    let rate = match is_behind {
-        true => number::rate(rate_in_time(outcome)),
-        false => number::rate(outcome.per_second()),
-    };
-    let p99 = number::latency(outcome.record.all().value_at_quantile(0.99));
-    let summary = format!("{rate}, p99 {p99}");
-    let errors = outcome.record.errors_total();
-    let counted = number::count(errors);
-    let faults = outcome.check.as_ref().map(|check| check.faults);
-    match faults {
-        Some(faults @ 1..) => {
-            let faults = number::count(faults);
-            (
-                Tone::Bad,
-                format!("{summary}; the check found faults: {faults}"),
-            )
-        }
-        _ if outcome.operations() == 0 => (
-            Tone::Bad,
-            format!("no operation succeeded, {counted} errors"),
-        ),
-        _ if errors > 0 => (Tone::Fair, format!("{summary}; {counted} errors")),
-        _ if is_behind => (Tone::Fair, format!("{summary}; below the target rate")),
-        Some(_) => (Tone::Good, format!("{summary}; the check found no fault")),
-        None => (Tone::Good, summary),
-    }
 }
 
 fn schedule(load: &Load) -> String {
@@ -107,11 +66,12 @@ fn facts(load: &Load, outcome: &Outcome) -> Vec<(String, String)> {
         ("Loop", schedule(load)),
         ("Clients", number::count(outcome.clients as u64)),
         ("Connections", number::count(load.conns as u64)),
+        ("Threads", outcome.threads.to_string()),
         ("Keys", keys(load)),
         ("Value size", number::bytes(load.value_size as u64)),
         (
             "Measured",
-            format!("{:.1} s", outcome.measured.as_secs_f64()),
+            format!("{:.1} s", outcome.results.measured.as_secs_f64()),
         ),
         ("Seed", load.seed.to_string()),
     ])
@@ -119,7 +79,10 @@ fn facts(load: &Load, outcome: &Outcome) -> Vec<(String, String)> {
 
 /// Formats the key count and whether the keys were prefilled.
 fn keys(load: &Load) -> String {
-    let count = number::count(load.keys);
+    let count = match (load.share, number::count(load.keys)) {
+        (Share::WHOLE, count) => count,
+        (share, count) => format!("share {share} of {count}"),
+    };
     if load.needs_keys() {
         format!("{count}, each put once before the load")
     } else {
@@ -127,87 +90,61 @@ fn keys(load: &Load) -> String {
     }
 }
 
-fn warnings(load: &Load, outcome: &Outcome) -> Vec<Part> {
-    let mut parts = Vec::new();
-    let mut warn = |text: String| parts.push(Part::Warning(text));
-    if outcome.measured < load.duration {
-        warn("The run was interrupted; results are partial.".to_owned());
+fn warnings(run: &Run) -> Vec<String> {
+    let (load, outcome, results) = (&run.load, &run.outcome, &run.outcome.results);
+    let mut all = Vec::from_iter(
+        outcome
+            .effort
+            .warning()
+            .filter(|_| outcome.is_generator_limit()),
+    );
+    if !run.gaps.is_empty() {
+        all.push(format!("The results are partial: {}.", run.gaps.join("; ")));
     }
-    let busy = outcome.client_cpu_us as f64 / 1e6 / outcome.measured.as_secs_f64().max(1e-9);
-    if busy > BUSY {
-        warn(format!(
-            "The load generator used {:.0}% of its one CPU, so the server may be faster than \
-             shown.",
-            busy * 100.0
+    if let Some(late) = outcome.late_ns().map(number::latency) {
+        all.push(format!(
+            "1% of the operations were sent at least {late} late; latencies include that delay."
         ));
     }
-    let late = outcome.record.lateness.borrow().value_at_quantile(0.99);
-    if load.schedule != Schedule::Closed && late > LATE_NS {
-        warn(format!(
-            "1% of the operations were sent at least {} late; latencies include that delay.",
-            number::latency(late)
+    if outcome.is_behind() {
+        all.push(format!(
+            "The target rate was not reached: {} operations were due in the measured time, and {} \
+             were completed in it.",
+            number::count(results.operations() + results.errors_total()),
+            number::count(results.completed()),
         ));
     }
-    if is_behind(load, outcome) {
-        let (asked, in_time) = (outcome.operations(), in_time(outcome));
-        let who = match late > LATE_NS {
-            true => "The server, or the load generator,",
-            false => "The server",
-        };
-        warn(format!(
-            "{who} did not keep up: of {} operations, {} completed in the measured time, {}.",
-            number::count(asked),
-            number::count(in_time),
-            number::rate(rate_in_time(outcome))
+    if let Some(longest) = results.stalls.iter().map(|stall| stall.length()).max() {
+        let (count, longest) = (results.stalls.len(), number::latency(nanos(longest)));
+        all.push(format!(
+            "Stalls without any response: {count}, the longest {longest}."
         ));
     }
-    let stalls = outcome.record.stalls.borrow();
-    if let Some(longest) = stalls.iter().map(|stall| stall.took).max() {
-        warn(format!(
-            "Stalls without any response: {}, the longest {}.",
-            stalls.len(),
-            number::latency(longest.as_nanos() as u64)
-        ));
+    if load.has(Operation::Delete) {
+        let text = "Each deleted key is put back. The puts are not counted, but they lower the \
+                    rate and add to the CPU time.";
+        all.push(text.to_owned());
     }
-    if let Some(check) = &outcome.check {
-        if check.faults > 0 {
-            let text = "Faults point to the server only if nothing else, such as a second run, \
-                        wrote under the same prefix.";
-            warn(text.to_owned());
-        }
-        for fault in &check.told {
-            warn(format!("Check: {fault}."));
-        }
+    let keys = load.share.of(load.keys as usize).len() as u64;
+    if keys < load.range_keys && (load.has(Operation::Range) || load.has(Operation::RangeStream)) {
+        all.push(format!("A range held only {keys} keys; give more --keys."));
     }
-    parts
+    if let Some(check) = run.check.as_ref().filter(|check| check.faults > 0) {
+        let text = "Faults point to the server only if nothing else, such as a second run, wrote \
+                    under the same prefix.";
+        all.push(text.to_owned());
+        all.extend(check.first_faults.iter().map(|it| format!("Check: {it}.")));
+    }
+    all
 }
 
-/// Operations completed within the measurement window. The number that were due depends only on the
-/// schedule, so it does not measure the server's throughput.
-fn in_time(outcome: &Outcome) -> u64 {
-    let (_, pieces) = outcome.record.pieces();
-    pieces.iter().map(|piece| piece.operations).sum()
-}
-
-fn rate_in_time(outcome: &Outcome) -> f64 {
-    in_time(outcome) as f64 / outcome.measured.as_secs_f64().max(1e-9)
-}
-
-fn latencies(outcome: &Outcome) -> Table {
+fn latencies(results: &Results) -> Table {
     let mut rows = Vec::new();
-    let all = outcome.record.latencies.borrow();
-    for (name, histogram) in &*all {
-        let at = |quantile| number::latency(histogram.value_at_quantile(quantile));
-        rows.push(vec![
-            (*name).to_owned(),
-            number::count(histogram.len()),
-            number::rate(histogram.len() as f64 / outcome.measured.as_secs_f64().max(1e-9)),
-            at(0.5),
-            at(0.9),
-            at(0.99),
-            at(0.999),
-            number::latency(histogram.max()),
-        ]);
+    for (name, tally) in &results.by_operation {
+        let at = |quantile| number::latency(tally.latencies.value_at_quantile(quantile));
+        let rate = number::rate(results.rate_of(tally.completed));
+        let counts = [name.to_string(), number::count(tally.latencies.len()), rate];
+        rows.push([&counts[..], &[0.5, 0.9, 0.99, 0.999, 1.0].map(at)].concat());
     }
     Table::new(
         "Latency by operation",
@@ -225,17 +162,17 @@ fn latencies(outcome: &Outcome) -> Table {
     )
 }
 
-fn percentiles(outcome: &Outcome) -> Plot {
-    let all = outcome.record.latencies.borrow();
-    let series = all.iter().map(|(name, h)| ((*name).to_owned(), h.clone()));
+fn percentiles(results: &Results) -> Plot {
+    let all = results.by_operation.iter();
+    let series = all.map(|(name, tally)| (name.to_string(), (*tally.latencies).clone()));
     Plot::Percentiles {
         title: "Latency by percentile".to_owned(),
         series: series.collect(),
     }
 }
 
-fn errors(outcome: &Outcome) -> Option<Part> {
-    let errors = outcome.record.errors.borrow();
+fn errors(results: &Results) -> Option<Part> {
+    let errors = &results.errors;
     let rows = errors
         .iter()
         .map(|(name, (count, last))| vec![(*name).to_owned(), number::count(*count), last.clone()]);
@@ -243,51 +180,43 @@ fn errors(outcome: &Outcome) -> Option<Part> {
     (!errors.is_empty()).then_some(Part::Table(table))
 }
 
-fn marks(outcome: &Outcome) -> Vec<(f64, f64, String)> {
-    let mut stalls = outcome.record.stalls.borrow().clone();
-    stalls.sort_by_key(|stall| std::cmp::Reverse(stall.took));
-    stalls.truncate(MARKS_MAX);
-    let mark = |at: Duration, took: Duration| {
-        let text = format!("stall of {}", number::latency(took.as_nanos() as u64));
-        (at.as_secs_f64(), (at + took).as_secs_f64(), text)
+fn marks(results: &Results) -> Vec<(f64, f64, String)> {
+    let mut stalls = results.stalls.clone();
+    stalls.sort_by_key(|stall| std::cmp::Reverse(stall.length()));
+    let mark = |stall: &Stall| {
+        let text = format!("stall of {}", number::latency(nanos(stall.length())));
+        (stall.from.as_secs_f64(), stall.to.as_secs_f64(), text)
     };
-    stalls.into_iter().map(|s| mark(s.at, s.took)).collect()
+    stalls.iter().take(MARKS_MAX).map(mark).collect()
 }
 
-fn course(outcome: &Outcome) -> [Plot; 2] {
-    let (length, pieces) = outcome.record.pieces();
-    let length = length.as_secs_f64();
-    let line = |value: &dyn Fn(&super::record::Piece) -> f64| -> Vec<(f64, f64)> {
-        let points = pieces.iter().enumerate();
-        points
-            .map(|(n, piece)| ((n as f64 + 0.5) * length, value(piece)))
-            .collect()
+fn timelines(results: &Results) -> [Plot; 2] {
+    let length = results.interval.as_secs_f64();
+    // A last interval that was cut short would look like a drop.
+    let whole = (results.measured.as_secs_f64() / length + 0.01) as usize;
+    let line = |name: &str, value: &dyn Fn(&Interval) -> Option<f64>| {
+        let points = results.timeline.iter().take(whole).enumerate();
+        let points = points.filter_map(|(n, it)| Some(((n as f64 + 0.5) * length, value(it)?)));
+        (name.to_owned(), points.collect())
     };
-    let ms = |ns: u64| ns as f64 / 1e6;
-    let slow = |value: &dyn Fn(&super::record::Piece) -> u64| -> Vec<(f64, f64)> {
-        let all = line(&|piece| ms(value(piece)));
-        all.into_iter().filter(|(_, ms)| *ms > 0.0).collect()
-    };
+    let ms = |ns: u64| (ns > 0).then(|| ns as f64 / 1e6);
     [
         Plot::Timeline {
             title: "Throughput over time".to_owned(),
             label: "operations a second".to_owned(),
             log: false,
-            series: vec![(
-                "all".to_owned(),
-                line(&|piece| piece.operations as f64 / length),
-            )],
-            marks: marks(outcome),
+            series: vec![line("all", &|it| Some(it.completed as f64 / length))],
+            marks: marks(results),
         },
         Plot::Timeline {
             title: "Latency over time".to_owned(),
             label: "ms".to_owned(),
             log: true,
             series: vec![
-                ("p99".to_owned(), slow(&|piece| piece.p99_ns)),
-                ("slowest".to_owned(), slow(&|piece| piece.max_ns)),
+                line("p99", &|it| ms(it.p99_ns)),
+                line("slowest", &|it| ms(it.max_ns)),
             ],
-            marks: marks(outcome),
+            marks: marks(results),
         },
     ]
 }
@@ -296,13 +225,13 @@ fn costs(outcome: &Outcome) -> Table {
     let us = |each: f64| format!("{} µs", number::plain(each));
     let mut rows = vec![vec![
         "load generator".to_owned(),
-        us(outcome.each(outcome.client_cpu_us)),
+        us(outcome.results.each(outcome.client_cpu_us)),
         "–".to_owned(),
     ]];
     if let Some(server) = &outcome.server {
         rows.push(vec![
             "server".to_owned(),
-            us(outcome.each(server.cpu_us)),
+            us(outcome.results.each(server.cpu_us)),
             number::bytes(server.rss_bytes),
         ]);
     }
@@ -313,25 +242,24 @@ fn costs(outcome: &Outcome) -> Table {
     )
 }
 
-fn json(load: &Load, server: &Options, outcome: &Outcome) -> Value {
-    let record = &outcome.record;
-    let latencies = record.latencies.borrow();
-    let by_operation = latencies.iter().map(|(name, h)| (*name, Latency::from(h)));
-    let (length, pieces) = record.pieces();
-    let stalls = record.stalls.borrow();
-    let stalls = stalls.iter().map(|stall| {
-        json!({ "at_seconds": stall.at.as_secs_f64(), "seconds": stall.took.as_secs_f64() })
+fn json(run: &Run, verdict: &Verdict) -> Value {
+    let (load, outcome, results) = (&run.load, &run.outcome, &run.outcome.results);
+    let by_operation = results.by_operation.iter();
+    let by_operation = by_operation.map(|(name, tally)| (name, Latency::from(&*tally.latencies)));
+    let stalls = results.stalls.iter().map(|stall| {
+        json!({ "at_seconds": stall.from.as_secs_f64(), "seconds": stall.length().as_secs_f64() })
     });
-    let course = pieces.iter().enumerate().map(|(n, piece)| {
+    let length = results.interval;
+    let course = results.timeline.iter().enumerate().map(|(n, piece)| {
         json!({
             "at_seconds": n as f64 * length.as_secs_f64(),
-            "operations": piece.operations,
+            "operations": piece.completed,
             "p99_us": piece.p99_ns as f64 / 1e3,
             "max_us": piece.max_ns as f64 / 1e3,
         })
     });
     let mut all = json!({
-        "endpoints": server.endpoints,
+        "endpoints": run.endpoints,
         "workload": named(load),
         "loop": schedule(load),
         "clients": outcome.clients,
@@ -340,54 +268,86 @@ fn json(load: &Load, server: &Options, outcome: &Outcome) -> Value {
         "keys_filled": load.needs_keys(),
         "value_size": load.value_size,
         "seed": load.seed,
-        "measured_seconds": outcome.measured.as_secs_f64(),
-        "operations": outcome.operations(),
-        "operations_per_second": outcome.per_second(),
-        "operations_in_time": in_time(outcome),
-        "errors": record.errors_total(),
-        "errors_by_code": errors_json(&record.errors.borrow()),
-        "latency_us": Latency::from(&record.all()),
+        "measured_seconds": results.measured.as_secs_f64(),
+        "operations": results.operations(),
+        "operations_per_second": results.per_second(),
+        "operations_in_time": results.completed(),
+        "errors": results.errors_total(),
+        "errors_by_code": errors_json(&results.errors),
+        "latency_us": Latency::from(&results.latencies()),
         "latency_us_by_operation": by_operation.collect::<BTreeMap<_, _>>(),
-        "steps": steps_json(outcome),
-        "client_cpu_us_per_operation": outcome.each(outcome.client_cpu_us),
-        "lateness_us": Latency::from(&*record.lateness.borrow()),
+        "steps": steps(run).iter().map(step_json).collect::<Value>(),
+        "generator": outcome.generator_json(),
+        "objective": load.objective,
+        "met": verdict.is_met,
+        "complete": run.gaps.is_empty(),
+        "client_cpu_us_per_operation": results.each(outcome.client_cpu_us),
+        "lateness_us": Latency::from(&*results.lateness),
         "stalls": stalls.collect::<Vec<_>>(),
         "course": { "piece_seconds": length.as_secs_f64(), "pieces": course.collect::<Vec<_>>() },
     });
     if let Some(server) = &outcome.server {
-        all["server_cpu_us_per_operation"] = json!(outcome.each(server.cpu_us));
+        all["server_cpu_us_per_operation"] = json!(results.each(server.cpu_us));
         all["server_rss_bytes"] = json!(server.rss_bytes);
     }
-    if let Some(check) = &outcome.check {
+    if let Some(check) = &run.check {
         all["check"] = json!(check);
     }
     all
 }
 
+/// A step of the schedule that has begun.
+struct Begun<'a> {
+    step: &'a Step,
+    at_seconds: f64,
+    seconds: f64,
+    target: f64,
+    reached: f64,
+}
+
+fn steps(run: &Run) -> Vec<Begun<'_>> {
+    let (results, targets) = (&run.outcome.results, run.load.schedule.parts());
+    let length = run.load.duration / targets.len().max(1) as u32;
+    let steps = (0..).zip(results.steps.iter().zip(targets));
+    let begun = steps.map_while(|(number, (step, target))| {
+        let at: Duration = length * number;
+        let seconds = results
+            .measured
+            .saturating_sub(at)
+            .min(length)
+            .as_secs_f64();
+        let reached = step.tally.completed as f64 / seconds;
+        (seconds > 0.0).then_some(Begun {
+            step,
+            at_seconds: at.as_secs_f64(),
+            seconds,
+            target,
+            reached,
+        })
+    });
+    begun.collect()
+}
+
 /// The per-step table and plot. Empty for a constant rate.
-fn steps_parts(outcome: &Outcome) -> Vec<Part> {
-    let steps = outcome.record.steps();
+fn steps_parts(steps: &[Begun<'_>]) -> Vec<Part> {
     if steps.is_empty() {
         return Vec::new();
     }
-    let mut rows = Vec::new();
-    let mut series = Vec::new();
-    for step in &steps {
-        let quantile = |quantile| number::latency(step.latencies.value_at_quantile(quantile));
-        rows.push(vec![
-            format!("{:.1} s", step.at.as_secs_f64()),
-            number::rate(step.asked),
-            number::rate(step.reached()),
-            number::count(step.errors),
-            quantile(0.5),
-            quantile(0.99),
-            quantile(0.999),
-            number::latency(step.latencies.max()),
-        ]);
-        series.push((number::rate(step.asked), step.latencies.clone()));
+    let (mut rows, mut series) = (Vec::new(), Vec::new());
+    for begun in steps {
+        let latencies = &*begun.step.tally.latencies;
+        let at = |quantile| number::latency(latencies.value_at_quantile(quantile));
+        let counts = [
+            format!("{:.1} s", begun.at_seconds),
+            number::rate(begun.target),
+            number::rate(begun.reached),
+            number::count(begun.step.errors),
+        ];
+        rows.push([counts, [0.5, 0.99, 0.999, 1.0].map(at)].concat());
+        series.push((number::rate(begun.target), latencies.clone()));
     }
     let columns = [
-        "from", "asked", "reached", "errors", "p50", "p99", "p99.9", "max",
+        "start", "target", "reached", "errors", "p50", "p99", "p99.9", "max",
     ];
     let table = Table::new("Latency by step", columns, rows);
     let plot = Plot::Percentiles {
@@ -397,18 +357,14 @@ fn steps_parts(outcome: &Outcome) -> Vec<Part> {
     vec![Part::Table(table), Part::Plot(plot)]
 }
 
-fn steps_json(outcome: &Outcome) -> Vec<Value> {
-    let steps = outcome.record.steps();
-    let step = steps.iter().map(|step| {
-        json!({
-            "at_seconds": step.at.as_secs_f64(),
-            "seconds": step.length.as_secs_f64(),
-            "rate_asked": step.asked,
-            "rate_reached": step.reached(),
-            "operations": step.latencies.len(),
-            "errors": step.errors,
-            "latency_us": Latency::from(&step.latencies),
-        })
-    });
-    step.collect()
+fn step_json(begun: &Begun<'_>) -> Value {
+    json!({
+        "at_seconds": begun.at_seconds,
+        "seconds": begun.seconds,
+        "rate_asked": begun.target,
+        "rate_reached": begun.reached,
+        "operations": begun.step.tally.latencies.len(),
+        "errors": begun.step.errors,
+        "latency_us": Latency::from(&*begun.step.tally.latencies),
+    })
 }

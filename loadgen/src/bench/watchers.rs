@@ -1,133 +1,126 @@
 //! Watchers for the fan-out workload and for `--check`.
 
-use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
-use std::rc::Rc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use proto::etcdserverpb as pb;
-use tokio::sync::Notify;
-use tokio::task::JoinSet;
+use tokio::sync::oneshot;
 
 use super::client::Shared;
 use super::keys::Keys;
-use super::load::{Load, Operation};
-use super::record::Record;
-use super::slot::Slot;
+use super::load::Operation;
 use crate::client::{Status, calls, within};
+use crate::session::{Record, Session, Slot, Worker};
+use crate::threads::lock;
 
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
-const READ_LIMIT: Duration = Duration::from_secs(10);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const READ_LIMIT: Duration = Duration::from_secs(20);
 
 /// Reports whether all watches of a stream were created.
-type Ready = tokio::sync::oneshot::Sender<Result<(), Status>>;
+type Ready = oneshot::Sender<Result<(), Status>>;
 
-#[derive(Default)]
-struct WatchState {
-    /// The revision of each received event.
-    revisions: RefCell<Vec<i64>>,
-    newest: Cell<i64>,
-    changed: Notify,
+/// What one watch has received.
+struct Received {
+    /// The revision of each event, for `--check`.
+    revisions: Vec<i64>,
+    newest: i64,
 }
 
-impl From<i64> for WatchState {
-    /// Initial state of a watcher that starts after revision `now`.
-    fn from(now: i64) -> WatchState {
-        let told = WatchState::default();
-        told.newest.set(now);
-        told
-    }
-}
+type Watch = Arc<Mutex<Received>>;
 
 #[derive(Default)]
 pub(super) struct Watchers {
-    tasks: JoinSet<()>,
-    told: Vec<Rc<WatchState>>,
-    from: i64,
-    slot: Option<Rc<Slot>>,
+    watches: Vec<Watch>,
+    /// The revision after which they start.
+    after: i64,
 }
 
 impl Watchers {
-    /// Starts the watchers the load needs and waits until all watches are created.
-    pub async fn start(
-        shared: &Rc<Shared>,
-        record: &Rc<Record>,
-        slots: &[Rc<Slot>],
-    ) -> Result<Watchers, Status> {
-        let load = &shared.load;
-        let mut watchers = Watchers::default();
+    /// Starts the watchers the load needs, spread over the threads, and waits until all exist.
+    pub async fn start(session: &Session<Shared>) -> Result<Watchers, Status> {
+        let load = &session.source().load;
         let count = match (load.is_fanout(), load.check) {
-            (true, _) => load.watchers as usize,
-            (false, check) => usize::from(check),
+            (true, _) => load.watchers,
+            (false, true) => 1,
+            (false, false) => return Ok(Watchers::default()),
         };
-        let numbers: Vec<usize> = (0..count).collect();
-        let streams = numbers.chunks(load.watches_per_stream.max(1) as usize);
-        for (number, watches) in streams.enumerate() {
-            let slot = slots[number % slots.len()].clone();
-            watchers.slot.get_or_insert_with(|| slot.clone());
-            let now = newest(&slot).await?;
-            watchers.from = watchers.from.max(now + 1);
-            let told: Vec<_> = watches
-                .iter()
-                .map(|_| Rc::new(WatchState::from(now)))
-                .collect();
-            watchers.told.extend_from_slice(&told);
-            let (ready, is_ready) = tokio::sync::oneshot::channel();
-            let (shared, record) = (shared.clone(), record.clone());
-            watchers.tasks.spawn_local(async move {
-                let mut ready = Some(ready);
-                loop {
-                    let status = watch(&shared, &record, &slot, &told, &mut ready).await;
-                    // A failure during setup aborts the run.
-                    if let Some(ready) = ready.take() {
-                        let _ = ready.send(Err(status));
-                        return;
-                    }
-                    record.failed(&status, std::time::Instant::now());
-                    // Back off before retrying.
-                    tokio::time::sleep(Slot::PAUSE).await;
-                }
-            });
-            let ended = |_| Status::unavailable("a watch was not created");
-            is_ready.await.map_err(ended)??;
-        }
-        Ok(watchers)
+        let after = within(READ_LIMIT, newest(session.slot())).await?;
+        let watch = |_| {
+            Arc::new(Mutex::new(Received {
+                revisions: Vec::new(),
+                newest: after,
+            }))
+        };
+        let watches: Vec<Watch> = (0..count).map(watch).collect();
+        let all = watches.clone();
+        let start =
+            session.each(async move |worker, shared| start_streams(&worker, &shared, &all).await);
+        start.await.map(|_| Watchers { watches, after })
     }
 
-    /// Waits for all watchers to catch up, checks their events against the acknowledged writes, and
-    /// stops them.
-    pub async fn finish(mut self, shared: &Shared, record: &Record) {
-        let mut revision = shared.check.newest();
-        if let Some(slot) = &self.slot {
-            // If this read fails, fall back to the newest revision the check has recorded.
-            let newest = within(READ_LIMIT, newest_change(slot, &shared.load)).await;
-            revision = revision.max(newest.unwrap_or_default());
+    /// Waits for all watchers to catch up, and checks their events against the acknowledged writes.
+    /// Returns an error for each that stays behind.
+    pub async fn finish(&self, slot: &Slot, shared: &Shared) -> Vec<Status> {
+        let mut behind = Vec::new();
+        if self.watches.is_empty() {
+            return behind;
         }
-        let limit = tokio::time::Instant::now() + DRAIN_TIMEOUT;
-        for told in &self.told {
-            let last = async {
-                while told.newest.get() < revision {
-                    told.changed.notified().await;
-                }
-            };
-            if tokio::time::timeout_at(limit, last).await.is_err() {
-                let newest = told.newest.get();
+        // If this read fails, fall back to the newest revision the check has recorded.
+        let stored = within(READ_LIMIT, newest_change(slot, &shared.keys)).await;
+        let revision = shared.check.newest().max(stored.unwrap_or_default());
+        let limit = Instant::now() + DRAIN_TIMEOUT;
+        for watch in &self.watches {
+            while lock(watch).newest < revision && Instant::now() < limit {
+                tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
+            }
+            let Received { revisions, newest } = &*lock(watch);
+            if *newest < revision {
                 let text = format!(
                     "the store is at revision {revision}, but a watch only reached {newest} \
                      within {DRAIN_TIMEOUT:?}"
                 );
-                if let Some(due) = shared.last_due() {
-                    let late = Status::new(Status::DEADLINE_EXCEEDED, text.clone());
-                    record.failed(&late, due);
-                }
+                behind.push(Status::new(Status::DEADLINE_EXCEEDED, text.clone()));
                 shared.check.fault(text);
             }
-            if shared.check.is_on() {
-                shared.check.watched(&told.revisions.borrow(), self.from);
-            }
+            shared.check.watched(revisions, self.after + 1);
         }
-        self.tasks.shutdown().await;
+        behind
     }
+}
+
+/// Starts one thread's share of the streams.
+async fn start_streams(worker: &Worker, shared: &Arc<Shared>, all: &[Watch]) -> Result<(), Status> {
+    let streams: Vec<_> = all
+        .chunks(shared.load.watches_per_stream.max(1) as usize)
+        .collect();
+    for (number, slot) in worker
+        .share
+        .of(streams.len())
+        .zip(worker.slots.iter().cycle())
+    {
+        let (shared, record, slot) = (shared.clone(), worker.record.clone(), slot.clone());
+        let (watches, (ready, is_ready)) = (streams[number].to_vec(), oneshot::channel());
+        worker.spawn(async move {
+            let mut ready = Some(ready);
+            loop {
+                let ended = follow(&shared, &record, &slot, &watches, &mut ready).await;
+                let status = ended
+                    .err()
+                    .unwrap_or(Status::unavailable("the server ended a watch"));
+                // A failure during setup aborts the run.
+                if let Some(ready) = ready.take() {
+                    return drop(ready.send(Err(status)));
+                }
+                record.failed(&status, Instant::now(), 1);
+                tokio::time::sleep(Slot::PAUSE).await;
+            }
+        });
+        let ended = |_| Status::unavailable("a watch was not created");
+        within(READ_LIMIT, async { is_ready.await.map_err(ended)? }).await?;
+    }
+    Ok(())
 }
 
 async fn newest(slot: &Slot) -> Result<i64, Status> {
@@ -137,8 +130,8 @@ async fn newest(slot: &Slot) -> Result<i64, Status> {
 }
 
 /// The highest mod revision among the run's existing keys.
-async fn newest_change(slot: &Slot, load: &Load) -> Result<i64, Status> {
-    let (key, range_end) = Keys::new(load.key_space, 1, load.key_size, 0).whole();
+async fn newest_change(slot: &Slot, keys: &Keys) -> Result<i64, Status> {
+    let (key, range_end) = keys.whole();
     let newest_first = pb::RangeRequest {
         key,
         range_end,
@@ -152,41 +145,28 @@ async fn newest_change(slot: &Slot, load: &Load) -> Result<i64, Status> {
     Ok(answer.kvs.first().map_or(0, |kv| kv.mod_revision))
 }
 
-/// Runs one stream with a watch per entry of `told` until it breaks, and returns the reason. The
-/// next call resumes after the last event received.
-async fn watch(
-    shared: &Shared,
-    record: &Record,
-    slot: &Slot,
-    told: &[Rc<WatchState>],
-    ready: &mut Option<Ready>,
-) -> Status {
-    let broke = follow(shared, record, slot, told, ready).await;
-    let ended = || Status::unavailable("the server ended a watch");
-    broke.err().unwrap_or_else(ended)
-}
-
+/// Runs one stream of `watches` until it breaks. The next call resumes after their last events.
 async fn follow(
     shared: &Shared,
     record: &Record,
     slot: &Slot,
-    told: &[Rc<WatchState>],
+    watches: &[Watch],
     ready: &mut Option<Ready>,
 ) -> Result<(), Status> {
     let (load, channel) = (&shared.load, slot.channel().await?);
-    let (key, range_end) = Keys::new(load.key_space, 1, load.key_size, 0).whole();
-    let create = |told: &WatchState| pb::WatchCreateRequest {
+    let (key, range_end) = shared.keys.whole();
+    let create = |watch: &Watch| pb::WatchCreateRequest {
         key: key.clone(),
         range_end: range_end.clone(),
-        start_revision: told.newest.get() + 1,
+        start_revision: lock(watch).newest + 1,
         ..Default::default()
     };
-    let [first, others @ ..] = told else {
+    let [first, others @ ..] = watches else {
         return Ok(());
     };
     let mut stream = channel.watch(create(first))?;
-    for told in others {
-        let create = pb::watch_request::RequestUnion::CreateRequest(create(told));
+    for watch in others {
+        let create = pb::watch_request::RequestUnion::CreateRequest(create(watch));
         stream.send(&pb::WatchRequest {
             request_union: Some(create),
         })?;
@@ -198,16 +178,17 @@ async fn follow(
             let place = created.len();
             created.insert(response.watch_id, place);
         }
-        let Some(told) = created
+        let Some(watch) = created
             .get(&response.watch_id)
-            .and_then(|place| told.get(*place))
+            .and_then(|place| watches.get(*place))
         else {
             return Err(Status::new(Status::ABORTED, response.cancel_reason));
         };
+        let (mut received, now) = (lock(watch), Instant::now());
         if response.canceled {
             // Compacted events are gone, so resume at the compaction revision.
             let compacted = response.compact_revision - 1;
-            told.newest.set(told.newest.get().max(compacted));
+            received.newest = received.newest.max(compacted);
             return Err(Status::new(Status::ABORTED, response.cancel_reason));
         }
         if created.len() == others.len() + 1
@@ -220,14 +201,13 @@ async fn follow(
             if load.is_fanout()
                 && let Some(due) = shared.due_of(&kv.value)
             {
-                record.took(Operation::WatchFanout.name(), due);
+                record.took(Operation::WatchFanout.name(), due, due, now);
             }
             if load.check {
-                told.revisions.borrow_mut().push(kv.mod_revision);
+                received.revisions.push(kv.mod_revision);
             }
-            told.newest.set(told.newest.get().max(kv.mod_revision));
+            received.newest = received.newest.max(kv.mod_revision);
         }
-        told.changed.notify_one();
     }
     Ok(())
 }

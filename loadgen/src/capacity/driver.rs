@@ -1,23 +1,20 @@
 //! Runs a capacity workload on the `bench` engine.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use proto::etcdserverpb as pb;
 use tokio::task::{AbortHandle, spawn_local};
 
 use super::footprint::{Footprint, Memory, SIZE_LAG, Sample};
-use super::objective::Trial;
 use super::search::Load;
+use super::trial::Trial;
 use super::workload::Workload;
-use crate::bench::clients::{Called, Caller, Source};
-use crate::bench::record::Record;
-use crate::bench::schedule::Schedule;
-use crate::bench::session::{Session, When};
-use crate::bench::slot::Slot;
 use crate::client::{Channel, Options, Status, Stream, calls};
 use crate::guard::Guard;
 use crate::progress::{Progress, Stop};
+use crate::session::{Called, Caller, Schedule, Session, Slot, Source, When};
 
 /// Outstanding operations allowed on top of [`BEHIND`].
 const SLACK: usize = 500;
@@ -49,8 +46,8 @@ impl Driver {
         stop: Stop,
     ) -> Result<Driver, Status> {
         guard.free_quota().await;
-        let session = Session::open(options, connections, Rc::new(workload)).await?;
-        let channel = session.slots()[0].channel().await?;
+        let session = Session::open(options, 1, connections, Arc::new(workload)).await?;
+        let channel = session.slot().channel().await?;
         let before = Sample::take(options, session.source().written()).await;
         fill(&channel, session.source().pairs(), stop).await?;
         let prefixes = &session.source().watched;
@@ -115,7 +112,8 @@ impl Load for Driver {
         self.guard.free_quota().await;
         let before = self.sample().await;
         let when = When {
-            schedule: &Schedule::Rate(rate),
+            schedule: Schedule::Rate(rate),
+            begin: None,
             clients: 0,
             warmup: Duration::ZERO,
             duration: span,
@@ -126,10 +124,7 @@ impl Load for Driver {
         let what = format!("{name}, {rate:.0} a second");
         let total = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
         let progress = Progress::new(&what, total);
-        let record = Rc::new(Record::new());
-        let outcome = self
-            .session
-            .hold(&record, &when, &what, self.stop, &progress);
+        let outcome = self.session.hold(&when, &what, self.stop, &progress);
         let outcome = outcome.await.map_err(|status| status.to_string())?;
         let trial = Trial::of(rate, &outcome);
         // A failed write may or may not be in the store.
@@ -140,14 +135,14 @@ impl Load for Driver {
 }
 
 pub struct Sender {
-    workload: Rc<Workload>,
+    workload: Arc<Workload>,
     slot: Rc<Slot>,
 }
 
 impl Source for Workload {
     type Client = Sender;
 
-    fn client(self: &Rc<Self>, slot: &Rc<Slot>, _: u64) -> Sender {
+    fn client(self: &Arc<Self>, slot: &Rc<Slot>, _: u64) -> Sender {
         Sender {
             workload: self.clone(),
             slot: slot.clone(),

@@ -1,7 +1,7 @@
 //! `stoa-loadgen capacity`: finds the highest rate that meets an objective, and whether a given
 //! Kubernetes cluster fits. Then it sizes the members for that load.
 //!
-//! - `objective`: latency and error limits.
+//! - `trial`: what one rate gave.
 //! - `question`: parses the cluster description and formats the answer.
 //! - `search`: doubles the rate, bisects, and confirms the result.
 //! - `driver`, `workload`: random operations and watches on the `bench` engine.
@@ -13,19 +13,19 @@ pub(crate) mod answer;
 mod demand;
 mod driver;
 mod footprint;
-mod objective;
 mod outage;
 mod question;
 mod run;
 mod search;
 mod sizing;
 mod summary;
+mod trial;
 mod workload;
 
 use std::process::ExitCode;
 use std::time::Duration;
 
-use objective::Objective;
+use crate::objective::Objective;
 use workload::Name;
 
 use crate::client::Options;
@@ -131,6 +131,7 @@ impl Args {
             written: vec![workload::PREFIX.to_owned()],
             needs_empty: true,
             compacts: false,
+            part: None,
             keys: u64::from(self.keys) * Resource::ALL.len() as u64,
             key_bytes: 48,
             value_bytes: smallest.unwrap_or_default().into(),

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use super::objective::{Objective, Trial};
+use super::trial::Trial;
+use crate::objective::Objective;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
@@ -55,7 +56,7 @@ impl SearchResult {
                 // Discard an interrupted trial.
                 return Ok(false);
             }
-            let is_met = objective.is_met(&held);
+            let is_met = held.meets(objective);
             let was_late = held.is_late();
             self.steps.push((held, is_met));
             // Retry only if the generator's own lag may have caused the failure.

@@ -4,11 +4,11 @@ use serde_json::{Value, json};
 
 use super::Args;
 use super::answer::{Answer, TOPICS, Topic};
-use super::objective::Trial;
 use super::question::{answer, spare};
 use super::run::{AllFound, Found};
 use super::search::SearchResult;
 use super::sizing::Sizing;
+use super::trial::Trial;
 use crate::measured::errors_json;
 use crate::report::{self, Latency, Part, Plot, Report, Table, Tone, number};
 

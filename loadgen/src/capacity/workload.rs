@@ -1,7 +1,7 @@
 //! Capacity workloads: puts, point reads, range reads and a Kubernetes mix.
 
-use std::cell::{Cell, RefCell};
 use std::fmt;
+use std::sync::Mutex;
 
 use bytes::{Bytes, BytesMut};
 use proto::etcdserverpb as pb;
@@ -72,8 +72,8 @@ pub struct Workload {
     shares: Vec<Share>,
     pub watched: Vec<String>,
     /// The value generator and the request encoding buffer.
-    state: RefCell<(Values, BytesMut)>,
-    written: Cell<Written>,
+    state: Mutex<(Values, BytesMut)>,
+    written: Mutex<Written>,
 }
 
 /// The puts that a workload has generated, and the size of their keys and values.
@@ -137,8 +137,8 @@ impl Workload {
             name,
             shares,
             watched,
-            written: Cell::default(),
-            state: RefCell::new((Values::new(seed, 2 << 20), BytesMut::new())),
+            written: Mutex::default(),
+            state: Mutex::new((Values::new(seed, 2 << 20), BytesMut::new())),
         }
     }
 
@@ -147,19 +147,18 @@ impl Workload {
     }
 
     pub fn written(&self) -> Written {
-        self.written.get()
+        *self.written.lock().expect("no thread panics")
     }
 
     fn count(&self, key: &[u8], value: &[u8]) {
-        self.written.update(|sum| Written {
-            count: sum.count + 1,
-            bytes: sum.bytes + (key.len() + value.len()) as u64,
-        });
+        let mut sum = self.written.lock().expect("no thread panics");
+        sum.count += 1;
+        sum.bytes += (key.len() + value.len()) as u64;
     }
 
     /// The puts that prefill the workload's keys.
     pub fn pairs(&self) -> Vec<pb::PutRequest> {
-        let values = &mut self.state.borrow_mut().0;
+        let values = &mut self.state.lock().expect("no thread panics").0;
         let mut done: Vec<&str> = Vec::new();
         let mut pairs = Vec::new();
         for share in &self.shares {
@@ -178,7 +177,7 @@ impl Workload {
     }
 
     pub fn next(&self) -> Call {
-        let (values, buffer) = &mut *self.state.borrow_mut();
+        let (values, buffer) = &mut *self.state.lock().expect("no thread panics");
         let sum: f64 = self.shares.iter().map(|share| share.weight).sum();
         let mut left = values.random_fraction() * sum;
         let at = self.shares.iter().position(|share| {

@@ -5,14 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::saved::{items, text};
+use crate::report::saved::{items, text};
 
 /// Flags and properties that do not bear on a result.
-const IGNORED: [&str; 6] = [
+const IGNORED: [&str; 9] = [
     "--json",
     "--html",
     "--with-hostname",
     "--profile-out",
+    "--start-at",
+    "--share",
+    "cluster_id",
     "booted",
     "unknown",
 ];
@@ -64,9 +67,14 @@ fn add_all(to: &mut Properties, prefix: &str, object: &Value) {
     }
 }
 
+/// For a merged report its first generator, since the merge itself bears on no result.
+fn generator(json: &Value) -> &Value {
+    items(&json["generators"]).first().unwrap_or(json)
+}
+
 fn settings(json: &Value) -> Properties {
     let mut flags: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    let mut words = items(&json["arguments"])
+    let mut words = items(&generator(json)["arguments"])
         .iter()
         .map(text)
         .skip(1)
@@ -86,6 +94,8 @@ fn settings(json: &Value) -> Properties {
         .map(|(name, values)| (name, values.join(",")))
         .collect();
     add_all(&mut all, "program ", &json["program"]);
+    let generators = items(&json["generators"]).len().max(1);
+    add(&mut all, "generators", &generators.into());
     add(&mut all, "runtime", &json["runtime"]);
     for (n, search) in (1..).zip(items(&json["searches"])) {
         let rate = search["plan"]["demand"]["operations_per_second"].as_f64();
@@ -100,7 +110,7 @@ fn settings(json: &Value) -> Properties {
 
 fn machine(json: &Value) -> Properties {
     let mut all = Properties::new();
-    add_all(&mut all, "", &json["machine"]);
+    add_all(&mut all, "", &generator(json)["machine"]);
     for (n, disk) in (1..).zip(items(&json["disks"])) {
         add_all(&mut all, &format!("disk {n} "), &disk["device"]);
     }

@@ -3,9 +3,9 @@
 
 use serde_json::Value;
 
-use super::saved::{Saved, items, text};
 use crate::capacity::answer::TOPICS;
 use crate::report::number::Unit;
+use crate::report::saved::{Saved, items, text};
 
 pub struct Figure {
     /// The table that it belongs to.

@@ -1,22 +1,19 @@
 //! `stoa-loadgen compare`: puts two JSON reports of one command side by side.
 //!
-//! - `saved`: reads a report.
 //! - `figures`: the results of each command that can be compared.
 //! - `context`: the settings, machine and server of a run.
 //! - `summary`: pairs them and builds the report.
 
 mod context;
 mod figures;
-mod saved;
 mod summary;
 
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use crate::command;
+use crate::report::saved::Saved;
 use crate::report::{self, Outputs};
-use saved::Saved;
 
 /// Options of `stoa-loadgen compare`.
 #[derive(Debug, clap::Args)]
@@ -50,16 +47,8 @@ fn compare(args: &Args) -> Result<(), String> {
             a.name, a.command, b.name, b.command
         ));
     }
-    let id = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
-    for output in args.outputs.json.iter().chain(&args.outputs.html) {
-        if id(output).is_some() && [id(&args.a), id(&args.b)].contains(&id(output)) {
-            let output = output.display();
-            return Err(format!(
-                "{output} is one of the two reports; write to another file"
-            ));
-        }
-    }
-    args.outputs.check().map_err(|error| error.to_string())?;
+    args.outputs
+        .check_beside(&[args.a.clone(), args.b.clone()])?;
     let report = summary::report([&a, &b], args.within)?;
     report
         .publish(&args.outputs)

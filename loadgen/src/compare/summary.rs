@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::context::{self, Difference};
 use super::figures::{self, Figure};
-use super::saved::{Saved, items, text};
+use crate::report::saved::{Saved, items, text};
 use crate::report::{self, Part, Report, Table, Tone, number};
 
 /// Longer text is cut in tables, where it would widen every row.

@@ -46,6 +46,11 @@ pub async fn admit(
             }
         }
     }
+    if let Some(part) = scope.part.as_ref().filter(|_| leftover.is_some()) {
+        // The other generators' keys are expected.
+        let own = keys::survey(servers, &part.prefix).await;
+        leftover = (!matches!(own, Ok(Content::Empty))).then_some(&part.prefix);
+    }
     let is_shared = match keys::exists_outside(servers, &scope.reserved).await {
         Err(status) if status.code == Status::PERMISSION_DENIED => true,
         found => found.map_err(|status| status.to_string())?,

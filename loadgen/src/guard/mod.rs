@@ -69,13 +69,29 @@ pub struct Scope {
     pub needs_empty: bool,
     /// Whether compaction is part of the workload.
     pub compacts: bool,
+    /// Set if other generators take part in the run.
+    pub part: Option<Part>,
     /// The most keys that the run creates, and their typical sizes.
     pub keys: u64,
     pub key_bytes: u64,
     pub value_bytes: u64,
 }
 
+/// One generator's part of a run of several.
+#[derive(Clone, Debug)]
+pub struct Part {
+    /// Covers this generator's keys, except those that end with their leases, and no other's.
+    pub prefix: String,
+    pub generators: u64,
+}
+
 impl Scope {
+    /// The prefixes whose generated keys are this generator's to delete.
+    fn owned(&self) -> &[String] {
+        let part = self.part.as_ref();
+        part.map_or(&self.reserved, |part| std::slice::from_ref(&part.prefix))
+    }
+
     /// Adds a prefix that is both reserved and written.
     pub fn add(&mut self, prefix: &str) {
         self.reserved.push(prefix.to_owned());
@@ -117,7 +133,7 @@ impl Guard {
             () = stop.wait() => return Err("stopped before anything was written".to_owned()),
         };
         let (limits, gate) = (admitted.limits, Arc::new(Gate::new(stop)));
-        gate.set_budget(limits.ceiling - admitted.usage.bytes);
+        gate.set_budget(limits.room(admitted.usage.bytes, &scope));
         notes.quota_bytes = Some(limits.quota).filter(|quota| *quota < quota::UNLIMITED);
         let guard = Rc::new(Guard {
             options: Options {
@@ -190,7 +206,7 @@ impl Guard {
             };
             let own = usage.bytes.saturating_sub(foreign);
             let size = usage.bytes + quota::cleanup_bytes(&self.scope, own);
-            let room = self.limits.ceiling.saturating_sub(size);
+            let room = self.limits.room(size, &self.scope);
             self.gate.set_budget(counted + room);
             let waiting = self.gate.take_waiting();
             self.notes.borrow_mut().writes_held_back |= waiting > 0;
@@ -240,7 +256,7 @@ impl Guard {
 
     /// Deletes the generated keys of the scope.
     pub async fn delete_keys(&self) -> Result<(), Status> {
-        for prefix in &self.scope.reserved {
+        for prefix in self.scope.owned() {
             if keys::delete(&self.servers, prefix).await? {
                 self.is_shared.set(true);
             }
@@ -274,6 +290,11 @@ impl Guard {
     /// Compacts and defragments a store that is the run's alone. Returns whether it did.
     async fn reclaim(&self) -> bool {
         if !self.is_exclusive().await {
+            return false;
+        }
+        // Of several generators the last does it, when it can disturb no other.
+        if self.scope.part.is_some() && keys::exists_outside(&self.servers, &[]).await != Ok(false)
+        {
             return false;
         }
         let reclaimed = self.servers.reclaim().await;
@@ -325,7 +346,7 @@ impl Guard {
             ));
         }
         if let Err(status) = deleted {
-            let prefixes = self.scope.reserved.join(", ");
+            let prefixes = self.scope.owned().join(", ");
             notes.warn(format!(
                 "The run's keys below {prefixes} could not be deleted ({status}). The next run \
                  deletes them if given --wipe."

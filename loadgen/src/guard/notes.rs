@@ -1,11 +1,11 @@
 //! What the guard has to tell about a run, for its report or its error message.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::report::{Part, Report, Tone};
 
 /// The JSON key `target`.
-#[derive(Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Notes {
     /// `None` if there is no quota.
     pub quota_bytes: Option<u64>,
@@ -16,7 +16,6 @@ pub struct Notes {
     pub reclaimed: bool,
     /// Whether the run's leases, and its keys unless they were to be kept, are gone.
     pub cleaned_up: bool,
-    #[serde(skip)]
     pub warnings: Vec<String>,
 }
 
@@ -26,6 +25,15 @@ impl Notes {
         if !self.warnings.contains(&text) {
             self.warnings.push(text);
         }
+    }
+
+    /// Adds the notes of another generator of the same run.
+    pub fn add(&mut self, other: &Notes) {
+        self.stopped_at_quota |= other.stopped_at_quota;
+        self.writes_held_back |= other.writes_held_back;
+        self.reclaimed |= other.reclaimed;
+        self.cleaned_up &= other.cleaned_up;
+        other.warnings.iter().for_each(|text| self.warn(text));
     }
 
     /// Adds the warnings to the message of a run that failed.
@@ -40,7 +48,7 @@ impl Notes {
         let warnings = self.warnings.iter().cloned().map(Part::Warning);
         report.parts.splice(0..0, warnings);
         if let Some((tone @ Tone::Good, _)) = &mut report.verdict
-            && (self.stopped_at_quota || !self.cleaned_up)
+            && (self.stopped_at_quota || self.writes_held_back || !self.cleaned_up)
         {
             *tone = Tone::Fair;
         }

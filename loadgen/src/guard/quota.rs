@@ -63,7 +63,7 @@ pub struct Limits {
     /// The run stops at this size.
     pub stop: u64,
     /// Writes wait if they could take the store beyond this size.
-    pub ceiling: u64,
+    ceiling: u64,
 }
 
 impl Limits {
@@ -80,6 +80,15 @@ impl Limits {
             stop,
             ceiling: stop + quota / 10,
         }
+    }
+
+    /// What a generator may write before it has seen a size newer than `size`.
+    pub fn room(self, size: u64, scope: &Scope) -> u64 {
+        let room = self.ceiling.saturating_sub(size);
+        // While one is paused, the others may fill the store up to `stop`. What all of them
+        // hold must still fit then.
+        let part = scope.part.as_ref();
+        part.map_or(room, |part| room.min(self.quota / 5) / part.generators)
     }
 }
 

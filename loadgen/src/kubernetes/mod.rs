@@ -131,6 +131,7 @@ impl Args {
             reserved: vec![REGISTRY.to_owned()],
             written: Resource::ALL.map(prefix).into(),
             needs_empty: true,
+            part: None,
             compacts: self.compacts(),
             keys: u64::MAX,
             key_bytes: 64,

@@ -1,20 +1,17 @@
 //! Latency histograms and error counters shared by `bench`, `capacity` and `kubernetes`.
 
+mod latencies;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
+pub use latencies::{LONGEST_NS, Latencies, histogram};
+
 use crate::client::Status;
-
-/// One hour. Longer latencies are clamped to this.
-pub const LONGEST_NS: u64 = 3600 * 1_000_000_000;
-
-/// Creates a histogram from 1 ns to one hour with three significant digits.
-pub fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1, LONGEST_NS, 3).expect("valid bounds")
-}
 
 /// Converts to nanoseconds, clamped to the histogram's range.
 pub fn nanos(span: Duration) -> u64 {
@@ -42,6 +39,30 @@ pub fn failed(errors: &mut Errors, status: &Status) {
     let (count, last) = errors.entry(status.name()).or_default();
     *count += 1;
     last.clone_from(&status.message);
+}
+
+pub fn add_errors(errors: &mut Errors, more: &Errors) {
+    for (name, (count, last)) in more {
+        let sum = errors.entry(name).or_default();
+        *sum = (sum.0 + count, last.clone());
+    }
+}
+
+/// Deserializes [`Errors`].
+pub fn read_errors<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Errors, D::Error> {
+    let known = |(name, error): (String, _)| {
+        // gRPC has 17 codes, and all others share one name.
+        let mut names = (0..=17).map(|code| Status::new(code, "").name());
+        let unknown = || serde::de::Error::custom(format!("unknown status code {name:?}"));
+        Ok((
+            names.find(|known| *known == name).ok_or_else(unknown)?,
+            error,
+        ))
+    };
+    BTreeMap::deserialize(deserializer)?
+        .into_iter()
+        .map(known)
+        .collect()
 }
 
 pub fn errors_total(errors: &Errors) -> u64 {

@@ -2,6 +2,7 @@
 //! self-contained HTML.
 
 pub mod number;
+pub(crate) mod saved;
 
 mod envelope;
 mod html;
@@ -19,7 +20,6 @@ use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-pub(crate) use envelope::{FORMAT, JSON_VERSION};
 pub use publish::check_file;
 pub use run::{Run, begin};
 pub(crate) use terminal::clean;

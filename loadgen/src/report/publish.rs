@@ -2,7 +2,8 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::Path;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
 use console::Term;
 
@@ -29,6 +30,20 @@ impl Outputs {
             .into_iter()
             .flatten()
             .try_for_each(|path| check_file(path))
+    }
+
+    /// Like [`Outputs::check`], and that no output would overwrite one of the reports `read`.
+    pub(crate) fn check_beside(&self, read: &[PathBuf]) -> Result<(), String> {
+        let id = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
+        for output in self.json.iter().chain(&self.html) {
+            if id(output).is_some() && read.iter().any(|path| id(path) == id(output)) {
+                let output = output.display();
+                return Err(format!(
+                    "{output} is one of the given reports; write to another file"
+                ));
+            }
+        }
+        self.check().map_err(|error| error.to_string())
     }
 }
 

@@ -5,6 +5,7 @@ mod effort;
 mod share;
 
 use std::rc::Rc;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use futures::future::{join_all, try_join_all};
 use tokio::sync::oneshot;
@@ -103,6 +104,11 @@ async fn spawn<S: 'static>(
     thread.spawn(run).map_err(failed)?;
     is_ready.await.expect("no thread of the load panics")?;
     Ok(sender)
+}
+
+/// Locks state that threads share. The panic of one ends the run anyway.
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The runtime of one thread.

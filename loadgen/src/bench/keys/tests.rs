@@ -7,11 +7,11 @@ use rand::SeedableRng;
 use super::*;
 
 fn drawn(space: Space, count: u64, times: usize) -> BTreeMap<u64, usize> {
-    let mut keys = Keys::new(space, count, 32, 0);
+    let (keys, mut next) = (Keys::new(space, count, 32, Share::WHOLE), 0);
     let mut random = SmallRng::seed_from_u64(1);
     let mut seen = BTreeMap::new();
     for _ in 0..times {
-        *seen.entry(keys.draw(&mut random)).or_default() += 1;
+        *seen.entry(keys.draw(&mut random, &mut next)).or_default() += 1;
     }
     assert!(seen.keys().all(|number| *number < count));
     seen
@@ -38,9 +38,11 @@ fn key_distributions_have_expected_shape() {
 }
 
 #[test]
-fn scatter_is_a_permutation() {
+fn hot_keys_are_spread_without_collisions() {
     for count in [1, 2, 3, 10, 618, 1000] {
-        let mut places: Vec<u64> = (0..count).map(|rank| scatter(rank, count)).collect();
+        let mut places: Vec<u64> = (0..count)
+            .map(|rank| rank * coprime(count) % count)
+            .collect();
         places.sort_unstable();
         assert_eq!(places, (0..count).collect::<Vec<_>>());
     }
@@ -49,7 +51,7 @@ fn scatter_is_a_permutation() {
 #[test]
 fn keys_have_configured_size_and_range() {
     for space in [Space::Uniform, Space::Kubernetes] {
-        let keys = Keys::new(space, 1000, 32, 0);
+        let keys = Keys::new(space, 1000, 32, Share::WHOLE);
         let (first, end) = keys.whole();
         for number in [0, 999, 99_999_999] {
             let key = keys.key(number);

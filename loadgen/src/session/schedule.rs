@@ -4,11 +4,11 @@ use std::time::Duration;
 
 const RAMP_PARTS: u32 = 10;
 
-/// Bounds memory use: each step takes 256 KiB.
+/// Bounds memory use: each step takes 256 KiB on each thread.
 const STEPS_MAX: usize = 200;
 
 /// The target rate over the course of a run.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, serde::Serialize, serde::Deserialize)]
 pub enum Schedule {
     /// Closed loop: each client sends as soon as it has its previous response.
     #[default]
@@ -39,7 +39,7 @@ impl Schedule {
                     left -= rate * step;
                     at += step;
                 }
-                at
+                return length;
             }
             Schedule::Ramp(from, to) => {
                 // from * t + (to - from) / (2 * all) * t^2 = n
@@ -82,6 +82,20 @@ impl Schedule {
                 parts.collect()
             }
         }
+    }
+
+    /// Both loads at once. `None` if they are of different kinds.
+    pub fn plus(&self, other: &Schedule) -> Option<Schedule> {
+        use Schedule::{Closed, Ramp, Rate, Steps};
+        Some(match (self, other) {
+            (Closed, Closed) => Closed,
+            (Rate(a), Rate(b)) => Rate(a + b),
+            (Ramp(a, to_a), Ramp(b, to_b)) => Ramp(a + b, to_a + to_b),
+            (Steps(a), Steps(b)) if a.len() == b.len() => {
+                Steps(a.iter().zip(b).map(|(a, b)| a + b).collect())
+            }
+            _ => return None,
+        })
     }
 
     /// Clap value parser for `1000,2000,4000`.

@@ -6,7 +6,8 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::report::{self, FORMAT, JSON_VERSION};
+use super::envelope::{FORMAT, JSON_VERSION};
+use super::terminal::clean;
 
 /// Far more than any report.
 const FILE_BYTES_MAX: usize = 16 << 20;
@@ -78,11 +79,11 @@ fn parse(bytes: &[u8]) -> Result<Value, String> {
 /// A value as one line of plain text.
 pub fn text(value: &Value) -> String {
     match value {
-        Value::String(text) => report::clean(text),
+        Value::String(text) => clean(text),
         Value::Array(all) => all.iter().map(text).collect::<Vec<_>>().join(", "),
         // 1.0 and 1 read the same, since other programs save either.
         Value::Number(number) => number.to_string().trim_end_matches(".0").to_owned(),
-        other => report::clean(&other.to_string()),
+        other => clean(&other.to_string()),
     }
 }
 
