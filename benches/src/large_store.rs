@@ -117,12 +117,12 @@ fn measure(args: &Args, kind: Kind) -> Result<Round, Failure> {
     // Stoa prepares its spare WAL segments in the background, here and after the fill.
     std::thread::sleep(time);
     round.insert(Figure::EmptyDisk, disk_mb(&target)?);
-    round.insert(Figure::EmptyPuts, wait(keys.put_rate(addr, time))?);
+    round.insert(Figure::EmptyPuts, keys.put_rate(addr, time)?);
     // Those puts must not count towards the size.
     target.kill();
     fs::remove_dir_all(target.data_dir())?;
     target.restart()?;
-    wait(keys.fill(addr))?;
+    keys.fill(addr)?;
     std::thread::sleep(time);
     round.insert(Figure::Disk, disk_mb(&target)?);
     let rss_bytes = target.process().usage()?.rss_bytes;
@@ -132,9 +132,9 @@ fn measure(args: &Args, kind: Kind) -> Result<Round, Failure> {
     target.restart()?;
     round.insert(Figure::Restart, millis(began.elapsed()));
     round.insert(Figure::FirstHash, millis(wait(loads::hash_time(addr))?));
-    round.insert(Figure::Gets, wait(keys.get_rate(addr, time))?);
+    round.insert(Figure::Gets, keys.get_rate(addr, time)?);
     round.insert(Figure::WatchDelay, millis(keys.watch_delay(addr, time)?));
-    round.insert(Figure::Puts, wait(keys.put_rate(addr, time))?);
+    round.insert(Figure::Puts, keys.put_rate(addr, time)?);
     Ok(round)
 }
 

@@ -8,6 +8,7 @@ mod large_store;
 mod markdown;
 mod migration;
 mod performance;
+mod repeat;
 mod requests;
 mod safeguards;
 mod scaling;
@@ -78,6 +79,11 @@ fn options(addrs: &[SocketAddr]) -> Options {
 
 async fn connect(addr: SocketAddr) -> Result<Channel, Status> {
     Channel::connect(&options(&[addr]), 0).await
+}
+
+/// Runs `work`, and the connections that it opens, on this thread.
+fn wait<T>(work: impl Future<Output = T>) -> T {
+    testkit::client::run(tokio::task::LocalSet::new().run_until(work))
 }
 
 /// The CPU time of all `members` so far.

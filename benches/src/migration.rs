@@ -46,7 +46,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         flags: Vec::new(),
     };
     let (from, to) = (migration.etcd[0].addr(), migration.stoa[0].addr());
-    wait(Keys::new((args.mib << 20) / u64::from(VALUE_BYTES), VALUE_BYTES).fill(from))?;
+    Keys::new((args.mib << 20) / u64::from(VALUE_BYTES), VALUE_BYTES).fill(from)?;
     let has_failed = AtomicBool::new(false);
     let (steps, writes) = std::thread::scope(|scope| {
         let writes = scope

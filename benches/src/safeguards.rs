@@ -2,18 +2,21 @@
 //! alternate, each on fresh data, so that the machine's noise affects both alike.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::value_parser;
+use loadgen::client::{Channel, calls};
 use loadgen::report::Table;
-use testkit::client::{Client, run as wait};
+use loadgen::session::Schedule;
+use loadgen::session::results::Results;
+use testkit::client::run as wait;
 use testkit::limit::WAIT_TIMEOUT;
 use testkit::node;
 use testkit::process::Process;
 use testkit::target::{Kind, Launch, Target};
-use tokio::task::JoinSet;
 
 use crate::large_store::loads::Keys;
+use crate::repeat::repeat;
 use crate::side_by_side::results::Spread;
 use crate::{Failure, markdown};
 
@@ -81,22 +84,22 @@ fn measure(args: &Args, is_on: bool) -> Result<[f64; FIGURES.len()], Failure> {
     let count = args.members.into();
     let members = Target::cluster_as(&Kind::StoaByDefault, count, &flags, &Launch::bound())?;
     let leader = &members[wait(Target::leader(&members))];
-    wait(Keys::new(args.keys, VALUE_BYTES).fill(leader.addr()))?;
+    Keys::new(args.keys, VALUE_BYTES).fill(leader.addr())?;
     let backup = is_on
         .then(|| back_up(leader, every("--interval")))
         .transpose()?;
-    wait(time_puts(leader, args.rate, args.duration / 5))?;
+    time_puts(leader, args.rate, args.duration / 5)?;
     let cpu = || -> std::io::Result<[Duration; 2]> {
         let of = |process: &Process| process.usage().map(|it| Duration::from_nanos(it.cpu_ns));
         let servers: std::io::Result<_> = members.iter().map(|it| of(it.process())).sum();
         Ok([servers?, backup.as_ref().map_or(Ok(Duration::ZERO), of)?])
     };
     let before = cpu()?;
-    let times = wait(time_puts(leader, args.rate, args.duration))?;
+    let times = time_puts(leader, args.rate, args.duration)?.latencies();
     let after = cpu()?;
     let micros = |time: Duration| time.as_secs_f64() * 1e6;
     let [servers, tool] = [0, 1].map(|it| micros(after[it] - before[it]) / times.len() as f64);
-    let [p50, p99, p999] = [500, 990, 999].map(|it| micros(times[times.len() * it / 1000]));
+    let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|it| times.value_at_quantile(it) as f64 / 1e3);
     Ok([p50, p99, p999, servers, servers + tool])
 }
 
@@ -110,22 +113,14 @@ fn back_up(leader: &Target, interval: Option<String>) -> Result<Process, Failure
     Ok(process)
 }
 
-/// Sends each put when it is due, whatever the earlier ones do. Returns the sorted latencies.
-async fn time_puts(leader: &Target, rate: u32, time: Duration) -> Result<Vec<Duration>, Failure> {
-    let client = Client::connect(leader.addr()).await?;
-    let mut due = tokio::time::interval(Duration::from_secs(1) / rate);
-    let mut puts = JoinSet::new();
-    for number in 0..=(time.as_secs_f64() * f64::from(rate)) as u64 {
-        due.tick().await;
-        let (client, sent) = (client.clone(), Instant::now());
-        let (key, value) = (format!("/put/{number}"), [b'v'; VALUE_BYTES as usize]);
-        puts.spawn(async move { client.put_pair(key, value).await.map(|_| sent.elapsed()) });
-    }
-    let mut times: Vec<_> = puts
-        .join_all()
-        .await
-        .into_iter()
-        .collect::<Result<_, _>>()?;
-    times.sort_unstable();
-    Ok(times)
+/// Sends each put when it is due, whatever the earlier ones do.
+fn time_puts(leader: &Target, rate: u32, time: Duration) -> Result<Results, String> {
+    let put = async |channel: Channel| {
+        let key = format!("/put/{}", rand::random::<u32>());
+        channel
+            .put(&calls::put(key, vec![b'v'; VALUE_BYTES as usize]))
+            .await
+            .map(drop)
+    };
+    repeat(leader.addr(), (Schedule::Rate(rate.into()), 0), time, put)
 }

@@ -3,9 +3,10 @@
 //! than that, and makes a `projection` from the counts.
 
 mod callgrind;
-mod connection;
+mod client;
 mod load;
 mod projection;
+mod senders;
 mod show;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,20 +15,15 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::value_parser;
-use testkit::client::run as wait;
 use testkit::limit::Deadline;
 use testkit::page::of_each_core;
 use testkit::target::{Kind, Launch, Target};
-use tokio::task::LocalSet;
 
 use self::callgrind::Callgrind;
-use self::connection::Connection;
-use self::load::{CONNECTIONS_PER_CORE, Client, Load};
+use self::load::Load;
+use self::senders::Senders;
 use crate::side_by_side::args::stoa;
-use crate::{Failure, cpu_ns};
-
-/// One thread sends the load of this many executors.
-const CORES_PER_SENDER: usize = 8;
+use crate::{Failure, connect, cpu_ns, wait};
 
 /// Times and counts the work of a member by its number of executors, and prints Markdown.
 #[derive(clap::Args)]
@@ -136,21 +132,12 @@ pub fn run(args: &Args) -> Result<(), Failure> {
 }
 
 fn time(args: &Args, program: &Path, cores: u16, results: &mut Results) -> Result<(), Failure> {
-    let (members, mut clients) = start(args, cores, program)?;
+    let (members, senders) = start(args, cores, program)?;
     for &load in BTreeSet::from_iter(&args.loads) {
         fill(load, &members)?;
-        load::prepare(&mut clients, load)?;
+        senders.prepare(load)?;
         let (before, began) = (cpu_ns(&members)?, Instant::now());
-        let is_over = |round| round > 0 && began.elapsed() >= args.duration;
-        let operations: usize = thread::scope(|scope| {
-            let shares = clients.chunks_mut(CORES_PER_SENDER * CONNECTIONS_PER_CORE);
-            let senders = shares.map(|share| scope.spawn(move || load::run(share, load, is_over)));
-            let senders: Vec<_> = senders.collect();
-            let ended = senders
-                .into_iter()
-                .map(|it| it.join().expect("a sender ends"));
-            ended.sum::<Result<_, _>>()
-        })?;
+        let operations = senders.run(load, args.duration)?;
         let seconds = began.elapsed().as_secs_f64();
         let cpu_ns = cpu_ns(&members)?.saturating_sub(before);
         results.timed.entry((load, cores)).or_default().push(Timed {
@@ -163,12 +150,16 @@ fn time(args: &Args, program: &Path, cores: u16, results: &mut Results) -> Resul
 
 fn count(args: &Args, program: &Path, cores: u16, results: &mut Results) -> Result<(), Failure> {
     let callgrind = Callgrind::of(program)?;
-    let (members, mut clients) = start(args, cores, &callgrind.program())?;
+    let (members, senders) = start(args, cores, &callgrind.program())?;
     let counted = &members[..members.len().min(2)];
     let pids: Vec<_> = counted.iter().map(|it| it.process().pid()).collect();
-    let follower = members.get(1).map(|it| Connection::open(it.addr()));
-    let (mut follower, mut stock) = (follower.transpose()?, None);
-    let mut catch_up = || follower.as_mut().map_or(Ok(()), load::catch_up);
+    let follower = members.get(1).map(|it| senders.wait(connect(it.addr())));
+    let (follower, mut stock) = (follower.transpose()?, None);
+    let catch_up = || {
+        follower
+            .iter()
+            .try_for_each(|it| senders.wait(client::catch_up(it)))
+    };
     let mail = || -> std::io::Result<Vec<_>> {
         let of = |it: &Target| of_each_core(it.addr(), "stoa_core_mail_sent_total");
         counted.iter().map(of).collect()
@@ -181,14 +172,14 @@ fn count(args: &Args, program: &Path, cores: u16, results: &mut Results) -> Resu
             fill(load, &members)?;
         }
         callgrind.instrument(&pids, true)?;
-        load::prepare(&mut clients, load)?;
+        senders.prepare(load)?;
         catch_up()?;
         // A scrape sends messages too. Two in a row show how many.
         let (first, before) = (mail()?, mail()?);
         let (operations, instructions) = callgrind.count((&pids, cores), || {
             let mut operations = 0;
             while operations < load.enough() {
-                operations += load::run(&mut clients, load, |round| round == 1)?;
+                operations += senders.run(load, Duration::ZERO)?;
             }
             catch_up().map(|()| operations)
         })?;
@@ -215,7 +206,7 @@ fn count(args: &Args, program: &Path, cores: u16, results: &mut Results) -> Resu
 }
 
 /// Starts the members, and waits until they have prepared their WALs. The first one leads.
-fn start(args: &Args, cores: u16, program: &Path) -> Result<(Vec<Target>, Vec<Client>), Failure> {
+fn start(args: &Args, cores: u16, program: &Path) -> Result<(Vec<Target>, Senders), Failure> {
     let launch = Launch {
         program: Some(program.to_owned()),
         ..Launch::bound()
@@ -233,7 +224,7 @@ fn start(args: &Args, cores: u16, program: &Path) -> Result<(Vec<Target>, Vec<Cl
     members.swap(0, leader);
     let asked = if args.leader_only { 1 } else { members.len() };
     let addrs: Vec<_> = members[..asked].iter().map(Target::addr).collect();
-    let clients = load::connect(&addrs, cores, shards)?;
+    let senders = Senders::connect(addrs, cores.into(), shards)?;
     for member in &members {
         let (deadline, mut quiet) = (Deadline::start(), 0);
         while quiet < 3 {
@@ -242,13 +233,13 @@ fn start(args: &Args, cores: u16, program: &Path) -> Result<(Vec<Target>, Vec<Cl
             quiet = if is_filling(member)? { 0 } else { quiet + 1 };
         }
     }
-    Ok((members, clients))
+    Ok((members, senders))
 }
 
 /// Fills the stock that `load` reads, if any.
 fn fill(load: Load, members: &[Target]) -> Result<(), Failure> {
     match load.read() {
-        Some(read) => wait(LocalSet::new().run_until(read.stock().fill(members))),
+        Some(read) => wait(read.stock().fill(members)),
         None => Ok(()),
     }
 }

@@ -1,5 +1,4 @@
-//! Network partitions and process pauses in a cluster, for `tests/cases/cluster/cuts.rs`
-//! and the `partitions` bench.
+//! Network partitions and process pauses in a cluster, for `tests/cases/cluster/cuts.rs`.
 
 use std::io;
 use std::sync::Arc;

@@ -1,27 +1,32 @@
 //! The requests of `large_store`.
 
-use std::cell::Cell;
 use std::net::SocketAddr;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::future::try_join_all;
+use futures::{StreamExt, TryStreamExt, stream};
+use loadgen::client::{Channel, Status, calls};
+use loadgen::session::Schedule;
 use rand::rngs::SmallRng;
-use rand::{Rng, RngExt, SeedableRng};
-use testkit::client::{Client, Status, create, pb, put_op, run as wait, txn};
+use rand::{Rng, SeedableRng};
+use testkit::client::{Client, pb, put_op, txn};
 
-const CONNECTIONS: usize = 8;
-const CLIENTS: usize = 64;
-const KEYS_PER_TXN: u64 = 100;
+use crate::repeat::repeat;
+use crate::{Failure, connect, wait};
+
+const TXNS_IN_FLIGHT: usize = 8;
+const CLIENTS: (Schedule, usize) = (Schedule::Closed, 64);
+const KEYS_PER_TXN: usize = 100;
 const RANGE_BYTES: u64 = 5_000_000;
-const RANGE_READERS: usize = 4;
+const RANGE_READERS: (Schedule, usize) = (Schedule::Closed, 4);
 /// Time between the puts whose events are timed.
 const EVENT_INTERVAL: Duration = Duration::from_millis(5);
 /// HashKV reads the whole store.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The keys of the store.
+#[derive(Clone)]
 pub struct Keys {
     count: u64,
     value: Bytes,
@@ -29,29 +34,6 @@ pub struct Keys {
 
 fn key(number: u64) -> Bytes {
     format!("/large-store/{number:019}").into()
-}
-
-async fn connect(addr: SocketAddr) -> Result<Client, Status> {
-    let client = Client::connect(addr).await.map_err(Status::transport)?;
-    Ok(client.with_timeout(TIMEOUT))
-}
-
-/// Has `clients` repeat `call` until it returns false. Returns how often it returned true.
-async fn repeat(
-    addr: SocketAddr,
-    clients: usize,
-    call: impl AsyncFn(&Client, &mut SmallRng) -> Result<bool, Status>,
-) -> Result<u64, Status> {
-    let connections = try_join_all((0..CONNECTIONS).map(|_| connect(addr))).await?;
-    let client = async |number: usize| {
-        let (mut random, mut calls) = (SmallRng::seed_from_u64(number as u64), 0);
-        while call(&connections[number % CONNECTIONS], &mut random).await? {
-            calls += 1;
-        }
-        Ok::<_, Status>(calls)
-    };
-    let calls = try_join_all((0..clients).map(client)).await?;
-    Ok(calls.into_iter().sum())
 }
 
 impl Keys {
@@ -63,76 +45,65 @@ impl Keys {
     }
 
     fn put(&self, key: Bytes) -> pb::PutRequest {
-        pb::PutRequest {
-            key,
-            value: self.value.clone(),
-            ..Default::default()
-        }
+        calls::put(key, self.value.clone())
     }
 
-    pub async fn fill(&self, addr: SocketAddr) -> Result<(), Status> {
-        let next = Cell::new(0);
-        let call = async |client: &Client, _: &mut SmallRng| {
-            let first = next.replace(next.get() + KEYS_PER_TXN);
-            let some = first..self.count.min(first + KEYS_PER_TXN);
-            let puts = some.map(|number| put_op(self.put(key(number))));
-            client.txn(&txn(puts.collect())).await?;
-            Ok(first < self.count)
+    fn any(&self) -> Bytes {
+        key(rand::random_range(0..self.count))
+    }
+
+    pub fn fill(&self, addr: SocketAddr) -> Result<(), Status> {
+        wait(async {
+            let channel = connect(addr).await?;
+            let txns = (0..self.count).step_by(KEYS_PER_TXN).map(async |first| {
+                let puts = (first..self.count)
+                    .take(KEYS_PER_TXN)
+                    .map(|number| put_op(self.put(key(number))));
+                channel.txn(&txn(puts.collect())).await.map(drop)
+            });
+            stream::iter(txns)
+                .buffered(TXNS_IN_FLIGHT)
+                .try_collect()
+                .await
+        })
+    }
+
+    pub fn put_rate(&self, addr: SocketAddr, time: Duration) -> Result<f64, Failure> {
+        let keys = self.clone();
+        let put = async move |channel: Channel| channel.put(&keys.put(keys.any())).await.map(drop);
+        Ok(repeat(addr, CLIENTS, time, put)?.per_second())
+    }
+
+    pub fn get_rate(&self, addr: SocketAddr, time: Duration) -> Result<f64, Failure> {
+        let keys = self.clone();
+        let get = async move |channel: Channel| {
+            let found = channel.range(&calls::read(keys.any())).await?;
+            match &found.kvs[..] {
+                [found] if found.value == keys.value => Ok(()),
+                _ => Err(Status::unavailable("a key is missing or has another value")),
+            }
         };
-        repeat(addr, CONNECTIONS, call).await.map(drop)
-    }
-
-    /// Calls a second of `call` on random keys.
-    async fn rate(
-        &self,
-        (addr, time): (SocketAddr, Duration),
-        call: impl AsyncFn(&Client, Bytes) -> Result<(), Status>,
-    ) -> Result<f64, Status> {
-        let began = Instant::now();
-        let call = async |client: &Client, random: &mut SmallRng| {
-            call(client, key(random.random_range(0..self.count))).await?;
-            Ok(began.elapsed() < time)
-        };
-        let calls = repeat(addr, CLIENTS, call).await? + CLIENTS as u64;
-        Ok(calls as f64 / began.elapsed().as_secs_f64())
-    }
-
-    pub async fn put_rate(&self, addr: SocketAddr, time: Duration) -> Result<f64, Status> {
-        let put = async |client: &Client, key| client.put(&self.put(key)).await.map(drop);
-        self.rate((addr, time), put).await
-    }
-
-    pub async fn get_rate(&self, addr: SocketAddr, time: Duration) -> Result<f64, Status> {
-        let get = async |client: &Client, key: Bytes| match &client.get(key, "").await?.kvs[..] {
-            [found] if found.value == self.value => Ok(()),
-            _ => Err(Status::transport("a key is missing or has another value")),
-        };
-        self.rate((addr, time), get).await
+        Ok(repeat(addr, CLIENTS, time, get)?.per_second())
     }
 
     /// The longest time from sending a put to its event, while others read large ranges.
-    pub fn watch_delay(&self, addr: SocketAddr, time: Duration) -> Result<Duration, Status> {
-        let began = Instant::now();
-        let keys = RANGE_BYTES / (key(0).len() + self.value.len()) as u64;
-        let read = async |client: &Client, _: &mut SmallRng| {
-            client.get(key(0), key(keys)).await?;
-            Ok(began.elapsed() < time)
-        };
+    pub fn watch_delay(&self, addr: SocketAddr, time: Duration) -> Result<Duration, Failure> {
+        let mut range = calls::read(key(0));
+        range.range_end = key(RANGE_BYTES / (key(0).len() + self.value.len()) as u64);
+        let read = async move |channel: Channel| channel.range(&range).await.map(drop);
         // A thread of their own, or decoding the ranges would count as delay.
-        thread::scope(|scope| {
-            let readers = scope.spawn(|| wait(repeat(addr, RANGE_READERS, read)));
-            let worst = wait(self.time_events(addr, began + time));
-            readers.join().expect("the readers end").and(worst)
-        })
+        let readers = thread::spawn(move || repeat(addr, RANGE_READERS, time, read));
+        let worst = wait(self.time_events(addr, Instant::now() + time));
+        readers.join().expect("the readers end")?;
+        Ok(worst?)
     }
 
     async fn time_events(&self, addr: SocketAddr, until: Instant) -> Result<Duration, Status> {
         let (client, put) = (connect(addr).await?, self.put("watched".into()));
-        let (mut requests, mut responses) = client.watch().await?;
-        requests.send(&create(pb::WatchCreateRequest {
+        let mut responses = client.watch(pb::WatchCreateRequest {
             key: put.key.clone(),
             ..Default::default()
-        }))?;
+        })?;
         responses.next().await?;
         let mut worst = Duration::ZERO;
         while worst.is_zero() || Instant::now() < until {
@@ -145,8 +116,9 @@ impl Keys {
     }
 }
 
-pub(super) async fn hash_time(addr: SocketAddr) -> Result<Duration, Status> {
-    let (client, began) = (connect(addr).await?, Instant::now());
+pub(super) async fn hash_time(addr: SocketAddr) -> Result<Duration, Failure> {
+    let client = Client::connect(addr).await?.with_timeout(TIMEOUT);
+    let began = Instant::now();
     client.hash_kv(&pb::HashKvRequest::default()).await?;
     Ok(began.elapsed())
 }

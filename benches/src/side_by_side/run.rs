@@ -10,7 +10,6 @@ use loadgen::bench::run::run;
 use loadgen::client::Options;
 use loadgen::progress::{Progress, Stop};
 use loadgen::report::number;
-use loadgen::session::Outcome;
 use loadgen::threads::Share;
 use proto::etcdserverpb as pb;
 use serde::Serialize;
@@ -365,7 +364,7 @@ impl Turn<'_> {
         }
         let outcome = outcome.map_err(named)?;
         drop(progress);
-        check_outcome(&outcome).map_err(named)?;
+        crate::repeat::check(&outcome.results).map_err(named)?;
         if workload.shape == Shape::Usual && load.needs_keys() {
             let read = local.block_on(runtime, read_back(leader));
             read.map_err(named)?;
@@ -396,20 +395,6 @@ impl Turn<'_> {
         let (round, side) = (self.round + 1, &self.side.name);
         eprintln!("{disk} disk, round {round} of {rounds}, {side}: {what}");
     }
-}
-
-/// Rejects a measurement with errors or without responses.
-fn check_outcome(outcome: &Outcome) -> Result<(), String> {
-    let (errors, operations) = (outcome.results.errors_total(), outcome.results.completed());
-    if errors > 0 {
-        let last = outcome.results.errors.iter().next();
-        let last = last.map_or(String::new(), |(code, (_, text))| format!("{code}: {text}"));
-        return Err(format!("{errors} errors, such as {last}"));
-    }
-    if operations == 0 {
-        return Err("no operation completed; give a longer --duration".to_owned());
-    }
-    Ok(())
 }
 
 /// Verifies that a range's keys and values exist, since the read loads look only at response

@@ -1,5 +1,5 @@
 //! A leader's or follower's stalled or failed disk does not block clients. Stoa only: etcd's writes
-//! wait for its leader's disk. The `bad_disks` bench compares the two.
+//! wait for its leader's disk.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;

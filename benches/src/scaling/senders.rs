@@ -1,0 +1,120 @@
+//! The threads that send the loads of `scaling`, with the same number of connections to every core.
+
+use std::cell::RefCell;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::try_join_all;
+use loadgen::client::{Channel, Status};
+use loadgen::threads::{self, Share, Threads};
+use testkit::limit::Deadline;
+use testkit::page::of_each_core;
+use tokio::runtime::Runtime;
+use tokio::sync::Mutex;
+use tokio::task::LocalSet;
+
+use super::client::{Client, catch_up};
+use super::load::{BURST, CONNECTIONS_PER_CORE, KEYS, Load};
+use crate::{Failure, connect};
+
+/// One thread sends the load of this many executors.
+const CORES_PER_SENDER: usize = 4;
+
+pub struct Senders {
+    threads: Threads<RefCell<Vec<Client>>>,
+    connections: usize,
+    local: LocalSet,
+    runtime: Runtime,
+}
+
+impl Senders {
+    /// Connects to each of the `cores` of all `members`, and writes the clients' keys.
+    pub fn connect(members: Vec<SocketAddr>, cores: usize, shards: u16) -> Result<Self, Failure> {
+        let each = (CONNECTIONS_PER_CORE / members.len()).max(1);
+        let connections = members.len() * cores * each;
+        let wanted = Arc::new(Mutex::new(vec![vec![each; cores]; members.len()]));
+        let open = async move |share: Share| {
+            let (mut wanted, mut clients) = (wanted.lock().await, Vec::new());
+            for number in share.of(connections) {
+                let member = number % members.len();
+                let channel = reach_a_core(members[member], &mut wanted[member]).await;
+                let channel = channel.map_err(|why| Status::unavailable(why.to_string()))?;
+                clients.push(Client::new(channel, number, shards));
+            }
+            Ok(RefCell::new(clients))
+        };
+        let (local, runtime) = (LocalSet::new(), threads::runtime()?);
+        let threads = local.block_on(
+            &runtime,
+            Threads::start(cores.div_ceil(CORES_PER_SENDER), open),
+        )?;
+        let senders = Self {
+            threads,
+            connections,
+            local,
+            runtime,
+        };
+        senders.prepare(Load::Put)?;
+        for _ in 0..KEYS / BURST {
+            senders.run(Load::Put, Duration::ZERO)?;
+        }
+        Ok(senders)
+    }
+
+    /// Runs `work` beside the connections of the calling thread.
+    pub fn wait<T>(&self, work: impl Future<Output = T>) -> T {
+        self.local.block_on(&self.runtime, work)
+    }
+
+    /// Sets up `load` on the server, except for the stock of a read, and encodes its requests.
+    pub fn prepare(&self, load: Load) -> Result<(), Status> {
+        let all = self.connections;
+        self.sum(async move |client| client.prepare(load, all).await.map(|()| 0))
+            .map(drop)
+    }
+
+    /// Has each client run rounds of `load` for `time`, and at least one. Returns the number of
+    /// operations completed.
+    pub fn run(&self, load: Load, time: Duration) -> Result<usize, Status> {
+        let end = Instant::now() + time;
+        self.sum(async move |client| {
+            let mut operations = client.round(load).await?;
+            while operations > 0 && Instant::now() < end {
+                operations += client.round(load).await?;
+            }
+            Ok(operations)
+        })
+    }
+
+    fn sum<J>(&self, job: J) -> Result<usize, Status>
+    where
+        J: AsyncFn(&mut Client) -> Result<usize, Status> + Clone + Send + 'static,
+    {
+        let sums = self.wait(self.threads.each(async move |state| {
+            let mut clients = state.take();
+            let counts = try_join_all(clients.iter_mut().map(|client| job(client))).await?;
+            state.replace(clients);
+            Ok(counts.into_iter().sum::<usize>())
+        }));
+        sums.into_iter().sum()
+    }
+}
+
+/// Connects until the kernel picks a core for which a connection is still `wanted`.
+async fn reach_a_core(addr: SocketAddr, wanted: &mut [usize]) -> Result<Channel, Failure> {
+    let requests = || of_each_core(addr, "stoa_core_requests_total");
+    let (mut before, deadline) = (requests()?, Deadline::start());
+    loop {
+        deadline.check();
+        let channel = connect(addr).await?;
+        catch_up(&channel).await?;
+        let now = requests()?;
+        let core = now.iter().zip(&before).position(|(now, then)| now > then);
+        if let Some(core) = core.filter(|core| wanted[*core] > 0) {
+            wanted[core] -= 1;
+            return Ok(channel);
+        }
+        before = now;
+    }
+}
