@@ -75,3 +75,9 @@ pub fn check(results: &Results) -> Result<(), String> {
         None => Err("no operation completed; give a longer --duration".to_owned()),
     }
 }
+
+/// The rate of a closed loop that passed [`check`]. It completed all that it began, so the last
+/// operations count too, and a short round of slow ones still has a rate.
+pub fn rate(results: &Results) -> f64 {
+    results.rate_of(results.operations())
+}

@@ -12,7 +12,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use testkit::client::{Client, pb, put_op, txn};
 
-use crate::repeat::repeat;
+use crate::repeat::{rate, repeat};
 use crate::{Failure, connect, wait};
 
 const TXNS_IN_FLIGHT: usize = 8;
@@ -71,7 +71,7 @@ impl Keys {
     pub fn put_rate(&self, addr: SocketAddr, time: Duration) -> Result<f64, Failure> {
         let keys = self.clone();
         let put = async move |channel: Channel| channel.put(&keys.put(keys.any())).await.map(drop);
-        Ok(repeat(addr, CLIENTS, time, put)?.per_second())
+        Ok(rate(&repeat(addr, CLIENTS, time, put)?))
     }
 
     pub fn get_rate(&self, addr: SocketAddr, time: Duration) -> Result<f64, Failure> {
@@ -83,7 +83,7 @@ impl Keys {
                 _ => Err(Status::unavailable("a key is missing or has another value")),
             }
         };
-        Ok(repeat(addr, CLIENTS, time, get)?.per_second())
+        Ok(rate(&repeat(addr, CLIENTS, time, get)?))
     }
 
     /// The longest time from sending a put to its event, while others read large ranges.

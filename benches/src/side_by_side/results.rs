@@ -6,6 +6,8 @@ use loadgen::report::Latency;
 use loadgen::session::Outcome;
 use serde::Serialize;
 
+use crate::repeat::rate;
+
 use super::workload::{ALL, Disk, Figure, Goal, Setup, Workload};
 
 /// The median, minimum and maximum of a metric over the rounds.
@@ -148,13 +150,14 @@ pub struct Sample {
 impl Sample {
     pub fn of(outcome: &Outcome) -> Sample {
         let (server, results) = (outcome.server, &outcome.results);
+let each = |us: u64| us as f64 / results.operations() as f64;
         Sample {
             operations: results.operations(),
             seconds: results.measured.as_secs_f64(),
-            operations_per_second: results.per_second(),
+            operations_per_second: rate(results),
             latency_us: Latency::from(&results.latencies()),
-            server_cpu_us_per_operation: server.map(|s| results.each(s.cpu_us)),
-            client_cpu_us_per_operation: results.each(outcome.client_cpu_us),
+            server_cpu_us_per_operation: server.map(|s| each(s.cpu_us)),
+            client_cpu_us_per_operation: each(outcome.client_cpu_us),
             server_rss_bytes: server.map(|s| s.rss_bytes),
         }
     }
