@@ -150,7 +150,7 @@ pub struct Sample {
 impl Sample {
     pub fn of(outcome: &Outcome) -> Sample {
         let (server, results) = (outcome.server, &outcome.results);
-let each = |us: u64| us as f64 / results.operations() as f64;
+        let each = |us: u64| us as f64 / results.operations() as f64;
         Sample {
             operations: results.operations(),
             seconds: results.measured.as_secs_f64(),

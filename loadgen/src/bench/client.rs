@@ -1,6 +1,7 @@
 //! A benchmark client, which runs one operation at a time. Lease operations are in `leases`.
 
 mod leases;
+mod plain;
 
 use std::cell::Cell;
 use std::collections::HashSet;
@@ -66,6 +67,12 @@ impl Shared {
     /// Builds an incompressible value that no other `number` gives. In a fan-out it embeds `due`
     /// instead, and is only unique per operation.
     pub fn value(&self, number: u64, due: Instant) -> Bytes {
+        let mut value = Vec::with_capacity(self.load.value_size);
+        self.write_value(number, due, &mut value);
+        value.into()
+    }
+
+    fn write_value(&self, number: u64, due: Instant, value: &mut Vec<u8>) {
         let (size, mut first) = (self.load.value_size, number);
         if self.load.is_fanout() {
             let since = due.saturating_duration_since(self.zero);
@@ -73,12 +80,10 @@ impl Shared {
         }
         let start = (number as usize).wrapping_mul(31) % (size.max(MARK_BYTES) + 1);
         let mark = (self.load.seed.to_be_bytes(), first.to_be_bytes());
-        let mut value = Vec::with_capacity(size);
         value.extend_from_slice(&mark.1[..size.min(8)]);
         value.extend_from_slice(&mark.0[..(size - value.len()).min(8)]);
         let left = size - value.len();
         value.extend_from_slice(&self.noise[start..start + left]);
-        value.into()
     }
 }
 
@@ -94,9 +99,19 @@ impl Caller for Client {
     async fn call(&mut self, due: Instant) -> Called {
         self.due = due;
         let operation = self.choose();
+        let done = match self
+            .slot
+            .usable()
+            .and_then(|it| Some((it, self.plain(operation)?)))
+        {
+            Some((channel, (path, request))) => channel.count(path, request).await.map(|_| due),
+            // Boxed, since hundreds of clients must fit the CPU's cache.
+            None => Box::pin(self.make(operation)).await,
+        };
         Called {
             name: operation.name(),
-            result: self.make(operation).await,
+            // In a fan-out the watchers record the latency, per event.
+            result: done.map(|since| (operation != Operation::WatchFanout).then_some(since)),
         }
     }
 
@@ -122,7 +137,6 @@ pub(super) struct Client {
     last_value: u64,
     /// The key to put back.
     deleted: Option<u64>,
-    buffer: BytesMut,
     number: u64,
     /// Last known mod revision of this client's compare-and-put key.
     own: Option<i64>,
@@ -131,7 +145,7 @@ pub(super) struct Client {
     /// Lease of a failed session, which may still hold a lock.
     stale: Option<i64>,
     renewals: Option<Stream<pb::LeaseKeepAliveResponse>>,
-    told: Cell<i64>,
+    last_revision: Cell<i64>,
     due: Instant,
 }
 
@@ -146,14 +160,13 @@ impl Client {
             shared: shared.clone(),
             slot: slot.clone(),
             random: SmallRng::seed_from_u64(seed),
-            buffer: BytesMut::new(),
             number,
             own: None,
             lease: None,
             session_began: Instant::now(),
             stale: None,
             renewals: None,
-            told: Cell::new(0),
+            last_revision: Cell::new(0),
             due: Instant::now(),
         }
     }
@@ -168,46 +181,50 @@ impl Client {
         }
     }
 
-    /// Runs an operation. Returns the start time for its latency, or `None` if that is recorded
-    /// elsewhere.
-    async fn make(&mut self, operation: Operation) -> Result<Option<Instant>, Status> {
-        let channel = self.slot.channel().await?;
-        if operation == Operation::LeaseExpiry {
-            return Box::pin(self.let_expire(&channel)).await.map(Some);
-        }
-        self.ask_and_wait(operation, &channel).await?;
-        // In a fan-out the watchers record the latency, per event.
-        Ok((operation != Operation::WatchFanout).then_some(self.due))
+    /// The method and request of a put or a get whose response need not be read.
+    fn plain(&mut self, operation: Operation) -> Option<(&'static str, Bytes)> {
+        let is_put = match operation {
+            _ if self.shared.check.is_on() => return None,
+            Operation::Put | Operation::WatchFanout => true,
+            Operation::Get | Operation::SerializableGet => false,
+            _ => return None,
+        };
+        let number = self.draw();
+        let request = plain::encode(|request| {
+            self.shared.keys.write(number, &mut request.key);
+            request.serializable = operation == Operation::SerializableGet;
+            if is_put {
+                self.last_value += 1;
+                self.shared
+                    .write_value(self.last_value, self.due, &mut request.value);
+            }
+        });
+        Some((if is_put { paths::PUT } else { paths::RANGE }, request))
     }
 
-    async fn ask_and_wait(
-        &mut self,
-        operation: Operation,
-        channel: &Channel,
-    ) -> Result<(), Status> {
+    /// Runs any operation. Returns the start time for its latency.
+    async fn make(&mut self, operation: Operation) -> Result<Instant, Status> {
+        let channel = &self.slot.channel().await?;
         match operation {
             Operation::Put | Operation::WatchFanout => {
                 let number = self.draw();
-                self.put_key(channel, number).await
+                self.put_key(channel, number).await?;
             }
-            Operation::Get => self.get(channel, false).await,
-            Operation::SerializableGet => self.get(channel, true).await,
-            Operation::Range => self.range(channel, paths::RANGE).await,
-            Operation::RangeStream => self.range(channel, paths::RANGE_STREAM).await,
-            Operation::CompareAndPut => Box::pin(self.compare_and_put(channel)).await,
-            Operation::Delete => Box::pin(self.delete(channel)).await,
-            Operation::Txn => Box::pin(self.txn(channel)).await,
-            Operation::WatchChurn => Box::pin(self.watch_churn(channel)).await,
-            Operation::LeaseGrant => Box::pin(self.grant_and_revoke(channel)).await,
-            Operation::LeaseKeepalive => Box::pin(self.renew(channel)).await,
-            Operation::LeaseExpiry => Ok(()),
-            Operation::Lock => Box::pin(self.lock(channel)).await,
-            Operation::Election => Box::pin(self.elect(channel)).await,
+            Operation::Get => self.get(channel, false).await?,
+            Operation::SerializableGet => self.get(channel, true).await?,
+            Operation::Range => self.range(channel, paths::RANGE).await?,
+            Operation::RangeStream => self.range(channel, paths::RANGE_STREAM).await?,
+            Operation::CompareAndPut => self.compare_and_put(channel).await?,
+            Operation::Delete => self.delete(channel).await?,
+            Operation::Txn => self.txn(channel).await?,
+            Operation::WatchChurn => self.watch_churn(channel).await?,
+            Operation::LeaseGrant => self.grant_and_revoke(channel).await?,
+            Operation::LeaseKeepalive => self.renew(channel).await?,
+            Operation::LeaseExpiry => return self.let_expire(channel).await,
+            Operation::Lock => self.lock(channel).await?,
+            Operation::Election => self.elect(channel).await?,
         }
-    }
-
-    fn ask(&mut self, request: &impl prost::Message) -> Bytes {
-        frame(&mut self.buffer, request)
+        Ok(self.due)
     }
 
     fn draw(&mut self) -> u64 {
@@ -221,11 +238,7 @@ impl Client {
 
     async fn put_key(&mut self, channel: &Channel, number: u64) -> Result<(), Status> {
         let request = calls::put(self.shared.keys.key(number), self.value());
-        let asked = self.ask(&request);
-        if !self.shared.check.is_on() {
-            return channel.count(paths::PUT, asked).await.map(drop);
-        }
-        let answer: Result<pb::PutResponse, _> = channel.unary(paths::PUT, asked).await;
+        let answer = channel.put(&request).await;
         self.changed(&request.key, Some(&request.value), answer.map(|a| a.header))
     }
 
@@ -239,7 +252,7 @@ impl Client {
         match answer {
             Ok(header) => {
                 let revision = header.unwrap_or_default().revision;
-                check.in_order(&self.told, revision);
+                check.in_order(&self.last_revision, revision);
                 check.acknowledged(key, value, revision);
                 Ok(())
             }
@@ -256,13 +269,12 @@ impl Client {
             serializable,
             ..calls::read(self.shared.keys.key(number))
         };
-        let asked = self.ask(&request);
-        if !self.shared.check.is_on() || serializable {
-            return channel.count(paths::RANGE, asked).await.map(drop);
+        let header = channel.range(&request).await?.header.unwrap_or_default();
+        if !serializable {
+            self.shared
+                .check
+                .in_order(&self.last_revision, header.revision);
         }
-        let answer: pb::RangeResponse = channel.unary(paths::RANGE, asked).await?;
-        let revision = answer.header.unwrap_or_default().revision;
-        self.shared.check.in_order(&self.told, revision);
         Ok(())
     }
 
@@ -286,7 +298,7 @@ impl Client {
 
     async fn range(&mut self, channel: &Channel, path: &str) -> Result<(), Status> {
         let request = self.some();
-        let asked = self.ask(&request);
+        let asked = frame(&mut BytesMut::new(), &request);
         channel.count(path, asked).await.map(drop)
     }
 
@@ -379,7 +391,7 @@ impl Client {
             success: pairs.iter().map(put).collect(),
             ..Default::default()
         };
-        let asked = self.ask(&request);
+        let asked = frame(&mut BytesMut::new(), &request);
         if !self.shared.check.is_on() {
             return channel.count(paths::TXN, asked).await.map(drop);
         }
@@ -398,14 +410,14 @@ impl Client {
             ..Default::default()
         };
         let mut stream = channel.watch(create)?;
-        let created = told(stream.next().await?)?;
+        let created = or_ended(stream.next().await?)?;
         if !created.created || created.canceled {
             return Err(Status::new(Status::ABORTED, created.cancel_reason));
         }
         let put = calls::put(key, self.value());
         let revision = channel.put(&put).await?.header.unwrap_or_default().revision;
         loop {
-            let response = told(stream.next().await?)?;
+            let response = or_ended(stream.next().await?)?;
             let kvs = response.events.iter().filter_map(|e| e.kv.as_ref());
             if kvs.map(|kv| kv.mod_revision).any(|r| r >= revision) {
                 break;
@@ -417,7 +429,7 @@ impl Client {
                 watch_id: created.watch_id,
             })),
         })?;
-        while !told(stream.next().await?)?.canceled {}
+        while !or_ended(stream.next().await?)?.canceled {}
         Ok(())
     }
 }
@@ -425,6 +437,6 @@ impl Client {
 /// Number of operation types that use a per-client key.
 const OWN_KINDS: u64 = 4;
 
-fn told<A>(answer: Option<A>) -> Result<A, Status> {
+fn or_ended<A>(answer: Option<A>) -> Result<A, Status> {
     answer.ok_or_else(|| Status::unavailable("the server ended the stream"))
 }

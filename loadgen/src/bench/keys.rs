@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use clap::ValueEnum;
+use rand::RngExt;
 use rand::rngs::SmallRng;
-use rand::{Rng, RngExt};
 
 use crate::client::calls::prefix_end;
 use crate::threads::Share;
@@ -127,22 +127,26 @@ impl Keys {
         let number = match (&self.zipf, self.space) {
             (Some(zipf), _) => zipf.draw(random, self.count) * zipf.stride,
             (None, Space::Sequential) => std::mem::replace(next, *next + 1),
-            _ => random.next_u64(),
+            _ => return random.random_range(0..self.count),
         };
         number % self.count
     }
 
     pub fn key(&self, number: u64) -> Bytes {
         let mut key = Vec::with_capacity(self.prefix.len() + self.digits);
+        self.write(number, &mut key);
+        key.into()
+    }
+
+    pub fn write(&self, number: u64, key: &mut Vec<u8>) {
         key.extend_from_slice(self.prefix.as_bytes());
         if self.space == Space::Kubernetes {
-            push_number(&mut key, number % NAMESPACES, 2);
+            push_number(key, number % NAMESPACES, 2);
             key.extend_from_slice(b"/pod-");
-            push_number(&mut key, number, 8);
+            push_number(key, number, 8);
         } else {
-            push_number(&mut key, number, self.digits);
+            push_number(key, number, self.digits);
         }
-        key.into()
     }
 
     pub fn whole(&self) -> (Bytes, Bytes) {

@@ -49,11 +49,12 @@ pub async fn run(
         let watchers = Watchers::start(&session).await?;
         if load.needs_keys() {
             progress.say("filling the keys");
-            let fill = session.each(async |worker, shared| fill(&worker, &shared).await);
-            tokio::select! {
-                biased;
-                () = stop.wait() => {}
-                filled = fill => drop(filled?),
+            let filled = session
+                .each(async move |worker, shared| fill(&worker, &shared, stop).await)
+                .await;
+            // A stop cancels the puts that are held back, which is no error.
+            if !stop.is_set() {
+                filled?;
             }
         }
         Ok::<_, Status>((session, watchers))
@@ -100,7 +101,7 @@ async fn finish_check(session: &Session<Shared>) -> Option<Checked> {
     Some(check.found())
 }
 
-async fn fill(worker: &Worker, shared: &Shared) -> Result<(), Status> {
+async fn fill(worker: &Worker, shared: &Shared, stop: Stop) -> Result<(), Status> {
     let put = async |(place, number): (usize, usize)| {
         let channel = worker.slots[place % worker.slots.len()].channel().await?;
         let value = shared.value(number as u64, Instant::now());
@@ -113,7 +114,7 @@ async fn fill(worker: &Worker, shared: &Shared) -> Result<(), Status> {
         Ok(())
     };
     let numbers = worker.share.of(shared.keys.count() as usize).enumerate();
-    stream::iter(numbers)
+    stream::iter(numbers.take_while(|_| !stop.is_set()))
         .map(put)
         .buffer_unordered(FILLERS)
         .try_collect()

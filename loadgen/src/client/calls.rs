@@ -65,7 +65,7 @@ impl Channel {
     /// # Errors
     /// The server's status, or `UNAVAILABLE`.
     pub async fn grant(&self, ttl: i64) -> Result<pb::LeaseGrantResponse, Status> {
-        let id = self.gate.as_ref().map_or(0, |gate| gate.new_lease());
+        let id = self.gate.as_deref().map_or(0, |gate| gate.new_lease());
         let request = frame(&mut BytesMut::new(), &pb::LeaseGrantRequest { ttl, id });
         self.unary(paths::GRANT, request).await
     }
@@ -83,7 +83,7 @@ impl Channel {
 
     /// Notes that a lease has ended and needs no cleanup.
     pub fn forget_lease(&self, id: i64) {
-        if let Some(gate) = &self.gate {
+        if let Some(gate) = &*self.gate {
             gate.forget_lease(id);
         }
     }

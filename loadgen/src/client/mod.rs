@@ -29,7 +29,8 @@ pub type Options = client::Options<Option<Arc<Gate>>>;
 #[derive(Clone)]
 pub struct Channel {
     link: Rc<Transport>,
-    gate: Option<Arc<Gate>>,
+    /// In an `Rc`, so that cloning a channel writes nothing that other threads read.
+    gate: Rc<Option<Arc<Gate>>>,
 }
 
 impl Channel {
@@ -47,7 +48,7 @@ impl Channel {
         tokio::task::spawn_local(task);
         let channel = Channel {
             link,
-            gate: options.shared.clone(),
+            gate: Rc::new(options.shared.clone()),
         };
         if let Some((name, password)) = options.login()? {
             let login = pb::AuthenticateRequest { name, password };
@@ -64,12 +65,15 @@ impl Channel {
 
     /// The same connection without its [`Gate`], for transactions that only read.
     pub fn ungated(self) -> Channel {
-        Channel { gate: None, ..self }
+        Channel {
+            gate: Rc::default(),
+            ..self
+        }
     }
 
     /// Makes a unary call and waits for its end.
     async fn call(&self, path: &str, frame: Bytes, keep: Keep) -> Result<Body, Status> {
-        let permit = match &self.gate {
+        let permit = match &*self.gate {
             Some(gate) if calls::paths::WRITES.contains(&path) => {
                 Some(gate.admit(frame.len()).await?)
             }

@@ -33,7 +33,8 @@ impl Slot {
         }))
     }
 
-    fn usable(&self) -> Option<Channel> {
+    /// The connection, unless it is broken.
+    pub fn usable(&self) -> Option<Channel> {
         let channel = self.channel.borrow();
         channel.as_ref().filter(|c| c.broken().is_none()).cloned()
     }
@@ -43,9 +44,14 @@ impl Slot {
     /// # Errors
     /// `UNAVAILABLE`, after a short backoff, so the caller may retry immediately.
     pub async fn channel(&self) -> Result<Channel, Status> {
-        if let Some(channel) = self.usable() {
-            return Ok(channel);
+        match self.usable() {
+            Some(channel) => Ok(channel),
+            // Boxed, or every client would carry the state of a TLS handshake.
+            None => Box::pin(self.reconnect()).await,
         }
+    }
+
+    async fn reconnect(&self) -> Result<Channel, Status> {
         let asked = Instant::now();
         let _one_at_a_time = self.connecting.lock().await;
         if let Some(channel) = self.usable() {

@@ -9,7 +9,7 @@ use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
-use http2::{Code, Config, Connection, Fields, Handler, Role, poll_send};
+use http2::{Block, Code, Config, Connection, Encoded, Fields, Handler, Role, poll_send};
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -36,6 +36,8 @@ pub struct Transport {
     authority: String,
     scheme: &'static str,
     token: RefCell<Option<String>>,
+    /// The path and the headers of the last call.
+    last_head: RefCell<(String, Encoded)>,
 }
 
 struct Waiting {
@@ -166,6 +168,7 @@ pub fn open(
         authority,
         scheme,
         token: RefCell::new(None),
+        last_head: RefCell::default(),
     });
     let task = serve(Rc::downgrade(&link), io);
     (link, task)
@@ -198,6 +201,7 @@ impl Transport {
     /// Sets the authentication token of later calls.
     pub fn set_token(&self, token: String) {
         *self.token.borrow_mut() = Some(token);
+        self.last_head.take();
     }
 
     /// Returns the reason if the connection accepts no more calls.
@@ -276,7 +280,7 @@ impl Transport {
         last: bool,
     ) -> Result<(), Status> {
         let token = self.token.borrow();
-        let id = h2.open(call.clone(), false, |block| {
+        let fields = |block: &mut Block<'_>| {
             block.common(b":method", b"POST");
             block.common(b":scheme", self.scheme.as_bytes());
             block.common(b":path", path.as_bytes());
@@ -286,8 +290,13 @@ impl Transport {
             if let Some(token) = &*token {
                 block.common(b"token", token.as_bytes());
             }
-        });
-        let Some(id) = id else {
+        };
+        let (last_path, head) = &mut *self.last_head.borrow_mut();
+        if last_path != path {
+            path.clone_into(last_path);
+            *head = Encoded::default();
+        }
+        let Some(id) = h2.open(call.clone(), false, |block| block.repeated(head, fields)) else {
             // In-flight calls continue. Marking the connection broken makes later callers
             // reconnect.
             let why = Status::unavailable("the connection has run out of stream IDs");

@@ -20,7 +20,7 @@ mod output;
 mod poll_send;
 
 pub use config::Config;
-pub use connection::{Block, Closed, Connection, Handler, Role};
+pub use connection::{Block, Closed, Connection, Encoded, Handler, Role};
 pub use error::{Code, ConnectionError};
 pub use hpack::{Field, Fields};
 pub use output::{Output, Pieces};

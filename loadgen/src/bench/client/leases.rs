@@ -6,7 +6,7 @@ use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use proto::{v3electionpb as election, v3lockpb as lock};
 
-use super::{Client, told};
+use super::{Client, or_ended};
 use crate::bench::keys::{ELECTION, LOCK};
 use crate::bench::load::Operation;
 use crate::client::{Channel, Status};
@@ -34,7 +34,7 @@ impl Client {
             }
             None => channel.keep_alive(lease)?,
         };
-        let answer = told(renewals.next().await?)?;
+        let answer = or_ended(renewals.next().await?)?;
         if answer.ttl <= 0 {
             return Err(Status::new(
                 Status::NOT_FOUND,
@@ -65,7 +65,7 @@ impl Client {
         })?;
         channel.put(&put).await?;
         loop {
-            let response = told(stream.next().await?)?;
+            let response = or_ended(stream.next().await?)?;
             if response.canceled {
                 return Err(Status::new(Status::ABORTED, response.cancel_reason));
             }

@@ -16,7 +16,7 @@ use crate::frame::{self, PREFACE, WINDOW_DEFAULT, kind, setting};
 use crate::hpack::{self, Fields};
 use crate::output::Output;
 use schedule::Schedule;
-pub use send::Block;
+pub use send::{Block, Encoded};
 pub use streams::Closed;
 use streams::Streams;
 

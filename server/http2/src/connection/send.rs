@@ -21,7 +21,29 @@ pub struct Block<'a> {
     out: &'a mut Vec<u8>,
 }
 
+/// The last encoding of some fields on one connection.
+#[derive(Debug, Default)]
+pub struct Encoded {
+    bytes: Vec<u8>,
+    /// The encoder's changes before it, so that one which changed the table is never reused.
+    changes: Option<u64>,
+}
+
 impl Block<'_> {
+    /// Adds `fields`, which must be those of every earlier call with `last`. Skips their lookup if
+    /// the HPACK table has not changed since.
+    pub fn repeated(&mut self, last: &mut Encoded, fields: impl FnOnce(&mut Block<'_>)) {
+        if last.changes != Some(self.encoder.changes()) {
+            last.changes = Some(self.encoder.changes());
+            last.bytes.clear();
+            fields(&mut Block {
+                encoder: self.encoder,
+                out: &mut last.bytes,
+            });
+        }
+        self.out.extend_from_slice(&last.bytes);
+    }
+
     /// Adds a frequently repeated field, using the HPACK tables.
     pub fn common(&mut self, name: &[u8], value: &[u8]) {
         self.encoder.common(Field { name, value }, self.out);

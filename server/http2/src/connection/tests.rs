@@ -372,3 +372,27 @@ fn hear(frames: &[Vec<u8>]) -> Result<Vec<u32>, Code> {
 
 /// Name, input frames and expected result.
 type Case = (&'static str, Vec<Vec<u8>>, Result<Vec<u32>, Code>);
+
+#[test]
+fn repeated_fields_follow_a_changing_table() {
+    let [mut client, mut server] =
+        [Role::Client, Role::Server].map(|role| Side::new(role, Config::default()));
+    let mut heads: HashMap<&str, Encoded> = HashMap::new();
+    let paths = ["/a", "/a", "/a", "/b", "/a", "/b", "/a"];
+    for path in paths {
+        let fields = |block: &mut Block<'_>| {
+            block.common(b":method", b"POST");
+            block.common(b":scheme", b"http");
+            block.common(b":path", path.as_bytes());
+        };
+        let head = heads.entry(path).or_default();
+        client
+            .h2
+            .open((), true, |block| block.repeated(head, fields));
+    }
+    server.hear(&client.take(), 100).unwrap();
+    assert_eq!(
+        Vec::from_iter(server.notes.opened.iter().map(|it| &it.1)),
+        paths
+    );
+}

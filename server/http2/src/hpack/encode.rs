@@ -11,6 +11,8 @@ pub struct Encoder {
     table: Table,
     /// The smallest table size set since the last block. The next block must signal it.
     lowered: Option<usize>,
+    /// How often the table has changed.
+    changes: u64,
 }
 
 impl Default for Encoder {
@@ -18,6 +20,7 @@ impl Default for Encoder {
         Self {
             table: Table::new(TABLE_BYTES_DEFAULT),
             lowered: None,
+            changes: 0,
         }
     }
 }
@@ -29,7 +32,13 @@ impl Encoder {
         if max != self.table.max() {
             self.lowered = Some(self.lowered.map_or(max, |l| l.min(max)));
             self.table.resize(max);
+            self.changes += 1;
         }
+    }
+
+    /// The same fields encode to the same bytes for as long as this stays the same.
+    pub fn changes(&self) -> u64 {
+        self.changes
     }
 
     pub fn begin(&mut self, out: &mut Vec<u8>) {
@@ -50,6 +59,7 @@ impl Encoder {
                 let name = name.and_then(|index| self.table.name(index));
                 let name = name.unwrap_or_else(|| Bytes::copy_from_slice(field.name));
                 self.table.insert(name, field.value);
+                self.changes += 1;
             }
         }
     }
