@@ -70,3 +70,36 @@ impl Outcome {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_generator_is_the_limit_unless_it_keeps_its_schedule() {
+        for (running, waiting_for_cpu, late_ms, advice) in [
+            (0.5, 0.1, None, None),
+            (0.95, 0.0, None, Some("more --threads.")),
+            (0.5, 0.45, None, Some("CPUs of its own.")),
+            (0.95, 0.0, Some(0), None),
+            (0.95, 0.0, Some(20), Some("more --threads.")),
+        ] {
+            let mut sum = Outcome {
+                is_open_loop: late_ms.is_some(),
+                ..Outcome::default()
+            };
+            let mut busy = sum.clone();
+            busy.effort = Effort {
+                running,
+                waiting_for_cpu,
+            };
+            busy.results.lateness.note(late_ms.unwrap_or(0) * 1_000_000);
+            sum.add(&busy);
+            let said = sum.effort.warning().filter(|_| sum.is_generator_limit());
+            assert_eq!(
+                said.as_ref().and_then(|it| it.split("Give it ").nth(1)),
+                advice
+            );
+        }
+    }
+}
