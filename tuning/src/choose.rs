@@ -1,13 +1,14 @@
-//! Chooses a profile from a disk's measured durable write latency, with a reason for logs and
-//! reports.
+//! Chooses a profile from the device and its measured durable write latency, with a reason for logs
+//! and reports.
 
 use crate::Profile;
+use crate::device::{Device, Kind};
 
-/// A profile's name and why it was picked.
+/// A profile and why it was picked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Choice {
-    /// Name of a built-in profile.
-    pub name: &'static str,
+    /// A built-in profile, without its group commit delay if the disk is too fast for that.
+    pub profile: Profile,
     /// One line for the operator.
     pub reason: String,
 }
@@ -42,20 +43,11 @@ impl Durable {
     }
 }
 
-/// Device properties reported by the kernel.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DeviceInfo {
-    /// The `queue/rotational` flag, or `None` if unknown. Wrong on most virtual disks.
-    pub rotational: Option<bool>,
-    /// Whether the device uses a hypervisor's driver.
-    pub is_virtual: bool,
-}
-
 /// Writes faster than this involve no flush: the drive has power-loss protection or ignores
 /// flushes. Set well below other observed drives, where a lane per core would be expensive.
 const PROTECTED_US: u64 = 60;
 /// Upper bound for a local drive that flushes little or nothing.
-const VIRTUAL_US: u64 = 400;
+const LOCAL_US: u64 = 400;
 /// Upper bound for a local drive shared with other guests of a hypervisor.
 const SHARED_US: u64 = 600;
 /// Upper bound for an NVMe cache flush or a round trip to a network volume.
@@ -66,12 +58,9 @@ const SPINNING_US: u64 = 4_000;
 const STEADY_RATIO: u64 = 3;
 
 impl Profile {
-    /// Chooses a profile from the write latency and the device properties. Latency outweighs
-    /// `rotational`, which is meaningless under a hypervisor. A virtual disk is not classified as
-    /// its underlying drive, since all its syncs go through one host.
-    pub fn choose(durable: Durable, device: DeviceInfo) -> Choice {
-        let is_virtual = device.is_virtual;
-        let rotational = device.rotational.filter(|_| !is_virtual);
+    /// Chooses a profile by transport, rotation and cache mode. Latency decides where those say
+    /// nothing about the medium.
+    pub fn choose(durable: Durable, device: &Device) -> Choice {
         let (cost_us, p99_us) = (durable.cost_us(), durable.p99_us);
         let mut latency = format!("a durable write takes {cost_us} us (p99 {p99_us} us");
         if durable.is_throttled() {
@@ -80,28 +69,46 @@ impl Profile {
                 durable.p50_us
             );
         }
-        latency.push(')');
-        let choice = |name, why: &str| Choice {
-            name,
-            reason: format!("{latency}: {why}"),
+        let (name, why) = match device.local_drive() {
+            Some(kind) => by_drive(kind, device, cost_us),
+            None => by_latency(device, cost_us, p99_us),
         };
-        let local_us = if is_virtual { SHARED_US } else { VIRTUAL_US };
-        match cost_us {
-            0..PROTECTED_US if rotational != Some(true) && !is_virtual => {
-                choice("nvme-plp", "typical of a drive with power-loss protection")
-            }
-            _ if cost_us < local_us => choice("virtio", "a local drive behind a hypervisor"),
-            0..FLUSH_US if p99_us <= cost_us.saturating_mul(STEADY_RATIO) => choice(
-                "cloud-volume",
-                "slow but steady, typical of a network volume",
-            ),
-            0..FLUSH_US if is_virtual => choice("virtio", "a busy drive behind a hypervisor"),
-            0..FLUSH_US => choice("nvme-consumer", "each write flushes a volatile cache"),
-            SPINNING_US.. if rotational != Some(false) => {
-                choice("spinning", "typical of a spinning disk")
-            }
-            _ => choice("sata-ssd", "each write flushes a volatile cache, slowly"),
+        let mut profile = Profile::built_in(name).expect("only built-in profiles are chosen");
+        let mut reason = format!("{latency}): {why}");
+        if cost_us < u64::from(profile.wal.group_commit_delay_us) {
+            profile.wal.group_commit_delay_us = 0;
+            reason += "; no group commit delay, which would take longer than a write";
         }
+        Choice { profile, reason }
+    }
+}
+
+fn by_drive(kind: Kind, device: &Device, cost_us: u64) -> (&'static str, &'static str) {
+    match (kind, cost_us) {
+        _ if device.rotational == Some(true) => ("spinning", "a spinning disk"),
+        (Kind::Nvme, FLUSH_US..) => ("sata-ssd", "an NVMe drive as slow as a SATA one"),
+        (Kind::Nvme, _) if device.is_write_through() => {
+            ("nvme-plp", "an NVMe drive without a volatile cache")
+        }
+        (Kind::Nvme, 0..PROTECTED_US) => ("nvme-plp", "typical of NVMe with power-loss protection"),
+        (Kind::Nvme, _) => ("nvme-consumer", "an NVMe drive that flushes its cache"),
+        _ => ("sata-ssd", "a solid-state drive with one command queue"),
+    }
+}
+
+/// A virtual disk is not classified as its underlying drive, since all its syncs go through one
+/// host.
+fn by_latency(device: &Device, cost_us: u64, p99_us: u64) -> (&'static str, &'static str) {
+    let is_steady = p99_us <= cost_us.saturating_mul(STEADY_RATIO);
+    match cost_us {
+        SPINNING_US.. => ("spinning", "as slow as a spinning disk"),
+        _ if device.is_remote => ("cloud-volume", "a network volume"),
+        FLUSH_US.. => ("sata-ssd", "as slow as a SATA drive that flushes its cache"),
+        0..SHARED_US if device.is_virtual => ("virtio", "a local drive behind a hypervisor"),
+        0..PROTECTED_US => ("nvme-plp", "typical of a drive with power-loss protection"),
+        LOCAL_US.. if is_steady => ("cloud-volume", "slow but steady, like a network volume"),
+        _ if device.is_virtual => ("virtio", "a busy drive behind a hypervisor"),
+        _ => ("nvme-consumer", "typical of a drive that flushes its cache"),
     }
 }
 

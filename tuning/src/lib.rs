@@ -1,8 +1,10 @@
 //! Tuning profiles for classes of disk: the built-in profiles, their parser, and selection from a
-//! measurement. The server reads profiles at startup; the load generator writes them.
+//! measurement and the detected device. The server reads profiles at startup; the load generator
+//! writes them.
 
 mod choose;
+pub mod device;
 mod profile;
 
-pub use choose::{Choice, DeviceInfo, Durable};
+pub use choose::{Choice, Durable};
 pub use profile::{DurableWrites, Lanes, Profile, ProfileError, Raft, Runtime, Wal};

@@ -1,9 +1,9 @@
 //! The report of a run: what was measured as tables, plots and JSON.
 
-use loadgen::machine::device::Device;
 use loadgen::report::{self, Part, Plot, Report, Table, Tone, number};
 use serde_json::{Value, json};
 use testkit::target::Kind;
+use tuning::device::Device;
 
 use super::results::{ETCD, Judged, Measured, Round, STOA, Spread};
 use super::run::{Early, Ended, Plan, ServerRun, Side};

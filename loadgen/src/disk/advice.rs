@@ -1,4 +1,4 @@
-//! Recommends a tuning profile: picks a built-in one by latency, overrides the settings that
+//! Recommends a tuning profile: picks a built-in one, overrides the settings that
 //! measurements contradict, and writes it in the server's format.
 
 use std::io;
@@ -19,7 +19,6 @@ const SCALES: f64 = 1.2;
 /// A recommended profile and the reasons for it.
 #[derive(Clone, Debug)]
 pub struct Advice {
-    pub name: &'static str,
     pub profile: Profile,
     pub reasons: Vec<String>,
 }
@@ -29,8 +28,7 @@ pub struct Advice {
 pub fn advise(results: &Results, timeouts: Option<Timeouts>) -> Option<Advice> {
     let choice = results.server_profile()?;
     let mut advice = Advice {
-        name: choice.name,
-        profile: Profile::built_in(choice.name)?,
+        profile: choice.profile,
         reasons: vec![choice.reason],
     };
     if let Some(timeouts) = timeouts {

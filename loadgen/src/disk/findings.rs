@@ -9,7 +9,7 @@ use super::case::{Case, Pattern};
 use super::measure::Measurement;
 use super::results::Results;
 use super::stalls::Stalls;
-use crate::machine::device::{Device, Kind};
+use tuning::device::{Device, Kind};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]

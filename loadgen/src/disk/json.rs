@@ -38,7 +38,7 @@ fn disk(disk: &Judged) -> Value {
     };
     let profile = disk.advice.as_ref().map(|advice| {
         json!({
-            "name": advice.name,
+            "name": advice.profile.name,
             "settings": advice.profile,
             "reasons": advice.reasons,
         })

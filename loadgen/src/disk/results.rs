@@ -4,13 +4,13 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use tuning::{Choice, DeviceInfo, DurableWrites, Profile};
+use tuning::device::Device;
+use tuning::{Choice, DurableWrites, Profile};
 
 use super::case::{Case, Pattern};
 use super::exhaust::Exhaustion;
 use super::measure::Measurement;
 use super::priority::CpuContention;
-use crate::machine::device::Device;
 
 /// A case that could not be measured.
 #[derive(Clone, Debug)]
@@ -137,17 +137,12 @@ impl Results {
             Pattern::OverwriteFdatasync,
         ];
         let probe = patterns.iter().find_map(|pattern| self.alone(*pattern))?;
-        let told = DeviceInfo {
-            rotational: self.device.rotational,
-            is_virtual: self.device.kind.is_virtual(),
-        };
-        Some(Profile::choose(probe.durable(), told))
+        Some(Profile::choose(probe.durable(), &self.device))
     }
 
     /// The pattern of Stoa's log that writes as the server would on this disk.
     pub fn server_log(&self) -> Pattern {
-        let profile = self.server_profile();
-        let profile = profile.and_then(|choice| Profile::built_in(choice.name));
+        let profile = self.server_profile().map(|choice| choice.profile);
         let mean = |pattern| self.alone(pattern).map(Measurement::mean);
         let means = mean(Pattern::Wal).zip(mean(Pattern::WalWriteSync));
         match (profile.map(|profile| profile.wal.durable_writes), means) {

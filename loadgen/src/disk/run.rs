@@ -15,8 +15,8 @@ use super::recorder::Interval;
 use super::results::{Failure, Results};
 use super::verdict::{self, Class};
 use super::{exhaust, priority};
-use crate::machine::device::Device;
 use crate::progress::{Progress, Stop};
+use tuning::device::Device;
 
 /// Filling one file may take `1 / SETUP_PARTS` of the run.
 const SETUP_PARTS: u32 = 40;

@@ -123,7 +123,7 @@ fn summary(disk: &Judged, several: bool, parts: &mut Vec<Part>) {
     if let Some(advice) = &disk.advice {
         let text = format!(
             "Tuning profile: {}. {}",
-            advice.name,
+            advice.profile.name,
             sentence(&advice.reasons.join("; "))
         );
         parts.push(Part::Text(text));

@@ -7,7 +7,7 @@ use super::case::{Case, Pattern};
 use super::measure::Measurement;
 use super::recorder::Recorder;
 use super::results::Results;
-use crate::machine::device::{Device, Kind};
+use tuning::device::{Device, Kind};
 
 /// A device of `kind` with ext4 and otherwise unknown properties.
 pub fn device(kind: Kind) -> Device {

@@ -1,7 +1,6 @@
 //! Describes the host (kernel, CPUs, memory, versions) so that results can be reproduced and
 //! compared.
 
-pub mod device;
 #[cfg(test)]
 mod tests;
 

@@ -4,11 +4,12 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use tuning::{DeviceInfo, Durable, DurableWrites, Profile};
+use tuning::device::Device;
+use tuning::{Choice, Durable, DurableWrites, Profile};
 
 use crate::fatal::Exit;
 use crate::whole_file;
@@ -76,12 +77,12 @@ fn probe_and_keep(dir: &Path, probed: &Path) -> io::Result<Tuned> {
     let removed = std::fs::remove_file(&path);
     let measured = measured?;
     removed?;
-    let choice = Profile::choose(measured, told(probed));
-    let profile = Profile::built_in(choice.name).expect("only built-in profiles are chosen");
+    let device = Device::behind(probed).unwrap_or_default();
+    let Choice { profile, reason } = Profile::choose(measured, &device);
     let text = format!(
         "# Picked at the first start: {}.\n# Change it as you like; remove it to have the disk \
          probed anew.\n\n{}",
-        choice.reason,
+        reason,
         profile.to_toml()
     );
     whole_file::write(&dir.join(PLACE), KEPT_FILE, &text)?;
@@ -89,7 +90,7 @@ fn probe_and_keep(dir: &Path, probed: &Path) -> io::Result<Tuned> {
     crate::reexec::read_settings(dir.join(PLACE).join(KEPT_FILE))?;
     Ok(Tuned {
         profile,
-        why: choice.reason,
+        why: reason,
     })
 }
 
@@ -147,38 +148,6 @@ fn together(looks: Vec<Durable>) -> Durable {
         p50_us: sorted(|look| look.p50_us)[0],
         mean_us: sorted(|look| look.mean_us)[looks.len() / 2],
         p99_us: sorted(|look| look.p99_us)[0],
-    }
-}
-
-/// Reads the properties of the device that holds `dir` from sysfs.
-fn told(dir: &Path) -> DeviceInfo {
-    let Ok(metadata) = std::fs::metadata(dir) else {
-        return DeviceInfo::default();
-    };
-    let device = metadata.dev();
-    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
-    let base = format!("/sys/dev/block/{major}:{minor}");
-    let driver = std::fs::canonicalize(&base).unwrap_or_default();
-    let of_hypervisor = |part: std::path::Component<'_>| {
-        let part = part.as_os_str().to_string_lossy();
-        part.starts_with("virtio") || part.starts_with("xvd")
-    };
-    DeviceInfo {
-        rotational: rotational(&base),
-        is_virtual: driver.components().any(of_hypervisor),
-    }
-}
-
-/// The kernel's `rotational` flag, or `None` if it is not reported.
-fn rotational(base: &str) -> Option<bool> {
-    // A partition's queue is that of its disk, one directory up.
-    let text = ["queue", "../queue"]
-        .iter()
-        .find_map(|queue| std::fs::read_to_string(format!("{base}/{queue}/rotational")).ok())?;
-    match text.trim() {
-        "0" => Some(false),
-        "1" => Some(true),
-        _ => None,
     }
 }
 

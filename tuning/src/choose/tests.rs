@@ -1,7 +1,8 @@
 //! Tests of profile selection.
 #![allow(clippy::unwrap_used)]
 
-use crate::{DeviceInfo, Durable, Profile};
+use crate::device::{Device, Kind};
+use crate::{Durable, Profile};
 
 fn even(p50_us: u64, p99_us: u64) -> Durable {
     Durable {
@@ -11,58 +12,54 @@ fn even(p50_us: u64, p99_us: u64) -> Durable {
     }
 }
 
-#[test]
-fn profile_is_chosen_by_write_latency() {
-    for (p50, p99, rotational, name) in [
-        (20, 60, Some(false), "nvme-plp"),
-        (20, 60, None, "nvme-plp"),
-        (70, 100, None, "virtio"),
-        (50, 300, Some(true), "virtio"),
-        (129, 800, Some(true), "virtio"),
-        (129, 800, Some(false), "virtio"),
-        (700, 1500, Some(false), "cloud-volume"),
-        (700, 9000, Some(false), "nvme-consumer"),
-        (3000, 5000, Some(false), "sata-ssd"),
-        (3000, 5000, Some(true), "sata-ssd"),
-        (8500, 30_000, Some(true), "spinning"),
-        (8500, 30_000, None, "spinning"),
-        (8500, 30_000, Some(false), "sata-ssd"),
-        (u64::MAX, u64::MAX, None, "spinning"),
-        (0, 0, None, "nvme-plp"),
-    ] {
-        let told = DeviceInfo {
-            rotational,
-            is_virtual: false,
-        };
-        let choice = Profile::choose(even(p50, p99), told);
-        assert_eq!(
-            choice.name, name,
-            "p50 {p50} p99 {p99} rotational {rotational:?}"
-        );
-        assert!(Profile::built_in(choice.name).is_some());
-        assert!(choice.reason.contains(&p50.to_string()) && !choice.reason.contains('\n'));
+fn device(kind: Kind, rotational: bool, cache: &str) -> Device {
+    Device {
+        kind,
+        is_virtual: kind == Kind::Virtio,
+        is_remote: kind == Kind::Network,
+        rotational: Some(rotational),
+        write_cache: Some(format!("write {cache}")),
+        ..Device::default()
     }
 }
 
 #[test]
-fn virtual_disk_gets_no_physical_drive_profile() {
-    let told = DeviceInfo {
-        rotational: Some(false),
-        is_virtual: true,
-    };
-    for (p50, p99, name) in [
-        (20, 60, "virtio"),
-        (129, 800, "virtio"),
-        (550, 1200, "virtio"),
-        (700, 9000, "virtio"),
-        (700, 1500, "cloud-volume"),
-        (8500, 30_000, "spinning"),
+fn local_drive_gets_the_profile_of_its_kind() {
+    for (kind, rotational, cache, us, expected) in [
+        (Kind::Scsi, true, "back", 8500, ("spinning", 1000)),
+        (Kind::Scsi, true, "back", 173, ("spinning", 0)),
+        (Kind::Scsi, false, "through", 50, ("sata-ssd", 0)),
+        (Kind::Scsi, false, "back", 8500, ("sata-ssd", 500)),
+        (Kind::Nvme, false, "through", 700, ("nvme-plp", 0)),
+        (Kind::Nvme, false, "back", 20, ("nvme-plp", 0)),
+        (Kind::Nvme, false, "back", 173, ("nvme-consumer", 0)),
+        (Kind::Nvme, false, "back", 700, ("nvme-consumer", 0)),
+        (Kind::Nvme, false, "through", 6600, ("sata-ssd", 500)),
     ] {
-        assert_eq!(
-            Profile::choose(even(p50, p99), told).name,
-            name,
-            "p50 {p50}"
-        );
+        let profile = Profile::choose(even(us, us), &device(kind, rotational, cache)).profile;
+        let found = (&*profile.name, profile.wal.group_commit_delay_us);
+        assert_eq!(found, expected, "{kind:?} at {us} us");
+    }
+}
+
+#[test]
+fn latency_decides_where_the_medium_is_unknown() {
+    for (kind, p50, p99, name) in [
+        (Kind::Virtio, 20, 60, "virtio"),
+        (Kind::Virtio, 550, 1200, "virtio"),
+        (Kind::Virtio, 700, 9000, "virtio"),
+        (Kind::Virtio, 700, 1500, "cloud-volume"),
+        (Kind::Virtio, 8500, 30_000, "spinning"),
+        (Kind::Network, 300, 9000, "cloud-volume"),
+        (Kind::Other, 0, 0, "nvme-plp"),
+        (Kind::Other, 70, 100, "nvme-consumer"),
+        (Kind::Other, 700, 1500, "cloud-volume"),
+        (Kind::Other, 3000, 5000, "sata-ssd"),
+        (Kind::Other, u64::MAX, u64::MAX, "spinning"),
+    ] {
+        let choice = Profile::choose(even(p50, p99), &device(kind, true, "back"));
+        assert_eq!(choice.profile.name, name, "{kind:?}: {}", choice.reason);
+        assert!(choice.reason.contains(&p50.to_string()) && !choice.reason.contains('\n'));
     }
 }
 
@@ -73,12 +70,13 @@ fn iops_throttling_is_detected_despite_bursts() {
         mean_us: 6_600,
         p99_us: 98_000,
     };
-    let choice = Profile::choose(durable, DeviceInfo::default());
-    assert_eq!(choice.name, "spinning");
+    let virtio = device(Kind::Virtio, false, "back");
+    let choice = Profile::choose(durable, &virtio);
+    assert_eq!(choice.profile.name, "spinning");
     assert!(choice.reason.contains("6600 us"), "{}", choice.reason);
     let few = Durable {
         mean_us: 360,
         ..durable
     };
-    assert_eq!(Profile::choose(few, DeviceInfo::default()).name, "virtio");
+    assert_eq!(Profile::choose(few, &virtio).profile.name, "virtio");
 }

@@ -10,12 +10,12 @@ use super::advise;
 use crate::disk::case::{Case, Pattern};
 use crate::disk::timeouts::derive;
 use crate::disk::world;
-use crate::machine::device::Kind;
+use tuning::device::Kind;
 
 #[test]
 fn advised_profile_round_trips() {
     let advice = advise(&world::disk(Kind::Nvme, 900, 9_000), None).unwrap();
-    assert_eq!(advice.name, "nvme-consumer");
+    assert_eq!(advice.profile.name, "nvme-consumer");
     assert_eq!(advice.profile.raft, None);
     let text = advice.to_file(Path::new("/a\ndisk"));
     assert_eq!(Profile::parse("written", &text).unwrap(), advice.profile);
@@ -43,14 +43,14 @@ fn throttled_disk_is_judged_by_throughput() {
         Case::new(Pattern::DirectDsync),
         &slice.repeat(20),
     );
-    assert_eq!(advise(&results, None).unwrap().name, "spinning");
+    assert_eq!(advise(&results, None).unwrap().profile.name, "spinning");
 }
 
 #[test]
 fn advice_follows_measurements() {
     let mut results = world::disk(Kind::Nvme, 50, 200);
     let advice = advise(&results, None).unwrap();
-    assert_eq!(advice.name, "nvme-plp");
+    assert_eq!(advice.profile.name, "nvme-plp");
     assert_eq!(advice.profile.wal.durable_writes, DurableWrites::Dsync);
     // Two logs are no faster than one, and write-then-sync is twice as fast as `O_DSYNC`.
     let two = Case::new(Pattern::DirectDsync).logs(2);

@@ -8,7 +8,7 @@ use crate::disk::results::Results;
 use crate::disk::stalls::Stalls;
 use crate::disk::verdict::Class;
 use crate::disk::world;
-use crate::machine::device::Kind;
+use tuning::device::Kind;
 
 fn names(results: &Results) -> Vec<(&'static str, Severity)> {
     let found = find(results, &Stalls::default());

@@ -7,8 +7,8 @@ use serde_json::json;
 use super::report;
 use crate::disk::judged::Judged;
 use crate::disk::world;
-use crate::machine::device::Kind;
 use crate::report::{Part, Plot, Run, Tone};
+use tuning::device::Kind;
 
 fn two() -> Vec<Judged> {
     let mut turning = world::disk(Kind::Scsi, 8_300, 24_000);

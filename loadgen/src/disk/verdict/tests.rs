@@ -7,7 +7,7 @@ use crate::disk::exhaust::Exhaustion;
 use crate::disk::judged::Judged;
 use crate::disk::results::Results;
 use crate::disk::world;
-use crate::machine::device::Kind;
+use tuning::device::Kind;
 
 #[test]
 fn fast_disk_gets_top_class() {

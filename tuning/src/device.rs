@@ -1,5 +1,6 @@
 //! Identifies the block device and file system behind a directory from `/sys` and
-//! `/proc/self/mountinfo`, for `disk`. The kernel's data is often wrong for virtual disks.
+//! `/proc/self/mountinfo`, for the server's first start and for `stoa-loadgen disk`. The kernel's
+//! data is often wrong for virtual disks.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -11,6 +12,30 @@ use serde::Serialize;
 /// lead back to the same one.
 const FILE_SYSTEMS_MAX: usize = 4;
 
+/// How the vendor or model of an emulated SCSI, SATA or NVMe disk begins.
+const EMULATORS: [&str; 8] = [
+    "QEMU",
+    "Msft",
+    "VMware",
+    "Google",
+    "VBOX",
+    "ORCL-VBOX",
+    "BHYVE",
+    "NUTANIX",
+];
+
+/// How the model of a cloud's disk begins, what it is, and whether it is a network volume.
+const CLOUD_MODELS: [(&str, &str, bool); 7] = [
+    ("Amazon Elastic Block Store", "an Amazon EBS volume", true),
+    ("Amazon EC2 NVMe", "an Amazon instance store", false),
+    ("nvme_card-pd", "a Google persistent disk", true),
+    ("PersistentDisk", "a Google persistent disk", true),
+    ("nvme_card", "a Google local SSD", false),
+    ("MSFT NVMe Accelerator", "an Azure managed disk", true),
+    ("Microsoft NVMe Direct Disk", "an Azure local disk", false),
+];
+
+/// The transport.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
@@ -48,6 +73,10 @@ pub struct Device {
     /// The disks below a stacked device, at any depth.
     pub made_of: Vec<String>,
     pub kind: Kind,
+    /// Whether a hypervisor provides the device, so that its properties may not be the medium's.
+    pub is_virtual: bool,
+    /// Whether writes cross a network: a cloud volume, a SAN or a network file system.
+    pub is_remote: bool,
     /// The cloud volume type, inferred from the model.
     pub cloud: Option<&'static str>,
     pub model: Option<String>,
@@ -55,6 +84,9 @@ pub struct Device {
     pub rotational: Option<bool>,
     /// `write back` (a flush is needed) or `write through`.
     pub write_cache: Option<String>,
+    /// A device of the stack to which the kernel sends no flushes, though it or one below it has a
+    /// write-back cache. Overriding `queue/write_cache` has that effect.
+    pub flushes_dropped_by: Option<String>,
     /// Whether the device supports Force Unit Access writes.
     pub fua: Option<bool>,
     pub scheduler: Option<String>,
@@ -87,14 +119,6 @@ impl Mount {
     }
 }
 
-impl Kind {
-    /// Whether a hypervisor provides the device, so that its properties may not reflect the real
-    /// medium.
-    pub fn is_virtual(self) -> bool {
-        matches!(self, Kind::Virtio | Kind::Xen | Kind::VirtualScsi)
-    }
-}
-
 impl Device {
     /// Inspects the device that holds `dir`.
     ///
@@ -108,13 +132,13 @@ impl Device {
         let path = fs::canonicalize(path)?;
         let device = fs::metadata(&path)?.dev();
         let number = (rustix::fs::major(device), rustix::fs::minor(device));
-        Ok(Device::look(root, &path, number, depth))
+        Ok(Device::inspect(root, &path, number, depth))
     }
 
     /// Like [`Device::behind`], with `/proc` and `/sys` under `root`. Follows overlays and loop
     /// devices down through at most `depth` further file systems.
-    fn look(root: &Path, dir: &Path, number: (u32, u32), depth: usize) -> Device {
-        let mounts = fs::read_to_string(root.join("proc/self/mountinfo")).unwrap_or_default();
+    fn inspect(root: &Path, dir: &Path, number: (u32, u32), depth: usize) -> Device {
+        let mounts = attribute(root, "proc/self/mountinfo").unwrap_or_default();
         let mount = mount_of(&mounts, dir, number);
         let below = |path: &Path| Device::of_path(root, path, depth.checked_sub(1)?).ok();
         let mut device = Device {
@@ -139,13 +163,20 @@ impl Device {
         };
         let stack = stack_of(root, place);
         device.read(&stack);
+        let dropping = stack.iter().find(|disk| drops_flushes(root, disk));
+        device.flushes_dropped_by = dropping.map(|disk| name_of(disk));
         for disk in &stack {
             // The file itself may have been deleted.
-            let file = fs::read_to_string(disk.join("loop/backing_file")).unwrap_or_default();
-            let holder = Path::new(file.trim_end()).parent().and_then(below);
-            let options = holder.iter().flat_map(Device::all_mount_options);
-            device.mount_options_below.extend(options.cloned());
-            let kind = holder.map_or_else(|| kind_of(disk, "", ""), |holder| holder.kind);
+            let file = attribute(disk, "loop/backing_file").unwrap_or_default();
+            let mut kind = kind_of(disk, false);
+            if let Some(holder) = Path::new(&file).parent().and_then(below) {
+                let options = holder.all_mount_options().cloned();
+                device.mount_options_below.extend(options);
+                device.is_virtual |= holder.is_virtual;
+                device.is_remote |= holder.is_remote;
+                device.flushes_dropped_by = device.flushes_dropped_by.or(holder.flushes_dropped_by);
+                kind = holder.kind;
+            }
             if kind == Kind::Memory {
                 device.kind = Kind::Memory;
                 let text = format!("{} is kept in memory: there is no device", name_of(disk));
@@ -167,6 +198,8 @@ impl Device {
             "nfs" | "nfs4" | "cifs" | "smb3" | "9p" | "ceph" | "fuse.glusterfs" => Kind::Network,
             _ => Kind::Other,
         };
+        self.is_remote = self.kind == Kind::Network;
+        self.is_virtual = matches!(file_system, "9p" | "virtiofs");
         self.unknown.push(match self.kind {
             Kind::Memory => format!("{file_system} is kept in memory: there is no device"),
             Kind::Network => {
@@ -178,24 +211,27 @@ impl Device {
 
     fn read(&mut self, stack: &[PathBuf]) {
         let place = &stack[0];
-        let word = |path: &str| {
-            let text = fs::read_to_string(place.join(path)).ok()?;
-            Some(text.trim().to_owned()).filter(|text| !text.is_empty())
-        };
+        let word = |path: &str| attribute(place, path);
         let number = |path: &str| word(path)?.parse::<u64>().ok();
         let flag = |path: &str| number(path).map(|value| value != 0);
         self.made_of = stack[1..].iter().map(|disk| name_of(disk)).collect();
         // Kind and model come from the first device at the bottom, queue settings from the top.
         let is_lowest = |disk: &&PathBuf| names_in(&disk.join("slaves")).is_empty();
         let lowest = stack.iter().find(is_lowest).unwrap_or(place);
-        let of_lowest = |path: &str| fs::read_to_string(lowest.join(path)).ok();
-        let trimmed = |text: String| text.trim().to_owned();
-        self.model = of_lowest("device/model")
-            .map(trimmed)
-            .filter(|model| !model.is_empty());
-        let vendor = of_lowest("device/vendor").map(trimmed).unwrap_or_default();
-        self.kind = kind_of(lowest, &vendor, self.model.as_deref().unwrap_or_default());
-        self.cloud = cloud_of(&vendor, self.model.as_deref().unwrap_or_default());
+        self.model = attribute(lowest, "device/model");
+        let model = self.model.as_deref().unwrap_or_default();
+        let vendor = attribute(lowest, "device/vendor").unwrap_or_default();
+        let is_from = |maker: &&str| vendor.starts_with(maker) || model.starts_with(maker);
+        let is_emulated = EMULATORS.iter().any(is_from);
+        self.kind = kind_of(lowest, is_emulated);
+        self.is_virtual = is_emulated || matches!(self.kind, Kind::Virtio | Kind::Xen);
+        let cloud = CLOUD_MODELS
+            .iter()
+            .find(|(start, ..)| model.starts_with(start));
+        let hyper_v = (vendor == "Msft").then_some("a Hyper-V or Azure disk");
+        self.cloud = cloud.map(|(_, name, _)| *name).or(hyper_v);
+        self.is_remote = cloud.is_some_and(|(.., is_remote)| *is_remote)
+            || stack.iter().any(|disk| is_networked(disk));
         self.name = Some(name_of(place));
         self.rotational = flag("queue/rotational");
         self.write_cache = word("queue/write_cache");
@@ -205,10 +241,10 @@ impl Device {
         self.physical_block_bytes = number("queue/physical_block_size");
         self.queue_requests = number("queue/nr_requests");
         self.size_bytes = number("size").and_then(|sectors| sectors.checked_mul(512));
-        self.say_unknown();
+        self.list_unknown();
     }
 
-    fn say_unknown(&mut self) {
+    fn list_unknown(&mut self) {
         let missing = [
             (self.rotational.is_none(), "whether it is rotational"),
             (self.write_cache.is_none(), "whether its write cache is on"),
@@ -221,7 +257,7 @@ impl Device {
         let missing = missing.iter().filter(|(is_missing, _)| *is_missing);
         self.unknown
             .extend(missing.map(|(_, what)| (*what).to_owned()));
-        if self.kind.is_virtual() {
+        if self.is_virtual {
             let what =
                 "the medium behind the hypervisor; the kernel only repeats what the host reports";
             self.unknown.push(what.to_owned());
@@ -235,6 +271,17 @@ impl Device {
         self.write_cache.as_deref() == Some("write back") && self.fua == Some(false)
     }
 
+    /// Whether the drive itself reports that it has no volatile cache.
+    pub fn is_write_through(&self) -> bool {
+        self.write_cache.as_deref() == Some("write through") && self.flushes_dropped_by.is_none()
+    }
+
+    /// The transport of a physical drive in this host. Only then is `rotational` reliable.
+    pub fn local_drive(&self) -> Option<Kind> {
+        let is_drive = matches!(self.kind, Kind::Nvme | Kind::Scsi | Kind::Mmc);
+        (is_drive && !self.is_virtual && !self.is_remote).then_some(self.kind)
+    }
+
     pub fn summary(&self) -> String {
         let kind = match self.kind {
             Kind::Nvme => "NVMe",
@@ -246,7 +293,7 @@ impl Device {
             Kind::Loop => "loop device",
             Kind::Memory => "memory",
             Kind::Network => "network file system",
-            Kind::Other => "unknown attachment",
+            Kind::Other => "unknown transport",
         };
         let mut parts = vec![kind.to_owned()];
         parts.extend(self.name.clone());
@@ -357,46 +404,56 @@ fn names_in(dir: &Path) -> Vec<String> {
     names
 }
 
-fn kind_of(place: &Path, vendor: &str, model: &str) -> Kind {
-    let part_starts = |with: &str| {
-        let mut parts = place.components();
-        parts.any(|part| part.as_os_str().to_string_lossy().starts_with(with))
+/// The trimmed text of a file below `place`, unless it is empty.
+fn attribute(place: &Path, path: &str) -> Option<String> {
+    let bytes = fs::read(place.join(path)).ok()?;
+    Some(String::from_utf8_lossy(&bytes).trim().to_owned()).filter(|text| !text.is_empty())
+}
+
+fn drops_flushes(root: &Path, disk: &Path) -> bool {
+    let is_write_back = |disk: &PathBuf| {
+        // virtio and SCSI show the drive's own mode, which an override does not change.
+        let mut paths = vec!["queue/write_cache".to_owned(), "cache_type".to_owned()];
+        let units = names_in(&disk.join("device/scsi_disk")).into_iter();
+        paths.extend(units.map(|unit| format!("device/scsi_disk/{unit}/cache_type")));
+        let mut modes = paths.iter().filter_map(|path| attribute(disk, path));
+        // A loop device's cache is the page cache of its file.
+        modes.any(|mode| mode.starts_with("write back")) || disk.join("loop").exists()
     };
-    let name = name_of(place);
-    let is_made_up = ["QEMU", "Msft", "VMware", "Google", "VBOX"]
+    attribute(disk, "queue/write_cache").as_deref() == Some("write through")
+        && stack_of(root, disk.to_owned()).iter().any(is_write_back)
+}
+
+fn has_component(place: &Path, prefix: &str) -> bool {
+    place
         .iter()
-        .any(|maker| vendor.starts_with(maker) || model.starts_with(maker));
-    match name.as_str() {
+        .any(|part| part.to_string_lossy().starts_with(prefix))
+}
+
+/// Recognizes iSCSI, Fibre Channel, Ceph, NBD, DRBD and NVMe over fabrics.
+fn is_networked(disk: &Path) -> bool {
+    let prefixes = ["session", "rport-", "rbd", "nbd", "drbd"];
+    // With NVMe multipath, `device` is the subsystem, and the controllers are its entries.
+    let device = disk.join("device");
+    let mut controllers = names_in(&device).into_iter().chain([String::new()]);
+    let is_fabric = |name| {
+        let transport = attribute(&device.join(name), "transport");
+        matches!(transport.as_deref(), Some("tcp" | "rdma" | "fc"))
+    };
+    prefixes.iter().any(|prefix| has_component(disk, prefix)) || controllers.any(is_fabric)
+}
+
+fn kind_of(place: &Path, is_emulated: bool) -> Kind {
+    match name_of(place).as_str() {
         name if name.starts_with("nvme") => Kind::Nvme,
         name if name.starts_with("xvd") => Kind::Xen,
         name if name.starts_with("mmcblk") => Kind::Mmc,
         name if name.starts_with("loop") => Kind::Loop,
         name if name.starts_with("zram") || name.starts_with("ram") => Kind::Memory,
-        _ if part_starts("virtio") => Kind::Virtio,
-        name if name.starts_with("sd") && is_made_up => Kind::VirtualScsi,
+        _ if has_component(place, "virtio") => Kind::Virtio,
+        name if name.starts_with("sd") && is_emulated => Kind::VirtualScsi,
         name if name.starts_with("sd") => Kind::Scsi,
         _ => Kind::Other,
-    }
-}
-
-fn cloud_of(vendor: &str, model: &str) -> Option<&'static str> {
-    let known = [
-        ("Amazon Elastic Block Store", "an Amazon EBS volume"),
-        (
-            "Amazon EC2 NVMe Instance Storage",
-            "an Amazon instance store",
-        ),
-        ("nvme_card-pd", "a Google persistent disk"),
-        ("PersistentDisk", "a Google persistent disk"),
-        ("nvme_card", "a Google local SSD"),
-        ("MSFT NVMe Accelerator", "an Azure managed disk"),
-        ("Microsoft NVMe Direct Disk", "an Azure local disk"),
-    ];
-    let found = known.iter().find(|(start, _)| model.starts_with(start));
-    match found {
-        Some((_, cloud)) => Some(cloud),
-        None if vendor == "Msft" => Some("a Hyper-V or Azure disk"),
-        None => None,
     }
 }
 

@@ -47,7 +47,7 @@ fn partition_uses_parent_disk_and_deepest_mount() {
     let mounts = "27 1 254:0 / / rw - ext4 /dev/vda rw\n\
         30 27 254:1 / /var/lib/my\\040etcd rw,noatime shared:1 - xfs /dev/vda1 rw,nobarrier\n";
     put(root, "proc/self/mountinfo", mounts);
-    let device = Device::look(root, Path::new("/var/lib/my etcd/data"), (254, 1), 0);
+    let device = Device::inspect(root, Path::new("/var/lib/my etcd/data"), (254, 1), 0);
     assert_eq!(device.name.as_deref(), Some("vda"));
     assert_eq!(device.kind, Kind::Virtio);
     assert_eq!(device.file_system.as_deref(), Some("xfs"));
@@ -88,7 +88,7 @@ fn mapped_device_inherits_backing_device_kind() {
         "proc/self/mountinfo",
         "30 27 253:0 / /d rw - ext4 /dev/mapper/a rw\n",
     );
-    let device = Device::look(root, Path::new("/d"), (253, 0), 0);
+    let device = Device::inspect(root, Path::new("/d"), (253, 0), 0);
     assert_eq!(device.kind, Kind::Nvme);
     assert_eq!(device.cloud, Some("an Amazon EBS volume"));
     assert_eq!((device.fua, device.needs_flushes()), (Some(true), false));
@@ -112,7 +112,7 @@ fn stacked_devices_resolve_to_backing_devices() {
             let link = format!("{}/slaves/{}", place(names[above]), names[below]);
             put(root, &link, "");
         }
-        let device = Device::look(root, Path::new("/d"), (253, 0), 0);
+        let device = Device::inspect(root, Path::new("/d"), (253, 0), 0);
         assert_eq!(device.kind, kind);
         assert_eq!(device.made_of, names[1..]);
     }
@@ -126,11 +126,56 @@ fn tmpfs_is_detected_as_memory() {
         "proc/self/mountinfo",
         "25 24 0:23 / /dev/shm rw - tmpfs tmpfs rw\n",
     );
-    let device = Device::look(root.path(), Path::new("/dev/shm/x"), (0, 23), 0);
+    let device = Device::inspect(root.path(), Path::new("/dev/shm/x"), (0, 23), 0);
     assert_eq!(device.kind, Kind::Memory);
     assert!(
         device.unknown[0].contains("there is no device"),
         "{:?}",
         device.unknown
     );
+}
+
+/// A mapped device with the cache `mode`, on a disk at `place` that has one attribute.
+fn mapped(mode: &str, place: &str, (file, text): (&str, &str)) -> Device {
+    let root = tempfile::tempdir().unwrap();
+    let (root, place) = (root.path(), format!("sys/devices/{place}"));
+    disk(root, &place, "8:0", &[("write_cache", "write through")]);
+    put(root, &format!("{place}/{file}"), text);
+    disk(root, "sys/dm-0", "253:0", &[("write_cache", mode)]);
+    let name = name_of(Path::new(&place));
+    put(root, &format!("sys/dm-0/slaves/{name}"), "");
+    Device::inspect(root, Path::new("/d"), (253, 0), 0)
+}
+
+#[test]
+fn emulated_and_remote_disks_are_not_local_drives() {
+    for (place, file, expected) in [
+        ("ata1/sda", ("device/model", "ST4000"), (false, false)),
+        ("ata1/sda", ("device/model", "QEMU HARDDISK"), (true, false)),
+        ("nvme0n1", ("device/model", "QEMU NVMe Ctrl"), (true, false)),
+        ("nvme0n1", ("device/model", "nvme_card-pd"), (false, true)),
+        ("nvme0n1", ("device/transport", "pcie"), (false, false)),
+        ("nvme0n1", ("device/nvme0/transport", "tcp"), (false, true)),
+        ("session1/sda", ("device/model", "LUN"), (false, true)),
+    ] {
+        let device = mapped("write through", place, file);
+        assert_eq!((device.is_virtual, device.is_remote), expected, "{file:?}");
+        assert_eq!(device.local_drive().is_some(), expected == (false, false));
+    }
+}
+
+#[test]
+fn dropped_flushes_are_found_at_any_layer() {
+    let (back, through) = ("write back", "write through");
+    let scsi = "device/scsi_disk/0:0:0:0/cache_type";
+    for (mode, file, expected) in [
+        (back, (scsi, back), Some("sda")),
+        (back, ("cache_type", back), Some("sda")),
+        (through, ("queue/write_cache", back), Some("dm-0")),
+        (through, (scsi, through), None),
+        (back, ("queue/write_cache", back), None),
+    ] {
+        let device = mapped(mode, "sda", file);
+        assert_eq!(device.flushes_dropped_by.as_deref(), expected, "{file:?}");
+    }
 }
