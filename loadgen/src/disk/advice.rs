@@ -110,8 +110,7 @@ impl Advice {
     }
 
     pub fn write(&self, path: &Path, dir: &Path) -> io::Result<()> {
-        let named = |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", path.display()));
-        std::fs::write(path, self.to_file(dir)).map_err(named)
+        std::fs::write(path, self.to_file(dir)).map_err(super::files::named(path))
     }
 }
 

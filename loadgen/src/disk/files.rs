@@ -56,17 +56,7 @@ impl WorkDir {
         let path = self.path().join(name);
         let file = open_direct_if_possible(&path)?;
         if file.metadata()?.len() == 0 {
-            let (piece, began) = (random(FILL_BYTES), Instant::now());
-            for at in (0..bytes).step_by(FILL_BYTES) {
-                if stop.is_set() {
-                    return Err(io::ErrorKind::Interrupted.into());
-                }
-                file.write_all_at(&piece, at)?;
-                if began.elapsed() >= limit {
-                    break;
-                }
-            }
-            file.sync_all()?;
+            fill(&file, bytes, limit, stop)?;
             self.sync()?;
         }
         Ok((path, file.metadata()?.len().min(bytes)))
@@ -87,6 +77,36 @@ impl WorkDir {
         // Any leftovers are removed with the directory.
         let _ = fs::remove_file(self.path().join(name));
     }
+}
+
+/// Writes `bytes` to `file`, or as many MiB as the disk takes within `limit`, and syncs it.
+pub fn fill(file: &File, bytes: u64, limit: Duration, stop: Stop) -> io::Result<()> {
+    let (piece, began) = (random(FILL_BYTES), Instant::now());
+    for at in (0..bytes).step_by(FILL_BYTES) {
+        if stop.is_set() {
+            return Err(io::ErrorKind::Interrupted.into());
+        }
+        file.write_all_at(&piece, at)?;
+        if began.elapsed() >= limit {
+            break;
+        }
+    }
+    file.sync_all()
+}
+
+/// Prefixes an error's message with `path`.
+pub fn named(path: &Path) -> impl Fn(io::Error) -> io::Error {
+    move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+}
+
+pub fn require_free(dir: &Path, bytes: u64) -> io::Result<()> {
+    let free = free_bytes(dir)?;
+    if free < bytes {
+        let [free, needed] = [free, bytes].map(crate::report::number::bytes);
+        let text = format!("{free} are free and {needed} are needed");
+        return Err(io::Error::new(io::ErrorKind::StorageFull, text));
+    }
+    Ok(())
 }
 
 /// Opens a file with additional `open(2)` flags.

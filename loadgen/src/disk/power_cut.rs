@@ -4,29 +4,22 @@
 //! pass.
 
 mod record;
+mod run_id;
+mod verdict;
 mod wire;
 
 use std::io::{self, Write};
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use super::files::named;
 use super::{EXIT_LOST, EXIT_NO_VERDICT};
 use crate::progress::Stop;
 
-use record::{check, promise_all};
-
-/// Name of the record file in the test directory.
-pub const FILE: &str = "stoa-power-cut.records";
-
-/// How a record is made durable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Sync {
-    /// A buffered write, then fdatasync.
-    Fdatasync,
-    /// One write with `O_DIRECT` and `O_DSYNC`.
-    Dsync,
-}
+use record::{FILE, Record, RecordFile, Sync, UNIT_BYTES};
+use run_id::RunId;
+use verdict::Verdict;
 
 /// Options of `disk power-cut`.
 #[derive(Debug, clap::Args)]
@@ -38,8 +31,11 @@ pub struct WriteArgs {
     #[arg(long, value_name = "ADDR")]
     observer: SocketAddr,
     /// How records are made durable
-    #[arg(long, value_enum, default_value = "fdatasync")]
+    #[arg(long, value_enum, default_value = "both")]
     sync: Sync,
+    /// Size of the file that the records are scattered over; make it larger than the disk's cache
+    #[arg(long, default_value = "64MiB", value_parser = parse_size)]
+    size: u64,
     /// Stops after this many records, for a dry run without a power cut
     #[arg(long)]
     records: Option<u64>,
@@ -70,6 +66,28 @@ pub struct VerifyArgs {
     promised: Option<String>,
 }
 
+fn parse_size(text: &str) -> Result<u64, &'static str> {
+    let digits = text.trim_end_matches(char::is_alphabetic);
+    let units = match text[digits.len()..].to_lowercase().as_str() {
+        "m" | "mb" | "mib" => 1,
+        "g" | "gb" | "gib" => 1024,
+        _ => 0,
+    };
+    match u64::from(digits.trim().parse::<u32>().unwrap_or(0)) * units {
+        0 => Err("give a whole number of MiB or GiB, such as 512MiB"),
+        units => Ok(units * UNIT_BYTES),
+    }
+}
+
+/// An ID for `dir` on this host that is stable across reboots.
+fn dir_id(dir: &Path) -> io::Result<String> {
+    let dir = std::fs::canonicalize(dir).map_err(named(dir))?;
+    // Without a machine ID, only the path distinguishes hosts.
+    let host = crc32c::crc32c(&std::fs::read("/etc/machine-id").unwrap_or_default());
+    let path = crc32c::crc32c(dir.as_os_str().as_encoded_bytes());
+    Ok(format!("{host:08x}{path:08x}"))
+}
+
 /// Prints a line, ignoring errors: a closed stdout must not affect the test or its exit code.
 fn say(line: &str) {
     let _ = writeln!(io::stdout(), "{line}");
@@ -78,17 +96,31 @@ fn say(line: &str) {
 /// Writes records until the power is cut, the run is interrupted or `--records` is reached.
 pub fn write(args: &WriteArgs) -> io::Result<ExitCode> {
     let stop = Stop::listen()?;
-    let place = record::place(&args.dir)?;
+    let place = dir_id(&args.dir)?;
     // Connect first, so that a failure leaves the previous run's records intact.
     let mut observer = wire::ObserverClient::connect(args.observer)?;
-    let (run, mut medium) = record::create(&args.dir, args.sync)?;
+    let (run, path) = (RunId::new(&args.dir)?, args.dir.join(FILE));
+    let file = RecordFile::create(&args.dir, args.size, args.sync, stop).map_err(named(&path))?;
     observer.begin(run, &place)?;
     say(&format!(
         "run {run}: cut the power at any time, then start power-cut-verify"
     ));
-    let last = promise_all(run, &mut medium, args.records, &mut observer, || {
-        stop.is_set()
-    })?;
+    let write = |number, is_end| {
+        let record = Record {
+            run,
+            number,
+            is_end,
+        };
+        file.write(record, args.sync).map_err(named(&path))
+    };
+    let (mut last, mut reported) = (0, Ok(()));
+    while reported.is_ok() && args.records != Some(last) && !stop.is_set() {
+        last += 1;
+        write(last, false)?;
+        reported = observer.promise(last);
+    }
+    write(last + 1, true)?;
+    reported?;
     say(&format!(
         "run {run}: {last} records synced without a power cut"
     ));
@@ -97,6 +129,9 @@ pub fn write(args: &WriteArgs) -> io::Result<ExitCode> {
 
 pub fn observe(args: &ObserveArgs) -> io::Result<ExitCode> {
     let stop = Stop::listen()?;
+    args.keep
+        .as_deref()
+        .map_or(Ok(()), crate::report::check_file)?;
     let observer = wire::Observer::bind(args.listen, args.keep.clone())?;
     say(&format!(
         "listening on {}; stop with Ctrl-C after power-cut-verify",
@@ -112,39 +147,30 @@ pub fn observe(args: &ObserveArgs) -> io::Result<ExitCode> {
 }
 
 pub fn verify(args: &VerifyArgs) -> io::Result<ExitCode> {
-    let path = args.dir.join(FILE);
+    if !args.dir.try_exists().map_err(named(&args.dir))? {
+        return Ok(announce("", verdict::missing(&args.dir)));
+    }
     let (run, promised) = match (&args.promised, args.observer) {
         (Some(text), _) => wire::parse_promised(text)?,
-        (None, Some(observer)) => wire::ask_latest(observer, &record::place(&args.dir)?)?,
+        (None, Some(observer)) => wire::ask_latest(observer, &dir_id(&args.dir)?)?,
         (None, None) => {
             return Err(super::usage(
                 "give --observer ADDR or --promised RUN:NUMBER",
             ));
         }
     };
-    let lost = match std::fs::File::open(&path) {
-        Ok(mut file) => check(&mut file, run, promised)?,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            say(&format!(
-                "run {run}: {} is missing, though {promised} records were synced: is the volume \
-                 mounted? If it is, the disk has lost the whole file and is unfit for a WAL",
-                path.display()
-            ));
-            return Ok(ExitCode::from(EXIT_NO_VERDICT));
-        }
-        Err(error) => {
-            return Err(io::Error::new(
-                error.kind(),
-                format!("{}: {error}", path.display()),
-            ));
-        }
-    };
-    say(&lost.describe(run, promised));
-    Ok(match lost.numbers.is_empty() {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::from(EXIT_LOST),
-    })
+    let verdict = verdict::judge(&args.dir, run, promised, args.promised.is_some());
+    let verdict = verdict.map_err(named(&args.dir.join(FILE)))?;
+    Ok(announce(&format!("run {run}: "), verdict))
 }
 
-#[cfg(test)]
-mod tests;
+fn announce(prefix: &str, verdict: Verdict) -> ExitCode {
+    let unfit = "the disk, or a layer above it, ignores syncs and is unfit for a WAL";
+    let (code, text) = match verdict {
+        Verdict::Passed(text) => (0, format!("passed: {text}")),
+        Verdict::Lost(text) => (EXIT_LOST, format!("LOST: {text}: {unfit}")),
+        Verdict::Inconclusive(text) => (EXIT_NO_VERDICT, format!("inconclusive: {text}")),
+    };
+    say(&format!("{prefix}{text}"));
+    ExitCode::from(code)
+}

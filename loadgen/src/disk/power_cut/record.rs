@@ -1,261 +1,144 @@
-//! The record file: a ring of one-block records, so that a run can last for hours.
+//! The record file: one-block records that overwrite each other in turn, so that a run can last
+//! for hours.
 //!
-//! - Bytes 0..8: magic.
+//! - Bytes 0..8: `STOAPCUT`, or `STOAPEND` in the mark that a writer leaves when it stops.
 //! - Bytes 8..16: run ID.
 //! - Bytes 16..24: record number, starting at 1.
 //! - Bytes 24..28: CRC32C of all other bytes.
-//! - Bytes 28..4096: the low byte of the record number, repeated.
+//! - Bytes 28..4096: filler.
 //!
-//! A record's slot is its number modulo [`SLOTS`]. Only one write is in flight at a time, so the
-//! only older record a power cut may damage is the one being overwritten.
+//! A record's slot is its number times [`STRIDE`] (1 in version 0.1), modulo the file's slots. Only
+//! one write is in flight, so the only older record a power cut may damage is the one it replaces.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{self, File};
+use std::io::{self, IoSlice};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::str::FromStr;
-use std::time::{SystemTime, UNIX_EPOCH};
-use std::{fmt, io};
 
-use super::{FILE, Sync};
+use rustix::io::{ReadWriteFlags, pwritev2};
+
+use super::run_id::RunId;
 use crate::disk::files;
+use crate::progress::Stop;
 
-pub const RECORD_BYTES: usize = 4096;
-/// Records in the ring: 64 MiB.
-pub const SLOTS: u64 = 16_384;
-const MAGIC: [u8; 8] = *b"STOAPCUT";
+/// Name of the record file in the test directory.
+pub const FILE: &str = "stoa-power-cut.records";
+/// The file's size is a multiple of this.
+pub const UNIT_BYTES: u64 = 1 << 20;
+const RECORD_BYTES: usize = 4096;
+/// A prime above any number of slots, so that the records visit all of them. A cache takes longer
+/// to write back scattered blocks, and so holds more of them at the cut.
+const STRIDE: u128 = 11_400_714_819_323_198_549;
+const MAGIC: &[u8] = b"STOAPCUT";
+const END_MAGIC: &[u8] = b"STOAPEND";
+/// [`Sync::Both`] flushes rarely, since a flush also saves the records whose FUA was ignored.
+const FLUSH_EVERY: u64 = 16;
 
-/// Identifies a writer run, to distinguish its records from those of earlier runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RunId(pub u64);
-
-impl fmt::Display for RunId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}", self.0)
-    }
+/// How a record is made durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Sync {
+    /// Stoa's two ways, mixed: direct writes with O_DSYNC, or followed by fdatasync
+    Both,
+    /// A buffered write, then fdatasync, as in etcd
+    Fdatasync,
+    /// A direct write with O_DSYNC
+    Dsync,
 }
 
-impl FromStr for RunId {
-    type Err = std::num::ParseIntError;
-
-    fn from_str(text: &str) -> Result<RunId, Self::Err> {
-        u64::from_str_radix(text, 16).map(RunId)
-    }
+#[derive(Clone, Copy, Debug)]
+pub struct Record {
+    pub run: RunId,
+    pub number: u64,
+    pub is_end: bool,
 }
 
-/// Record storage: a file or a simulated disk.
-pub trait Medium {
-    /// Writes a record. It is durable after the next sync at the latest.
-    fn write(&mut self, offset: u64, record: &[u8]) -> io::Result<()>;
-    fn sync(&mut self) -> io::Result<()>;
-    /// Reads a record.
-    ///
-    /// # Errors
-    /// `UnexpectedEof` if there is no record at `offset`, or any I/O error.
-    fn read(&mut self, offset: u64, record: &mut [u8]) -> io::Result<()>;
-}
-
-impl Medium for File {
-    fn write(&mut self, offset: u64, record: &[u8]) -> io::Result<()> {
-        self.write_all_at(record, offset)
-    }
-
-    fn sync(&mut self) -> io::Result<()> {
-        self.sync_data()
-    }
-
-    fn read(&mut self, offset: u64, record: &mut [u8]) -> io::Result<()> {
-        self.read_exact_at(record, offset)
-    }
-}
-
-pub fn offset(number: u64) -> u64 {
-    number % SLOTS * RECORD_BYTES as u64
-}
-
-/// Encodes a record into a buffer of `RECORD_BYTES`.
-pub fn image(run: RunId, number: u64, record: &mut [u8]) {
-    record.fill(number as u8);
-    record[..8].copy_from_slice(&MAGIC);
-    record[8..16].copy_from_slice(&run.0.to_le_bytes());
-    record[16..24].copy_from_slice(&number.to_le_bytes());
-    let sum = checksum(record);
-    record[24..28].copy_from_slice(&sum.to_le_bytes());
-}
-
-fn checksum(record: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&record[..24]), &record[28..])
-}
-
-pub fn parse(record: &[u8]) -> Option<(RunId, u64)> {
-    let number = |at: usize| Some(u64::from_le_bytes(record.get(at..at + 8)?.try_into().ok()?));
-    let sum = u32::from_le_bytes(record.get(24..28)?.try_into().ok()?);
-    let is_whole = record.len() == RECORD_BYTES && record[..8] == MAGIC && sum == checksum(record);
-    is_whole.then_some((RunId(number(8)?), number(16)?))
-}
-
-/// Returns an ID for `dir` on this host that is stable across reboots.
-///
-/// # Errors
-/// `dir` does not exist.
-pub(super) fn place(dir: &Path) -> io::Result<String> {
-    let named = |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", dir.display()));
-    let dir = std::fs::canonicalize(dir).map_err(named)?;
-    // Without a machine ID, only the path distinguishes hosts.
-    let host = std::fs::read("/etc/machine-id").unwrap_or_default();
-    let sum = crc32c::crc32c(&host);
-    let place = crc32c::crc32c(dir.as_os_str().as_encoded_bytes());
-    Ok(format!("{sum:08x}{place:08x}"))
-}
-
-pub trait Promise {
-    /// Reports that all records up to and including `number` are synced.
-    fn promise(&mut self, number: u64) -> io::Result<()>;
-}
-
-/// The record file and its sync method.
-#[derive(Debug)]
-pub struct Disk {
+pub struct RecordFile {
     file: File,
-    sync: Sync,
+    pub slots: u64,
 }
 
-impl Medium for Disk {
-    fn write(&mut self, offset: u64, record: &[u8]) -> io::Result<()> {
-        self.file.write(offset, record)
+impl RecordFile {
+    /// Recreates and prefills the file, then syncs it and its directory.
+    pub fn create(dir: &Path, bytes: u64, sync: Sync, stop: Stop) -> io::Result<RecordFile> {
+        let path = dir.join(FILE);
+        let old_bytes = path.symlink_metadata().map_or(0, |old| old.len());
+        let margin = bytes.min(files::SPARE_BYTES);
+        files::require_free(dir, (bytes + margin).saturating_sub(old_bytes))?;
+        // Removed and not truncated, since the name may be a link to another file.
+        match fs::remove_file(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+        let buffered = File::create_new(&path)?;
+        let direct = files::open_direct_if_possible(&path)?;
+        if let Err(error) = files::fill(&direct, bytes, std::time::Duration::MAX, stop) {
+            return fs::remove_file(&path).and(Err(error));
+        }
+        File::open(dir)?.sync_all()?;
+        RecordFile::new(match sync {
+            Sync::Fdatasync => buffered,
+            Sync::Both | Sync::Dsync => direct,
+        })
     }
 
-    fn sync(&mut self) -> io::Result<()> {
-        match self.sync {
-            Sync::Fdatasync => self.file.sync_data(),
-            Sync::Dsync => Ok(()),
+    pub fn new(file: File) -> io::Result<RecordFile> {
+        let slots = file.metadata()?.len().max(UNIT_BYTES) / RECORD_BYTES as u64;
+        Ok(RecordFile { file, slots })
+    }
+
+    fn offset(&self, run: RunId, number: u64) -> u64 {
+        let stride = if run.is_timestamp() { 1 } else { STRIDE };
+        (u128::from(number) * stride % u128::from(self.slots)) as u64 * RECORD_BYTES as u64
+    }
+
+    /// Returns once the disk has acknowledged the record as durable.
+    pub fn write(&self, record: Record, sync: Sync) -> io::Result<()> {
+        let mut block = files::random(RECORD_BYTES);
+        block[..8].copy_from_slice(if record.is_end { END_MAGIC } else { MAGIC });
+        block[8..16].copy_from_slice(&record.run.0.to_le_bytes());
+        block[16..24].copy_from_slice(&record.number.to_le_bytes());
+        let sum = checksum(&block);
+        block[24..28].copy_from_slice(&sum);
+        let at = self.offset(record.run, record.number);
+        let is_flush_due = sync == Sync::Both && record.number.is_multiple_of(FLUSH_EVERY);
+        if sync == Sync::Fdatasync || is_flush_due {
+            self.file.write_all_at(&block, at)?;
+            return self.file.sync_data();
+        }
+        let slices = [IoSlice::new(&block)];
+        match pwritev2(&self.file, &slices, at, ReadWriteFlags::DSYNC)? {
+            RECORD_BYTES => Ok(()),
+            _ => Err(io::ErrorKind::WriteZero.into()),
         }
     }
 
-    fn read(&mut self, offset: u64, record: &mut [u8]) -> io::Result<()> {
-        self.file.read(offset, record)
-    }
-}
-
-/// Recreates and prefills the record file, then syncs it and its directory.
-pub(super) fn create(dir: &Path, sync: Sync) -> io::Result<(RunId, Disk)> {
-    let path = dir.join(FILE);
-    let named = |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", path.display()));
-    // Removed and not truncated, since the name may be a link to another file.
-    match std::fs::remove_file(&path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(named(error)),
-        _ => {}
-    }
-    let (free, need) = (files::free_bytes(dir)?, 2 * SLOTS * RECORD_BYTES as u64);
-    if free < need {
-        let text = format!(
-            "{} MiB are free and {} MiB are needed",
-            free >> 20,
-            need >> 20
-        );
-        return Err(named(io::Error::new(io::ErrorKind::StorageFull, text)));
-    }
-    let made = File::create_new(&path).map_err(named)?;
-    let piece = files::random(1 << 20);
-    for at in (0..SLOTS * RECORD_BYTES as u64).step_by(piece.len()) {
-        std::os::unix::fs::FileExt::write_all_at(&made, &piece, at).map_err(named)?;
-    }
-    made.sync_all().map_err(named)?;
-    File::open(dir)?.sync_all()?;
-    let flags = match sync {
-        Sync::Fdatasync => 0,
-        Sync::Dsync => libc::O_DIRECT | libc::O_DSYNC,
-    };
-    let file = files::open(&path, OpenOptions::new().write(true), flags).map_err(named)?;
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    let run = RunId(since.as_nanos() as u64);
-    Ok((run, Disk { file, sync }))
-}
-
-/// Writes, syncs and promises one record at a time. Returns the last record number.
-pub fn promise_all(
-    run: RunId,
-    medium: &mut impl Medium,
-    records: Option<u64>,
-    observer: &mut impl Promise,
-    is_over: impl Fn() -> bool,
-) -> io::Result<u64> {
-    let mut record = files::random(RECORD_BYTES);
-    let mut number = 0;
-    while records.is_none_or(|records| number < records) && !is_over() {
-        image(run, number + 1, &mut record);
-        medium.write(offset(number + 1), &record)?;
-        medium.sync()?;
-        number += 1;
-        observer.promise(number)?;
-    }
-    Ok(number)
-}
-
-/// Promised records that are missing or corrupt.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Lost {
-    pub numbers: Vec<u64>,
-    /// Number of records checked. Older ones have been overwritten in the ring.
-    pub checked: u64,
-    /// The last record found, promised or not; 0 if there is none.
-    pub last: u64,
-}
-
-impl Lost {
-    pub fn describe(&self, run: RunId, promised: u64) -> String {
-        let (Some(first), Some(last)) = (self.numbers.first(), self.numbers.last()) else {
-            return format!(
-                "run {run}: all of the last {} synced records, up to {promised}, are intact (the \
-                 disk has them up to {})",
-                self.checked, self.last
-            );
-        };
-        format!(
-            "run {run}: LOST: {} of {} synced records are missing, from {first} to {last}: the \
-             disk, or a layer above it, ignores syncs and is unfit for a WAL",
-            self.numbers.len(),
-            self.checked
-        )
-    }
-}
-
-/// The oldest record that must have survived. The write in flight at the power cut may have damaged
-/// its predecessor.
-fn first_checked(promised: u64) -> u64 {
-    (promised + 2).saturating_sub(SLOTS).max(1)
-}
-
-/// Verifies the records of `run` up to `promised` that are still in the ring.
-///
-/// # Errors
-/// The medium cannot be read. Missing or corrupt records are reported in the result instead.
-pub fn check(medium: &mut impl Medium, run: RunId, promised: u64) -> io::Result<Lost> {
-    let mut lost = Lost {
-        numbers: Vec::new(),
-        checked: 0,
-        last: 0,
-    };
-    for number in first_checked(promised)..=promised {
-        lost.checked += 1;
-        match is_present(medium, run, number)? {
-            true => lost.last = number,
-            false => lost.numbers.push(number),
+    /// Whatever intact record is in the slot where `run` puts `number`.
+    pub fn read(&self, run: RunId, number: u64) -> io::Result<Option<Record>> {
+        let mut block = [0; RECORD_BYTES];
+        match self
+            .file
+            .read_exact_at(&mut block, self.offset(run, number))
+        {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
+            read => read?,
         }
+        let (words, _) = block.as_chunks::<8>();
+        let is_end = words[0] == END_MAGIC;
+        let is_intact = (is_end || words[0] == MAGIC) && block[24..28] == checksum(&block);
+        Ok(is_intact.then(|| Record {
+            run: RunId(u64::from_le_bytes(words[1])),
+            number: u64::from_le_bytes(words[2]),
+            is_end,
+        }))
     }
-    // The next record may have become durable before its promise reached the observer.
-    if lost.last == promised && is_present(medium, run, promised + 1)? {
-        lost.last += 1;
+
+    /// The run whose first slot holds a record, in either layout.
+    pub fn run(&self) -> Option<RunId> {
+        let first = |layout| Some(self.read(RunId(layout), 1).ok()??.run);
+        first(u64::MAX).or_else(|| first(0))
     }
-    Ok(lost)
 }
 
-fn is_present(medium: &mut impl Medium, run: RunId, number: u64) -> io::Result<bool> {
-    let mut bytes = vec![0; RECORD_BYTES];
-    match medium.read(offset(number), &mut bytes) {
-        Ok(()) => Ok(parse(&bytes) == Some((run, number))),
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
-        Err(error) => Err(error),
-    }
+fn checksum(block: &[u8]) -> [u8; 4] {
+    crc32c::crc32c_append(crc32c::crc32c(&block[..24]), &block[28..]).to_le_bytes()
 }

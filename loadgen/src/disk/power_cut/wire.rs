@@ -10,7 +10,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use super::record::{Promise, RunId};
+use super::run_id::RunId;
+use crate::disk::files;
 
 pub(super) const LINE_BYTES: u64 = 128;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -63,7 +64,7 @@ impl ObserverClient {
         Ok(ObserverClient { lines, address })
     }
 
-    /// Announces a new run in the directory identified by [`super::record::place`].
+    /// Announces a new run in the directory identified by [`super::dir_id`].
     pub(super) fn begin(&mut self, run: RunId, place: &str) -> io::Result<()> {
         self.exchange(&format!("run {run} {place}"))
     }
@@ -89,10 +90,9 @@ impl ObserverClient {
             None => Err(lost(io::ErrorKind::UnexpectedEof.into())),
         }
     }
-}
 
-impl Promise for ObserverClient {
-    fn promise(&mut self, number: u64) -> io::Result<()> {
+    /// Reports that all records up to and including `number` are synced.
+    pub(super) fn promise(&mut self, number: u64) -> io::Result<()> {
         self.exchange(&format!("promised {number}"))
     }
 }
@@ -189,7 +189,9 @@ impl Observer {
                         if running.len() < CONNECTIONS_MAX {
                             // An error ends only the connection on which it happened.
                             let is_over = &is_over;
-                            running.push(scope.spawn(move || self.converse(stream, is_over)));
+                            running.push(scope.spawn(move || {
+                                self.converse(stream, is_over).and(self.write_kept())
+                            }));
                         }
                     }
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -227,7 +229,7 @@ impl Observer {
                 Err(error) => return Err(error),
             }
         }
-        self.write_kept()
+        Ok(())
     }
 
     fn answer(&self, line: &str, run: &mut Option<RunId>) -> String {
@@ -266,11 +268,12 @@ impl Observer {
             return Ok(());
         };
         let mut text = Vec::new();
-        for (run, number) in self.promises() {
+        // Locked until the file is written, so that an older state cannot replace a newer one.
+        let promises = self.lock();
+        for (run, number) in promises.iter() {
             writeln!(text, "{run}:{number}")?;
         }
-        let named = |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", path.display()));
-        std::fs::write(path, text).map_err(named)
+        std::fs::write(path, text).map_err(files::named(path))
     }
 }
 
